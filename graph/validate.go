@@ -27,6 +27,40 @@ func validateTime(field string, t, now int64) error {
 	return nil
 }
 
+// These Unix microseconds bound the times that are plausible. A present-day time in seconds or
+// milliseconds falls before the first, and one in nanoseconds falls after the second.
+const (
+	StartOf1971  = 365 * 24 * 3600 * 1_000_000
+	StartOf10000 = 253_402_300_800 * 1_000_000
+)
+
+// ValidateTimeUnit rejects a nonzero time t that is probably not in Unix microseconds. allow1970 accepts
+// times before 1971.
+func ValidateTimeUnit(field string, t int64, allow1970 bool) error {
+	const limit = "microseconds since 1970, in the years 1971 to 9999"
+	switch {
+	case t >= StartOf10000:
+		return Invalidf(field, limit, "%d microseconds is after the year 9999; if it is in nanoseconds, divide it by 1000", t)
+	case t < StartOf1971 && t != 0 && !allow1970:
+		return Invalidf(field, limit, "%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000, "+
+			"or set allow1970 if the time is correct", t)
+	}
+	return nil
+}
+
+// validateExpiry checks the expiration time of a counter. The time may be in the past if there is a request
+// ID, because the request may be a retry of one that succeeded earlier and must get the original result.
+func validateExpiry(field string, at, now int64, requestID string) error {
+	const limit = "a future time in microseconds since 1970, before the year 10000, or 0 for none"
+	switch {
+	case at >= StartOf10000:
+		return ValidateTimeUnit(field, at, false)
+	case at < 0 || at > 0 && at <= now && requestID == "":
+		return Invalidf(field, limit, "%d is in the past; multiply milliseconds by 1000 and seconds by 1000000", at)
+	}
+	return nil
+}
+
 // NormalizeMutations validates mutations in place. It orders the endpoints of symmetric edges so
 // that Src is the smaller ID, and clears the fields that a delete ignores.
 func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
@@ -192,26 +226,19 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 		if err := validateIncrementQuota(field, in); err != nil {
 			return err
 		}
-		// Allow a past expiry time if there is a request ID. The request may be a retry of one that
-		// succeeded before that time, and must then get the original result.
-		if in.ExpireAt < 0 || in.ExpireAt > 0 && in.ExpireAt <= now && requestID == "" {
-			return Invalidf(field("expire_at"), "a future time in microseconds since 1970, or 0 to leave the expiry unchanged",
-				"got %d", in.ExpireAt)
+		if validateExpiry("", in.ExpireAt, now, requestID) != nil {
+			return validateExpiry(field("expire_at"), in.ExpireAt, now, requestID)
 		}
 	}
 	return nil
 }
 
-// ValidateOverwrite checks the arguments for setting or deleting a counter. If requestID is set, expireAt
-// may be in the past, because the request may be a retry of one that succeeded before that time.
+// ValidateOverwrite checks the arguments for setting or deleting a counter.
 func (md *Metadata) ValidateOverwrite(expireAt int64, requestID string) error {
 	if err := validateRequestID(requestID); err != nil {
 		return err
 	}
-	if expireAt < 0 || expireAt > 0 && expireAt <= md.NowMicros() && requestID == "" {
-		return Invalidf("expire_at", "0 (never) or a future time in microseconds", "%d is in the past", expireAt)
-	}
-	return nil
+	return validateExpiry("expire_at", expireAt, md.NowMicros(), requestID)
 }
 
 // ValidateEdits validates a batch of counter edits. needsNoSpace is true if the batch consists only

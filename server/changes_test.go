@@ -22,7 +22,7 @@ func addLargeLikes(t *testing.T, r *testEnv, src uint64, n int) {
 	t.Helper()
 	props := map[string]string{"p": strings.Repeat("x", 1000)}
 	for from := 0; from < n; from += 3000 {
-		req := new(pb.MutateEdgesRequest)
+		req := &pb.MutateEdgesRequest{Allow1970: true}
 		for i := from; i < min(n, from+3000); i++ {
 			req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(uint64(i + 1)), Time: int64(i + 1), Properties: props})
 		}

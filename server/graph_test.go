@@ -84,24 +84,23 @@ type localStore struct {
 	*check.Checker
 }
 
-// Negative and far-future times, such as those in nanoseconds, are rejected. All other times are
-// stored unchanged.
+// Negative and far-future times, such as those in nanoseconds, are rejected. With allow1970, all other
+// times are stored unchanged.
 func TestEdgeTimeValidation(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	now := time.Now()
 	for i, at := range []int64{-1, -1 << 63, 1<<63 - 1, now.AddDate(10, 0, 0).UnixMicro(), now.Add(6 * time.Minute).UnixMicro(), now.UnixNano()} {
 		e := like(1, 1)
 		e.Time = at
-		_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})
+		_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Allow1970: true})
 		if info := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "edge.time"); info.Metadata["limit"] == "" {
 			t.Errorf("case %d: the error metadata has no limit", i)
 		}
 	}
-	// now.Unix() is in the wrong unit, but it is accepted because as microseconds it is a valid time in 1970.
 	for i, at := range []int64{1, 0, now.UnixMicro(), now.Add(4 * time.Minute).UnixMicro(), now.Unix()} {
 		e := like(1, uint64(i+1))
 		e.Time = at
-		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e}); err != nil {
+		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Allow1970: true}); err != nil {
 			t.Fatal(err)
 		}
 		got, err := r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(uint64(i + 1))})

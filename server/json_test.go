@@ -89,7 +89,7 @@ func wantHTTPError(t *testing.T, s httpResponse, code int, reason, field string)
 	}
 }
 
-const likeJSON = `{"edge": {"src": {"type": "user", "id": "42"}, "type": "like", "dst": {"type": "note", "id": "7"}, "time": "1000", "properties": {"from": "app"}}}`
+const likeJSON = `{"edge": {"src": {"type": "user", "id": "42"}, "type": "like", "dst": {"type": "note", "id": "7"}, "time": "1700000000001000", "properties": {"from": "app"}}}`
 
 const edgePath = "/v1/vertices/user/42/edges/like/note/7"
 
@@ -102,13 +102,13 @@ func TestJSONRoutes(t *testing.T) {
 		{"POST", "/v1/edges", likeJSON, `"changed":true`},
 		{"POST", "/v1/edges", likeJSON, `"changed":false`},
 		{"GET", edgePath + ":exists", "", `"exists":true`},
-		{"GET", edgePath, "", `"time":"1000","properties":{"from":"app"}`},
+		{"GET", edgePath, "", `"time":"1700000000001000","properties":{"from":"app"}`},
 		{"PATCH", "/v1/edges", strings.Replace(likeJSON, "1000", "2000", 1), `"changed":true`},
-		{"GET", edgePath, "", `"time":"2000"`},
-		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "ADD", "type": "like", "src_id": "43", "dstId": 7, "time": 5}]}`, `"outcomes":["CHANGED"],"errors":[]`},
+		{"GET", edgePath, "", `"time":"1700000000002000"`},
+		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "ADD", "type": "like", "src_id": "43", "dstId": 7, "time": 5}], "allow1970": true}`, `"outcomes":["CHANGED"],"errors":[]`},
 		{"POST", "/v1/edges:has", `{"type": "like", "src_ids": [42], "dst_ids": ["7", "8"]}`, `"exists":[true,false]`},
 		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN", "", `"count":"2"`},
-		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1000", "", `"count":"1"`},
+		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1000&window.allow1970=true", "", `"count":"1"`},
 		{"POST", "/v1/edges:count", `{"vertices": [{"type": "note", "id": 7}], "lists": [{"type": "like", "direction": "IN"}]}`, `"counts":["2"]`},
 		{"GET", "/v1/vertices/note/7/edges/like?direction=IN&order=OLDEST_FIRST&page_size=1", "", `"next_page_token":"1"`},
 		{"DELETE", edgePath + "?wait=FORWARD", "", `"changed":true`},
@@ -199,6 +199,8 @@ func TestInvalidJSONReportsField(t *testing.T) {
 		{"GET", "/v1/vertices/note/7/edges/like?page_size=1&pageSize=2", "", 400, "INVALID_FIELD", "page_size"},
 		{"GET", "/v1/vertices/note/7/edges/like?page_size=%zz", "", 400, "INVALID_FIELD", ""},
 		{"GET", "/v1/vertices/note/seven/edges/like", "", 400, "INVALID_FIELD", "vertex.id"},
+		{"POST", "/v1/edges", strings.Replace(likeJSON, "1700000000001000", "1700000000001", 1), 400, "INVALID_FIELD", "edge.time"},
+		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1700000000000", "", 400, "INVALID_FIELD", "window.since"},
 		{"DELETE", edgePath + "?time=5", "", 400, "INVALID_FIELD", "time"},
 		{"DELETE", edgePath, `{"time": 5}`, 400, "INVALID_BODY", ""},
 		{"GET", edgePath, `{"consistency": {"level": "LINEARIZABLE"}}`, 400, "INVALID_BODY", ""},

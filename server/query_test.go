@@ -19,7 +19,7 @@ func addSocialGraph(t *testing.T, r *testEnv) {
 	ctx := testCtx(t)
 	add := func(src *pb.Vertex, kind string, dst *pb.Vertex, at int64) {
 		t.Helper()
-		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: src, Type: kind, Dst: dst, Time: at}}); err != nil {
+		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: src, Type: kind, Dst: dst, Time: at}, Allow1970: true}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -143,8 +143,10 @@ func testCtx(t *testing.T) context.Context {
 func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: pb.FormatID(id)} }
 func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: pb.FormatID(id)} }
 
+const likeTime = 1_700_000_000_000_000
+
 func like(src, dst uint64) *pb.Edge {
-	return &pb.Edge{Src: user(src), Type: "like", Dst: note(dst), Time: 1000}
+	return &pb.Edge{Src: user(src), Type: "like", Dst: note(dst), Time: likeTime}
 }
 
 // wantError checks the code, domain, reason and field of a gRPC error.
@@ -182,7 +184,7 @@ func TestEdgesRoundTrip(t *testing.T) {
 	if add, err = r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e}); err != nil || add.Changed {
 		t.Fatalf("repeated AddEdge = %v, %v; want no change", add, err)
 	}
-	e.Time = 2000
+	e.Time = likeTime + 1000
 	if up, err := r.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: e}); err != nil || !up.Changed {
 		t.Fatalf("UpdateEdge = %v, %v; want a change", up, err)
 	}
@@ -194,7 +196,7 @@ func TestEdgesRoundTrip(t *testing.T) {
 		t.Fatalf("HasEdge = %v, %v; want true", has, err)
 	}
 	got, err := r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(2)})
-	if err != nil || got.Edge.Time != 2000 || got.Edge.Properties["client"] != "web" || got.Edge.Dst.Id != "2" {
+	if err != nil || got.Edge.Time != likeTime+1000 || got.Edge.Properties["client"] != "web" || got.Edge.Dst.Id != "2" {
 		t.Fatalf("GetEdge = %v, %v; want the updated edge", got, err)
 	}
 	_, err = r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(9)})
@@ -246,7 +248,7 @@ func TestReadsSeeBothDirections(t *testing.T) {
 	if e := page.Edges[0]; e.Src.Type != "user" || e.Src.Id != "1" || e.Dst.Type != "note" || e.Dst.Id != "10" || e.Type != "like" {
 		t.Fatalf("edge of an IN list: %v", e)
 	}
-	until := int64(1000)
+	until := int64(likeTime)
 	count, err = r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN, Window: &pb.Window{Until: &until}})
 	if err != nil || count.Count != 0 {
 		t.Fatalf("CountEdges in an earlier window = %v, %v; want 0", count, err)

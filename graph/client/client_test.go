@@ -77,11 +77,12 @@ func testEdges(t *testing.T, s *client.Session) {
 	}
 	want(t, "{false false -1}", must(s.AddEdge(ctx, e, client.ForwardOnly())))
 	e.Time, e.Properties = time.Unix(5, 0).UTC(), map[string]string{"emoji": "heart"}
-	want(t, "{true false -1} {false false -1}", must(s.UpsertEdge(ctx, e)), must(s.UpdateEdge(ctx, e)))
+	wantError(t, errorOf(s.UpsertEdge(ctx, e)), client.ErrInvalid)
+	want(t, "{true false -1} {false false -1}", must(s.UpsertEdge(ctx, e, client.Allow1970())), must(s.UpdateEdge(ctx, e, client.Allow1970())))
 	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, client.E(e.Src, e.Type, e.Dst))))
 	want(t, "true [true false]", must(s.HasEdge(ctx, e)),
 		must(s.HasEdges(ctx, []client.Edge{e, client.E(client.V("user", "x"), "like", e.Dst)})))
-	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, client.ReturnCount())), must(s.ToggleEdge(ctx, e)))
+	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, client.ReturnCount())), must(s.ToggleEdge(ctx, e, client.Allow1970())))
 	wantError(t, errorOf(s.DeleteEdge(ctx, e, client.WithQuota(client.Quota{Limit: 1}))), client.ErrInvalid)
 	wantError(t, errorOf(s.AddEdge(ctx, client.E(ann, "like", client.V("note", "x")))), client.ErrInvalid)
 
@@ -93,7 +94,7 @@ func testEdges(t *testing.T, s *client.Session) {
 	want(t, "[true false true] 1", changed, err.(*client.BatchError).Items[1].(*client.Error).Metadata["limit"])
 
 	must(s.HideVertex(ctx, ann))
-	wantError(t, errorOf(s.AddEdge(ctx, e)), client.ErrVertexInactive)
+	wantError(t, errorOf(s.AddEdge(ctx, e, client.Allow1970())), client.ErrVertexInactive)
 	want(t, "user:ann user:ann user:ann",
 		must(s.GetJob(ctx, ann)).Vertex, must(s.RestoreVertex(ctx, ann)).Vertex, must(s.DeleteVertex(ctx, ann)).Vertex)
 	must(s.ListJobs(ctx))
@@ -107,13 +108,13 @@ func testLists(t *testing.T, s *client.Session) {
 		batch = append(batch, client.Mutation{Op: client.Add,
 			Edge: client.Edge{Src: bob, Type: "like", Dst: client.V("note", fmt.Sprint(i)), Time: time.Unix(i, 0)}})
 	}
-	must(s.Mutate(ctx, batch))
+	must(s.Mutate(ctx, batch, client.Allow1970()))
 	a, b := bob.Out("like"), eve.Out("like")
 	all := collect(s.Edges(ctx, a, client.OldestFirst))
 	want(t, "150 note:150", len(all), all[149].Dst)
 	page, next, err := s.ListEdges(ctx, a, client.Page{Size: 1, Skip: 2})
 	want(t, "note:148 true", must(page, err)[0].Dst, next != "")
-	want(t, "3 2", must(s.Count(ctx, client.List{Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0)})),
+	want(t, "3 2", must(s.Count(ctx, client.List{Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0), Allow1970: true})),
 		must(s.Count(ctx, note.Out("liked_by"))))
 	want(t, "[0 1]", must(s.CountMany(ctx, client.List{Type: "like", PeerType: "comment"}, []client.Vertex{bob, eve})))
 	want(t, "note:1 149 151", collect(s.Intersect(ctx, a, b))[0].Vertex, len(collect(s.Difference(ctx, a, b))),
@@ -212,7 +213,7 @@ edges: [{name: like, from: user, to: [note, comment, tag], inverse: liked_by}]`)
 	}
 	edges[4].Properties = map[string]string{"emoji": "heart"}
 	for _, e := range edges {
-		must(c.AddEdge(t.Context(), e))
+		must(c.AddEdge(t.Context(), e, client.Allow1970()))
 	}
 	for i := range edges {
 		for j := i + 1; j <= len(edges); j++ {

@@ -73,7 +73,7 @@ func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex
 	}
 	req := &pb.IntersectManyRequest{
 		A: a.proto(), Vertices: convert(vertices, Vertex.proto), Type: b.Type, Direction: direction(b.Incoming),
-		Window: window(b.Since, b.Until), Limit: toInt32(limit),
+		Window: window(b.Since, b.Until, b.Allow1970), Limit: toInt32(limit),
 	}
 	resp, err := read(ctx, c, c.graph.IntersectMany, req, &req.Consistency)
 	return convert(resp.GetResults(), func(r *pb.IntersectManyResult) Intersection {
@@ -98,6 +98,8 @@ type Step struct {
 	Edges        ListKind
 	Order        Order
 	Since, Until time.Time
+	// Allow1970 accepts a Since or Until before 1971.
+	Allow1970 bool
 	// Limit is the maximum number of edges to follow from each vertex. The default is 1,000.
 	Limit int
 }
@@ -105,7 +107,7 @@ type Step struct {
 func (s Step) proto() *pb.Step {
 	return &pb.Step{
 		Type: s.Edges.Type, Direction: direction(s.Edges.Incoming), PeerType: s.Edges.PeerType,
-		Order: pb.Order(s.Order), Window: window(s.Since, s.Until), Limit: toInt32(s.Limit),
+		Order: pb.Order(s.Order), Window: window(s.Since, s.Until, s.Allow1970), Limit: toInt32(s.Limit),
 	}
 }
 

@@ -59,7 +59,7 @@ func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([
 		return nil, nil
 	}
 	req := &pb.CountEdgesBatchRequest{
-		Window: window(list.Since, list.Until),
+		Window: window(list.Since, list.Until, list.Allow1970),
 		Lists:  []*pb.ListKind{ListKind{list.Type, list.Incoming, list.PeerType}.proto()},
 	}
 	if slices.ContainsFunc(vertices, func(v Vertex) bool { return v.Type != vertices[0].Type }) {

@@ -42,7 +42,8 @@ type Edge struct {
 	Src  Vertex
 	Type string
 	Dst  Vertex
-	// Time has microsecond precision. In a write, the zero value selects the server's time.
+	// Time has microsecond precision. In a write, the zero value selects the server's time, and
+	// a time in 1970 requires the option [Allow1970].
 	Time time.Time
 	// Properties holds at most 1 KiB.
 	Properties map[string]string
@@ -69,11 +70,14 @@ type List struct {
 	PeerType string
 	// Since and Until, if set, select the edges with Since <= Time < Until.
 	Since, Until time.Time
+	// Allow1970 accepts a Since or Until before 1971, which usually results from a wrong unit.
+	Allow1970 bool
 }
 
 func (l List) proto() *pb.EdgeList {
 	return &pb.EdgeList{
-		Vertex: l.Vertex.proto(), Type: l.Type, Direction: direction(l.Incoming), PeerType: l.PeerType, Window: window(l.Since, l.Until),
+		Vertex: l.Vertex.proto(), Type: l.Type, Direction: direction(l.Incoming), PeerType: l.PeerType,
+		Window: window(l.Since, l.Until, l.Allow1970),
 	}
 }
 
@@ -115,11 +119,11 @@ func direction(incoming bool) pb.Direction {
 	return pb.Direction_DIRECTION_UNSPECIFIED
 }
 
-func window(since, until time.Time) *pb.Window {
+func window(since, until time.Time, allow1970 bool) *pb.Window {
 	if since.IsZero() && until.IsZero() {
 		return nil
 	}
-	w := new(pb.Window)
+	w := &pb.Window{Allow1970: allow1970}
 	if !since.IsZero() {
 		w.Since = new(since.UnixMicro())
 	}

@@ -19,6 +19,7 @@ type writeOptions struct {
 	requestID string
 	quota     Quota
 	count     bool
+	allow1970 bool
 	wait      pb.Wait
 }
 
@@ -49,6 +50,12 @@ func WithRequestID(id string) WriteOption {
 // incoming edges and their count are updated later. It cannot be combined with ReturnCount.
 func ForwardOnly() WriteOption {
 	return WriteOption{optionForward, func(o *writeOptions) { o.wait = pb.Wait_FORWARD }}
+}
+
+// Allow1970 makes an edge write accept a time in 1970. Without it, such a time fails with ErrInvalid,
+// because it usually results from a wrong unit.
+func Allow1970() WriteOption {
+	return WriteOption{"Allow1970", func(o *writeOptions) { o.allow1970 = true }}
 }
 
 func applyOptions(opts []WriteOption, unsupported ...string) (writeOptions, error) {
@@ -105,6 +112,7 @@ func (c *Client) addEdge(ctx context.Context, e Edge, upsert bool, opts []WriteO
 	o, _ := applyOptions(opts) // All options are supported.
 	req := &pb.AddEdgeRequest{
 		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(), Upsert: upsert,
+		Allow1970: o.allow1970,
 	}
 	resp, err := write(ctx, c, c.graph.AddEdge, req, &req.Token)
 	if err != nil {
@@ -116,7 +124,9 @@ func (c *Client) addEdge(ctx context.Context, e Edge, upsert bool, opts []WriteO
 // ToggleEdge atomically deletes an edge if it exists, and adds it otherwise.
 func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
 	o, _ := applyOptions(opts) // All options are supported.
-	req := &pb.ToggleEdgeRequest{Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto()}
+	req := &pb.ToggleEdgeRequest{
+		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(), Allow1970: o.allow1970,
+	}
 	resp, err := write(ctx, c, c.graph.ToggleEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
@@ -130,7 +140,7 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
-	req := &pb.UpdateEdgeRequest{Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count}
+	req := &pb.UpdateEdgeRequest{Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Allow1970: o.allow1970}
 	resp, err := write(ctx, c, c.graph.UpdateEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
@@ -221,7 +231,9 @@ func (c *Client) Mutate(ctx context.Context, mutations []Mutation, opts ...Write
 	if err != nil || len(mutations) == 0 {
 		return nil, err
 	}
-	req := &pb.MutateEdgesRequest{Mutations: convert(mutations, Mutation.proto), Wait: o.wait, RequestId: o.requestID}
+	req := &pb.MutateEdgesRequest{
+		Mutations: convert(mutations, Mutation.proto), Wait: o.wait, RequestId: o.requestID, Allow1970: o.allow1970,
+	}
 	resp, err := write(ctx, c, c.graph.MutateEdges, req, &req.Token)
 	if err != nil {
 		return nil, err

@@ -90,7 +90,8 @@ func outcomeError(o counter.Outcome) error {
 	case counter.Overflow:
 		return graph.ErrOverflow
 	case counter.ExpiryInPast:
-		return graph.Invalidf("expire_at", "a future time in microseconds", "the time is in the past")
+		return graph.Invalidf("expire_at", "a future time in microseconds",
+			"the time is in the past; multiply milliseconds by 1000 and seconds by 1000000")
 	case counter.IDReused:
 		return graph.ErrRequestIDReused
 	case counter.IDTooOld:

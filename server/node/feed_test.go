@@ -116,7 +116,7 @@ func (m *feedModel) write(t *testing.T, n feedNode) {
 		if exists {
 			resp, err = n.DeleteEdge(t.Context(), &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Token: m.token})
 		} else {
-			resp, err = n.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: e, Token: m.token})
+			resp, err = n.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: e, Token: m.token, Allow1970: true})
 		}
 		return err
 	})

@@ -339,7 +339,7 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 		}
 	}
 	add := func(src, dst *pb.Vertex, time int64) error {
-		_, err := n.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: src, Type: "like", Dst: dst, Time: time}})
+		_, err := n.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: src, Type: "like", Dst: dst, Time: time}, Allow1970: true})
 		return err
 	}
 	wantError(add(userOf(""), noteOf("7"), 0), "edge.src.id: is missing")

@@ -90,7 +90,7 @@ func variantVertex(vertexType string, id int) *pb.Vertex {
 }
 
 func (m *variantModel) add(props map[string]string, edges ...variantEdge) {
-	req := new(pb.MutateEdgesRequest)
+	req := &pb.MutateEdgesRequest{Allow1970: true}
 	for _, e := range edges {
 		req.Mutations = append(req.Mutations, &pb.Mutation{
 			Op: pb.MutationOp_ADD, Type: e.edgeType, SrcId: strconv.Itoa(e.user), DstType: e.dstType, DstId: strconv.Itoa(e.dst), Time: e.time, Properties: props,
@@ -122,7 +122,7 @@ func (m *variantModel) randomList(windows bool) *pb.EdgeList {
 		l.PeerType = "comment"
 	}
 	if windows && m.rng.IntN(3) == 0 {
-		l.Window = &pb.Window{Since: proto.Int64(1 + m.rng.Int64N(2)), Until: proto.Int64(2 + m.rng.Int64N(3))}
+		l.Window = &pb.Window{Since: proto.Int64(1 + m.rng.Int64N(2)), Until: proto.Int64(2 + m.rng.Int64N(3)), Allow1970: true}
 	}
 	return l
 }

@@ -52,7 +52,7 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 // fill adds a like from each of the given number of users to each of the given number of notes.
 func (p *subgraph) fill(users, notes uint64) {
 	p.o.t.Helper()
-	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{}
+	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{Allow1970: true}
 	for i := range users * notes {
 		user, note, at := p.base+1+i/notes, p.base+1+i%notes, int64(i+1)
 		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(user), DstId: pb.FormatID(note), Time: at})

@@ -118,7 +118,7 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 		if r.Intn(2) == 0 {
 			since := int64(r.Intn(200))
 			until := since + int64(r.Intn(100))
-			w = &pb.Window{Since: &since, Until: &until}
+			w = &pb.Window{Since: &since, Until: &until, Allow1970: true}
 		}
 		return func(d *daemon, c *pb.Consistency) (string, error) {
 			resp, err := d.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(u), Type: "like", Window: w, Consistency: c})
@@ -175,7 +175,7 @@ func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 	switch r.Intn(12) {
 	case 0, 1, 2, 3, 4:
 		call = func(ctx context.Context) (interface{ GetToken() string }, error) {
-			return d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})
+			return d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Allow1970: true})
 		}
 	case 5, 6:
 		call = func(ctx context.Context) (interface{ GetToken() string }, error) {

@@ -57,7 +57,7 @@ func (r *kafkaRun) write() {
 			ms = append(ms, m)
 		}
 		r.retry(func(ctx context.Context) error {
-			resp, err := r.gateway.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms})
+			resp, err := r.gateway.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms, Allow1970: true})
 			if err == nil && len(resp.GetErrors()) > 0 {
 				err = fmt.Errorf("%v", resp.GetErrors()[0])
 			}

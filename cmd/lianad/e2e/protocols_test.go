@@ -184,7 +184,7 @@ func (v *protocolClient) stepEdge(e edgeName, api edgeAPI) error {
 		got, err = api.count(e.kind, e.note, v.tokens[dst])
 		want = countOf(v.visible().edges, e.kind, e.note)
 	default:
-		at := int64(v.rnd.Intn(1e9)) + 1
+		at := 1_700_000_000_000_000 + int64(v.rnd.Intn(1e9))
 		got, token, err = api.addEdge(e.edge(at))
 		if v.hidden[e.dst()] || v.hidden[e.src()] && !present {
 			if status.Code(err) != codes.FailedPrecondition {

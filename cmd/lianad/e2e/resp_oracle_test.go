@@ -28,7 +28,8 @@ var exclusions = []struct {
 	{"hash writes to keys that are not vertices", []string{"hincrby", "hset", "hmset", "hsetnx"}, isHashOnPlainKey, "ERR a hash key must be a vertex"},
 	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, hasUnknownMetric, "ERR unknown metric"},
 	{"expiry of a whole vertex", expireCommands, targetsVertex, "ERR expiry is not supported on the hash"},
-	{"an expiry past the year 294,246", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...), hasHugeExpiry, "ERR invalid expire time"},
+	{"an expiry past the year 9999", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...), hasHugeExpiry, "ERR invalid expire time"},
+	{"an absolute expiry in 1970", []string{"set", "getex", "expireat", "pexpireat"}, hasExpiryIn1970, "ERR invalid expire time"},
 	{"empty keys", nil, func(_ *respOracle, args []string) bool { return slices.Contains(args[1:], "") }, "ERR invalid key"},
 	{"databases 1 to 15", []string{"select"}, func(_ *respOracle, args []string) bool { return args[1] == "1" }, "ERR DB index"},
 	{"DBSIZE", []string{"dbsize"}, func(*respOracle, []string) bool { return true }, "ERR DBSIZE"},
@@ -54,7 +55,7 @@ var (
 	}
 	// No expiry falls within the test, because the two servers would not expire a key at the same
 	// instant.
-	expiryArgs = []string{"0", "-1", "100000", "1000000", "5000000", "33177117420", "33177117420000", "9223372036854775807", "9223372036854775", "-9223372036854775808", "x", ""}
+	expiryArgs = []string{"0", "-1", "100000", "1000000", "5000000", "40000000", "33177117420", "33177117420000", "9223372036854775807", "9223372036854775", "-9223372036854775808", "x", ""}
 	units      = []string{"EX", "PX", "EXAT", "PXAT", "ex", "Px"}
 )
 
@@ -419,10 +420,29 @@ func hasUnknownMetric(_ *respOracle, args []string) bool {
 	return false
 }
 
-// hasHugeExpiry reports whether an argument could overflow when converted to microseconds.
+// hasHugeExpiry reports whether an expiry argument, read in its unit, is more than 7,000 years.
 func hasHugeExpiry(_ *respOracle, args []string) bool {
-	return slices.ContainsFunc(args[2:], func(a string) bool {
-		n, err := strconv.ParseInt(a, 10, 64)
-		return err == nil && n > 9_223_372_036_854
-	})
+	return hasExpiry(args, func(seconds float64, _ bool) bool { return seconds > 7000*365*86400 })
+}
+
+func hasExpiryIn1970(_ *respOracle, args []string) bool {
+	return hasExpiry(args, func(seconds float64, absolute bool) bool { return absolute && seconds > 0 && seconds < 365*86400 })
+}
+
+// hasExpiry reports whether a command has an expiry argument that satisfies match.
+func hasExpiry(args []string, match func(seconds float64, absolute bool) bool) bool {
+	for i := 2; i < len(args); i++ {
+		unit := strings.ToLower(args[i-1])
+		if i == 2 {
+			unit = commandName(args)
+		}
+		n, err := strconv.ParseFloat(args[i], 64)
+		if strings.HasPrefix(unit, "p") {
+			n /= 1000
+		}
+		if err == nil && (strings.Contains(unit, "ex") || strings.HasPrefix(unit, "px")) && match(n, strings.HasSuffix(unit, "at")) {
+			return true
+		}
+	}
+	return false
 }

@@ -287,7 +287,7 @@ func (tc *testCluster) mutate(rng *rand.Rand, ms ...*pb.Mutation) bool {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		res, err := d.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms})
+		res, err := d.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms, Allow1970: true})
 		cancel()
 		if err == nil && len(res.GetErrors()) == 0 {
 			return true

@@ -102,7 +102,7 @@ type Increment struct {
 	// If the sum would be greater than max, the counter is left unchanged.
 	Max *int64 `protobuf:"varint,4,opt,name=max,proto3,oneof" json:"max,omitempty"`
 	// The expiration time in microseconds since the Unix epoch. It is applied only if it is not 0 and
-	// the counter has no expiration time yet.
+	// the counter has no expiration time yet. It must be in the future and before the year 10000.
 	ExpireAt int64 `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// An optional quota of the counter. It requires a positive delta.
 	Quota         *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
@@ -818,7 +818,8 @@ type SetCounterRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	Value   int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
-	// The expiration time in microseconds since the Unix epoch, or 0 for none.
+	// The expiration time in microseconds since the Unix epoch, or 0 for none. It must be in the
+	// future and before the year 10000.
 	ExpireAt int64 `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`

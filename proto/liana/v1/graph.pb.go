@@ -210,7 +210,9 @@ type AddEdgeRequest struct {
 	// An optional quota of the source vertex. It is consumed only if the edge is new.
 	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	// If the edge exists, replace its time and properties.
-	Upsert        bool `protobuf:"varint,7,opt,name=upsert,proto3" json:"upsert,omitempty"`
+	Upsert bool `protobuf:"varint,7,opt,name=upsert,proto3" json:"upsert,omitempty"`
+	// Accept an edge time in 1970. Such a time is usually in seconds or milliseconds by mistake.
+	Allow1970     bool `protobuf:"varint,8,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -290,6 +292,13 @@ func (x *AddEdgeRequest) GetQuota() *Quota {
 func (x *AddEdgeRequest) GetUpsert() bool {
 	if x != nil {
 		return x.Upsert
+	}
+	return false
+}
+
+func (x *AddEdgeRequest) GetAllow1970() bool {
+	if x != nil {
+		return x.Allow1970
 	}
 	return false
 }
@@ -538,7 +547,9 @@ type UpdateEdgeRequest struct {
 	// returns the original result and is not applied again.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
-	ReturnCount   bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	// See AddEdgeRequest.allow1970.
+	Allow1970     bool `protobuf:"varint,6,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -604,6 +615,13 @@ func (x *UpdateEdgeRequest) GetRequestId() string {
 func (x *UpdateEdgeRequest) GetReturnCount() bool {
 	if x != nil {
 		return x.ReturnCount
+	}
+	return false
+}
+
+func (x *UpdateEdgeRequest) GetAllow1970() bool {
+	if x != nil {
+		return x.Allow1970
 	}
 	return false
 }
@@ -685,7 +703,9 @@ type ToggleEdgeRequest struct {
 	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
 	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	// An optional quota of the source vertex. It is consumed only if the edge is new.
-	Quota         *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	// See AddEdgeRequest.allow1970.
+	Allow1970     bool `protobuf:"varint,7,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -760,6 +780,13 @@ func (x *ToggleEdgeRequest) GetQuota() *Quota {
 		return x.Quota
 	}
 	return nil
+}
+
+func (x *ToggleEdgeRequest) GetAllow1970() bool {
+	if x != nil {
+		return x.Allow1970
+	}
+	return false
 }
 
 type ToggleEdgeResponse struct {
@@ -1041,7 +1068,9 @@ type MutateEdgesRequest struct {
 	// The caller's previous consistency token. The token in the response covers it and this write.
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// See AddEdgeRequest.request_id. A retry must repeat the whole batch in the same order.
-	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// See AddEdgeRequest.allow1970.
+	Allow1970     bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1102,6 +1131,13 @@ func (x *MutateEdgesRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *MutateEdgesRequest) GetAllow1970() bool {
+	if x != nil {
+		return x.Allow1970
+	}
+	return false
 }
 
 type MutateEdgesResponse struct {
@@ -1175,7 +1211,9 @@ type StreamMutationsRequest struct {
 	Mutations []*Mutation `protobuf:"bytes,2,rep,name=mutations,proto3" json:"mutations,omitempty"`
 	Wait      Wait        `protobuf:"varint,3,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
-	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	// See AddEdgeRequest.allow1970.
+	Allow1970     bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1236,6 +1274,13 @@ func (x *StreamMutationsRequest) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *StreamMutationsRequest) GetAllow1970() bool {
+	if x != nil {
+		return x.Allow1970
+	}
+	return false
 }
 
 type StreamMutationsResponse struct {
@@ -2640,7 +2685,7 @@ var File_liana_v1_graph_proto protoreflect.FileDescriptor
 
 const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"\xef\x01\n" +
+	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"\x8d\x02\n" +
 	"\x0eAddEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2649,7 +2694,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x16\n" +
-	"\x06upsert\x18\a \x01(\bR\x06upsert\"\x80\x01\n" +
+	"\x06upsert\x18\a \x01(\bR\x06upsert\x12\x1c\n" +
+	"\tallow1970\x18\b \x01(\bR\tallow1970\"\x80\x01\n" +
 	"\x0fAddEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
@@ -2669,19 +2715,20 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
-	"\x06_count\"\xb3\x01\n" +
+	"\x06_count\"\xd1\x01\n" +
 	"\x11UpdateEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
-	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\"i\n" +
+	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12\x1c\n" +
+	"\tallow1970\x18\x06 \x01(\bR\tallow1970\"i\n" +
 	"\x12UpdateEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
-	"\x06_count\"\xda\x01\n" +
+	"\x06_count\"\xf8\x01\n" +
 	"\x11ToggleEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2689,7 +2736,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
-	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\"g\n" +
+	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x1c\n" +
+	"\tallow1970\x18\a \x01(\bR\tallow1970\"g\n" +
 	"\x12ToggleEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
@@ -2716,22 +2764,24 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\x9f\x01\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xbd\x01\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"\x8b\x01\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1c\n" +
+	"\tallow1970\x18\x05 \x01(\bR\tallow1970\"\x8b\x01\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\xa0\x01\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xbe\x01\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x03 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\"\xab\x01\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1c\n" +
+	"\tallow1970\x18\x05 \x01(\bR\tallow1970\"\xab\x01\n" +
 	"\x17StreamMutationsResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12-\n" +
 	"\boutcomes\x18\x02 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +

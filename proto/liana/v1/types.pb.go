@@ -254,7 +254,8 @@ type Edge struct {
 	Type string  `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	Dst  *Vertex `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
 	// Microseconds since the Unix epoch. In a write, 0 selects the server's current time, and a time
-	// more than 5 minutes in the future is rejected.
+	// more than 5 minutes in the future is rejected. So is a time in 1970, unless the request sets
+	// allow1970.
 	Time int64 `protobuf:"varint,4,opt,name=time,proto3" json:"time,omitempty"`
 	// At most 1 KiB in total. Keys must not be empty.
 	Properties    map[string]string `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -382,13 +383,16 @@ func (x *Consistency) GetToken() string {
 	return ""
 }
 
-// A range of edge times, in microseconds since the Unix epoch.
+// A range of edge times, in microseconds since the Unix epoch. To catch other units, a bound must
+// be 0, the smallest or largest int64, or a time in the years 1971 to 9999.
 type Window struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The inclusive lower bound. Unbounded if unset.
 	Since *int64 `protobuf:"varint,1,opt,name=since,proto3,oneof" json:"since,omitempty"`
 	// The exclusive upper bound. Unbounded if unset.
-	Until         *int64 `protobuf:"varint,2,opt,name=until,proto3,oneof" json:"until,omitempty"`
+	Until *int64 `protobuf:"varint,2,opt,name=until,proto3,oneof" json:"until,omitempty"`
+	// Accept bounds before 1971.
+	Allow1970     bool `protobuf:"varint,3,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -435,6 +439,13 @@ func (x *Window) GetUntil() int64 {
 		return *x.Until
 	}
 	return 0
+}
+
+func (x *Window) GetAllow1970() bool {
+	if x != nil {
+		return x.Allow1970
+	}
+	return false
 }
 
 // Limits how often a write may take effect, for example 100 new likes per day. The server checks
@@ -538,10 +549,11 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"N\n" +
 	"\vConsistency\x12)\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x13.liana.v1.ReadLevelR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"R\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"p\n" +
 	"\x06Window\x12\x19\n" +
 	"\x05since\x18\x01 \x01(\x03H\x00R\x05since\x88\x01\x01\x12\x19\n" +
-	"\x05until\x18\x02 \x01(\x03H\x01R\x05until\x88\x01\x01B\b\n" +
+	"\x05until\x18\x02 \x01(\x03H\x01R\x05until\x88\x01\x01\x12\x1c\n" +
+	"\tallow1970\x18\x03 \x01(\bR\tallow1970B\b\n" +
 	"\x06_sinceB\b\n" +
 	"\x06_until\"\x86\x01\n" +
 	"\x05Quota\x12\x12\n" +

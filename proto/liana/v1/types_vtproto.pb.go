@@ -224,6 +224,16 @@ func (m *Window) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Allow1970 {
+		i--
+		if m.Allow1970 {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x18
+	}
 	if m.Until != nil {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.Until))
 		i--
@@ -371,6 +381,9 @@ func (m *Window) SizeVT() (n int) {
 	}
 	if m.Until != nil {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.Until))
+	}
+	if m.Allow1970 {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -986,6 +999,26 @@ func (m *Window) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Until = &v
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Allow1970", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Allow1970 = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -1,6 +1,9 @@
 package api
 
 import (
+	"cmp"
+	"math"
+
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -78,18 +81,20 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	return opts, nil
 }
 
-func decodeWindow(w *pb.Window) graph.Window {
-	all := graph.AllTime()
+func decodeWindow(w *pb.Window) (graph.Window, error) {
+	out := graph.AllTime()
 	if w == nil {
-		return all
+		return out, nil
 	}
-	if w.Since != nil {
-		all.Since = *w.Since
+	// The extreme values are a common way to say "unbounded", and cannot be a mistaken unit.
+	var sinceErr, untilErr error
+	if w.Since != nil && *w.Since != math.MinInt64 {
+		out.Since, sinceErr = *w.Since, graph.ValidateTimeUnit("window.since", *w.Since, w.Allow1970)
 	}
-	if w.Until != nil {
-		all.Until = *w.Until
+	if w.Until != nil && *w.Until != math.MaxInt64 {
+		out.Until, untilErr = *w.Until, graph.ValidateTimeUnit("window.until", *w.Until, w.Allow1970)
 	}
-	return all
+	return out, cmp.Or(sinceErr, untilErr)
 }
 
 func encodeOutcome(o graph.Outcome) pb.Outcome {

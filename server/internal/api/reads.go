@@ -137,7 +137,11 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 	if err != nil {
 		return nil, err
 	}
-	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), newCountBatch(list))
+	window, err := decodeWindow(req.GetWindow())
+	if err != nil {
+		return nil, err
+	}
+	counts, token, err := s.countLists(ctx, opts, window, newCountBatch(list))
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +189,11 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	if err != nil {
 		return nil, err
 	}
-	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), batch)
+	window, err := decodeWindow(req.GetWindow())
+	if err != nil {
+		return nil, err
+	}
+	counts, token, err := s.countLists(ctx, opts, window, batch)
 	if err != nil {
 		return nil, err
 	}
@@ -280,9 +288,13 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
+	window, err := decodeWindow(req.GetWindow())
+	if err != nil {
+		return nil, err
+	}
 	page, err := s.backend.ListEdges(ctx, opts, graph.ListQuery{
 		List: list.ListKey, PeerTypes: list.mergedTypes(), Order: order, PageSize: size, PageToken: req.GetPageToken(),
-		Skip: req.GetSkip(), Window: decodeWindow(req.GetWindow()),
+		Skip: req.GetSkip(), Window: window,
 	})
 	if err != nil {
 		return nil, readFields.rename(err)

@@ -61,7 +61,11 @@ func (sc schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide
 	if err != nil {
 		return query.SetSide{}, prefixField(field, err)
 	}
-	return query.SetSide{List: list.ListKey, PeerType: list.peer, Window: decodeWindow(l.GetWindow())}, nil
+	window, err := decodeWindow(l.GetWindow())
+	if err != nil {
+		return query.SetSide{}, prefixField(field, err)
+	}
+	return query.SetSide{List: list.ListKey, PeerType: list.peer, Window: window}, nil
 }
 
 // maxMemberBytes limits the encoded size of the vertices in a set operation's response, so that the
@@ -162,7 +166,10 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 }
 
 func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query.ManyQuery, err error) {
-	q = query.ManyQuery{Window: decodeWindow(req.GetWindow()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
+	q = query.ManyQuery{Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
+	if q.Window, err = decodeWindow(req.GetWindow()); err != nil {
+		return q, err
+	}
 	if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 		return q, err
 	}

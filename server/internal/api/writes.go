@@ -104,6 +104,10 @@ func (s *graphService) writeEdge(
 	if opts.GetReturnCount() && wait == graph.WaitForward {
 		return r, graph.Invalidf("return_count", "only if wait is BOTH", "with wait FORWARD, the write returns before the destination's count is updated")
 	}
+	early, ok := opts.(interface{ GetAllow1970() bool }) // A delete has no time.
+	if err := graph.ValidateTimeUnit("edge.time", e.GetTime(), ok && early.GetAllow1970()); err != nil {
+		return r, err
+	}
 	m := graph.Mutation{Op: op, Time: e.GetTime(), Quota: decodeQuota(quota), RequestID: opts.GetRequestId()}
 	if m.Props, err = graph.EncodeProps(e.GetProperties()); err != nil {
 		return r, fields.rename(err)
@@ -186,11 +190,24 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 }
 
 func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
+	if err := validateTimeUnits(req.GetMutations(), req.GetAllow1970()); err != nil {
+		return nil, err
+	}
 	b, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), req.GetRequestId())
 	if err != nil {
 		return nil, err
 	}
 	return &pb.MutateEdgesResponse{Outcomes: b.outcomes, Errors: b.errors, Token: b.token}, nil
+}
+
+func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
+	for i, m := range batch {
+		// decodeMutations has a better message for a delete with a time.
+		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil && m.GetOp() != pb.MutationOp_DELETE {
+			return prefixField(elementPath("mutations", i), err)
+		}
+	}
+	return nil
 }
 
 type batchResult struct {

@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"cmp"
 	"math"
 	"strings"
 
@@ -36,34 +37,37 @@ func (p *planner) parseExpiry(unit string, amount []byte) (at int64, errText str
 	if !ok {
 		return 0, errInteger
 	}
-	if at, ok = p.expiryTime(unit, n); n <= 0 || !ok {
+	if n <= 0 {
 		return 0, p.invalidExpiryError()
 	}
-	return at, ""
+	return p.expiryTime(unit, n)
 }
 
 func (p *planner) invalidExpiryError() string {
 	return "ERR invalid expire time in '" + p.cmd.name + "' command"
 }
 
-// expiryTime converts n, the argument of an expiry option such as EX, to Unix microseconds. ok is
-// false on overflow. The result is at least 1, because 0 means no expiry.
-func (p *planner) expiryTime(unit string, n int64) (at int64, ok bool) {
+// expiryTime converts n, the argument of an expiry option such as EX, to Unix microseconds. The
+// result is at least 1, because 0 means no expiry.
+//
+// Unlike Redis, it rejects times that result from a wrong unit. Seconds given to PEXPIREAT would
+// delete the key, and milliseconds given to EXPIREAT would keep it forever.
+func (p *planner) expiryTime(unit string, n int64) (at int64, errText string) {
 	unitMicros, fromNow := parseUnit(unit)
-	switch {
-	case n > math.MaxInt64/unitMicros, unitMicros == 1_000_000 && n < math.MinInt64/1000:
-		return 0, false
-	case n < math.MinInt64/unitMicros:
-		return 1, true
-	}
-	at = n * unitMicros
 	if fromNow {
-		if at > math.MaxInt64-p.now {
-			return 0, false
-		}
-		at += p.now
+		at = p.now
 	}
-	return max(at, 1), true
+	switch {
+	case unitMicros == 1_000_000 && n < math.MinInt64/1000:
+		return 0, p.invalidExpiryError()
+	case n < math.MinInt64/unitMicros:
+		return 1, ""
+	case n > (graph.StartOf10000-1-at)/unitMicros:
+		return 0, p.invalidExpiryError() + ": the time is after the year 9999; check its unit"
+	case !fromNow && n > 0 && n*unitMicros < graph.StartOf1971:
+		return 0, p.invalidExpiryError() + ": the time is in 1970; check its unit, or use DEL to delete the key"
+	}
+	return max(at+n*unitMicros, 1), ""
 }
 
 func planExpire(p *planner, args [][]byte)    { p.expire(args, "EX") }
@@ -78,15 +82,9 @@ func (p *planner) expire(args [][]byte, unit string) {
 	if errText == "" && !ok {
 		errText = errInteger
 	}
-	at, ok := p.expiryTime(unit, n)
-	if errText == "" && !ok {
-		errText = p.invalidExpiryError()
-	}
+	at, timeErr := p.expiryTime(unit, n)
 	k, keyErr := p.parseKey(args[1])
-	if errText == "" {
-		errText = keyErr
-	}
-	if errText != "" {
+	if errText = cmp.Or(errText, timeErr, keyErr); errText != "" {
 		p.fail(errText)
 		return
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -126,26 +128,35 @@ func ParseProperties(pairs []string) (map[string]string, error) {
 	return properties, nil
 }
 
-// ParseWindow parses --since and --until. An empty value leaves that side unbounded. The result is
-// nil if both are empty.
-func ParseWindow(since, until string, now time.Time) (*lianav1.Window, error) {
-	if since == "" && until == "" {
+// WindowFlags holds --since, --until and --allow-1970.
+type WindowFlags struct {
+	Since, Until string
+	Allow1970    bool
+}
+
+// Window returns the time range that the flags select. An empty value leaves that side unbounded.
+// The result is nil if both are empty.
+func (f WindowFlags) Window(now time.Time) (*lianav1.Window, error) {
+	if f.Since == "" && f.Until == "" {
 		return nil, nil
 	}
-	window := new(lianav1.Window)
-	if since != "" {
-		t, err := parseTime("--since", since, now)
-		if err != nil {
-			return nil, err
+	bound := func(name, text string) (*int64, error) {
+		if text == "" {
+			return nil, nil
 		}
-		window.Since = &t
+		micros, err := parseTime(name, text, now)
+		return &micros, cmp.Or(err, Reject1970(name, micros, f.Allow1970))
 	}
-	if until != "" {
-		t, err := parseTime("--until", until, now)
-		if err != nil {
-			return nil, err
-		}
-		window.Until = &t
+	since, sinceErr := bound("--since", f.Since)
+	until, untilErr := bound("--until", f.Until)
+	return &lianav1.Window{Since: since, Until: until, Allow1970: f.Allow1970}, cmp.Or(sinceErr, untilErr)
+}
+
+// Reject1970 returns a usage error if the time of the named flag is nonzero and before 1971, unless
+// allow is true. The server would reject the time too, but its error cannot name the flags.
+func Reject1970(name string, micros int64, allow bool) error {
+	if micros == 0 || micros >= graph.StartOf1971 || allow {
+		return nil
 	}
-	return window, nil
+	return Usagef("%s: %s is before 1971; check the unit, or use --allow-1970 if the time is correct", name, FormatTime(micros))
 }

@@ -78,7 +78,8 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	var in bool
-	var since, until, peerType string
+	var window cli.WindowFlags
+	var peerType string
 	cmd := &cobra.Command{
 		Use:   "count VERTEX TYPE",
 		Short: "Count the edges of a vertex, optionally within a time range",
@@ -92,7 +93,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			request := &lianav1.CountEdgesRequest{Vertex: vertex, Type: args[1], Direction: direction(in), PeerType: peerType}
-			if request.Window, err = cli.ParseWindow(since, until, time.Now()); err != nil {
+			if request.Window, err = window.Window(time.Now()); err != nil {
 				return err
 			}
 			if request.Consistency, err = flags.consistency(); err != nil {
@@ -108,7 +109,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	flags.register(cmd)
 	addDirectionFlag(cmd, &in)
 	addPeerTypeFlag(cmd, &peerType)
-	addWindowFlags(cmd, &since, &until)
+	addWindowFlags(cmd, &window)
 	return cmd
 }
 

@@ -25,14 +25,15 @@ type listFlags struct {
 	in, oldest, byID, descending, all bool
 	limit                             int64
 	skip                              uint64
-	since, until, pageToken, peerType string
+	window                            cli.WindowFlags
+	pageToken, peerType               string
 }
 
 func (f *listFlags) register(cmd *cobra.Command) {
 	f.readFlags.register(cmd)
 	addDirectionFlag(cmd, &f.in)
 	addPeerTypeFlag(cmd, &f.peerType)
-	addWindowFlags(cmd, &f.since, &f.until)
+	addWindowFlags(cmd, &f.window)
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
 	cmd.Flags().BoolVar(&f.byID, "by-id", false, "sort by the ID of the vertex at the other end of each edge instead of by time")
 	cmd.Flags().BoolVar(&f.descending, "descending", false, "with --by-id, list the largest ID first")
@@ -63,7 +64,7 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
 		Skip: f.skip, PageToken: f.pageToken, PeerType: f.peerType,
 	}
-	if request.Window, err = cli.ParseWindow(f.since, f.until, time.Now()); err != nil {
+	if request.Window, err = f.window.Window(time.Now()); err != nil {
 		return nil, err
 	}
 	request.Consistency, err = f.consistency()

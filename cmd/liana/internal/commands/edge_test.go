@@ -121,19 +121,19 @@ func TestEdgeListOrdersWindowsAndPages(t *testing.T) {
 	addLikes(f, 10)
 	f.pageCap = 3 // The server returns short pages.
 	for flags, want := range map[string]string{
-		"":                                     "10 9 8 7 6 5 4 3 2 1",
-		"--limit 4":                            "10 9 8 7",
-		"--oldest --limit 4":                   "1 2 3 4",
-		"--oldest --skip 8":                    "9 10",
-		"--by-id --limit 2":                    "1 2",
-		"--by-id --descending --limit 2":       "10 9",
-		"--since 3s --until 6s":                "5 4 3",
-		"--since 1970-01-01T00:00:09Z":         "10 9",
-		"--limit 2147483647":                   "10 9 8 7 6 5 4 3 2 1",
-		"--all --skip 7":                       "3 2 1",
-		"--all --skip 2":                       "8 7 6 5 4 3 2 1",
-		"--page-token 8":                       "2 1",
-		"--limit 9223372036854775807 --oldest": "1 2 3 4 5 6 7 8 9 10",
+		"":                                   "10 9 8 7 6 5 4 3 2 1",
+		"--limit 4":                          "10 9 8 7",
+		"--oldest --limit 4":                 "1 2 3 4",
+		"--oldest --skip 8":                  "9 10",
+		"--by-id --limit 2":                  "1 2",
+		"--by-id --descending --limit 2":     "10 9",
+		"--since 3s --until 6s --allow-1970": "5 4 3",
+		"--since 1970-01-01T00:00:09Z --allow-1970": "10 9",
+		"--limit 2147483647":                        "10 9 8 7 6 5 4 3 2 1",
+		"--all --skip 7":                            "3 2 1",
+		"--all --skip 2":                            "8 7 6 5 4 3 2 1",
+		"--page-token 8":                            "2 1",
+		"--limit 9223372036854775807 --oldest":      "1 2 3 4 5 6 7 8 9 10",
 	} {
 		args := append(strings.Fields("edge list user:1 like "+flags), "--addr", addr)
 		if got := dstIDs(runJSON(t, new(lianav1.ListEdgesResponse), args...).Edges); got != want {

@@ -17,7 +17,7 @@ import (
 type edgeWrite struct {
 	waitFlag         waitFlag
 	token, requestID string
-	count            bool
+	count, allow1970 bool
 	time             string
 	properties       []string
 	quota            cli.QuotaFlag
@@ -39,6 +39,7 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 func (w *edgeWrite) registerContent(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&w.time, "time", "", "timestamp to store with the edge (default: the server's current time)")
 	cmd.Flags().StringArrayVar(&w.properties, "prop", nil, "property as name=value; may be repeated")
+	addAllow1970Flag(&w.allow1970, cmd)
 }
 
 func (w *edgeWrite) registerQuota(cmd *cobra.Command) {
@@ -57,6 +58,9 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 		if w.edge.Time, err = cli.ParseEdgeTime("--time", w.time, time.Now()); err != nil {
 			return err
 		}
+	}
+	if err := cli.Reject1970("--time", w.edge.Time, w.allow1970); err != nil {
+		return err
 	}
 	if w.edge.Properties, err = cli.ParseProperties(w.properties); err != nil {
 		return err
@@ -100,7 +104,7 @@ func newEdgeAddCommand(env *cli.Env) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().AddEdge(cmd.Context(), &lianav1.AddEdgeRequest{
 				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
-				Quota: w.quota.Quota, Upsert: upsert,
+				Quota: w.quota.Quota, Upsert: upsert, Allow1970: w.allow1970,
 			})
 			if err != nil {
 				return err
@@ -128,7 +132,7 @@ func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana edge update user:42 like note:7 --time now --prop device=tablet`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().UpdateEdge(cmd.Context(), &lianav1.UpdateEdgeRequest{
-				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
+				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count, Allow1970: w.allow1970,
 			})
 			if err != nil {
 				return err
@@ -174,6 +178,7 @@ exists afterward. --time, --prop and --quota apply only if the edge is added.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().ToggleEdge(cmd.Context(), &lianav1.ToggleEdgeRequest{
 				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count, Quota: w.quota.Quota,
+				Allow1970: w.allow1970,
 			})
 			if err != nil {
 				return err

@@ -63,9 +63,14 @@ func addPeerTypeFlag(cmd *cobra.Command, peerType *string) {
 	cmd.Flags().StringVar(peerType, "peer-type", "", "include only edges that connect to a vertex of this type, such as comment (default: all types)")
 }
 
-func addWindowFlags(cmd *cobra.Command, since, until *string) {
-	cmd.Flags().StringVar(since, "since", "", "include only edges with this timestamp or a later one")
-	cmd.Flags().StringVar(until, "until", "", "include only edges with a timestamp before this time")
+func addWindowFlags(cmd *cobra.Command, f *cli.WindowFlags) {
+	cmd.Flags().StringVar(&f.Since, "since", "", "include only edges with this timestamp or a later one")
+	cmd.Flags().StringVar(&f.Until, "until", "", "include only edges with a timestamp before this time")
+	addAllow1970Flag(&f.Allow1970, cmd)
+}
+
+func addAllow1970Flag(allow *bool, cmd *cobra.Command) {
+	cmd.Flags().BoolVar(allow, "allow-1970", false, "accept times before 1971, which usually result from a wrong unit")
 }
 
 func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {

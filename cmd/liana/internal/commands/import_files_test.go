@@ -129,8 +129,8 @@ edges:
 		from("import", "counters", export("counters", format))
 	}
 	for _, id := range []string{"NULL", `\N`, "#a", "user:7", " a,\"b\"\r\n\t|"} {
-		from("edge", "add", "user:"+id, "like", "comment:"+id, "--time", "1970-01-02", "--prop", "p="+id, "--prop", "empty=")
-		from("edge", "add", "user:"+id, "like", "note:0", "--time", "1970-01-02")
+		from("edge", "add", "user:"+id, "like", "comment:"+id, "--time", "1970-01-02", "--allow-1970", "--prop", "p="+id, "--prop", "empty=")
+		from("edge", "add", "user:"+id, "like", "note:0", "--time", "1970-01-02", "--allow-1970")
 		from("counter", "set", "user:"+id, "visits", "0")
 		from("counter", "set", "--key", id, "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	}

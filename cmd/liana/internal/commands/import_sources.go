@@ -16,10 +16,6 @@ func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
 		"file that contains the password of the source database (default: the password in $"+migrate.PasswordEnv+")")
 }
 
-func addAllow1970Flag(allow *bool, cmd *cobra.Command) {
-	cmd.Flags().BoolVar(allow, "allow-1970", false, "write the edges even if their times are in 1970, which usually means a wrong unit")
-}
-
 func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")

@@ -19,8 +19,9 @@ import (
 // setFlags are the flags of commands that combine two edge lists.
 type setFlags struct {
 	readFlags
-	since, until, pageToken, peerType string
-	limit, maxEdges                   int32
+	window              cli.WindowFlags
+	pageToken, peerType string
+	limit, maxEdges     int32
 }
 
 func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
@@ -30,8 +31,9 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "maximum number of edges to scan, up to 1000000 (default 100000)")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
 	if window {
-		cmd.Flags().StringVar(&f.since, "since", "", "from the second list, use only edges at this time or later")
-		cmd.Flags().StringVar(&f.until, "until", "", "from the second list, use only edges before this time")
+		cmd.Flags().StringVar(&f.window.Since, "since", "", "from the second list, use only edges at this time or later")
+		cmd.Flags().StringVar(&f.window.Until, "until", "", "from the second list, use only edges before this time")
+		addAllow1970Flag(&f.window.Allow1970, cmd)
 	}
 }
 
@@ -147,7 +149,7 @@ func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, consistenc
 	consistency, err = f.consistency()
 	if err = cmp.Or(errA, errB, err); err == nil {
 		a.PeerType, b.PeerType = f.peerType, f.peerType
-		b.Window, err = cli.ParseWindow(f.since, f.until, time.Now())
+		b.Window, err = f.window.Window(time.Now())
 	}
 	return a, b, consistency, err
 }
@@ -202,7 +204,7 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	if req.Type, req.Direction, err = parseListKind(args[last]); err != nil {
 		return err
 	}
-	if req.Window, err = cli.ParseWindow(flags.since, flags.until, time.Now()); err != nil {
+	if req.Window, err = flags.window.Window(time.Now()); err != nil {
 		return err
 	}
 	if req.Consistency, err = flags.consistency(); err != nil {

@@ -18,7 +18,7 @@ type traverseFlags struct {
 	readFlags
 	peerTypes              []string
 	oldest                 bool
-	since, until           string
+	window                 cli.WindowFlags
 	depth, limit, maxEdges int32
 }
 
@@ -47,7 +47,7 @@ If a step reaches several vertex types, the next step continues from those that 
 		},
 	}
 	flags.register(cmd)
-	addWindowFlags(cmd, &flags.since, &flags.until)
+	addWindowFlags(cmd, &flags.window)
 	cmd.Flags().StringSliceVar(&flags.peerTypes, "peer-type", nil,
 		"comma-separated vertex types to visit, one per step, such as user,comment; an empty entry allows any type")
 	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "follow each vertex's oldest edges first (default: newest first)")
@@ -63,7 +63,7 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 		return nil, err
 	}
 	r := &lianav1.TraverseRequest{Start: start, Depth: f.depth, Limit: f.limit, MaxEdges: f.maxEdges}
-	window, err := cli.ParseWindow(f.since, f.until, time.Now())
+	window, err := f.window.Window(time.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -51,11 +51,11 @@ func (f *fakeServer) Union(_ context.Context, r *lianav1.UnionRequest) (*lianav1
 func TestQueryCommandsBuildRequests(t *testing.T) {
 	f, addr := startFake(t)
 	for _, c := range []struct{ line, name, want, shown string }{
-		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us --token x", "traverse",
-			`start:{type:"user" id:"42"} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
+		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us --allow-1970 --token x", "traverse",
+			`start:{type:"user" id:"42"} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5 allow1970:true}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5 allow1970:true} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
 			"user:8"},
-		{"intersect user:42 follow note:7 like:in --limit 5 --until 9us --page-token p", "intersect",
-			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9}} page_size:5 page_token:"p"`,
+		{"intersect user:42 follow note:7 like:in --limit 5 --until 9us --allow-1970 --page-token p", "intersect",
+			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9 allow1970:true}} page_size:5 page_token:"p"`,
 			"1970-01-01T00:00:01Z"},
 		{"intersect user:42 follow note:7 note:9 like:in --linearizable", "intersect",
 			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} vertices:{type:"note" id:"7"} vertices:{type:"note" id:"9"} type:"like" direction:IN consistency:{level:LINEARIZABLE}`,

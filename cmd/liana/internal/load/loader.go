@@ -239,7 +239,8 @@ func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait) {
 	if s.broken || len(b.Mutations) == 0 {
 		return
 	}
-	err := s.stream.Send(&lianav1.StreamMutationsRequest{Sequence: sequence, Mutations: b.Mutations, Wait: wait})
+	// The source has checked the unit of its times, and may date rows without a time to 1970.
+	err := s.stream.Send(&lianav1.StreamMutationsRequest{Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true})
 	s.broken = err != nil
 }
 

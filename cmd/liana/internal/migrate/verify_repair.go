@@ -64,7 +64,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	}
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
-		if _, err := v.target.Graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: part}); err != nil {
+		if _, err := v.target.Graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: part, Allow1970: true}); err != nil {
 			return err
 		}
 	}

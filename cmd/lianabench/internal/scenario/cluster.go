@@ -184,7 +184,7 @@ func (r *clusterScenario) writeToAllShards(
 		wg.Go(func() {
 			session, err := c.SessionAt(ctx, gateway)
 			if err == nil {
-				_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: int64(note)})
+				_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: 1_700_000_000_000_000 + int64(note)})
 			}
 			errs[i] = err
 		})
