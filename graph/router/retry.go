@@ -33,14 +33,14 @@ func newRetrier(timeout time.Duration) retrier {
 	}}
 }
 
-// next sleeps before a retry and reports whether the retry should be made. One retry is allowed even after
-// r.deadline, because the first attempt may have used up the time waiting for a former leader.
+// next sleeps before a retry and reports whether the retry should be made. The first retry does not sleep,
+// because it usually follows a referral to the leader. It is allowed even after r.deadline, because the
+// first attempt may have used up the time waiting for a former leader.
 func (r *retrier) next(ctx context.Context) bool {
-	if r.attempt > 0 && time.Now().After(r.deadline) {
-		return false
+	if r.attempt++; r.attempt == 1 {
+		return ctx.Err() == nil
 	}
-	r.attempt++
-	return wait.Sleep(ctx, r.delay.NextBackOff()) == nil
+	return !time.Now().After(r.deadline) && wait.Sleep(ctx, r.delay.NextBackOff()) == nil
 }
 
 // readAttemptTimeout limits a read on one node, which may be stalled or partitioned.

@@ -230,17 +230,27 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	// A view that tx acquired earlier for another slot may be too old for this slot. If so, replace it.
 	if v == nil || v.Position < required.Pos || len(required.Incoming) > 0 {
 		tx.releaseView(id)
-		timeout := r.tokenWaitTimeout
-		if mayWait := required.Pos > 0 || len(required.Incoming) > 0; mayWait && group != nil && !group.HasLeader() {
-			timeout = 0 // The replica cannot catch up, so the router should try another one.
-		}
-		if v, err = rep.Views.AcquireAt(ctx, timeout, required); err != nil {
+		if v, err = r.acquireView(ctx, rep, required); err != nil {
 			return nil, err
 		}
 		tx.views = append(tx.views, heldView{View: v})
 		tx.viewIndex[id] = uint16(len(tx.views))
 	}
 	return v, nil
+}
+
+// acquireView returns a view of the replica that has the required changes. Only the leader waits for
+// them. A follower refers the read to the leader instead, because the followers of an idle shard learn
+// of a commit tens of milliseconds late, which is much longer than a round trip.
+func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required view.Freshness) (*view.View, error) {
+	if required.Pos == 0 && len(required.Incoming) == 0 || rep.Views.IsLeader() {
+		return rep.Views.AcquireAt(ctx, r.tokenWaitTimeout, required)
+	}
+	v, err := rep.Views.AcquireAt(ctx, 0, required)
+	if group := rep.Group(); errors.Is(err, graph.ErrNotFresh) && group != nil && group.HasLeader() {
+		err = r.replicas.WithLeaderHint(rep.ID, fmt.Errorf("%w: %w", err, kv.ErrNotLeader))
+	}
+	return v, err
 }
 
 // reachFloor ensures that the replica is fresh enough for each token's Floor(slot), an upper bound

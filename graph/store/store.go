@@ -56,7 +56,7 @@ type Config struct {
 	// fall a second behind during a bulk load.
 	MaxBacklogBytes int
 	MaxBacklogAge   time.Duration
-	// TokenWaitTimeout is how long a read waits for a replica to catch up to the read's token. The default is 2 s.
+	// TokenWaitTimeout is how long a read waits for the leader to reach the read's token. The default is 2 s.
 	TokenWaitTimeout time.Duration
 	// MaxStaleness is how far a follower may lag and serve MinimizeLatency reads. The default is 1 s.
 	MaxStaleness time.Duration

@@ -45,7 +45,7 @@ type feedNode struct {
 	counters pb.CountersClient
 }
 
-func startFeedNode(t *testing.T, configure func(*node.Config)) feedNode {
+func startFeedNode(t testing.TB, configure func(*node.Config)) feedNode {
 	cfg := testConfig(t)
 	configure(&cfg)
 	if cfg.Cluster.Join == "" {
@@ -64,7 +64,7 @@ func startFeedNode(t *testing.T, configure func(*node.Config)) feedNode {
 }
 
 // untilSuccess repeats call while nodes start, leaders move or caches fill.
-func untilSuccess(t *testing.T, call func() error) {
+func untilSuccess(t testing.TB, call func() error) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
 	for err := call(); err != nil; err = call() {

@@ -16,13 +16,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func testContext(t *testing.T) context.Context {
+func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-func testConfig(t *testing.T) node.Config {
+func testConfig(t testing.TB) node.Config {
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.DataDir = t.TempDir()
@@ -31,7 +31,7 @@ func testConfig(t *testing.T) node.Config {
 	return cfg
 }
 
-func startNode(t *testing.T, cfg node.Config) *node.Node {
+func startNode(t testing.TB, cfg node.Config) *node.Node {
 	t.Helper()
 	n, err := node.Start(testContext(t), cfg)
 	if err != nil {
@@ -41,7 +41,7 @@ func startNode(t *testing.T, cfg node.Config) *node.Node {
 	return n
 }
 
-func closeNode(t *testing.T, n *node.Node) {
+func closeNode(t testing.TB, n *node.Node) {
 	t.Helper()
 	if err := n.Close(); err != nil {
 		t.Errorf("Close: %v", err)

@@ -40,6 +40,10 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 	if v != nil || err != nil {
 		return v, err
 	}
+	if maxWait == 0 {
+		return nil, fmt.Errorf("shard %d: the replica has not reached change log position %d: %w",
+			p.shard, f.Pos, graph.ErrNotFresh)
+	}
 	ctx, step := calltrace.Start(ctx, "wait for position")
 	defer step.End()
 	timeout := time.NewTimer(maxWait)

@@ -1,0 +1,124 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+)
+
+// startReplicatedNodes returns three ready nodes that each have a replica of every shard.
+func startReplicatedNodes(t testing.TB, configure func(*node.Config)) []feedNode {
+	nodes := []feedNode{startFeedNode(t, func(c *node.Config) { configure(c); c.Cluster.Replication = 3 })}
+	for range 2 {
+		join := nodes[0].Info().PeerAddr
+		nodes = append(nodes, startFeedNode(t, func(c *node.Config) { configure(c); c.Cluster.Join = join }))
+	}
+	for _, n := range nodes {
+		if err := n.WaitReady(testContext(t)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return nodes
+}
+
+func randomLike() *pb.Edge {
+	return &pb.Edge{Src: userOf(pb.FormatID(rand.Uint64N(1 << 60))), Type: "like", Dst: noteOf(pb.FormatID(rand.Uint64N(1 << 60)))}
+}
+
+// wantOneLike returns an error unless the note has exactly one like.
+func (n feedNode) wantOneLike(ctx context.Context, note *pb.Vertex, c *pb.Consistency) error {
+	resp, err := n.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note, Type: "liked_by", Consistency: c})
+	if err == nil && resp.Count != 1 {
+		return fmt.Errorf("%v has %d likes, want 1", note, resp.Count)
+	}
+	return err
+}
+
+// waitCounter counts the log lines of calls that waited for a replica to reach their token.
+type waitCounter struct{ calls, waits atomic.Int64 }
+
+func (c *waitCounter) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "slow call") {
+		c.calls.Add(1)
+		if strings.Contains(string(line), "wait for position") {
+			c.waits.Add(1)
+		}
+	}
+	return len(line), nil
+}
+
+// The followers of an idle shard learn of a commit tens of milliseconds after the leader.
+func TestReadAfterWriteDoesNotWaitForAFollower(t *testing.T) {
+	var counter waitCounter
+	nodes := startReplicatedNodes(t, func(c *node.Config) {
+		c.SlowCallThreshold, c.Host.Logger = time.Nanosecond, slog.New(slog.NewTextHandler(&counter, nil))
+	})
+	untilSuccess(t, func() error { // A read may wait on a former leader while leaders move.
+		counter.calls.Store(0)
+		counter.waits.Store(0)
+		for i := range 30 {
+			like := randomLike()
+			resp, err := nodes[i%3].AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: like, ReturnCount: i%2 == 0})
+			if err != nil {
+				return err
+			}
+			if i%2 == 0 && resp.GetCount() != 1 {
+				return errors.New("the write returned no count")
+			}
+			if err := nodes[i/2%3].wantOneLike(t.Context(), like.Dst, &pb.Consistency{Token: resp.Token}); err != nil {
+				return err
+			}
+		}
+		if calls, waits := counter.calls.Load(), counter.waits.Load(); calls < 60 || waits > 0 {
+			return fmt.Errorf("%d of %d calls waited for a replica, want 0 of 60", waits, calls)
+		}
+		return nil
+	})
+}
+
+// BenchmarkIdleCluster reports the median latency of a like, and of the read that follows it, on three
+// nodes that receive ten likes per second. Run it with -benchtime 100x.
+func BenchmarkIdleCluster(b *testing.B) {
+	nodes := startReplicatedNodes(b, func(c *node.Config) { c.Host.Logger = slog.New(slog.DiscardHandler) })
+	time.Sleep(10 * time.Second) // The leaders spread over the nodes.
+	samples := map[string][]time.Duration{}
+	measure := func(name string, call func() error) {
+		start := time.Now()
+		if err := call(); err != nil {
+			b.Fatal(err)
+		}
+		samples[name] = append(samples[name], time.Since(start))
+	}
+	for b.Loop() {
+		n := nodes[rand.IntN(len(nodes))]
+		for _, c := range []struct{ write, read string }{
+			{"like", "token-read"}, {"like", "linearizable-read"}, {"counted-like", "token-read-after-count"},
+		} {
+			time.Sleep(100 * time.Millisecond)
+			like, consistency := randomLike(), &pb.Consistency{}
+			measure(c.write, func() error {
+				resp, err := n.AddEdge(b.Context(), &pb.AddEdgeRequest{Edge: like, ReturnCount: c.write == "counted-like"})
+				consistency.Token = resp.GetToken()
+				return err
+			})
+			if c.read == "linearizable-read" {
+				consistency = &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
+			}
+			measure(c.read, func() error { return n.wantOneLike(b.Context(), like.Dst, consistency) })
+		}
+	}
+	for name, times := range samples {
+		slices.Sort(times)
+		b.ReportMetric(times[len(times)/2].Seconds()*1000, name+"-ms")
+	}
+}
