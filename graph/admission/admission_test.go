@@ -153,9 +153,10 @@ func TestPacerDoesNotDelayOccasionalRejections(t *testing.T) {
 
 func TestSlotOfAStalledHolderIsTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const slotLease = time.Second
 		s, start := NewSlots(1), time.Now()
-		stalled, _ := s.Acquire(t.Context())
-		release, err := s.Acquire(t.Context())
+		stalled, _ := s.Acquire(t.Context(), slotLease)
+		release, err := s.Acquire(t.Context(), slotLease)
 		if err != nil || time.Since(start) != slotLease {
 			t.Fatalf("%v after %v", err, time.Since(start))
 		}
@@ -163,7 +164,7 @@ func TestSlotOfAStalledHolderIsTakenBack(t *testing.T) {
 		stalled()
 		ctx, cancel := context.WithTimeout(t.Context(), slotLease/2)
 		defer cancel()
-		if _, err := s.Acquire(ctx); err == nil {
+		if _, err := s.Acquire(ctx, slotLease); err == nil {
 			t.Error("the late release freed the slot of the next holder")
 		}
 	})

@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -40,6 +41,14 @@ const (
 	DefaultTraverseEdges = 1_000_000
 )
 
+const (
+	// CheapEdges is the number of edges that a query may read before admission control throttles it.
+	CheapEdges = 4096
+	// maxEmitted limits the vertices in one call to emit. They fit in a gRPC message even with the
+	// longest IDs, and take only milliseconds to encode.
+	maxEmitted = 1000
+)
+
 // Reached is a vertex found by a traversal, with its minimum depth and its predecessor.
 type Reached struct {
 	Vertex graph.Vertex
@@ -76,7 +85,7 @@ type TraverseResult struct {
 }
 
 // Traverse runs a breadth-first search. It passes each vertex other than the start to emit once, in
-// order of depth. It stops if ctx ends or emit returns an error.
+// order of depth and at most 1,000 at a time. It stops if ctx ends or emit returns an error.
 func Traverse(
 	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q TraverseQuery, emit func([]Reached) error,
 ) (TraverseResult, error) {
@@ -193,6 +202,9 @@ func (w *traversal) planRound(order graph.Order, queue []listCursor) (n int, rea
 	// Read up to four edges for each vertex that the result still has room for, because some edges
 	// lead to vertices that were already visited.
 	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(minRoundEdges, 4*(w.q.Limit-w.reached)))
+	if w.edges < CheapEdges { // The traversal may not be throttled yet, so this round must be cheap.
+		budget = min(budget, max(CheapEdges, minRunEdges*len(queue)))
+	}
 	perList := min(maxRunEdges, max(minRunEdges, budget/len(queue)))
 	for n < len(queue) && n < graph.MaxBatch && budget > 0 {
 		s := &queue[n]
@@ -224,7 +236,7 @@ func (w *traversal) processRound(
 			}
 			if w.reached == w.q.Limit {
 				w.stop(VertexLimit, depth, len(requested)-i+len(queue))
-				return nil, w.emitIfAny(batch)
+				return nil, w.emitAll(batch)
 			}
 			w.seen[x] = struct{}{}
 			w.frontier = append(w.frontier, x)
@@ -244,14 +256,16 @@ func (w *traversal) processRound(
 		}
 		queue = append(queue, s)
 	}
-	return queue, w.emitIfAny(batch)
+	return queue, w.emitAll(batch)
 }
 
-func (w *traversal) emitIfAny(batch []Reached) error {
-	if len(batch) == 0 {
-		return nil
+func (w *traversal) emitAll(batch []Reached) error {
+	for part := range slices.Chunk(batch, maxEmitted) {
+		if err := w.emit(part); err != nil {
+			return err
+		}
 	}
-	return w.emit(batch)
+	return nil
 }
 
 func (w *traversal) recordTruncation(by LimitKind, depth, vertices int) {

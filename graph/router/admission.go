@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"runtime"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
@@ -19,10 +20,13 @@ const (
 	smallWriteBurst = 1 << 10
 	batchWriteBurst = 16 << 10
 
-	// cheapQueryCost is how many edges a query may read before it must acquire the query semaphore.
-	cheapQueryCost = 4096
 	// openListCost is the cost of opening one list, as an equivalent number of edges read.
 	openListCost = 16
+	// readLease and emitLease limit how long a query holds the query semaphore to read lists and to send
+	// one message of results. A query that takes longer is most likely waiting for another node or for
+	// its client.
+	readLease = time.Second
+	emitLease = 25 * time.Millisecond
 )
 
 // routerAdmission is the admission control for the requests that enter the cluster at one node.
@@ -72,7 +76,7 @@ func (r *Router) AdmissionStats() (small, batch admission.Stats) {
 }
 
 // throttledLister wraps the Lister of one traversal or set query, to limit how many expensive
-// queries run at once. After the query's cost exceeds cheapQueryCost, each read first acquires the
+// queries run at once. After the query's cost exceeds query.CheapEdges, each read first acquires the
 // query semaphore. The semaphore is held until the next read, so that processing the results is
 // throttled too. The query must call yield when it ends.
 type throttledLister struct {
@@ -94,10 +98,11 @@ func (t *throttledLister) yield() {
 	}
 }
 
-func (t *throttledLister) startRound(ctx context.Context, cost int) (err error) {
+// startStep adds cost to the query. If the query is expensive, startStep then waits for its next turn.
+func (t *throttledLister) startStep(ctx context.Context, cost int, lease time.Duration) (err error) {
 	t.yield()
-	if t.cost += cost; t.cost > cheapQueryCost {
-		t.release, err = t.slots.Acquire(ctx)
+	if t.cost += cost; t.cost > query.CheapEdges {
+		t.release, err = t.slots.Acquire(ctx, lease)
 	}
 	return err
 }
@@ -105,7 +110,7 @@ func (t *throttledLister) startRound(ctx context.Context, cost int) (err error) 
 func (t *throttledLister) ReadLists(
 	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
 ) (string, error) {
-	if err := t.startRound(ctx, len(reads)*openListCost); err != nil {
+	if err := t.startStep(ctx, len(reads)*openListCost, readLease); err != nil {
 		return "", err
 	}
 	token, err := t.Lister.ReadLists(ctx, ro, reads, runs)
@@ -118,7 +123,7 @@ func (t *throttledLister) ReadLists(
 func (t *throttledLister) FindPeers(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
 ) (string, error) {
-	if err := t.startRound(ctx, len(lists)*(openListCost+len(peers))); err != nil {
+	if err := t.startStep(ctx, len(lists)*(openListCost+len(peers)), readLease); err != nil {
 		return "", err
 	}
 	return t.Lister.FindPeers(ctx, ro, lists, peers, found)

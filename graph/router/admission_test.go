@@ -104,6 +104,48 @@ func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
 	}
 }
 
+// A traversal that finds many vertices in few rounds must not bypass the semaphore, and a client that
+// stops reading must not keep it.
+func TestLargeTraversalResultsNeedASlot(t *testing.T) {
+	r := storetest.NewNode(t, true, nil).Router()
+	follow, _ := r.Meta().Schema().EdgeType("follow")
+	const fanOut, degree = 20, 500
+	var ms []graph.Mutation
+	for i := range uint64(fanOut) {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow.ID, Src: 1, Dst: 2 + i})
+		for j := range uint64(degree - 1) {
+			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow.ID, Src: 2 + i, Dst: 100 + i*degree + j})
+		}
+	}
+	_, _, err := r.Mutate(t.Context(), ms, graph.WaitForward)
+	graphtest.Must(t, err)
+	q := query.TraverseQuery{
+		Start: graph.Vertex{Type: follow.From, ID: 1}, Steps: []query.Step{{Type: follow.ID, Window: graph.AllTime()}}, Depth: 2,
+	}
+	emitted := 0
+	count := func(rs []query.Reached) error { emitted += len(rs); return nil }
+
+	r.SetQuerySlots(1)
+	_, err = r.Traverse(t.Context(), graph.ReadOptions{}, q, func(rs []query.Reached) error {
+		if rs[0].Depth == 1 || emitted > 0 {
+			return nil
+		}
+		_, err := r.Traverse(t.Context(), graph.ReadOptions{}, q, count) // The outer traversal is stalled.
+		return err
+	})
+	if err != nil || emitted != len(ms) {
+		t.Fatalf("next to a stalled traversal: %d vertices and error %v, want %d vertices", emitted, err, len(ms))
+	}
+
+	r.SetQuerySlots(0)
+	emitted = 0
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	if _, err = r.Traverse(ctx, graph.ReadOptions{}, q, count); !errors.Is(err, context.DeadlineExceeded) || emitted > query.CheapEdges {
+		t.Errorf("without a free slot: %d vertices and error %v, want the traversal to wait", emitted, err)
+	}
+}
+
 // Validation must be cheap, because it runs even for writes that admission control then rejects.
 func TestValidationDoesNotAllocatePerItem(t *testing.T) {
 	g := graph.NewMetadata(0, nil, nil, time.Now)

@@ -35,7 +35,10 @@ func (r *Router) Traverse(
 	lists := r.admission.throttle(r)
 	defer lists.yield()
 	return query.Traverse(ctx, r.meta, lists, ro, q, func(rs []query.Reached) error {
-		lists.yield() // Release the query semaphore, because a slow client can block emit.
+		// Encoding the results costs more than finding them, so it is throttled too.
+		if err := lists.startStep(ctx, 0, emitLease); err != nil {
+			return err
+		}
 		return emit(rs)
 	})
 }

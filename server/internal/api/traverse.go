@@ -11,15 +11,11 @@ import (
 )
 
 type traverser interface {
-	// Traverse calls emit from one goroutine, in order of depth.
+	// Traverse calls emit from one goroutine, in order of depth. The vertices of one call fit in a message.
 	Traverse(
 		ctx context.Context, opts graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error,
 	) (query.TraverseResult, error)
 }
-
-// traverseMessageVertices limits the vertices in a TraverseResponse. The message stays well below
-// gRPC's 4 MiB limit even with the longest type names.
-const traverseMessageVertices = 2000
 
 func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStreamingServer[pb.TraverseResponse]) error {
 	opts, err := decodeConsistency(req.GetConsistency())
@@ -40,19 +36,12 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 		return err
 	}
 	end, err := s.backend.Traverse(ctx, opts, q, func(rs []query.Reached) error {
-		for len(rs) > 0 {
-			k := min(len(rs), traverseMessageVertices)
-			enc := s.ids.encoder(sc, 2*k)
-			resp := &pb.TraverseResponse{Vertices: enc.encodeReached(rs[:k])}
-			if err := enc.flush(ctx); err != nil {
-				return err
-			}
-			if err := stream.Send(resp); err != nil {
-				return err
-			}
-			rs = rs[k:]
+		enc := s.ids.encoder(sc, 2*len(rs))
+		resp := &pb.TraverseResponse{Vertices: enc.encodeReached(rs)}
+		if err := enc.flush(ctx); err != nil {
+			return err
 		}
-		return nil
+		return stream.Send(resp)
 	})
 	if err != nil {
 		return readFields.rename(err)

@@ -101,7 +101,8 @@ func (c *Conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string,
 		return nil, status.Errorf(codes.Unimplemented, "%s is not a server-streaming method", method)
 	}
 	return &clientSide{
-		conn: c, streamMethod: s, ctx: ctx, responses: make(chan any), started: make(chan struct{}), done: make(chan struct{}),
+		conn: c, streamMethod: s, ctx: ctx, responses: make(chan any), consumed: make(chan struct{}, 1),
+		started: make(chan struct{}), done: make(chan struct{}),
 	}, nil
 }
 
@@ -111,7 +112,9 @@ type clientSide struct {
 	streamMethod
 	ctx       context.Context
 	request   any
-	responses chan any // unbuffered, for backpressure
+	responses chan any      // unbuffered, for backpressure
+	holding   bool          // whether the last call to RecvMsg returned a response
+	consumed  chan struct{} // signaled when the caller is done with that response
 	startOnce sync.Once
 	started   chan struct{} // closed at the first response or header
 	done      chan struct{} // closed after err is set
@@ -151,8 +154,16 @@ func (c *clientSide) Header() (metadata.MD, error) {
 }
 
 func (c *clientSide) RecvMsg(m any) error {
+	if c.holding {
+		c.holding = false
+		select {
+		case c.consumed <- struct{}{}:
+		default: // The handler was canceled and has not received the previous signal.
+		}
+	}
 	select {
 	case response := <-c.responses:
+		c.holding = true
 		return shallowCopy(m, response)
 	case <-c.done:
 		if c.err != nil {
@@ -181,10 +192,17 @@ func (s *serverSide) RecvMsg(m any) error {
 	return shallowCopy(m, s.call.request)
 }
 
+// SendMsg returns when the caller asks for the next message. As with gRPC, the time to encode a message is
+// therefore spent within SendMsg, where the handler's admission control covers it.
 func (s *serverSide) SendMsg(m any) error {
 	s.start()
 	select {
 	case s.call.responses <- m:
+	case <-s.call.ctx.Done():
+		return s.call.ctx.Err()
+	}
+	select {
+	case <-s.call.consumed:
 		return nil
 	case <-s.call.ctx.Done():
 		return s.call.ctx.Err()

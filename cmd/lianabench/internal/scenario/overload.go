@@ -31,6 +31,7 @@ type overloadPlan struct {
 	writers                    []int
 	retries                    []string
 	batch, traversers          int
+	users, degree              int
 	deadline, warmup, duration time.Duration
 }
 
@@ -68,6 +69,8 @@ with a deadline of one second. The default run takes about four minutes.`,
 		"retry policies to test, comma-separated: backoff (wait as long as the server requests), immediate")
 	f.IntVar(&plan.batch, "batch", 500, "likes per call")
 	f.IntVar(&plan.traversers, "traversers", 192, "number of concurrent graph traversals in the final benchmark phase (0 skips that phase)")
+	f.IntVar(&plan.users, "users", 2000, "number of users and of notes that are loaded before each phase")
+	f.IntVar(&plan.degree, "degree", 40, "likes per user in the traversal phase")
 	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "timeout for each write request")
 	f.DurationVar(&plan.warmup, "warmup", 6*time.Second, "warm-up time before each benchmark phase is measured")
 	f.DurationVar(&plan.duration, "duration", 20*time.Second, "how long to measure each benchmark phase")
@@ -75,7 +78,7 @@ with a deadline of one second. The default run takes about four minutes.`,
 }
 
 func (p *overloadPlan) validate(c *harness.Config) error {
-	const maxCallers, maxBatch = 100_000, 10_000
+	const maxCallers, maxBatch, maxLikes = 100_000, 10_000, 10_000_000
 	unknownRetry := func(r string) bool { return r != retryBackoff && r != retryImmediate }
 	switch {
 	case c.Liana.Addr != "":
@@ -90,6 +93,8 @@ func (p *overloadPlan) validate(c *harness.Config) error {
 		return fmt.Errorf("--batch: %d is out of range (allowed: 1 to %d)", p.batch, maxBatch)
 	case p.traversers < 0 || p.traversers > maxCallers:
 		return fmt.Errorf("--traversers: %d is out of range (allowed: 0 to %d)", p.traversers, maxCallers)
+	case p.users < 1 || p.degree < 1 || p.users > maxLikes/p.degree:
+		return fmt.Errorf("--users and --degree must be positive, with a product of at most %d", maxLikes)
 	case p.deadline <= 0 || p.duration <= 0 || p.warmup < 0:
 		return errors.New("--deadline and --duration must be positive, and --warmup must not be negative")
 	}

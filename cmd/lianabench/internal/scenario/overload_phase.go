@@ -25,10 +25,6 @@ const (
 	// overloadVertices is both the number of users and the number of notes. Writers pick a user and a
 	// note uniformly at random.
 	overloadVertices = 1_000_000
-	// seedUsers is the number of users loaded before a phase. User i likes note i, and point reads
-	// look up those likes. In a traversal phase, each user has traversalDegree likes.
-	seedUsers       = 2000
-	traversalDegree = 40
 
 	pointReadInterval = 10 * time.Millisecond
 	pointReadDeadline = time.Second
@@ -76,6 +72,8 @@ func (p *overloadPhase) run(ctx context.Context) (err error) {
 	return nil
 }
 
+// seed loads the initial likes. User i likes note i, and point reads look up those likes. In a traversal
+// phase, each user also likes random notes.
 func (p *overloadPhase) seed(ctx context.Context) error {
 	session, err := p.cluster.Session(ctx)
 	if err != nil {
@@ -83,10 +81,10 @@ func (p *overloadPhase) seed(ctx context.Context) error {
 	}
 	rng := rand.New(rand.NewPCG(p.h.Config.Seed, 0))
 	var edges []workload.Edge
-	for user := range seedUsers {
+	for user := range p.plan.users {
 		edges = append(edges, workload.Edge{Src: p.ids.ID(user), Dst: p.ids.ID(user)})
-		for i := 1; p.traversers > 0 && i < traversalDegree; i++ {
-			edges = append(edges, workload.Edge{Src: p.ids.ID(user), Dst: p.ids.ID(rng.IntN(seedUsers))})
+		for i := 1; p.traversers > 0 && i < p.plan.degree; i++ {
+			edges = append(edges, workload.Edge{Src: p.ids.ID(user), Dst: p.ids.ID(rng.IntN(p.plan.users))})
 		}
 	}
 	for batch := range slices.Chunk(edges, 5000) {
@@ -146,7 +144,7 @@ func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callReco
 
 func (p *overloadPhase) traverse(ctx context.Context, rng *rand.Rand, rec *callRecorder) {
 	for ctx.Err() == nil {
-		user := p.ids.ID(rng.IntN(seedUsers))
+		user := p.ids.ID(rng.IntN(p.plan.users))
 		p.callWithRetries(ctx, rec, traversalDeadline, func(ctx context.Context) error { return p.cluster.Traverse(ctx, user) })
 	}
 }
@@ -187,7 +185,7 @@ func (p *overloadPhase) readPoint(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	id, exists := p.ids.ID(i%seedUsers), []bool{false}
+	id, exists := p.ids.ID(i%p.plan.users), []bool{false}
 	if err := session.HasEdges(ctx, id, []uint64{id}, exists); err != nil {
 		return fmt.Errorf("point read: %w", err)
 	}
