@@ -332,7 +332,17 @@ func (r *cacheScenario) cacheStats(ctx context.Context, s *harness.System) (map[
 	if !ok {
 		return nil, fmt.Errorf("%s does not report cache stats", s.Name())
 	}
-	return provider.CacheStats(ctx)
+	stats, err := provider.CacheStats(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// A missing counter would be reported as zero reads.
+	for _, name := range []string{"redis hits_total", "redis misses_total", "reader hits_total", "reader storage_reads_total"} {
+		if _, ok := stats[name]; !ok {
+			return nil, fmt.Errorf("%s does not report the cache statistic %q", s.Name(), name)
+		}
+	}
+	return stats, nil
 }
 
 // measureRedisOutage compares the read latency of a gateway whose Redis server is suspended with

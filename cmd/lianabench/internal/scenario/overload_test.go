@@ -28,10 +28,7 @@ func TestOverloadSharesOfPeak(t *testing.T) {
 // This is a smoke test by default. With LIANA_LONG, it also checks that the cluster withstands
 // overload.
 func TestOverloadCommand(t *testing.T) {
-	binary := os.Getenv("LIANAD")
-	if testing.Short() || binary == "" {
-		t.Skip("needs a cluster, and a server binary in LIANAD")
-	}
+	binary := lianadBinary(t)
 	args := []string{"overload", "--lianad", binary}
 	if os.Getenv("LIANA_LONG") == "" {
 		r := runCommand(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "0", "--warmup", "0s",

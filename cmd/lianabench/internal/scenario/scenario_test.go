@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,7 +20,34 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
+		_ = os.RemoveAll(lianadDir)
+		os.Exit(code)
+	}))
+}
+
+// lianadDir is the temporary directory of buildLianad, or empty.
+var lianadDir string
+
+// buildLianad returns the path of a lianad binary. The tests share it, because linking takes seconds.
+var buildLianad = sync.OnceValues(func() (path string, err error) {
+	if lianadDir, err = os.MkdirTemp("", "lianad"); err != nil {
+		return "", err
+	}
+	return testenv.BuildCommand(lianadDir, "lianad")
+})
+
+// lianadBinary marks the test as an integration test and returns the path of a lianad binary.
+func lianadBinary(t *testing.T) string {
+	t.Helper()
+	testenv.Integration(t)
+	path, err := buildLianad()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
 
 // runCommand runs lianabench with args and returns the report. It checks that no files are left.
 func runCommand(t *testing.T, args ...string) *report.Report {
@@ -234,10 +262,7 @@ func TestProbesRejectIncorrectResults(t *testing.T) {
 func TestCacheRunsAllSteps(t *testing.T) {
 	requireRedis(t)
 	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "dense", Seed: 1,
-		Liana: target.LianaOptions{Binary: os.Getenv("LIANAD"), Shards: 4, Conns: 2, API: target.APIMutate}}
-	if cfg.Liana.Binary == "" {
-		t.Skip("set LIANAD to the path of a lianad binary")
-	}
+		Liana: target.LianaOptions{Binary: lianadBinary(t), Shards: 4, Conns: 2, API: target.APIMutate}}
 	ids, err := cfg.Validate()
 	if err != nil {
 		t.Fatal(err)
@@ -257,16 +282,17 @@ func TestCacheRunsAllSteps(t *testing.T) {
 	}
 	clientReads, backendReads := r.Metrics[0].Value.Median, r.Metrics[1].Value.Median+r.Metrics[2].Value.Median
 	outageRatio, saved := r.Metrics[3].Value.Median, r.Metrics[9].Value.Median
-	if min(clientReads, backendReads, outageRatio, saved) <= 0 {
+	if min(clientReads, outageRatio, saved) <= 0 {
 		t.Errorf("metrics = %+v, want positive values", r.Metrics)
+	}
+	// The gateway keeps the note in memory for longer than this run, so it may read nothing from the backends.
+	if backendReads < 0 || backendReads >= clientReads {
+		t.Errorf("the hot note caused %v backend reads for %v client reads, want fewer", backendReads, clientReads)
 	}
 }
 
 func TestSuiteRunsAllSteps(t *testing.T) {
-	binary := os.Getenv("LIANAD")
-	if binary == "" {
-		t.Skip("set LIANAD to the path of a lianad binary")
-	}
+	binary := lianadBinary(t)
 	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "scattered", Seed: 1,
 		Liana: target.LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: target.APIMutate}}
 	ids, err := cfg.Validate()
@@ -316,10 +342,7 @@ func decodeCompleteReport(t *testing.T, data []byte) *report.Report {
 }
 
 func TestFeedMixWithUUIDs(t *testing.T) {
-	binary := os.Getenv("LIANAD")
-	if binary == "" {
-		t.Skip("set LIANAD to the path of a lianad binary")
-	}
+	binary := lianadBinary(t)
 	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary, "--request-ids", "--callers", "2",
 		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--users", "200", "--notes", "1000")
 	if cell := r.Loads[0].Cells[0]; cell.Rate.Median == 0 {

@@ -9,10 +9,7 @@ import (
 // ten minutes while another watcher is stalled. Server memory must stay bounded, p99 lag must stay
 // within a second, and the stalled watcher must be disconnected with a resume token.
 func TestWatchCommand(t *testing.T) {
-	binary := os.Getenv("LIANAD")
-	if binary == "" {
-		t.Skip("set LIANAD to the path of a lianad binary")
-	}
+	binary := lianadBinary(t)
 	args := []string{"watch", "--rounds", "1", "--lianad", binary}
 	if os.Getenv("LIANA_LONG") == "" {
 		r := runCommand(t, append(args, "--watchers", "5", "--stalled", "0", "--rate", "500", "--duration", "1s")...)

@@ -71,9 +71,10 @@ func TestLianaWithUUIDsConforms(t *testing.T) {
 }
 
 func TestLianadConforms(t *testing.T) {
-	binary := os.Getenv("LIANAD")
-	if binary == "" {
-		t.Skip("set LIANAD to the path of a lianad binary")
+	testenv.Integration(t)
+	binary, err := testenv.BuildCommand(t.TempDir(), "lianad")
+	if err != nil {
+		t.Fatal(err)
 	}
 	s := startServer(t, "liana", Options{Liana: LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: APIStream}})
 	testConformance(t, s, capabilities{lists: true, out: true})
