@@ -17,18 +17,15 @@ PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -build
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 
-# Packages are tested from the lowest layer up. cmd/lianad/e2e starts first because its tests take the
-# longest. cmd/arch only reads the sources, so it does not need the race detector.
+# Packages are tested from the lowest layer up. cmd/arch only reads the sources, so it does not need
+# the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
-GO_FILES   = $$(find $(LAYERS) proto docs -name node_modules -prune -o -name '*.go' -print)
-TEST_PKGS  = $$(go list ./cmd/lianad/e2e $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
+GO_FILES   = $$(find $(LAYERS) proto docs .ci -name node_modules -prune -o -name '*.go' -print)
+RACE_PKGS  = $$(go list $(LAYERS:%=./%/...) | grep -v -e /cmd/arch$$ -e /cmd/lianad/e2e$$)
 
-# These black-box tests take minutes with the race detector, so only test-long enables it for them.
-SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete|TutorialSurvivesNodeFailure)$$
-# This test checks a real 5-second deadline, which a server built with the race detector may miss.
-SYSTEM_TESTS := $(SYSTEM_TESTS)|^TestClientSurvivesNodeFailure$$
-# These tests start whole deployments by following the guides.
-SYSTEM_TESTS := $(SYSTEM_TESTS)|^Test(HelmChartRuns.*|ComposeFileRunsACluster|MigrationGuideEndToEnd)$$
+# The black-box tests take many minutes with the race detector, so only test-long enables it for them.
+# They are the tests in cmd/lianad/e2e and these tests of the CLI.
+CLI_SYSTEM_TESTS := ^Test(RatingsSurviveRestoreAndCrashes|MigrationGuideEndToEnd)$$
 
 # These simulations use one goroutine, so the race detector only slows them down. `make test` runs
 # them in full, and test-long also runs them with the race detector.
@@ -42,6 +39,7 @@ PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
 # These variables can be set on the command line.
 DATA_DIR    ?= ./liana-data
 RUN_FLAGS   ?=
+GOTEST      ?= go test
 TEST_FLAGS  ?=
 FUZZTIME    ?= 60s
 BENCH_FLAGS ?=
@@ -102,7 +100,7 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(PLAIN) go test -short -vet=off -p 3 $(TEST_FLAGS) ./...
+	$(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./...
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
@@ -111,22 +109,23 @@ test-integration: ## Run all tests, adding the race detector, real servers and a
 
 .PHONY: test-race
 test-race:
-	$(RACE) go test -race -vet=off -p 2 -timeout 1h -skip '$(SYSTEM_TESTS)|$(SIMULATIONS)' $(TEST_FLAGS) $(TEST_PKGS)
+	$(RACE) $(GOTEST) -race -vet=off -p 2 -timeout 1h -skip '$(CLI_SYSTEM_TESTS)|$(SIMULATIONS)' $(TEST_FLAGS) $(RACE_PKGS)
 
 .PHONY: test-system
-test-system: ## Run the whole-system test and the other long black-box tests (LIANA_SEED, LIANA_SOAK)
-	$(PLAIN) go test -vet=off -p 1 -count 1 -timeout 3h -run '$(SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/lianad/e2e ./cmd/liana/internal/commands
+test-system: ## Run the whole-system test and the other black-box tests (LIANA_SEED, LIANA_SOAK)
+	$(PLAIN) $(GOTEST) -vet=off -tags invariants -count 1 -timeout 3h $(TEST_FLAGS) ./cmd/lianad/e2e
+	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -run '$(CLI_SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/liana/internal/commands
 
 .PHONY: test-long
-test-long: build ## Run the long tests, then each fuzz target for FUZZTIME
+test-long: ## Run the long tests, then each fuzz target for FUZZTIME
 	@.ci/deps
-	LIANA_LONG=1 LIANAD=$(CURDIR)/bin/lianad $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(TEST_PKGS)
+	LIANA_LONG=1 $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(RACE_PKGS) ./cmd/lianad/e2e
 	.ci/fuzz $(FUZZTIME)
 
 .PHONY: tour
 tour: build ## Run the commands in the README and the guides
 	@.ci/deps
-	LIANA_TOUR=1 $(PLAIN) go test -count 1 -run TestTours $(TEST_FLAGS) ./cmd/arch
+	LIANA_TOUR=1 $(PLAIN) $(GOTEST) -count 1 -run TestTours $(TEST_FLAGS) ./cmd/arch
 
 ##@ Speed
 

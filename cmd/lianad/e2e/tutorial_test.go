@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
@@ -103,11 +104,27 @@ type movieRating struct {
 	time               int64 // Unix microseconds
 }
 
-// readMovieRatings returns MovieTweetings 100k (MIT license) in time order.
+// generateMovieRatings returns ratings with a skewed distribution, in time order. A user rates a movie
+// at most once, and user 1 has a rating.
+func generateMovieRatings() (ratings []movieRating) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	users, movies := rand.NewZipf(rng, 1.1, 100, 4000), rand.NewZipf(rng, 1.2, 8, 4000)
+	start, rated := time.Date(2013, 3, 1, 0, 0, 0, 0, time.UTC).UnixMicro(), map[[2]int]bool{}
+	for pair := [2]int{1, 1}; len(ratings) < 20_000; pair = [2]int{1 + int(users.Uint64()), 1 + int(movies.Uint64())} {
+		if !rated[pair] {
+			rated[pair] = true
+			ratings = append(ratings, movieRating{pair[0], pair[1], rng.IntN(11), start + int64(len(ratings))*1e6})
+		}
+	}
+	return ratings
+}
+
+// readMovieRatings returns MovieTweetings 100k (MIT license) in time order, or generated ratings if
+// LIANA_RATINGS is not set.
 func readMovieRatings(t *testing.T) (ratings []movieRating) {
 	path := os.Getenv("LIANA_RATINGS")
 	if path == "" {
-		t.Skip("set LIANA_RATINGS to the ratings.dat file of MovieTweetings 100k")
+		return generateMovieRatings()
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {

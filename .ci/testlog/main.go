@@ -1,0 +1,160 @@
+// Command testlog makes CI fail if a test never runs.
+//
+//	testlog run LOG ARGS...     runs "go test ARGS..." and appends the result of each test to LOG
+//	testlog check LOG ALLOWED   fails if a test was only ever skipped and is not listed in ALLOWED
+//
+// CI runs the tests in several steps, and a test that one step skips often runs in another. Only the
+// combined results show which tests never ran.
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path"
+	"slices"
+	"strings"
+)
+
+const module = "github.com/lianadb/liana/"
+
+// event is a line of "go test -json". See "go doc cmd/test2json".
+type event struct {
+	Action, Package, Test, Output string
+	Elapsed                       float64
+}
+
+func (e event) name() string { return strings.TrimPrefix(e.Package, module) + "." + e.Test }
+
+func main() {
+	err := errors.New("usage: testlog run LOG ARGS... | testlog check LOG ALLOWED")
+	switch args := os.Args[1:]; {
+	case len(args) >= 2 && args[0] == "run":
+		err = run(args[1], args[2:])
+	case len(args) == 3 && args[0] == "check":
+		err = check(args[1], args[2])
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "testlog:", err)
+		os.Exit(1)
+	}
+}
+
+func run(logPath string, args []string) error {
+	log, err := os.OpenFile(logPath, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command("go", append([]string{"test", "-json"}, args...)...)
+	cmd.Stderr = os.Stderr
+	events, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	err = report(events, json.NewEncoder(log))
+	_, _ = io.Copy(io.Discard, events) // After an error, go test must still be able to finish.
+	return errors.Join(err, cmd.Wait(), log.Close())
+}
+
+// report prints what "go test" prints without -v, and writes the result of each test to log.
+func report(events io.Reader, log *json.Encoder) error {
+	output := map[string]map[string][]string{} // of the running tests, by package and test
+	for decoder := json.NewDecoder(events); decoder.More(); {
+		var e event
+		if err := decoder.Decode(&e); err != nil {
+			return err
+		}
+		if output[e.Package] == nil {
+			output[e.Package] = map[string][]string{}
+		}
+		running, done := output[e.Package], e.Action == "pass" || e.Action == "fail" || e.Action == "skip"
+		switch {
+		case e.Test == "" && e.Action == "fail": // A panic or timeout leaves tests without a result.
+			for _, test := range slices.Sorted(maps.Keys(running)) {
+				fmt.Print(strings.Join(running[test], ""))
+			}
+		case e.Test == "" && e.Output != "PASS\n":
+			fmt.Print(e.Output)
+		case e.Test != "" && e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
+			running[e.Test] = append(running[e.Test], e.Output)
+		case e.Test != "" && done:
+			if e.Action == "fail" {
+				fmt.Print(strings.Join(running[e.Test], ""))
+			} else if e.Action == "skip" {
+				e.Output = strings.Join(running[e.Test], "")
+			}
+			delete(running, e.Test)
+			if err := log.Encode(e); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func check(logPath, allowedPath string) error {
+	allowed, err := readPatterns(allowedPath)
+	if err != nil {
+		return err
+	}
+	log, err := os.Open(logPath)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	ran, skipped := map[string]bool{}, map[string]string{}
+	for decoder := json.NewDecoder(log); decoder.More(); {
+		var e event
+		if err := decoder.Decode(&e); err != nil {
+			return err
+		}
+		if e.Action == "skip" {
+			skipped[e.name()] = e.Output
+		} else {
+			ran[e.name()] = true
+		}
+	}
+	unexpected := 0
+	for _, name := range slices.Sorted(maps.Keys(skipped)) {
+		switch {
+		case ran[name]:
+		case slices.ContainsFunc(allowed, func(pattern string) bool { ok, _ := path.Match(pattern, name); return ok }):
+			fmt.Println("skipped:", name)
+		default:
+			fmt.Printf("NEVER RAN: %s\n%s", name, skipped[name])
+			unexpected++
+		}
+	}
+	if unexpected > 0 {
+		return fmt.Errorf("%d tests never ran; make them run, or list them with a reason in %s", unexpected, allowedPath)
+	}
+	if len(ran) == 0 {
+		return fmt.Errorf("%s has no test results", logPath)
+	}
+	fmt.Println(len(ran), "tests and subtests ran")
+	return nil
+}
+
+// readPatterns returns the lines of a file that are neither empty nor comments.
+func readPatterns(name string) (patterns []string, err error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	lines := bufio.NewScanner(f)
+	for lines.Scan() {
+		if line := strings.TrimSpace(lines.Text()); line != "" && !strings.HasPrefix(line, "#") {
+			patterns = append(patterns, line)
+		}
+	}
+	return patterns, lines.Err()
+}
