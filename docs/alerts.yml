@@ -80,6 +80,13 @@ groups:
         annotations:
           summary: '{{ $value }} nodes do not respond on their peer port.'
           description: 'Run liana status for details.'
+      - alert: LianaLinkBroken
+        expr: 'liana_health_problems{condition="link_broken"} > 0'
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot connect to {{ $value }} nodes and uses indirect paths.'
+          description: 'Run liana status to list the links. Check the firewalls and routes between those nodes.'
       - alert: LianaUnderReplicated
         expr: 'max by (job) (liana_health_problems{condition="under_replicated"}) > 0'
         for: 10m

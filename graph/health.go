@@ -15,6 +15,8 @@ type ReplicaHealth struct {
 	NotServing error
 	// Failed is true if the error in NotServing will not resolve by itself.
 	Failed bool
+	// LostLeader is true if NotServing is set only because the replica lost its leader a few seconds ago.
+	LostLeader bool
 	// SlowDisk describes the problem if the disk is slow or stalled, and is empty otherwise.
 	SlowDisk string
 	// Stuck describes a queue of updates that this replica is failing to deliver to another shard, or

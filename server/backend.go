@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/internal/diskspace"
@@ -67,6 +68,8 @@ type Attachment struct {
 	SinkPeers func() map[string]pb.SinkClient
 	// ActivityPeers, if non-nil, returns clients for the other nodes by node ID.
 	ActivityPeers func() map[string]pb.ActivityClient
+	// BrokenLinks, if non-nil, returns the nodes that this node reaches only indirectly.
+	BrokenLinks func() []health.BrokenLink
 	// Admission decides which writes Backend accepts under overload. It may be nil.
 	Admission Admission
 	// Metrics are additional collectors for /metrics.

@@ -14,6 +14,9 @@ func (a *Attachment) NodeHealth() health.Node {
 		free, level := a.Disk.State()
 		n.DiskLow, n.DiskFree = level != diskspace.OK, free
 	}
+	if a.BrokenLinks != nil {
+		n.BrokenLinks = a.BrokenLinks()
+	}
 	if a.Sink != nil {
 		n.HasSink, n.Sinks = true, a.Sink.Health()
 	}

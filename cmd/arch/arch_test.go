@@ -147,7 +147,7 @@ var layers = []layer{
 	{"server/peer", []string{
 		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/check", "graph/router",
 		"graph/snapshot", "kv", "kv/backup", "kv/counter", "kv/shard", "proto/liana/v1", "proto/peer/v1",
-		"graph/callmux", "graph/protocodec", "server/internal/connlimit",
+		"graph/callmux", "graph/protocodec", "kv/wire", "server/internal/connlimit",
 	}},
 	{"server/cluster/internal/clusterbackup", []string{
 		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/peer",

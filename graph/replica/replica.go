@@ -14,6 +14,7 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/state"
@@ -31,6 +32,8 @@ type Replica struct {
 
 	group  atomic.Pointer[shard.Shard]
 	joined bool // whether the replica was started to join an existing shard or a split child
+	// lastServing is when a health check last found the replica serving, or nil if none has.
+	lastServing atomic.Pointer[time.Time]
 }
 
 // Group returns the Raft group, or nil if it has not started yet.

@@ -104,13 +104,25 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 			state, err := r.state()
 			out = append(out, graph.ReplicaHealth{
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
-				BulkLoad: r.describeBulkLoad(),
+				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
 		}
 	}
 	return out
+}
+
+// failoverTime is how long a replica may need to find a leader again after a node or a link has failed.
+const failoverTime = 10 * time.Second
+
+// lostLeaderRecently records the replica's state and returns graph.ReplicaHealth.LostLeader.
+func (r *Replica) lostLeaderRecently(state string) bool {
+	if state == stateServing {
+		r.lastServing.Store(new(time.Now()))
+	}
+	last := r.lastServing.Load()
+	return state == stateNoLeader && last != nil && time.Since(*last) < failoverTime
 }
 
 // describeBulkLoad returns graph.ReplicaHealth.BulkLoad. Followers report nothing, because they may

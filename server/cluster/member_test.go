@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -33,10 +32,8 @@ func memberWithPeers(t *testing.T, mp *catalog.Map, others ...peer.Services) *Me
 		t.Cleanup(p.Stop)
 		addrs[s.NodeID] = p.Addr()
 	}
-	pool := peer.NewPool(func(node string) string { return addrs[node] }, func(ctx context.Context, addr string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", addr)
-	}, nil)
-	t.Cleanup(func() { _ = pool.Close() })
+	pool := peer.NewPool(peer.PoolConfig{Address: func(node string) string { return addrs[node] }})
+	t.Cleanup(pool.Close)
 	return New(Config{Self: catalog.RegisterNode{ID: "self"}, Pool: pool, Maps: catalog.NewMapCache(mp)})
 }
 

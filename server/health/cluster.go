@@ -33,6 +33,14 @@ type Group struct {
 // leader that has lost its majority does not step down immediately.
 func (g Group) hasQuorum() bool { return g.HasLeader && 2*g.Available > g.Voters }
 
+// reachesMajority reports whether most voters of a data shard responded, so that they can elect a leader.
+// c may be nil.
+func (c *Cluster) reachesMajority(shard uint32) bool {
+	return c != nil && slices.ContainsFunc(c.Groups, func(g Group) bool {
+		return g.Shard != nil && *g.Shard == shard && 2*g.Available > g.Voters
+	})
+}
+
 // Unavailable reports whether all data shards are known to lack a quorum. c may be nil.
 func (c *Cluster) Unavailable() bool {
 	return c != nil && !slices.ContainsFunc(c.Groups, func(g Group) bool { return g.Shard != nil && g.hasQuorum() })

@@ -7,7 +7,8 @@
 //
 // A node can be ready while the cluster is unhealthy. Some conditions, such as low disk space, can
 // affect all nodes at once while reads still work. They must not affect readiness, or the load
-// balancer would remove every node.
+// balancer would remove every node. For the same reason, a node stays ready during a failover as long
+// as it reaches a majority of the shard's voters.
 //
 // A new Condition needs an alert in docs/alerts.yml and a row in docs/troubleshooting.md.
 package health
@@ -49,6 +50,7 @@ const (
 	SinkResumeRequired Condition = "sink_resume_required"
 	Unconfirmed        Condition = "unconfirmed"
 	NodeUnreachable    Condition = "node_unreachable"
+	LinkBroken         Condition = "link_broken"
 	UnderReplicated    Condition = "under_replicated"
 	DiskSlow           Condition = "disk_slow"
 	SinkLagging        Condition = "sink_lagging"
@@ -60,7 +62,7 @@ const (
 func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, Unconfirmed,
-		NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad,
+		NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad,
 	}
 }
 
@@ -70,7 +72,7 @@ func (c Condition) State() State {
 	switch c {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped:
 		return Unhealthy
-	case NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad:
+	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown
@@ -84,6 +86,7 @@ type Problem struct {
 	Message   string  // one line that names the shard but not the node
 
 	blocksReadiness bool
+	lostLeader      bool // see graph.ReplicaHealth.LostLeader
 }
 
 // Report is the health of a cluster as seen by one node.
@@ -100,7 +103,8 @@ type Report struct {
 // cluster is nil if there is no recent poll, in which case the report is never Healthy.
 func Evaluate(self Node, cluster *Cluster) Report {
 	r := Report{Problems: self.Problems(), self: self.ID}
-	if i := slices.IndexFunc(r.Problems, func(p Problem) bool { return p.blocksReadiness }); i >= 0 {
+	blocks := func(p Problem) bool { return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard)) }
+	if i := slices.IndexFunc(r.Problems, blocks); i >= 0 {
 		r.NotReady = errors.New(r.Problems[i].Message)
 	} else if len(self.Replicas) == 0 && cluster.Unavailable() {
 		r.NotReady = errors.New("no shard has a quorum that this node can reach")

@@ -37,6 +37,15 @@ func TestEvaluate(t *testing.T) {
 		{"no leader", func(n *Node, c *Cluster) {
 			n.NotServing, n.Replicas[0].NotServing, c.Groups[0].HasLeader = cause, cause, false
 		}, Unhealthy, false, "[no_quorum]"},
+		{"failover", func(n *Node, c *Cluster) {
+			n.NotServing, n.Replicas[0] = cause, graph.ReplicaHealth{NotServing: cause, LostLeader: true}
+			c.Groups[0].HasLeader, c.Groups[0].Available = false, 2
+		}, Unhealthy, true, "[no_quorum]"},
+		{"just isolated", func(n *Node, c *Cluster) {
+			n.NotServing, n.Replicas[0] = cause, graph.ReplicaHealth{NotServing: cause, LostLeader: true}
+			c.Groups[0].HasLeader, c.Groups[0].Available = false, 1
+		}, Unhealthy, false, "[no_quorum]"},
+		{"broken link", func(n *Node, _ *Cluster) { n.BrokenLinks = []BrokenLink{{Node: "b"}} }, Degraded, true, "[link_broken]"},
 		{"leader without majority", func(_ *Node, c *Cluster) { c.Groups[1].Available = 1 }, Unhealthy, true, "[no_quorum]"},
 		{"catalog without leader", func(_ *Node, c *Cluster) { c.Groups[2].HasLeader = false }, Unhealthy, true, "[no_quorum]"},
 		{"gateway in partial outage", func(n *Node, c *Cluster) { n.Replicas, c.Groups[0].HasLeader = nil, false }, Unhealthy, true, "[no_quorum]"},

@@ -23,6 +23,24 @@ type Node struct {
 	// HasSink is true if the node is configured to publish changes.
 	HasSink bool
 	Sinks   []Sink
+	// BrokenLinks lists the nodes that this node cannot dial but still reaches in another way.
+	BrokenLinks []BrokenLink
+}
+
+// BrokenLink describes a node whose peer port cannot be dialed.
+type BrokenLink struct {
+	Node, Addr string
+	// Relay is the ID of the node that forwards the traffic. It is empty if Node opens the connections.
+	Relay string
+}
+
+// String describes the link and its workaround. It abbreviates node IDs.
+func (l BrokenLink) String() string {
+	workaround := "using connections that it opens"
+	if l.Relay != "" {
+		workaround = fmt.Sprintf("relaying through node %.8s", l.Relay)
+	}
+	return fmt.Sprintf("cannot connect to node %.8s at %s; %s", l.Node, l.Addr, workaround)
 }
 
 // maxMessageBytes limits Problem.Message, so that a report on thousands of shards fits in a gRPC message.
@@ -47,6 +65,7 @@ func (n Node) Problems() []Problem {
 			add(ReplicaFailed, &r.Shard, true, r.NotServing)
 		case r.NotServing != nil:
 			add(NotServing, &r.Shard, true, r.NotServing)
+			out[len(out)-1].lostLeader = r.LostLeader
 		}
 		explained = explained || r.NotServing != nil
 		if r.Stuck != nil {
@@ -73,6 +92,9 @@ func (n Node) Problems() []Problem {
 	}
 	if n.DiskLow {
 		add(DiskLow, nil, false, fmt.Sprintf("writes are rejected because only %d bytes are free (see disk.reserve_bytes)", n.DiskFree))
+	}
+	for _, l := range n.BrokenLinks {
+		add(LinkBroken, nil, false, l)
 	}
 	for _, s := range n.Sinks {
 		if c, message := s.problem(); c != "" {

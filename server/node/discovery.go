@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -51,14 +52,11 @@ func newDiscovery(self catalog.RegisterNode, seeds []string, host Host, certs *a
 		seeds: slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
 		dial:  func(addr string) (*peer.Client, error) { return peer.DialClient(addr, host.Dial, certs.ClientConfig) },
 	}
-	d.pool = peer.NewPool(d.resolve, host.Dial, certs.ClientConfig)
+	d.pool = peer.NewPool(peer.PoolConfig{
+		Address: d.resolve, Dial: host.Dial, TLS: certs.ClientConfig,
+		Self: func() string { return d.self.ID }, Relays: d.relays, Log: log,
+	})
 	return d
-}
-
-func (d *discovery) close() {
-	if err := d.pool.Close(); err != nil {
-		d.log.Debug("failed to close peer connections", "error", err)
-	}
 }
 
 // loadMap loads the cluster map saved on disk, checks that the map allows this node to run, and
@@ -111,6 +109,28 @@ func (d *discovery) resolve(nodeID string) string {
 		return o.actual
 	}
 	return n.PeerAddr
+}
+
+// relays returns the nodes that may relay connections to target. Gateways are excluded, because they come
+// and go without being drained.
+func (d *discovery) relays(target string) (ids []string) {
+	for _, n := range d.maps.Map().Nodes {
+		switch {
+		case n.ID == target && n.State == catalog.Removed:
+			return nil
+		case n.ID != target && n.ID != d.self.ID && n.Storage && n.State != catalog.Removed:
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// brokenLinks returns the nodes that this node reaches only indirectly.
+func (d *discovery) brokenLinks() (links []health.BrokenLink) {
+	for _, l := range d.pool.BrokenLinks() {
+		links = append(links, health.BrokenLink{Node: l.Node, Addr: l.Addr, Relay: l.Path.Relay})
+	}
+	return links
 }
 
 // probeSeeds repeatedly looks up which node is at each seed address, until the cluster map has this

@@ -197,7 +197,7 @@ func (n *Node) closeComponents() error {
 		n.peerPort.Stop()
 	}
 	if n.discovery != nil {
-		n.discovery.close()
+		n.discovery.pool.Close()
 	}
 	if n.reclaimer != nil {
 		n.reclaimer.Close()

@@ -260,6 +260,7 @@ func (n *Node) attachment() server.Attachment {
 		Loader:        n.graph.Loader,
 		Dictionary:    n.router.Dictionary(),
 		Admission:     n.router,
+		BrokenLinks:   n.discovery.brokenLinks,
 	}
 	if n.cache != nil {
 		a.Cache = &n.cache.admin
@@ -288,6 +289,6 @@ func (n *Node) servePeers(a server.Attachment) {
 	n.peerPort.Serve(peer.Services{
 		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), MaxReads: n.cfg.Limits.MaxCalls,
 		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
-		Activity: n.server.Activity(), Sink: n.server.Sink(), Tracer: n.server.Tracer(),
+		Activity: n.server.Activity(), Sink: n.server.Sink(), Tracer: n.server.Tracer(), Pool: n.discovery.pool,
 	})
 }

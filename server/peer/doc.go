@@ -17,4 +17,32 @@
 //
 // Each Client probes its node on a separate connection and fails calls when the node stops responding.
 // A per-call timeout could not distinguish a paused node from a long queue.
+//
+// # Broken links
+//
+// Raft, the router, the outboxes and the leader balancer all assume that a node is either reachable from
+// every other node or from none. A Pool maintains that assumption below them, by choosing one of three
+// paths for all of its connections to a node:
+//
+//   - Direct: this node dials the other one.
+//   - Reverse: the other node dials this one on request, and the two ends then swap roles. This covers
+//     a blocked port and a node that cannot dial out. The requests travel on a control connection, which
+//     every node keeps open to every other.
+//   - Relayed: a third node copies the bytes. This covers a link that is broken in both directions. Each
+//     half is direct or reverse and has its own TLS session.
+//
+// These paths are symmetric: if A can reach B, then B can reach A. A follower that hears from its leader
+// can therefore forward requests to it, and a leader that keeps its quorum can be reached by that quorum.
+// Safety does not depend on the path, because each protocol checks the identity of the final node.
+//
+// A failed liveness probe, a closed control connection and a slow or failed dial all start a search. The
+// path changes only if a new connection works on another path and then fails on the current one. A
+// change closes the Raft connections at once and gives the gRPC calls in flight a minute to finish. The
+// pool returns to the direct path after that has passed several tests in a row.
+//
+// Tests, control connections, reverse connections and relayed connections start with a link request.
+// Strings have a one-byte length.
+//
+//	request:   magic | version [1] | operation [1] | sender's node ID | target's node ID
+//	response:  reason for rejection, or the empty string
 package peer

@@ -30,10 +30,10 @@ func (c pausableConn) Read(b []byte) (int, error) {
 func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	port, _ := serve(t, &fakeNode{arrived: make(chan struct{}, 100)}, nil)
 	var paused sync.RWMutex
-	pool := NewPool(func(string) string { return port.Addr() }, func(ctx context.Context, addr string) (net.Conn, error) {
+	pool := NewPool(PoolConfig{Address: func(string) string { return port.Addr() }, Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 		return pausableConn{conn, &paused}, err
-	}, nil)
+	}})
 	defer pool.Close()
 	c, err := pool.Client("b")
 	if err != nil {

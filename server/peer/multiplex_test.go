@@ -225,7 +225,7 @@ func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
 		defer close(stopped)
 		p.Stop()
 	}()
-	<-p.stop
+	<-p.running.Done()
 	for range 20 {
 		if err := set(); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Fatalf("write during shutdown: got %v, want only ErrUnreachable", err)

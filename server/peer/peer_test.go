@@ -194,8 +194,8 @@ func serve(t *testing.T, local Local, streams func(net.Conn)) (*Server, *Client)
 // clientOf returns a client that expects the given node ID at the server's address.
 func clientOf(t *testing.T, p *Server, node string) *Client {
 	t.Helper()
-	pool := NewPool(func(string) string { return p.Addr() }, nil, nil)
-	t.Cleanup(func() { _ = pool.Close() })
+	pool := NewPool(PoolConfig{Address: func(string) string { return p.Addr() }})
+	t.Cleanup(pool.Close)
 	c, err := pool.Client(node)
 	if err != nil {
 		t.Fatal(err)
@@ -569,7 +569,7 @@ func TestAPoolFollowsChangedAddresses(t *testing.T) {
 	first, _ := serve(t, &fakeNode{}, nil)
 	second, _ := serve(t, &fakeNode{}, nil)
 	addr := first.Addr()
-	pool := NewPool(func(string) string { return addr }, nil, nil)
+	pool := NewPool(PoolConfig{Address: func(string) string { return addr }})
 	defer pool.Close()
 	for _, p := range []*Server{first, second} {
 		addr = p.Addr()

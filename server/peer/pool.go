@@ -1,11 +1,15 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -18,51 +22,77 @@ import (
 	"github.com/lianadb/liana/graph/router"
 )
 
-// Pool holds one client per node. It replaces a client when the node's address changes.
+// PoolConfig configures a Pool.
+type PoolConfig struct {
+	// Address returns a node's current peer address, or "" if it is unknown.
+	Address func(node string) string
+	Dial    DialFunc
+	TLS     TLSConfigFunc
+
+	// Self returns the ID of this node. If it is nil, the pool uses only direct paths and ignores the
+	// remaining fields.
+	Self func() string
+	// Relays returns the IDs of the other nodes that may relay connections to a target.
+	Relays func(target string) []string
+	Log    *slog.Logger
+}
+
+// Pool holds the connections to all other nodes and routes them around broken links.
 type Pool struct {
-	dialer  dialer
-	address func(node string) string
+	cfg          PoolConfig
+	server       atomic.Pointer[Server] // serves reverse connections; set by Server.Serve
+	controlConns sync.Map               // node ID to *controlConn
+	closing      sync.WaitGroup         // counts the links that are being closed
 
-	mu      sync.Mutex
-	closed  bool
-	clients map[string]poolEntry
+	mu    sync.Mutex
+	links map[string]*link // nil after Close
 }
 
-type poolEntry struct {
-	addr   string
-	client *Client
+// NewPool returns an empty pool.
+func NewPool(cfg PoolConfig) *Pool { return &Pool{cfg: cfg, links: map[string]*link{}} }
+
+func errUnknownAddress(node string) error {
+	return fmt.Errorf("node %s: address unknown: %w", node, graph.ErrUnreachable)
 }
 
-// NewPool returns an empty pool. address returns a node's current peer address, or "" if it is
-// unknown.
-func NewPool(address func(node string) string, dial DialFunc, tlsConfig TLSConfigFunc) *Pool {
-	return &Pool{dialer: dialer{dial, tlsConfig}, address: address, clients: map[string]poolEntry{}}
-}
-
-// Client returns the client of a node. It connects in the background.
-func (p *Pool) Client(node string) (*Client, error) {
-	addr := p.address(node)
+// link returns the link to a node. It replaces the link if the node's address has changed.
+func (p *Pool) link(node string) (*link, error) {
+	addr := p.cfg.Address(node)
 	if addr == "" {
-		return nil, fmt.Errorf("node %s: address unknown: %w", node, graph.ErrUnreachable)
+		return nil, errUnknownAddress(node)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed {
+	if p.links == nil {
 		return nil, fmt.Errorf("node %s: %w", node, graph.ErrUnreachable)
 	}
-	old, ok := p.clients[node]
-	if ok && old.addr == addr {
-		return old.client, nil
+	if l := p.links[node]; l != nil && l.addr == addr {
+		return l, nil
 	}
-	c, err := p.dialer.client(node, addr, withTargetNode(node)...)
+	p.removeLocked(node)
+	l, err := newLink(p, node, addr)
+	if err == nil {
+		p.links[node] = l
+	}
+	return l, err
+}
+
+// removeLocked closes a link in the background, because the link's goroutines may be waiting for p.mu.
+func (p *Pool) removeLocked(node string) {
+	if l := p.links[node]; l != nil {
+		delete(p.links, node)
+		p.closing.Go(l.close)
+	}
+}
+
+// Client returns the client of a node. It connects in the background. Callers must not keep the client,
+// because the pool replaces it when the node's address or path changes.
+func (p *Pool) Client(node string) (*Client, error) {
+	l, err := p.link(node)
 	if err != nil {
 		return nil, err
 	}
-	if ok {
-		_ = old.client.Close()
-	}
-	p.clients[node] = poolEntry{addr, c}
-	return c, nil
+	return l.route.Load().client, nil
 }
 
 // Service returns the client of a node as a router.Service.
@@ -76,41 +106,66 @@ func (p *Pool) Service(node string) (router.Service, error) {
 
 // Dial connects to the peer port of a node, for a Raft stream.
 func (p *Pool) Dial(ctx context.Context, node string) (net.Conn, error) {
-	addr := p.address(node)
-	if addr == "" {
-		return nil, fmt.Errorf("node %s: address unknown", node)
+	l, err := p.link(node)
+	if err != nil {
+		return nil, err
 	}
-	return p.dialer.dial(ctx, addr)
+	return l.dialRaft(ctx)
 }
 
-// Prune closes the clients of nodes that no longer have an address.
+// BrokenLink describes a node that this node reaches only on an indirect path.
+type BrokenLink struct {
+	Node, Addr string
+	Path       Path
+}
+
+// BrokenLinks returns the links that use an indirect path, sorted by node ID. It omits nodes that cannot
+// be reached at all.
+func (p *Pool) BrokenLinks() (broken []BrokenLink) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.links {
+		if r := l.route.Load(); !r.path.isDirect() && r.connected.Load() {
+			broken = append(broken, BrokenLink{l.node, l.addr, r.path})
+		}
+	}
+	slices.SortFunc(broken, func(a, b BrokenLink) int { return cmp.Compare(a.Node, b.Node) })
+	return broken
+}
+
+// checkInterval returns the time between tests of a working link. It grows with the cluster, so that a
+// node opens about one test connection per second at most.
+func (p *Pool) checkInterval() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(minCheckInterval, time.Duration(len(p.links))*time.Second)
+}
+
+// Prune closes the connections to nodes that no longer have an address.
 func (p *Pool) Prune() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for node, c := range p.clients { // any order: the clients are independent
-		if p.address(node) == "" {
-			_ = c.client.Close()
-			delete(p.clients, node)
+	for node := range p.links { // any order: the links are independent
+		if p.cfg.Address(node) == "" {
+			p.removeLocked(node)
 		}
 	}
 }
 
-// Close closes all connections.
-func (p *Pool) Close() error {
+// Close closes all connections. The Server that uses the pool must be stopped first.
+func (p *Pool) Close() {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closed = true
-	var errs []error
-	for _, c := range p.clients { // any order: the clients are independent
-		errs = append(errs, c.client.Close())
+	for node := range p.links { // any order: the links are independent
+		p.removeLocked(node)
 	}
-	clear(p.clients)
-	return errors.Join(errs...)
+	p.links = nil
+	p.mu.Unlock()
+	p.closing.Wait()
 }
 
 // DialClient returns a client for an address whose node ID is unknown. The caller must close it.
 func DialClient(addr string, dial DialFunc, tlsConfig TLSConfigFunc) (*Client, error) {
-	return dialer{dial, tlsConfig}.client(addr, addr)
+	return connectClient(addr, addr, dialer{dial, tlsConfig}.dial)
 }
 
 // Close closes the client's connections.
@@ -119,23 +174,23 @@ func (c *Client) Close() error {
 	return errors.Join(c.conn.Close(), c.liveness.close())
 }
 
-func (d dialer) client(node, addr string, opts ...grpc.DialOption) (*Client, error) {
-	conn, err := d.clientConn(node, addr, opts...)
+func connectClient(node, addr string, dial DialFunc, opts ...grpc.DialOption) (*Client, error) {
+	conn, err := clientConn(node, addr, dial, opts...)
 	if err != nil {
 		return nil, err
 	}
-	probes, err := d.clientConn(node, addr)
+	probes, err := clientConn(node, addr, dial)
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	return newClient(node, conn, newLiveness(probes)), nil
 }
 
-func (d dialer) clientConn(node, addr string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
+func clientConn(node, addr string, dial DialFunc, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+addr, append(opts,
-		// gRPC's own TLS is disabled because d.dial already sets up TLS, for both gRPC and Raft connections.
+		// gRPC's own TLS is disabled because dial already sets up TLS, for both gRPC and Raft connections.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(d.dial),
+		grpc.WithContextDialer(dial),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(protocodec.GRPC{})),
 		grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow),

@@ -50,15 +50,16 @@ const (
 
 // Server serves gRPC and Raft connections from other nodes on one address.
 type Server struct {
-	listener   net.Listener
-	log        *slog.Logger
-	acceptRaft atomic.Pointer[func(net.Conn)] // nil before Serve
-	accepting  sync.Once
-	grpc       *grpc.Server
-	grpcConns  chan net.Conn
+	listener  net.Listener
+	log       *slog.Logger
+	services  atomic.Pointer[Services] // nil before Serve
+	accepting sync.Once
+	grpc      *grpc.Server
+	grpcConns chan net.Conn
 
 	stopTimeout time.Duration
-	stop        chan struct{}
+	running     context.Context // canceled by Stop
+	cancel      context.CancelFunc
 	once        sync.Once
 	done        sync.WaitGroup
 }
@@ -79,6 +80,8 @@ type Services struct {
 	// Tracer, if non-nil, continues the traces of forwarded requests.
 	Tracer     calltrace.Tracer
 	AcceptRaft func(net.Conn)
+	// Pool, if non-nil, serves the requests with which other nodes route around broken links.
+	Pool *Pool
 }
 
 // Listen opens the peer port. A nil config disables TLS. No connection is accepted before Serve
@@ -92,10 +95,9 @@ func Listen(addr string, config *tls.Config, log *slog.Logger) (*Server, error) 
 	if config != nil {
 		l = tls.NewListener(l, config)
 	}
-	return &Server{
-		listener: l, log: log, stopTimeout: defaultStopTimeout,
-		grpcConns: make(chan net.Conn), stop: make(chan struct{}),
-	}, nil
+	p := &Server{listener: l, log: log, stopTimeout: defaultStopTimeout, grpcConns: make(chan net.Conn)}
+	p.running, p.cancel = context.WithCancel(context.Background())
+	return p, nil
 }
 
 // Addr returns the address on which the server listens for other nodes.
@@ -103,7 +105,10 @@ func (p *Server) Addr() string { return p.listener.Addr().String() }
 
 // Serve starts serving in the background until Stop is called.
 func (p *Server) Serve(s Services) {
-	p.acceptRaft.Store(&s.AcceptRaft)
+	p.services.Store(&s)
+	if s.Pool != nil {
+		s.Pool.server.Store(p)
+	}
 	p.grpc = grpc.NewServer(append(serverInterceptors(s.NodeID, p.log),
 		grpc.ForceServerCodecV2(protocodec.GRPC{}),
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
@@ -112,15 +117,15 @@ func (p *Server) Serve(s Services) {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)...)
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
-	calls := &callsServer{local: s.Local, tracer: s.Tracer, log: p.log, stopping: p.stop, maxReads: int64(s.MaxReads)}
-	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.stop})
+	calls := &callsServer{local: s.Local, tracer: s.Tracer, log: p.log, stopping: p.running.Done(), maxReads: int64(s.MaxReads)}
+	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.running.Done()})
 	peerv1.RegisterCallsServer(p.grpc, calls)
 	peerv1.RegisterCallsServer(mux, calls)
 	pb.RegisterMultiplexerServer(p.grpc, mux)
 	peerv1.RegisterCheckServer(p.grpc, &checkServer{local: s.Local})
 	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
 	peerv1.RegisterCacheServer(p.grpc, &cacheServer{admin: s.Cache})
-	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.stop})
+	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.running.Done()})
 	if s.Activity != nil {
 		pb.RegisterActivityServer(p.grpc, s.Activity)
 	}
@@ -163,7 +168,7 @@ func (p *Server) accept() {
 			select {
 			case <-time.After(50 * time.Millisecond): // The process may be out of file descriptors.
 				continue
-			case <-p.stop:
+			case <-p.running.Done():
 				return
 			}
 		}
@@ -171,7 +176,7 @@ func (p *Server) accept() {
 	}
 }
 
-// route passes a new connection to Raft or gRPC, depending on its first byte.
+// route passes a new connection to Raft, gRPC or the pool, depending on its first byte.
 func (p *Server) route(conn net.Conn) {
 	first := make([]byte, 1)
 	_ = conn.SetReadDeadline(time.Now().Add(firstByteTimeout))
@@ -183,19 +188,24 @@ func (p *Server) route(conn net.Conn) {
 		_ = conn.Close()
 		return
 	}
-	connlimit.From(conn).MarkAuthenticated() // With TLS, the read has verified the certificate.
+	if accepted := connlimit.From(conn); accepted != nil { // A reverse connection was dialed, not accepted.
+		accepted.MarkAuthenticated() // With TLS, the read has verified the certificate.
+	}
 	peeked := &peekedConn{Conn: conn, peeked: first}
-	if first[0] == shard.HandshakeMagic[0] {
-		if accept := p.acceptRaft.Load(); accept != nil {
-			(*accept)(peeked)
-		} else {
+	switch s := p.services.Load(); {
+	case p.running.Err() != nil:
+		_ = conn.Close()
+	case first[0] != shard.HandshakeMagic[0] && first[0] != linkMagic[0]:
+		select {
+		case p.grpcConns <- peeked:
+		case <-p.running.Done():
 			_ = conn.Close()
 		}
-		return
-	}
-	select {
-	case p.grpcConns <- peeked:
-	case <-p.stop:
+	case s != nil && first[0] == shard.HandshakeMagic[0]:
+		s.AcceptRaft(peeked)
+	case s != nil && s.Pool != nil:
+		s.Pool.serveLink(p.running, peeked)
+	default:
 		_ = conn.Close()
 	}
 }
@@ -203,7 +213,7 @@ func (p *Server) route(conn net.Conn) {
 // Stop closes the port. It waits briefly for calls in flight before it cancels them.
 func (p *Server) Stop() {
 	p.once.Do(func() {
-		close(p.stop)
+		p.cancel()
 		_ = p.listener.Close()
 		if p.grpc != nil {
 			t := time.AfterFunc(p.stopTimeout, p.grpc.Stop)

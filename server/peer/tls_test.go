@@ -131,7 +131,7 @@ func TestTLSRequiresNodeCertificate(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			local.got = nil
-			pool := NewPool(func(string) string { return p.Addr() }, nil, staticTLS(c.config))
+			pool := NewPool(PoolConfig{Address: func(string) string { return p.Addr() }, TLS: staticTLS(c.config)})
 			defer pool.Close()
 			remote, err := pool.Client("b")
 			if err != nil {
@@ -144,7 +144,7 @@ func TestTLSRequiresNodeCertificate(t *testing.T) {
 			conn, err := pool.Dial(testCtx(t), "b")
 			if err == nil {
 				_, _ = conn.Write(append([]byte(shard.HandshakeMagic), "secret"...))
-				if cw, ok := conn.(interface{ CloseWrite() error }); ok {
+				if cw, ok := conn.(*routedConn).Conn.(interface{ CloseWrite() error }); ok {
 					_ = cw.CloseWrite()
 				}
 				_, _ = io.ReadAll(conn)
@@ -169,7 +169,7 @@ func TestTLSRequiresNodeCertificate(t *testing.T) {
 
 	// The client also verifies the server.
 	foreign, _ := serveWith(t, mustConfig(t, other.files("far", CertificateName, soon)))
-	pool := NewPool(func(string) string { return foreign.Addr() }, nil, staticTLS(node))
+	pool := NewPool(PoolConfig{Address: func(string) string { return foreign.Addr() }, TLS: staticTLS(node)})
 	defer pool.Close()
 	remote, err := pool.Client("b")
 	if err != nil {

@@ -36,6 +36,15 @@ func Program(t testing.TB, name string) string {
 	return path
 }
 
+// Root marks the test as an integration test, and skips it unless the process runs as root.
+func Root(t testing.TB) {
+	t.Helper()
+	Integration(t)
+	if os.Geteuid() != 0 {
+		t.Skip("the test creates network namespaces: run it as root")
+	}
+}
+
 // WriteFile writes text to a file in a new temporary directory and returns its path.
 func WriteFile(t testing.TB, name, text string) string {
 	t.Helper()

@@ -15,6 +15,10 @@ type linkFault struct {
 	delay   time.Duration
 	rate    int  // bytes per second; 0 means no limit
 	dropped bool // data is discarded and the connection is reset
+
+	// These faults affect only the connections that are dialed in this direction, as a firewall does.
+	dialBlocked bool // new connections are held back
+	portBlocked bool // new connections and the data of existing ones are held back
 }
 
 // hostFaults describes the clock and disk faults of a process.
@@ -185,11 +189,12 @@ func (b *faultProxy) link(from, to string) (linkFault, <-chan struct{}) {
 }
 
 // waitUnblocked waits until a direction is unblocked. It returns false if the connection closes
-// first.
+// first. gone is nil once the connection is established.
 func (b *faultProxy) waitUnblocked(c *proxiedConn, from, to string, gone <-chan struct{}) bool {
 	for {
 		w, changed := b.link(from, to)
-		if !w.blocked {
+		dialedHere, dialing := from == c.from, gone != nil
+		if !w.blocked && !(dialedHere && (w.portBlocked || w.dialBlocked && dialing)) {
 			return true
 		}
 		select {

@@ -59,15 +59,17 @@ func TestQuorumLossIsReported(t *testing.T) {
 	d.awaitHealth(t, "healthy", "", true)
 }
 
-// A partition between two nodes keeps inverse edges undelivered. The third node reaches both and runs the check.
+// A partition between the only two storage nodes keeps inverse edges undelivered, because gateways do not
+// relay. A gateway reaches both nodes and runs the check.
 func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
-	tc := startClusterWithReplication(t, 3, 1)
-	d := tc.node(0)
+	tc := startClusterWithReplication(t, 2, 1)
 	waitFor(t, "every node leads a shard", func() bool {
 		a := tc.overview()
 		return isStable(a) && !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
 	})
-	tc.partition(1, 2)
+	d := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
+	d.awaitHealth(t, "healthy", "", true)
+	tc.partition(0, 1)
 	req := &pb.MutateEdgesRequest{Wait: pb.Wait_FORWARD}
 	for i := range uint64(200) {
 		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(i + 1), DstId: pb.FormatID(i + 1000)})

@@ -72,7 +72,7 @@ func systemFaults() []systemFault {
 		needs := systemConfig{cluster: !slices.Contains([]string{"kill", "pause", "split", "skew", "stall"}, n.name)}
 		faults = append(faults, systemFault{n.name, needs, func(s *systemRun, rng *rand.Rand) { n.inject(s.cluster, rng) }})
 	}
-	return faults
+	return append(faults, systemPartitions()...)
 }
 
 // systemRound combines an admin operation, a fault and client operations.

@@ -1,0 +1,302 @@
+package peer
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// pingTimeout limits one test of a path. It allows for a lost SYN packet, which TCP resends after
+	// one second.
+	pingTimeout = 2 * time.Second
+	// slowDial is how long a dial may take before its path is tested.
+	slowDial = 500 * time.Millisecond
+	// retryInterval is the time between attempts to reopen a control connection, and between tests of
+	// a direct path that is broken.
+	retryInterval = time.Second
+	// minCheckInterval is the minimum time between tests of a direct path that seems to work. The tests
+	// find a firewall rule that blocks only new connections before a failover needs one.
+	minCheckInterval = 10 * time.Second
+	// relayDelay gives the direct and reverse paths a head start, because they do not depend on a third node.
+	relayDelay = 250 * time.Millisecond
+	// maxRelays limits the relays that one search tries, so that a dead node causes little traffic.
+	maxRelays = 3
+	// pingsToRestore is how many tests in a row a direct path must pass before it is used again.
+	pingsToRestore = 3
+	// drainTime is how long the calls on a replaced route may continue.
+	drainTime = time.Minute
+)
+
+// Path says how connections reach a node. The zero value is the direct path.
+type Path struct {
+	// Reverse is true if the remote node opens the connections on request.
+	Reverse bool
+	// Relay is the ID of the node that forwards the connections, if any.
+	Relay string
+}
+
+func (p Path) isDirect() bool { return p == Path{} }
+
+// link chooses the path to one node.
+type link struct {
+	pool       *Pool
+	node, addr string
+	route      atomic.Pointer[route]
+	suspected  chan struct{} // signaled if the current path may be broken
+
+	ctx    context.Context
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+}
+
+// route holds the connections that use one path.
+type route struct {
+	path      Path
+	client    *Client
+	connected atomic.Bool     // whether the control connection is open
+	ctx       context.Context // canceled when the route is replaced or its link is closed
+	cancel    context.CancelFunc
+}
+
+func newLink(pool *Pool, node, addr string) (*link, error) {
+	l := &link{pool: pool, node: node, addr: addr, suspected: make(chan struct{}, 1)}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	if err := l.use(Path{}); err != nil {
+		l.cancel()
+		return nil, err
+	}
+	if pool.cfg.Self != nil {
+		l.tasks.Go(l.maintain)
+	}
+	return l, nil
+}
+
+func (l *link) close() {
+	l.cancel()
+	l.tasks.Wait()
+}
+
+// use replaces the current route with one that takes the given path.
+func (l *link) use(path Path) (err error) {
+	r := &route{path: path}
+	r.ctx, r.cancel = context.WithCancel(l.ctx)
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.dial(ctx, r) }
+	if r.client, err = connectClient(l.node, l.addr, dial, withTargetNode(l.node)...); err != nil {
+		r.cancel()
+		return err
+	}
+	if old := l.route.Swap(r); old != nil {
+		old.cancel()
+	}
+	l.tasks.Go(func() {
+		<-r.ctx.Done()
+		sleep(l.ctx, drainTime)
+		_ = r.client.Close()
+	})
+	if l.pool.cfg.Self != nil {
+		l.tasks.Go(func() {
+			for ; r.ctx.Err() == nil; sleep(r.ctx, retryInterval) {
+				l.serveControl(r)
+				l.suspect(r)
+			}
+		})
+	}
+	return nil
+}
+
+// suspect requests a test of r, if it is still the current route.
+func (l *link) suspect(r *route) {
+	if r.ctx.Err() == nil {
+		select {
+		case l.suspected <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// dial opens a connection on the path of r.
+func (l *link) dial(ctx context.Context, r *route) (net.Conn, error) {
+	defer time.AfterFunc(slowDial, func() { l.suspect(r) }).Stop()
+	conn, err := l.pool.dialPath(ctx, l.node, r.path)
+	if err != nil {
+		l.suspect(r)
+	}
+	return conn, err
+}
+
+// dialRaft opens a connection that is closed when its route is replaced. Raft would otherwise wait for
+// its own timeouts on each connection of a broken path.
+func (l *link) dialRaft(ctx context.Context) (net.Conn, error) {
+	for {
+		r := l.route.Load()
+		attempt, cancel := context.WithCancel(ctx)
+		stop := context.AfterFunc(r.ctx, cancel)
+		conn, err := l.dial(attempt, r)
+		stop()
+		cancel()
+		if err == nil {
+			return &routedConn{conn, closeOnDone(r.ctx, conn)}, nil
+		}
+		if ctx.Err() != nil || l.route.Load() == r {
+			return nil, err
+		}
+	}
+}
+
+type routedConn struct {
+	net.Conn
+	release func() bool
+}
+
+func (c *routedConn) Close() error {
+	c.release()
+	return c.Conn.Close()
+}
+
+// serveControl opens a control connection, and opens a reverse connection whenever the remote node asks
+// for one. It returns when the control connection fails or the node stops responding to liveness probes.
+func (l *link) serveControl(r *route) {
+	ctx, cancel := context.WithTimeout(r.ctx, pingTimeout)
+	conn, err := l.pool.open(ctx, l.node, r.path, opControl)
+	cancel()
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	defer closeOnDone(r.ctx, conn)()
+	defer closeOnDone(r.client.liveness.responsive.Load().ctx, conn)()
+	r.connected.Store(true)
+	defer r.connected.Store(false)
+	for request := make([]byte, 1); ; {
+		if _, err := conn.Read(request); err != nil {
+			return
+		}
+		l.tasks.Go(l.callBack)
+	}
+}
+
+// callBack opens a reverse connection and serves it as if the remote node had opened it.
+func (l *link) callBack() {
+	server := l.pool.server.Load()
+	if server == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, firstByteTimeout)
+	defer cancel()
+	if conn, err := l.pool.open(ctx, l.node, Path{}, opReverse); err == nil {
+		defer closeOnDone(l.ctx, conn)()
+		server.route(conn)
+	}
+}
+
+// maintain replaces a broken path, and returns to the direct path once that works again.
+func (l *link) maintain() {
+	for passed := 0; l.ctx.Err() == nil; {
+		current, interval := l.route.Load().path, retryInterval
+		if current.isDirect() {
+			interval = l.pool.checkInterval()
+		}
+		select {
+		case <-l.ctx.Done():
+		case <-l.suspected:
+			passed = 0
+			l.repair(current)
+		case <-time.After(interval):
+			switch err := l.ping(l.ctx, Path{}); {
+			case err != nil && current.isDirect():
+				l.repair(current)
+			case err != nil || current.isDirect():
+				passed = 0
+			default:
+				if passed++; passed == pingsToRestore {
+					passed = 0
+					l.switchTo(Path{}, nil)
+				}
+			}
+		}
+	}
+}
+
+// repair switches to another path if one works and the current one does not. It tests the current path
+// last, so that a node that was merely paused or restarting keeps its path.
+func (l *link) repair(current Path) {
+	if other, ok := l.findPath(current); ok {
+		if err := l.ping(l.ctx, current); err != nil {
+			l.switchTo(other, err)
+		}
+	}
+	sleep(l.ctx, slowDial) // Every failed dial requests a test.
+}
+
+// findPath tests the alternatives to the current path concurrently and returns the first that works.
+func (l *link) findPath(current Path) (Path, bool) {
+	paths := []Path{{}, {Reverse: true}}
+	relays := l.pool.cfg.Relays(l.node)
+	for _, i := range rand.Perm(len(relays))[:min(len(relays), maxRelays)] {
+		paths = append(paths, Path{Relay: relays[i]})
+	}
+	ctx, cancel := context.WithCancel(l.ctx)
+	defer cancel()
+	working := make(chan Path, len(paths))
+	var pings sync.WaitGroup
+	for _, path := range paths {
+		pings.Go(func() {
+			if path.Relay != "" {
+				sleep(ctx, relayDelay)
+			}
+			if path != current && ctx.Err() == nil && l.ping(ctx, path) == nil {
+				working <- path
+				cancel()
+			}
+		})
+	}
+	pings.Wait()
+	close(working)
+	path, ok := <-working
+	return path, ok
+}
+
+// ping tests whether a new connection on the given path reaches the node.
+func (l *link) ping(ctx context.Context, path Path) error {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	conn, err := l.pool.open(ctx, l.node, path, opPing)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err
+}
+
+// switchTo changes the path. cause is the failure of the previous path, if any.
+func (l *link) switchTo(path Path, cause error) {
+	if l.ctx.Err() != nil {
+		return
+	}
+	log := l.pool.cfg.Log.With("peer", l.node, "addr", l.addr)
+	switch err := l.use(path); {
+	case err != nil:
+		log.Error("failed to change the path to a peer node", "error", err)
+	case path.isDirect():
+		log.Info("the direct link to a peer node works again")
+	case path.Reverse:
+		log.Warn("cannot connect to a peer node; using connections that it opens", "error", cause)
+	default:
+		log.Warn("cannot connect to a peer node; relaying through another node", "relay", path.Relay, "error", cause)
+	}
+}
+
+// closeOnDone closes conn when ctx ends, unless stop is called first.
+func closeOnDone(ctx context.Context, conn net.Conn) (stop func() bool) {
+	return context.AfterFunc(ctx, func() { _ = conn.Close() })
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
