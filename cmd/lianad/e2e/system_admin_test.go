@@ -163,7 +163,8 @@ func (s *systemRun) importEdges(rng *rand.Rand) error {
 	var rows [][]string
 	for i, m := range ms {
 		ms[i].value.tag = ""
-		rows = append(rows, []string{m.src.Id, m.dst.Type, m.dst.Id, fmt.Sprint(m.value.time)})
+		rows = append(rows, []string{m.src.Id, m.dst.Type, m.dst.Id, fmt.Sprint(m.value.time), "up"},
+			[]string{m.src.Id, m.dst.Type, "999999", fmt.Sprint(m.value.time), "down"})
 	}
 	var file bytes.Buffer
 	if err := csv.NewWriter(&file).WriteAll(rows); err != nil || len(ms) == 0 {
@@ -173,7 +174,8 @@ func (s *systemRun) importEdges(rng *rand.Rand) error {
 		return err
 	}
 	err := s.runCLI(rng, "import", "edges", "edges.csv", "--type", t.name, "--from", t.from,
-		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", "src,dst_type,dst,time_us", "--batch", "8")
+		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", "src,dst_type,dst,time_us,-", "--batch", "8",
+		"--where", "5=up", "--duplicates", "first")
 	c.recordToolWrites(ms)
 	return err
 }

@@ -52,7 +52,7 @@ func TestCheckExitCodes(t *testing.T) {
 	}
 
 	f.check = []*lianav1.CheckResponse{{Lists: 2, Edges: 5, RepairedFaults: 3, Repaired: []string{"note:7 lacked an edge"}, Done: true}}
-	if out := mustRun(t, "check", "--repair", "--addr", addr); out != "repaired: note:7 lacked an edge\n2 lists, 5 edges: clean, 3 repaired\n" {
+	if out := mustRun(t, "check", "--repair", "--addr", addr); out != "repaired: note:7 lacked an edge\n2 lists, 5 edges: 3 faults, 3 repaired, 0 left\n" {
 		t.Errorf("got %q", out)
 	}
 	f.check = []*lianav1.CheckResponse{{Lists: 1}}

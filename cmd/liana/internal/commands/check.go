@@ -124,13 +124,13 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 			fmt.Fprintf(w, "... and %d more\n", omitted)
 		}
 		outcome := "clean"
-		if last.GetFaults() > 0 {
-			outcome = cli.Plural(last.GetFaults(), "fault")
+		if found := last.GetFaults() + last.GetRepairedFaults(); found > 0 {
+			outcome = cli.Plural(found, "fault")
 		} else if last.GetSkipped() > 0 {
 			outcome = "incomplete"
 		}
 		if n := last.GetRepairedFaults(); n > 0 {
-			outcome += fmt.Sprintf(", %d repaired", n)
+			outcome += fmt.Sprintf(", %d repaired, %d left", n, last.GetFaults())
 		}
 		if n := last.GetSkipped(); n > 0 {
 			fmt.Fprintf(w, "%s not verified: the data has queued updates, changed during the check, or is at least partly on another node\n", cli.Plural(n, "item"))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -23,7 +22,8 @@ func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(
 	addBatchFlags(&f.BatchOptions, cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop", "what to do with an invalid row: stop (end the import) or skip (report the row and continue)")
-	flags.StringVar(&f.Duplicates, "duplicates", "first", "which version of a duplicate edge wins: first (keep the stored time and properties) or last (overwrite them)")
+	flags.StringVar(&f.Duplicates, "duplicates", "", "which version of a repeated edge wins: first (keep the stored time and properties), "+
+		"last (overwrite them) or, for a file, newest (default: first, but stop if that is doubtful)")
 	flags.StringVar(&f.RejectsFile, "rejects", "", "write rejected rows to this CSV file (default: standard error)")
 	flags.StringVar(&f.ProgressFile, "progress-file", "", "checkpoint file for resuming (default: "+source+".liana-progress)")
 	flags.IntVar(&f.Rate, "rate", 0, "maximum rows per second (default: unlimited)")
@@ -50,7 +50,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(
 		}
 		defer src.Close()
 		if *dryRun {
-			return previewImport(cmd.Context(), env, src)
+			return previewImport(cmd.Context(), env, src, f)
 		}
 		return runImport(cmd.Context(), env, src, f)
 	}
@@ -70,8 +70,8 @@ func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts mi
 	return err
 }
 
-func previewImport(ctx context.Context, env *cli.Env, source migrate.Source) error {
-	preview, err := migrate.Preview(ctx, source, migrationTarget(env))
+func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opts migrate.ImportOptions) error {
+	preview, err := migrate.Preview(ctx, source, migrationTarget(env), opts)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source) err
 			fmt.Fprintf(w, "format: %s\n", cli.Escape(preview.Format))
 		}
 		for _, row := range preview.Rows {
-			fmt.Fprintf(w, "%s %d\t%s\n", preview.RowNoun, row.Number, describePreviewRow(row))
+			fmt.Fprintf(w, "%s %d\t%s\n", preview.RowNoun, row.Number, row)
 		}
 		fmt.Fprintln(w, "dry run: nothing was imported")
 	})
@@ -88,21 +88,6 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source) err
 		return &cli.ExitError{Code: exitPartial}
 	}
 	return err
-}
-
-func describePreviewRow(row migrate.PreviewRow) string {
-	var parts []string
-	switch {
-	case row.Rejected != "":
-		return "rejected: " + row.Rejected
-	case row.Edge != "":
-		parts = []string{row.Edge, cmp.Or(row.Time, "(time of the import)"), cli.FormatProperties(row.Properties)}
-	case row.Time != "":
-		parts = []string{fmt.Sprintf("%s = %d", row.Counter, *row.Value), "expires " + row.Time}
-	default:
-		parts = []string{fmt.Sprintf("%s = %d", row.Counter, *row.Value)}
-	}
-	return strings.Join(slices.DeleteFunc(append(parts, row.Warning), func(part string) bool { return part == "" }), "  ")
 }
 
 func migrationTarget(env *cli.Env) migrate.Target {

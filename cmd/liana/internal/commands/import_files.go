@@ -23,7 +23,9 @@ func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (fin
 	flags.StringVar(&f.Comment, "comment", "", "prefix of comment lines, or none (default: # or %, if the file starts with such a line)")
 	flags.StringSliceVar(&f.Nulls, "null", []string{`\N`, "NULL"}, "unquoted values that mean NULL in delimited text; '' for none")
 	flags.StringVar(&f.Encoding, "encoding", "", "text encoding, such as windows-1252 or shift_jis (default: UTF-8, or UTF-16 with a byte order mark)")
-	flags.StringVar(&f.TimeZone, "time-zone", "UTC", "time zone of dates that do not have one, such as Europe/Berlin or +05:30")
+	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone of dates that do not have one, such as Europe/Berlin or +05:30 (default: UTC)")
+	flags.StringArrayVar(&f.Where, "where", nil,
+		"read only the rows with COLUMN=VALUE or COLUMN!=VALUE; may be repeated; without a header, COLUMN is a number starting at 1")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
 	return func() {
 		if flags.Changed("header") {
@@ -42,8 +44,14 @@ Columns with common names, such as src, target or user_id, are found automatical
 them by name (--columns src=who,dst=post.id) or list the role of each field (--columns src,dst,-,time_s).
 
 A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may have a fraction. The
-role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns. If that unit puts the
-first rows in 1970, nothing is imported.
+role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns.
+
+If it is doubtful how the file should be read, nothing is imported. The error shows the first rows and
+names the flag that settles the doubt. Examples are a first row that could be a header, a column that
+would be ignored, and times in 1970.
+
+--where selects rows. With --duplicates newest, only the row with the latest time counts for each
+edge. It is chosen before --where applies, so a later dislike cancels a like.
 
 String IDs are imported exactly as they are, including spaces and leading zeros. If the rows have
 several destination types, list them in --to and add a dst_type column. If there is a type column
@@ -73,6 +81,7 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana import edges export.parquet
   liana import edges likes.csv.gz --type like --from user --to note \
     --columns src=user_id,dst=photo_id,time=created_at --time-zone Europe/Berlin --dry-run
+  liana import edges votes.csv --type like --from user --to note --where direction=up --duplicates newest
   liana import edges ratings.dat --type like --from user --to note --columns src,dst,-,time_s
   liana import edges events.jsonl --type like --from user --to note \
     --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,
@@ -104,12 +113,12 @@ Expired counters are skipped. So are derived counters, because Liana computes th
 
 See "liana import edges --help" for the formats, the summary, rejected rows and resuming.`,
 		Example: `  liana import counters counters.parquet
-  liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note --metric views`,
+  liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note --metric views --duplicates sum`,
 	}
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.CounterColumnRoles)
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
 	cmd.Flags().StringVar(&opts.Metric, "metric", "", "metric of all rows, such as views, if the file has no metric column")
-	edgeFlags := []string{"mode", "temp-dir", "duplicates", "wait"}
+	edgeFlags := []string{"mode", "temp-dir", "wait"}
 	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
 		for _, flag := range edgeFlags {
 			if cmd.Flags().Changed(flag) {
@@ -119,6 +128,7 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 		finish()
 		return migrate.OpenCounterFile(name, env.Stdin, *opts, env.Logf)
 	})
+	cmd.Flags().Lookup("duplicates").Usage = "what to do if several rows set the same counter: sum, first or last (default: stop before writing)"
 	for _, flag := range edgeFlags {
 		cmd.Flags().Lookup(flag).Hidden = true
 	}

@@ -67,12 +67,12 @@ func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
 // The format is detected from the first 256 KiB, but later lines can have more keys.
 func TestImportNoticesLateJSONKeys(t *testing.T) {
 	f, addr := startFake(t)
-	head := strings.Repeat(`{"src":1,"dst":2,"text":"`+strings.Repeat("x", 100<<10)+"\"}\n", 3)
+	head := strings.Repeat(`{"src":1,"dst":2,"id":"`+strings.Repeat("x", 100<<10)+"\"}\n", 3)
 	name := writeTempFile(t, head+`{"src":1,"dst":3,"via":"web"}`+"\n"+`{"src":1,"dst":4,"created_at":1500000001}`)
 	run := func(flags string) result {
 		return liana(importArgs(addr, name, strings.Fields(flags+" --no-resume")...)...)
 	}
-	run("").expect(t, exitFailed, `also ignoring "via"`, `line 5: the key "created_at" could be time`)
+	run("--policy skip").expect(t, exitPartial, `line 4: the key "via" does not occur`, `line 5: the key "created_at" does not occur`)
 	run("--columns src,dst,time=created_at --no-time 2001-02-03").expect(t, exitFailed, "are in 1970")
 	run("--columns src,dst,time_s=created_at --no-time 2001-02-03").expect(t, 0)
 	if got := f.edges[edgeKey{"like", 1, 4}].GetTime(); got != 1500000001e6 {

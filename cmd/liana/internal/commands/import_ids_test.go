@@ -68,7 +68,7 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	}
 	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--snapshot", "--until-idle", "--vertex", "note:00", "--addr", addr)
 
-	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--type follow --to user").expect(t, exitFailed, "bad row", "later rows", "line 4:", "max_out_degree")
+	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--type follow --to user --header=false").expect(t, exitFailed, "bad row", "later rows", "line 4:", "max_out_degree")
 	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
 	importText(copied.addr, s.run("export edges"), flags+" --to video,comment,note").
 		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --type")
@@ -101,7 +101,7 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 			run(0, "3 repaired", "verify", likes+repair)
 			run(0, "1 repaired", "verify", friends+repair)
 			if scheme != "redis" { // A mistyped dst_type value must not make edges look like extras.
-				run(exitFaults, "3 invalid source rows", "verify", strings.Replace(likes, "=Note", "=note", 1)+repair)
+				run(exitNotChecked, "", "verify", strings.Replace(likes, "=Note", "=note", 1)+repair)
 			} else {
 				run(0, "5", "counter get", "user:did:x visits")
 			}

@@ -61,14 +61,34 @@ func testWhere(t *testing.T, s *databaseServer) {
 		votesArgs(t, s, "verify", node.addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post", "--full")...)
 
 	node.run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
-	wantOutput(t, 0, "1 repaired", append(verify, "--full", "--repair", "--save-dir", t.TempDir())...)
+	wantOutput(t, 0, "1 difference, 1 repaired, 0 left", append(verify, "--full", "--repair", "--save-dir", t.TempDir())...)
 
 	for _, bad := range []string{"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id"} {
 		liana(votesArgs(t, s, "import", node.addr, "--where", bad)...).expect(t, exitFailed, "--where: want an SQL condition")
 	}
 
+	// A selection that is doubtful or empty changes nothing.
+	before := node.sortedEdges()
+	liana(votesArgs(t, s, "import", node.addr)...).
+		expect(t, exitFailed, `the rows differ in "score", "deleted_at"`, "--where", "row 3: user:93 like note:9")
+	s.exec("root", "shop", "CREATE TABLE no_votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT)")
+	for flags, want := range map[string]string{
+		"--where score=7": "matches nothing", "--table no_votes": "matches nothing",
+		"--where true --to note=post,comment=comment": "none is valid",
+	} {
+		liana(votesArgs(t, s, "import", node.addr, strings.Fields(flags+" --policy skip")...)...).expect(t, exitFailed, want)
+		for _, more := range []string{"", " --full --repair --save-dir " + t.TempDir()} {
+			liana(votesArgs(t, s, "verify", node.addr, strings.Fields(flags+more)...)...).expect(t, exitNotChecked, want)
+		}
+	}
+	liana(votesArgs(t, s, "verify", node.addr, "--where", "id = 1", "--full", "--repair", "--save-dir", t.TempDir())...).
+		expect(t, exitNotChecked, "no valid like edges to a comment")
+	if after := node.sortedEdges(); after != before {
+		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
+	}
+
 	// A checkpoint is valid only for the selection that produced it.
-	posts := votesArgs(t, s, "import", node.addr, "--to", "note=Post")
+	posts := votesArgs(t, s, "import", node.addr, "--to", "note=Post", "--where", "true")
 	liana(posts...).expect(t, exitFailed, `"Comment" is not listed in --to`)
 	liana(append(posts, "--where", "id = 1")...).expect(t, 0, "starting from the beginning")
 }
@@ -76,7 +96,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 func testKeyColumns(t *testing.T, s *databaseServer) {
 	_, addr := startFake(t)
 	run := func(flags string) result {
-		return liana(votesArgs(t, s, "import", addr, append(strings.Fields(flags), "--policy", "skip")...)...)
+		return liana(votesArgs(t, s, "import", addr, append(strings.Fields("--where true "+flags), "--policy", "skip")...)...)
 	}
 	for flags, want := range map[string]string{
 		"--table post_likes --key-columns id":                           "read 2 ",
@@ -121,7 +141,7 @@ func testExtremeDates(t *testing.T, s *databaseServer) {
 func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.run("SET quota:good 1", "ZADD likes:1 1378036800 1",
+	s.run("SET quota:good 1", "SET views:1 1", "HSET follows:1 4 1378036800", "ZADD likes:1 1378036800 1",
 		"SET quota:\xff 1", "SET quota:"+strings.Repeat("k", 600)+" 1", "SET quota:float 1.5", "SET quota:big 9223372036854775808",
 		"SADD quota:set 1", "SET views:99999999999999999999 1", "SET likes:2 text",
 		"ZADD likes:1 1378036800000 2 +inf 3 -inf 4 0 5 1378036800 \xff", "HSET follows:1 2 yesterday 3 NaN")
@@ -131,7 +151,7 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 		"--hash", "follows:{src}=user:follow:user"}
 	r := liana(redisArgs(t, "import", s, node.addr, append(keys, "--policy", "skip")...)...)
 	r.expect(t, exitPartial, "the key is 606 bytes long", "is in the future")
-	if r.stdout != "read 16 = created 3 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
+	if r.stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
 		t.Errorf("got %s%s", r.stdout, r.stderr)
 	}
 	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.addr, append(keys, "--full")...)...)

@@ -117,7 +117,8 @@ func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind strin
 func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	t.Parallel()
 	s, source, dir := startWithAllOptions(t), startRedis(t), t.TempDir()
-	source.run("ZADD likes:1 100 1 100 2")
+	source.run("ZADD likes:1 100 1 100 2", "SADD friends:5 6")
+	s.run("edge add user:5 friend user:6")
 	s.run("edge add user:1 like note:1 --time 2013-01-01")
 	s.run(`edge add user:2 like note:1 --prop text=a,"b"`)
 	s.run("edge add user:9 friend user:8")

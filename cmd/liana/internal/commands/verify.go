@@ -43,11 +43,13 @@ with leading zeros (007), which cannot be looked up.
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
+A table, --where condition or key pattern that matches nothing is an error, and nothing is repaired.
+
 Only the destination types in --to or in the Redis patterns are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that
 are hidden, or are being hidden, unhidden or deleted, are neither compared nor repaired.
 
-Exit codes: 0 no differences, 1 differences found, 2 the comparison failed.`
+Exit codes: 0 no differences or all repaired, 1 differences remain, 2 the comparison failed.`
 
 func newVerifyCommand(env *cli.Env) *cobra.Command {
 	return newGroup("verify", "Compare Liana's data with MySQL, PostgreSQL or Redis",
@@ -164,16 +166,16 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 		fmt.Fprintf(w, ", %s", cli.Plural(v.Counters, "counter"))
 	}
 	fmt.Fprint(w, ": ")
-	if v.DifferenceCount == 0 {
+	if found := v.DifferenceCount + v.Repaired; found == 0 {
 		fmt.Fprint(w, "no differences")
 	} else {
-		fmt.Fprint(w, cli.Plural(v.DifferenceCount, "difference"))
+		fmt.Fprint(w, cli.Plural(found, "difference"))
 	}
 	if v.Resolved > 0 {
 		fmt.Fprintf(w, " (%d resolved on recheck)", v.Resolved)
 	}
 	if v.Repaired > 0 {
-		fmt.Fprintf(w, ", %d repaired", v.Repaired)
+		fmt.Fprintf(w, ", %d repaired, %d left", v.Repaired, v.DifferenceCount)
 	}
 	if v.Rejected > 0 {
 		fmt.Fprintf(w, "; %s", cli.Plural(v.Rejected, "invalid source row"))

@@ -1,11 +1,13 @@
 package commands
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
 )
 
 func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
@@ -49,6 +51,40 @@ func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
 	}
 }
 
+// One mistyped pattern among several must not make a repair delete its edges.
+func TestPatternThatMatchesNothingIsAnError(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("SADD likes:a 1", "SADD likes:c:a x", "SADD friends:a b", "SET visits:a 5")
+	n := startSchemaNode(t, func(c *node.Config) { c.Schema = writeTempFile(t, mixedIDSchema) })
+	addr := n.Info().GRPCAddr
+	good := "--set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --set friends:{src}=user:friend:user " +
+		"--counter visits:{user}=user:visits"
+	run := func(command, flags string) result {
+		return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
+	}
+	run("import", good).expect(t, 0)
+	before, repair := mustRun(t, "export", "edges", "--addr", addr), " --full --repair --save-dir "+t.TempDir()
+	check := func(flags, want string) {
+		t.Helper()
+		run("import", flags+" --policy skip").expect(t, exitFailed, want)
+		run("verify", flags).expect(t, exitNotChecked, want)
+		run("verify", flags+repair).expect(t, exitNotChecked, want)
+	}
+	check(strings.Replace(good, "friends:", "freinds:", 1), `--set "freinds:{src}=user:friend:user" matches nothing`)
+	check(strings.Replace(good, "visits:{", "vists:{", 1), `--counter "vists:{user}=user:visits" matches nothing`)
+	check(strings.Replace(good, "--set friends", "--zset friends", 1), "none is valid")
+	s.run("DEL likes:a") // The remaining key with this prefix belongs to the longer pattern.
+	check(good, `--set "likes:{user}=user:like:note" matches nothing`)
+	if after := mustRun(t, "export", "edges", "--addr", addr); after != before {
+		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
+	}
+	s.run("SADD likes:a 2")
+	if r := run("verify", good+repair); r.code != 0 || !strings.HasSuffix(r.stdout, ": 2 differences, 2 repaired, 0 left\n") {
+		t.Errorf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
+	}
+}
+
 // If the source lacks nearly all of Liana's edges, it is probably the wrong source.
 func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	t.Parallel()
@@ -71,7 +107,7 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	s := startRedis(t)
 	s.run("ZADD likers:1 100 5 0 6 99999999999 7")
 	f, addr := startFake(t)
-	keys := []string{"--zset", "likers:{note}=user:like:note"}
+	keys := []string{"--zset", "likers:{note}=user:like:note", "--allow-1970"}
 	for user := uint64(5); user <= 8; user++ {
 		f.put("like", user, 1, 100e6, nil)
 	}

@@ -35,6 +35,9 @@ type CounterSync struct {
 	Client lianav1.CountersClient
 	// ReadSource updates the rows with their current values in the source.
 	ReadSource func(context.Context, []*CounterRow) error
+	// Static is true if the source never changes. Liana's counter then also gets the exact expiration
+	// time of the source.
+	Static bool
 }
 
 // maxStableReadAttempts limits the reads of a source counter that keeps changing. After the last
@@ -62,6 +65,11 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 			case row.Value != before[i] && attempt < maxStableReadAttempts,
 				changing[cli.FormatCounter(row.Ref)]: // This counter already has a pending increment, so reread it later.
 				unstable = append(unstable, row)
+			case c.Static && current.GetExists() && !canIncrement(current, row):
+				changing[cli.FormatCounter(row.Ref)] = true
+				if err := c.set(ctx, t, row); err != nil {
+					return err
+				}
 			case current.GetExists() && current.GetValue() == row.Value && (current.GetExpireAt() != 0) == (row.ExpireAt != 0):
 				t.Existing++
 			default:
@@ -74,6 +82,26 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 			return err
 		}
 		remaining = unstable
+	}
+	return nil
+}
+
+// canIncrement reports whether an increment can make current equal to row. An increment does not
+// replace an expiration time, and its delta has only 64 bits.
+func canIncrement(current *lianav1.Counter, row *CounterRow) bool {
+	overflows := (row.Value-current.Value < row.Value) != (current.Value > 0)
+	return !overflows && (current.ExpireAt == 0 || current.ExpireAt == row.ExpireAt)
+}
+
+func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) error {
+	_, err := c.Client.Set(ctx, &lianav1.SetCounterRequest{Counter: row.Ref, Value: row.Value, ExpireAt: row.ExpireAt, RequestId: rand.Text()})
+	switch {
+	case err == nil:
+		t.Created++
+	case IsRejected(err):
+		t.Rejected = append(t.Rejected, RejectedRow{Number: row.Number, Reason: status.Convert(err).Message(), Text: []byte(row.Key)})
+	default:
+		return err
 	}
 	return nil
 }

@@ -41,9 +41,9 @@ type Options struct {
 	Wait     lianav1.Wait
 	// InFlight is the maximum number of unacknowledged batches.
 	InFlight int
-	// Overwrite replaces the time and properties of an edge that already exists with those of the
-	// imported row.
-	Overwrite bool
+	// Overwrite, if non-nil, receives the rows whose edges already exist. It reports for each whether
+	// its time and properties replace the stored ones.
+	Overwrite func(context.Context, []*lianav1.Mutation) ([]bool, error)
 	// StallTimeout limits the wait for a response on the stream. Zero means one minute.
 	StallTimeout time.Duration
 	// RetryTimeout limits how long retries continue without progress. Zero means one minute.

@@ -121,14 +121,25 @@ func (l *loader) completeBatch(ctx context.Context, t *batchTally, remaining []i
 // overwriteExisting resends existing edges as updates if Overwrite is set. Batches complete in
 // order, so if several rows describe the same edge, the last one wins.
 func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
-	if !l.opts.Overwrite {
+	if l.opts.Overwrite == nil || len(t.existingIndexes) == 0 {
 		return nil
 	}
+	var existing []*lianav1.Mutation
 	for _, i := range t.existingIndexes {
-		t.batch.Mutations[i].Op = lianav1.MutationOp_UPDATE
+		existing = append(existing, t.batch.Mutations[i])
+	}
+	overwrite, err := l.opts.Overwrite(ctx, existing)
+	if err != nil {
+		return err
+	}
+	var indexes []int
+	for i, m := range existing {
+		if overwrite[i] {
+			m.Op, indexes = lianav1.MutationOp_UPDATE, append(indexes, t.existingIndexes[i])
+		}
 	}
 	updates := &batchTally{batch: t.batch}
-	err := l.sendUnary(ctx, updates, t.existingIndexes)
+	err = l.sendUnary(ctx, updates, indexes)
 	t.Existing -= uint64(len(updates.Rejected))
 	t.Rejected = append(t.Rejected, updates.Rejected...)
 	return err

@@ -25,6 +25,8 @@ type row struct {
 	counter *load.CounterRow
 	// vanished is set if the row was deleted before it could be read.
 	vanished bool
+	// excluded is set if the row does not satisfy --where. Only an unfiltered reader returns such rows.
+	excluded bool
 	// text identifies the row in the rejects file.
 	text []byte
 	// warning, if not empty, describes an adjustment that was made to the row.

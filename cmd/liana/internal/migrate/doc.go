@@ -1,5 +1,9 @@
 // Package migrate imports edges and counters from files, SQL tables and Redis, and verifies them
-// against the source. Memory use does not depend on the size of the source.
+// against the source. Memory use does not depend on the size of the source, except that resolving
+// the duplicates of a file takes one bit per row and one map entry per summed counter.
+//
+// Import and Verify first inspect the source. They stop before they write if it is empty, or if it is
+// doubtful how it should be read. The error shows the first rows and names the flag to use.
 //
 // [Import] converts the rows of a [Source] to mutations and writes them with package load. About
 // once per second it saves a checkpoint. A later run resumes from it only if the source, the

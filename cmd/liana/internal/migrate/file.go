@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 )
 
@@ -22,6 +23,8 @@ type FileOptions struct {
 	Header *bool
 	// TimeZone applies to dates that have none. The default is UTC.
 	TimeZone string
+	// Where lists conditions of the form COLUMN=VALUE or COLUMN!=VALUE. A row must satisfy all of them.
+	Where []string
 }
 
 // dataFile is an open file whose columns have been resolved.
@@ -30,9 +33,12 @@ type dataFile struct {
 	name    string
 	columns *fileColumns
 	zone    *time.Location
+	where   []string
+	choice  rowChoice
+	logf    func(string, ...any)
 }
 
-func openDataFile(name string, stdin io.Reader, opts FileOptions, kind recordKind) (*dataFile, error) {
+func openDataFile(name string, stdin io.Reader, opts FileOptions, kind recordKind, logf func(string, ...any)) (*dataFile, error) {
 	zone, err := parseTimeZone(opts.TimeZone)
 	if err != nil {
 		return nil, err
@@ -41,8 +47,11 @@ func openDataFile(name string, stdin io.Reader, opts FileOptions, kind recordKin
 	if err != nil {
 		return nil, err
 	}
-	f := &dataFile{File: file, name: name, zone: zone}
+	f := &dataFile{File: file, name: name, zone: zone, where: opts.Where, logf: logf}
 	if f.columns, err = resolveColumns(file, kind, opts.Columns, opts.Header); err == nil {
+		err = f.columns.addConditions(file, opts.Where)
+	}
+	if err == nil {
 		err = f.checkHasRows()
 	}
 	if err != nil {
@@ -64,20 +73,62 @@ func (f *dataFile) checkHasRows() error {
 	return nil
 }
 
-func (f *dataFile) logNotices(logf func(string, ...any)) {
-	f.columns.logf = logf
+func (f *dataFile) logNotices() {
 	for _, notice := range f.columns.notices {
-		logf("%s", notice)
+		f.logf("%s", notice)
 	}
+}
+
+func (f *dataFile) rowNoun() string {
+	if f.Format == datafile.Parquet {
+		return "row"
+	}
+	return "line"
+}
+
+// columnDoubts returns the doubts about the header and the ignored columns.
+func (f *dataFile) columnDoubts() []string {
+	c := f.columns
+	if c.mayBeHeader {
+		return []string{fmt.Sprintf("the first row, %s, could be a header or data; use --header or --header=false", quoteAll(f.Names))}
+	}
+	ignored := slices.DeleteFunc(slices.Clone(c.ignored), func(name string) bool {
+		return slices.ContainsFunc(c.selection.Columns, func(column datafile.Column) bool { return column.Name == name })
+	})
+	if len(ignored) == 0 {
+		return nil
+	}
+	spec := cli.Escape(strings.Join(c.spec, ","))
+	doubt := fmt.Sprintf("the import would ignore %s; use --where COLUMN=VALUE if such a column decides which rows count, "+
+		"or confirm with --columns %s", quoteAll(ignored), spec)
+	if i := slices.IndexFunc(ignored, f.holdsDates); i >= 0 && !c.hasTime() && slices.Contains(c.roles, "src") {
+		doubt = fmt.Sprintf("the import would ignore %s and give every edge the current time; to keep the times, use --columns %s,time=%s",
+			quoteAll(ignored), spec, cli.Escape(ignored[i]))
+	}
+	return []string{doubt}
+}
+
+// firstValue returns the value of a column in the first row, or nil.
+func (f *dataFile) firstValue(column datafile.Column) []byte {
+	selection := f.columns.selection
+	selection.Columns = []datafile.Column{column}
+	var record datafile.Record
+	if sample, err := f.Sample(selection); err != nil || sample.Next(&record) != nil {
+		return nil
+	}
+	return record.Fields[0]
+}
+
+func (f *dataFile) holdsDates(name string) bool {
+	value := f.firstValue(datafile.Column{Name: name, Index: slices.Index(f.Names, name)})
+	_, err := (&timeParser{unit: timeUnits["time"], zone: f.zone}).parse(value)
+	return err == nil && !isNumber(strings.TrimPrefix(string(value), "-"))
 }
 
 // baseInfo returns the part of sourceInfo that does not depend on the kind of records.
 func (f *dataFile) baseInfo(settings any) sourceInfo {
-	info := sourceInfo{identity: f.Identity(), settings: settings, noun: "file", rowNoun: "line", mustImportRows: true,
+	info := sourceInfo{identity: f.Identity(), settings: settings, noun: "file", rowNoun: f.rowNoun(), mustImportRows: true, filtered: len(f.where) > 0,
 		format: f.Describe() + "; columns " + strings.Join(f.columns.spec, ",")}
-	if f.Format == datafile.Parquet {
-		info.rowNoun = "row"
-	}
 	if f.Seekable() {
 		info.path, info.progressFile = f.name, f.name+".liana-progress"
 	}
@@ -91,20 +142,55 @@ func (f *dataFile) records(after json.RawMessage) (fileRecords, error) {
 		return fileRecords{}, err
 	}
 	reader, err := f.Read(f.columns.selection, at)
-	return fileRecords{file: f.File, reader: reader}, err
+	return fileRecords{file: f, reader: reader}, err
+}
+
+// sampleRecords returns a reader for the whole file, or for the start of standard input. If
+// unfiltered is true, the reader returns all rows and marks those that --where excludes.
+func (f *dataFile) sampleRecords(unfiltered bool) fileRecords {
+	reader, err := f.Sample(f.columns.selection)
+	return fileRecords{file: f, reader: sampleReader{reader, err, unfiltered}, unfiltered: unfiltered, sampling: true}
+}
+
+// sampleReader ends at a read error, which the import reports after it has written the earlier rows.
+type sampleReader struct {
+	datafile.Reader
+	err error
+	// strict returns the error instead, because duplicates cannot be resolved from part of a file.
+	strict bool
+}
+
+func (r sampleReader) Next(record *datafile.Record) error {
+	if r.err != nil {
+		return r.err
+	}
+	err := r.Reader.Next(record)
+	if err != nil && !isRowError(err) && !r.strict {
+		return io.EOF
+	}
+	return err
 }
 
 // fileRecords converts records to rows that have neither a mapping nor a counter yet.
 type fileRecords struct {
-	file   *datafile.File
-	reader datafile.Reader
-	record datafile.Record
+	file                 *dataFile
+	reader               datafile.Reader
+	record               datafile.Record
+	unfiltered, sampling bool
 }
 
 func (r *fileRecords) read(out *row) error {
-	err := r.reader.Next(&r.record)
-	*out = row{number: r.record.Number, fields: r.record.Fields, text: r.record.Text, after: r.record.After}
-	return err
+	for c := r.file.columns; ; {
+		err := r.reader.Next(&r.record)
+		*out = row{number: r.record.Number, text: r.record.Text, after: r.record.After}
+		if err != nil {
+			return err
+		}
+		out.fields, out.excluded = r.record.Fields[:len(c.roles):len(c.roles)], !c.matches(r.record.Fields)
+		if r.unfiltered || !out.excluded && !r.file.choice.dropped(out.number) {
+			return nil
+		}
+	}
 }
 
 func (r *fileRecords) fraction() float64 { return r.file.Fraction() }

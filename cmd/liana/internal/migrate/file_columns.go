@@ -71,9 +71,9 @@ var counterKind = recordKind{
 	required: []string{"value"}, withoutHeader: "key,value", example: "key=NAME,value=NAME",
 }
 
-// normalizeName makes user_id, userId and User.id equal.
+// normalizeName makes user_id, user-id, userId and User.id equal.
 func normalizeName(name string) string {
-	return strings.NewReplacer("_", "", ".", "", " ", "").Replace(strings.ToLower(name))
+	return strings.NewReplacer("_", "", "-", "", ".", "", " ", "").Replace(strings.ToLower(name))
 }
 
 // roleOf returns the role that a column name suggests, or "".
@@ -91,7 +91,7 @@ func (k recordKind) roleOf(name string) (found string) {
 }
 
 // idColumnName matches names such as id, user_id, Person.id and userId.
-var idColumnName = regexp.MustCompile(`^([A-Za-z_. ]*([_. ](?i:id)|[a-z]I[dD])|(?i:id))$`)
+var idColumnName = regexp.MustCompile(`^([A-Za-z_. -]*([_. -](?i:id)|[a-z]I[dD])|(?i:id))$`)
 
 // looksLikeHeader reports whether at least two values are column names, and none is a number.
 // Otherwise a header would be imported as an edge if the IDs are strings. If roles is not nil, only
@@ -108,6 +108,10 @@ func (k recordKind) looksLikeHeader(values, roles []string) bool {
 	}
 	return names >= 2 && !slices.ContainsFunc(values, isNumber)
 }
+
+// columnName matches text that could name a column: it is empty, or has letters and at most a small
+// number, as in node1.
+var columnName = regexp.MustCompile(`^$|^\D*\pL(\D*|[_ .-]?\d\d?\D*)$`)
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789.") == "" }
 
@@ -146,15 +150,19 @@ type fileColumns struct {
 	isExport bool
 	// notices describe the decisions that the user did not make explicitly.
 	notices []string
-	// logf receives the notices that arise while the file is read. reportedKeys lists the JSON keys
-	// that were already reported as ignored.
-	logf         func(string, ...any)
-	reportedKeys []string
+	// mayBeHeader is true if the first row is read as data although it could be a header.
+	mayBeHeader bool
+	// ignored lists the columns to which infer gave no role.
+	ignored []string
+	// conditions has one element for each column of selection after those in roles.
+	conditions []condition
 }
+
+func (c *fileColumns) hasTime() bool { return slices.ContainsFunc(c.roles, isTimeRole) }
 
 // resolveColumns interprets --columns and --header for a file. header is nil if the flag is omitted.
 func resolveColumns(file *datafile.File, kind recordKind, spec string, header *bool) (*fileColumns, error) {
-	c := &fileColumns{isExport: kind.isExport(file) || file.Empty && spec == "", logf: func(string, ...any) {}}
+	c := &fileColumns{isExport: kind.isExport(file) || file.Empty && spec == ""}
 	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
 	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
 	var entries []string
@@ -165,6 +173,8 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 		c.selection.Header = *header
 	} else {
 		c.selection.Header = named || c.isExport || kind.looksLikeHeader(file.Names, entries)
+		c.mayBeHeader = !c.selection.Header && len(file.Names) > 1 &&
+			!slices.ContainsFunc(file.Names, func(value string) bool { return !columnName.MatchString(value) })
 	}
 	switch hasNames := c.selection.Header || file.Format != datafile.Delimited; {
 	case named && !hasNames:
@@ -211,19 +221,28 @@ func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []s
 	return nil
 }
 
-// byName selects columns by ROLE=NAME entries. An exact match takes precedence over one that ignores case.
+// findColumn returns the index of a column, or -1. An exact match takes precedence over one that ignores case.
+func findColumn(names []string, name string) (int, error) {
+	matches := func(other string) bool { return other == name }
+	if !slices.Contains(names, name) {
+		matches = func(other string) bool { return strings.EqualFold(other, name) }
+	}
+	index := slices.IndexFunc(names, matches)
+	if index >= 0 && slices.ContainsFunc(names[index+1:], matches) {
+		return 0, cli.Usagef("--columns: several columns are named %q; list the roles by position instead, as in src,dst,-,time", name)
+	}
+	return index, nil
+}
+
+// byName selects columns by ROLE=NAME entries.
 func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []string) error {
 	c.spec = entries
 	for _, entry := range entries {
 		role, name := splitColumn(entry)
-		matches := func(other string) bool { return other == name }
-		if !slices.Contains(file.Names, name) {
-			matches = func(other string) bool { return strings.EqualFold(other, name) }
-		}
-		index := slices.IndexFunc(file.Names, matches)
+		index, err := findColumn(file.Names, name)
 		switch {
-		case index >= 0 && slices.ContainsFunc(file.Names[index+1:], matches):
-			return cli.Usagef("--columns: several columns are named %q; list the roles by position instead, as in src,dst,-,time", name)
+		case err != nil:
+			return err
 		case index >= 0:
 			name = file.Names[index]
 		case file.Empty, file.Format == datafile.JSONLines && c.isExport && slices.Contains(file.Names, strings.Split(name, ".")[0]):
@@ -239,14 +258,14 @@ func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []str
 
 // infer selects the columns whose names suggest a role.
 func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
-	var ignored []string
 	for i, name := range file.Names {
 		role := kind.roleOf(name)
 		isParent := slices.ContainsFunc(file.Names, func(other string) bool { return strings.HasPrefix(other, name+".") })
 		switch {
 		case isParent && file.Format == datafile.JSONLines && role != "properties", strings.HasPrefix(name, "properties."):
+		case role == "" && isRowKey(name):
 		case role == "":
-			ignored = append(ignored, name)
+			c.ignored = append(c.ignored, name)
 		case slices.ContainsFunc(c.roles, func(other string) bool { return other == role || isTimeRole(other) && isTimeRole(role) }):
 			return cli.Usagef("several of the columns %s could be %s; choose with --columns %s", quoteAll(file.Names), role, kind.example)
 		default:
@@ -259,27 +278,21 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 			return cli.Usagef("cannot tell which of the columns %s is %s; choose with --columns %s", quoteAll(file.Names), role, kind.example)
 		}
 	}
-	notice := "reading the columns " + cli.Escape(strings.Join(c.spec, ","))
-	if len(ignored) > 0 {
-		notice += " and ignoring " + quoteAll(ignored)
-	}
-	c.notices = append(c.notices, notice)
-	c.selection.CheckNewKey = func(name string) error { return c.checkNewKey(kind, name) }
+	c.notices = append(c.notices, "reading the columns "+cli.Escape(strings.Join(c.spec, ",")))
+	c.selection.CheckNewKey = checkNewKey
 	return nil
 }
 
-// checkNewKey handles a JSON key that infer did not see. If infer would have selected the key,
-// ignoring it would lose data, so the record is rejected.
-func (c *fileColumns) checkNewKey(kind recordKind, name string) error {
-	const maxReported = 10
-	if role := kind.roleOf(name); role != "" {
-		return rejectf("the key %q could be %s, but it does not occur at the start of the file; select the keys with --columns", name, role)
+// isRowKey reports whether a column only numbers the rows, so that nothing is lost by ignoring it.
+// The index of a data frame has no name.
+func isRowKey(name string) bool { return name == "" || normalizeName(name) == "id" }
+
+// checkNewKey rejects a record with a JSON key that infer did not see.
+func checkNewKey(name string) error {
+	if strings.HasPrefix(name, "properties.") || isRowKey(name) {
+		return nil
 	}
-	if len(c.reportedKeys) < maxReported && !strings.HasPrefix(name, "properties.") && !slices.Contains(c.reportedKeys, name) {
-		c.reportedKeys = append(c.reportedKeys, name)
-		c.logf("also ignoring %s, which does not occur at the start of the file", quoteAll([]string{name}))
-	}
-	return nil
+	return rejectf("the key %q does not occur at the start of the file and would be ignored; select the keys with --columns", name)
 }
 
 func isTimeRole(role string) bool { return timeUnits[role].nanos != 0 }

@@ -29,6 +29,8 @@ type CounterFileOptions struct {
 	FileOptions
 	// VertexType and Metric apply to all rows of a file that has no such columns.
 	VertexType, Metric string
+	// Duplicates is set by the import. It makes a checkpoint depend on --duplicates.
+	Duplicates string `json:",omitempty"`
 }
 
 // counterFile is a Source of counters.
@@ -36,21 +38,20 @@ type counterFile struct {
 	*dataFile
 	opts   CounterFileOptions
 	schema *graph.Schema
-	logf   func(string, ...any)
 }
 
 // OpenCounterFile is like OpenEdgeFile, but for counters. Importing the source sets each counter to
 // the value in the file. It skips derived counters and counters that have expired.
 func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf func(string, ...any)) (Source, error) {
-	file, err := openDataFile(name, stdin, opts.FileOptions, counterKind)
+	file, err := openDataFile(name, stdin, opts.FileOptions, counterKind, logf)
 	if err != nil {
 		return nil, err
 	}
 	if err := opts.validate(file.columns.roles); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	file.logNotices(logf)
-	return &counterFile{dataFile: file, opts: opts, logf: logf}, nil
+	file.logNotices()
+	return &counterFile{dataFile: file, opts: opts}, nil
 }
 
 func (o *CounterFileOptions) validate(roles []string) error {
@@ -78,6 +79,8 @@ func (o *CounterFileOptions) validate(roles []string) error {
 func (s *counterFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
 	info.bind = func(schema *graph.Schema) { s.schema = schema }
+	info.doubts = func(context.Context, []*lianav1.Mutation) []string { return s.columnDoubts() }
+	info.duplicates, info.resolveDuplicates, info.staticCounters = []string{"first", "last", "sum"}, s.resolveDuplicates, true
 	info.readCounters = func(_ context.Context, rows []*load.CounterRow) error {
 		now := time.Now().UnixMicro()
 		for _, row := range rows {
@@ -90,7 +93,11 @@ func (s *counterFile) info() sourceInfo {
 
 func (s *counterFile) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
 	records, err := s.records(after)
-	return &counterRows{fileRecords: records, source: s, expiry: timeParser{unit: timeUnits["time_us"], zone: s.zone}}, err
+	return s.newRows(records), err
+}
+
+func (s *counterFile) newRows(records fileRecords) rowReader {
+	return &counterRows{fileRecords: records, source: s, expiry: timeParser{unit: timeUnits["time_us"], zone: s.zone}}
 }
 
 type counterRows struct {
@@ -112,7 +119,7 @@ func (r *counterRows) next(context.Context) (out row, err error) {
 			r.derived++
 			continue
 		}
-		if errors.Is(err, io.EOF) && r.derived > 0 {
+		if errors.Is(err, io.EOF) && r.derived > 0 && !r.sampling {
 			r.source.logf("skipped %s; Liana computes them from the edges", cli.Plural(r.derived, "derived counter"))
 		}
 		return out, err
@@ -137,12 +144,15 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 	if out.Value, err = strconv.ParseInt(r.field("value"), 10, 64); err != nil {
 		return nil, rejectf("value: %q is not a 64-bit integer", r.field("value"))
 	}
+	if sum, ok := r.source.choice.sums[r.record.Number]; ok {
+		out.Value = sum
+	}
 	if expiry := []byte(r.field("expire_at")); !isMissingTime(expiry) {
 		if out.ExpireAt, err = r.expiry.parse(expiry); err != nil {
 			return nil, rejectf("expire_at: %v", err)
 		}
-		if out.ExpireAt < endOf1970 {
-			return nil, rejectf("expire_at: %s is before 1971; want a date or microseconds since 1970", expiry)
+		if out.ExpireAt < graph.StartOf1971 || out.ExpireAt >= graph.StartOf10000 {
+			return nil, rejectf("expire_at: %s is not in the years 1971 to 9999; want a date or microseconds since 1970", expiry)
 		}
 	}
 	return out, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // EdgeFileOptions configure OpenEdgeFile. The fields correspond to the flags of "liana import edges".
@@ -21,8 +22,10 @@ type EdgeFileOptions struct {
 	Mapping Mapping
 	// NoTime is the time for rows that have none. If it is empty, a NULL time is rejected.
 	NoTime string
-	// Allow1970 accepts a file whose numeric times are in 1970.
+	// Allow1970 accepts times in 1970.
 	Allow1970 bool
+	// Newest is set by the import. It makes a checkpoint depend on --duplicates newest.
+	Newest bool `json:",omitempty"`
 }
 
 // edgeFile is a Source of edges.
@@ -42,7 +45,7 @@ type edgeFile struct {
 // OpenEdgeFile opens a file in any format of package datafile. The name "-" selects stdin. logf
 // receives notices about how the columns are interpreted.
 func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(string, ...any)) (Source, error) {
-	file, err := openDataFile(name, stdin, opts.FileOptions, edgeKind(opts.Mapping.From, opts.Mapping.To))
+	file, err := openDataFile(name, stdin, opts.FileOptions, edgeKind(opts.Mapping.From, opts.Mapping.To), logf)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +53,10 @@ func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(
 	if err := s.compile(time.Now()); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	file.logNotices(logf)
+	if opts.TimeZone == "" && s.hasLocalTimes() {
+		file.columns.notices = append(file.columns.notices, "the dates have no time zone; assuming UTC (see --time-zone)")
+	}
+	file.logNotices()
 	return s, nil
 }
 
@@ -75,7 +81,9 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 }
 
 func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
-	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone}
+	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone, defaultTime: s.defaultTime}
+	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
+	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
 	return m, m.compile(now)
 }
 
@@ -97,37 +105,37 @@ func (s *edgeFile) bind(schema *graph.Schema) {
 	}
 }
 
-// checkTimeUnit implements sourceInfo.checkTimeUnit. An export is exempt, because its unit is known
-// and because a database import dates rows without a time to 1970-01-02 by default.
-func (s *edgeFile) checkTimeUnit(ctx context.Context) error {
-	index := slices.IndexFunc(s.columns.roles, isTimeRole)
-	if index < 0 || s.opts.Allow1970 || s.columns.isExport {
-		return nil
+// hasLocalTimes reports whether the time of the first row depends on the time zone.
+func (s *edgeFile) hasLocalTimes() bool {
+	if !s.columns.hasTime() {
+		return false
 	}
-	sample, err := s.Sample(s.columns.selection)
-	if err != nil {
-		return err
+	value := s.firstValue(s.columns.selection.Columns[s.timeIndex])
+	a, _ := (&timeParser{unit: timeUnits["time"], zone: time.UTC}).parse(value)
+	b, _ := (&timeParser{unit: timeUnits["time"], zone: time.FixedZone("", 3600)}).parse(value)
+	return a != b
+}
+
+// doubts implements sourceInfo.doubts.
+func (s *edgeFile) doubts(_ context.Context, edges []*lianav1.Mutation) []string {
+	doubts := s.columnDoubts()
+	unpadded := func(m *lianav1.Mutation) bool { return m.SrcId[0] != ' ' && m.DstId[0] != ' ' }
+	if s.Format == datafile.Delimited && s.opts.Delimiter == "" && !s.columns.isExport && len(edges) > 0 && !slices.ContainsFunc(edges, unpadded) {
+		doubts = append(doubts, "the IDs start with a space; use --delimiter ', ' if it follows each comma, or --delimiter , to keep it")
 	}
-	role := s.columns.roles[index]
-	var record datafile.Record
-	return unitCheck{
-		unit: timeUnits[role], remedy: allow1970Remedy,
-		useUnit: func(other string) string { return "--columns " + s.columns.withRole(role, other) },
-		next: func() ([]byte, error) {
-			if err := sample.Next(&record); err != nil {
-				if !isRowError(err) { // The import reports a read error after it has written the earlier rows.
-					err = io.EOF
-				}
-				return nil, err
-			}
-			return record.Fields[index], nil
-		},
-	}.run(ctx)
+	return doubts
 }
 
 func (s *edgeFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
-	info.size, info.defaultTime, info.checkTimeUnit = s.Size(), s.defaultTime, s.checkTimeUnit
+	info.size, info.defaultTime, info.doubts, info.resolveDuplicates = s.Size(), s.defaultTime, s.doubts, s.resolveDuplicates
+	info.duplicates = []string{"first", "last", "newest"}
+	part := sourcePart{rows: func(context.Context, int) rowReader { return s.newRows(s.sampleRecords(false)) }}
+	if s.columns.hasTime() {
+		part.timeRole = s.columns.roles[s.timeIndex]
+		part.useRole = func(role string) string { return "--columns " + s.columns.withRole(part.timeRole, role) }
+	}
+	info.parts = []sourcePart{part}
 	if s.mapping != nil {
 		info.mappings = []*Mapping{s.mapping}
 	} else {
@@ -138,12 +146,16 @@ func (s *edgeFile) info() sourceInfo {
 
 func (s *edgeFile) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
 	records, err := s.records(after)
+	return s.newRows(records), err
+}
+
+func (s *edgeFile) newRows(records fileRecords) rowReader {
 	r := &edgeRows{fileRecords: records, source: s}
 	if s.defaultTime != 0 {
 		r.defaultTime = []byte(cli.FormatTime(s.defaultTime))
 		r.defaultWarning = "the row has no time; using " + string(r.defaultTime)
 	}
-	return r, err
+	return r
 }
 
 type edgeRows struct {

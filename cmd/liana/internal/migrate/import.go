@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,7 +25,7 @@ type ImportOptions struct {
 	load.BatchOptions
 	Wait         lianav1.Wait
 	Policy       string
-	Duplicates   string
+	Duplicates   string // if empty, it is "first", except that doubtful duplicates stop the import
 	RejectsFile  string
 	NoResume     bool
 	ProgressFile string
@@ -37,8 +39,8 @@ func (o *ImportOptions) Validate() error {
 	if o.Policy != "stop" && o.Policy != "skip" {
 		return cli.Usagef("--policy: want stop or skip, got %q", o.Policy)
 	}
-	if o.Duplicates != "first" && o.Duplicates != "last" {
-		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
+	if !slices.Contains([]string{"", "first", "last", "newest", "sum"}, o.Duplicates) {
+		return cli.Usagef("--duplicates: want first, last, newest (for a file of edges) or sum (for a file of counters), got %q", o.Duplicates)
 	}
 	if o.Mode != "auto" && o.Mode != "bulk" && o.Mode != "online" {
 		return cli.Usagef("--mode: want auto, bulk or online, got %q", o.Mode)
@@ -99,9 +101,20 @@ type sourceInfo struct {
 	format string
 	// bind, if non-nil, receives the schema before any row is read.
 	bind func(*graph.Schema)
-	// checkTimeUnit, if non-nil, returns an error if the first times of the source are in 1970. It
-	// must be called after bind, and before anything is written.
-	checkTimeUnit func(context.Context) error
+	// parts lists the selections whose first rows are checked before anything is written.
+	parts []sourcePart
+	// doubts, if non-nil, returns the doubts that are specific to the kind of source. It receives the
+	// first valid edges.
+	doubts func(context.Context, []*lianav1.Mutation) []string
+	// duplicates lists the valid values of --duplicates.
+	duplicates []string
+	// resolveDuplicates, if non-nil, decides which rows the source returns, or returns doubts. It
+	// receives the value of --duplicates, and must be called after bind.
+	resolveDuplicates func(context.Context, string) ([]string, error)
+	// filtered makes it an error if the source returns no rows.
+	filtered bool
+	// staticCounters is true if the counters of the source do not change during the import.
+	staticCounters bool
 	// readCounters sets each row to its counter's current value in the source. It is nil if the
 	// source has no counters.
 	readCounters func(context.Context, []*load.CounterRow) error
@@ -123,15 +136,28 @@ func Import(ctx context.Context, source Source, target Target, opts ImportOption
 	if info.progressFile != "" {
 		r.progress.name = cmp.Or(opts.ProgressFile, info.progressFile)
 	}
-	var err error
-	if r.checkpoint, err = newCheckpoint(ctx, target, info); err != nil {
+	node, err := target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
+	if err != nil {
 		return nil, err
 	}
 	if err := checkOutputPaths(info.path, opts.RejectsFile, r.progress); err != nil {
 		return nil, err
 	}
+	first, err := prepareImport(ctx, source, target, opts)
+	if err != nil {
+		return nil, err
+	}
+	r.schema = first.schema
+	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
+		return nil, err
+	}
 	if !opts.NoResume {
 		if err := r.resume(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if opts.Duplicates == "" && r.counts.Read == 0 {
+		if err := first.checkOverwrite(ctx, source, target); err != nil {
 			return nil, err
 		}
 	}
@@ -141,6 +167,9 @@ func Import(ctx context.Context, source Source, target Target, opts ImportOption
 	err = r.finish(r.loadSource(ctx, source, opts))
 	if err == nil && info.mustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
 		err = errors.New("nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
+	}
+	if err == nil && info.filtered && r.counts.Read == 0 {
+		err = errors.New("nothing was imported, because --where left no rows")
 	}
 	return &Summary{r.counts, r.checkpoint.Warnings}, err
 }
@@ -171,10 +200,10 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 	err = load.Run(ctx, load.Options{
 		Client:       r.target.Graph,
 		Source:       batches,
-		Counters:     &load.CounterSync{Client: r.target.Counters, ReadSource: r.source.readCounters},
+		Counters:     &load.CounterSync{Client: r.target.Counters, ReadSource: r.source.readCounters, Static: r.source.staticCounters},
 		Wait:         opts.Wait,
 		InFlight:     opts.InFlight,
-		Overwrite:    opts.Duplicates == "last",
+		Overwrite:    r.overwriteRule(opts.Duplicates),
 		StallTimeout: r.target.StallTimeout,
 		OnBatch:      r.recordBatch,
 		OnRetry: func(cause error) {
@@ -187,29 +216,40 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 	return r.checkNotRestored(ctx)
 }
 
-// newCheckpoint checks the source against the schema, and returns the checkpoint of a new import.
-func newCheckpoint(ctx context.Context, target Target, info sourceInfo) (checkpoint, error) {
+// overwriteRule returns the value of load.Options.Overwrite.
+func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lianav1.Mutation) ([]bool, error) {
+	switch duplicates {
+	case "last":
+		return func(_ context.Context, ms []*lianav1.Mutation) ([]bool, error) {
+			return slices.Repeat([]bool{true}, len(ms)), nil
+		}
+	case "newest":
+		return func(ctx context.Context, ms []*lianav1.Mutation) (newer []bool, err error) {
+			stored, err := storedEdges(ctx, r.target, r.schema, ms)
+			for i, e := range stored {
+				newer = append(newer, e != nil && ms[i].Time > e.Time)
+			}
+			return newer, err
+		}
+	}
+	return nil
+}
+
+// newCheckpoint returns the checkpoint of a new import. The source must have been prepared.
+func newCheckpoint(ctx context.Context, target Target, info sourceInfo, cluster string) (checkpoint, error) {
 	settings, err := json.Marshal(info.settings)
 	if err != nil {
 		return checkpoint{}, fmt.Errorf("encoding the import settings: %w", err)
 	}
-	node, err := target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
-	if err != nil {
-		return checkpoint{}, err
-	}
-	if err := prepareToWrite(ctx, target, info); err != nil {
-		return checkpoint{}, err
-	}
 	resp, err := target.Counters.Get(ctx, tokenRequest(""))
-	return checkpoint{Source: info.identity, Mapping: string(settings), Cluster: node.GetClusterId(), Token: resp.GetToken()}, err
+	return checkpoint{Source: info.identity, Mapping: string(settings), Cluster: cluster, Token: resp.GetToken()}, err
 }
 
-// prepareToWrite is like bindSchema, but also checks the unit of the source's times.
-func prepareToWrite(ctx context.Context, target Target, info sourceInfo) error {
-	if err := bindSchema(ctx, target, info); err != nil || info.checkTimeUnit == nil {
-		return err
+func prepareImport(ctx context.Context, source Source, target Target, opts ImportOptions) (inspection, error) {
+	if valid := source.info().duplicates; opts.Duplicates != "" && !slices.Contains(valid, opts.Duplicates) {
+		return inspection{}, cli.Usagef("--duplicates: for this source, want one of %s; got %q", strings.Join(valid, ", "), opts.Duplicates)
 	}
-	return info.checkTimeUnit(ctx)
+	return prepare(ctx, source, target, opts.Duplicates, opts.BatchSize)
 }
 
 // tokenRequest returns a dummy counter read whose response carries a current consistency token. The

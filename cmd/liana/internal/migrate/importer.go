@@ -15,12 +15,14 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
 )
 
 // importer tracks the counts, checkpoints and rejected rows of one import.
 type importer struct {
 	target       Target
 	source       sourceInfo
+	schema       *graph.Schema
 	console      cli.Console
 	stopAtBadRow bool
 	bar          *cli.Progress

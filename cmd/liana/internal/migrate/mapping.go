@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -29,12 +30,15 @@ type Mapping struct {
 	To      string `json:"to"` // comma-separated TYPE or TYPE=VALUE entries
 	Columns string `json:"columns"`
 
-	zone      *time.Location // see timeParser.zone
-	vertices  vertexColumns
-	symmetric bool // set by bindSchema
-	columns   []columnParser
-	typeIndex int   // index of the type column, or -1
-	maxTime   int64 // latest accepted time, in microseconds
+	zone *time.Location // see timeParser.zone
+	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
+	allow1970   bool
+	defaultTime int64
+	vertices    vertexColumns
+	symmetric   bool // set by bindSchema
+	columns     []columnParser
+	typeIndex   int   // index of the type column, or -1
+	maxTime     int64 // latest accepted time, in microseconds
 }
 
 // FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.
@@ -126,11 +130,23 @@ func (m *Mapping) timeColumn(name string, unit timeUnit) columnParser {
 	}
 }
 
+// earlyTimeError rejects a row whose time is in 1970. A present-day time ends up there if it is read
+// in a unit that is too small. So does a compact date, such as 20240607, that is read as seconds.
+type earlyTimeError struct {
+	error
+	micros int64
+}
+
+func (e *earlyTimeError) Unwrap() error { return e.error }
+
 // setTime validates and stores a time. It rejects 0, which the server would read as the current
 // time.
 func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64) error {
 	if micros <= 0 {
 		return rejectf("%s: the time is not after 1970-01-01T00:00:00Z", name)
+	}
+	if micros < graph.StartOf1971 && !m.allow1970 && micros != m.defaultTime {
+		return &earlyTimeError{rejectf("%s: the time %s is in 1970; check the unit, or use --allow-1970", name, cli.FormatTime(micros)), micros}
 	}
 	if micros > m.maxTime {
 		return rejectf("%s: the time %s is in the future; check the unit (time_s, time_ms, time_us or time_ns)", name, cli.FormatTime(micros))

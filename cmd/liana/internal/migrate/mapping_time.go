@@ -28,10 +28,6 @@ var timeUnits = map[string]timeUnit{
 	"time":    {"microseconds", 1e3},
 }
 
-// endOf1970 is in microseconds. A present-day timestamp is earlier than this if it is read in a unit
-// that is 1,000 times too small. So is a compact date, such as 20240607, that is read as seconds.
-const endOf1970 = int64(365 * 24 * time.Hour / time.Microsecond)
-
 // dateLayouts lists the accepted forms of a date. Package time also accepts a fraction after the
 // seconds.
 var dateLayouts = func() []string {

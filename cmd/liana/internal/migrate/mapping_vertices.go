@@ -134,20 +134,20 @@ func (c *vertexColumns) warning(m *lianav1.Mutation) string {
 
 // bindSchema checks an import source against the server's schema, and records which vertex types
 // have string IDs. It must be called before any row is read.
-func bindSchema(ctx context.Context, target Target, info sourceInfo) error {
+func bindSchema(ctx context.Context, target Target, info sourceInfo) (*graph.Schema, error) {
 	schema, err := cli.FetchSchema(ctx, target.Admin)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, m := range info.mappings {
 		if err := m.bind(ctx, target.Graph, schema); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if info.bind != nil {
 		info.bind(schema)
 	}
-	return nil
+	return schema, nil
 }
 
 func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *graph.Schema) error {

@@ -1,9 +1,13 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
@@ -37,13 +41,37 @@ type PreviewRow struct {
 	Warning    string            `json:"warning,omitempty"`
 }
 
+// String describes the row in one line, without its number.
+func (p PreviewRow) String() string {
+	var parts []string
+	switch {
+	case p.Rejected != "":
+		return "rejected: " + p.Rejected
+	case p.Edge != "":
+		parts = []string{p.Edge, cmp.Or(p.Time, "(time of the import)"), cli.FormatProperties(p.Properties)}
+	case p.Time != "":
+		parts = []string{fmt.Sprintf("%s = %d", p.Counter, *p.Value), "expires " + p.Time}
+	default:
+		parts = []string{fmt.Sprintf("%s = %d", p.Counter, *p.Value)}
+	}
+	return strings.Join(slices.DeleteFunc(append(parts, p.Warning), func(part string) bool { return part == "" }), "  ")
+}
+
 // Preview converts the first rows of source as Import would. It reads the schema from target, but
 // writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree.
-func Preview(ctx context.Context, source Source, target Target) (*PreviewResult, error) {
-	info := source.info()
-	if err := prepareToWrite(ctx, target, info); err != nil {
+func Preview(ctx context.Context, source Source, target Target, opts ImportOptions) (*PreviewResult, error) {
+	first, err := prepareImport(ctx, source, target, opts)
+	if err == nil && opts.Duplicates == "" {
+		err = first.checkOverwrite(ctx, source, target)
+	}
+	if err != nil {
 		return nil, err
 	}
+	return readPreview(ctx, source)
+}
+
+func readPreview(ctx context.Context, source Source) (*PreviewResult, error) {
+	info := source.info()
 	rows, err := source.rows(ctx, nil, previewRows)
 	if err != nil {
 		return nil, err

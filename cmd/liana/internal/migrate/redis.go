@@ -60,6 +60,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 			if err != nil {
 				return err
 			}
+			key.flag = fmt.Sprintf("%s %q", group.flag, text)
 			o.keys = append(o.keys, key)
 		}
 	}
@@ -78,6 +79,11 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	}
 	var err error
 	o.defaultTime, err = cli.ParseEdgeTime("--no-time", o.NoTime, now)
+	for _, key := range o.keys {
+		if key.edges != nil {
+			key.edges.allow1970, key.edges.defaultTime = o.Allow1970, o.defaultTime
+		}
+	}
 	return err
 }
 
@@ -118,9 +124,10 @@ func (s *redisSource) info() sourceInfo {
 	info := sourceInfo{
 		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
 		settings:    []any{opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime, opts.Expiring},
-		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, checkTimeUnit: s.checkTimeUnit,
+		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, duplicates: []string{"first", "last"},
 	}
-	for _, key := range opts.keys {
+	for i, key := range opts.keys {
+		info.parts = append(info.parts, s.part(i))
 		if key.edges != nil {
 			info.mappings = append(info.mappings, key.edges)
 		}
@@ -128,34 +135,18 @@ func (s *redisSource) info() sourceInfo {
 	return info
 }
 
-// checkTimeUnit checks each pattern separately, because the first rows of a scan for all of them may
-// have no times.
-func (s *redisSource) checkTimeUnit(ctx context.Context) error {
-	if s.opts.Allow1970 || s.opts.scoreMicros == 0 {
-		return nil
+// part returns the keys of one pattern.
+func (s *redisSource) part(index int) sourcePart {
+	key := s.opts.keys[index]
+	part := sourcePart{name: key.flag, rows: func(context.Context, int) rowReader {
+		return &redisRows{opts: s.opts, reader: s.client.ReadPattern(s.patterns(), index)}
+	}}
+	if key.edges != nil && s.opts.scoreMicros != 0 && (key.Kind == rediskeys.SortedSet || key.Kind == rediskeys.Hash) {
+		part.timeRole = "time_" + s.opts.ScoreUnit
+		part.useRole = func(role string) string { return "--score " + strings.TrimPrefix(role, "time_") }
+		part.otherRemedy = "if the values are not times, use --score none; "
 	}
-	for _, key := range s.opts.keys {
-		if key.edges == nil || key.Kind != rediskeys.SortedSet && key.Kind != rediskeys.Hash {
-			continue
-		}
-		reader := s.client.Read([]rediskeys.Pattern{key.Pattern}, nil)
-		err := unitCheck{
-			unit:    timeUnits["time_"+s.opts.ScoreUnit],
-			remedy:  "if the values are not times, use --score none; " + allow1970Remedy,
-			useUnit: func(role string) string { return "--score " + strings.TrimPrefix(role, "time_") },
-			next: func() ([]byte, error) {
-				item, err := reader.Next(ctx)
-				if err != nil {
-					return nil, err
-				}
-				return []byte(item.Value), nil
-			},
-		}.run(ctx)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return part
 }
 
 // redisPosition records where a Redis scan resumes and how many collection members it has read.

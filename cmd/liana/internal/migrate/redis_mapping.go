@@ -12,6 +12,8 @@ import (
 // keyMapping maps the Redis keys that match a pattern to edges or counters.
 type keyMapping struct {
 	rediskeys.Pattern
+	// flag is the flag and value that gave the pattern.
+	flag string
 	// edges converts the members of a key to edges. It is nil if the keys hold counters.
 	edges *Mapping
 	// inbound is set if the ID in the key is the destination and the members are sources.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // TableOptions select a table and map its rows to edges. The fields correspond to the flags of
@@ -67,6 +69,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 			return err
 		}
 	}
+	o.Mapping.allow1970, o.Mapping.defaultTime = o.Allow1970, o.defaultTime
 	return o.Mapping.compile(now)
 }
 
@@ -110,29 +113,40 @@ func (s *tableSource) info() sourceInfo {
 	return sourceInfo{
 		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row", progressFile: opts.Table + ".liana-progress",
 		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
-		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, checkTimeUnit: s.checkTimeUnit,
+		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, duplicates: []string{"first", "last"},
+		parts: []sourcePart{s.part()}, doubts: s.doubts,
 	}
 }
 
-func (s *tableSource) checkTimeUnit(ctx context.Context) error {
+func (s *tableSource) part() sourcePart {
+	part := sourcePart{name: "--table " + s.opts.Table, rows: func(_ context.Context, pageRows int) rowReader {
+		return &tableRows{table: s.Table, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
+	}}
+	if s.opts.Where != "" {
+		part.name += fmt.Sprintf(" --where %q", s.opts.Where)
+	}
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
-	index := slices.IndexFunc(roles, isTimeRole)
-	if index < 0 || s.opts.Allow1970 {
+	if i := slices.IndexFunc(roles, isTimeRole); i >= 0 {
+		part.timeRole = roles[i]
+		part.useRole = func(role string) string { return role + "=" + s.opts.sqlColumns[i].Name + " in --columns" }
+	}
+	return part
+}
+
+// selectorColumn matches the names of columns that usually say what kind of row this is, or whether
+// the row still counts.
+var selectorColumn = regexp.MustCompile(`(?i)(^|_)(type|kind|score|vote|direction|status|state|active|deleted|removed|revoked|cancell?ed)(_|$)`)
+
+// doubts implements sourceInfo.doubts. It detects a table that also holds downvotes or deleted rows.
+func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []string {
+	if s.opts.Where != "" {
 		return nil
 	}
-	// The page is small because --where may be slow. A timeColumn of -1 disables --no-time.
-	rows := &tableRows{table: s.Table, opts: s.opts, pageRows: 100, timeColumn: -1}
-	return unitCheck{
-		unit: timeUnits[roles[index]], remedy: allow1970Remedy,
-		useUnit: func(role string) string { return role + "=" + s.opts.sqlColumns[index].Name + " in --columns" },
-		next: func() ([]byte, error) {
-			r, err := rows.next(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return r.fields[index], nil
-		},
-	}.run(ctx)
+	if names := s.VaryingColumns(ctx, selectorColumn.MatchString); len(names) > 0 {
+		return []string{fmt.Sprintf("the rows differ in %s, so some may not be edges of this type; "+
+			"select them with --where CONDITION, or use --where true for all rows", quoteAll(names))}
+	}
+	return nil
 }
 
 // tablePosition is the key of the last row read, and the number of rows read.

@@ -161,14 +161,19 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error { return source.add(f) }); err != nil {
+	inSource := make([]bool, len(v.types))
+	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
+		inSource[f.typeIndex] = true
+		return source.add(f)
+	})
+	if err != nil {
 		return err
 	}
 	a, err := source.sorted(v.opts.Duplicates == "last")
 	if err != nil {
 		return err
 	}
-	if err := v.readStored(ctx, stored); err != nil {
+	if err := v.readStored(ctx, stored, inSource); err != nil {
 		return err
 	}
 	b, err := stored.sorted(true)
@@ -181,8 +186,9 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	return v.resolveSuspects(ctx)
 }
 
-// readStored exports the edges of the types in v.types from Liana and adds them to the sorter.
-func (v *verifier) readStored(ctx context.Context, stored *edgeSorter) error {
+// readStored exports the edges of the types in v.types from Liana and adds them to the sorter. It
+// fails if Liana has edges of a type of which the source has none, because a repair would delete them all.
+func (v *verifier) readStored(ctx context.Context, stored *edgeSorter, inSource []bool) error {
 	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
 	exported := make(map[string]bool)
 	for _, t := range v.types {
@@ -191,10 +197,15 @@ func (v *verifier) readStored(ctx context.Context, stored *edgeSorter) error {
 		}
 		exported[t.name] = true
 		_, err := reader.Edges(ctx, t.name, func(e *lianav1.Edge) error {
-			if i := v.typeIndex(t.name, e.GetDst().GetType()); i >= 0 {
+			switch i := v.typeIndex(t.name, e.GetDst().GetType()); {
+			case i < 0:
+				return nil
+			case !inSource[i]:
+				return fmt.Errorf("nothing was compared or repaired, because the source has no valid %s edges to a %s, but Liana does; "+
+					"check --to, --where and the key patterns", t.name, v.types[i].to.name)
+			default:
 				return stored.add(v.recordOf(i, e))
 			}
-			return nil
 		})
 		if err != nil {
 			return err

@@ -57,8 +57,9 @@ type Report struct {
 	// Rejected counts the source rows that are not valid edges.
 	Rejected uint64 `json:"rejected_rows"`
 	// Resolved counts the differences that disappeared when they were rechecked.
-	Resolved        uint64       `json:"resolved"`
-	Repaired        uint64       `json:"repaired"`
+	Resolved uint64 `json:"resolved"`
+	Repaired uint64 `json:"repaired"`
+	// DifferenceCount and Differences describe the differences that remain after any repair.
 	DifferenceCount uint64       `json:"difference_count"`
 	Differences     []Difference `json:"differences"`
 	// Skipped counts the edges not compared because a vertex is hidden, or is being unhidden or deleted.
@@ -83,11 +84,7 @@ func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOp
 		seenInSource: make(map[edgeID]bool),
 		report:       Report{Full: opts.Full, Differences: []Difference{}},
 	}
-	prepare := bindSchema
-	if opts.Repair {
-		prepare = prepareToWrite
-	}
-	if err := prepare(ctx, target, info); err != nil {
+	if _, err := prepare(ctx, source, target, opts.Duplicates, samplePageRows); err != nil {
 		return Report{}, err
 	}
 	v.addTypes(info.mappings)

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -37,6 +38,9 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	})
 	if err != nil {
 		return err
+	}
+	if len(sampled) == 0 {
+		return errors.New("nothing was compared, because the random sample has no valid edge; raise --samples or use --full")
 	}
 	v.report.SourceEdges = uint64(len(sampled))
 	ids := v.suspects
@@ -228,6 +232,10 @@ func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow)
 		}
 		var left []*load.CounterRow
 		for i, row := range rows {
+			if row.Err != nil {
+				v.report.Counters--
+				v.report.Rejected++
+			}
 			if row.Vanished || row.Err != nil || row.Value == stored[i].GetValue() {
 				continue
 			}

@@ -54,9 +54,11 @@ type Position struct {
 type Reader struct {
 	client   *Client
 	patterns []Pattern
-	pos      Position
-	started  bool
-	nodes    []*redis.Client
+	// only, if non-nil, is the one element of patterns whose keys are read.
+	only    *Pattern
+	pos     Position
+	started bool
+	nodes   []*redis.Client
 
 	// page holds the keys from the latest SCAN reply that have not been fully read. They are
 	// processed last to first.
@@ -70,10 +72,18 @@ type Reader struct {
 // Read returns a Reader that starts at the given position, or at the beginning if the position is nil.
 func (c *Client) Read(patterns []Pattern, from *Position) *Reader {
 	r := &Reader{client: c, patterns: patterns}
+	if len(patterns) == 1 {
+		r.only = &patterns[0]
+	}
 	if from != nil {
 		r.pos, r.started = *from, from.RunID != "" || len(from.Done) > 0
 	}
 	return r
+}
+
+// ReadPattern returns a Reader for the keys that Read would assign to patterns[index].
+func (c *Client) ReadPattern(patterns []Pattern, index int) *Reader {
+	return &Reader{client: c, patterns: patterns, only: &patterns[index]}
 }
 
 // Next returns the next item, or io.EOF. The item is valid until the following call.
@@ -232,7 +242,10 @@ func (r *Reader) match(key string) *keyScan {
 			best = &keyScan{key: key, id: id, pattern: i}
 		}
 	}
-	if best != nil && key == r.pos.Key {
+	if best == nil || r.only != nil && r.only != &r.patterns[best.pattern] {
+		return nil
+	}
+	if key == r.pos.Key {
 		best.cursor = r.pos.MemberCursor
 	}
 	return best
@@ -243,8 +256,8 @@ func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, r
 	var scan *redis.ScanCmd
 	var info *redis.StringCmd
 	match := ""
-	if len(r.patterns) == 1 {
-		match = r.patterns[0].glob()
+	if r.only != nil {
+		match = r.only.glob()
 	}
 	err = r.client.pipeline(ctx, node, func(pipe redis.Pipeliner) {
 		info = pipe.Info(ctx, "server")

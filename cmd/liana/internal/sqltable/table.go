@@ -218,6 +218,28 @@ func (t *Table) Estimate(ctx context.Context) (uint64, error) {
 	return rows, nil
 }
 
+// VaryingColumns returns the columns that satisfy match, are not read, and have several values in
+// the first rows of the table. It omits the columns that it cannot read or compare.
+func (t *Table) VaryingColumns(ctx context.Context, match func(name string) bool) (varying []string) {
+	rows, err := t.db.db.QueryContext(ctx, "SELECT * FROM "+t.qualifiedName()+" WHERE 1 = 0")
+	if err != nil {
+		return nil // The account may have access to only some columns.
+	}
+	names, _ := rows.Columns()
+	_ = rows.Close()
+	for _, name := range names {
+		quoted := t.db.quote(name)
+		if !match(name) || slices.ContainsFunc(t.names, func(read string) bool { return strings.EqualFold(read, quoted) }) {
+			continue
+		}
+		first := "SELECT " + quoted + t.from("") + " LIMIT 10000"
+		if n, err := t.db.queryValue(ctx, "SELECT COUNT(*) FROM (SELECT DISTINCT * FROM ("+first+") a) b"); err == nil && n != "0" && n != "1" {
+			varying = append(varying, name)
+		}
+	}
+	return varying
+}
+
 // Describe formats a key for messages, such as "id=5".
 func (t *Table) Describe(key Key) string {
 	var parts []string

@@ -1,0 +1,216 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// A doubt is a reason to believe that a source would be misread. It is a sentence that names the
+// flag that settles it. Import, Preview and Verify stop before they write if there is any doubt.
+
+const (
+	// A sample ends after sampleTimes rows that have a time, or after maxSampleRows rows.
+	sampleTimes, maxSampleRows = 1000, 100_000
+	// sampleEdges is the number of rows of a sample that are compared with the stored edges.
+	sampleEdges = 20
+	// samplePageRows is small because --where may be slow.
+	samplePageRows = 100
+)
+
+// sourcePart is a selection that must not be empty, such as a table or one Redis key pattern.
+type sourcePart struct {
+	// name describes the selection in errors. If it is empty, the part may have no valid rows.
+	name string
+	// rows reads the part from its start, without consuming standard input.
+	rows func(ctx context.Context, pageRows int) rowReader
+	// timeRole gives the unit of the times in the part. It is empty if there are none.
+	timeRole string
+	// useRole returns the flags that select the unit of another time role.
+	useRole func(role string) string
+	// otherRemedy is shown first if no unit gives a plausible time.
+	otherRemedy string
+}
+
+// sample describes the first rows of a sourcePart.
+type sample struct {
+	rows, valid int
+	// times counts the rows that have a time of their own, and early those whose time is in 1970.
+	times, early int
+	earlyTime    int64
+	edges        []*lianav1.Mutation // the first valid edges
+}
+
+func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, err error) {
+	rows := part.rows(ctx, pageRows)
+	for s.rows < maxSampleRows && s.times < sampleTimes && (part.timeRole != "" || s.valid < sampleEdges) && ctx.Err() == nil {
+		r, err := rows.next(ctx)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil && !isRowError(err) {
+			return s, err
+		}
+		s.rows++
+		if err != nil || r.vanished {
+			continue
+		}
+		if r.counter != nil {
+			s.valid++
+			continue
+		}
+		m := new(lianav1.Mutation)
+		err = r.mapping.apply(m, r.fields)
+		if early, ok := errors.AsType[*earlyTimeError](err); ok {
+			s.times, s.early, s.earlyTime = s.times+1, s.early+1, early.micros
+		}
+		if err != nil {
+			continue
+		}
+		if m.Time == r.mapping.defaultTime {
+			m.Time = 0
+		} else if m.Time != 0 {
+			s.times++
+		}
+		if s.valid++; len(s.edges) < sampleEdges {
+			s.edges = append(s.edges, m)
+		}
+	}
+	return s, ctx.Err()
+}
+
+// doubt returns the doubt about the sampled part, or "".
+func (s sample) doubt(part sourcePart) string {
+	switch {
+	case 2*s.early > s.times:
+		remedy := part.otherRemedy + "if these times are correct, use --allow-1970"
+		for _, role := range []string{"time_us", "time_ms", "time_s"} {
+			factor := timeUnits[role].nanos / timeUnits[part.timeRole].nanos
+			if factor > 1 && s.earlyTime <= time.Now().Add(maxFutureTime).UnixMicro()/factor && s.earlyTime*factor >= minPlausibleTime {
+				remedy = fmt.Sprintf("as %s it is about %s, so use %s (or --allow-1970 to keep the unit)",
+					timeUnits[role].name, cli.FormatTime(s.earlyTime*factor), part.useRole(role))
+			}
+		}
+		return fmt.Sprintf("the times are in 1970: as %s, one is %s; %s", timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), remedy)
+	case part.name == "" || s.valid > 0:
+		return ""
+	case s.rows == 0:
+		return part.name + " matches nothing; check it for a typo, and check the address of the source"
+	}
+	return fmt.Sprintf("%s matches %s, but none is valid; check the columns and types", part.name, cli.Plural(s.rows, "row"))
+}
+
+// inspection is what prepare learned about a source.
+type inspection struct {
+	schema *graph.Schema
+	// edges holds the first valid edges. Their time is 0 if the source has none.
+	edges []*lianav1.Mutation
+}
+
+// prepare binds a source to the schema, and returns an error if there is any doubt about it.
+func prepare(ctx context.Context, source Source, target Target, duplicates string, pageRows int) (out inspection, err error) {
+	info := source.info()
+	if out.schema, err = bindSchema(ctx, target, info); err != nil {
+		return out, err
+	}
+	var doubts []string
+	for _, part := range info.parts {
+		s, err := readSample(ctx, part, min(pageRows, samplePageRows))
+		if err != nil {
+			return out, err
+		}
+		if doubt := s.doubt(part); doubt != "" {
+			doubts = append(doubts, doubt)
+		}
+		out.edges = append(out.edges, s.edges...)
+	}
+	if info.doubts != nil {
+		doubts = append(info.doubts(ctx, out.edges), doubts...)
+	}
+	if len(doubts) == 0 && info.resolveDuplicates != nil {
+		if doubts, err = info.resolveDuplicates(ctx, duplicates); err != nil {
+			return out, err
+		}
+	}
+	return out, doubtError(ctx, source, doubts...)
+}
+
+// checkOverwrite returns an error if most of the first edges are already stored with another time
+// or other properties. The user is then probably correcting an earlier import, and by default this
+// one would change nothing.
+func (in inspection) checkOverwrite(ctx context.Context, source Source, target Target) error {
+	var edges []*lianav1.Mutation
+	seen := make(map[edgeName]bool)
+	for _, m := range in.edges {
+		def, _ := in.schema.EdgeType(m.Type)
+		if name := nameOf(m, def.Symmetric); !seen[name] && (m.Time != 0 || len(m.Properties) > 0) {
+			seen[name], edges = true, append(edges, m)
+		}
+	}
+	stored, err := storedEdges(ctx, target, in.schema, edges)
+	if err != nil {
+		return err
+	}
+	var differing int
+	for i, m := range edges {
+		delta := time.Duration(m.Time-stored[i].GetTime()) * time.Microsecond
+		if stored[i] != nil && (m.Time != 0 && delta.Abs() > time.Second ||
+			len(m.Properties) > 0 && propertiesHash(m.Properties) != propertiesHash(stored[i].Properties)) {
+			differing++
+		}
+	}
+	if 2*differing <= len(edges) {
+		return nil
+	}
+	return doubtError(ctx, source, fmt.Sprintf("%d of the first %s already exist with another time or other properties; "+
+		"use --duplicates last to overwrite them, or --duplicates first to keep them", differing, cli.Plural(len(edges), "edge")))
+}
+
+// storedEdges returns the edge that Liana has for each mutation, or nil if it has none.
+func storedEdges(ctx context.Context, target Target, schema *graph.Schema, ms []*lianav1.Mutation) ([]*lianav1.Edge, error) {
+	stored := make([]*lianav1.Edge, len(ms))
+	workers, ctx := errgroup.WithContext(ctx)
+	workers.SetLimit(lookupConcurrency)
+	for i, m := range ms {
+		def, _ := schema.EdgeType(m.Type)
+		workers.Go(func() error {
+			resp, err := target.Graph.GetEdge(ctx, &lianav1.GetEdgeRequest{
+				Src: &lianav1.Vertex{Type: schema.VertexTypeName(def.From), Id: m.SrcId}, Type: m.Type,
+				Dst:         &lianav1.Vertex{Type: m.DstType, Id: m.DstId},
+				Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+			})
+			if stored[i] = resp.GetEdge(); load.IsRejected(err) { // The edge does not exist, or cannot exist.
+				return nil
+			}
+			return err
+		})
+	}
+	return stored, workers.Wait()
+}
+
+// doubtError returns an error that lists the doubts and shows how the first rows would be read. It
+// returns nil if there are no doubts.
+func doubtError(ctx context.Context, source Source, doubts ...string) error {
+	if len(doubts) == 0 {
+		return nil
+	}
+	var text strings.Builder
+	text.WriteString("nothing was written, because " + strings.Join(doubts, "\nand because "))
+	if preview, err := readPreview(ctx, source); err == nil && len(preview.Rows) > 0 {
+		text.WriteString("\nthe first rows would be read as follows:")
+		for _, row := range preview.Rows {
+			fmt.Fprintf(&text, "\n  %s %d: %s", preview.RowNoun, row.Number, row)
+		}
+	}
+	return errors.New(text.String())
+}
