@@ -133,7 +133,8 @@ func (b *batch) setMinPositions() {
 	for i := range b.states {
 		state := &b.states[i]
 		seen, ok := tokenMinPosition(t, b.qs[i].Slot)
-		if state.bypass = state.bypass || !ok || t.Timeline != 0 && t.Timeline != state.min.Timeline; state.bypass {
+		ok = ok && (t.Timeline == 0 || t.Timeline == state.min.Timeline) && (b.opt.Timeline == 0 || b.opt.Timeline == state.min.Timeline)
+		if state.bypass = state.bypass || !ok; state.bypass {
 			bypassed++
 		}
 		state.min.Number = max(state.min.Number, seen)

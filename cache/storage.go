@@ -66,6 +66,8 @@ type Options struct {
 	// Token holds the change log positions that the data must have reached before it is read.
 	// Token.Overflow must be false.
 	Token graph.Token
+	// Timeline, if not 0, is the timeline whose type IDs the queries use. Entries of other timelines are not used.
+	Timeline uint64
 }
 
 // QueryKind is the operation that a Query performs.

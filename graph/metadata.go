@@ -1,7 +1,6 @@
 package graph
 
 import (
-	"context"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -13,16 +12,18 @@ import (
 // of the slots and the key that signs page tokens. Each part only moves forward, so updates may
 // come from any source in any order. Metadata is safe for concurrent use.
 type Metadata struct {
-	schema   atomic.Pointer[Schema]
-	owners   atomic.Pointer[Owners]
-	timeline atomic.Uint64
-	pageKey  []byte
-	clock    func() time.Time
+	schema        atomic.Pointer[Schema]
+	owners        atomic.Pointer[Owners]
+	timeline      atomic.Uint64
+	firstTimeline uint64 // the timeline before any restore
+	pageKey       []byte
+	clock         func() time.Time
 }
 
-// NewMetadata returns a Metadata that has no schema yet. The clock is used to validate client timestamps.
+// NewMetadata returns a Metadata that has no schema yet. timeline is the one with which the cluster
+// was created. The clock is used to validate client timestamps.
 func NewMetadata(timeline uint64, o Owners, pageKey []byte, clock func() time.Time) *Metadata {
-	md := &Metadata{pageKey: pageKey, clock: clock}
+	md := &Metadata{firstTimeline: timeline, pageKey: pageKey, clock: clock}
 	md.timeline.Store(timeline)
 	md.owners.Store(&o)
 	return md
@@ -31,10 +32,20 @@ func NewMetadata(timeline uint64, o Owners, pageKey []byte, clock func() time.Ti
 // Schema returns the current schema.
 func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
-// ObserveSchema makes s the node's schema if its version is higher than the current one. Package
+// ObserveSchema makes s the node's schema if its revision is higher than the current one. Package
 // store then proposes the new schema to the shards that this node leads.
+//
+// If s comes from a restore, ObserveSchema first advances the timeline. Replicas and cache entries
+// from before the restore are therefore never read with the IDs of s.
 func (md *Metadata) ObserveSchema(s *Schema) {
-	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
+	for old := md.schema.Load(); old == nil || s.Revision() > old.Revision(); old = md.schema.Load() {
+		if old == nil || s.Restores > old.Restores {
+			timeline := md.firstTimeline
+			for range s.Restores {
+				timeline = consistency.NextTimeline(timeline)
+			}
+			md.ObserveTimeline(timeline)
+		}
 		if md.schema.CompareAndSwap(old, s) {
 			return
 		}
@@ -73,50 +84,6 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 func (md *Metadata) RequireTimeline(t uint64) error {
 	if t != md.Timeline() {
 		return fmt.Errorf("the cluster was restored from a backup during the request: %w", ErrNotFresh)
-	}
-	return nil
-}
-
-type timelineKey struct{}
-
-// WithTimeline returns a context whose writes are valid only while the cluster history ID is t.
-// Restoring a backup changes the ID, and shard leaders then reject those writes with ErrNotFresh.
-func WithTimeline(ctx context.Context, t uint64) context.Context {
-	return context.WithValue(ctx, timelineKey{}, t)
-}
-
-// TimelineFrom returns the cluster history ID that WithTimeline stored in ctx, or 0 if there is none.
-func TimelineFrom(ctx context.Context) uint64 {
-	t, _ := ctx.Value(timelineKey{}).(uint64)
-	return t
-}
-
-type schemaVersionKey struct{}
-
-// WithSchemaVersion returns a context for writes whose type IDs come from the given schema version.
-// If a backup restore has replaced that schema, shard leaders reject the writes with ErrNotFresh.
-// WithTimeline alone does not catch all such writes, because a node can learn of a restore before
-// it receives the restored schema.
-func WithSchemaVersion(ctx context.Context, version uint64) context.Context {
-	return context.WithValue(ctx, schemaVersionKey{}, version)
-}
-
-// SchemaVersionFrom returns the schema version that WithSchemaVersion stored in ctx, or 0 if there is none.
-func SchemaVersionFrom(ctx context.Context) uint64 {
-	version, _ := ctx.Value(schemaVersionKey{}).(uint64)
-	return version
-}
-
-// RequireCurrentIDs checks the values that WithTimeline and WithSchemaVersion stored in ctx. It
-// returns the retryable ErrNotFresh if a backup restore has made either one obsolete.
-func (md *Metadata) RequireCurrentIDs(ctx context.Context) error {
-	if s := md.Schema(); s != nil && s.ReplacedAt != 0 {
-		if version := SchemaVersionFrom(ctx); version != 0 && version < s.ReplacedAt {
-			return fmt.Errorf("a restore replaced the schema during the request: %w", ErrNotFresh)
-		}
-	}
-	if t := TimelineFrom(ctx); t != 0 {
-		return md.RequireTimeline(t)
 	}
 	return nil
 }

@@ -9,12 +9,12 @@ import (
 // Schema declares vertex types, edge types, metrics and derived counters. It is immutable.
 type Schema struct {
 	Version uint64
-	// Replaces is set if this schema comes from a backup and will replace the cluster's schema when
-	// the restore takes effect.
-	Replaces bool
-	// ReplacedAt is the schema version at which a backup restore last replaced the cluster's schema,
-	// or 0 if none has. In earlier versions, the same type IDs may refer to different types.
-	ReplacedAt uint64
+	// Restores is the number of backups that have been restored into the cluster. Schemas that
+	// differ in it may use the same numeric IDs for different types.
+	Restores uint64
+
+	cluster    string // ID of the cluster, or "" in a schema file
+	namesSince uint64 // version of the last rename, drop or restore, or 0
 
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef
@@ -30,6 +30,8 @@ type Schema struct {
 	edgeByID      map[EdgeType]*EdgeTypeDef
 	derivedBySum  map[EdgeType][]*Derived
 	derivedByOver map[EdgeType][]*Derived
+
+	edgeNameByIdentity map[uint64]string
 }
 
 // VertexTypeDef defines a vertex type.
@@ -67,6 +69,10 @@ type EdgeTypeDef struct {
 	// MaxOutDegree limits the number of edges of this type that one source vertex may have, across
 	// all destination types. Zero means no limit.
 	MaxOutDegree uint64
+
+	// origin is assigned when the type is added, and stays the same in backups and in the clusters
+	// that they are restored into. A restore uses it to recognize the types that keep their identity.
+	origin, identity uint64
 
 	variants        []*EdgeTypeDef
 	droppedVariants []EdgeType // set in the first variant only

@@ -106,39 +106,10 @@ func TestDroppedIDsAreNotReused(t *testing.T) {
 	}
 	for _, name := range []string{"follow", "follow, id: 3"} {
 		s := applyFile(t, dropped, "follow", name, "[note, clip]", "clip")
-		if def, _ := s.EdgeType("follow"); def.ID != 6 || s.CurrentEdgeName("follow", 1) != "" || s.CurrentEdgeName("like", 1) != "like" {
+		if def, _ := s.EdgeType("follow"); def.ID != 6 || s.EdgeNameByIdentity(identity(schemaFile(t), "follow")) != "" ||
+			s.EdgeNameByIdentity(identity(schemaFile(t), "like")) != "like" {
 			t.Errorf("the new follow type continues the dropped one: %s", s.Encode())
 		}
-	}
-}
-
-func TestStartupFileNeverUndoesChanges(t *testing.T) {
-	base := schemaFile(t)
-	_, restored := base.PlanRestore(schemaFile(t, "user", "member", "follow", "fan"))
-	for name, current := range map[string]*graph.Schema{
-		"drop":                applyFile(t, base, followLine, ""),
-		"dropped destination": applyFile(t, base, "[note, clip]", "note"),
-		"addition":            applyFile(t, base, "to: user", "to: [user, note]"),
-		"rename":              applyFile(t, base, "name: user", "name: member, renamed_from: user", "user", "member"),
-		"switch of IDs":       applyFile(t, base, "name: note", "name: note, ids: string"),
-		"restore":             restored,
-	} {
-		shown, err := graph.ParseSchema([]byte(base.YAML()))
-		graphtest.Must(t, err)
-		for _, file := range []*graph.Schema{base, shown} {
-			if _, err := current.SuccessorAtStartup(file); !errors.Is(err, graph.ErrSchemaOutdated) {
-				t.Errorf("after %s: got %v, want ErrSchemaOutdated", name, err)
-			}
-		}
-	}
-	if _, err := base.SuccessorAtStartup(schemaFile(t, "follow", "fan")); err == nil || errors.Is(err, graph.ErrSchemaOutdated) {
-		t.Errorf("an addition with a drop: got %v, want a rejection", err)
-	}
-	if _, err := base.SuccessorAtStartup(schemaFile(t, "follow", "fan, id: 3")); err == nil {
-		t.Error("a rename without renamed_from was applied")
-	}
-	if s, err := base.SuccessorAtStartup(schemaFile(t, "follow", "fan, renamed_from: follow")); err != nil || s.Version != 2 {
-		t.Errorf("a rename was not applied: %v", err)
 	}
 }
 
@@ -156,11 +127,8 @@ func TestSwitchOfIDsRecreatesTypes(t *testing.T) {
 				t.Errorf("%s: variant %d of %s: want dropped = %v", name, e.ID, e.Name, want)
 			}
 		}
-		if again, err := next.SuccessorAtStartup(schemaFile(t, edit...)); again != next {
+		if again, err := next.Successor(schemaFile(t, edit...)); again != next {
 			t.Errorf("%s: applying the schema again changed it (error %v)", name, err)
-		}
-		if _, err := base.SuccessorAtStartup(schemaFile(t, edit...)); err == nil || !strings.Contains(err.Error(), "schema put") {
-			t.Errorf("%s: got %v at startup, want an error with the remedy", name, err)
 		}
 	}
 }

@@ -12,8 +12,9 @@ import (
 // JSON.
 type schemaDoc struct {
 	Version    uint64        `yaml:"version,omitempty" json:"version,omitempty"`
-	Replaces   bool          `yaml:"-" json:"replaces,omitempty"`
-	ReplacedAt uint64        `yaml:"-" json:"replaced_at,omitempty"`
+	Restores   uint64        `yaml:"-" json:"restores,omitempty"`
+	NamesSince uint64        `yaml:"-" json:"names_since,omitempty"`
+	Cluster    string        `yaml:"-" json:"cluster,omitempty"`
 	Retired    []retiredName `yaml:"-" json:"retired,omitempty"`
 	Vertices   []vertexDoc   `yaml:"vertices" json:"vertices"`
 	Edges      []edgeDoc     `yaml:"edges" json:"edges"`
@@ -50,6 +51,8 @@ type edgeDoc struct {
 	Inverse      string            `yaml:"inverse,omitempty" json:"inverse,omitempty"`
 	Symmetric    bool              `yaml:"symmetric,omitempty" json:"symmetric,omitempty"`
 	MaxOutDegree uint64            `yaml:"max_out_degree,omitempty" json:"max_out_degree,omitempty"`
+	Origin       uint64            `yaml:"-" json:"origin,omitempty"`   // the default is the first ID
+	Identity     uint64            `yaml:"-" json:"identity,omitempty"` // the default is the origin
 }
 
 const defaultSchema = `
@@ -114,7 +117,7 @@ func DecodeSchema(b []byte) (*Schema, error) {
 }
 
 func (s *Schema) doc() schemaDoc {
-	doc := schemaDoc{Version: s.Version, Replaces: s.Replaces, ReplacedAt: s.ReplacedAt, Retired: s.retired}
+	doc := schemaDoc{Version: s.Version, Restores: s.Restores, NamesSince: s.namesSince, Cluster: s.cluster, Retired: s.retired}
 	for _, v := range s.vertices {
 		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID), IDs: v.idKind()}
 		for _, m := range v.Metrics {
@@ -129,6 +132,12 @@ func (s *Schema) doc() schemaDoc {
 		ed := edgeDoc{Name: e.Name, From: s.VertexTypeName(e.From), Inverse: e.Inverse, Symmetric: e.Symmetric, MaxOutDegree: e.MaxOutDegree}
 		for _, v := range e.variants {
 			ed.ID, ed.To = append(ed.ID, uint32(v.ID)), append(ed.To, s.VertexTypeName(v.To))
+		}
+		if e.origin != uint64(e.ID) {
+			ed.Origin = e.origin
+		}
+		if e.identity != e.origin {
+			ed.Identity = e.identity
 		}
 		doc.Edges = append(doc.Edges, ed)
 	}

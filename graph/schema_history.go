@@ -85,7 +85,7 @@ func (s *Schema) setRetired(retired []retiredName) {
 	}
 	for _, r := range retired {
 		if r.Dropped && r.Became != "" {
-			if e := s.edgeByName[s.CurrentEdgeName(r.Became, r.Version)]; e != nil {
+			if e := s.edgeByName[s.currentEdgeName(r.Became, r.Version)]; e != nil {
 				e.droppedVariants = append(e.droppedVariants, EdgeType(r.ID))
 			}
 		}
@@ -140,9 +140,9 @@ func (s *Schema) DroppedOnlyEdgesSince(version uint64) bool {
 	return !slices.ContainsFunc(s.retired, func(r retiredName) bool { return r.Dropped && r.Version > version && r.Kind != kindEdge })
 }
 
-// CurrentEdgeName returns the present name of the edge type that had the given name in an earlier
+// currentEdgeName returns the present name of the edge type that had the given name in an earlier
 // schema version. It returns "" if that type was dropped, even if a new type has taken its name.
-func (s *Schema) CurrentEdgeName(name string, version uint64) string {
+func (s *Schema) currentEdgeName(name string, version uint64) string {
 	for _, r := range s.retired {
 		if r.Kind == kindEdge && r.Version > version && r.Name == name {
 			name, version = r.Became, r.Version

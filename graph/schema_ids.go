@@ -36,7 +36,7 @@ func (s *Schema) newIDSpace(ns namespace, limit uint32) *idSpace {
 		former: map[uint32][]string{}, taken: map[uint32]bool{}, matched: map[string]bool{},
 	}
 	for _, r := range s.retired {
-		if r.namespace == ns && r.ID != 0 {
+		if r.namespace == ns {
 			sp.former[r.ID] = append(sp.former[r.ID], r.Name)
 		}
 	}
@@ -126,6 +126,10 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		if err := s.assignMetricIDs(&doc.Vertices[i], edges); err != nil {
 			return nil, err
 		}
+	}
+	if s.Version > 0 {
+		doc.Version, doc.Restores, doc.NamesSince, doc.Cluster = s.Version+1, s.Restores, s.namesSince, s.cluster
+		s.assignIdentities(&doc)
 	}
 	next, err := newSchema(doc)
 	if err != nil {

@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -22,9 +23,9 @@ var ErrSchema = errors.New("schema")
 
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
-		Version: max(doc.Version, 1), Replaces: doc.Replaces, ReplacedAt: doc.ReplacedAt, source: doc,
-		edgeByInverse: map[string]*EdgeTypeDef{},
-		vertexByName:  map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
+		Version: max(doc.Version, 1), Restores: doc.Restores, namesSince: doc.NamesSince, cluster: doc.Cluster, source: doc,
+		edgeByInverse: map[string]*EdgeTypeDef{}, edgeNameByIdentity: map[uint64]string{},
+		vertexByName: map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
 		edgeByName: map[string]*EdgeTypeDef{}, edgeByID: map[EdgeType]*EdgeTypeDef{},
 		derivedBySum: map[EdgeType][]*Derived{}, derivedByOver: map[EdgeType][]*Derived{},
 	}
@@ -148,6 +149,8 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 	case e.Symmetric && e.MaxOutDegree != 0:
 		return schemaErrorf("%s.max_out_degree: a symmetric edge type cannot have a limit, because its edges have no direction", path)
 	}
+	origin := cmp.Or(e.Origin, uint64(e.ID[0]))
+	identity := cmp.Or(e.Identity, origin)
 	variants := make([]*EdgeTypeDef, len(e.To))
 	for i, name := range e.To {
 		if err := validateNameAndID(path, e.Name, e.ID[i]); err != nil {
@@ -166,12 +169,12 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		}
 		variants[i] = &EdgeTypeDef{
 			ID: id, Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric,
-			MaxOutDegree: e.MaxOutDegree, variants: variants,
+			MaxOutDegree: e.MaxOutDegree, origin: origin, identity: identity, variants: variants,
 		}
 		s.edgeByID[id] = variants[i]
 	}
 	s.edges = append(s.edges, variants...)
-	s.edgeByName[e.Name] = variants[0]
+	s.edgeByName[e.Name], s.edgeNameByIdentity[identity] = variants[0], e.Name
 	if e.Inverse == "" || e.Symmetric && e.Inverse == e.Name {
 		return nil
 	}

@@ -54,5 +54,6 @@ func MergeTokens(timeline uint64, texts []string) (string, error) {
 }
 
 // ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
-// is restored, and Pos is the sequence number of the shard's last change.
-type ShardHead struct{ Timeline, Pos uint64 }
+// is restored, and Pos is the sequence number of the shard's last change. SchemaRevision identifies
+// the schema that the shard has applied.
+type ShardHead struct{ Timeline, Pos, SchemaRevision uint64 }

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -92,21 +95,51 @@ func isForwarded(headers map[string][]string) bool {
 	return false
 }
 
-// authorizeRequest applies the checks that repeat for every request message: revocation, the rate
-// limit and edge type restrictions.
-func (c *interceptor) authorizeRequest(caller *auth.Caller, req any) error {
+// authorizeRequest applies the checks that repeat for every request message: revocation and the rate limit.
+func authorizeRequest(caller *auth.Caller) error {
 	if caller == nil {
 		return nil
 	}
-	if err := caller.AdmitRequest(); err != nil || !caller.HasTypeRestriction() {
-		return err
+	return caller.AdmitRequest()
+}
+
+// maxSchemaAttempts limits how often invoke handles a request while the schema keeps changing.
+const maxSchemaAttempts = 3
+
+// invoke checks the edge types of a unary call and handles it. The names in req may turn out to have
+// changed their meaning, either during the call or before it, if this node had missed a schema change.
+// In both cases the node has the new schema when the handler returns, and invoke starts over.
+func (c *interceptor) invoke(ctx context.Context, method string, caller *auth.Caller, req any, handle grpc.UnaryHandler) (any, error) {
+	if caller == nil {
+		return c.services.Invoke(ctx, req, handle)
 	}
-	if !c.serving.Load() {
-		return rpcerr.ErrNotReady
+	for range maxSchemaAttempts {
+		schema, callCtx := c.schema(), ctx
+		if caller.HasTypeRestriction() {
+			if err := checkEdgeTypes(caller, schema, req); err != nil {
+				return nil, err
+			}
+			callCtx = graph.WithSchemaRevision(ctx, schema.Revision())
+		}
+		resp, err := c.services.Invoke(callCtx, req, handle)
+		if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
+			continue
+		}
+		if c.schema().CheckRevision(schema.Revision()) == nil {
+			return resp, err
+		}
+		// A read can always be repeated. Any other call can be repeated only if it had no effect.
+		if _, invalid := errors.AsType[*graph.InvalidError](err); !invalid && c.methods.requiredRole(method) != auth.Read {
+			return resp, err
+		}
 	}
-	schema := c.schema()
+	return nil, graph.ErrSchemaChanged
+}
+
+// checkEdgeTypes returns an error unless the caller's key is restricted to types that cover req.
+func checkEdgeTypes(caller *auth.Caller, schema *graph.Schema, req any) error {
 	if m, ok := req.(interface{ GetMetrics() []string }); ok && len(m.GetMetrics()) > 0 {
-		return caller.CheckEdgeTypes(nil, schema.CurrentEdgeName) // Metrics are forbidden even if the request also reads allowed edges.
+		return caller.CheckEdgeTypes(nil, schema.EdgeNameByIdentity) // Metrics are forbidden even if the request also reads allowed edges.
 	}
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {
@@ -117,7 +150,7 @@ func (c *interceptor) authorizeRequest(caller *auth.Caller, req any) error {
 			types[i] = def.Name
 		}
 	}
-	return caller.CheckEdgeTypes(types, schema.CurrentEdgeName)
+	return caller.CheckEdgeTypes(types, schema.EdgeNameByIdentity)
 }
 
 // appendEdgeTypes appends the edge type names in m and its nested messages.
@@ -161,6 +194,10 @@ type authorizedStream struct {
 	grpc.ServerStream
 	interceptor *interceptor
 	caller      *auth.Caller
+	// schema is the schema at the start of the stream if the caller's key is restricted to edge types.
+	// Such a stream ends when names change their meaning, because the handler resolves them later.
+	schema *graph.Schema
+	writes bool // responses report the outcome of writes, so a schema change must not withhold them
 	// If audited is set, firstRequest is kept for the audit record, which is written when the
 	// stream ends.
 	audited      bool
@@ -174,12 +211,29 @@ func (s *authorizedStream) RecvMsg(m any) error {
 	if s.audited && s.firstRequest == nil {
 		s.firstRequest = m
 	}
-	return s.interceptor.authorizeRequest(s.caller, m)
+	if err := authorizeRequest(s.caller); err != nil || s.schema == nil {
+		return err
+	}
+	current := s.interceptor.schema()
+	return cmp.Or(current.CheckRevision(s.schema.Revision()), checkEdgeTypes(s.caller, current, m))
+}
+
+// Context binds the stream's writes to the schema with which they were authorized.
+func (s *authorizedStream) Context() context.Context {
+	if s.schema == nil {
+		return s.ServerStream.Context()
+	}
+	return graph.WithSchemaRevision(s.ServerStream.Context(), s.schema.Revision())
 }
 
 func (s *authorizedStream) SendMsg(m any) error {
 	if s.caller != nil {
 		if err := s.caller.CheckActive(); err != nil {
+			return err
+		}
+	}
+	if s.schema != nil && !s.writes {
+		if err := s.interceptor.schema().CheckRevision(s.schema.Revision()); err != nil {
 			return err
 		}
 	}

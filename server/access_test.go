@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -34,7 +35,9 @@ func newKeyring(t *testing.T, s *Server) *keyring {
 		return secret
 	}
 	k.read, k.write = add(auth.Key{Name: "reader", Role: auth.Read}), add(auth.Key{Name: "writer", Role: auth.Write})
-	k.admin, k.likes = add(auth.Key{Name: "ops", Role: auth.Admin}), add(auth.Key{Name: "likes", Role: auth.Write, Types: []string{"like"}})
+	like, _ := graph.DefaultSchema().EdgeType("like")
+	k.admin = add(auth.Key{Name: "ops", Role: auth.Admin})
+	k.likes = add(auth.Key{Name: "likes", Role: auth.Write, Grants: []auth.Grant{{Identity: like.Identity(), Name: like.Name}}})
 	k.install(t, s)
 	return k
 }

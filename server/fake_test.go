@@ -415,3 +415,6 @@ func (fakeCluster) EditKeys(_ context.Context, edit func([]auth.Key) ([]auth.Key
 func hookToken() *graph.Token {
 	return &graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Pos: 2, Dst: 3}}}
 }
+
+func (*fakeBackend) SyncSchema(context.Context) error          { return nil }
+func (*fakeBackend) AwaitSchema(context.Context, uint64) error { return nil }

@@ -128,7 +128,13 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 			err = caller.CheckRole(role)
 		}
 		if err == nil {
-			err = s.interceptor.authorizeRequest(caller, nil)
+			err = caller.AdmitRequest()
+		}
+		if err == nil && caller.HasTypeRestriction() {
+			err = rpcerr.ErrNotReady
+			if s.interceptor.serving.Load() {
+				err = checkEdgeTypes(caller, s.interceptor.schema(), nil)
+			}
 		}
 		if err == nil {
 			next.ServeHTTP(w, r)

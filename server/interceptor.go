@@ -140,12 +140,12 @@ func (c *interceptor) serveCall(
 	}
 	caller, err = c.authorize(ctx, info.FullMethod)
 	if err == nil {
-		err = c.authorizeRequest(caller, req)
+		err = authorizeRequest(caller)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return c.services.Invoke(ctx, req, handle)
+	return c.invoke(ctx, info.FullMethod, caller, req, handle)
 }
 
 // maxResponseMargin limits the part of a client's timeout that is reserved for sending the response.
@@ -213,6 +213,9 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	}
 	if in.caller, err = c.authorize(ctx, info.FullMethod); err != nil {
 		return err
+	}
+	if in.caller != nil && in.caller.HasTypeRestriction() {
+		in.schema, in.writes = c.schema(), c.methods.requiredRole(info.FullMethod) == auth.Write
 	}
 	ss = in
 	if info.IsClientStream {

@@ -150,7 +150,7 @@ var layers = []layer{
 		"graph/callmux", "graph/protocodec", "kv/wire", "server/internal/connlimit",
 	}},
 	{"server/cluster/internal/clusterbackup", []string{
-		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/peer",
+		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/auth", "server/peer",
 	}},
 	{"server/cluster/internal/clustercheck", []string{
 		"graph", "graph/background", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",

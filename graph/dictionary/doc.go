@@ -20,7 +20,7 @@
 //
 // A row is committed before the first write that refers to it is sent. A backup pauses writes before
 // it pins any shard, so it has the rows of all IDs in its data. A restore replaces the rows, so a
-// write is bound to the timeline in which its IDs were resolved (see [graph.WithTimeline]).
+// write is rejected if a restore follows the resolution of its IDs (see [graph.WithSchemaRevision]).
 //
 // Recovery from a lost quorum can lose rows without changing the timeline. Writes that add data
 // therefore bypass the cache. They add a lost row again, which reconnects the string to its data.

@@ -51,13 +51,13 @@ func (s *Set) Group(id uint32) (*shard.Shard, error) {
 func (s *Set) InitializedGroup(id uint32) (*shard.Shard, error) {
 	if r := s.Get(id); r != nil {
 		if v := r.Views.Peek(); v != nil && v.Schema == nil {
-			return nil, s.WithLeaderHint(id, fmt.Errorf("shard %d is not initialized yet: %w", id, kv.ErrNotLeader))
+			return nil, s.WithLeaderHint(id, errNotInitialized(id))
 		}
 	}
 	return s.Group(id)
 }
 
-// View returns a view for scanning a shard. The caller must release it.
+// View returns a view for scanning a shard. The view has a schema, and the caller must release it.
 func (s *Set) View(id uint32) (*view.View, error) { return s.acquire(id, (*Replica).AcquireFlushed) }
 
 // CurrentView is like View, but does not first write the applied changes to the store. The view's
@@ -75,7 +75,17 @@ func (s *Set) acquire(id uint32, acquire func(*Replica) (*view.View, error)) (*v
 	if err != nil {
 		return nil, fmt.Errorf("shard %d: %w", id, err)
 	}
+	if v.Schema == nil {
+		v.Release()
+		return nil, errNotInitialized(id)
+	}
 	return v, nil
+}
+
+// errNotInitialized returns the error for a replica that has no schema yet. That is also the state
+// of a restarted replica until it has replayed the start of its log.
+func errNotInitialized(id uint32) error {
+	return fmt.Errorf("shard %d is not initialized yet: %w", id, kv.ErrNotLeader)
 }
 
 // Activity returns the access statistics that the replicas share.

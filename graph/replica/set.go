@@ -144,13 +144,13 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 	r.Machine, err = state.Open(state.Config{
 		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, CounterCache: s.counters,
 		Memory: s.memory, Activity: &s.activity,
-		OnOwnersChanged:  s.cfg.Meta.ObserveOwners,
-		OnTimeline:       s.cfg.Meta.ObserveTimeline,
-		OnSchemaReplaced: s.cfg.Meta.ObserveSchema,
-		OnSplit:          func(id uint32) { s.children.add(childShard{id: id, campaign: r.Views.IsLeader()}) },
-		OnCorrupt:        r.StopIfCorrupt,
-		OnMismatch:       func(err error) { s.cfg.Logger.Warn("inverse edge did not match its forward edge", "error", err) },
-		OtherReplicas:    s.descriptorsExcept,
+		OnOwnersChanged: s.cfg.Meta.ObserveOwners,
+		OnTimeline:      s.cfg.Meta.ObserveTimeline,
+		OnSchema:        s.cfg.Meta.ObserveSchema,
+		OnSplit:         func(id uint32) { s.children.add(childShard{id: id, campaign: r.Views.IsLeader()}) },
+		OnCorrupt:       r.StopIfCorrupt,
+		OnMismatch:      func(err error) { s.cfg.Logger.Warn("inverse edge did not match its forward edge", "error", err) },
+		OtherReplicas:   s.descriptorsExcept,
 	}, s.cache)
 	if err != nil {
 		return err

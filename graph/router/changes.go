@@ -3,10 +3,13 @@ package router
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/graph/watch"
 )
 
@@ -130,4 +133,37 @@ func (r *Router) Watch(ctx context.Context, q watch.Query, emit func(watch.Batch
 		r.refreshTimeline(ctx, r.meta.CheckTimeline(timeline))
 	}
 	return r.hub.Watch(ctx, q, emit)
+}
+
+// SyncSchema updates this node's schema to at least the one that the last completed schema change or
+// restore has installed. It takes a round trip. Ordinary reads and writes do not need it, because
+// their own responses carry a newer schema.
+func (r *Router) SyncSchema(ctx context.Context) error {
+	return r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, graph.ShardHead, uint64) {})
+}
+
+// schemaPollInterval is the time between the checks of AwaitSchema.
+const schemaPollInterval = 20 * time.Millisecond
+
+// AwaitSchema waits until every shard has applied the schema with the given revision, or a later one.
+func (r *Router) AwaitSchema(ctx context.Context, revision uint64) error {
+	for {
+		owners := r.meta.Owners()
+		var slots []graph.Slot
+		for _, desc := range owners {
+			slots = append(slots, desc.First, desc.Last) // The last slot reveals a split.
+		}
+		var behind atomic.Bool
+		err := r.LastChanges(ctx, slots, func(_ graph.Slot, head graph.ShardHead, _ uint64) {
+			if head.SchemaRevision < revision {
+				behind.Store(true)
+			}
+		})
+		if err != nil || !behind.Load() && slices.Equal(owners, r.meta.Owners()) {
+			return err
+		}
+		if err := wait.Sleep(ctx, schemaPollInterval); err != nil {
+			return err
+		}
+	}
 }

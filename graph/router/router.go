@@ -189,6 +189,6 @@ func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind
 // learn of a restore from other nodes.
 func (r *Router) refreshTimeline(ctx context.Context, err error) {
 	if errors.Is(err, graph.ErrOldTimeline) || errors.Is(err, graph.ErrNotFresh) {
-		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, graph.ShardHead, uint64) {}) // If this fails, the next rejected token causes another refresh.
+		_ = r.SyncSchema(ctx) // If this fails, the next rejected token causes another refresh.
 	}
 }

@@ -52,13 +52,13 @@ func TestDictionarySurvivesSplitRestartAndRestore(t *testing.T) {
 		t.Fatal("the IDs changed after a split and a restart")
 	}
 	late := resolveUsers(t, d, true, "late")[0]
-	ctx := graph.WithTimeline(t.Context(), node.Store.Meta().Timeline())
+	ctx := graph.WithSchemaRevision(t.Context(), node.Store.Meta().Schema().Revision())
 	stageRestore(node, 5, a, 1<<20)
 	graphtest.Must(t, node.Store.Restorer.CommitRestore(t.Context(), 5))
 	waitForRestore(node, 5)
-	_, _, err := node.Router().Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: late, Dst: ids[0]}}, graph.WaitBoth)
-	if !errors.Is(err, graph.ErrNotFresh) {
-		t.Errorf("write with an ID that was resolved before the restore: got %v, want ErrNotFresh", err)
+	results, _, err := node.Router().Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: late, Dst: ids[0]}}, graph.WaitBoth)
+	if err != nil || !errors.Is(results[0].Err, graph.ErrSchemaChanged) {
+		t.Errorf("write with an ID that was resolved before the restore: got %v, %v; want ErrSchemaChanged", results, err)
 	}
 	if !slices.Equal(resolveUsers(t, d, false, texts...), ids) || resolveUsers(t, d, false, "late")[0] == late {
 		t.Error("the restored dictionary differs from the backup")

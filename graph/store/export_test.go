@@ -86,3 +86,14 @@ func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *S
 	graphtest.Must(t, s.Replicas.Load([]uint32{0}, transport))
 	return s
 }
+
+// OpenUninitialized returns a store whose only replica has neither a schema nor a Raft group.
+func OpenUninitialized(t *testing.T) *Store {
+	cfg, err := Config{Node: &shard.Node{}, Store: kv.NewMem(graph.Merger()), Shards: 1, Timeline: 77, PageKey: graphtest.PageKey}.withDefaults()
+	graphtest.Must(t, err)
+	s := assemble(&cfg)
+	t.Cleanup(s.Close)
+	s.meta.ObserveSchema(cfg.Schema)
+	graphtest.Must(t, s.Replicas.Load([]uint32{0}, s.Transport))
+	return s
+}

@@ -60,7 +60,7 @@ func (r *Reader) LastChanges(
 			return head, r.errNotServed(v, slot)
 		}
 		if i == 0 {
-			head = graph.ShardHead{Timeline: v.Timeline, Pos: v.Position}
+			head = graph.ShardHead{Timeline: v.Timeline, Pos: v.Position, SchemaRevision: v.Schema.Revision()}
 		}
 		positions[i] = v.Publisher().LastChange(slot)
 	}

@@ -60,28 +60,22 @@ func (c *reconciler) run(ctx context.Context) {
 	}
 }
 
-// syncSchema updates either the node's schema or the shard's, whichever is older. It reports whether
-// the shard has the current schema and a leader.
+// syncSchema proposes the node's schema if the shard has an older one. It reports whether the shard
+// has the current schema and a leader.
 func (c *reconciler) syncSchema(ctx context.Context, r *replica.Replica) bool {
 	group := r.Group()
 	if group == nil {
 		return false
 	}
-	v, err := r.Views.Acquire()
-	if err != nil {
+	v := r.Views.Peek()
+	if v == nil {
 		return false
 	}
-	var version uint64
-	if v.Schema != nil {
-		version = v.Schema.Version
-		c.meta.ObserveSchema(v.Schema)
-	}
-	v.Release()
-	if version >= c.meta.Schema().Version {
+	if v.Schema != nil && v.Schema.Revision() >= c.meta.Schema().Revision() {
 		leader, _ := group.Leader()
 		return leader != "" && (leader != c.nodeID || r.Views.IsLeader())
 	}
-	_, err = group.Propose(ctx, codec.EncodeInit(c.initialTimeline, c.meta.Schema(), c.initialShards))
+	_, err := group.Propose(ctx, codec.EncodeInit(c.initialTimeline, c.meta.Schema(), c.initialShards))
 	return err == nil
 }
 

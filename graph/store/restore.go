@@ -38,7 +38,7 @@ type Restorer struct {
 
 // BeginRestore prepares all shards to receive the rows of a backup. It aborts the restore if any
 // shard fails. position is the highest change sequence number of any shard in the backup, and
-// schema is the backup's encoded schema.
+// schema is the encoded result of graph.Schema.Restored.
 func (r *Restorer) BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]graph.RestoreShard, error) {
 	shards, err := r.broadcast(ctx, &codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: id, Position: position, Schema: schema})
 	if err != nil {

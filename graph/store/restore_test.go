@@ -23,13 +23,20 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
+// restoredSchema returns the schema to install with a backup that has the given schema.
+func restoredSchema(node *storetest.Node, encoded []byte) []byte {
+	s, err := graph.DecodeSchema(encoded)
+	graphtest.Must(node.T, err)
+	return node.Store.Meta().Schema().Restored(s).Encode()
+}
+
 // stageRestore stages an archive on all shards, in parts of about size bytes.
 func stageRestore(node *storetest.Node, id uint64, a *testArchive, size int) {
 	node.T.Helper()
 	ctx := context.Background()
 	schema, position, err := a.Schema()
 	graphtest.Must(node.T, err)
-	shards, err := node.Store.Restorer.BeginRestore(ctx, id, position, schema)
+	shards, err := node.Store.Restorer.BeginRestore(ctx, id, position, restoredSchema(node, schema))
 	graphtest.Must(node.T, err)
 	for _, s := range shards {
 		var b backup.Builder
@@ -189,7 +196,7 @@ func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 	like := node.EdgeType("like")
 	node.Add(like, 1, 2, 5)
 	before := dumpContent(t, node.WrittenState())
-	_, err = node.Store.Restorer.BeginRestore(ctx, 5, position, schema)
+	_, err = node.Store.Restorer.BeginRestore(ctx, 5, position, restoredSchema(node, schema))
 	graphtest.Must(t, err)
 	graphtest.Must(t, node.Store.Restorer.StageRestore(ctx, 5, 0, 0, true, nil))
 	if err := node.Store.Restorer.CommitRestore(ctx, 5); !errors.Is(err, graph.ErrRestore) {
@@ -408,7 +415,7 @@ func TestRestoreRespectsDiskReserve(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Admit = func(bool) error { return graph.ErrDiskFull } })
 	ctx := context.Background()
-	_, err := node.Store.Restorer.BeginRestore(ctx, 5, 1, node.Store.Meta().Schema().Encode())
+	_, err := node.Store.Restorer.BeginRestore(ctx, 5, 1, restoredSchema(node, node.Store.Meta().Schema().Encode()))
 	graphtest.Must(t, err)
 	short, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -439,7 +446,7 @@ func TestInterruptedRetryReportsTheOriginalError(t *testing.T) {
 func TestRestoreRejectsCorruptList(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
-	_, err := node.Store.Restorer.BeginRestore(ctx, 5, 1, node.Store.Meta().Schema().Encode())
+	_, err := node.Store.Restorer.BeginRestore(ctx, 5, 1, restoredSchema(node, node.Store.Meta().Schema().Encode()))
 	graphtest.Must(t, err)
 	var b backup.Builder
 	b.Add(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}), []byte("no page"))

@@ -178,7 +178,6 @@ func (s *Store) start(cfg *Config) error {
 		if v.Timeline != cfg.Timeline && !consistency.TimelineAfter(v.Timeline, cfg.Timeline) {
 			return fmt.Errorf("shard %d has a different timeline ID than this node: the data directory mixes files from different clusters", r.ID)
 		}
-		s.meta.ObserveSchema(v.Schema)
 	}
 	if s.meta.Schema() == nil {
 		s.meta.ObserveSchema(cfg.Schema)

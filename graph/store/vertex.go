@@ -43,17 +43,14 @@ func (w *Writer) startVertexJob(ctx context.Context, op graph.VertexOp, vertex g
 // checkListsReadable returns an error if any edge list of the vertex is corrupt. A job must not start in
 // that case, because reading the list would make the replica fail, again after every restart.
 func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
-	r, err := w.replicas.Lookup(w.meta.ShardOf(graph.SlotOf(vertex)))
+	id := w.meta.ShardOf(graph.SlotOf(vertex))
+	v, err := w.replicas.CurrentView(id)
 	if err != nil {
-		return err
-	}
-	v, err := r.Views.Acquire()
-	if err != nil {
-		return w.replicas.WithLeaderHint(r.ID, err)
+		return w.replicas.WithLeaderHint(id, err)
 	}
 	defer v.Release()
 	if _, err := v.Counts(vertex); err != nil {
-		return fmt.Errorf("shard %d: the vertex has an unreadable list; run liana check --repair first: %w", r.ID, err)
+		return fmt.Errorf("shard %d: the vertex has an unreadable list; run liana check --repair first: %w", id, err)
 	}
 	return nil
 }

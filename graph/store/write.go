@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
@@ -23,12 +24,9 @@ type Writer struct {
 }
 
 // admit blocks while a backup has paused writes. It returns an error if the disk has no space
-// for the write, or if a restore has invalidated its IDs.
+// for the write.
 func (w *Writer) admit(ctx context.Context, deleting bool) error {
 	if err := w.barrier.Wait(ctx); err != nil {
-		return err
-	}
-	if err := w.meta.RequireCurrentIDs(ctx); err != nil {
 		return err
 	}
 	return w.checkDisk(deleting)
@@ -40,12 +38,10 @@ func (w *Writer) execute(ctx context.Context, slot graph.Slot, deleting bool, cm
 	if err := w.admit(ctx, deleting); err != nil {
 		return 0, nil, err
 	}
-	id = w.meta.ShardOf(slot)
-	group, err := w.replicas.InitializedGroup(id)
-	if err == nil {
-		res, err = group.Propose(ctx, cmd)
-	}
-	return id, res, w.replicas.WithLeaderHint(id, err)
+	b := shardBatch{shard: w.meta.ShardOf(slot)}
+	b.propose(ctx, w.replicas, func() []byte { return cmd })
+	res, err = b.wait(ctx, w.replicas)
+	return b.shard, res, err
 }
 
 // errNotOwned returns the retryable error for a command that a shard rejected because it does not
@@ -74,7 +70,7 @@ type shardBatch struct {
 func (b *shardBatch) propose(ctx context.Context, replicas *replica.Set, encode func() []byte) {
 	group, err := replicas.InitializedGroup(b.shard)
 	if err == nil {
-		b.proposal, err = group.Submit(ctx, encode(), shard.Client)
+		b.proposal, err = group.Submit(ctx, codec.Guard(graph.SchemaRevisionFrom(ctx), encode()), shard.Client)
 	}
 	b.err = err
 }
@@ -83,6 +79,9 @@ func (b *shardBatch) propose(ctx context.Context, replicas *replica.Set, encode 
 func (b *shardBatch) wait(ctx context.Context, replicas *replica.Set) (res any, err error) {
 	if err = b.err; err == nil {
 		res, err = b.proposal.Wait(ctx)
+	}
+	if _, rejected := res.(codec.GuardRejected); rejected {
+		return nil, graph.ErrSchemaChanged
 	}
 	return res, replicas.WithLeaderHint(b.shard, err)
 }

@@ -159,7 +159,7 @@ func mustJSON(v any) []byte {
 func TestEncodingIsStable(t *testing.T) {
 	keys := []Key{
 		{ID: "k7f3zq2m", Name: "ops", Role: Admin, Created: 1766000000, Hash: hash("liana_k7f3zq2m_A")},
-		{ID: "a2", Name: "importer", Role: Write, Types: []string{"like", "follow"}, Rate: 500, Created: 1766000001, Hash: hash("liana_a2_B")},
+		{ID: "a2", Name: "importer", Role: Write, Grants: []Grant{{1, "like"}, {1 << 63, "follow"}}, Rate: 500, Created: 1766000001, Hash: hash("liana_a2_B")},
 	}
 	got, err := Encode(keys)
 	if err != nil {
@@ -230,7 +230,7 @@ func TestRevocationAffectsExistingCallers(t *testing.T) {
 func TestKeyRestrictions(t *testing.T) { synctest.Test(t, testKeyRestrictions) }
 
 func testKeyRestrictions(t *testing.T) {
-	k, secret := GenerateKey(Key{Name: "importer", Role: Write, Types: []string{"like"}, Rate: 5})
+	k, secret := GenerateKey(Key{Name: "importer", Role: Write, Grants: []Grant{{1, "like"}}, Rate: 5})
 	a := NewAuthenticator(false)
 	mustSetKeys(t, a, k)
 	c, err := a.Authenticate(secret, remote)
@@ -240,7 +240,7 @@ func testKeyRestrictions(t *testing.T) {
 	if c.CheckRole(Read) != nil || c.CheckRole(Write) != nil || !errors.Is(c.CheckRole(Admin), ErrForbidden) {
 		t.Error("the role is not enforced")
 	}
-	same := func(name string, _ uint64) string { return name }
+	same := func(identity uint64) string { return map[uint64]string{1: "like", 2: "follow"}[identity] }
 	if c.CheckEdgeTypes([]string{"like", "like"}, same) != nil || !errors.Is(c.CheckEdgeTypes([]string{"like", "follow"}, same), ErrForbidden) || !errors.Is(c.CheckEdgeTypes(nil, same), ErrForbidden) {
 		t.Error("the edge type restriction is not enforced")
 	}

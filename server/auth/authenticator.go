@@ -192,19 +192,22 @@ func (c *Caller) AdmitRequest() error {
 }
 
 // HasTypeRestriction reports whether the key is restricted to certain edge types.
-func (c *Caller) HasTypeRestriction() bool { return len(c.key.Types) > 0 }
+func (c *Caller) HasTypeRestriction() bool { return len(c.key.Grants) > 0 }
 
 // CheckEdgeTypes checks a request from a caller whose key is restricted to certain edge types. It
 // returns ErrForbidden unless the key allows all the given types. An empty list means that the
 // request is not limited to any edge type, so it is also forbidden.
-func (c *Caller) CheckEdgeTypes(types []string, rename RenameFunc) error {
-	allowed := c.key.CurrentTypes(rename)
+func (c *Caller) CheckEdgeTypes(types []string, nameOf NameFunc) error {
+	forbid := func(reason string) error {
+		return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request %s",
+			ErrForbidden, c, strings.Join(c.key.EdgeTypes(nameOf), ", "), reason)
+	}
 	if len(types) == 0 {
-		return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request accesses other data", ErrForbidden, c, strings.Join(allowed, ", "))
+		return forbid("accesses other data")
 	}
 	for _, t := range types {
-		if !slices.Contains(allowed, t) {
-			return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request uses %.64q", ErrForbidden, c, strings.Join(allowed, ", "), t)
+		if t == "" || !slices.ContainsFunc(c.key.Grants, func(g Grant) bool { return nameOf(g.Identity) == t }) {
+			return forbid(fmt.Sprintf("uses %.64q", t))
 		}
 	}
 	return nil

@@ -20,37 +20,41 @@ const (
 	MaxKeys = 1000
 	// MaxNameLen is the maximum length of a key name, in bytes.
 	MaxNameLen = 64
-	// MaxTypes is the maximum length of Key.Types.
+	// MaxTypes is the maximum length of Key.Grants.
 	MaxTypes   = 16
 	maxTypeLen = 64
 )
 
 // Key is an API key as stored in the catalog. It does not contain the secret.
 type Key struct {
-	ID      string   `json:"id"`
-	Name    string   `json:"name"`
-	Role    Role     `json:"role"`
-	Types   []string `json:"types,omitempty"` // allowed edge types; empty means unrestricted
-	Rate    uint32   `json:"rate,omitempty"`  // requests per second on each node; 0 means unlimited
-	Created int64    `json:"created"`         // Unix time in seconds
+	ID      string  `json:"id"`
+	Name    string  `json:"name"`
+	Role    Role    `json:"role"`
+	Grants  []Grant `json:"grants,omitempty"` // allowed edge types; empty means unrestricted
+	Rate    uint32  `json:"rate,omitempty"`   // requests per second on each node; 0 means unlimited
+	Created int64   `json:"created"`          // Unix time in seconds
 	// Hash is the SHA-256 of the secret. Secrets have 128 random bits and cannot be guessed, so a
 	// slow password hash is unnecessary.
 	Hash []byte `json:"hash"`
-	// SchemaVersion is the version of the schema to which the names in Types refer.
-	SchemaVersion uint64 `json:"schema_version,omitempty"`
 }
 
-// A RenameFunc takes the name that an edge type had in the given schema version and returns its
-// current name, or "" if the type was dropped.
-type RenameFunc func(name string, schemaVersion uint64) string
+// A Grant gives a key access to one edge type. It refers to the type by identity, so it follows a
+// rename, and never applies to another type that gets the same name or numeric ID.
+type Grant struct {
+	Identity uint64 `json:"identity"`
+	Name     string `json:"name"` // the type's name when the key was created; only for display
+}
 
-// CurrentTypes returns k.Types, updated for edge types that have since been renamed. The name of a
-// dropped type gets a suffix, so that it does not match a new type with the same name.
-func (k Key) CurrentTypes(rename RenameFunc) []string {
-	names := make([]string, len(k.Types))
-	for i, t := range k.Types {
-		if names[i] = rename(t, k.SchemaVersion); names[i] == "" {
-			names[i] = t + " (dropped)"
+// A NameFunc returns the current name of the edge type with the given identity, or "" if the schema
+// no longer has that type.
+type NameFunc func(identity uint64) string
+
+// EdgeTypes describes k.Grants for people. It marks the grants whose types no longer exist.
+func (k Key) EdgeTypes(nameOf NameFunc) []string {
+	names := make([]string, len(k.Grants))
+	for i, g := range k.Grants {
+		if names[i] = nameOf(g.Identity); names[i] == "" {
+			names[i] = g.Name + " (revoked)"
 		}
 	}
 	return names
@@ -137,16 +141,16 @@ func (k *Key) validate() error {
 		return fmt.Errorf("invalid name %.80q (allowed: 1 to %d bytes of text on one line)", k.Name, MaxNameLen)
 	case k.Role < Read || k.Role > Admin:
 		return fmt.Errorf("invalid role %v (allowed: read, write, admin)", k.Role)
-	case len(k.Types) > MaxTypes:
-		return fmt.Errorf("the key is restricted to %d edge types (allowed: 0 to %d)", len(k.Types), MaxTypes)
-	case len(k.Types) > 0 && k.Role == Admin:
+	case len(k.Grants) > MaxTypes:
+		return fmt.Errorf("the key is restricted to %d edge types (allowed: 0 to %d)", len(k.Grants), MaxTypes)
+	case len(k.Grants) > 0 && k.Role == Admin:
 		return errors.New("a key with the role admin cannot be limited to edge types")
 	case len(k.Hash) != sha256.Size:
 		return fmt.Errorf("SHA-256 hash of the secret has %d bytes, want 32", len(k.Hash))
 	}
-	for _, t := range k.Types {
-		if t == "" || len(t) > maxTypeLen {
-			return fmt.Errorf("invalid edge type %.80q (allowed: names of 1 to %d bytes)", t, maxTypeLen)
+	for _, g := range k.Grants {
+		if g.Name == "" || len(g.Name) > maxTypeLen {
+			return fmt.Errorf("invalid edge type %.80q (allowed: names of 1 to %d bytes)", g.Name, maxTypeLen)
 		}
 	}
 	return nil

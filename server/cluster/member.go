@@ -49,7 +49,7 @@ type Config struct {
 	Guard *auth.Authenticator
 	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
 	ScrubInterval time.Duration
-	// Schema, if non-nil, is applied to the cluster at startup.
+	// Schema, if non-nil, is the configured schema file. It is only compared with the cluster's schema.
 	Schema *graph.Schema
 
 	// OnExpelled is called once if this node is removed or its binary becomes too old for the
@@ -188,7 +188,7 @@ func (m *Member) Start(local Local) {
 	m.wg.Go(func() { watchForExpulsion(ctx, m.catalog, cfg.Self, cfg.OnExpelled) })
 	m.wg.Go(func() { m.api.schemaManager.run(ctx) })
 	if cfg.Schema != nil {
-		m.wg.Go(func() { m.api.applyConfigured(ctx, cfg.Schema) })
+		m.wg.Go(func() { m.api.reportDifferences(ctx, cfg.Schema) })
 	}
 	m.wg.Go(func() { m.reconciler.run(ctx) })
 	m.wg.Go(func() { m.api.Scrubber.Run(ctx) })

@@ -37,7 +37,7 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 		if err != nil {
 			return err
 		}
-		if local := m.shards.Schema(); local.Version > current.Version {
+		if local := m.shards.Schema(); local.Revision() > current.Revision() {
 			current = local
 		}
 		next, err := edit(current)
@@ -85,7 +85,7 @@ func (m *schemaManager) run(ctx context.Context) {
 			}
 		}
 		delay := schemaPollInterval
-		if local := m.shards.Schema(); inMap != nil && local.Version > inMap.Version {
+		if local := m.shards.Schema(); inMap != nil && local.Revision() > inMap.Revision() {
 			err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: local.Encode()})
 			if err != nil && !errors.Is(err, catalog.ErrStale) && ctx.Err() == nil {
 				m.log.Warn("the shards have a newer schema than the cluster map, and updating the map failed; will retry", "error", err)
@@ -100,26 +100,21 @@ func (m *schemaManager) run(ctx context.Context) {
 	}
 }
 
-// applyConfigured applies the schema from the node's configuration, retrying transient errors.
-func (m *schemaManager) applyConfigured(ctx context.Context, file *graph.Schema) {
+// reportDifferences logs a warning if the configured schema file differs from the cluster's schema.
+// The file only creates a cluster. Applying it at a later start could undo a schema change or a restore.
+func (m *schemaManager) reportDifferences(ctx context.Context, file *graph.Schema) {
+	const maxLines = 20
 	for ; ctx.Err() == nil; sleep(ctx, schemaRetryDelay) {
-		var before, after *graph.Schema
-		err := m.EditSchema(ctx, func(current *graph.Schema) (_ *graph.Schema, err error) {
-			before = current
-			after, err = current.SuccessorAtStartup(file)
-			return after, err
+		err := m.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
+			if diff := file.DiffByName(current); len(diff) > 0 {
+				m.log.Warn("the --schema file differs from the cluster's schema and is ignored, because it only creates a cluster; "+
+					"apply it with `liana schema put FILE`, or update it with `liana schema show`",
+					"cluster_version", current.Version, "differences", len(diff), "file_would", diff[:min(len(diff), maxLines)])
+			}
+			return current, nil
 		})
-		switch {
-		case errors.Is(err, graph.ErrSchemaOutdated):
-			m.log.Info("ignoring the configured schema because the cluster has a newer one; use `liana schema put` to drop types",
-				"current_version", before.Version)
-		case errors.Is(err, graph.ErrSchema):
-			m.log.Error("the configured schema was rejected", "error", err)
-		case err != nil:
-			continue
-		case after != before:
-			m.log.Info("applied the configured schema", "version", after.Version, "changes", after.Diff(before))
+		if err == nil {
+			return
 		}
-		return
 	}
 }

@@ -34,7 +34,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	// bootstrapping creates the catalog first.
 	switch {
 	case !id.Joined && !d.mapCorrupt && !hasMap() && (hasCatalog || len(stored) == 0):
-		first := initialMap(id, d.self, cfg.Replication, cmp.Or(schema, graph.DefaultSchema()))
+		first := initialMap(id, d.self, cfg.Replication, firstSchema(id, schema))
 		if err := n.member.StartCatalog(first); err != nil || hasMap() {
 			// If the catalog already held a cluster map, do not create shards. Any that this node lacks
 			// have moved to other nodes.
@@ -51,6 +51,11 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		err = d.fetchMap(ctx, id.ClusterID)
 	}
 	return replicas, err
+}
+
+// firstSchema returns the schema with which a cluster is created. file may be nil.
+func firstSchema(id datadir.Identity, file *graph.Schema) *graph.Schema {
+	return cmp.Or(file, graph.DefaultSchema()).ForCluster(id.ClusterID)
 }
 
 // initialMap returns the first cluster map of a new cluster, which contains only the local node.

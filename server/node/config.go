@@ -26,7 +26,7 @@ import (
 type Config struct {
 	DataDir   string `yaml:"data_dir"` // may be empty on a node without the storage role
 	Shards    int    `yaml:"shards"`   // initial shard count of a new cluster; 0 means one per core
-	Schema    string `yaml:"schema"`   // path of a schema to apply at startup
+	Schema    string `yaml:"schema"`   // path of the schema of a new cluster
 	LogFormat string `yaml:"log_format"`
 	LogLevel  string `yaml:"log_level"`
 	// Memory is the memory budget of the process. Start uses it to size the caches. Start does not

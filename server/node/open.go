@@ -156,7 +156,7 @@ func (n *Node) openStores() (err error) {
 // openGraph starts the given replicas and the router.
 func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	id, cfg, clusterMap := n.dir.Identity(), n.cfg.Storage, n.discovery.maps.Map()
-	initialSchema := schema
+	initialSchema := firstSchema(id, schema)
 	if clusterMap.Version > 0 {
 		if initialSchema, err = graph.DecodeSchema(clusterMap.Schema); err != nil {
 			return err
@@ -179,15 +179,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Writable:   n.member.Bootstrapped,
 		Dictionary: dictionary.Config{CacheBytes: n.memory.Dictionary, Hash: n.cfg.Host.StringIDHash},
 	})
-	// On a single-node cluster, fail at startup if the catalog would reject the configured schema. A
-	// node with peers skips this check, because its copy of the cluster's schema may be stale. It
-	// logs any rejection later.
-	if schema == nil || len(clusterMap.Nodes) > 1 {
-		return nil
-	}
-	if _, err := n.graph.Meta().Schema().SuccessorAtStartup(schema); !errors.Is(err, graph.ErrSchemaOutdated) {
-		return err
-	}
+	n.discovery.pool.SetMetadata(n.graph.Meta())
 	return nil
 }
 
@@ -287,7 +279,7 @@ func (n *Node) servePeers(a server.Attachment) {
 	}
 	n.background.Go(func() { n.discovery.probeSeeds(n.lifetime) })
 	n.peerPort.Serve(peer.Services{
-		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), MaxReads: n.cfg.Limits.MaxCalls,
+		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), Meta: n.graph.Meta(), MaxReads: n.cfg.Limits.MaxCalls,
 		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
 		Activity: n.server.Activity(), Sink: n.server.Sink(), Tracer: n.server.Tracer(), Pool: n.discovery.pool,
 	})

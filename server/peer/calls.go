@@ -27,6 +27,7 @@ var errUnsupportedRequest = errors.New("this node's Liana version does not suppo
 type callsServer struct {
 	peerv1.UnimplementedCallsServer
 	local    Local
+	meta     *graph.Metadata  // may be nil
 	tracer   calltrace.Tracer // may be nil
 	log      *slog.Logger
 	stopping <-chan struct{}
@@ -47,6 +48,16 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 	default:
 	}
 	ctx = calltrace.Resume(ctx, s.tracer, req.GetTraceparent())
+	if s.meta == nil || req.GetSchemaRevision() == 0 {
+		return s.serve(ctx, req)
+	}
+	if err = checkSchema(s.meta.Schema(), req); err == nil {
+		res, err = s.serve(ctx, req)
+	}
+	return withSchema(s.meta.Schema(), req, res, err)
+}
+
+func (s *callsServer) serve(ctx context.Context, req *peerv1.Request) (*peerv1.Response, error) {
 	switch req.GetClass() {
 	case peerv1.Request_READ:
 		defer s.activeReads.Add(-1)
@@ -55,10 +66,7 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 		}
 		return serveRead(ctx, s.local, req)
 	case peerv1.Request_WRITE:
-		if t := req.GetTimeline(); t != 0 {
-			ctx = graph.WithTimeline(ctx, t)
-		}
-		return serveWrite(graph.WithSchemaVersion(ctx, req.GetSchemaVersion()), s.local, req)
+		return serveWrite(graph.WithSchemaRevision(ctx, req.GetSchemaRevision()), s.local, req)
 	case peerv1.Request_CONTROL:
 		return serveControl(ctx, s.local, req)
 	}

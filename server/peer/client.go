@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
@@ -31,6 +32,7 @@ type Client struct {
 	Sink     pb.SinkClient
 	backup   peerv1.BackupClient
 	liveness *liveness
+	meta     *atomic.Pointer[graph.Metadata] // nil if the client is not in a pool
 }
 
 var _ router.Service = (*Client)(nil)
@@ -51,21 +53,20 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 // call sends a request, on a shared stream if possible. If write is true, a failure after sending is
 // reported as kv.ErrOutcomeUnknown.
 func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {
-	if write {
-		req.Timeline, req.SchemaVersion = graph.TimelineFrom(ctx), graph.SchemaVersionFrom(ctx)
-	}
 	req.Traceparent = calltrace.Inject(ctx)
-	if !c.liveness.unresponsive() {
-		res := new(peerv1.Response)
-		if sent, err := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, req, res); sent || err != nil {
-			return res, fromStatus(c.node, err, write, sent)
+	return c.exchangeSchema(ctx, req, func() (*peerv1.Response, error) {
+		if !c.liveness.unresponsive() {
+			res := new(peerv1.Response)
+			if sent, err := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, req, res); sent || err != nil {
+				return res, fromStatus(c.node, err, write, sent)
+			}
 		}
-	}
-	return c.callUnbatched(ctx, write, req)
+		return callUnary(ctx, c, write, c.calls.Call, req)
+	})
 }
 
 func (c *Client) callUnbatched(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {
-	return callUnary(ctx, c, write, c.calls.Call, req)
+	return c.exchangeSchema(ctx, req, func() (*peerv1.Response, error) { return callUnary(ctx, c, write, c.calls.Call, req) })
 }
 
 // callUnary invokes a unary RPC and converts its error. To distinguish an unsent write from one

@@ -31,7 +31,9 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		r := body.LastChanges
 		positions := make([]uint64, len(r.GetSlots()))
 		head, err := local.LastChanges(ctx, readOptionsFromProto(req.GetOptions()), r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
-		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{Timeline: head.Timeline, Head: head.Pos, Positions: positions}}, err
+		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
+			Timeline: head.Timeline, Head: head.Pos, SchemaRevision: head.SchemaRevision, Positions: positions,
+		}}, err
 	case *peerv1.Request_GetVertexStates:
 		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
 		if len(types) != len(ids) {
@@ -98,7 +100,8 @@ func (c *Client) LastChanges(ctx context.Context, ro graph.ReadOptions, shard ui
 	}
 	last := res.GetLastChanges()
 	copy(at, last.GetPositions())
-	return graph.ShardHead{Timeline: last.GetTimeline(), Pos: last.GetHead()}, c.checkLen(len(last.GetPositions()), len(slots))
+	head := graph.ShardHead{Timeline: last.GetTimeline(), Pos: last.GetHead(), SchemaRevision: last.GetSchemaRevision()}
+	return head, c.checkLen(len(last.GetPositions()), len(slots))
 }
 
 // VertexStates implements router.Service.

@@ -18,5 +18,5 @@ func (e *fakeNode) LookupStrings(ctx context.Context, level graph.ReadLevel, vs 
 
 func (e *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (uint64, error) {
 	internal[0] = graph.MaxID
-	return 78, e.record(ctx, []any{graph.TimelineFrom(ctx), ids})
+	return 78, e.record(ctx, []any{graph.SchemaRevisionFrom(ctx), ids})
 }

@@ -56,6 +56,7 @@ func errorKinds() []errorKind {
 		{45, graph.ErrReplicaBehind},
 		{46, graph.ErrTooManyReads},
 		{50, graph.ErrLoading},
+		{60, graph.ErrSchemaChanged},
 		{20, graph.ErrBacklogged},
 		{21, graph.ErrNotFresh},
 		{22, edgelist.ErrPropsTooLarge},

@@ -89,6 +89,7 @@ func (l *link) use(path Path) (err error) {
 		r.cancel()
 		return err
 	}
+	r.client.meta = &l.pool.meta
 	if old := l.route.Swap(r); old != nil {
 		old.cancel()
 	}

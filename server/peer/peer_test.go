@@ -377,7 +377,7 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{uint64(78), "alice"}},
 		{"InternIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
-			timeline, err := c.InternIDs(graph.WithTimeline(ctx, 5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
+			timeline, err := c.InternIDs(graph.WithSchemaRevision(ctx, 5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
 			return []any{timeline, out[0]}, err
 		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{uint64(78), uint64(graph.MaxID)}},
 		{"EditCounters", func() ([]any, error) {

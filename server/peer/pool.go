@@ -40,9 +40,10 @@ type PoolConfig struct {
 // Pool holds the connections to all other nodes and routes them around broken links.
 type Pool struct {
 	cfg          PoolConfig
-	server       atomic.Pointer[Server] // serves reverse connections; set by Server.Serve
-	controlConns sync.Map               // node ID to *controlConn
-	closing      sync.WaitGroup         // counts the links that are being closed
+	server       atomic.Pointer[Server]         // serves reverse connections; set by Server.Serve
+	controlConns sync.Map                       // node ID to *controlConn
+	closing      sync.WaitGroup                 // counts the links that are being closed
+	meta         atomic.Pointer[graph.Metadata] // nil until SetMetadata is called
 
 	mu    sync.Mutex
 	links map[string]*link // nil after Close

@@ -69,6 +69,8 @@ type Server struct {
 type Services struct {
 	NodeID string // Calls for other node IDs are rejected.
 	Local  Local
+	// Meta, if non-nil, provides the schema that is sent to nodes that have an older one.
+	Meta *graph.Metadata
 	// MaxReads limits concurrent reads from all other nodes. 0 means no limit.
 	MaxReads int
 	Cluster  peerv1.ClusterServer
@@ -117,7 +119,7 @@ func (p *Server) Serve(s Services) {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)...)
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
-	calls := &callsServer{local: s.Local, tracer: s.Tracer, log: p.log, stopping: p.running.Done(), maxReads: int64(s.MaxReads)}
+	calls := &callsServer{local: s.Local, meta: s.Meta, tracer: s.Tracer, log: p.log, stopping: p.running.Done(), maxReads: int64(s.MaxReads)}
 	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.running.Done()})
 	peerv1.RegisterCallsServer(p.grpc, calls)
 	peerv1.RegisterCallsServer(mux, calls)

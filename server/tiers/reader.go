@@ -51,7 +51,7 @@ func (r *Reader) options(ro graph.ReadOptions, page string, numQueries int) (opt
 		r.cache.Stats().Linearizable.Add(uint64(numQueries))
 		return opt, false
 	}
-	opt.AllowStale = ro.Level == graph.AtLeastAsFresh
+	opt.AllowStale, opt.Timeline = ro.Level == graph.AtLeastAsFresh, r.graph.Meta().Timeline()
 	return opt, ok
 }
 

@@ -339,7 +339,12 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 // get returns the response body of an HTTP GET request.
 func (d *daemon) get(path string) string {
 	d.t.Helper()
-	resp, err := http.Get("http://" + d.info["http"] + path)
+	req, err := http.NewRequest(http.MethodGet, "http://"+d.info["http"]+path, nil)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	addDefaultKey(req)
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		d.t.Fatal(err)
 	}

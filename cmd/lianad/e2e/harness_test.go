@@ -210,7 +210,8 @@ func (p *process) daemon() *daemon {
 	case <-time.After(2 * time.Minute):
 		t.Fatal("timed out waiting for the startup line")
 	}
-	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithPerRPCCredentials(defaultKeyCredentials{}))
 	if err != nil {
 		t.Fatal(err)
 	}

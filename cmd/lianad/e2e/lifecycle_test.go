@@ -158,7 +158,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	launch(t, startArgs(dir)...).wantExit(exitFailed, "does not belong to this node")
 }
 
-func TestSchemaFileIsAppliedOrRejected(t *testing.T) {
+func TestSchemaFileOnlyCreatesCluster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	const schema = `
 vertices:
@@ -173,11 +173,26 @@ edges:
 	if err != nil || strings.Contains(got.Yaml, "favorite") || !strings.Contains(got.Yaml, "like") {
 		t.Errorf("schema: %v, %v", got, err)
 	}
+	limited := strings.NewReplacer("to: note", "to: note, max_out_degree: 1", "views,", "views, min: 0,").Replace(schema)
+	if _, err := d.admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: limited}); err != nil {
+		t.Fatal(err)
+	}
+	want := d.schema().GetYaml()
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 
-	renamed := testenv.WriteFile(t, "renamed.yaml", strings.Replace(schema, "name: like", "name: likes", 1))
-	launch(t, startArgs(dir, "--schema", renamed)...).wantExit(exitFailed, "id 1 belongs to edge type like")
+	added := testenv.WriteFile(t, "added.yaml", limited+"  - {name: follow, from: user, to: user}\n")
+	for file, difference := range map[string]string{good: "max_out_degree 1 -> unset", added: "add edge type follow"} {
+		d = startDaemon(t, dir, "--schema", file)
+		waitFor(t, "a warning about the file", func() bool {
+			return strings.Contains(d.stderr.String(), difference) && strings.Contains(d.stderr.String(), "liana schema put")
+		})
+		if got := d.schema().GetYaml(); got != want {
+			t.Errorf("the restart changed the schema to\n%s\nwant\n%s", got, want)
+		}
+		d.signal(syscall.SIGTERM)
+		d.wantExit(exitOK)
+	}
 	broken := testenv.WriteFile(t, "broken.yaml", schema+"colour: red\n")
 	launch(t, startArgs(dir, "--schema", broken)...).wantExit(exitUsage, "colour", "broken.yaml")
 	launch(t, startArgs(dir, "--schema", "/does/not/exist.yaml")...).wantExit(exitUsage, "/does/not/exist.yaml")

@@ -203,6 +203,7 @@ func (j jsonAPI) do(method, path string, req, resp proto.Message) error {
 		return err
 	}
 	r.Header.Set("Content-Type", "application/json")
+	addDefaultKey(r)
 	reply, err := j.client.Do(r)
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 
 // respClient is a minimal Redis protocol client.
 type respClient struct {
+	key string // sent before the first command
 	net net.Conn
 	in  *bufio.Reader
 }
@@ -33,7 +34,8 @@ func openRESP(addr string) (*respClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &respClient{net: n, in: bufio.NewReader(n)}, n.SetDeadline(time.Now().Add(2 * time.Minute))
+	c := &respClient{net: n, in: bufio.NewReader(n), key: defaultKey()}
+	return c, n.SetDeadline(time.Now().Add(2 * time.Minute))
 }
 
 // respReply is a parsed reply. kind is the RESP type byte, or '_' for null.
@@ -57,6 +59,12 @@ func (r respReply) prefix() string {
 }
 
 func (c *respClient) do(args ...string) (respReply, error) {
+	if key := c.key; key != "" {
+		c.key = ""
+		if reply, err := c.do("AUTH", key); err != nil || reply.kind == '-' {
+			return reply, err
+		}
+	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%d\r\n", len(args))
 	for _, a := range args {

@@ -42,6 +42,8 @@ func systemAdminOps() []adminOp {
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
+		{name: "raise the limits", run: (*s).raiseLimits},
+		{name: "restore into a new cluster", after: (*s).restoreIntoNewCluster},
 		{name: "import", run: (*s).importEdges},
 		{name: "verify --repair", run: (*s).repairFromSource},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},

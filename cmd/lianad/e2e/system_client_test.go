@@ -89,7 +89,7 @@ func (c *systemClient) connect() (err error) {
 	if !slices.Equal(addrs, c.connAddrs) {
 		c.disconnect()
 		c.connAddrs = addrs
-		c.conn, err = client.Dial(client.Config{Addrs: addrs, OnRetry: func(error) { c.connRetries++ }})
+		c.conn, err = client.Dial(client.Config{Addrs: addrs, APIKey: defaultKey(), OnRetry: func(error) { c.connRetries++ }})
 	}
 	return err
 }

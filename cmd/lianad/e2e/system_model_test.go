@@ -204,6 +204,7 @@ func (m *systemModel) exceededLimits(mu edgeMutation) (reasons []string) {
 		reasons = append(reasons, "QUOTA_EXCEEDED")
 	}
 	if free := mu.edge.kind.maxOutDegree; free > 0 {
+		free += m.schema.slack
 		for e, v := range m.stored {
 			if e.src == mu.edge.src && e.kind.name == mu.edge.kind.name && v.exists() {
 				free--

@@ -127,7 +127,7 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 
 // TestSystemTablesCoverEveryRPC fails if TestWholeSystem omits a public RPC that is not listed as exempt below.
 func TestSystemTablesCoverEveryRPC(t *testing.T) {
-	const statistics, keys = "returns statistics that the model cannot predict", "does not touch graph data; see keys_test.go"
+	const statistics = "returns statistics that the model cannot predict"
 	const bulk = "needs an empty edge type and no hidden vertices; see import_bulk_test.go in cmd/liana"
 	const sink = "does not touch graph data; see kafka_test.go"
 	excused := map[string]string{
@@ -135,7 +135,6 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics, "Activity.ListFinishedJobs": statistics,
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
-		"Auth.CreateKey": keys, "Auth.ListKeys": keys, "Auth.RevokeKey": keys,
 		"Backup.DropRestore":    "is called only if a fault happens to interrupt a restore",
 		"Multiplexer.Multiplex": "carries the other RPCs whenever the Go client is busy; see graph/callmux",
 		"BulkLoad.BeginLoad":    bulk, "BulkLoad.InternLoadIds": bulk, "BulkLoad.IngestLoad": bulk,

@@ -69,6 +69,8 @@ type modelSchema struct {
 	extensions int
 	// Each generation renames one edge type and metric, and replaces another.
 	generation int
+	// slack is added to max_out_degree and to the bounds of metrics.
+	slack int
 	// permanentOnly omits the types that depend on the generation. Clients set it during a change.
 	permanentOnly bool
 }
@@ -140,7 +142,7 @@ func (s modelSchema) peerTypes(l modelList) []string {
 
 func (s modelSchema) metrics() []modelMetric {
 	metrics := []modelMetric{
-		{vertex: "note", name: "views"}, {vertex: "post", name: "views"}, {vertex: "user", name: "credit", limit: 10},
+		{vertex: "note", name: "views"}, {vertex: "post", name: "views"}, {vertex: "user", name: "credit", limit: 10 + int64(s.slack)},
 		{vertex: "user", name: "likes_received", sum: "like", over: "published"},
 	}
 	if !s.permanentOnly {
@@ -185,7 +187,7 @@ func (s modelSchema) yaml() string {
 		case t.symmetric:
 			options = "symmetric: true"
 		case t.maxOutDegree > 0:
-			options += fmt.Sprint(", max_out_degree: ", t.maxOutDegree)
+			options += fmt.Sprint(", max_out_degree: ", t.maxOutDegree+s.slack)
 		}
 		fmt.Fprintf(&b, "- {%s, from: %s, to: [%s], %s}\n", nameFields(t.name), t.from, strings.Join(s.destinations(t.name), ", "), options)
 	}
@@ -230,6 +232,7 @@ func (s *systemRun) extendSchema(rng *rand.Rand) error {
 func (s *systemRun) prepareRenameAndDrop(rng *rand.Rand) error {
 	old, hasData := s.schema, false
 	s.schema.generation++
+	s.keys.drops++
 	for _, c := range s.clients {
 		c.model.schema.permanentOnly, c.replays = true, nil
 		for e, value := range c.model.stored {
@@ -271,22 +274,29 @@ func (s *systemRun) putSchema(rng *rand.Rand, confirm bool) error {
 	s.schemaVersion++
 	return s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
 		resp, err := d.admin.PutSchema(ctx, &pb.PutSchemaRequest{Yaml: s.schema.yaml(), Confirm: confirm})
+		if resp.GetPending() {
+			err = fmt.Errorf("%w: a shard has not confirmed the schema", errTransient)
+		}
 		return cmp.Or(err, checkOneOf("schema version", resp.GetVersion(), s.schemaVersion))
 	})
 }
 
-// awaitRestoredSchema waits for the backup's schema if the restore has undone a rename and a drop.
+// awaitRestoredSchema makes the backup's schema the expected one, and reads its new version.
 func (s *systemRun) awaitRestoredSchema(rng *rand.Rand) error {
-	if s.schema.generation == s.backupSchema.generation {
-		return nil
+	if s.schema.generation != s.backupSchema.generation {
+		s.count("restore of an older schema")
+		s.keys.drops++
 	}
-	s.count("restore of an older schema")
 	s.schema = s.backupSchema
 	for _, c := range s.clients {
 		c.model.setSchema(s.schema)
-		c.model.schema.permanentOnly = true
+		c.model.schema.permanentOnly = true // A partitioned node may not know the other names yet.
 	}
-	return s.eventually(rng, func(ctx context.Context, d *daemon) error {
+	return s.retry(rng, func(ctx context.Context, d *daemon) error {
+		// The response to a linearizable read updates the node's schema.
+		if _, err := d.graph.CountEdges(ctx, linearizableCount("like")); err != nil {
+			return err
+		}
 		resp, err := d.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
 		if resp.GetVersion() <= s.schemaVersion {
 			return cmp.Or(err, fmt.Errorf("the schema still has version %d", resp.GetVersion()))

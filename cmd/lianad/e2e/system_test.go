@@ -60,7 +60,7 @@ func TestWholeSystem(t *testing.T) {
 func checkCasesReached(t *testing.T, seeds []map[string]int) {
 	for _, name := range []string{
 		"edge QUOTA_EXCEEDED", "edge DEGREE_LIMIT_EXCEEDED", "counter QUOTA_EXCEEDED", "replay", "return_count",
-		"restore of an older schema", "tool on user:like:post",
+		"restore of an older schema", "revoked grant", "tool on user:like:post",
 	} {
 		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
 			t.Errorf("no default seed reached the case %q", name)
@@ -115,6 +115,7 @@ type systemRun struct {
 	schema        modelSchema
 	schemaVersion uint64
 	backupSchema  modelSchema
+	keys          systemKeys
 	restoreModels []func() // reset each client's model to the latest backup
 	gateway       *clusterNode
 	draining      *clusterNode
@@ -147,6 +148,7 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	s.cluster = startClusterWithReplication(t, nodes, nodes, args...)
 	s.cache.nodes = s.cluster
 	s.publishNodes()
+	s.requireKeys()
 	for i := range 2 {
 		base := uint64(i * clientIDRange * (1 + s.rng.Intn(99))) // The first client owns ID 0.
 		s.clients = append(s.clients, &systemClient{s: s, name: fmt.Sprint("client", i), model: newSystemModel(base), inDoubt: map[any]bool{}})

@@ -28,6 +28,8 @@ func systemChecks() []systemCheck {
 	return []systemCheck{
 		{"Cluster.GetCluster", (*systemRun).awaitRecovery},
 		{"Admin.GetSchema Admin.GetStatus Graph.ListJobs", (*systemRun).awaitBackgroundWork},
+		{"schema settings", (*systemRun).checkSettings},
+		{"Auth.CreateKey Auth.ListKeys Auth.RevokeKey", (*systemRun).checkKeys},
 		{"counters", (*systemRun).resolveCounters},
 		{"replicas", (*systemRun).checkReplicas},
 		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
@@ -221,30 +223,32 @@ func (s *systemRun) checkCopy(got dataCopy) (err error) {
 }
 
 func (s *systemRun) checkExport(rng *rand.Rand) error {
-	return s.retry(rng, func(ctx context.Context, d *daemon) error {
-		got, rows := dataCopy{}, 0
-		edges, err := receiveAll(d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{}))
-		if err != nil {
-			return err
+	return s.retry(rng, s.checkExportOf)
+}
+
+func (s *systemRun) checkExportOf(ctx context.Context, d *daemon) error {
+	got, rows := dataCopy{}, 0
+	edges, err := receiveAll(d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{}))
+	if err != nil {
+		return err
+	}
+	for _, m := range edges {
+		for _, e := range m.GetEdges() {
+			got[copiedEdgeName(e)] = edgeValueOf(e)
+			rows++
 		}
-		for _, m := range edges {
-			for _, e := range m.GetEdges() {
-				got[copiedEdgeName(e)] = edgeValueOf(e)
-				rows++
-			}
+	}
+	counters, err := receiveAll(d.admin.ExportCounters(ctx, &pb.ExportCountersRequest{}))
+	if err != nil {
+		return err
+	}
+	for _, m := range counters {
+		for _, c := range m.GetCounters() {
+			got[copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric())] = c.GetValue()
+			rows++
 		}
-		counters, err := receiveAll(d.admin.ExportCounters(ctx, &pb.ExportCountersRequest{}))
-		if err != nil {
-			return err
-		}
-		for _, m := range counters {
-			for _, c := range m.GetCounters() {
-				got[copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric())] = c.GetValue()
-				rows++
-			}
-		}
-		return errors.Join(s.checkCopy(got), checkOneOf("duplicate rows", rows-len(got), 0))
-	})
+	}
+	return errors.Join(s.checkCopy(got), checkOneOf("duplicate rows", rows-len(got), 0))
 }
 
 // systemWatcher maintains a copy of the data from the change stream, through all faults.

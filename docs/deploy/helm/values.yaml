@@ -37,7 +37,8 @@ redis:
   tls: false
   caSecret: {name: "", key: ca.crt} # if not set, the system's root certificates are used
 
-# The text of a schema file that the storage pods apply at startup. Use --set-file schema=FILE.
+# The text of the schema file with which the cluster is created. Use --set-file schema=FILE. Changing
+# it later has no effect; run `liana schema put FILE` instead.
 schema: ""
 
 # Other lianad settings for all nodes; see docs/configuration.md.

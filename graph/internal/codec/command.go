@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
@@ -43,6 +44,7 @@ const (
 	CmdCheckpoint    byte = 0x42 // ID
 	CmdClearList     byte = 0x43 // key of the list head
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
+	CmdGuard         byte = 0x51 // schema revision | another command
 )
 
 // RecoverLogIntact is a CmdRecover body that means that the shard's Raft log is complete.
@@ -85,6 +87,28 @@ func CheckDelivery(cmd []byte) error {
 		err = errors.New("this command kind cannot be sent between nodes")
 	}
 	return err
+}
+
+// Guard returns a command that applies cmd only if the shard's schema accepts the given revision (see
+// graph.Schema.CheckRevision). Otherwise its result is GuardRejected. Guard may overwrite cmd.
+func Guard(revision uint64, cmd []byte) []byte {
+	if revision == 0 {
+		return cmd
+	}
+	var header [1 + binary.MaxVarintLen64]byte
+	return slices.Insert(cmd, 0, binary.AppendUvarint(append(header[:0], CmdGuard), revision)...)
+}
+
+// GuardRejected is the result of a CmdGuard whose command was not applied.
+type GuardRejected struct{}
+
+// DecodeGuard decodes the body of a CmdGuard.
+func DecodeGuard(b []byte) (revision uint64, cmd []byte, err error) {
+	revision, n := binary.Uvarint(b)
+	if n <= 0 || n == len(b) || b[n] == CmdGuard {
+		return 0, nil, kv.Corruptionf("guard command of %d bytes is malformed", len(b))
+	}
+	return revision, b[n:], nil
 }
 
 // EncodeInit returns the command that initializes a shard or updates its schema.

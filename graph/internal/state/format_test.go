@@ -114,6 +114,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	part := graph.LoadPart{Index: 7, Last: true, Digest: 8, Rows: []byte{9}}
 	line("cmd load", (&codec.LoadCommand{Op: codec.LoadOpIngest, ID: 1, Source: 5, Types: load.Types, Part: part}).Encode())
 	line("load", (&codec.LoadState{Load: load, FencePos: 9, NextSlot: 10, Totals: f.Base}).Encode())
+	line("cmd guard", codec.Guard(1<<48|2, codec.EncodeCheckpoint(300)))
 	line("cmd checkpoint", codec.EncodeCheckpoint(300))
 	w = codec.RowWriter{}
 	for _, r := range repairRecords() {
@@ -385,8 +386,8 @@ func FuzzSchema(f *testing.F) {
 		if err != nil || !bytes.Equal(again.Encode(), s.Encode()) {
 			t.Fatalf("schema does not round-trip through YAML (error: %v)", err)
 		}
-		if err := s.Extends(s); err != nil {
-			t.Fatalf("schema is not compatible with itself: %v", err)
+		if diff := s.Restored(s).DiffByName(s.ForCluster("a")); len(diff) > 0 {
+			t.Fatalf("schema differs from itself: %v", diff)
 		}
 	})
 }

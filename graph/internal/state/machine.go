@@ -36,9 +36,8 @@ type Config struct {
 	// OnTimeline is called before new state becomes visible to readers. It receives the cluster
 	// history ID, which changes when a backup is restored.
 	OnTimeline func(timeline uint64)
-	// OnSchemaReplaced, if non-nil, is called before each view is published once a restore has
-	// replaced the schema. It must not block.
-	OnSchemaReplaced func(*graph.Schema)
+	// OnSchema is called with the shard's schema before state that depends on it becomes visible to readers.
+	OnSchema func(*graph.Schema)
 	// OnCorrupt is called when the replica detects corruption or another storage failure. The
 	// callback returns true if it stopped the replica.
 	OnCorrupt func(error) (stopped bool)
@@ -206,6 +205,13 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 		return nil, kv.Corruptionf("empty command")
 	}
 	kind := cmd[0]
+	if kind == codec.CmdGuard && m.meta.schema != nil {
+		revision, guarded, err := codec.DecodeGuard(cmd[1:])
+		if err != nil || m.meta.schema.CheckRevision(revision) != nil {
+			return codec.GuardRejected{}, err
+		}
+		return m.applyCommand(guarded)
+	}
 	m.batch.deferrable = m.batch.deferrable && canDefer(kind)
 	switch {
 	case m.restore.closed() && ignoredDuringRestore(kind):
@@ -283,7 +289,7 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 func (m *Machine) applyInit(body []byte) error {
 	timeline, schema, shards, err := codec.DecodeInit(body)
 	old := m.meta.schema
-	if err != nil || old != nil && schema.Version <= old.Version {
+	if err != nil || old != nil && schema.Revision() <= old.Revision() {
 		return err
 	}
 	if old != nil {

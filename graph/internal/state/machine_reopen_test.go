@@ -205,7 +205,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 			return codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: 4}.Encode()
 		}
 	case 12:
-		return codec.EncodeInit(77, grownSchema(r.t), 2)
+		return codec.EncodeInit(77, r.grow(view.Schema), 2)
 	case 13:
 		step, ok, err := view.NextBackfill(2, 100)
 		if graphtest.Must(r.t, err); ok {
@@ -295,7 +295,7 @@ func (r *reopenTest) bulkLoad(commit bool) {
 
 // dropTypes drops most types in one shard after another, and purges them between random commands.
 func (r *reopenTest) dropTypes() {
-	schema, err := grownSchema(r.t).Successor(onlyFollows(r.t))
+	schema, err := r.grow(r.running.machines[0].Applied().Schema).Successor(onlyFollows(r.t))
 	graphtest.Must(r.t, err)
 	s := r.running
 	for _, id := range s.ids() {
@@ -306,6 +306,17 @@ func (r *reopenTest) dropTypes() {
 		s.apply(m, false, step)
 		r.runSteps(5)
 	}
+}
+
+// grow returns grownSchema as a successor of current. It returns current if that has already grown,
+// or if a change would abort a restore.
+func (r *reopenTest) grow(current *graph.Schema) *graph.Schema {
+	if r.restoring || current.HasVertexType(stringVertexType) || current.VertexTypeDropped(stringVertexType) {
+		return current
+	}
+	s := grownSchema(r.t)
+	s.Version, s.Restores = current.Version+2, current.Restores
+	return s
 }
 
 const stringVertexType = 9
@@ -331,7 +342,8 @@ func (r *reopenTest) backupAndRestore() {
 	for id, m := range s.machines {
 		rows[id], position = restorableRows(r.t, s.store, m.Applied().Descriptor), max(position, m.Applied().Position)
 	}
-	schema := s.machines[0].Applied().Schema.Encode()
+	current := s.machines[0].Applied().Schema
+	schema := current.Restored(current).Encode()
 	phases := []codec.RestoreOp{codec.RestoreOpBegin, codec.RestoreOpStage, codec.RestoreOpClose, codec.RestoreOpSwitch, codec.RestoreOpOpen}
 	if r.rng.Intn(4) == 0 {
 		phases = []codec.RestoreOp{codec.RestoreOpBegin, codec.RestoreOpStage, codec.RestoreOpAbort}

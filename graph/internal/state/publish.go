@@ -132,8 +132,8 @@ func (m *Machine) RenewView() error {
 	if err != nil {
 		return err
 	}
-	if s := m.meta.schema; m.cfg.OnSchemaReplaced != nil && s != nil && s.ReplacedAt != 0 {
-		m.cfg.OnSchemaReplaced(s)
+	if s := m.meta.schema; m.cfg.OnSchema != nil && s != nil {
+		m.cfg.OnSchema(s)
 	}
 	if m.cfg.OnTimeline != nil && m.meta.schema != nil {
 		m.cfg.OnTimeline(m.log.timeline)

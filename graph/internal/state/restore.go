@@ -154,9 +154,7 @@ func (m *Machine) startNewTimeline() error {
 	if err != nil {
 		return kv.Corruptionf("decoding the backup's schema: %w", err)
 	}
-	if backupSchema.Replaces {
-		m.meta.setSchema(backupSchema)
-	}
+	m.meta.setSchema(backupSchema)
 	m.derived.startBackfills(backupSchema)
 	m.purge.start(0) // The backup may contain rows of any dropped type.
 	m.restore.finishSwitch()

@@ -38,7 +38,7 @@ type restoreState struct {
 	epoch      uint64 // number of restores; deliveries from another epoch are rejected
 	parts      uint64 // number of staged parts
 	position   uint64 // highest position in the backup
-	schema     []byte // schema of the backup
+	schema     []byte // schema to install with the rows
 	cursor     []byte // key of the last row that was moved into place
 	lastActive int64  // log time of the client's last command; 0 after the commit
 
@@ -80,12 +80,7 @@ func (r *restoreState) begin(cmd *codec.RestoreCommand, current *graph.Schema) (
 	if err != nil {
 		return err.Error()
 	}
-	// The shard must have the backup's schema before its data. Installing the schema later would
-	// recount the edges behind each derived counter and add the result to the restored value.
-	if err := current.Extends(schema); err != nil && !schema.Replaces {
-		return "the shard does not have the backup's schema yet: " + err.Error()
-	}
-	if schema.Replaces && schema.Version <= current.Version {
+	if !replaces(schema, current) {
 		return "the schema has changed since the restore was planned"
 	}
 	r.abort()
@@ -94,13 +89,18 @@ func (r *restoreState) begin(cmd *codec.RestoreCommand, current *graph.Schema) (
 	return ""
 }
 
-// schemaChanged is called after a schema change. It aborts a pending restore that would replace the
-// current schema with one of the same or a lower version.
+// replaces reports whether restored was planned (see graph.Schema.Restored) with knowledge of current.
+func replaces(restored, current *graph.Schema) bool {
+	return restored.Restores == current.Restores+1 && restored.Version > current.Version
+}
+
+// schemaChanged is called after a schema change. It aborts a pending restore that was planned before
+// the change, because the restore would undo the change without reporting it.
 func (r *restoreState) schemaChanged(current *graph.Schema) {
 	if r.phase == graph.RestoreNone {
 		return
 	}
-	if s, err := graph.DecodeSchema(r.schema); err == nil && s.Replaces && s.Version <= current.Version {
+	if s, err := graph.DecodeSchema(r.schema); err == nil && !replaces(s, current) {
 		r.abort()
 	}
 }

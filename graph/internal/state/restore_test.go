@@ -19,17 +19,50 @@ func (s *testCluster) applyRestore(id uint32, c codec.RestoreCommand) (rejected 
 	return s.apply(s.machines[id], true, c.Encode())[0].(codec.DeliverResult).Rejected
 }
 
-// A shard must have the backup's schema before a restore starts. If the schema arrived later,
-// derived counters would be backfilled on top of their restored values.
-func TestRestoreWaitsForBackupSchema(t *testing.T) {
+// restoredDefault returns the schema that a new cluster installs with a backup of the default schema.
+func restoredDefault() []byte { return graph.DefaultSchema().Restored(graph.DefaultSchema()).Encode() }
+
+// A shard must get the backup's schema together with its rows. If the schema arrived later, derived
+// counters would be backfilled on top of their restored values.
+func TestRestoreInstallsBackupSchema(t *testing.T) {
 	s := newTestCluster(t, 1)
-	begin := codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: graphtest.WithFavorites(t).Encode()}
-	if reason := s.applyRestore(0, begin); !strings.Contains(reason, "does not have the backup's schema yet") {
-		t.Fatalf("rejection = %q, want one about the missing schema", reason)
+	m, restored := s.machines[0], graph.DefaultSchema().Restored(graphtest.WithFavorites(t))
+	for _, op := range []codec.RestoreOp{codec.RestoreOpBegin, codec.RestoreOpStage, codec.RestoreOpClose, codec.RestoreOpSwitch, codec.RestoreOpOpen} {
+		if reason := s.applyRestore(0, codec.RestoreCommand{Op: op, ID: 5, Schema: restored.Encode(), Last: true}); reason != "" {
+			t.Fatal(reason)
+		}
+	}
+	// A change that raced with the commit loses, whatever its version.
+	raced := graph.DefaultSchema()
+	raced.Version = restored.Version + 1
+	s.apply(m, true, codec.EncodeInit(77, raced, 1))
+	if v := m.Views().Peek(); string(v.Schema.Encode()) != string(restored.Encode()) || len(v.Backfills) > 0 {
+		t.Errorf("got the schema %s and %d backfills, want the restored schema and none", v.Schema.Encode(), len(v.Backfills))
+	}
+	mutate := func(schema *graph.Schema) any {
+		add := codec.EncodeMutate([]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}}, []int{0})
+		return s.apply(m, true, codec.Guard(schema.Revision(), add))[0]
+	}
+	if res := mutate(raced); res != (codec.GuardRejected{}) {
+		t.Errorf("a write that was resolved before the restore returned %v", res)
+	}
+	if res, ok := mutate(restored).(*codec.MutateResult); !ok || res.Effects[0].Outcome != graph.Changed {
+		t.Errorf("a write that was resolved after the restore returned %v", res)
+	}
+}
+
+func TestSchemaChangeAbortsPendingRestore(t *testing.T) {
+	s := newTestCluster(t, 1)
+	if reason := s.applyRestore(0, codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: restoredDefault()}); reason != "" {
+		t.Fatal(reason)
 	}
 	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
-	if reason := s.applyRestore(0, begin); reason != "" {
-		t.Fatal(reason)
+	if phase := s.machines[0].RestorePhase(); phase != graph.RestoreNone {
+		t.Errorf("restore phase = %v, want none", phase)
+	}
+	reason := s.applyRestore(0, codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 6, Schema: restoredDefault()})
+	if !strings.Contains(reason, "schema has changed") {
+		t.Errorf("rejection = %q, want one about the changed schema", reason)
 	}
 }
 
@@ -45,7 +78,7 @@ func TestRestoreResetsStreams(t *testing.T) {
 		b.Add(codec.AppendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, state.MaxSwitchBytes))
 	}
 	for _, c := range []codec.RestoreCommand{
-		{Op: codec.RestoreOpBegin, ID: 5, Schema: graph.DefaultSchema().Encode()}, {Op: codec.RestoreOpStage, ID: 5, Last: true, Rows: b.Content},
+		{Op: codec.RestoreOpBegin, ID: 5, Schema: restoredDefault()}, {Op: codec.RestoreOpStage, ID: 5, Last: true, Rows: b.Content},
 		{Op: codec.RestoreOpClose, ID: 5}, {Op: codec.RestoreOpSwitch, ID: 5},
 	} {
 		if reason := s.applyRestore(0, c); reason != "" {
@@ -79,7 +112,7 @@ func TestAbandonedRestoreDoesNotBlockSplits(t *testing.T) {
 		graphtest.Commit(t, m)
 		return res[0]
 	}
-	do(0, (&codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: graph.DefaultSchema().Encode()}).Encode())
+	do(0, (&codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: restoredDefault()}).Encode())
 	do(9*time.Minute, (&codec.RestoreCommand{Op: codec.RestoreOpStatus, ID: 5}).Encode())
 	if decoded, err := state.RestoreLastActive(m.RestoreRow()); err != nil || decoded != start.Add(9*time.Minute).UnixMicro() {
 		t.Fatalf("RestoreLastActive = %+v, %v; want the time of the status command", decoded, err)

@@ -121,12 +121,13 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.apply(s.machines[0], true, (&codec.LoadCommand{Op: codec.LoadOpAbort, ID: 1}).Encode())
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
-	for _, c := range []codec.RestoreCommand{{Op: codec.RestoreOpBegin, ID: 1, Schema: graph.DefaultSchema().Encode()}, {Op: codec.RestoreOpStage, ID: 1, Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}} {
+	s.apply(s.machines[0], true, codec.EncodeInit(77, onlyFollows(t), 2))
+	restored := s.machines[0].Applied().Schema.Restored(graph.DefaultSchema()).Encode()
+	for _, c := range []codec.RestoreCommand{{Op: codec.RestoreOpBegin, ID: 1, Schema: restored}, {Op: codec.RestoreOpStage, ID: 1, Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}} {
 		if res := s.apply(s.machines[0], true, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
 			t.Fatal(res.Rejected)
 		}
 	}
-	s.apply(s.machines[0], true, codec.EncodeInit(77, onlyFollows(t), 2))
 	m, families := s.machines[0], map[byte]bool{}
 	it, err := s.store.NewIter(kv.Span{})
 	graphtest.Must(t, err)

@@ -99,7 +99,12 @@ type BeginRestoreResponse struct {
 	// The ID of the restore, for use in later calls.
 	Restore uint64 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
 	// The slot ranges, which determine the shard to which each row must be uploaded.
-	Shards        []*RestoreShard `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
+	Shards []*RestoreShard `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
+	// One line of text for each of the first 5,000 differences between the cluster's schema and the
+	// backup's, which replaces it when the restore is committed.
+	SchemaChanges []string `protobuf:"bytes,3,rep,name=schema_changes,json=schemaChanges,proto3" json:"schema_changes,omitempty"`
+	// One line of text for each edge type to which an API key loses access when the restore is committed.
+	RevokedGrants []string `protobuf:"bytes,4,rep,name=revoked_grants,json=revokedGrants,proto3" json:"revoked_grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -144,6 +149,20 @@ func (x *BeginRestoreResponse) GetRestore() uint64 {
 func (x *BeginRestoreResponse) GetShards() []*RestoreShard {
 	if x != nil {
 		return x.Shards
+	}
+	return nil
+}
+
+func (x *BeginRestoreResponse) GetSchemaChanges() []string {
+	if x != nil {
+		return x.SchemaChanges
+	}
+	return nil
+}
+
+func (x *BeginRestoreResponse) GetRevokedGrants() []string {
+	if x != nil {
+		return x.RevokedGrants
 	}
 	return nil
 }
@@ -1130,10 +1149,12 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1d\n" +
 	"\n" +
-	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"`\n" +
+	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"\xae\x01\n" +
 	"\x14BeginRestoreResponse\x12\x18\n" +
 	"\arestore\x18\x01 \x01(\x06R\arestore\x12.\n" +
-	"\x06shards\x18\x02 \x03(\v2\x16.liana.v1.RestoreShardR\x06shards\"\x86\x01\n" +
+	"\x06shards\x18\x02 \x03(\v2\x16.liana.v1.RestoreShardR\x06shards\x12%\n" +
+	"\x0eschema_changes\x18\x03 \x03(\tR\rschemaChanges\x12%\n" +
+	"\x0erevoked_grants\x18\x04 \x03(\tR\rrevokedGrants\"\x86\x01\n" +
 	"\fRestoreShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +

@@ -81,10 +81,8 @@ type Request struct {
 	// The W3C trace context, or empty if the request is not traced.
 	Traceparent string       `protobuf:"bytes,4,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	Options     *ReadOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
-	// If not 0, a write is valid only in this timeline.
-	Timeline uint64 `protobuf:"fixed64,43,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	// If not 0, the schema version from which a write took its type IDs.
-	SchemaVersion uint64 `protobuf:"varint,60,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
+	// The revision of the schema that the sender uses (see graph.Schema.Revision), or 0 if it has none.
+	SchemaRevision uint64 `protobuf:"varint,60,opt,name=schema_revision,json=schemaRevision,proto3" json:"schema_revision,omitempty"`
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Request_HasEdges
@@ -165,16 +163,9 @@ func (x *Request) GetOptions() *ReadOptions {
 	return nil
 }
 
-func (x *Request) GetTimeline() uint64 {
+func (x *Request) GetSchemaRevision() uint64 {
 	if x != nil {
-		return x.Timeline
-	}
-	return 0
-}
-
-func (x *Request) GetSchemaVersion() uint64 {
-	if x != nil {
-		return x.SchemaVersion
+		return x.SchemaRevision
 	}
 	return 0
 }
@@ -528,7 +519,11 @@ func (*Request_MayLoseData) isRequest_Body() {}
 type Response struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token, for requests that return one.
-	Token         string                   `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// The responder's encoded schema, if it is newer than the sender's.
+	Schema []byte `protobuf:"bytes,60,opt,name=schema,proto3" json:"schema,omitempty"`
+	// The error of a failed request. It is used only together with schema; otherwise the call fails.
+	Error         *Error                   `protobuf:"bytes,61,opt,name=error,proto3" json:"error,omitempty"`
 	Exists        []bool                   `protobuf:"varint,4,rep,packed,name=exists,proto3" json:"exists,omitempty"` // HasEdges
 	Lookup        *LookupResponse          `protobuf:"bytes,5,opt,name=lookup,proto3" json:"lookup,omitempty"`
 	Page          *EdgePage                `protobuf:"bytes,7,opt,name=page,proto3" json:"page,omitempty"`              // ListEdges
@@ -587,6 +582,20 @@ func (x *Response) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *Response) GetSchema() []byte {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *Response) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
 }
 
 func (x *Response) GetExists() []bool {
@@ -3992,9 +4001,11 @@ type LastChangesResponse struct {
 	Timeline  uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	Positions []uint64               `protobuf:"varint,2,rep,packed,name=positions,proto3" json:"positions,omitempty"`
 	// The positions include all changes of the shard up to this position.
-	Head          uint64 `protobuf:"varint,3,opt,name=head,proto3" json:"head,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Head uint64 `protobuf:"varint,3,opt,name=head,proto3" json:"head,omitempty"`
+	// The revision of the schema that the shard has applied.
+	SchemaRevision uint64 `protobuf:"varint,4,opt,name=schema_revision,json=schemaRevision,proto3" json:"schema_revision,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LastChangesResponse) Reset() {
@@ -4044,6 +4055,13 @@ func (x *LastChangesResponse) GetPositions() []uint64 {
 func (x *LastChangesResponse) GetHead() uint64 {
 	if x != nil {
 		return x.Head
+	}
+	return 0
+}
+
+func (x *LastChangesResponse) GetSchemaRevision() uint64 {
+	if x != nil {
+		return x.SchemaRevision
 	}
 	return 0
 }
@@ -4453,13 +4471,12 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xf9\f\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xdf\f\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
-	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12\x1a\n" +
-	"\btimeline\x18+ \x01(\x06R\btimeline\x12%\n" +
-	"\x0eschema_version\x18< \x01(\x04R\rschemaVersion\x127\n" +
+	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12'\n" +
+	"\x0fschema_revision\x18< \x01(\x04R\x0eschemaRevision\x127\n" +
 	"\thas_edges\x18\x06 \x01(\v2\x18.peer.v1.HasEdgesRequestH\x00R\bhasEdges\x120\n" +
 	"\x06lookup\x18\a \x01(\v2\x16.peer.v1.LookupRequestH\x00R\x06lookup\x12:\n" +
 	"\n" +
@@ -4496,9 +4513,11 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\x88\a\n" +
+	"\x04body\"\xc6\a\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
+	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
+	"\x05error\x18= \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x16\n" +
 	"\x06exists\x18\x04 \x03(\bR\x06exists\x12/\n" +
 	"\x06lookup\x18\x05 \x01(\v2\x17.peer.v1.LookupResponseR\x06lookup\x12%\n" +
 	"\x04page\x18\a \x01(\v2\x11.peer.v1.EdgePageR\x04page\x12$\n" +
@@ -4789,11 +4808,12 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04done\x18\x03 \x01(\x01R\x04done\"@\n" +
 	"\x12LastChangesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05slots\x18\x02 \x03(\rR\x05slots\"c\n" +
+	"\x05slots\x18\x02 \x03(\rR\x05slots\"\x8c\x01\n" +
 	"\x13LastChangesResponse\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12\x1c\n" +
 	"\tpositions\x18\x02 \x03(\x04R\tpositions\x12\x12\n" +
-	"\x04head\x18\x03 \x01(\x04R\x04head\">\n" +
+	"\x04head\x18\x03 \x01(\x04R\x04head\x12'\n" +
+	"\x0fschema_revision\x18\x04 \x01(\x04R\x0eschemaRevision\">\n" +
 	"\x10ReadFillsRequest\x12*\n" +
 	"\x05fills\x18\x01 \x03(\v2\x14.peer.v1.FillRequestR\x05fills\"\x80\x02\n" +
 	"\vFillRequest\x12\x12\n" +
@@ -4935,64 +4955,65 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	47, // 21: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
 	49, // 22: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
 	51, // 23: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	21, // 24: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	23, // 25: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	27, // 26: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	29, // 27: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	38, // 28: peer.v1.Response.values:type_name -> peer.v1.CounterValue
-	57, // 29: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	15, // 30: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	36, // 31: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	43, // 32: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	46, // 33: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	31, // 34: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	54, // 35: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	48, // 36: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	50, // 37: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	11, // 38: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	6,  // 39: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	4,  // 40: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	7,  // 41: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	8,  // 42: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	5,  // 43: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	13, // 44: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 45: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	19, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	60, // 47: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	18, // 48: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	19, // 49: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	17, // 50: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	18, // 51: peer.v1.ListRead.list:type_name -> peer.v1.List
-	19, // 52: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	24, // 53: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	25, // 54: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	18, // 55: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	6,  // 56: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	32, // 57: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	33, // 58: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	5,  // 59: peer.v1.Increment.quota:type_name -> peer.v1.Quota
-	34, // 60: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	3,  // 61: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	33, // 62: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	33, // 63: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	33, // 64: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	42, // 65: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	33, // 66: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	38, // 67: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 68: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	46, // 69: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	52, // 70: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	6,  // 71: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	56, // 72: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	58, // 73: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	59, // 74: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 75: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 76: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	76, // [76:77] is the sub-list for method output_type
-	75, // [75:76] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	3,  // 24: peer.v1.Response.error:type_name -> peer.v1.Error
+	21, // 25: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	23, // 26: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	27, // 27: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	29, // 28: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	38, // 29: peer.v1.Response.values:type_name -> peer.v1.CounterValue
+	57, // 30: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	15, // 31: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	36, // 32: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	43, // 33: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	46, // 34: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	31, // 35: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	54, // 36: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	48, // 37: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	50, // 38: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	11, // 39: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	6,  // 40: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	4,  // 41: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	7,  // 42: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	8,  // 43: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	5,  // 44: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	13, // 45: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 46: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	19, // 47: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	60, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	18, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	19, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	17, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	18, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
+	19, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	24, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	25, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	18, // 56: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	6,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	32, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	33, // 59: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	5,  // 60: peer.v1.Increment.quota:type_name -> peer.v1.Quota
+	34, // 61: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	3,  // 62: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	33, // 63: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
+	33, // 64: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	33, // 65: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	42, // 66: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	33, // 67: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	38, // 68: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 69: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	46, // 70: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	52, // 71: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	6,  // 72: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	56, // 73: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	58, // 74: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	59, // 75: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 76: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 77: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	77, // [77:78] is the sub-list for method output_type
+	76, // [76:77] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }

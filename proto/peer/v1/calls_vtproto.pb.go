@@ -59,20 +59,12 @@ func (m *Request) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i -= size
 	}
-	if m.SchemaVersion != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SchemaVersion))
+	if m.SchemaRevision != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SchemaRevision))
 		i--
 		dAtA[i] = 0x3
 		i--
 		dAtA[i] = 0xe0
-	}
-	if m.Timeline != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Timeline))
-		i--
-		dAtA[i] = 0x2
-		i--
-		dAtA[i] = 0xd9
 	}
 	if m.Options != nil {
 		size, err := m.Options.MarshalToSizedBufferVT(dAtA[:i])
@@ -698,6 +690,27 @@ func (m *Response) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		dAtA[i] = 0x4
 		i--
 		dAtA[i] = 0xb0
+	}
+	if m.Error != nil {
+		size, err := m.Error.MarshalToSizedBufferVT(dAtA[:i])
+		if err != nil {
+			return 0, err
+		}
+		i -= size
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
+		i--
+		dAtA[i] = 0x3
+		i--
+		dAtA[i] = 0xea
+	}
+	if len(m.Schema) > 0 {
+		i -= len(m.Schema)
+		copy(dAtA[i:], m.Schema)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Schema)))
+		i--
+		dAtA[i] = 0x3
+		i--
+		dAtA[i] = 0xe2
 	}
 	if m.Dictionary != nil {
 		size, err := m.Dictionary.MarshalToSizedBufferVT(dAtA[:i])
@@ -4042,6 +4055,11 @@ func (m *LastChangesResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.SchemaRevision != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SchemaRevision))
+		i--
+		dAtA[i] = 0x20
+	}
 	if m.Head != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Head))
 		i--
@@ -4450,11 +4468,8 @@ func (m *Request) SizeVT() (n int) {
 	if vtmsg, ok := m.Body.(interface{ SizeVT() int }); ok {
 		n += vtmsg.SizeVT()
 	}
-	if m.Timeline != 0 {
-		n += 10
-	}
-	if m.SchemaVersion != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.SchemaVersion))
+	if m.SchemaRevision != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.SchemaRevision))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4860,6 +4875,14 @@ func (m *Response) SizeVT() (n int) {
 	}
 	if m.Dictionary != nil {
 		l = m.Dictionary.SizeVT()
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	l = len(m.Schema)
+	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Error != nil {
+		l = m.Error.SizeVT()
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if m.LosesNoData {
@@ -6066,6 +6089,9 @@ func (m *LastChangesResponse) SizeVT() (n int) {
 	if m.Head != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Head))
 	}
+	if m.SchemaRevision != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.SchemaRevision))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -7192,21 +7218,11 @@ func (m *Request) UnmarshalVT(dAtA []byte) error {
 				m.Body = &Request_InternIds{InternIds: v}
 			}
 			iNdEx = postIndex
-		case 43:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Timeline", wireType)
-			}
-			m.Timeline = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Timeline = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
 		case 60:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field SchemaVersion", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field SchemaRevision", wireType)
 			}
-			m.SchemaVersion = 0
+			m.SchemaRevision = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -7216,7 +7232,7 @@ func (m *Request) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.SchemaVersion |= uint64(b&0x7F) << shift
+				m.SchemaRevision |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -7992,6 +8008,76 @@ func (m *Response) UnmarshalVT(dAtA []byte) error {
 				m.Dictionary = &DictionaryResponse{}
 			}
 			if err := m.Dictionary.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
+			iNdEx = postIndex
+		case 60:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Schema", wireType)
+			}
+			var byteLen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				byteLen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if byteLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + byteLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Schema = append(m.Schema[:0], dAtA[iNdEx:postIndex]...)
+			if m.Schema == nil {
+				m.Schema = []byte{}
+			}
+			iNdEx = postIndex
+		case 61:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Error", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.Error == nil {
+				m.Error = &Error{}
+			}
+			if err := m.Error.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex
@@ -16031,6 +16117,25 @@ func (m *LastChangesResponse) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Head |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SchemaRevision", wireType)
+			}
+			m.SchemaRevision = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SchemaRevision |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

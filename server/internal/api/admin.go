@@ -30,6 +30,7 @@ type adminService struct {
 	ids     idCodec
 	backend replicaInspector
 	drops   dropInspector
+	schemas schemaSyncer
 	node    Node
 	cluster backend.Cluster
 	backup  backend.Backup

@@ -34,6 +34,7 @@ type DataBackend interface {
 	counterStore
 	changeWatcher
 	dropInspector
+	schemaSyncer
 }
 
 type graphBackend interface {
@@ -136,13 +137,13 @@ func (s *Services) Attach(d Dependencies) {
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{
 		schema: schema, ids: ids, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,
-		drops: d.Data, scans: make(chan struct{}, maxScans),
+		drops: d.Data, schemas: d.Data, scans: make(chan struct{}, maxScans),
 	}
 	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
 	s.cache = cacheService{ids: ids, cache: d.Cache}
-	s.auth = authService{schema: schema, cluster: d.Cluster, keys: d.Keys}
+	s.auth = authService{schema: schema, schemas: d.Data, cluster: d.Cluster, keys: d.Keys}
 	s.backup = backupService{backup: d.Backup, cluster: d.Cluster}
-	s.load = loadService{schema: schema, ids: ids, loader: d.Loader, maxMessageBytes: d.MaxMessageBytes}
+	s.load = loadService{schema: schema, schemas: d.Data, ids: ids, loader: d.Loader, maxMessageBytes: d.MaxMessageBytes}
 	s.activity = activityService{local: &s.localActivity}
 	s.localActivity.deps.Store(&activityDeps{ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers})
 	s.sink = sinkService{local: &s.localSink, peers: d.SinkPeers, owners: d.Owners}

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"slices"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 type authService struct {
 	pb.UnimplementedAuthServer
 	schema  schemaFunc
+	schemas schemaSyncer
 	cluster backend.Cluster
 	keys    func() []auth.Key
 }
@@ -26,18 +26,11 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if err != nil {
 		return nil, graph.Invalidf("role", "read, write or admin", "unknown role %.64q", req.GetRole())
 	}
-	sc := s.schema.codec()
-	for i, t := range req.GetEdgeTypes() {
-		if _, err := sc.decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
-			return nil, err
-		}
+	grants, err := s.decodeGrants(ctx, req.GetEdgeTypes())
+	if err != nil {
+		return nil, err
 	}
-	key, secret := auth.GenerateKey(auth.Key{
-		Name: req.GetName(), Role: role, Types: req.GetEdgeTypes(), Rate: req.GetRate(), Created: time.Now().Unix(),
-	})
-	if len(key.Types) > 0 {
-		key.SchemaVersion = sc.Version
-	}
+	key, secret := auth.GenerateKey(auth.Key{Name: req.GetName(), Role: role, Grants: grants, Rate: req.GetRate(), Created: time.Now().Unix()})
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
 		if !auth.ValidID(key.ID) {
@@ -64,12 +57,31 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return &pb.CreateKeyResponse{Key: sc.encodeKey(key), Secret: secret}, nil
+	return &pb.CreateKeyResponse{Key: s.schema.codec().encodeKey(key), Secret: secret}, nil
+}
+
+func (s *authService) decodeGrants(ctx context.Context, edgeTypes []string) (grants []auth.Grant, err error) {
+	if len(edgeTypes) == 0 {
+		return nil, nil
+	}
+	// An outdated schema would grant access to the type that used to have the name.
+	if err := s.schemas.SyncSchema(ctx); err != nil {
+		return nil, err
+	}
+	sc := s.schema.codec()
+	for i, name := range edgeTypes {
+		def, err := sc.decodeEdgeType(elementPath("edge_types", i), name)
+		if err != nil {
+			return nil, err
+		}
+		grants = append(grants, auth.Grant{Identity: def.Identity(), Name: name})
+	}
+	return grants, nil
 }
 
 func (sc schemaCodec) encodeKey(k auth.Key) *pb.ApiKey {
 	return &pb.ApiKey{
-		Id: k.ID, Name: k.Name, Role: k.Role.String(), EdgeTypes: k.CurrentTypes(sc.CurrentEdgeName), Rate: k.Rate,
+		Id: k.ID, Name: k.Name, Role: k.Role.String(), EdgeTypes: k.EdgeTypes(sc.EdgeNameByIdentity), Rate: k.Rate,
 		Created: time.Unix(k.Created, 0).UnixMicro(),
 	}
 }

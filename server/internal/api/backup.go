@@ -31,7 +31,11 @@ func (s *backupService) RecordBackup(ctx context.Context, _ *pb.RecordBackupRequ
 }
 
 func (s *backupService) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
-	return s.backup.BeginRestore(ctx, req)
+	resp, err := s.backup.BeginRestore(ctx, req)
+	if err == nil {
+		resp.SchemaChanges = abbreviate(resp.GetSchemaChanges(), maxListedChanges)
+	}
+	return resp, err
 }
 
 func (s *backupService) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) (*pb.StageRestoreResponse, error) {

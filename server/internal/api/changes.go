@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,7 +39,18 @@ const (
 	watchMessageChanges = 10_000
 )
 
+// errRestartWatch means that the names in a watch's filter changed before its first response.
+var errRestartWatch = errors.New("the schema changed at the start of the watch")
+
 func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
+	for {
+		if err := s.watch(req, stream); !errors.Is(err, errRestartWatch) {
+			return err
+		}
+	}
+}
+
+func (s *changeService) watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
 	sc := s.ids.codec()
 	q, err := sc.decodeWatch(req)
 	if err != nil {
@@ -46,9 +58,16 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	}
 	q.Convert = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 	ctx := stream.Context()
-	token := q.Token
+	token, started := q.Token, false
 	err = s.backend.Watch(ctx, q, func(w watch.Batch) error {
-		if err := sc.checkFilterNames(req, s.schema.codec()); err != nil {
+		current := s.schema.codec()
+		if !started && current.CheckRevision(sc.Revision()) != nil {
+			return errRestartWatch
+		}
+		if started = true; current.Restores != sc.Restores {
+			return fmt.Errorf("a backup was restored during the watch: %w", graph.ErrOldTimeline)
+		}
+		if err := sc.checkFilterNames(req, current); err != nil {
 			return err
 		}
 		if err := sendChanges(stream, w); err != nil {

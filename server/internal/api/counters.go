@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -80,6 +81,9 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		return nil, err
 	}
 	results, token, err := s.backend.IncrBy(ctx, incs, req.GetRequestId())
+	if err == nil && !slices.ContainsFunc(results, func(r graph.IncrResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
+		err = graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -20,14 +20,15 @@ const exportMessageRows = 1000
 
 func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {
 	var q snapshot.ExportQuery
+	first := s.ids.codec()
 	if req.GetType() != "" {
-		def, _, err := s.schema.codec().decodeDirectedType("type", req.GetType(), graph.Out)
+		def, _, err := first.decodeDirectedType("type", req.GetType(), graph.Out)
 		if err != nil {
 			return err
 		}
 		q.Edges = def.ID
 	}
-	return s.export(stream, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+	return s.export(stream, first, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
 		return sendInChunks(stream.Context(), enc, part.Edges, enc.encodeExportedEdge, func(edges []*pb.Edge) error {
 			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
 		})
@@ -37,7 +38,8 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 func (s *adminService) ExportCounters(
 	_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse],
 ) error {
-	return s.export(stream, snapshot.ExportQuery{Counters: true}, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+	q := snapshot.ExportQuery{Counters: true}
+	return s.export(stream, s.ids.codec(), q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
 		return sendInChunks(stream.Context(), enc, part.Counters, enc.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 		})
@@ -45,24 +47,34 @@ func (s *adminService) ExportCounters(
 }
 
 // export calls visit with each page of a snapshot. It reads the schema again for each page, because
-// the snapshot may contain types that were added or dropped after the call started.
+// the snapshot may contain types that were added or dropped after the call started. first holds
+// the schema with which q was decoded.
 func (s *adminService) export(
-	stream grpc.ServerStream, q snapshot.ExportQuery, visit func(*encoder, snapshot.ExportPage, float64) error,
+	stream grpc.ServerStream, first schemaCodec, q snapshot.ExportQuery, visit func(*encoder, snapshot.ExportPage, float64) error,
 ) error {
 	end, err := s.startScan()
 	if err != nil {
 		return err
 	}
 	defer end()
-	// Restoring a backup during the export could change which string ID each internal vertex ID stands for.
-	// To avoid mixing the old and new mappings, every page uses the string ID resolver that is created here.
-	first := s.ids.codec()
+	started := false
 	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
+		if !started { // The snapshot may be newer than this node's schema.
+			if err := s.schemas.SyncSchema(stream.Context()); err != nil {
+				return err
+			}
+		}
 		sc := s.ids.codec()
+		if sc.Restores != first.Restores || !started && q.Edges != 0 && sc.CheckRevision(first.Revision()) != nil {
+			return graph.ErrSchemaChanged
+		}
+		started = true
 		part.Edges = slices.DeleteFunc(part.Edges, func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
 		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
 			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
 		})
+		// A restore could change which string ID each internal vertex ID stands for. To avoid mixing
+		// the old and new mappings, every page uses the first string ID resolver.
 		sc.stringIDs = cmp.Or(first.stringIDs, sc.stringIDs)
 		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)
 	})

@@ -38,7 +38,11 @@ func (c idCodec) write(
 	ctx context.Context, decode func(schemaCodec) error, validate func(*graph.Metadata) error,
 ) (context.Context, error) {
 	sc := c.codec()
-	ctx = graph.WithSchemaVersion(ctx, sc.Version)
+	if authorized := graph.SchemaRevisionFrom(ctx); authorized == 0 {
+		ctx = graph.WithSchemaRevision(ctx, sc.Revision())
+	} else if err := sc.CheckRevision(authorized); err != nil {
+		return ctx, err // The caller's key was checked against other names.
+	}
 	if err := decode(sc); err != nil || sc.stringIDs == nil || len(sc.stringIDs.IDs()) == 0 {
 		return ctx, err
 	}
@@ -47,8 +51,7 @@ func (c idCodec) write(
 			return ctx, err
 		}
 	}
-	err := sc.resolve(ctx, graph.ReadOptions{Level: graph.Linearizable}, decode)
-	return graph.WithTimeline(ctx, sc.stringIDs.Timeline()), err
+	return ctx, sc.resolve(ctx, graph.ReadOptions{Level: graph.Linearizable}, decode)
 }
 
 // codec returns the codec for one request. It must be called before the request reads any data.

@@ -26,6 +26,7 @@ const loadPartHeadroom = 32 << 10
 type loadService struct {
 	pb.UnimplementedBulkLoadServer
 	schema          schemaFunc
+	schemas         schemaSyncer
 	ids             idCodec
 	loader          Loader
 	maxMessageBytes int
@@ -35,6 +36,9 @@ func (s *loadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest) (
 	if req.GetFormat() != graph.LoadFormat {
 		return nil, fmt.Errorf("%w: the client writes format %d, but the server requires format %d; use a client of the same version",
 			graph.ErrLoadRejected, req.GetFormat(), graph.LoadFormat)
+	}
+	if err := s.schemas.SyncSchema(ctx); err != nil {
+		return nil, err
 	}
 	sc := s.schema.codec()
 	def, err := sc.decodeEdgeType("type", req.GetType())

@@ -14,6 +14,12 @@ type dropInspector interface {
 	MayLoseData(ctx context.Context, next *graph.Schema) (bool, error)
 }
 
+// schemaSyncer coordinates the node's schema with the shards. See router.Router for its methods.
+type schemaSyncer interface {
+	SyncSchema(ctx context.Context) error
+	AwaitSchema(ctx context.Context, revision uint64) error
+}
+
 func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
 	schema := s.schema()
 	return &pb.GetSchemaResponse{Yaml: schema.YAML(), Version: schema.Version}, nil
@@ -30,6 +36,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	}
 	var resp *pb.PutSchemaResponse
 	var firstVersion uint64
+	var applied *graph.Schema
 	err = s.cluster.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
 		if resp == nil {
 			firstVersion = current.Version
@@ -56,12 +63,31 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		if resp.ConfirmationReason != "" {
 			return nil, fmt.Errorf("%w: %s; set confirm (--yes) to apply it", graph.ErrUnconfirmed, resp.ConfirmationReason)
 		}
+		applied = next
 		return next, nil
 	})
+	if err == nil && !req.GetDryRun() {
+		resp.Pending, err = s.awaitSchema(ctx, applied)
+	}
+	if err == nil && !resp.Changed && s.schema().Version > firstVersion {
+		err = graph.ErrSchemaChanged // The file was compared with an outdated schema.
+	}
 	if err != nil {
 		return nil, err
 	}
 	return resp, nil
+}
+
+// awaitSchema waits for all shards to apply a schema, so that no later write can use the previous
+// names or limits. It reports whether a shard has not confirmed that in time.
+func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (pending bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*graph.LeaderTimeout)
+	defer cancel()
+	pending = s.schemas.AwaitSchema(ctx, applied.Revision()) != nil
+	if s.schema().Restores != applied.Restores {
+		err = fmt.Errorf("%w: a restore has replaced the schema during this call; review the change again with a dry run", graph.ErrSchema)
+	}
+	return pending, err
 }
 
 // confirmationReason returns why the user must confirm the schema change from current to next, or

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"io"
 	"strconv"
 	"time"
@@ -193,6 +194,9 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 	defer cancel()
 	start := time.Now()
 	result, err := s.mutateBatch(ctx, mutations, group[0].req.GetWait(), "")
+	if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) { // The rejection has updated this node's schema.
+		result, err = s.mutateBatch(ctx, mutations, group[0].req.GetWait(), "")
+	}
 	if err != nil && len(group) > 1 && ctx.Err() == nil && !graph.IsOutcomeUnknown(err) {
 		// Nothing was applied. Apply the batches separately to find the one that is rejected.
 		for i := range group {

@@ -3,7 +3,9 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
+	"slices"
 	"strconv"
 	"time"
 
@@ -233,6 +235,9 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 		return batchResult{}, err
 	}
 	results, token, err := s.backend.Mutate(ctx, ms, w)
+	if err == nil && !slices.ContainsFunc(results, func(r graph.MutationResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
+		err = graph.ErrSchemaChanged // No mutation was applied, so the whole batch can be repeated.
+	}
 	if err != nil {
 		return batchResult{}, err
 	}

@@ -33,7 +33,7 @@ func TestAuthentication(t *testing.T) {
 		t.Fatal(got)
 	}
 	s := r.setKeys(1, auth.Key{Name: "admin", Role: auth.Admin}, auth.Key{Name: "writer", Role: auth.Write},
-		auth.Key{Name: "reader", Role: auth.Read}, auth.Key{Name: "likes", Role: auth.Write, Types: []string{"like"}})
+		auth.Key{Name: "reader", Role: auth.Read}, auth.Key{Name: "likes", Role: auth.Write, Grants: []auth.Grant{{Identity: 1, Name: "like"}}})
 	admin, writer, reader, likes := s[0], s[1], s[2], s[3]
 	if got := before.doLine("INCR k"); got != "-"+errNoAuth {
 		t.Errorf("connection opened before the first key: got %s, want NOAUTH", got)

@@ -121,8 +121,7 @@ func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dicti
 	}
 	b.results = b.results[:n]
 	if len(b.stringEdits) > 0 {
-		var err error
-		if ctx, err = b.resolveStringIDs(ctx, dict(), s, backend.Owners()); err != nil {
+		if err := b.resolveStringIDs(ctx, dict(), s, backend.Owners()); err != nil {
 			for i := range b.results {
 				b.results[i] = graph.EditResult{Err: err}
 			}
@@ -158,7 +157,7 @@ func (b *batch) chunkEnd(from, last int) int {
 }
 
 func (b *batch) write(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
-	res, err := backend.EditCounters(graph.WithSchemaVersion(ctx, b.schema.Version), b.edits[from:to])
+	res, err := backend.EditCounters(graph.WithSchemaRevision(ctx, b.schema.Revision()), b.edits[from:to])
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}
@@ -181,6 +180,9 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 		b.refs = append(b.refs, b.edits[i].Counter)
 	}
 	values, token, err := backend.GetCounters(ctx, graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.refs)}, b.refs)
+	if changed := backend.Schema().CheckRevision(b.schema.Revision()); changed != nil {
+		err = changed // The values may belong to other metrics.
+	}
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}

@@ -15,11 +15,10 @@ type stringEdit struct {
 	id    string
 }
 
-// resolveStringIDs looks up the integer ID of each string vertex ID and stores it in b.edits. It
-// returns the context with which the edits must be executed.
+// resolveStringIDs looks up the integer ID of each string vertex ID and stores it in b.edits.
 func (b *batch) resolveStringIDs(
 	ctx context.Context, dict *dictionary.Dictionary, s *graph.Session, owners graph.Owners,
-) (context.Context, error) {
+) error {
 	var opts graph.ReadOptions
 	ids := dict.NewBatch()
 	b.refs = b.refs[:0]
@@ -33,10 +32,10 @@ func (b *batch) resolveStringIDs(
 	}
 	opts.Token = s.TokenFor(owners, b.refs)
 	if _, err := ids.Resolve(ctx, opts); err != nil {
-		return ctx, err
+		return err
 	}
 	for i, id := range ids.IDs() {
 		b.edits[b.stringEdits[i].index].Counter.Vertex.ID = id
 	}
-	return graph.WithTimeline(ctx, ids.Timeline()), nil
+	return nil
 }

@@ -104,6 +104,7 @@ var rules = []rule{
 	{target: graph.ErrBacklogged, Code: codes.Unavailable, Reason: "BACKLOGGED", retryAfter: later, fullText: true},
 	{target: graph.ErrReplicaBehind, Code: codes.Unavailable, Reason: "REPLICA_BEHIND", retryAfter: later, fullText: true},
 	{target: graph.ErrTrimmed, Code: codes.OutOfRange, Reason: "CHANGES_TRIMMED", fullText: true},
+	{target: graph.ErrSchemaChanged, Code: codes.Unavailable, Reason: "SCHEMA_CHANGED", retryAfter: soon},
 	{target: graph.ErrNotFresh, Code: codes.Unavailable, Reason: "TOKEN_NOT_REACHED", retryAfter: soon, fullText: true},
 	{target: graph.ErrUnreachable, Code: codes.Unavailable, Reason: "UNREACHABLE", retryAfter: soon},
 	{target: graph.ErrConnectionLost, Code: codes.Unavailable, Reason: "CONNECTION_LOST", retryAfter: soon,

@@ -54,7 +54,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrLoading":             {graph.ErrLoading, codes.Unavailable, "BULK_LOAD_IN_PROGRESS", true},
 	"graph.ErrSplitRejected":       {graph.ErrSplitRejected, codes.FailedPrecondition, "SPLIT_REJECTED", false},
 	"graph.ErrUnconfirmed":         {graph.ErrUnconfirmed, codes.FailedPrecondition, "CONFIRMATION_REQUIRED", false},
-	"graph.ErrSchemaOutdated":      {graph.ErrSchemaOutdated, codes.InvalidArgument, "INVALID_SCHEMA", false},
+	"graph.ErrSchemaChanged":       {graph.ErrSchemaChanged, codes.Unavailable, "SCHEMA_CHANGED", true},
 	"graph.ErrSchema":              {graph.ErrSchema, codes.InvalidArgument, "INVALID_SCHEMA", false},
 	"edgelist.ErrCorrupt":          {edgelist.ErrCorrupt, codes.DataLoss, "CORRUPTION", false},
 	"edgelist.ErrPropsTooLarge":    {edgelist.ErrPropsTooLarge, codes.InvalidArgument, "INVALID_FIELD", false},

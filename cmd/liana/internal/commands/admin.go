@@ -78,6 +78,9 @@ func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool
 		fmt.Fprintln(w, "this change needs --yes: "+reason)
 	}
 	switch {
+	case resp.GetPending():
+		fmt.Fprintf(w, "schema version %d is stored, but not every shard has confirmed it; check `liana cluster status` and repeat this command\n",
+			resp.GetVersion())
 	case !resp.GetChanged():
 		fmt.Fprintf(w, "schema unchanged (version %d)\n", resp.GetVersion())
 	case dryRun:

@@ -36,6 +36,10 @@ serves its current data. Finally, all shards switch over together; during the sw
 wait or fail with UNAVAILABLE. Interrupting the command before the switch changes nothing. Once
 the switch has started, the cluster completes it on its own.
 
+The backup's schema replaces the cluster's, including all limits, and the differences are
+printed. API keys are kept, but a key that is restricted to edge types loses those that the backup
+does not contain. A type of the same name that was created separately does not count.
+
 The restore is rejected if a node with a replica does not have enough free disk space, or does
 not respond. The error says how much space each node needs.
 
@@ -62,16 +66,13 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", m.Name, err)
 			}
-			err = runRestore(cmd.Context(), env, a, m, skipSpaceCheck)
+			plan, err := runRestore(cmd.Context(), env, a, m, skipSpaceCheck)
 			if err := errors.Join(err, a.close()); err != nil {
 				return err
 			}
-			info := newBackupInfo(m)
+			info := restoreInfo{newBackupInfo(m), plan.GetSchemaChanges(), plan.GetRevokedGrants()}
 			info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
-			return env.Out.Value(info, func(w io.Writer) {
-				fmt.Fprintf(w, "restored\t%s\n", info.Name)
-				info.printTotals(w)
-			})
+			return env.Out.Value(info, info.print)
 		},
 	}
 	addScratchFlag(cmd, &scratch)
@@ -79,6 +80,24 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false,
 		"do not check free disk space; a node whose disk fills up cannot start until its disk is enlarged")
 	return withLocation(cmd)
+}
+
+// restoreInfo is the output of a restore.
+type restoreInfo struct {
+	backupInfo
+	SchemaChanges []string `json:"schema_changes,omitempty"`
+	RevokedGrants []string `json:"revoked_grants,omitempty"`
+}
+
+func (r restoreInfo) print(w io.Writer) {
+	fmt.Fprintf(w, "restored\t%s\n", r.Name)
+	r.printTotals(w)
+	for _, line := range r.SchemaChanges {
+		fmt.Fprintf(w, "schema\t%s\n", line)
+	}
+	for _, line := range r.RevokedGrants {
+		fmt.Fprintf(w, "revoked\t%s\n", line)
+	}
 }
 
 // checkSingleCluster returns an error if repo has backups of several clusters. The newest backup may
@@ -119,25 +138,31 @@ const (
 )
 
 // runRestore uploads a backup, commits the restore and waits until the cluster serves the restored data.
-func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool) error {
+func runRestore(
+	ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool,
+) (*lianav1.BeginRestoreResponse, error) {
 	env.UseBulkMode()
 	client := env.Backup()
 	schema, position, err := a.Schema()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var sizes []uint64
 	if !skipSpaceCheck {
 		if sizes, err = a.SlotBytes(ctx); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	started, err := client.BeginRestore(ctx,
 		&lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	id := started.GetRestore()
+	return started, completeRestore(ctx, env, a, started, sizes)
+}
+
+func completeRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, started *lianav1.BeginRestoreResponse, sizes []uint64) (err error) {
+	client, id := env.Backup(), started.GetRestore()
 	bar := env.NewProgress("MiB")
 	defer bar.Clear()
 	s := restoreUploader{client: client, id: id, bar: bar, lastKeepAlive: time.Now()}
@@ -164,7 +189,7 @@ func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.
 		case err == nil && state.GetDone():
 			return nil
 		case err == nil && restoreAborted(state):
-			return errors.New("the restore was aborted by a shard split or another restore; nothing was changed")
+			return errors.New("the restore was aborted by a shard split, a schema change or another restore; nothing was changed")
 		case ctx.Err() != nil:
 			return errors.New("stopped waiting; the cluster will complete the restore on its own")
 		}

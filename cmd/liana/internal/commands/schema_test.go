@@ -154,7 +154,7 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	n.want("check --cluster", "clean")
 
 	n.want("restore --yes "+backup+both, "")
-	n.await("schema show", `version: \d{4}`)
+	n.await("schema show", `version: 6\n`)
 	n.want("export edges", "^"+regexp.QuoteMeta(edges)+"$")
 	n.await("counter get user:9 total", `\b3\b`)
 	n.want("schema put "+clipSchemaFile(t), "unchanged")

@@ -47,7 +47,7 @@ func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Comma
 func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag := func(field *string, name, usage string) { set.StringVar(field, name, *field, usage) }
 	stringFlag(&c.DataDir, "data-dir", "data directory; created if it does not exist; with --roles gateway, no directory is used by default")
-	stringFlag(&c.Schema, "schema", "YAML file of vertex types, edge types and metrics (default: keep the cluster's current schema)")
+	stringFlag(&c.Schema, "schema", "YAML file with the schema of a new cluster; to change an existing cluster's schema, use liana schema put")
 	stringFlag(&c.GRPCAddr, "grpc-addr", "listen address of the gRPC API; port 0 picks a free port")
 	stringFlag(&c.HTTPAddr, "http-addr", "listen address of the JSON API, console, health checks and metrics")
 	stringFlag(&c.RESPAddr, "resp-addr", "listen address of the Redis-compatible API (RESP)")

@@ -71,8 +71,8 @@
 {{- $isStorage := eq $role "storage" -}}
 {{- $secrets := concat $v.secretMounts $node.secretMounts | uniq -}}
 {{- $scheme := empty $v.tls.clientSecret | ternary "HTTP" "HTTPS" -}}
-{{- /* The checksum restarts the pods if their configuration changes. It omits cluster.join, so that scaling restarts nothing. */ -}}
-{{- $checksum := print (include "liana.config" .) ($isStorage | ternary $v.schema "") | sha256sum -}}
+{{- /* The checksum restarts the pods if their configuration changes. It omits cluster.join, so that scaling restarts nothing, and the schema, which only creates a cluster. */ -}}
+{{- $checksum := include "liana.config" . | sha256sum -}}
 metadata:
   labels: {{ merge (include "liana.selector" . | fromYaml) $node.podLabels | toJson }}
   annotations: {{ merge (dict "checksum/config" $checksum) $node.podAnnotations | toJson }}

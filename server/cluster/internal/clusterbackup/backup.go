@@ -34,7 +34,6 @@ type Cluster interface {
 // Admin is the part of backend.Cluster that a restore needs.
 type Admin interface {
 	Bootstrapped() error
-	EditSchema(ctx context.Context, edit func(*graph.Schema) (*graph.Schema, error)) error
 }
 
 // Coordinator implements backend.Backup.

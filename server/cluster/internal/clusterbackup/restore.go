@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
 )
 
 // Restorer sends the steps of a restore to the shard leaders.
@@ -23,7 +24,7 @@ type Restorer interface {
 	DropRestore(ctx context.Context, id uint64) error
 }
 
-// BeginRestore starts a restore. See graph.Schema.PlanRestore for its effect on the schema.
+// BeginRestore starts a restore. See graph.Schema.Restored for its effect on the schema.
 func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
 	if err := c.admin.Bootstrapped(); err != nil {
 		return nil, err
@@ -43,21 +44,23 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	if err := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
 		return nil, err
 	}
-	var withRows *graph.Schema
-	err = c.admin.EditSchema(ctx, func(current *graph.Schema) (before *graph.Schema, err error) {
-		if before, withRows = current.PlanRestore(backupSchema); len(withRows.Encode()) > catalog.MaxSchema {
-			err = fmt.Errorf("%w: the schemas of the backup and the cluster together exceed %d bytes; restore into a new cluster", graph.ErrRestore, catalog.MaxSchema)
-		}
-		return before, err
-	})
-	if err != nil {
-		return nil, err
-	}
 	for start := time.Now(); ; sleep(ctx, restoreRetryDelay) {
+		current := c.shards.Schema()
+		restored := current.Restored(backupSchema)
+		encoded := restored.Encode()
+		if len(encoded) > catalog.MaxSchema {
+			return nil, fmt.Errorf("%w: the backup's schema takes %d bytes (allowed: at most %d)", graph.ErrRestore, len(encoded), catalog.MaxSchema)
+		}
+		revoked, err := revokedGrants(c.cluster.Map(), current, restored)
+		if err != nil {
+			return nil, err
+		}
 		id := rand.Uint64() // Each attempt needs a new restore ID, because a rejected one cannot be reused.
-		shards, err := c.shards.BeginRestore(ctx, id, req.GetPosition(), withRows.Encode())
+		shards, err := c.shards.BeginRestore(ctx, id, req.GetPosition(), encoded)
 		if err == nil {
-			return &pb.BeginRestoreResponse{Restore: id, Shards: restoreShardsToProto(shards)}, nil
+			return &pb.BeginRestoreResponse{
+				Restore: id, Shards: restoreShardsToProto(shards), SchemaChanges: restored.DiffByName(current), RevokedGrants: revoked,
+			}, nil
 		}
 		if !errors.Is(err, graph.ErrRestore) || ctx.Err() != nil || time.Since(start) > restoreRetryTimeout {
 			return nil, err
@@ -65,8 +68,22 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	}
 }
 
-// Shards apply a new schema shortly after the catalog does, so they may reject a restore at first.
-// BeginRestore retries with these settings.
+// revokedGrants describes the access that API keys lose if restored replaces current. The keys need
+// no change, because they refer to edge types by identity.
+func revokedGrants(mp *catalog.Map, current, restored *graph.Schema) (lines []string, err error) {
+	keys, err := auth.Parse(mp.Keys)
+	for _, k := range keys {
+		for _, g := range k.Grants {
+			if name := current.EdgeNameByIdentity(g.Identity); name != "" && restored.EdgeNameByIdentity(g.Identity) == "" {
+				lines = append(lines, fmt.Sprintf("key %s (%s) loses access to edge type %s", k.Name, k.ID, name))
+			}
+		}
+	}
+	return lines, err
+}
+
+// The shards reject a restore that was planned with an outdated schema, or while they complete
+// another one. BeginRestore retries with these settings.
 const (
 	restoreRetryTimeout = 5 * time.Second
 	restoreRetryDelay   = 200 * time.Millisecond

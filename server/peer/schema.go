@@ -1,0 +1,67 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// A node must never get data before the schema that describes it. Every request therefore names the
+// sender's schema, and a responder that has a newer one adds it to the response. The sender adopts
+// it before it uses the response. This costs no round trip, and it does not depend on the catalog.
+
+// SetMetadata makes the pool's clients keep the schema in meta up to date.
+func (p *Pool) SetMetadata(meta *graph.Metadata) { p.meta.Store(meta) }
+
+// exchangeSchema sends a request with the revision of its schema, and adopts the schema in the response.
+func (c *Client) exchangeSchema(
+	ctx context.Context, req *peerv1.Request, send func() (*peerv1.Response, error),
+) (*peerv1.Response, error) {
+	var meta *graph.Metadata
+	if c.meta != nil {
+		meta = c.meta.Load()
+	}
+	if req.SchemaRevision = graph.SchemaRevisionFrom(ctx); meta != nil {
+		req.SchemaRevision = cmp.Or(req.SchemaRevision, meta.Schema().Revision())
+	}
+	res, err := send()
+	if err != nil || len(res.GetSchema()) == 0 {
+		return res, err
+	}
+	schema, err := graph.DecodeSchema(res.GetSchema())
+	if err != nil {
+		return nil, &remoteError{c.node, "malformed response: " + err.Error(), graph.ErrConnectionLost}
+	}
+	if meta != nil {
+		meta.ObserveSchema(schema)
+	}
+	return res, decodeError(c.node, res.GetError())
+}
+
+// checkSchema rejects a forwarded client request whose type IDs may mean something else in schema.
+func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
+	switch {
+	case req.GetClass() == peerv1.Request_CONTROL || req.GetDeliver() != nil:
+		return nil
+	case schema.MissedRestore(req.GetSchemaRevision()):
+		return fmt.Errorf("this node has not yet applied the latest restore from a backup: %w", graph.ErrNotFresh)
+	case req.GetClass() == peerv1.Request_WRITE:
+		return schema.CheckRevision(req.GetSchemaRevision())
+	}
+	return nil // The sender of a read discards the result itself if its names have changed.
+}
+
+// withSchema adds schema to the result of req if the sender has an older one.
+func withSchema(schema *graph.Schema, req *peerv1.Request, res *peerv1.Response, err error) (*peerv1.Response, error) {
+	if schema.Revision() <= req.GetSchemaRevision() {
+		return res, err
+	}
+	if err != nil || res == nil {
+		res = &peerv1.Response{Error: encodeError(err)}
+	}
+	res.Schema = schema.Encode()
+	return res, nil
+}

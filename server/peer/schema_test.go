@@ -1,0 +1,54 @@
+package peer
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// The test has no catalog, so only the responses can update the sender's schema.
+func TestResponsesCarryNewerSchema(t *testing.T) {
+	old := graph.DefaultSchema()
+	restored := old.Restored(old)
+	connect := func(sender, responder *graph.Schema, err error) (*Client, *graph.Metadata) {
+		var metas [2]*graph.Metadata
+		for i, s := range []*graph.Schema{sender, responder} {
+			metas[i] = graph.NewMetadata(77, graph.InitialOwners(1), nil, time.Now)
+			metas[i].ObserveSchema(s)
+		}
+		p, listenErr := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
+		if listenErr != nil {
+			t.Fatal(listenErr)
+		}
+		p.Serve(Services{NodeID: "b", Local: &fakeNode{err: err}, Meta: metas[1], Cluster: noCluster{}})
+		t.Cleanup(p.Stop)
+		c := clientOf(t, p, "b")
+		c.meta.Store(metas[0])
+		return c, metas[0]
+	}
+	read := func(c *Client) error {
+		_, err := c.LookupStrings(t.Context(), graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}, make([]string, 1))
+		return err
+	}
+	write := func(c *Client) error {
+		_, err := c.InternIDs(t.Context(), []graph.StringID{{Type: 2, Text: "a"}}, make([]uint64, 1))
+		return err
+	}
+	for name, test := range map[string]struct {
+		call      func(*Client) error
+		err, want error
+	}{
+		"read": {call: read}, "failed read": {read, graph.ErrNoEdge, graph.ErrNoEdge}, "write": {write, nil, graph.ErrSchemaChanged},
+	} {
+		c, meta := connect(old, restored, test.err)
+		if err := test.call(c); !errors.Is(err, test.want) || meta.Schema().Restores != 1 || meta.Timeline() == 77 {
+			t.Errorf("%s: got error %v and the schema %s; want %v and the restored schema", name, err, meta.Schema().Encode(), test.want)
+		}
+		if c, _ = connect(restored, old, nil); !errors.Is(test.call(c), graph.ErrNotFresh) {
+			t.Errorf("%s: a node that has missed the restore did not reject the request", name)
+		}
+	}
+}
