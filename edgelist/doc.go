@@ -22,6 +22,9 @@
 // full. A tree is packed again when it fits in half a page. The thresholds are far apart so that
 // alternating inserts and deletes do not repeatedly split and merge the same pages.
 //
+// A deleted edge leaves nothing behind: every separator except the first of a level is the key of an
+// existing edge, and an empty list has no pages.
+//
 // # Page layout
 //
 // The first byte holds the kind and flags. A new layout requires a new kind. Sizes in bytes are in

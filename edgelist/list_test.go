@@ -532,7 +532,7 @@ func TestOptionsValidate(t *testing.T) {
 	}
 }
 
-// An empty list keeps its head only if it has a nonzero version.
+// An empty list has no head, even if it has a version.
 func TestEmptyHeads(t *testing.T) {
 	store := newStore(1, 0)
 	w, err := OpenWriter(store, nil)
@@ -569,8 +569,8 @@ func TestEmptyHeads(t *testing.T) {
 	flush(1)
 	remove()
 	w.SetVersion(3)
-	flush(1)
-	if l, err := Open(store); err != nil || l.Version() != 3 || l.Count() != 0 {
+	flush(0)
+	if l, err := Open(store); err != nil || l.Version() != 0 || l.Count() != 0 {
 		t.Fatal(l, err)
 	}
 }

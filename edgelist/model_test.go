@@ -214,8 +214,13 @@ func (r *modelRun) step() {
 func (r *modelRun) checkReads(l *List) {
 	r.t.Helper()
 	rng := r.gen.rng
-	if l.Count() != uint64(len(r.model)) || l.Version() != r.ver {
+	if l.Count() != uint64(len(r.model)) || l.Count() > 0 && l.Version() != r.ver {
 		r.t.Fatalf("count %d version %d, want %d %d", l.Count(), l.Version(), len(r.model), r.ver)
+	}
+	if t := l.head.tree; t != nil {
+		for o, root := range t.roots {
+			r.checkSeparators(l, Order(o), root.num, root.height)
+		}
 	}
 	for range 5 {
 		id := r.gen.ids()
@@ -322,5 +327,24 @@ func TestRandomHistoriesAgreeWithTheModel(t *testing.T) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			newModelRun(t, seed).runHistory(800)
 		})
+	}
+}
+
+// checkSeparators verifies that the branches of a subtree hold only the keys of existing edges.
+func (r *modelRun) checkSeparators(l *List, o Order, num uint32, height uint8) {
+	if height == 0 {
+		return
+	}
+	p, err := l.loadNode(o, num, height)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	var child row
+	for c := p.first(); c.next(&child); {
+		sep := child.key(o)
+		if e, ok := r.model[sep.ID]; o.compare(sep, minKey()) != 0 && (!ok || o.key(e.Time, e.Peer) != sep) {
+			r.t.Fatalf("%s tree: separator %v is not the key of an edge", o, sep)
+		}
+		r.checkSeparators(l, o, child.child, height-1)
 	}
 }

@@ -51,7 +51,7 @@ func (w *Writer) treeDelete(peer uint64) (row, bool, error) {
 	if !ok {
 		return row{}, false, nil
 	}
-	if err := w.modifyLeaf(ByID, at, -1, func(p *Page) { p.drop(at, k) }); err != nil {
+	if err := w.dropFromLeaf(ByID, at, k); err != nil {
 		return row{}, false, err
 	}
 	if err := w.timeDelete(old); err != nil {
@@ -72,7 +72,40 @@ func (w *Writer) timeDelete(r row) error {
 	if _, ok := w.path[len(w.path)-1].page.get(at); !ok {
 		return corruptf("edge to peer %d at time %d is missing from the by-time tree", r.id, r.time)
 	}
-	return w.modifyLeaf(ByTime, at, -1, func(p *Page) { p.drop(at, k) })
+	return w.dropFromLeaf(ByTime, at, k)
+}
+
+// dropFromLeaf removes k from the leaf at the end of w.path. If k is also a separator, the next key
+// takes its place, so that no page keeps the peer or the time of a deleted edge.
+func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
+	isSeparator := func(depth int) bool {
+		return depth > 0 && o.compare(w.path[depth].sep, k) == 0 && o.compare(k, minKey()) != 0
+	}
+	wasSeparator := isSeparator(len(w.path) - 1)
+	if err := w.modifyLeaf(o, at, -1, func(p *Page) { p.drop(at, k) }); err != nil || !wasSeparator {
+		return err
+	}
+	if _, err := w.descend(o, k); err != nil { // Rebalancing may have changed the path.
+		return err
+	}
+	leaf := len(w.path) - 1
+	var next row
+	if c := w.path[leaf].page.first(); !c.next(&next) {
+		return corruptf("%s tree: leaf page %d is empty", o, w.path[leaf].num)
+	}
+	sep := next.key(o)
+	for depth := leaf; isSeparator(depth); depth-- {
+		parent := w.mutablePathPage(o, depth-1)
+		at := parent.find(k)
+		r, ok := parent.get(at)
+		if !ok {
+			return corruptf("%s tree: branch page %d has no entry for its child page %d", o, w.path[depth-1].num, w.path[depth].num)
+		}
+		parent.drop(at, k)
+		r.id, r.time = sep.ID, sep.Time
+		parent.put(parent.find(sep), r)
+	}
+	return nil
 }
 
 // treeUpdate replaces the time and properties of the edge to n.id.

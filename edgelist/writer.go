@@ -163,8 +163,8 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	return Edge{Peer: e.Peer, Time: r.time, Props: r.props}, true, nil
 }
 
-// SetVersion records the sequence number of the list's last change. If the version is nonzero, the
-// head page stays stored even when the list is empty, so that the version is not lost.
+// SetVersion records the sequence number of the list's last change. An empty list has no stored
+// pages, so Flush resets its version to zero.
 func (w *Writer) SetVersion(v uint64) {
 	if v == w.Version() {
 		return
@@ -374,14 +374,13 @@ func (w *Writer) flushHead(sink Sink) error {
 		s.mutable, s.dirty, s.needsPut = false, false, false
 		w.headStored = true
 		return sink.Put(PageID{}, p, value)
-	case p.live == 0 && p.version == 0:
+	case p.live == 0:
+		w.head = &Page{kind: kindPacked}
+		w.headState = pageState{page: w.head, mutable: true, needsPut: true}
 		if !w.headStored {
-			s.dirty = false
 			return nil
 		}
 		w.headStored = false
-		w.head = &Page{kind: kindPacked}
-		w.headState = pageState{page: w.head, mutable: true, needsPut: true}
 		return sink.Remove(PageID{})
 	}
 	w.headStored = true

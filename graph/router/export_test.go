@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
@@ -19,11 +20,16 @@ func (r *Router) SmallLimiter() *admission.Limiter { return r.admission.small }
 func (r *Router) BatchLimiter() *admission.Limiter { return r.admission.batch }
 func (r *Router) SetQuerySlots(n int)              { r.admission.queries = admission.NewSlots(n) }
 func (r *Router) NodeForWrite(shard uint32) string { return r.chooseNode(shard, 0, kindWrite) }
-func (r *Router) ExpireMarkCheck(shard uint32)     { r.noMarksUntil[shard].Store(1) }
 func (r *Router) AssumeLocalLeader(shard uint32)   { r.leaders[shard].Store(&r.cfg.Self) }
 
 func (r *Router) WriteToShardZero(
 	ctx context.Context, items int, call func(context.Context, Service, []int) (string, []int, error),
 ) (string, []int, error) {
 	return r.routeBatch(ctx, items, kindWrite, func(int) uint32 { return 0 }, call)
+}
+
+// SetNoMarksLease makes a shard's lease due for renewal, and lets it end after d.
+func (r *Router) SetNoMarksLease(shard uint32, d time.Duration) {
+	r.noMarks[shard].renewAt.Store(0)
+	r.noMarks[shard].end.Store(int64(time.Since(r.started) + d))
 }

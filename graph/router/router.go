@@ -47,18 +47,22 @@ type Config struct {
 	Writable func() error
 	// Timeout is how long a call looks for a leader. The default is LeaderTimeout.
 	Timeout time.Duration
+	// StateCheckTimeout is how long a write waits to learn whether its destination vertex is hidden
+	// or being deleted. The default is 250 ms.
+	StateCheckTimeout time.Duration
 	// Dictionary configures the resolution of string IDs.
 	Dictionary dictionary.Config
 }
 
 // Router serves requests for all shards of a cluster. It is safe for concurrent use.
 type Router struct {
-	cfg          Config
-	meta         *graph.Metadata
-	leaders      [graph.MaxShards]atomic.Pointer[string] // last known leader node of each shard
-	hub          *watch.Hub
-	dictionary   *dictionary.Dictionary
-	noMarksUntil [graph.MaxShards]atomic.Int64 // Unix ns until which a shard's check for hidden vertices is skipped
+	cfg        Config
+	meta       *graph.Metadata
+	leaders    [graph.MaxShards]atomic.Pointer[string] // last known leader node of each shard
+	hub        *watch.Hub
+	dictionary *dictionary.Dictionary
+	noMarks    [graph.MaxShards]noMarksLease
+	started    time.Time // base of the monotonic times in noMarks
 
 	admission routerAdmission
 }
@@ -68,7 +72,10 @@ func New(cfg Config) *Router {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = graph.LeaderTimeout
 	}
-	r := &Router{cfg: cfg, meta: cfg.Local.Meta(), admission: newRouterAdmission()}
+	if cfg.StateCheckTimeout == 0 {
+		cfg.StateCheckTimeout = stateCheckTimeout
+	}
+	r := &Router{cfg: cfg, started: time.Now(), meta: cfg.Local.Meta(), admission: newRouterAdmission()}
 	r.dictionary = dictionary.New(cfg.Dictionary, r.meta, dictionaryStore{r})
 	r.hub = watch.NewHub(cfg.Local.Context(), r.meta, r.ChangeRows, r.dictionary)
 	return r

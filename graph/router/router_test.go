@@ -65,7 +65,8 @@ func TestVertexStateChecksAreShared(t *testing.T) {
 	for r.Meta().ShardOf(graph.SlotOf(note))%2 != 1 {
 		note.ID++
 	}
-	r.ExpireMarkCheck(r.Meta().ShardOf(graph.SlotOf(note)))
+	shard := r.Meta().ShardOf(graph.SlotOf(note))
+	r.SetNoMarksLease(shard, time.Hour)
 	s, m := r.Meta().Schema(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: note.ID}}
 	if _, remote := router.VerticesToCheck(r, s, m); len(remote) != 1 {
 		t.Fatalf("the first writer checks %v, want %v", remote, note)
@@ -79,6 +80,12 @@ func TestVertexStateChecksAreShared(t *testing.T) {
 	}
 	if _, remote := router.VerticesToCheck(r, s, m); len(remote) > 0 {
 		t.Error("the shard is checked again at once")
+	}
+	r.SetNoMarksLease(shard, 0)
+	for i := range 2 {
+		if _, remote := router.VerticesToCheck(r, s, m); len(remote) != 1 {
+			t.Errorf("writer %d relies on an expired answer", i)
+		}
 	}
 }
 

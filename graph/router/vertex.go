@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -51,8 +52,9 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 // withDestinationStates returns ms with DstState set for each destination vertex that is hidden or
 // being deleted. A mutation is applied by its source vertex's shard, which cannot see the state of
 // vertices on other shards. Rejecting the mutation is still left to that shard, because only it
-// knows whether the mutation is a retry or the edge already exists. The check is best effort. If an
-// edge is added anyway, the destination's shard hides or deletes it later.
+// knows whether the mutation is a retry or the edge already exists. The check can miss a job that has
+// just started, and is skipped if the destination's shard is unreachable. That shard then hides or
+// deletes the edge on arrival.
 func (r *Router) withDestinationStates(ctx context.Context, s *graph.Schema, ms []graph.Mutation) ([]graph.Mutation, error) {
 	local, remote := r.verticesToCheck(s, ms)
 	if len(local)+len(remote) == 0 {
@@ -81,15 +83,26 @@ func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 	return def.InverseList(m.Dst).Vertex
 }
 
-// These durations control the check for hidden or deleted vertices on shards that have no
-// up-to-date replica on this node.
-const (
-	// noMarksTTL is how long the router assumes that none of a shard's vertices are hidden or being deleted.
-	// The period starts when the shard's leader reports no such vertices or fails to respond.
-	noMarksTTL = time.Second
-	// stateCheckTimeout keeps a write from waiting for a destination shard that has no leader.
-	stateCheckTimeout = 100 * time.Millisecond
-)
+// stateCheckTimeout keeps a write from waiting for a destination shard that has no leader.
+const stateCheckTimeout = 250 * time.Millisecond
+
+// noMarksLease lets writes skip the check for hidden or deleted vertices on a shard that has no
+// up-to-date replica on this node. It is granted when the shard's leader reports no such vertices or
+// fails to respond. The times are durations since Router.started, and the zero value has expired.
+type noMarksLease struct{ renewAt, end atomic.Int64 }
+
+// grant makes the lease valid for graph.NoMarksTTL from start.
+func (l *noMarksLease) grant(start time.Duration) {
+	l.renewAt.Store(int64(start + graph.NoMarksTTL - stateCheckTimeout))
+	l.end.Store(int64(start + graph.NoMarksTTL))
+}
+
+// mustCheck reports whether the caller must query the shard. Shortly before the lease ends, it
+// returns true to only one caller, so that an unresponsive shard does not delay the others.
+func (l *noMarksLease) mustCheck(now time.Duration) bool {
+	renewAt, end := l.renewAt.Load(), l.end.Load()
+	return int64(now) >= end || int64(now) >= renewAt && l.renewAt.CompareAndSwap(renewAt, end)
+}
 
 // verticesToCheck returns the destination vertices of the edges that ms adds, if their state must
 // be read from a shard leader. local holds the vertices that a local replica shows as hidden or
@@ -114,7 +127,7 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 				local = append(local, v)
 			}
 			seen[v] = true
-		case checking[id] || r.shouldCheckShard(id, time.Now()):
+		case checking[id] || r.noMarks[id].mustCheck(time.Since(r.started)):
 			checking[id], seen[v] = true, true
 			remote = append(remote, v)
 		}
@@ -122,17 +135,9 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 	return local, remote
 }
 
-// shouldCheckShard reports whether the caller must query a remote shard for vertices that are hidden or
-// being deleted. It returns false while noMarksUntil records that the shard has none. When that record
-// expires, only one caller gets true, so that an unresponsive shard does not delay the other callers.
-func (r *Router) shouldCheckShard(id uint32, now time.Time) bool {
-	until := r.noMarksUntil[id].Load()
-	return until == 0 || now.UnixNano() >= until && r.noMarksUntil[id].CompareAndSwap(until, now.Add(stateCheckTimeout).UnixNano())
-}
-
 // checkRemoteStates is like vertexStates, but gives up on shards that do not respond quickly.
 func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) {
-	timeout := stateCheckTimeout
+	timeout := r.cfg.StateCheckTimeout
 	if end, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(end)/4)
 	}
@@ -141,7 +146,7 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	resolved, _ := r.vertexStates(limited, vs, into)
 	for i, v := range vs {
 		if !resolved[i] && ctx.Err() == nil {
-			r.noMarksUntil[r.meta.ShardOf(graph.SlotOf(v))].Store(time.Now().Add(noMarksTTL).UnixNano())
+			r.noMarks[r.meta.ShardOf(graph.SlotOf(v))].grant(time.Since(r.started))
 		}
 	}
 }
@@ -159,6 +164,7 @@ func (r *Router) vertexStates(
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(vs[i])) }
 	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
 		got := make([]graph.VertexState, len(indexes))
+		asked := time.Since(r.started) // The answer may be outdated by the time that it arrives.
 		unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
 		if err != nil && !graph.CanRetryRead(err) && ctx.Err() == nil {
 			return "", nil, nil // One failing leader must not fail the unrelated mutations of a batch.
@@ -166,7 +172,6 @@ func (r *Router) vertexStates(
 		if err != nil {
 			return "", nil, err
 		}
-		until := time.Now().Add(noMarksTTL).UnixNano()
 		var retry []int
 		for j, i := range indexes {
 			id := shardOf(i)
@@ -175,9 +180,9 @@ func (r *Router) vertexStates(
 				retry = append(retry, i)
 				continue
 			case slices.Contains(unmarked, id):
-				r.noMarksUntil[id].Store(until)
+				r.noMarks[id].grant(asked)
 			default:
-				r.noMarksUntil[id].Store(0)
+				r.noMarks[id].end.Store(0)
 			}
 			states[i], resolved[i] = got[j], true
 		}

@@ -24,8 +24,6 @@ var (
 	ReadFills      = (*readTxn).readFills
 	AdvanceRestore = (*Restorer).advance
 	FinishRestore  = (*Restorer).finish
-	EndJobs        = (*jobWorker).endJobs
-	CanEndJob      = (*jobWorker).canEnd
 )
 
 func (tx *readTxn) Close()                            { tx.close() }
@@ -64,14 +62,6 @@ func (w *Writer) StartMutate(ctx context.Context, mutations []graph.Mutation) fu
 		p.collectResults(ctx)
 		return p.results
 	}
-}
-
-// NewJobWorker returns an extra job worker that is not started, so that a test can call its methods directly.
-func (s *Store) NewJobWorker(cfg Config) *jobWorker {
-	if cfg.Now == nil {
-		cfg.Now = time.Now
-	}
-	return newJobWorker(&cfg, s.meta, s.Replicas, s.Transport)
 }
 
 // OpenWithoutRaft returns a store whose only replica, shard 0, is initialized but has no Raft group.

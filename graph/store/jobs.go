@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -29,25 +28,24 @@ const (
 	purgeKeysPerStep     = 128       // maximum lists and rows that one purge step deletes
 	purgeScansPerStep    = 8192      // maximum rows that one purge step scans
 
-	// After a query to other shards fails, the job worker sends no queries for queryBackoffFactor times as
-	// long as that query took. This limits the time lost, because each query blocks all jobs on the node.
-	queryBackoffFactor = 9
+	// markDelayMargin is added to the time for which other nodes may miss a new vertex job. It covers
+	// the time until followers learn of a commit, and differences between the speeds of clocks.
+	markDelayMargin = 250 * time.Millisecond
 )
 
 // jobWorker runs the background jobs of the shards that this node leads, such as deleting a vertex
 // or computing a new derived counter. Each step is a Raft command that includes its starting
 // cursor, so a lost or repeated step is harmless. A new leader needs none of the worker's state.
 type jobWorker struct {
-	meta           *graph.Metadata
 	replicas       *replica.Set
-	transport      *replica.Transport
 	edgesPerSecond int
-	now            func() time.Time
+	hasPeers       func() bool
+	markDelay      time.Duration // time after which all nodes know of a new vertex job
 	log            *slog.Logger
 
-	pass      int // counts loop iterations, to select a shard's jobs round-robin
-	fences    map[jobID]deleteFence
-	nextQuery time.Time // earliest time to query other shards
+	pass    int // counts loop iterations, to select a shard's jobs round-robin
+	waits   map[jobID]*jobWait
+	drainer drainer
 }
 
 type jobID struct {
@@ -55,29 +53,35 @@ type jobID struct {
 	job   uint64
 }
 
-// deleteFence lists the updates from other shards that must be applied before a vertex deletion may
-// finish, as one sequence number per shard. Otherwise an edge that was acknowledged before the
-// deletion started could arrive afterward and survive.
-type deleteFence struct {
-	routes *view.Routes // the shard's routing table when the positions were fetched
-	ends   []codec.StreamPosition
+// jobWait holds what a vertex job must wait for before it may end. A new leader starts the waits again.
+type jobWait struct {
+	since time.Time // when the worker first saw the job
+	pass  int       // the last pass in which it saw the job
+	// round is the drain round that a deletion waits for, or 0. It is valid while the job's
+	// codec.Mark.LastRequest equals lastRequest.
+	round       int
+	lastRequest uint64
 }
 
 func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, transport *replica.Transport) *jobWorker {
 	return &jobWorker{
-		meta: meta, replicas: replicas, transport: transport,
-		edgesPerSecond: cfg.JobEdgesPerSecond, now: cfg.Now, log: cfg.Logger, fences: map[jobID]deleteFence{},
+		replicas: replicas, edgesPerSecond: cfg.JobEdgesPerSecond, log: cfg.Logger, waits: map[jobID]*jobWait{},
+		hasPeers: cfg.HasPeers, markDelay: max(graph.NoMarksTTL, cfg.MaxStaleness) + markDelayMargin,
+		drainer: drainer{meta: meta, execute: transport.Execute, now: cfg.Now},
 	}
 }
 
 func (w *jobWorker) run(ctx context.Context) {
 	for ; ; w.pass++ {
+		// Drain first. The views of this pass then show the effects of all rounds that have finished.
+		w.drainer.advance(ctx)
 		start, edges, pending := time.Now(), 0, false
 		for _, r := range w.replicas.All() {
 			r.Views.Checkpoint.Expire()
 			n, more := w.step(ctx, r)
 			edges, pending = edges+n, pending || more
 		}
+		maps.DeleteFunc(w.waits, func(_ jobID, wait *jobWait) bool { return wait.pass != w.pass })
 		delay := jobIdleInterval
 		switch elapsed := time.Since(start); {
 		case edges > 0:
@@ -107,6 +111,13 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	edges = w.purge(ctx, r, v)
 	if len(v.Backfills)+len(v.Jobs) == 0 {
 		return edges, false
+	}
+	for _, job := range v.Jobs {
+		id := jobID{r.ID, job.Job}
+		if w.waits[id] == nil {
+			w.waits[id] = &jobWait{since: time.Now()}
+		}
+		w.waits[id].pass = w.pass
 	}
 	if w.isBacklogged(r) {
 		return edges, true
@@ -177,14 +188,13 @@ func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 // the jobs that are still scanning.
 func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []codec.RunningJob) (scanning []codec.RunningJob) {
 	var proposals []*shard.Proposal
-	scanned := 0
 	for i := range jobs {
 		job := &jobs[i]
 		if !job.Scanned {
 			scanning = append(scanning, *job)
 			continue
 		}
-		if scanned++; scanned > maxJobEndsPerPass || !w.canEnd(ctx, r, job) {
+		if len(proposals) == maxJobEndsPerPass || !w.canEnd(job, w.waits[jobID{r.ID, job.Job}]) {
 			continue
 		}
 		if len(proposals) == 0 {
@@ -202,48 +212,27 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 	for _, p := range proposals {
 		_, _ = p.Wait(ctx)
 	}
-	maps.DeleteFunc(w.fences, func(id jobID, _ deleteFence) bool {
-		return id.shard == r.ID && !slices.ContainsFunc(jobs, func(job codec.RunningJob) bool { return job.Job == id.job })
-	})
 	return scanning
 }
 
-// canEnd reports whether a vertex job may finish. A deletion must first receive all updates that
-// other shards have queued for the vertex.
+// canEnd reports whether a vertex job that has scanned all its lists may finish.
 //
-// canEnd fetches the ends of those queues (see deleteFence) once the other shards have acknowledged
-// the job's requests. It fetches them again after learning of a split, because the new child shard
-// may not yet have received a request that appeared to be applied.
-func (w *jobWorker) canEnd(ctx context.Context, r *replica.Replica, job *codec.RunningJob) bool {
+// Other nodes reject new edges to the vertex based on a follower or a cached answer, so that writes
+// need no round trip. A job that hides or deletes the vertex waits until those have expired.
+//
+// A deletion then waits for two drain rounds. The first delivers the job's records, and the edges
+// that were added before all nodes knew of the job. The second delivers the records that those
+// caused. Afterward no outbox, and so no backup, has a record about the vertex. An edge that
+// arrives late causes another request, which starts the two rounds again.
+func (w *jobWorker) canEnd(job *codec.RunningJob, wait *jobWait) bool {
+	if job.State != graph.VertexRestoring && w.hasPeers() && time.Since(wait.since) < w.markDelay {
+		return false
+	}
 	if job.State != graph.VertexDeleting {
-		return true // Only deletions must wait. A late edge to a hidden vertex is hidden on arrival.
+		return true // A late edge to a hidden vertex is hidden on arrival.
 	}
-	id, routes := jobID{r.ID, job.Job}, r.Views.Routes()
-	if w.fences[id].routes != routes {
-		if !r.Outbox.AckedUpTo(job.LastRequest) {
-			return false
-		}
-		ends, ok := w.outboxEnds(ctx, r.ID, graph.SlotOf(job.Vertex))
-		if !ok {
-			return false
-		}
-		w.fences[id] = deleteFence{routes, ends}
+	if wait.round == 0 || wait.lastRequest != job.LastRequest {
+		wait.round, wait.lastRequest = w.drainer.request(2), job.LastRequest
 	}
-	return r.Views.HasReceived(w.fences[id].ends) && !routes.OlderThan(w.meta.Owners())
-}
-
-// outboxEnds calls Transport.OutboxEnds with a timeout, and backs off after a failure.
-func (w *jobWorker) outboxEnds(ctx context.Context, id uint32, slot graph.Slot) ([]codec.StreamPosition, bool) {
-	start := w.now()
-	if start.Before(w.nextQuery) {
-		return nil, false
-	}
-	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
-	defer cancel()
-	ends, ok := w.transport.OutboxEnds(ctx, id, slot)
-	if !ok {
-		now := w.now()
-		w.nextQuery = now.Add(queryBackoffFactor * now.Sub(start))
-	}
-	return ends, ok
+	return w.drainer.finished >= wait.round
 }

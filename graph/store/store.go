@@ -31,6 +31,8 @@ type Config struct {
 	Replicas []uint32
 	// Remote sends commands to the shards that other nodes lead. It is nil if there are no other nodes.
 	Remote replica.Remote
+	// HasPeers reports whether the cluster has other nodes now. By default, it does if Remote is set.
+	HasPeers func() bool
 	// Schema is used if no replica has stored a schema. The default is graph.DefaultSchema. Later
 	// versions arrive through Metadata.ObserveSchema.
 	Schema *graph.Schema
@@ -93,6 +95,9 @@ func (c Config) withDefaults() (Config, error) {
 		for id := range uint32(c.Shards) {
 			c.Replicas = append(c.Replicas, id)
 		}
+	}
+	if c.HasPeers == nil {
+		c.HasPeers = func() bool { return c.Remote != nil }
 	}
 	if c.Admit == nil {
 		c.Admit = func(bool) error { return nil }

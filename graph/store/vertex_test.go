@@ -4,16 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
@@ -241,7 +238,9 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	for !isRemote(n) {
 		n++
 	}
-	r, note := pair.Routers[0], graph.Vertex{Type: 2, ID: n}
+	config := pair.Configs[0]
+	config.StateCheckTimeout = time.Minute // A check must not time out on a busy machine.
+	r, note := router.New(config), graph.Vertex{Type: 2, ID: n}
 	add := func(users ...uint64) (out []error) {
 		var ms []graph.Mutation
 		for _, u := range users {
@@ -266,7 +265,6 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	}
 	graphtest.Must(t, add(1)[0])
 	change(graph.VertexHide, graph.VertexHidden)
-	storetest.Eventually(t, "the router's cached vertex check expires", func() bool { return errors.Is(add(2)[0], graph.ErrHidden) })
 	for i, err := range add(1, 3, 4) {
 		if !errors.Is(err, graph.ErrHidden) {
 			t.Errorf("add %d to a remote hidden note: got %v, want ErrHidden", i, err)
@@ -331,103 +329,4 @@ func TestDeleteHighDegreeVertex(t *testing.T) {
 		}
 	}
 	node.Check()
-}
-
-// unreachableNode fails every call. It counts the calls whose context has testCallKey, and advances
-// a fake clock by five seconds for each.
-type unreachableNode struct{ calls, clock atomic.Int64 }
-
-type testCallKey struct{}
-
-// Deliver implements Remote.
-func (s *unreachableNode) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
-	if ctx.Value(testCallKey{}) != nil {
-		s.calls.Add(1)
-		s.clock.Add(int64(5 * time.Second))
-	}
-	return nil, graph.ErrUnreachable
-}
-
-// Deletions wait for an unreachable shard, but back off so that they do not block other jobs.
-func TestJobsBackOffFromUnreachableShard(t *testing.T) {
-	t.Parallel()
-	other, start := &unreachableNode{}, time.Now()
-	node := storetest.NewNode(t, true, func(c *store.Config) {
-		c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other
-		c.Now = func() time.Time { return start.Add(time.Duration(other.clock.Load())) }
-	})
-	for n := range 3 {
-		_, err := node.Store.VertexJob(t.Context(), graph.VertexDelete, graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, n+1)})
-		graphtest.Must(t, err)
-	}
-	rep := node.Store.Replicas.Get(0)
-	var jobs []codec.RunningJob
-	storetest.Eventually(t, "all lists are scanned", func() bool {
-		v, err := rep.Views.Acquire()
-		graphtest.Must(t, err)
-		defer v.Release()
-		jobs = v.Jobs
-		return len(jobs) == 3 && jobs[0].Scanned && jobs[1].Scanned && jobs[2].Scanned
-	})
-	worker := node.Store.NewJobWorker(node.Config)
-	expect := func(want int64) {
-		t.Helper()
-		store.EndJobs(worker, context.WithValue(t.Context(), testCallKey{}, true), rep, jobs)
-		if got := other.calls.Load(); got != want {
-			t.Errorf("got %d queries, want %d", got, want)
-		}
-	}
-	expect(1)
-	expect(1)
-	other.clock.Add(int64(time.Minute))
-	expect(2)
-}
-
-// fakePeer is a node that leads shard 1 and its child, shard 2. It responds only to calls whose
-// context has testCallKey.
-type fakePeer struct {
-	owners atomic.Pointer[graph.Owners]
-	calls  atomic.Int64
-}
-
-// Deliver implements Remote.
-func (n *fakePeer) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, error) {
-	if ctx.Value(testCallKey{}) == nil {
-		return nil, graph.ErrUnreachable
-	}
-	n.calls.Add(1)
-	return codec.EncodeDeliverResults(codec.DeliverResult{Owners: *n.owners.Load()}), nil
-}
-
-// A request that a parent shard has acknowledged may not have reached its child. A deletion
-// therefore queries other shards only after its requests are acknowledged, and again after each
-// split.
-func TestDeletionQueriesAgainAfterSplit(t *testing.T) {
-	t.Parallel()
-	other := &fakePeer{}
-	before := graph.InitialOwners(2)
-	other.owners.Store(&before)
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other })
-	rep := node.Store.Replicas.Get(0)
-	j := codec.RunningJob{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Mark: codec.Mark{State: graph.VertexDeleting, Job: 1, Scanned: true}}
-	worker := node.Store.NewJobWorker(node.Config)
-	ctx := context.WithValue(t.Context(), testCallKey{}, true)
-	expect := func(when string, want bool, wantCalls int64) {
-		t.Helper()
-		if got := store.CanEndJob(worker, ctx, rep, &j); got != want || other.calls.Load() != wantCalls {
-			t.Errorf("%s: got %v after %d queries, want %v after %d", when, got, other.calls.Load(), want, wantCalls)
-		}
-	}
-	expect("no requests were sent", true, 1)
-	after := before.Merge([]graph.ShardDescriptor{{First: graphtest.HalfSlot, Last: graphtest.HalfSlot, Shard: 1, Gen: 1}, {First: graphtest.HalfSlot + 1, Last: graph.NumSlots - 1, Shard: 2, Gen: 1}})
-	other.owners.Store(&after)
-	node.Store.Meta().ObserveOwners(after)
-	storetest.Eventually(t, "the shard knows of the split", func() bool { return !rep.Views.Routes().OlderThan(after) })
-	expect("shard 1 was split", true, 3)
-
-	_, _, err := node.Store.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), Dst: graphtest.IDInSlots(2, graphtest.HalfSlot+1, graph.NumSlots-1, 1)}}, graph.WaitForward)
-	graphtest.Must(t, err)
-	storetest.Eventually(t, "a record is in flight", func() bool { return !rep.Outbox.AckedUpTo(math.MaxUint64) })
-	j.Job, j.LastRequest = 2, math.MaxUint64
-	expect("a request is in flight", false, 3)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/lianadb/liana/kv"
 )
@@ -90,6 +91,24 @@ func (c *rowCache) read(key []byte, into *record) error {
 		}
 	}
 	return fmt.Errorf("counter row %x: %w", key, err)
+}
+
+// keysWithPrefix returns the sorted keys of the stored and the modified rows that have a prefix.
+func (c *rowCache) keysWithPrefix(prefix []byte) (keys []string, err error) {
+	for _, r := range c.dirty {
+		if strings.HasPrefix(r.key, string(prefix)) {
+			keys = append(keys, r.key)
+		}
+	}
+	it, err := c.view.NewIter(kv.PrefixSpan(prefix))
+	if err != nil {
+		return nil, err
+	}
+	for ok := it.First(); ok; ok = it.Next() {
+		keys = append(keys, string(it.Key()))
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys), errors.Join(it.Error(), it.Close())
 }
 
 func (c *rowCache) markDirty(r *cachedRow) {

@@ -59,8 +59,7 @@ func (s *State) Consume(owner Ref, q *Quota, cost int64, clk Clock) (resetAt int
 }
 
 func (s *State) consume(owner Ref, q *Quota, cost, now int64) (resetAt int64, err error) {
-	key := append(s.keys.appendPrefix(make([]byte, 0, 64), owner.Slot, kindQuota), byte(owner.Field))
-	key = binary.BigEndian.AppendUint32(wire.AppendBytes(key, owner.Row), uint32(q.PeriodSeconds))
+	key := binary.BigEndian.AppendUint32(s.quotaPrefix(owner), uint32(q.PeriodSeconds))
 	ref := Ref{Slot: owner.Slot, Row: append(key, q.Name...)}
 	row, err := s.loadLive(ref, now)
 	if err != nil {
@@ -75,4 +74,30 @@ func (s *State) consume(owner Ref, q *Quota, cost, now int64) (resetAt int64, er
 	}
 	s.put(row, ref, usage.Value+cost, usage.ExpireAt)
 	return 0, nil
+}
+
+// quotaPrefix returns the key prefix of the rows that hold an owner's quota usage.
+func (s *State) quotaPrefix(owner Ref) []byte {
+	key := append(s.keys.appendPrefix(make([]byte, 0, 64), owner.Slot, kindQuota), byte(owner.Field))
+	return wire.AppendBytes(key, owner.Row)
+}
+
+// DeleteQuotas deletes an owner's usage of all quotas.
+func (s *State) DeleteQuotas(owner Ref) error {
+	if err := s.checkRef(owner); err != nil {
+		return err
+	}
+	keys, err := s.rows.keysWithPrefix(s.quotaPrefix(owner))
+	if err != nil {
+		return err
+	}
+	for _, key := range keys {
+		ref := Ref{Slot: owner.Slot, Row: []byte(key)}
+		row, err := s.rows.load(ref.Row)
+		if err != nil {
+			return err
+		}
+		s.remove(row, ref)
+	}
+	return nil
 }

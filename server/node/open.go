@@ -170,6 +170,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
 		Retention: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
 		Admit:     n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
+		HasPeers: func() bool { return len(n.discovery.maps.Map().Nodes) != 1 },
 	})
 	if err != nil {
 		return err

@@ -271,6 +271,11 @@ func (m *systemModel) changeVertex(op vertexOp, v vertexName) (edges []modelEdge
 			m.setCounter(n, counterValue{})
 		}
 	}
+	for q := range m.quotas {
+		if n, isCounter := q.owner.(counterName); op == vertexDelete && (q.owner == v || isCounter && n.vertex == v) {
+			delete(m.quotas, q)
+		}
+	}
 	return edges
 }
 

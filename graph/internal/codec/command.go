@@ -37,6 +37,7 @@ const (
 	CmdJobEnd        byte = 0x33 // vertex | job
 	CmdStreamEnd     byte = 0x34 // slot
 	CmdPurge         byte = 0x35 // job | "from" | "to" | n | n × "key"
+	CmdDrain         byte = 0x36 // position
 	CmdRestore       byte = 0x38 // see RestoreCommand
 	CmdLoad          byte = 0x39 // see LoadCommand
 	CmdRepairInverse byte = 0x40 // n | n × (edge type | src | dst)
@@ -69,6 +70,8 @@ func CheckDelivery(cmd []byte) error {
 		_, err = DeliveryVersion(cmd[1:])
 	case CmdStreamEnd:
 		_, err = DecodeStreamEnd(cmd[1:])
+	case CmdDrain:
+		_, err = DecodeDrain(cmd[1:])
 	case CmdSkip:
 		_, err = DecodeSkip(cmd[1:])
 	case CmdRepairInverse:

@@ -19,8 +19,8 @@ type Mark struct {
 	Job         uint64
 	StartTime   int64
 	Total, Done uint64
-	// LastRequest is the change log sequence number of the last request that the job queued for
-	// another shard, or 0.
+	// LastRequest is 0, or a position that covers all requests and inverse edges that the job has
+	// queued for other shards.
 	LastRequest uint64
 	Cursor      JobCursor
 	Scanned     bool // the job has visited all lists

@@ -75,3 +75,15 @@ func DecodeTrim(b []byte) (Trim, error) {
 	}
 	return t, d.Finish()
 }
+
+// EncodeDrain returns a command that tests whether a shard has delivered and deleted its outbox
+// records up to pos. It changes nothing. Its result is a DeliverResult that holds the shard's
+// position and slot owners, and that is rejected if such records remain.
+func EncodeDrain(pos uint64) []byte { return encodeUvarints(CmdDrain, pos) }
+
+// DecodeDrain decodes the body of a CmdDrain.
+func DecodeDrain(b []byte) (pos uint64, err error) {
+	d := wire.Decoder{Rest: b}
+	pos = d.Uvarint()
+	return pos, d.Finish()
+}

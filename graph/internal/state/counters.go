@@ -175,18 +175,28 @@ func (cs *counterSet) remove(c graph.CounterRef) (existed bool, err error) {
 	return existed, err
 }
 
-// removeMetrics removes a vertex's client-writable counters. It skips derived counters, which
-// decrease automatically as the vertex's edges are deleted.
-func (cs *counterSet) removeMetrics(v graph.Vertex) error {
+// edgeQuotaOwner returns the owner of the quotas that are charged for the edges from v.
+func edgeQuotaOwner(v graph.Vertex) counter.Ref {
+	return counter.Ref{Slot: uint16(graph.SlotOf(v)), Row: codec.AppendVertexKey(nil, v)}
+}
+
+// removeVertex removes a vertex's client-writable counters, and the quota usage of those counters
+// and of its edges. It skips derived counters, which decrease as the vertex's edges are deleted.
+func (cs *counterSet) removeVertex(v graph.Vertex) error {
 	for _, def := range cs.meta.schema.Metrics(v.Type) {
 		if def.Derived {
 			continue
 		}
-		if _, err := cs.remove(graph.CounterRef{Vertex: v, Metric: def.ID}); err != nil {
+		c := graph.CounterRef{Vertex: v, Metric: def.ID}
+		_, err := cs.remove(c)
+		if err == nil {
+			err = cs.state.DeleteQuotas(codec.CounterRowRef(&c))
+		}
+		if err != nil {
 			return fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
 		}
 	}
-	return nil
+	return cs.state.DeleteQuotas(edgeQuotaOwner(v))
 }
 
 func (cs *counterSet) applyEdits(body []byte) (*codec.EditsResult, error) {

@@ -101,3 +101,17 @@ func (m *Machine) applyStreamEnd(body []byte) (codec.DeliverResult, error) {
 	owners := m.meta.owners
 	return codec.DeliverResult{Cursor: m.streams.get(owners.OfSlot(slot).Shard).Last, Owners: owners}, nil
 }
+
+// applyDrain answers the query that codec.EncodeDrain describes.
+func (m *Machine) applyDrain(body []byte) (codec.DeliverResult, error) {
+	res := codec.DeliverResult{Cursor: m.log.pos, Owners: m.meta.owners}
+	pos, err := codec.DecodeDrain(body)
+	if err != nil {
+		return res, err
+	}
+	stored, err := m.streams.hasSharedUpTo(pos)
+	if stored || !m.streams.trimmedUpTo(pos) {
+		res.Rejected = "the outbox still has records"
+	}
+	return res, err
+}

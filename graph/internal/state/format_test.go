@@ -91,6 +91,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd step", codec.JobStep{Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128}.Encode())
 	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
 	line("cmd stream end", codec.EncodeStreamEnd(4095))
+	line("cmd drain", codec.EncodeDrain(300))
 	line("key mark", codec.MarkKey(nil, note))
 	line("mark", sampleMark().Encode())
 	w := codec.RowWriter{}
@@ -396,7 +397,7 @@ func FuzzSchema(f *testing.F) {
 // command that is accepted.
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
-	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
+	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeDrain(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, cmd []byte) {

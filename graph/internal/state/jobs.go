@@ -18,7 +18,7 @@ const (
 // CmdMark starts a job. CmdJobStep commands then scan each of the vertex's edge lists once. A step
 // changes outgoing edges directly. For an incoming edge, it sends a request to the source vertex's
 // shard. Each step includes its starting cursor, so a duplicate step is detected and ignored.
-// CmdJobEnd finishes the job once all lists are scanned and all requests are applied.
+// CmdJobEnd finishes the job once all lists are scanned and other shards have applied its records.
 type jobRunner struct {
 	meta     *metadata
 	log      *changeLog
@@ -61,7 +61,7 @@ func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
 		mark.Total += n
 	}
 	if next == graph.VertexDeleting {
-		err = jr.counters.removeMetrics(v)
+		err = jr.counters.removeVertex(v)
 	}
 	jr.marks.set(v, mark)
 	return codec.MarkResult{Job: mark.Describe(v)}, err
@@ -111,7 +111,7 @@ func (jr *jobRunner) applyStep(body []byte) error {
 	if !ok || mark.Job != step.Job || mark.Cursor != step.From || mark.Scanned || !mark.Running() {
 		return nil
 	}
-	remaining := int(min(step.Edges, maxStepEdges))
+	remaining, start := int(min(step.Edges, maxStepEdges)), jr.log.pos
 	mark.Scanned = true
 	for _, l := range listsToScan(jr.meta.schema, step.Vertex, mark.State) {
 		if !mark.Cursor.HasNotPassed(l) {
@@ -136,7 +136,12 @@ func (jr *jobRunner) applyStep(body []byte) error {
 			break
 		}
 	}
-	mark.LastRequest = jr.marks.byVertex[step.Vertex].LastRequest // The step may have sent requests.
+	if jr.log.pos > start {
+		mark.LastRequest = jr.log.pos
+	}
+	if mark.Scanned {
+		mark.Cursor = codec.JobCursor{} // It would keep the ID of a neighbor, which may be deleted later.
+	}
 	jr.marks.set(step.Vertex, mark)
 	return nil
 }
@@ -199,7 +204,7 @@ func (jr *jobRunner) applyEnd(body []byte) error {
 	case graph.VertexHiding:
 		finished.Kind, mark.State = graph.JobHideVertex, graph.VertexHidden
 	case graph.VertexDeleting:
-		finished.Kind, mark, err = graph.JobDeleteVertex, codec.Mark{}, jr.counters.removeMetrics(cmd.Vertex)
+		finished.Kind, mark, err = graph.JobDeleteVertex, codec.Mark{}, jr.counters.removeVertex(cmd.Vertex)
 	default:
 		finished.Kind, mark = graph.JobRestoreVertex, codec.Mark{}
 	}

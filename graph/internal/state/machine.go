@@ -238,6 +238,8 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 		return nil, m.streams.applyTrim(body, m.restore.epoch)
 	case codec.CmdStreamEnd:
 		return m.applyStreamEnd(body)
+	case codec.CmdDrain:
+		return m.applyDrain(body)
 	case codec.CmdSetRetention:
 		return nil, m.log.applySetRetention(body, m.meta.clock.Now)
 	case codec.CmdIncrement:

@@ -212,6 +212,9 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 			return step.Encode()
 		}
 	case 14:
+		if rng.Intn(2) == 0 {
+			return codec.EncodeDrain(rng.Uint64() % (view.Position + 1))
+		}
 		return codec.EncodeStreamEnd(graph.SlotOf(vertex))
 	case 15:
 		return codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(rng.Intn(12))}})

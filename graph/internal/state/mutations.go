@@ -113,8 +113,7 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 		}
 	}
 	if quota != nil {
-		src := f.list().Vertex
-		owner := counter.Ref{Slot: uint16(graph.SlotOf(src)), Row: codec.AppendVertexKey(nil, src)}
+		owner := edgeQuotaOwner(f.list().Vertex)
 		if resetAt, err := ew.counters.state.Consume(owner, quota, 1, ew.meta.clock); resetAt != 0 || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, err
 		}

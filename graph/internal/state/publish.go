@@ -51,7 +51,7 @@ func (mem *Memory) maxUnwrittenBytes() int { return mem.bufferBytes / max(1, int
 // canDefer reports whether views can show the effects of a command before they are in the store.
 func canDefer(kind byte) bool {
 	switch kind {
-	case codec.CmdMutate, codec.CmdDeliver, codec.CmdTrim, codec.CmdStreamEnd, codec.CmdIntern,
+	case codec.CmdMutate, codec.CmdDeliver, codec.CmdTrim, codec.CmdStreamEnd, codec.CmdDrain, codec.CmdIntern,
 		codec.CmdIncrement, codec.CmdSetCounter, codec.CmdRemoveCounter, codec.CmdEdit, codec.CmdExpire:
 		return true
 	}

@@ -160,6 +160,30 @@ func (ss *streamSet) trimmedUpTo(pos uint64) bool {
 	return !slices.ContainsFunc(ss.states(), func(s *codec.Stream) bool { return s.Trimmed < min(pos, s.Last) })
 }
 
+// hasSharedUpTo reports whether a shared row has a record up to pos. Such a row can outlive the
+// acknowledgment of that record, because it also holds records for other shards.
+func (ss *streamSet) hasSharedUpTo(pos uint64) (found bool, err error) {
+	it, err := ss.rows.store.NewIter(ss.span(codec.SharedOutbox, ss.sharedFloor, math.MaxUint64))
+	if err != nil {
+		return false, err
+	}
+	defer it.Close()
+	var oldest []byte
+	if it.First() {
+		oldest, err = it.Value()
+	} else if len(ss.shared) > 0 {
+		oldest = ss.shared[0].Value
+	}
+	if err = cmp.Or(err, it.Error()); err != nil {
+		return false, err
+	}
+	err = codec.ForEachOutboxRow(oldest, func(r codec.OutboxRow) {
+		records := codec.ReadRow(r.Records)
+		found = found || records.Next() && records.Rec.Pos <= pos
+	})
+	return found, err
+}
+
 func (ss *streamSet) applyTrim(body []byte, epoch uint64) error {
 	t, err := codec.DecodeTrim(body)
 	if err != nil || t.Epoch != epoch {

@@ -1,0 +1,84 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// After a drain step fails, the drainer pauses for drainBackoffFactor times as long as that step
+// took. This limits the time lost, because each step blocks all jobs on the node.
+const drainBackoffFactor = 9
+
+// drainer waits for the outboxes of all shards in numbered rounds. A round finishes when every outbox
+// record that existed at its start has been applied by its receiver and deleted by its sender.
+//
+// A round reads the position of every shard, and then polls each shard until it has no records up to
+// that position. A split does not disturb a round, because queued records stay with the shard that
+// queued them and keep their positions. All jobs on a node share the rounds.
+type drainer struct {
+	meta    *graph.Metadata
+	execute func(ctx context.Context, shard uint32, cmd []byte) (codec.DeliverResult, error)
+	now     func() time.Time
+
+	started, finished, wanted int                    // numbers of rounds
+	pending                   []codec.StreamPosition // shards that the current round still waits for
+	pausedUntil               time.Time
+}
+
+// request asks for n rounds that have not started yet, and returns the number of the last one.
+func (d *drainer) request(n int) int {
+	d.wanted = max(d.wanted, d.started+n)
+	return d.started + n
+}
+
+// advance starts or continues a round if one is wanted. It does not wait for deliveries.
+func (d *drainer) advance(ctx context.Context) {
+	start := d.now()
+	if d.finished == d.wanted || start.Before(d.pausedUntil) {
+		return
+	}
+	if (d.started > d.finished || d.startRound(ctx)) && d.poll(ctx) {
+		d.finished++
+		return
+	}
+	now := d.now()
+	d.pausedUntil = now.Add(drainBackoffFactor * now.Sub(start))
+}
+
+// startRound reads the positions of all shards. It fails if a shard does not respond, or if a split
+// has created a shard that this node did not know of.
+func (d *drainer) startRound(ctx context.Context) bool {
+	d.pending = nil
+	for _, desc := range d.meta.Owners() {
+		res, err := d.query(ctx, desc.Shard, 0)
+		if err != nil {
+			return false
+		}
+		d.meta.ObserveOwners(res.Owners)
+		if own := res.Owners.OfShard(desc.Shard); own == nil || own.First != desc.First || own.Last != desc.Last {
+			return false
+		}
+		d.pending = append(d.pending, codec.StreamPosition{Shard: desc.Shard, Pos: res.Cursor})
+	}
+	d.started++
+	return true
+}
+
+// poll reports whether all shards have drained their outboxes up to the positions of the current round.
+func (d *drainer) poll(ctx context.Context) bool {
+	for ; len(d.pending) > 0; d.pending = d.pending[1:] {
+		if res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Pos); err != nil || res.Rejected != "" {
+			return false
+		}
+	}
+	return true
+}
+
+func (d *drainer) query(ctx context.Context, shard uint32, pos uint64) (codec.DeliverResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
+	defer cancel()
+	return d.execute(ctx, shard, codec.EncodeDrain(pos))
+}

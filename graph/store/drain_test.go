@@ -1,0 +1,82 @@
+package store
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+)
+
+// fakeOutboxes answers drain queries. Each query advances its clock by a second.
+type fakeOutboxes struct {
+	owners            graph.Owners
+	position, drained [3]uint64 // by shard
+	err               error
+	queries           int
+	clock             time.Time
+}
+
+func (f *fakeOutboxes) execute(_ context.Context, shard uint32, cmd []byte) (codec.DeliverResult, error) {
+	f.queries, f.clock = f.queries+1, f.clock.Add(time.Second)
+	res := codec.DeliverResult{Cursor: f.position[shard], Owners: f.owners}
+	if pos, _ := codec.DecodeDrain(cmd[1:]); pos > f.drained[shard] {
+		res.Rejected = "records remain"
+	}
+	return res, f.err
+}
+
+func newFakeOutboxes() (*fakeOutboxes, *jobWorker) {
+	f := &fakeOutboxes{owners: graph.InitialOwners(2)}
+	d := drainer{meta: graph.NewMetadata(0, f.owners, nil, time.Now), execute: f.execute, now: func() time.Time { return f.clock }}
+	return f, &jobWorker{drainer: d, hasPeers: func() bool { return false }}
+}
+
+// Deletions wait for an unreachable shard, but back off so that they do not block other jobs.
+func TestJobsBackOffFromUnreachableShard(t *testing.T) {
+	f, w := newFakeOutboxes()
+	f.err = graph.ErrUnreachable
+	w.drainer.request(1)
+	for i, want := range []int{1, 1, 2} {
+		if i == 2 {
+			f.clock = f.clock.Add(time.Minute)
+		}
+		if w.drainer.advance(t.Context()); f.queries != want || w.drainer.finished > 0 {
+			t.Errorf("step %d: got %d queries and %d rounds, want %d and 0", i, f.queries, w.drainer.finished, want)
+		}
+	}
+}
+
+// A deletion waits for the outbox of every shard, including one that the node did not know of. It
+// waits again after a late edge, but not for records that are queued after its last round started.
+func TestDeletionWaitsForAllOutboxes(t *testing.T) {
+	f, w := newFakeOutboxes()
+	job, wait := codec.RunningJob{Mark: codec.Mark{State: graph.VertexDeleting, Scanned: true}}, jobWait{}
+	expect := func(when string, want bool) {
+		t.Helper()
+		for range 5 {
+			w.canEnd(&job, &wait)
+			f.clock = f.clock.Add(time.Hour)
+			w.drainer.advance(t.Context())
+		}
+		if got := w.canEnd(&job, &wait); got != want {
+			t.Errorf("%s: got %v, want %v", when, got, want)
+		}
+	}
+	f.owners = f.owners.Merge([]graph.ShardDescriptor{
+		{First: graphtest.HalfSlot, Last: graphtest.HalfSlot, Shard: 1, Gen: 1},
+		{First: graphtest.HalfSlot + 1, Last: graph.NumSlots - 1, Shard: 2, Gen: 1},
+	})
+	f.position[2] = 5
+	expect("a new shard has records", false)
+	f.drained[2], f.position[0] = 5, 7
+	expect("those records have caused others", false)
+	f.drained[0], f.position[0] = 7, 9
+	expect("only later records remain", true)
+	job.LastRequest++
+	expect("a late edge has caused a request", false)
+	f.drained[0] = 9
+	expect("all outboxes are empty", true)
+}
