@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,10 @@ type events struct {
 	running          atomic.Bool // the store is open and no fatal error has been reported
 	stalls           atomic.Int64
 	backgroundErrors atomic.Int64 // failed flushes and compactions
+
+	// aborted is non-nil while Open or Close runs, and stays so if they fail. See supervise.
+	aborted atomic.Pointer[chan error]
+	opened  atomic.Bool // Open has succeeded
 
 	delayFlush atomic.Bool // set after a failed flush
 
@@ -96,6 +101,9 @@ func (e *events) backgroundError(err error) {
 		e.flushFail = &flushFailure{done: make(chan struct{})}
 		e.flushErr = nil
 		e.delayFlush.Store(true)
+		if !e.opened.Load() {
+			e.abort(err) // pebble.Open would wait for the flush forever.
+		}
 	}
 }
 
@@ -157,8 +165,60 @@ func (e *events) logf(level slog.Level, format string, args []any) {
 // Fatalf implements pebble.Logger. Pebble requires that it does not return.
 func (e *events) Fatalf(format string, args ...any) {
 	err := newFatalError(format, args)
+	if e.abort(err) {
+		runtime.Goexit() // Nothing could recover a panic on one of Pebble's goroutines.
+	}
 	e.reportFatal(err)
 	panic(err)
+}
+
+// abortGrace is how long supervise waits for a failed call to release its resources.
+const abortGrace = 2 * time.Second
+
+// supervise runs a call that opens or closes Pebble, and returns its error. Such a call can wait
+// forever for a goroutine that has hit a disk error. In that case supervise returns the disk error
+// and abandons the call. release runs when the call has ended, unless it succeeded in time.
+func (e *events) supervise(call func() error, release func()) error {
+	aborted, result, released := make(chan error, 1), make(chan error, 1), make(chan struct{})
+	e.aborted.Store(&aborted)
+	go func() {
+		defer close(result) // Fatalf may end this goroutine.
+		result <- call()
+	}()
+	var err error
+	select {
+	case err = <-aborted:
+	case err = <-result:
+		if len(aborted) > 0 {
+			err = <-aborted
+		}
+	}
+	if err == nil {
+		e.aborted.Store(nil)
+		return nil
+	}
+	go func() {
+		defer close(released)
+		<-result
+		release()
+	}()
+	select {
+	case <-released:
+	case <-time.After(abortGrace):
+	}
+	return err
+}
+
+// abort makes a running call to supervise return err. It returns false if there is none.
+func (e *events) abort(err error) bool {
+	aborted := e.aborted.Load()
+	if aborted != nil {
+		select {
+		case *aborted <- err:
+		default: // The first error is enough.
+		}
+	}
+	return aborted != nil
 }
 
 // reportFatal disables the store and calls OnFault for the first fatal error. It does nothing

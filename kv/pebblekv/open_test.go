@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -220,5 +221,33 @@ func TestCorruptTableIsReported(t *testing.T) {
 	}
 	if !strings.Contains(out.String(), "corrupt table") {
 		t.Errorf("log: %s", out.String())
+	}
+}
+
+// Opening a store flushes its WAL on one of Pebble's goroutines. If the disk is full, Open must
+// neither panic nor wait forever.
+func TestOpenOnFullDisk(t *testing.T) {
+	for _, file := range []string{"MANIFEST", ".sst", ".log"} {
+		t.Run(file, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			s, err := Open(dir, Options{Profile: Log})
+			if err != nil {
+				t.Fatal(err)
+			}
+			b := s.NewBatch()
+			if err := errors.Join(b.Set([]byte("k"), []byte("v")), b.Commit(kv.Sync), b.Close(), s.Close()); err != nil {
+				t.Fatal(err)
+			}
+			full := HookedFS(func(path string) error {
+				if strings.Contains(filepath.Base(path), file) {
+					return syscall.ENOSPC
+				}
+				return nil
+			})
+			if _, err := Open(dir, Options{Profile: Log, FS: full}); !errors.Is(err, syscall.ENOSPC) {
+				t.Errorf("got %v, want ENOSPC", err)
+			}
+		})
 	}
 }

@@ -78,23 +78,35 @@ func Open(dir string, opts Options) (*Store, error) {
 	p.EventListener = s.events.listener()
 	s.options = p
 	if err == nil {
-		s.db, err = openDB(dir, p)
-	}
-	if err == nil && !opts.ReadOnly {
-		// Remove the staging files of Replace calls that a crash interrupted. This must happen after
-		// the directory is locked, because another process could otherwise be using the files.
-		if err = s.fs.RemoveAll(s.replacementDir()); err != nil {
-			err = errors.Join(err, s.db.Close())
-		}
+		err = s.events.supervise(func() (err error) {
+			if s.db, err = openDB(dir, p); err != nil || opts.ReadOnly {
+				return err
+			}
+			// Remove the staging files of Replace calls that a crash interrupted. This must happen after
+			// the directory is locked, because another process could otherwise be using the files.
+			return s.fs.RemoveAll(s.replacementDir())
+		}, func() {
+			if s.db != nil {
+				_ = s.db.Close() // Open has already failed.
+			}
+			_ = s.release()
+		})
+	} else {
+		_ = s.release()
 	}
 	if err != nil {
-		s.marks.close()
-		s.fsCloser.Close()
-		s.events.close()
 		return nil, fmt.Errorf("pebblekv: open %s: %w", dir, openError(err))
 	}
+	s.events.opened.Store(true)
 	s.events.running.Store(true)
 	return s, nil
+}
+
+// release stops the goroutines that serve Pebble. Pebble must be closed.
+func (s *Store) release() error {
+	s.marks.close()
+	defer s.events.close()
+	return s.fsCloser.Close()
 }
 
 // openDB calls pebble.Open and converts its panics on disk failures to errors.
@@ -313,10 +325,10 @@ func (s *Store) Close() error {
 		n.release()
 	}
 	s.events.running.Store(false)
-	err := errors.Join(s.flushBeforeClose(), s.db.Close())
-	s.marks.close()
-	err = errors.Join(err, s.fsCloser.Close())
-	s.events.close()
+	err := s.events.supervise(func() error { return errors.Join(s.flushBeforeClose(), s.db.Close()) }, func() { _ = s.release() })
+	if err == nil {
+		err = s.release()
+	}
 	if err != nil {
 		return fmt.Errorf("pebblekv: close %s: %w", s.dir, markCorruption(err))
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"unicode"
 
 	"github.com/lianadb/liana/kv"
@@ -82,4 +83,13 @@ func CheckRecoveryFinished(dir *datadir.Dir) error {
 		return err
 	}
 	return nil
+}
+
+// ExplainFullDisk adds a remedy to an error that was caused by a full disk. It returns other errors unchanged.
+func ExplainFullDisk(err error, dataDir string) error {
+	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+		return err
+	}
+	return fmt.Errorf("the disk of the data directory %s is full: enlarge it or delete other files, "+
+		"but none in that directory, and start the node again: %w", dataDir, err)
 }

@@ -75,7 +75,7 @@ func (s *Stores) faultHandler(name string, opts Options) func(error) {
 			(*f)(table)
 		}
 		if errors.Is(err, pebblekv.ErrFatal) && opts.OnFatal != nil {
-			opts.OnFatal(fmt.Errorf("%s store: %w", name, err))
+			opts.OnFatal(ExplainFullDisk(fmt.Errorf("%s store: %w", name, err), s.dir.Path()))
 		}
 	}
 }
