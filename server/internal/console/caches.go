@@ -53,11 +53,14 @@ type longListRow struct {
 func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) {
 	waitStats := start(ctx, c.cache.GetCacheStats, &pb.GetCacheStatsRequest{})
 	waitHot := start(ctx, c.cache.ListHotKeys, &pb.ListHotKeysRequest{})
+	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
 	longest, longestErr := c.activity.ListLongest(ctx, &pb.ListLongestRequest{})
 	stats, statsErr := waitStats()
 	hot, hotErr := waitHot()
+	cluster, _ := waitCluster() // Without it, the page names nodes by ID.
 	p := cachesPage{HotUnknown: hotErr != nil, LongestUnknown: longestErr != nil}
 	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(slices.Concat(longest.GetUnreachableNodes(), stats.GetUnreachableNodes()))))
+	p.Unreachable = nameNodes(cluster).ofAll(p.Unreachable)
 	for _, l := range longest.GetLists() {
 		p.Longest = append(p.Longest, longListRow{l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+formatDirection(l.GetDirection()))})
 	}

@@ -78,7 +78,7 @@ func p99Of(calls func(*pb.ActivityPoint) *pb.CallActivity) metric {
 }
 
 // buildCharts returns charts with one line per node.
-func buildCharts(nodes []nodeRow) []chart {
+func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 	times := chartTimes(nodes)
 	if len(times) == 0 {
 		return nil
@@ -86,7 +86,7 @@ func buildCharts(nodes []nodeRow) []chart {
 	build := func(title string, value metric) chart {
 		c := chart{Title: title, Times: times}
 		for _, n := range nodes {
-			s := series{Name: abbreviateID(n.GetId()), Color: n.Color, Values: make([]*float64, len(times)), Silent: n.Activity == nil}
+			s := series{Name: names.Of(n.GetId()), Color: n.Color, Values: make([]*float64, len(times)), Silent: n.Activity == nil}
 			for _, p := range n.History.GetPoints() {
 				if v, ok := value(p); ok && p.GetTime() >= times[0] {
 					s.Values[(p.GetTime()-times[0])/pointSeconds] = &v

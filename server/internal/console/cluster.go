@@ -20,6 +20,7 @@ type clusterPage struct {
 	Load     []tile
 	Charts   []chart
 	Nodes    []nodeRow
+	Names    nodeNames
 	Shards   []shardRow
 	Methods  []*pb.MethodActivity // merged across nodes, highest rate first
 }
@@ -69,9 +70,10 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 		return nil, err
 	}
 	report := health.Report{Problems: health.Decode(cluster.GetHealth().GetProblems())}
-	p := clusterPage{Cluster: cluster, Problems: groupProblems(report), Methods: mergeMethods(activity.GetNodes())}
+	names := nameNodes(cluster)
+	p := clusterPage{Cluster: cluster, Names: names, Problems: groupProblems(report, names), Methods: mergeMethods(activity.GetNodes())}
 	nodes := nodeRows(cluster, activity)
-	p.Charts = buildCharts(nodes)
+	p.Charts = buildCharts(nodes, names)
 	p.Nodes = slices.DeleteFunc(nodes, func(n nodeRow) bool { return n.GetState() == "removed" })
 	for _, s := range cluster.GetShards() {
 		p.addShard(s, shardState(report, s))

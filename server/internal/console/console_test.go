@@ -24,7 +24,7 @@ func get(t *testing.T, f *fakeConn, path string) (int, string, http.Header) {
 
 // wantContent lists the strings that each page must contain.
 var wantContent = map[string][]string{
-	"/console/":                                   {"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 3f0c51d2: ", ">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`},
+	"/console/":                                   {"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 10.0.0.1:7400: ", ">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`},
 	"/console/explore":                            {"user:42"},
 	"/console/explore?vertex=note:7":              {"note:7", "like in", "2,468", "30 days", "1,234,567"},
 	"/console/explore?vertex=note:7&list=like:in": {"B+ tree", "height 1", "user:1007", "device", "page=second"},
@@ -138,6 +138,27 @@ func TestPagesDuringOutage(t *testing.T) {
 				t.Errorf("%s: %s contains %q", c.name, c.path, text)
 			}
 		}
+	}
+}
+
+// Only the ID column of the node table shows IDs.
+func TestNodesAreNamedByAddress(t *testing.T) {
+	for path, ids := range map[string]int{"/console/": 2, "/console/jobs": 0, "/console/caches": 0, "/console/heat": 0} {
+		_, body, _ := get(t, newFakeConnWithNodesDown(1), path)
+		for _, id := range nodeIDs {
+			if got := strings.Count(body, abbreviateID(id)); got != ids {
+				t.Errorf("%s shows the ID %s %d times, want %d", path, id, got, ids)
+			}
+		}
+	}
+	names := nameNodes(&pb.GetClusterResponse{Nodes: []*pb.ClusterNode{
+		{Id: nodeIDs[0], GrpcAddr: "[::]:7400", PeerAddr: "db1:7403"},
+		{Id: nodeIDs[1], GrpcAddr: "db2:7400", State: "removed"},
+		{Id: nodeIDs[2], GrpcAddr: "db2:7400"},
+	}})
+	got := names.In("3f0c51d2a9, 91be7704, d4e8a12f63 and 00000000: run `liana cluster drain 3f0c51d2a9`")
+	if want := "db1:7403, db2:7400 (91be7704), db2:7400 and 00000000: run `liana cluster drain 3f0c51d2a9`"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -31,15 +31,15 @@ type problemGroup struct {
 const visibleProblems = 2
 
 // groupProblems keeps the order of the report, which has the most severe problems first.
-func groupProblems(report health.Report) (groups []problemGroup) {
+func groupProblems(report health.Report, names nodeNames) (groups []problemGroup) {
 	for _, p := range report.Problems {
 		i := slices.IndexFunc(groups, func(g problemGroup) bool { return g.Condition == string(p.Condition) })
 		if i < 0 {
 			i, groups = len(groups), append(groups, problemGroup{Condition: string(p.Condition), State: p.Condition.State().String()})
 		}
-		text := p.Message
+		text := names.In(p.Message)
 		if p.Node != "" {
-			text = "node " + abbreviateID(p.Node) + ": " + text
+			text = "node " + names.Of(p.Node) + ": " + text
 		}
 		if g := &groups[i]; len(g.First) < visibleProblems {
 			g.First = append(g.First, text)

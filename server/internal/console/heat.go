@@ -84,7 +84,7 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Unreachable = heat.GetUnreachableNodes()
+	p.Unreachable = nameNodes(cluster).ofAll(heat.GetUnreachableNodes())
 	p.Map = heatMap{
 		First: heat.GetFirst(), Minutes: int(heat.GetMinutes()), SlotsPerRange: int(heat.GetSlotsPerRange()),
 		Reads: heat.GetReads(), Writes: heat.GetWrites(), Shards: []slotOwner{}, Hot: []hotCell{},

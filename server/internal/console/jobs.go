@@ -81,13 +81,14 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 	if finishedErr != nil && runningErr != nil && clusterErr != nil {
 		return nil, clusterErr
 	}
+	names := nameNodes(cluster)
 	p := jobsPage{
-		Running:      append(dataJobs(running), shardJobs(cluster)...),
+		Running:      append(dataJobs(running), shardJobs(cluster, names)...),
 		RunningError: status.Convert(cmp.Or(runningErr, clusterErr)).Message(), FinishedError: status.Convert(finishedErr).Message(),
-		Unreachable: finished.GetUnreachableNodes(),
+		Unreachable: names.ofAll(finished.GetUnreachableNodes()),
 	}
 	for _, j := range finished.GetJobs() {
-		row := finishedJob{j, target{Name: j.GetDescription()}}
+		row := finishedJob{j, target{Name: names.In(j.GetDescription())}}
 		if j.GetVertex() != nil {
 			row.Target = vertexTarget(j.GetVertex())
 		} else if slices.ContainsFunc(p.Running, func(r runningJob) bool { return string(r.Kind) == j.GetKind() && r.Target == row.Target }) {
@@ -122,13 +123,13 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 }
 
 // shardJobs returns the replica moves and the splits that are in progress.
-func shardJobs(cluster *pb.GetClusterResponse) (out []runningJob) {
+func shardJobs(cluster *pb.GetClusterResponse, names nodeNames) (out []runningJob) {
 	for _, s := range cluster.GetShards() {
 		name := fmt.Sprintf("shard %d", s.GetId())
 		if s.GetCatalog() {
 			name = "catalog"
 		}
-		job := runningJob{Kind: graph.JobMoveReplica, Target: target{Name: name + ": " + describeOperation(s)}}
+		job := runningJob{Kind: graph.JobMoveReplica, Target: target{Name: name + ": " + describeOperation(s, names)}}
 		if s.GetSplittingInto() != 0 {
 			job.Kind = graph.JobSplitShard
 		}
@@ -137,7 +138,7 @@ func shardJobs(cluster *pb.GetClusterResponse) (out []runningJob) {
 				job.Progress = formatCount(r.GetLag()) + " log entries behind"
 			}
 		}
-		if describeOperation(s) != "" {
+		if describeOperation(s, names) != "" {
 			out = append(out, job)
 		}
 	}
@@ -145,16 +146,16 @@ func shardJobs(cluster *pb.GetClusterResponse) (out []runningJob) {
 }
 
 // describeOperation describes the shard's move or split in progress. It returns "" if there is none.
-func describeOperation(s *pb.ClusterShard) string {
+func describeOperation(s *pb.ClusterShard, names nodeNames) string {
 	switch from, to := s.GetMovingFrom(), s.GetMovingTo(); {
 	case s.GetSplittingInto() != 0:
 		return fmt.Sprintf("splitting at slot %d; the upper part becomes shard %d", s.GetSplittingAt(), s.GetSplittingInto())
 	case from != "" && to != "":
-		return "moving a replica from " + abbreviateID(from) + " to " + abbreviateID(to)
+		return "moving a replica from " + names.Of(from) + " to " + names.Of(to)
 	case from != "":
-		return "removing the replica on " + abbreviateID(from)
+		return "removing the replica on " + names.Of(from)
 	case to != "":
-		return "adding a replica on " + abbreviateID(to)
+		return "adding a replica on " + names.Of(to)
 	}
 	return ""
 }
