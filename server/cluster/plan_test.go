@@ -109,7 +109,7 @@ func TestDrainingNodesDoNotCountTowardMaxDead(t *testing.T) {
 		}
 	}
 	warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
-	for _, want := range []string{"node n00 is unreachable and leaving: its replicas are being rebuilt on other nodes", "is unreachable and draining", "node n02 is considered dead"} {
+	for _, want := range []string{"node n00 is unreachable and leaving: ", "replicas are being rebuilt on other nodes", "is unreachable and draining", "node n02 is considered dead"} {
 		if !strings.Contains(warnings, want) {
 			t.Errorf("%q is missing in:\n%s", want, warnings)
 		}
@@ -127,6 +127,31 @@ func TestWarningForUnreachableNode(t *testing.T) {
 	}
 	if status.Dead["n01"] || !status.Unreachable["n01"] {
 		t.Errorf("%+v", status)
+	}
+}
+
+func TestWarningsPromiseOnlyPossibleRebuilds(t *testing.T) {
+	for _, c := range []struct {
+		nodes      int
+		down       []string
+		downFor    time.Duration
+		want, omit string
+	}{
+		{3, []string{"n01"}, time.Minute, "for 1m0s: its replicas cannot be rebuilt without a spare node", "on other nodes"},
+		{3, []string{"n01"}, time.Hour, "considered dead: its replicas cannot be rebuilt without a spare node", "on other nodes"},
+		{4, []string{"n01"}, time.Hour, "considered dead: its replicas are being rebuilt", "cannot"},
+		{3, []string{"n01", "n02"}, time.Minute, "its replicas cannot be rebuilt without a quorum", "on other nodes"},
+		{7, []string{"n01", "n04"}, time.Minute, "only if at most cluster.max_dead_nodes (1) are still down", "spare"},
+	} {
+		now, m := time.Now(), testMap(t, c.nodes)
+		l := testReconciler(m, now, 0)
+		for _, id := range c.down {
+			l.lastSeen[id] = now.Add(-c.downFor)
+		}
+		got := strings.Join(l.clusterWarnings(m, l.clusterStatus(m, nil, now), now), "\n")
+		if !strings.Contains(got, c.want) || strings.Contains(got, c.omit) {
+			t.Errorf("%+v: %s", c, got)
+		}
 	}
 }
 

@@ -15,20 +15,24 @@ import (
 func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStatus, now time.Time) []string {
 	var out []string
 	var notReplaced []string // dead nodes that are not replaced because there are too many
+	const inProgress = "are being rebuilt on other nodes"
+	planned := fmt.Sprintf("will be rebuilt on other nodes after %v", l.deadAfter)
+	if limit := maxDead(mp, l.maxDead); len(nodesToReplace(mp, catalog.ClusterStatus{Dead: status.Unreachable})) > limit {
+		planned += fmt.Sprintf(", but only if at most cluster.max_dead_nodes (%d) are still down", limit)
+	}
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now).Round(time.Second)
 		switch {
 		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !hasReplicas(mp, n.ID):
 		case n.IsDraining():
-			out = append(out, fmt.Sprintf("node %s is unreachable and %s: its replicas are being rebuilt on other nodes", n.ID, n.State))
+			out = append(out, fmt.Sprintf("node %s is unreachable and %s: %s", n.ID, n.State, rebuildOutlook(mp, status, n.ID, inProgress)))
 		case status.Dead[n.ID]:
-			out = append(out, fmt.Sprintf("node %s is considered dead: its replicas are being rebuilt on other nodes", n.ID))
+			out = append(out, fmt.Sprintf("node %s is considered dead: %s", n.ID, rebuildOutlook(mp, status, n.ID, inProgress)))
 		case downtime > l.deadAfter:
 			notReplaced = append(notReplaced, n.ID)
 		default:
-			out = append(out, fmt.Sprintf("node %s has been unreachable for %v: its replicas will be rebuilt on other nodes after %v",
-				n.ID, downtime, l.deadAfter))
+			out = append(out, fmt.Sprintf("node %s has been unreachable for %v: %s", n.ID, downtime, rebuildOutlook(mp, status, n.ID, planned)))
 		}
 	}
 	if len(notReplaced) > 0 {
@@ -40,6 +44,43 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 		out = append(out, s.Message)
 	}
 	return out
+}
+
+// rebuildOutlook says what happens to the replicas of an unreachable node. rebuilt is the predicate
+// for those that can be rebuilt, which takes a quorum and a spare node.
+func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt string) string {
+	total, noQuorum, noSpare := 0, 0, 0
+	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
+		if s.ReplicaIndex(node) < 0 {
+			continue
+		}
+		total++
+		isSpare := func(n catalog.Node) bool {
+			return n.Storage && n.State == catalog.Active && !status.Unreachable[n.ID] && s.ReplicaIndex(n.ID) < 0
+		}
+		reachable := slices.DeleteFunc(slices.Clone(s.Replicas), func(r catalog.Replica) bool { return status.Unreachable[r.Node] })
+		switch {
+		case 2*len(reachable) <= len(s.Replicas):
+			noQuorum++
+		case len(s.Replicas) <= mp.Replication && !slices.ContainsFunc(mp.Nodes, isSpare):
+			noSpare++
+		}
+	}
+	var parts []string
+	add := func(n int, predicate string) {
+		if n == total {
+			parts = append(parts, "its replicas "+predicate)
+		} else if n > 0 {
+			parts = append(parts, fmt.Sprintf("%d of its %d replicas %s", n, total, predicate))
+		}
+	}
+	if total == 0 {
+		return "a replica cannot be moved to it"
+	}
+	add(noQuorum, "cannot be rebuilt without a quorum, so restart the node")
+	add(noSpare, "cannot be rebuilt without a spare node, so restart the node or add a storage node")
+	add(total-noQuorum-noSpare, rebuilt)
+	return strings.Join(parts, "; ")
 }
 
 // abbreviate formats the first few IDs, followed by the number omitted.

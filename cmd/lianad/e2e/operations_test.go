@@ -74,7 +74,7 @@ func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	}
 	lost := tc.id(2)
 	tc.nodes[2].destroy()
-	tc.await("a warning about the unreachable node", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "its replicas will be rebuilt") })
+	tc.await("a warning about the unreachable node", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "without a spare node") })
 	fourth := tc.join().daemon()
 	start := time.Now()
 	tc.await("the node is declared dead", func(a *pb.GetClusterResponse) bool { return hasWarning(a, lost+" is considered dead") })
