@@ -138,9 +138,11 @@ and the cluster then moves replicas to it.`,
 	}
 }
 
-// newNodeCommand returns a command that runs the change callback on one node, then the optional wait callback.
+// newNodeCommand returns a command that runs the change callback on one node, and then the optional
+// wait callback. The latter also gets the state of the cluster before the change.
 func newNodeCommand(env *cli.Env, use, short, long string,
-	change func(context.Context, lianav1.ClusterClient, string) error, wait func(context.Context, *cli.Env, string) error,
+	change func(context.Context, lianav1.ClusterClient, string) error,
+	wait func(context.Context, *cli.Env, string, *lianav1.GetClusterResponse) error,
 ) *cobra.Command {
 	return &cobra.Command{
 		Use:     use + " NODE",
@@ -149,7 +151,11 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 		Example: fmt.Sprintf("  liana cluster %s 1f0c3a52   # a unique prefix of the node ID is enough", use),
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			node, err := findNode(cmd.Context(), env, args[0])
+			before, err := env.Cluster().GetCluster(cmd.Context(), new(lianav1.GetClusterRequest))
+			if err != nil {
+				return err
+			}
+			node, err := findNode(before, args[0])
 			if err != nil {
 				return err
 			}
@@ -157,7 +163,7 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 				return err
 			}
 			if wait != nil {
-				return wait(cmd.Context(), env, node)
+				return wait(cmd.Context(), env, node, before)
 			}
 			return env.Out.Value(map[string]string{"node": node}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		},
@@ -165,11 +171,7 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 }
 
 // findNode expands a unique prefix to a full node ID.
-func findNode(ctx context.Context, env *cli.Env, text string) (string, error) {
-	resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
-	if err != nil {
-		return "", err
-	}
+func findNode(resp *lianav1.GetClusterResponse, text string) (string, error) {
 	found := ""
 	for _, n := range resp.GetNodes() {
 		switch {
@@ -199,15 +201,26 @@ the command; run it again to keep waiting. To cancel the drain, use "liana clust
 
 const nodePollInterval = 500 * time.Millisecond
 
-func awaitEmpty(ctx context.Context, env *cli.Env, node string) error {
+func awaitEmpty(ctx context.Context, env *cli.Env, node string, _ *lianav1.GetClusterResponse) error {
 	return pollNode(ctx, env, node, "replicas moved", "node drained", func(resp *lianav1.GetClusterResponse) (bool, error) {
 		return replicasOn(resp, node) == 0, nil
 	})
 }
 
 // awaitRemoved waits until the replicas of a node have been rebuilt on other nodes.
-func awaitRemoved(ctx context.Context, env *cli.Env, node string) error {
-	return pollNode(ctx, env, node, "replicas rebuilt", "node removed", func(resp *lianav1.GetClusterResponse) (bool, error) {
+func awaitRemoved(ctx context.Context, env *cli.Env, node string, before *lianav1.GetClusterResponse) error {
+	const message = "node removed"
+	isTarget := func(s *lianav1.ClusterShard) bool { return s.GetMovingTo() == node }
+	if replicasOn(before, node) == 0 && !slices.ContainsFunc(before.GetShards(), isTarget) {
+		// An empty node is removed at once. It then exits, so it cannot confirm that if it served the request.
+		for _, n := range before.GetNodes() {
+			if n.GetId() == node {
+				n.State = "removed"
+			}
+		}
+		return env.Out.Message(before, func(w io.Writer) { fmt.Fprintln(w, message) })
+	}
+	return pollNode(ctx, env, node, "replicas rebuilt", message, func(resp *lianav1.GetClusterResponse) (bool, error) {
 		state := ""
 		for _, n := range resp.GetNodes() {
 			if n.GetId() == node {

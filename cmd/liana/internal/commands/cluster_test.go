@@ -2,11 +2,16 @@ package commands
 
 import (
 	"context"
+	"net"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -94,6 +99,42 @@ func TestReplicasOnCountsUnfinishedMoves(t *testing.T) {
 		if got := replicasOn(a, node); got != want {
 			t.Errorf("%d replicas on %s, want %d", got, node, want)
 		}
+	}
+}
+
+// exitingNode is an empty node that stops responding once it has been removed.
+type exitingNode struct {
+	lianav1.UnimplementedClusterServer
+	removed atomic.Bool
+}
+
+func (n *exitingNode) GetCluster(context.Context, *lianav1.GetClusterRequest) (*lianav1.GetClusterResponse, error) {
+	if n.removed.Load() {
+		return nil, status.Error(codes.Unavailable, "the node is stopping")
+	}
+	return &lianav1.GetClusterResponse{Nodes: []*lianav1.ClusterNode{{Id: "aaaa-1", State: "draining"}}}, nil
+}
+
+func (n *exitingNode) RemoveNode(context.Context, *lianav1.RemoveNodeRequest) (*lianav1.RemoveNodeResponse, error) {
+	n.removed.Store(true)
+	return &lianav1.RemoveNodeResponse{}, nil
+}
+
+func TestRemoveNodeThroughThatNode(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	healthpb.RegisterHealthServer(server, health.NewServer())
+	lianav1.RegisterClusterServer(server, &exitingNode{})
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) })
+	defer serving.Wait()
+	defer server.Stop()
+	resp := runJSON(t, new(lianav1.GetClusterResponse), "cluster", "remove-node", "aaaa", "--addr", listener.Addr().String())
+	if state := resp.GetNodes()[0].GetState(); state != "removed" {
+		t.Errorf("the node is %s, want removed", state)
 	}
 }
 
