@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Node {{ $labels.instance }} is down.'
-          description: 'Restart the node. If it stays down longer than cluster.dead_after, its replicas are rebuilt on other nodes.'
+          description: 'Restart the node. If it stays down longer than cluster.dead_after, its replicas are rebuilt on spare nodes, if there are any.'
       - alert: LianaNoQuorum
         expr: 'max by (job) (liana_health_problems{condition="no_quorum"}) > 0'
         for: 1m
@@ -178,6 +178,20 @@ groups:
         annotations:
           summary: 'The cluster has no successful backup from the last 25 hours.'
           description: 'Check the job that runs liana backup create. This alert also fires if the cluster has never been backed up.'
+      - alert: LianaCertificateExpiring
+        expr: '0 < liana_certificate_expiry_timestamp_seconds - time() < 14 * 86400'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A certificate from {{ $labels.file }} on {{ $labels.instance }} expires within 14 days.'
+          description: 'Renew it as security.md describes. If you already have, the log says why the node kept the old one.'
+      - alert: LianaCertificateExpired
+        expr: 'liana_certificate_expiry_timestamp_seconds <= time()'
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A certificate from {{ $labels.file }} on {{ $labels.instance }} has expired.'
+          description: 'New connections that depend on it fail. Renew it as security.md describes.'
       - alert: LianaCacheMismatch
         expr: 'increase(liana_cache_audit_mismatches_total[10m]) > 0'
         for: 0m

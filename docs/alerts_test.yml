@@ -27,3 +27,33 @@ tests:
         values: '0x330'
     alert_rule_test:
       - {eval_time: 27h, alertname: LianaBackupTooOld, exp_alerts: *tooOld}
+  - name: a certificate causes a warning 14 days before it expires, until it is renewed
+    interval: 5m
+    input_series:
+      - series: 'liana_certificate_expiry_timestamp_seconds{job="liana",instance="a",file="node.pem"}'
+        values: '1213200x35 9000000x12' # expires after 14 days and 1 h, and is renewed at 3 h
+    alert_rule_test:
+      - {eval_time: 55m, alertname: LianaCertificateExpiring, exp_alerts: []}
+      - eval_time: 2h
+        alertname: LianaCertificateExpiring
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, file: node.pem, severity: warning}
+            exp_annotations:
+              summary: 'A certificate from node.pem on a expires within 14 days.'
+              description: 'Renew it as security.md describes. If you already have, the log says why the node kept the old one.'
+      - {eval_time: 3h10m, alertname: LianaCertificateExpiring, exp_alerts: []}
+  - name: a critical alert replaces the warning when the certificate expires
+    interval: 5m
+    input_series:
+      - series: 'liana_certificate_expiry_timestamp_seconds{job="liana",instance="a",file="node.pem"}'
+        values: '3600x24'
+    alert_rule_test:
+      - {eval_time: 55m, alertname: LianaCertificateExpired, exp_alerts: []}
+      - {eval_time: 1h5m, alertname: LianaCertificateExpiring, exp_alerts: []}
+      - eval_time: 1h5m
+        alertname: LianaCertificateExpired
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, file: node.pem, severity: critical}
+            exp_annotations:
+              summary: 'A certificate from node.pem on a has expired.'
+              description: 'New connections that depend on it fail. Renew it as security.md describes.'

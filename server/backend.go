@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -70,6 +71,8 @@ type Attachment struct {
 	ActivityPeers func() map[string]pb.ActivityClient
 	// BrokenLinks, if non-nil, returns the nodes that this node reaches only indirectly.
 	BrokenLinks func() []health.BrokenLink
+	// Certificates, if non-nil, returns when the certificates expire that the server has not loaded itself.
+	Certificates func() []auth.Expiry
 	// Admission decides which writes Backend accepts under overload. It may be nil.
 	Admission Admission
 	// Metrics are additional collectors for /metrics.

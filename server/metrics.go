@@ -142,6 +142,11 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 	emit.gauge("liana_build_info", "Always 1. The label holds the version of the binary.", 1, "version", a.Node.Version)
+	expiries := s.certs.Expiries()
+	if a.Certificates != nil {
+		expiries = append(expiries, a.Certificates()...)
+	}
+	emit.certificates(expiries)
 	if a.Disk != nil {
 		free, level := a.Disk.State()
 		emit.gauge("liana_disk_free_bytes", "Free space on the file system of the data directory.", float64(free))

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"cmp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -9,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -123,4 +126,13 @@ func (e emitter) store(name string, s kv.Stats) {
 	gauge("open_iterators", "Open iterators.", float64(s.OpenIterators))
 	gauge("tombstones", "Tombstones in SSTables.", float64(s.TombstoneCount))
 	counter("background_errors_total", "Failed flushes and compactions.", float64(s.BackgroundErrors))
+}
+
+// certificates emits one sample per file, although several settings can name the same file.
+func (e emitter) certificates(expiries []auth.Expiry) {
+	slices.SortFunc(expiries, func(a, b auth.Expiry) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Time.Compare(b.Time)) })
+	for _, x := range slices.CompactFunc(expiries, func(a, b auth.Expiry) bool { return a.File == b.File }) {
+		e.gauge("liana_certificate_expiry_timestamp_seconds",
+			"Unix time at which the first of the certificates that were loaded from a file expires.", float64(x.Time.Unix()), "file", x.File)
+	}
 }

@@ -3,10 +3,12 @@ package auth
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"time"
 )
@@ -16,7 +18,8 @@ import (
 type TLSFiles struct{ Cert, Key, CA string }
 
 // Certificates provides TLS configurations from files. It reloads the files when they change, so
-// renewing a certificate needs no restart.
+// renewing a certificate needs no restart. Files that have expired or are not valid yet never
+// replace valid ones.
 type Certificates struct {
 	files TLSFiles
 	name  string
@@ -32,6 +35,28 @@ type Certificates struct {
 type certBundle struct {
 	cert tls.Certificate
 	ca   *x509.CertPool // nil if no CA file is configured
+	// chain and roots hold the certificates of the Cert and the CA file.
+	chain, roots []*x509.Certificate
+}
+
+// Expiry is the time at which the first of the certificates in a file expires.
+type Expiry struct {
+	File string
+	Time time.Time
+}
+
+func expiryOf(file string, certs []*x509.Certificate) Expiry {
+	first := slices.MinFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+	return Expiry{file, first.NotAfter}
+}
+
+// ReadExpiry reads the Expiry of a PEM file.
+func ReadExpiry(path string) (Expiry, error) {
+	certs, err := readCertificates(path)
+	if err != nil {
+		return Expiry{}, err
+	}
+	return expiryOf(path, certs), nil
 }
 
 // reloadInterval is the minimum time between checks for changed files.
@@ -46,38 +71,101 @@ func LoadCertificates(files TLSFiles, name string, log *slog.Logger) (*Certifica
 	if c.versions, err = c.fileVersions(); err != nil {
 		return nil, err
 	}
-	c.loaded, err = c.read()
-	return c, err
+	if c.loaded, err = c.read(); err != nil {
+		return nil, err
+	}
+	// This is not an error, because a storage node is still useful if only clients reject it.
+	if err := c.checkDates(c.loaded); err != nil {
+		log.Error("TLS connections will fail until the certificate is valid", "error", err)
+	}
+	return c, nil
 }
 
-func (c *Certificates) read() (certBundle, error) {
-	cert, err := tls.LoadX509KeyPair(c.files.Cert, c.files.Key)
-	if err != nil {
-		return certBundle{}, fmt.Errorf("load certificate %s with key %s: %w", c.files.Cert, c.files.Key, err)
+func (c *Certificates) read() (b certBundle, err error) {
+	if b.cert, err = tls.LoadX509KeyPair(c.files.Cert, c.files.Key); err != nil {
+		return b, fmt.Errorf("load certificate %s with key %s: %w", c.files.Cert, c.files.Key, err)
+	}
+	if b.chain, err = x509.ParseCertificates(slices.Concat(b.cert.Certificate...)); err != nil {
+		return b, fmt.Errorf("load certificate %s: %w", c.files.Cert, err)
 	}
 	if c.name != "" {
-		if err := cert.Leaf.VerifyHostname(c.name); err != nil {
-			return certBundle{}, fmt.Errorf("certificate %s would be rejected by peers: %w", c.files.Cert, err)
+		if err := b.cert.Leaf.VerifyHostname(c.name); err != nil {
+			return b, fmt.Errorf("certificate %s would be rejected by peers: %w", c.files.Cert, err)
 		}
 	}
-	if c.files.CA == "" {
-		return certBundle{cert: cert}, nil
+	if c.files.CA != "" {
+		b.roots, err = readCertificates(c.files.CA)
+		b.ca = newCertPool(b.roots)
 	}
-	ca, err := LoadCertPool(c.files.CA)
-	return certBundle{cert, ca}, err
+	return b, err
+}
+
+// checkDates returns an error unless the whole chain and at least one of the CAs are valid now. A
+// CA file may also hold a retired or a future CA.
+func (c *Certificates) checkDates(b certBundle) error {
+	now := time.Now()
+	isValid := func(cert *x509.Certificate) bool { return !now.Before(cert.NotBefore) && !now.After(cert.NotAfter) }
+	describe := func(file string, cert *x509.Certificate) error {
+		return fmt.Errorf("certificate %q in %s has expired or is not valid yet: it is valid from %s to %s",
+			cert.Subject, file, cert.NotBefore.Format(time.RFC3339), cert.NotAfter.Format(time.RFC3339))
+	}
+	for _, cert := range b.chain {
+		if !isValid(cert) {
+			return describe(c.files.Cert, cert)
+		}
+	}
+	if len(b.roots) > 0 && !slices.ContainsFunc(b.roots, isValid) {
+		return describe(c.files.CA, b.roots[0])
+	}
+	return nil
+}
+
+// Expiries returns when the certificates in use expire, by file. It returns nil if c is nil.
+func (c *Certificates) Expiries() []Expiry {
+	if c == nil {
+		return nil
+	}
+	b := c.current()
+	out := []Expiry{expiryOf(c.files.Cert, b.chain)}
+	if len(b.roots) > 0 {
+		out = append(out, expiryOf(c.files.CA, b.roots))
+	}
+	return out
 }
 
 // LoadCertPool reads CA certificates from a PEM file.
 func LoadCertPool(path string) (*x509.CertPool, error) {
-	pem, err := os.ReadFile(path)
+	certs, err := readCertificates(path)
 	if err != nil {
 		return nil, err
 	}
-	ca := x509.NewCertPool()
-	if !ca.AppendCertsFromPEM(pem) {
+	return newCertPool(certs), nil
+}
+
+func newCertPool(certs []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, cert := range certs {
+		pool.AddCert(cert)
+	}
+	return pool
+}
+
+// readCertificates returns at least one certificate from a PEM file. Like
+// x509.CertPool.AppendCertsFromPEM, it skips the blocks that it cannot parse.
+func readCertificates(path string) (certs []*x509.Certificate, err error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if cert, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
+			certs = append(certs, cert)
+		}
+	}
+	if len(certs) == 0 {
 		return nil, fmt.Errorf("%s contains no certificate", path)
 	}
-	return ca, nil
+	return certs, nil
 }
 
 func (c *Certificates) fileVersions() (versions [3]string, err error) {
@@ -95,7 +183,8 @@ func (c *Certificates) fileVersions() (versions [3]string, err error) {
 }
 
 // current returns the certificates, reloading them if the files have changed. If that fails, for
-// example halfway through a renewal, it returns the previous ones and retries later.
+// example halfway through a renewal or before the new certificate is valid, it returns the previous
+// ones and retries later.
 func (c *Certificates) current() certBundle {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,6 +199,9 @@ func (c *Certificates) current() certBundle {
 	next := c.loaded
 	if err == nil {
 		next, err = c.read()
+	}
+	if err == nil && c.checkDates(c.loaded) == nil {
+		err = c.checkDates(next)
 	}
 	if err != nil {
 		if c.lastErr != err.Error() {

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/reclaim"
@@ -42,7 +43,8 @@ type Node struct {
 
 	// Components, in the order in which they are opened.
 	server    *server.Server
-	peerPort  *peer.Server // nil if a standalone node could not bind the default port
+	peerPort  *peer.Server       // nil if a standalone node could not bind the default port
+	peerCerts *auth.Certificates // nil without cluster.tls
 	discovery *discovery
 	dir       *datadir.Dir
 	disk      *diskspace.Monitor // nil if the node has no data directory
@@ -88,7 +90,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		if closeErr := n.shutdown(time.Second); !errors.Is(closeErr, ErrRequestsAborted) {
 			err = errors.Join(err, closeErr)
 		}
-		return nil, err
+		return nil, storage.ExplainFullDisk(err, cfg.DataDir)
 	}
 	n.background.Go(n.monitor)
 	return n, nil

@@ -22,6 +22,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/reclaim"
@@ -75,6 +76,7 @@ func (n *Node) listenForPeers() error {
 	if err != nil {
 		return err
 	}
+	n.peerCerts = certs
 	self := catalog.RegisterNode{
 		GRPCAddr: n.server.GRPCAddr(), Zone: n.cfg.Cluster.Zone, Level: cmp.Or(n.cfg.Host.FeatureLevel, catalog.CurrentLevel),
 		Gateway: n.cfg.Cluster.HasRole(RoleGateway), Storage: n.cfg.Cluster.HasRole(RoleStorage),
@@ -254,6 +256,7 @@ func (n *Node) attachment() server.Attachment {
 		Dictionary:    n.router.Dictionary(),
 		Admission:     n.router,
 		BrokenLinks:   n.discovery.brokenLinks,
+		Certificates:  n.certificateExpiries(),
 	}
 	if n.cache != nil {
 		a.Cache = &n.cache.admin
@@ -266,6 +269,20 @@ func (n *Node) attachment() server.Attachment {
 		a.Sink = n.sink
 	}
 	return a
+}
+
+// certificateExpiries returns a function that lists when the certificates for peers, Redis and Kafka
+// expire. Only those for peers are reloaded.
+func (n *Node) certificateExpiries() func() []auth.Expiry {
+	var fixed []auth.Expiry
+	for _, c := range []ClientTLSConfig{n.cfg.Redis.TLS, n.cfg.Sink.Redis.TLS, n.cfg.Sink.Kafka.TLS} {
+		for _, path := range []string{c.Cert, c.CA} {
+			if x, err := auth.ReadExpiry(path); err == nil { // A file that is in use has already been validated.
+				fixed = append(fixed, x)
+			}
+		}
+	}
+	return func() []auth.Expiry { return append(n.peerCerts.Expiries(), fixed...) }
 }
 
 // servePeers starts the background work of the cluster member and accepts requests from other nodes.

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -18,7 +19,12 @@ import (
 // dashboard and alerts use no others. The test also renders each console page.
 func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 	redis := startRedis(t)
-	conf := testenv.WriteFile(t, "sink.yaml", "sink: {redis: {addrs: '"+redis.addr+"'}}\n")
+	ca := newTestCA(t)
+	peerTLS, err := os.ReadFile(ca.nodeConfig("node"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf := testenv.WriteFile(t, "sink.yaml", string(peerTLS)+"sink: {redis: {addrs: '"+redis.addr+"'}}\n")
 	d := startDaemon(t, t.TempDir(), "--redis", redis.addr, "--config", conf)
 	d.addLike(1, 7)
 	waitFor(t, "the change log and sink metrics appear", func() bool {
@@ -26,6 +32,9 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 		return strings.Contains(text, "liana_change_log_oldest") && strings.Contains(text, "liana_sink_lag")
 	})
 	text := d.get("/metrics")
+	if want := fmt.Sprintf("liana_certificate_expiry_timestamp_seconds{file=%q} %g\n", ca.file("ca.pem"), float64(ca.cert.NotAfter.Unix())); !strings.Contains(text, want) {
+		t.Errorf("the metrics lack %s", want)
+	}
 	exported := map[string]string{} // metric type by name
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(text, -1) {
 		exported[m[1]] = m[2]
