@@ -104,6 +104,9 @@ func (f *dataFile) columnDoubts() []string {
 	if i := slices.IndexFunc(ignored, f.holdsDates); i >= 0 && !c.hasTime() && slices.Contains(c.roles, "src") {
 		doubt = fmt.Sprintf("the import would ignore %s and give every edge the current time; to keep the times, use --columns %s,time=%s",
 			quoteAll(ignored), spec, cli.Escape(ignored[i]))
+		if len(ignored) > 1 {
+			doubt += ", and add --where COLUMN=VALUE if another column decides which rows count"
+		}
 	}
 	return []string{doubt}
 }

@@ -183,7 +183,9 @@ func (f *dataFile) scan(ctx context.Context, rows rowReader, newest bool, visit 
 	case result.excluded > 0:
 		f.logf("skipping %s that --where excludes", cli.Plural(result.excluded, "row"))
 	}
-	if f.choice.count > 0 {
+	if len(f.choice.sums) > 0 {
+		f.logf("adding %s to earlier rows of the same counters", cli.Plural(f.choice.count, "row"))
+	} else if f.choice.count > 0 {
 		f.logf("skipping %s that other rows supersede", cli.Plural(f.choice.count, "row"))
 	}
 	return nil, nil
