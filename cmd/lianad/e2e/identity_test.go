@@ -40,7 +40,7 @@ func (tc *testCluster) startAll(args func(i int) []string) {
 	for i, p := range tc.nodes {
 		p.mu.Lock()
 		p.d, p.up = started[i].daemon(), true
-		p.peer = p.d.info["peer"]
+		p.peer, p.d.clustered = p.d.info["peer"], true
 		tc.proxy.register(p.name, p.peer)
 		p.mu.Unlock()
 	}
