@@ -47,6 +47,10 @@ type Change struct {
 	// or had expired. The subtraction wraps around on overflow.
 	Delta   int64
 	Deleted bool // the counter was removed
+	// Repair marks an EdgeUpdated or EdgeDeleted change that only restates the current state of a
+	// forward edge, because a check found that its two copies differed. The edge's previous state is
+	// unknown, so OldTime and OldProps repeat the current values.
+	Repair bool
 	// ExpireAt is the counter's expiration time in Unix microseconds, or 0 for none. The expiration
 	// itself is not logged.
 	ExpireAt int64

@@ -90,6 +90,10 @@ func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 		Number: c.Position, Slot: graph.SlotOf(c.List.Vertex), List: c.List,
 		Edge: cache.Edge{Time: c.Edge.Time, Peer: c.Edge.Peer}, HasProps: len(c.Edge.Props) > 0,
 	}
+	if c.Repair { // The cached list may or may not have the edge.
+		out.Kind = cache.SlotInvalidated
+		return out, true
+	}
 	switch c.Kind {
 	case graph.EdgeAdded:
 		out.Kind = cache.EdgeAdded

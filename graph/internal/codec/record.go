@@ -58,7 +58,9 @@ const (
 	// RecSplit records a shard split. Its Value is (new shard's ID << 16) | new shard's first slot.
 	RecSplit
 
-	RecSync     // in an outbox, overwrites the inverse edge with the state of the forward edge
+	// RecSync holds the state of a forward edge. In an outbox, it overwrites the inverse edge. In a
+	// change log, it corrects the copies that readers of the log have built.
+	RecSync
 	RecRepaired // in a change log, records that an inverse list was corrected
 )
 
@@ -335,6 +337,11 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Kind = [...]graph.ChangeKind{RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated}[r.Kind]
 		c.Edge, c.OldTime = edgelist.Edge{Peer: r.Peer, Time: r.Time, Props: r.Props}, r.OldTime
 		c.OldProps = r.OldProps
+	case RecSync:
+		c.Kind, c.Repair, c.Edge = graph.EdgeDeleted, true, edgelist.Edge{Peer: r.Peer, Time: r.Time}
+		if r.Bits == SyncVisible {
+			c.Kind, c.Edge.Props, c.OldTime, c.OldProps = graph.EdgeUpdated, r.Props, r.Time, r.Props
+		}
 	case RecRepaired:
 		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Peer: r.Peer, Time: r.Time}
 	case RecCounter:

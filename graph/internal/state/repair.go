@@ -85,7 +85,8 @@ func (ew *edgeWriter) applyRepairInverse(body []byte) error {
 }
 
 // sendSync sends an edge's current state (visible, hidden or absent) to the destination vertex's
-// shard, so that the copy stored there can be repaired.
+// shard, so that the copy stored there can be repaired. It also logs that state. If the forward edge
+// is the copy that was damaged, then caches, watchers and sinks disagree with it too.
 func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	_, e, found, err := ew.lists.get(f.list(), f.dst)
 	rec := codec.Record{Kind: codec.RecSync, Bits: codec.SyncVisible, Props: bytes.Clone(e.Props)}
@@ -98,7 +99,8 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	if err != nil {
 		return err
 	}
-	rec.Pos, rec.Time = ew.log.reserve(), e.Time
+	rec.List, rec.Peer, rec.Time = f.list(), f.dst, e.Time
+	rec.Pos = ew.log.append(graph.SlotOf(rec.List.Vertex), rec)
 	return ew.sendInverse(f, rec)
 }
 
