@@ -96,7 +96,7 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 }
 
 func (c *cacheStack) newClient(opts redis.UniversalOptions) redis.UniversalClient {
-	client := redis.NewUniversalClient(&opts)
+	client := newRedisClient(opts)
 	c.clients = append(c.clients, client)
 	return client
 }

@@ -68,7 +68,22 @@ func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOption
 		Username: c.Username, Password: password, SentinelUsername: c.SentinelUsername, SentinelPassword: sentinelPassword,
 		ClientName: "liana", TLSConfig: tlsConfig, Dialer: redislimit.Dialer(dial, maxRedisReplyBytes),
 		DialTimeout: time.Second, ReadTimeout: time.Second, WriteTimeout: time.Second,
+		DialerRetries: 1, // Callers retry, and can then pick the successor of a failed server.
 	}, nil
+}
+
+// redisTopologyMaxAge is how long a Redis Cluster client uses its slot table before it loads it again.
+// A failed master sends no redirects, so this is the only way that a client finds its successor.
+const redisTopologyMaxAge = time.Second
+
+// newRedisClient is like redis.NewUniversalClient, whose options lack the age limit of the slot table.
+func newRedisClient(opts redis.UniversalOptions) redis.UniversalClient {
+	if opts.MasterName != "" || len(opts.Addrs) == 1 && !opts.IsClusterMode {
+		return redis.NewUniversalClient(&opts)
+	}
+	cluster := opts.Cluster()
+	cluster.ClusterStateReloadInterval = redisTopologyMaxAge
+	return redis.NewClusterClient(cluster)
 }
 
 // readPassword returns the first line of a file, or the environment variable env if path is empty.

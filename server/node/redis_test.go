@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/lianadb/liana/cache/redislimit"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -63,7 +61,7 @@ func TestRedisClientsRejectHugeReplies(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client := redis.NewUniversalClient(&opts)
+		client := newRedisClient(opts)
 		if err := client.Get(t.Context(), "k").Err(); !errors.Is(err, redislimit.ErrBadReply) {
 			t.Errorf("%+v: got error %v, want ErrBadReply", cfg, err)
 		}

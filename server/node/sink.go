@@ -141,7 +141,7 @@ func (n *Node) openSink() (err error) {
 		if err != nil {
 			return err
 		}
-		s.redis = redis.NewUniversalClient(&opts)
+		s.redis = newRedisClient(opts)
 		destination = redissink.Destination{Client: s.redis, Prefix: cfg.Stream, MaxLen: cfg.MaxLen}
 	}
 	s.Sink = sink.New(sink.Config{
