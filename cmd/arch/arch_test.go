@@ -139,7 +139,7 @@ var layers = []layer{
 	{"server/internal/resp", []string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"}},
 	{"server/sink", []string{"edgelist", "graph", "graph/snapshot", "graph/watch", "server/health"}},
 	{"server/sink/kafkasink", []string{"server/sink"}},
-	{"server/sink/redissink", []string{"server/sink"}},
+	{"server/sink/redissink", []string{"graph", "server/sink"}},
 	{"server/sink/sinktest", nil},
 	{"server/internal/backend", []string{
 		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
@@ -206,7 +206,7 @@ var owners = []owner{
 	{"github.com/hashicorp/go-metrics", []string{"kv/shard/..."}, nil},
 	{"go.etcd.io/bbolt", []string{"kv/shard/..."}, nil},
 	{"github.com/klauspost/compress", []string{"kv/backup", "cmd/liana/internal/datafile"}, nil},
-	{"github.com/redis/go-redis/v9", []string{"server/node/...", "cache/rediscache", "server/sink/redissink", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, []string{"server/sink"}},
+	{"github.com/redis/go-redis/v9", []string{"server/node/...", "cache/rediscache", "server/sink/redissink", "server/sink/sinktest", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, []string{"server/sink"}},
 	{"github.com/twmb/franz-go", []string{"server/sink/kafkasink", "server/sink/sinktest", "cmd/lianabench/..."}, []string{"server/sink", "cmd/..."}},
 	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest", "cmd/lianabench/..."}, []string{"server/sink", "cmd/..."}},
 	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},

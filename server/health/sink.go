@@ -12,6 +12,7 @@ type SinkState string
 const (
 	SinkStarting   SinkState = "starting"
 	SinkPublishing SinkState = "publishing"
+	SinkPartial    SinkState = "partial"
 	SinkSnapshot   SinkState = "snapshot"
 	SinkWaiting    SinkState = "waiting"
 	SinkRetrying   SinkState = "retrying"
@@ -32,7 +33,7 @@ type Sink struct {
 	Stalled time.Duration
 	// Lag is the time since the destination was last known to be up to date.
 	Lag time.Duration
-	// Err explains why the sink is not publishing, if that is known.
+	// Err explains the state SinkPartial, or why the sink is not publishing if that is known.
 	Err error
 }
 

@@ -22,6 +22,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -126,7 +127,7 @@ func TestStringIDsInRedisCacheAndSink(t *testing.T) {
 	n.add(t, userOf("did:a"), "like", noteOf("at://b"))
 	var entries []redis.XMessage
 	var hot []*pb.HotKey
-	for ; len(entries) == 0 || len(hot) == 0; time.Sleep(time.Millisecond) {
+	for ; len(entries) < 2 || len(hot) == 0; time.Sleep(time.Millisecond) {
 		for id, want := range map[string]uint64{"at://b": 1, "at://c": 0} {
 			req := &pb.CountEdgesRequest{Vertex: noteOf(id), Type: "like", Direction: pb.Direction_IN}
 			if got := checked(n.CountEdges(ctx, req))(t).GetCount(); got != want {
@@ -134,9 +135,9 @@ func TestStringIDsInRedisCacheAndSink(t *testing.T) {
 			}
 		}
 		hot = checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t).GetKeys()
-		entries = rdb.XRange(ctx, stream, "1", "+").Val() // Skip the RESET at position 0.
+		entries = rdb.XRange(ctx, stream, "-", "+").Val() // The first entry is a RESET.
 	}
-	if e := entries[0].Values; e["src"] != "user:did:a" || e["dst"] != "note:at://b" {
+	if e := entries[1].Values; e["src"] != "user:did:a" || e["dst"] != "note:at://b" {
 		t.Errorf("got stream entry %v, want the string IDs", e)
 	}
 	for _, key := range hot {
@@ -390,10 +391,13 @@ func TestDropWithRedisCacheAndSink(t *testing.T) {
 	put("[note, comment]", "[comment, note]")
 	n.add(t, userOf("b"), "like", noteOf("old"))
 	wantLikes("0")
-	for checked(rdb.XLen(ctx, stream).Result())(t) < 4 { // The first entry is a RESET.
-		time.Sleep(time.Millisecond)
-	}
-	if e := rdb.XRange(ctx, stream, "-", "+").Val()[3].Values; e["src"] != "user:b" || e["dst"] != "note:old" {
-		t.Errorf("got stream entry %v, want the like of the new note", e)
-	}
+	consumer := sinktest.NewStreamConsumer(rdb, strings.TrimSuffix(stream, ":0"))
+	consumer.PollUntil(t, consumer.Poll, func(c *sinktest.Copy) error {
+		_, kept := c.Edges[sinktest.EdgeKey{Src: "user:a", Type: "like", Dst: "comment:0"}]
+		_, added := c.Edges[sinktest.EdgeKey{Src: "user:b", Type: "like", Dst: "note:old"}]
+		if !kept || !added || len(c.Edges) != 2 {
+			return fmt.Errorf("got edges %v, want the likes of the comment and of the new note", c.Edges)
+		}
+		return nil
+	})
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -14,7 +16,7 @@ import (
 const (
 	// maxBatch limits the events per call to Publish, and therefore the memory that a Writer needs.
 	maxBatch = 1000
-	// changeWait is the time between checks of the destination while a shard is idle.
+	// changeWait is the time between checks of the destination.
 	changeWait = time.Second
 	// batchInterval is the minimum time between batches of a shard that has caught up. Without it,
 	// every Raft log entry would cost a round trip to the destination.
@@ -29,8 +31,10 @@ type attempt struct {
 
 	writer Writer
 	at     Checkpoint
+	origin *graph.SplitOrigin // nil unless a split created the shard
 	sequencer
 	snapshotBatches uint64
+	checkedAt       time.Time // when check last read the destination
 }
 
 // run always returns an error.
@@ -43,14 +47,19 @@ func (a *attempt) run(ctx context.Context) (err error) {
 		return err
 	}
 	if a.at.Pending {
-		err = a.startGeneration(ctx)
+		err = a.startGeneration(ctx, a.at.Start)
 	} else {
 		// A new shard must store the checkpoint that it inherited before it publishes anything.
 		a.generation = a.at.Generation
 		err = a.publish(ctx, nil, a.at)
 	}
 	for err == nil {
-		err = a.publishChanges(ctx)
+		var start Start
+		if start, err = a.check(ctx); start != "" {
+			err = a.startGeneration(ctx, start)
+		} else if err == nil {
+			err = a.publishChanges(ctx, math.MaxUint64)
+		}
 	}
 	return err
 }
@@ -79,14 +88,14 @@ func (a *attempt) loadCheckpoint(ctx context.Context) error {
 	}
 }
 
-// planFromHead sets a.timeline from the change log, and a.at to the result of plan.
+// planFromHead sets a.timeline and a.origin from the change log, and a.at to the result of plan.
 func (a *attempt) planFromHead(ctx context.Context) error {
 	head, err := a.head(ctx)
 	if err != nil {
 		return err
 	}
-	a.timeline = head.Timeline
-	a.at, err = plan(ctx, a.writer, a.shard, &head, a.cfg.Start)
+	a.timeline, a.origin = head.Timeline, head.Origin
+	a.at, err = plan(ctx, a.writer, a.shard, &head, a.cfg.Start, a.seen)
 	if a.at.Timeline != head.Timeline || a.at.Position <= head.Through {
 		return err
 	}
@@ -98,54 +107,19 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 	return checkContinues(a.at, &head)
 }
 
-// startGeneration performs the steps that the package comment describes.
-func (a *attempt) startGeneration(ctx context.Context) error {
-	a.generation = max(a.at.Generation+1, uint64(time.Now().UnixMicro()))
-	pending := Checkpoint{Timeline: a.timeline, Generation: a.generation, Start: a.at.Start, Pending: true}
-	if err := a.publish(ctx, nil, pending); err != nil {
-		return err
+// schema returns the node's schema. It fails if that is older than the generation, because events
+// must not go back to names that were replaced before the generation started.
+func (a *attempt) schema() (*graph.Schema, error) {
+	s := a.cfg.Source.Schema()
+	if s == nil || !a.at.Pending && s.Revision() < a.at.Schema {
+		return nil, fmt.Errorf("this node has not received the current schema yet: %w", graph.ErrNotFresh)
 	}
-	head, err := a.head(ctx)
-	if err != nil {
-		return err
-	}
-	if head.Timeline != a.timeline {
-		return errRestored
-	}
-	if pending.Start == StartSnapshot {
-		a.progress.setState(health.SinkSnapshot, nil)
-	} else {
-		a.progress.setState(health.SinkStarting, nil)
-	}
-	a.request.reply(true, nil)
-	slots := graph.Owners(head.Owners).OfShard(a.shard)
-	switch {
-	case slots == nil:
-		return fmt.Errorf("the shard owns no slots yet: %w", graph.ErrNotFresh)
-	case pending.Start == StartNow:
-		return a.finishStart(ctx, a.control(Gap, head.Through, slots), head.Through)
-	case pending.Start == StartOldest && hasWholeHistory(a.shard, &head):
-		return a.finishStart(ctx, a.control(Reset, 0, slots), 0)
-	case pending.Start == StartOldest: // The shard was split or trimmed in the meantime.
-		a.at.Start = a.cfg.Start
-		return a.startGeneration(ctx)
-	}
-	return a.publishSnapshot(ctx)
+	return s, nil
 }
 
-// finishStart publishes the last events that start a generation at the given position.
-func (a *attempt) finishStart(ctx context.Context, events []Event, position uint64) error {
-	next := a.at
-	next.Pending, next.Since, next.Position = false, position, position
-	if err := a.publish(ctx, events, next); err != nil {
-		return err
-	}
-	a.progress.started(position)
-	return nil
-}
-
-// publishChanges waits for the next part of the change log and publishes it.
-func (a *attempt) publishChanges(ctx context.Context) error {
+// publishChanges waits for the next part of the change log and publishes it, but not beyond the
+// position last.
+func (a *attempt) publishChanges(ctx context.Context, last uint64) error {
 	readAt := time.Now()
 	rows, err := a.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: a.shard, After: a.at.Position, Wait: changeWait})
 	switch {
@@ -158,11 +132,15 @@ func (a *attempt) publishChanges(ctx context.Context) error {
 	case rows.Through == a.at.Position:
 		readAt = time.Now()
 	}
-	schema := a.cfg.Source.Schema()
+	schema, err := a.schema()
+	if err != nil {
+		return err
+	}
 	changes, err := watch.ForwardChanges(&rows, schema, a.at.Position)
 	if err != nil {
 		return err
 	}
+	changes = slices.DeleteFunc(changes, func(c graph.Change) bool { return c.Position > last })
 	for more := true; more; more = len(changes) > 0 {
 		// A checkpoint cannot point between two changes with the same position.
 		n := min(len(changes), maxBatch)
@@ -170,7 +148,7 @@ func (a *attempt) publishChanges(ctx context.Context) error {
 			n++
 		}
 		next := a.at
-		if next.Position = rows.Through; n < len(changes) {
+		if next.Position = min(rows.Through, last); n < len(changes) {
 			next.Position = changes[n-1].Position
 		}
 		events, err := a.events(ctx, schema, changes[:n])
@@ -182,7 +160,7 @@ func (a *attempt) publishChanges(ctx context.Context) error {
 		}
 		changes = changes[n:]
 	}
-	if rows.More() {
+	if rows.More() || rows.Through > last {
 		a.progress.published(a.at.Position, time.Time{})
 	} else {
 		a.progress.published(a.at.Position, readAt)
@@ -216,7 +194,7 @@ func (a *attempt) publish(ctx context.Context, events []Event, next Checkpoint) 
 	if err := a.writer.Publish(ctx, events, next); err != nil {
 		return err
 	}
-	a.at = next
+	a.at, a.seen = next, next.Generation
 	a.written.Add(float64(len(events)))
 	return nil
 }

@@ -21,6 +21,12 @@ type Writer interface {
 	// Checkpoint returns the stored checkpoint of any shard, or nil if there is none. The caller
 	// must read the Writer's own checkpoint before it calls Publish.
 	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
+	// LastGeneration returns the highest generation number of any shard, including the shards of
+	// earlier clusters, or 0 if there is none.
+	LastGeneration(ctx context.Context) (uint64, error)
+	// Trimmed reports whether events of the given generation have been removed, for example by a
+	// retention limit. It must be the generation of the last call to Publish.
+	Trimmed(ctx context.Context, generation uint64) (bool, error)
 	// Publish stores the events in order, and then the checkpoint. It may postpone storing a
 	// checkpoint in which only Position has changed. Even without events, it eventually detects that
 	// the destination has lost data or that another Writer has taken over, and returns ErrConflict.
@@ -54,6 +60,11 @@ type Checkpoint struct {
 	Since uint64 `json:"since"`
 	// Position is the change sequence number up to which all events have been published.
 	Position uint64 `json:"position"`
+	// Schema is the graph.Schema.Revision at the start of the generation.
+	Schema uint64 `json:"schema"`
+	// Deleted is true if the shard has been published, but its events were deleted together with
+	// their container. All other fields are then zero.
+	Deleted bool `json:"-"`
 }
 
 // After reports whether c records more progress than other.
@@ -67,7 +78,7 @@ func (c Checkpoint) After(other Checkpoint) bool {
 	return c.Position > other.Position
 }
 
-const checkpointVersion = 1
+const checkpointVersion = 2
 
 type storedCheckpoint struct {
 	Version int `json:"version"`
@@ -87,7 +98,8 @@ func DecodeCheckpoint(text []byte) (Checkpoint, error) {
 		return Checkpoint{}, fmt.Errorf("invalid checkpoint: %w", err)
 	}
 	if stored.Version != checkpointVersion {
-		return Checkpoint{}, fmt.Errorf("the checkpoint has version %d, but this build supports only version %d", stored.Version, checkpointVersion)
+		return Checkpoint{}, fmt.Errorf("the checkpoint has version %d, but this build supports only version %d; "+
+			"use a new topic or stream prefix", stored.Version, checkpointVersion)
 	}
 	return stored.Checkpoint, nil
 }

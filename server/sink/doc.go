@@ -12,21 +12,34 @@
 // rest of a snapshot that a deposed leader is still sending. A worker starts a generation in these
 // steps:
 //
-//  1. It stores a pending checkpoint with a higher generation number.
-//  2. It confirms that it still leads the shard. Every later leader will therefore read that
-//     checkpoint, and cannot continue an older generation whose events consumers would drop.
-//  3. It publishes the first events, and then stores a checkpoint that is not pending.
+//  1. It chooses the position at which the generation starts, and pins a snapshot if it needs one.
+//  2. If the previous generation can continue, it publishes that one up to the same position. The
+//     snapshot then hides no change from consumers that react to individual events.
+//  3. It stores a pending checkpoint with a higher generation number.
+//  4. It confirms that it still leads the shard, and that the shard has not been split. Every later
+//     publisher of these slots will therefore read that checkpoint, and cannot use an older
+//     generation whose events consumers would drop.
+//  5. It publishes the first events, and then stores a checkpoint that is not pending.
 //
 // A worker that finds a pending checkpoint starts another generation, because the pinned snapshot
 // of the previous attempt is no longer available.
 //
-// Generation numbers are based on the wall clock, so they also increase if a backup is restored
-// into a new cluster with different shards. Within one cluster, they increase even if clocks are
-// wrong.
+// A generation number exceeds those of all checkpoints in the destination, so it also increases if a
+// backup is restored into a cluster with different shards. It is at least the wall clock time in
+// microseconds, so it also increases if the destination has lost its checkpoints.
+//
+// # Exact copies
+//
+// Replaying a generation must rebuild the shard's data. A worker starts a new generation when that
+// no longer holds: the destination has lost the generation, or the schema has renamed or dropped a
+// name that its events may use. If the change log cannot continue a generation, the worker stops
+// until an operator resumes it. If a generation starts with a GAP or its oldest events were removed,
+// the worker continues but reports that the destination is partial.
 //
 // # Splits
 //
 // A new shard waits until its parent's checkpoint has passed the split, and then continues the
 // parent's generation. If that generation started after the split, it does not cover the moved
-// slots, so the new shard starts its own in the same way as the parent did.
+// slots, so the new shard starts its own in the same way as the parent did. It also starts its own
+// once the parent replaces the shared generation with a snapshot.
 package sink

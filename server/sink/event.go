@@ -41,13 +41,10 @@ type Event struct {
 	// CommitTime is the time of the snapshot if Snapshot is true.
 	CommitTime int64 `json:"commit_time,omitempty"`
 	Snapshot   bool  `json:"snapshot,omitempty"`
+	Repair     bool  `json:"repair,omitempty"` // see graph.Change.Repair
 
 	*Edge
 	*Counter
-
-	// Position is the change sequence number, and Index numbers the events that share it.
-	Position uint64 `json:"-"`
-	Index    uint64 `json:"-"`
 }
 
 // Edge holds the fields of an edge event. Vertices have the form "user:42".
@@ -101,7 +98,7 @@ func (s *sequencer) next(kind Kind, position uint64, slot graph.Slot) Event {
 	return Event{
 		// The slot makes the ID unique, because all shards use the same positions.
 		ID:   fmt.Sprintf("%016x-%016x-%010x-%03x", s.generation, position, s.index, uint16(slot)),
-		Kind: kind, Timeline: strconv.FormatUint(s.timeline, 16), Slot: slot, Position: position, Index: s.index,
+		Kind: kind, Timeline: strconv.FormatUint(s.timeline, 16), Slot: slot,
 	}
 }
 
@@ -131,7 +128,7 @@ func (e *Event) describe(s *graph.Schema, c *graph.Change) (err error) {
 	if err := s.Covers(c); err != nil {
 		return err
 	}
-	e.CommitTime = c.CommitTime
+	e.CommitTime, e.Repair = c.CommitTime, c.Repair
 	switch c.Kind {
 	case graph.SlotsMoved:
 		e.Shard = new(c.Child)

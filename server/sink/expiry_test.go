@@ -42,7 +42,8 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 		}
 		// Block the sink at the RESET event that starts its snapshot. At that point, the sink has
 		// opened the snapshot but has not read any counters from it.
-		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Kind == sink.Reset && e.Position > 0 })
+		var resets atomic.Int32
+		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Kind == sink.Reset && resets.Add(1) > 1 })
 		s, _ := run(t, m.Store, sink.Config{Destination: d})
 
 		for _, key := range []string{"untouched", "expires again", "becomes permanent"} {

@@ -26,6 +26,7 @@ func TestFormats(t *testing.T) {
 		{Kind: graph.CounterChanged, Counter: graph.CounterRef{Vertex: graph.Vertex{Type: like.To, ID: 7}, Metric: views.ID}, Value: 3, Delta: 1},
 		{Kind: graph.CounterChanged, Counter: graph.CounterRef{Key: "visits"}, Delta: -2, Deleted: true},
 		{Kind: graph.CounterChanged, Counter: graph.CounterRef{Key: "\xff"}, Value: 1, Delta: 1, ExpireAt: 1_800_000_000_000_000},
+		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Peer: 8}, Repair: true},
 	}
 	s := sequencer{timeline: 0xabc, generation: 0x123}
 	events := s.control(Reset, 0, &graph.ShardDescriptor{Last: 2047})

@@ -2,7 +2,6 @@ package sink_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand"
@@ -10,8 +9,6 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-	"time"
-	"unicode/utf8"
 
 	"github.com/redis/go-redis/v9"
 	"go.uber.org/goleak"
@@ -95,59 +92,24 @@ type backend struct {
 	sink.Destination
 	// replay applies the destination's events to a new copy until check returns nil.
 	replay func(t testing.TB, check func(*sinktest.Copy) error) *sinktest.Copy
+	// trim removes all events, as retention limits or consumers eventually do.
+	trim func(t testing.TB)
 }
 
 func kafkaBackend(b *sinktest.Broker) backend {
-	return backend{&kafkasink.Destination{Brokers: b.Addrs, Topic: b.Topic}, b.Replay}
+	return backend{&kafkasink.Destination{Brokers: b.Addrs, Topic: b.Topic}, b.Replay, b.Trim}
 }
 
 func redisBackend(c *redis.Client) backend {
-	return backend{streams(c), func(t testing.TB, check func(*sinktest.Copy) error) (replica *sinktest.Copy) {
+	return backend{streams(c), func(t testing.TB, check func(*sinktest.Copy) error) *sinktest.Copy {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			replica = sinktest.NewCopy()
-			// A shard that a split created has a higher ID than its parent. Read the streams in
-			// descending order, so that each parent's entries include all that precede its child's.
-			// Apply them in ascending order.
-			var entries []redis.XMessage
-			for shard := 4; shard >= 0; shard-- {
-				entries = append(c.XRange(t.Context(), fmt.Sprint("s:", shard), "-", "+").Val(), entries...)
-			}
-			for _, e := range entries {
-				if err := replica.Apply(0, entryJSON(e)); err != nil {
-					t.Fatal(err)
-				}
-			}
-			err := check(replica)
-			if err == nil {
-				return replica
-			}
-			if time.Now().After(end) {
-				t.Fatalf("after replaying %v: %v", replica.Kinds, err)
-			}
+		consumer := sinktest.NewStreamConsumer(c, "s")
+		return consumer.PollUntil(t, consumer.Poll, check)
+	}, func(t testing.TB) {
+		for _, key := range c.Keys(t.Context(), "s:[0-9]*").Val() {
+			c.XTrimMaxLen(t.Context(), key, 0)
 		}
 	}}
-}
-
-// entryJSON converts a stream entry to the JSON form of its event.
-func entryJSON(e redis.XMessage) []byte {
-	fields := map[string]any{}
-	for name, value := range e.Values {
-		text := value.(string)
-		switch name {
-		case "slot", "last_slot", "commit_time", "time", "old_time", "value", "delta", "expire_at", "properties", "old_properties":
-			fields[name] = json.RawMessage(text)
-		case "deleted", "snapshot":
-			fields[name] = text == "1"
-		default:
-			if fields[name] = text; !utf8.ValidString(text) {
-				delete(fields, name)
-				fields["binary_"+name] = []byte(text)
-			}
-		}
-	}
-	text, _ := json.Marshal(fields)
-	return text
 }
 
 // forEachBackend runs a parallel subtest for each kind of destination.

@@ -18,32 +18,41 @@ type checkpointReader interface {
 }
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
-// a new generation. If the error is errTrimmed, errRestored or errWaiting, the checkpoint still holds
-// the generation number that a new generation must exceed.
-func plan(ctx context.Context, r checkpointReader, shard uint32, head *graph.ChangeRows, start Start) (Checkpoint, error) {
+// a new generation. seen is the last generation that the worker has published, or 0.
+func plan(ctx context.Context, r checkpointReader, shard uint32, head *graph.ChangeRows, start Start, seen uint64) (Checkpoint, error) {
 	own, err := r.Checkpoint(ctx, shard)
 	switch {
 	case err != nil:
 		return Checkpoint{}, err
+	case isLost(own, head.Timeline, seen):
 	case own != nil && own.Timeline == head.Timeline:
 		return *own, checkContinues(*own, head)
 	case head.Origin != nil:
 		return planChild(ctx, r, own, head)
 	case own != nil:
-		return *own, errRestored
+		return Checkpoint{}, errRestored
 	}
-	// This shard has no checkpoint, but a cluster with fewer shards may have used the destination.
-	// Every cluster has shard 0, so its checkpoint reveals that case.
+	// This shard has no usable checkpoint, but another cluster may have used the destination. Every
+	// cluster has shard 0, so its checkpoint reveals that case.
 	first, err := r.Checkpoint(ctx, 0)
 	switch {
 	case err != nil:
 		return Checkpoint{}, err
-	case first != nil && first.Timeline != head.Timeline:
-		return *first, errRestored
+	case first != nil && !first.Deleted && first.Timeline != head.Timeline:
+		return Checkpoint{}, errRestored
 	case hasWholeHistory(shard, head):
 		start = StartOldest
 	}
 	return Checkpoint{Start: start, Pending: true}, nil
+}
+
+// isLost reports whether the destination has lost the shard's last generation. Consumers may have
+// seen that generation, and would then drop the events of any earlier one.
+func isLost(own *Checkpoint, timeline, seen uint64) bool {
+	if own == nil {
+		return seen > 0
+	}
+	return own.Deleted || own.Timeline == timeline && own.Generation < seen
 }
 
 // hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.
@@ -71,12 +80,6 @@ func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *g
 	if err != nil {
 		return Checkpoint{}, err
 	}
-	var latest Checkpoint
-	for _, c := range []*Checkpoint{own, parent} {
-		if c != nil {
-			latest.Generation = max(latest.Generation, c.Generation)
-		}
-	}
 	base := head.Origin.Base
 	// A pending checkpoint has no positions yet.
 	started := parent != nil && parent.Timeline == head.Timeline && !parent.Pending
@@ -84,12 +87,11 @@ func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *g
 	// If the parent started its generation in this timeline before the split, own was left by an
 	// unrelated shard with the same ID. Otherwise this shard has been restored.
 	case own != nil && !(started && parent.Since < base && parent.Generation > own.Generation):
-		return latest, errRestored
+		return Checkpoint{}, errRestored
 	case !started || parent.Position < base:
-		return latest, fmt.Errorf("%w (shard %d)", errWaiting, head.Origin.Parent)
+		return Checkpoint{}, fmt.Errorf("%w (shard %d)", errWaiting, head.Origin.Parent)
 	case parent.Since >= base:
-		latest.Start, latest.Pending = parent.Start, true
-		return latest, nil
+		return Checkpoint{Start: parent.Start, Pending: true}, nil
 	}
 	inherited := *parent
 	inherited.Position = base

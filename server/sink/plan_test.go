@@ -21,8 +21,8 @@ func TestPlan(t *testing.T) {
 	at := func(timeline, generation, since, position uint64) *Checkpoint {
 		return &Checkpoint{Timeline: timeline, Generation: generation, Start: StartNow, Since: since, Position: position}
 	}
-	pending := func(generation uint64, start Start) *Checkpoint {
-		return &Checkpoint{Generation: generation, Start: start, Pending: true}
+	pending := func(start Start) *Checkpoint {
+		return &Checkpoint{Start: start, Pending: true}
 	}
 	owners := graph.InitialOwners(2)
 	complete := graph.ChangeRows{Timeline: current, Owners: owners, Through: 100}
@@ -37,9 +37,9 @@ func TestPlan(t *testing.T) {
 		want        *Checkpoint
 		err         error
 	}{
-		{"new destination", complete, nil, nil, pending(0, StartOldest), nil},
-		{"new destination, partial log", partial, nil, nil, pending(0, StartSnapshot), nil},
-		{"new destination, log has moved slots", splitParent, nil, nil, pending(0, StartSnapshot), nil},
+		{"new destination", complete, nil, nil, pending(StartOldest), nil},
+		{"new destination, partial log", partial, nil, nil, pending(StartSnapshot), nil},
+		{"new destination, log has moved slots", splitParent, nil, nil, pending(StartSnapshot), nil},
 		{"continue", partial, nil, at(current, 7, 0, 50), at(current, 7, 0, 50), nil},
 		{"trimmed", partial, nil, at(current, 7, 0, 49), nil, errTrimmed},
 		{"ahead of the log", partial, nil, at(current, 7, 0, 101), nil, errRestored},
@@ -49,14 +49,16 @@ func TestPlan(t *testing.T) {
 		{"parent is before the split", child, at(current, 7, 0, 49), nil, nil, errWaiting},
 		{"parent has not been resumed", child, at(other, 7, 0, 60), nil, nil, errWaiting},
 		{"parent is past the split", child, at(current, 7, 49, 60), nil, at(current, 7, 49, 50), nil},
-		{"parent started after the split", child, at(current, 7, 50, 60), nil, pending(7, StartNow), nil},
+		{"parent started after the split", child, at(current, 7, 50, 60), nil, pending(StartNow), nil},
+		{"deleted child", child, at(current, 7, 49, 60), &Checkpoint{Deleted: true}, pending(StartSnapshot), nil},
+		{"deleted parent", child, &Checkpoint{Deleted: true}, nil, nil, errWaiting},
 		{"child trimmed while waiting", trimmedChild, at(current, 7, 0, 60), nil, nil, errTrimmed},
 		{"restored child", child, at(current, 7, 55, 60), at(other, 6, 0, 52), nil, errRestored},
 		{"restored child of a parent that is starting", child, &Checkpoint{Timeline: current, Generation: 7, Pending: true},
 			at(other, 6, 0, 52), nil, errRestored},
 		{"child reuses the ID of another cluster's shard", child, at(current, 7, 9, 60), at(other, 6, 0, 52), at(current, 7, 9, 50), nil},
 	} {
-		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1, &test.head, StartSnapshot)
+		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1, &test.head, StartSnapshot, 0)
 		if !errors.Is(err, test.err) || err == nil && got != *test.want {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)
 		}

@@ -13,6 +13,7 @@ type progress struct {
 	mu         sync.Mutex
 	state      health.SinkState
 	err        error
+	missing    error // why the destination's events do not rebuild the shard, or nil
 	advancedAt time.Time
 	caughtUpAt time.Time
 	// These are the furthest points that any attempt has reached. Repeating earlier work is not
@@ -40,6 +41,13 @@ func (p *progress) snapshotAdvanced(n uint64) {
 	}
 }
 
+// setMissing records why the destination's events do not rebuild the shard, or nil if they do.
+func (p *progress) setMissing(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.missing = err
+}
+
 // started records that a new generation continues with the change log at the given position.
 func (p *progress) started(position uint64) {
 	p.mu.Lock()
@@ -63,8 +71,12 @@ func (p *progress) published(position uint64, caughtUpAt time.Time) {
 func (p *progress) report(shard uint32) health.Sink {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return health.Sink{
+	h := health.Sink{
 		Shard: shard, State: p.state, Position: p.position, Err: p.err,
 		Stalled: time.Since(p.advancedAt), Lag: time.Since(p.caughtUpAt),
 	}
+	if h.State == health.SinkPublishing && p.missing != nil {
+		h.State, h.Err = health.SinkPartial, p.missing
+	}
+	return h
 }

@@ -108,7 +108,8 @@ func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 	}
 }
 
-// streamEntries formats a shard's stream in the same way as expectedEntries. It omits RESET entries.
+// streamEntries formats a shard's stream in the same way as expectedEntries. It omits RESET entries
+// and snapshots.
 func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
 	t.Helper()
 	entries, err := c.XRange(t.Context(), fmt.Sprint("s:", id), "-", "+").Result()
@@ -116,11 +117,11 @@ func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		position, _, _ := strings.Cut(e.ID, "-")
-		if e.Values["kind"] == "RESET" {
+		text := func(name string) string { s, _ := e.Values[name].(string); return s }
+		if text("kind") == "RESET" || text("kind") == "SNAPSHOT_END" || text("snapshot") != "" {
 			continue
 		}
-		text := func(name string) string { s, _ := e.Values[name].(string); return s }
+		position, _ := strconv.ParseUint(strings.Split(text("id"), "-")[1], 16, 64)
 		peer, value := "0", "0"
 		if dst := text("dst"); dst != "" {
 			peer = dst[len("note:"):]
@@ -128,7 +129,7 @@ func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
 		if v := text("value"); v != "" {
 			value = v
 		}
-		out = append(out, fmt.Sprintf("%s %s %s %q %s", position, text("kind"), peer, text("key"), value))
+		out = append(out, fmt.Sprintf("%d %s %s %q %s", position, text("kind"), peer, text("key"), value))
 	}
 	return out
 }
@@ -229,23 +230,10 @@ func TestLostEntriesAreRewritten(t *testing.T) {
 	write(t, g, rng, 20)
 	waitForStreams(t, g, c)
 	// A failover moves a stream and its checkpoint back to the same point in time.
-	dumps := map[string]*redis.StringCmd{}
-	_, err := c.TxPipelined(t.Context(), func(tx redis.Pipeliner) error {
-		for _, key := range []string{"s:0", "s:1", "s:checkpoint:{s:0}", "s:checkpoint:{s:1}"} {
-			dumps[key] = tx.Dump(t.Context(), key)
-		}
-		return nil
-	})
-	must(t, err)
+	rollBack := saveKeys(t, c, "s:0", "s:1", "s:checkpoint:{s:0}", "s:checkpoint:{s:1}")
 	write(t, g, rng, 20)
 	waitForStreams(t, g, c)
-	_, err = c.TxPipelined(t.Context(), func(tx redis.Pipeliner) error {
-		for key, dump := range dumps {
-			tx.RestoreReplace(t.Context(), key, 0, dump.Val())
-		}
-		return nil
-	})
-	must(t, err)
+	rollBack()
 	waitForStreams(t, g, c)
 	if err := c.FlushAll(t.Context()).Err(); err != nil {
 		t.Fatal(err)

@@ -27,7 +27,7 @@ type Config struct {
 	Snapshots   *snapshot.Manager
 	Destination Destination
 	// Start is StartSnapshot or StartNow. It applies to a shard that has no checkpoint and whose
-	// change log does not hold its whole history.
+	// change log does not hold its whole history, and to all shards after a rename or drop.
 	Start Start
 	// OnError is called for each failed attempt, which is retried, and when a shard stops until it
 	// is resumed.

@@ -18,6 +18,7 @@ import (
 
 const (
 	publishing = health.SinkPublishing
+	partial    = health.SinkPartial
 	trimmed    = health.SinkTrimmed
 	restored   = health.SinkRestored
 )
@@ -92,6 +93,7 @@ func TestGapStopsShardUntilResumed(t *testing.T) {
 		if c := b.replay(t, m.matches); c.Kinds["GAP"] == 0 {
 			t.Errorf("got events %v, want a GAP", c.Kinds)
 		}
+		waitForStates(t, s, partial, partial)
 	})
 }
 
@@ -192,7 +194,7 @@ func TestOtherTimelineStopsShardUntilResumed(t *testing.T) {
 	})
 }
 
-// deposedSource loses its leadership after it has confirmed it once.
+// deposedSource loses its leadership after it has planned a generation and chosen its position.
 type deposedSource struct {
 	sink.Source
 	confirmations atomic.Int32
@@ -201,7 +203,7 @@ type deposedSource struct {
 var errDeposed = errors.New("not the leader")
 
 func (d *deposedSource) ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
-	if req.After == graph.ChangesNow && d.confirmations.Add(1) > 1 {
+	if req.After == graph.ChangesNow && d.confirmations.Add(1) > 2 {
 		return graph.ChangeRows{}, errDeposed
 	}
 	return d.Source.ChangeRows(ctx, req)

@@ -2,7 +2,6 @@ package sink
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -12,16 +11,7 @@ import (
 
 // publishSnapshot starts a generation with all edges and counters of the shard. It holds one page of
 // the snapshot in memory at a time.
-func (a *attempt) publishSnapshot(ctx context.Context) error {
-	id := snapshot.ID{Backup: rand.Uint64(), Shard: a.shard}
-	info, err := a.cfg.Snapshots.PinShard(ctx, id)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, false) }() // Releasing cannot fail.
-	if info.Timeline != a.timeline {
-		return errRestored
-	}
+func (a *attempt) publishSnapshot(ctx context.Context, id snapshot.ID, info *snapshot.Info) (err error) {
 	slots := graph.Owners(info.Owners).OfShard(a.shard)
 	if err := a.publish(ctx, a.control(Reset, info.Position, slots), a.at); err != nil {
 		return err
@@ -31,7 +21,7 @@ func (a *attempt) publishSnapshot(ctx context.Context) error {
 			if page, err = a.cfg.Snapshots.ReadExport(ctx, id, query, page.Next); err != nil {
 				return err
 			}
-			if err := a.publishPage(ctx, id, &info, &page); err != nil {
+			if err := a.publishPage(ctx, id, info, &page); err != nil {
 				return err
 			}
 		}

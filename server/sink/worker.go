@@ -35,6 +35,7 @@ type worker struct {
 	cancel          context.CancelFunc
 	progress        progress
 	written, failed prometheus.Counter
+	seen            uint64 // the generation of the last successful call to Publish
 
 	mu        sync.Mutex
 	queued    *resumeRequest     // for the next attempt

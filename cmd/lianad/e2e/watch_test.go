@@ -6,16 +6,15 @@ import (
 	"fmt"
 	"maps"
 	"math/rand"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"google.golang.org/grpc"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -101,50 +100,6 @@ func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) er
 
 func edgeText(src, dst uint64) string { return fmt.Sprintf("user:%d note:%d", src, dst) }
 
-// replayStreams reads the Redis streams of the initial shards, and that of each child shard after
-// its parent's. If Redis lost its data after a split, the child's stream starts with its own snapshot.
-func replayStreams(ctx context.Context, r *redis.Client, shards int) (*edgeCopy, error) {
-	c := &edgeCopy{edges: map[string]int64{}}
-	const maxSplits = 64
-	var todo []string
-	for i := range shards {
-		todo = append(todo, strconv.Itoa(i))
-	}
-	for i := shards; i < shards+maxSplits; i++ {
-		if first := r.XRangeN(ctx, fmt.Sprint("liana:changes:", i), "-", "+", 1).Val(); len(first) > 0 && first[0].Values["kind"] == "RESET" {
-			todo = append(todo, strconv.Itoa(i))
-		}
-	}
-	slots := map[string]int{} // of each edge
-	for len(todo) > 0 {
-		entries, err := r.XRange(ctx, "liana:changes:"+todo[0], "-", "+").Result()
-		if err != nil {
-			return nil, err
-		}
-		todo = todo[1:]
-		for _, e := range entries {
-			text := func(name string) string { s, _ := e.Values[name].(string); return s }
-			slot, _ := strconv.Atoi(text("slot"))
-			switch kind := text("kind"); {
-			case kind == "RESET":
-				last, _ := strconv.Atoi(text("last_slot"))
-				maps.DeleteFunc(c.edges, func(edge string, _ int64) bool { return slots[edge] >= slot && slots[edge] <= last })
-			case kind == "SLOTS_MOVED":
-				todo = append(todo, text("shard"))
-			case text("type") == "like":
-				slots[text("src")+" "+text("dst")] = slot
-				at, _ := strconv.ParseInt(text("time"), 10, 64)
-				if err := c.put(kind, text("src")+" "+text("dst"), at); err != nil {
-					return nil, fmt.Errorf("%s: %w", e.ID, err)
-				}
-			case kind == "GAP":
-				return nil, errors.New("the stream has a gap")
-			}
-		}
-	}
-	return c, nil
-}
-
 // likeWriter adds and deletes the likes of its own users and tracks the expected result.
 type likeWriter struct {
 	base uint64
@@ -193,7 +148,6 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	server := startRedis(t)
 	file := testenv.WriteFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n")
 	tc := startCluster(t, 4, "--config", file)
-	shards := len(tc.overview().GetShards()) - 1 // Exclude the catalog.
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching, writing sync.WaitGroup
 	defer watching.Wait()
@@ -238,17 +192,21 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	}
 	client := server.client()
 	defer client.Close()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		r, err := replayStreams(ctx, client, shards)
-		if err != nil {
-			t.Fatal(err)
+	consumer := sinktest.NewStreamConsumer(client, "liana:changes")
+	consumer.PollUntil(t, consumer.Poll, func(got *sinktest.Copy) error {
+		likes := map[string]int64{}
+		for key, edge := range got.Edges {
+			if key.Type == "like" {
+				likes[key.Src+" "+key.Dst] = edge.Time
+			}
 		}
-		if r.equals(want) {
-			return
+		if !maps.Equal(likes, want) || got.Kinds["GAP"] > 0 {
+			return fmt.Errorf("the streams have %d likes, want %d and no gap", len(likes), len(want))
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the streams have %d edges, want %d", len(r.edges), len(want))
-		}
+		return got.Err()
+	})
+	if consumer.Duplicates > 0 && !isLongRun() { // Only the long run deletes streams.
+		t.Errorf("the streams have %d duplicates", consumer.Duplicates)
 	}
 }
 

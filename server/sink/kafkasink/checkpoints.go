@@ -2,9 +2,11 @@ package kafkasink
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"strconv"
 	"strings"
 	"time"
@@ -77,9 +79,18 @@ type checkpointLog struct {
 	events, checkpoints topicInfo
 	keyPrefix           string
 
-	next   int64                      // the first offset that has not been read
-	latest map[uint32]sink.Checkpoint // by shard
+	next           int64                 // the first offset that has not been read
+	latest         map[uint32]checkpoint // by shard
+	lastGeneration uint64                // of all checkpoints, including those of earlier event topics
 }
+
+// checkpoint is a record of the checkpoint topic.
+type checkpoint struct {
+	sink.Checkpoint
+	offsets []int64 // where each partition ended before the shard's first event of the generation
+}
+
+const offsetsHeader = "offsets"
 
 func openCheckpointLog(ctx context.Context, client *kgo.Client, topic string) (*checkpointLog, error) {
 	events, err := describeTopic(ctx, client, topic)
@@ -96,7 +107,7 @@ func openCheckpointLog(ctx context.Context, client *kgo.Client, topic string) (*
 	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{checkpoints.name: {0: kgo.NewOffset().AtStart()}})
 	return &checkpointLog{
 		client: client, events: events, checkpoints: checkpoints,
-		keyPrefix: fmt.Sprintf("%x/%d/", events.id, events.partitions), latest: map[uint32]sink.Checkpoint{},
+		keyPrefix: fmt.Sprintf("%x/%d/", events.id, events.partitions), latest: map[uint32]checkpoint{},
 	}, nil
 }
 
@@ -141,23 +152,45 @@ func (l *checkpointLog) readToEnd(ctx context.Context) error {
 	return err
 }
 
+// offset returns the start or end offset of the checkpoints.
 func (l *checkpointLog) offset(ctx context.Context, timestamp int64) (int64, error) {
-	partition := kmsg.NewListOffsetsRequestTopicPartition()
-	partition.Timestamp = timestamp
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: l.checkpoints.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{partition}}}
-	resp, err := req.RequestWith(ctx, l.client)
+	offsets, err := l.offsets(ctx, topicInfo{name: l.checkpoints.name, partitions: 1}, timestamp)
 	if err != nil {
 		return 0, err
 	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, errors.New("the ListOffsets response does not have exactly one partition")
+	return offsets[0], nil
+}
+
+// offsets returns the start or end offset of each partition of a topic.
+func (l *checkpointLog) offsets(ctx context.Context, topic topicInfo, timestamp int64) ([]int64, error) {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic.name}}
+	for p := range int32(topic.partitions) {
+		partition := kmsg.NewListOffsetsRequestTopicPartition()
+		partition.Partition, partition.Timestamp = p, timestamp
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, partition)
 	}
-	p := resp.Topics[0].Partitions[0]
-	return p.Offset, kerr.ErrorForCode(p.ErrorCode)
+	resp, err := req.RequestWith(ctx, l.client)
+	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != topic.partitions) {
+		err = errors.New("the response has the wrong number of partitions")
+	}
+	offsets := make([]int64, topic.partitions)
+	for i := 0; err == nil && i < len(offsets); i++ {
+		p := resp.Topics[0].Partitions[i]
+		if err = kerr.ErrorForCode(p.ErrorCode); p.Partition >= 0 && int(p.Partition) < len(offsets) {
+			offsets[p.Partition] = p.Offset
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the offsets of Kafka topic %s: %w", topic.name, err)
+	}
+	return offsets, nil
 }
 
 func (l *checkpointLog) apply(r *kgo.Record) error {
+	if generation, err := strconv.ParseUint(path.Base(string(r.Key)), 10, 64); err == nil {
+		l.lastGeneration = max(l.lastGeneration, generation)
+	}
 	key, ok := strings.CutPrefix(string(r.Key), l.keyPrefix)
 	if !ok || r.Value == nil {
 		return nil
@@ -167,8 +200,14 @@ func (l *checkpointLog) apply(r *kgo.Record) error {
 	if err != nil {
 		return err
 	}
-	c, err := sink.DecodeCheckpoint(r.Value)
-	if err == nil && c.After(l.latest[uint32(shard)]) {
+	var c checkpoint
+	c.Checkpoint, err = sink.DecodeCheckpoint(r.Value)
+	for _, h := range r.Headers {
+		if err == nil && h.Key == offsetsHeader {
+			err = json.Unmarshal(h.Value, &c.offsets)
+		}
+	}
+	if err == nil && c.After(l.latest[uint32(shard)].Checkpoint) {
 		l.latest[uint32(shard)] = c
 	}
 	return err
@@ -181,15 +220,28 @@ func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoin
 	if previous.Generation > c.Generation {
 		return sink.ErrConflict
 	}
-	if !c.After(previous) {
+	if !c.After(previous.Checkpoint) {
 		return nil
 	}
-	record := func(generation uint64, value []byte) *kgo.Record {
-		return &kgo.Record{Topic: l.checkpoints.name, Key: fmt.Appendf(nil, "%s%d/%d", l.keyPrefix, shard, generation), Value: value}
+	offsets, err := previous.offsets, error(nil)
+	if previous.Generation != c.Generation { // The first checkpoint of a generation precedes its events.
+		if offsets, err = l.offsets(ctx, l.events, endOffset); err != nil {
+			return err
+		}
 	}
-	err := produce(ctx, l.client, []*kgo.Record{record(c.Generation, c.Encode())})
-	if err != nil || !exists || previous.Generation == c.Generation {
+	header, _ := json.Marshal(offsets) // Encoding integers cannot fail.
+	record := func(generation uint64, value []byte) *kgo.Record {
+		return &kgo.Record{
+			Topic: l.checkpoints.name, Key: fmt.Appendf(nil, "%s%d/%d", l.keyPrefix, shard, generation), Value: value,
+			Headers: []kgo.RecordHeader{{Key: offsetsHeader, Value: header}},
+		}
+	}
+	if err := produce(ctx, l.client, []*kgo.Record{record(c.Generation, c.Encode())}); err != nil {
 		return err
+	}
+	l.latest[shard] = checkpoint{c, offsets}
+	if !exists || previous.Generation == c.Generation {
+		return nil
 	}
 	// Delete the key of the previous generation. The tombstone must not be the last record, because
 	// readToEnd would wait for it after compaction has removed it.

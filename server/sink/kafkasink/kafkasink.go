@@ -16,7 +16,9 @@
 //
 // A topic that was recreated or given more partitions therefore has no checkpoints, and is filled
 // like a new one. The generation is part of the key so that compaction cannot replace a checkpoint
-// with one that a deposed leader wrote late for an older generation.
+// with one that a deposed leader wrote late for an older generation. The checkpoint's header
+// "offsets" lists where each partition ended before the generation started, which reveals when
+// Kafka has deleted the generation's first events.
 package kafkasink
 
 import (
@@ -125,7 +127,30 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 	if !ok {
 		return nil, nil
 	}
-	return &c, nil
+	return &c.Checkpoint, nil
+}
+
+func (w *writer) LastGeneration(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err := w.log.refresh(ctx)
+	return w.log.lastGeneration, err
+}
+
+func (w *writer) Trimmed(ctx context.Context, generation uint64) (bool, error) {
+	c := w.log.latest[w.shard]
+	if c.Generation != generation {
+		return false, nil // The next call to Publish detects the conflict.
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	oldest, err := w.log.offsets(ctx, w.log.events, startOffset)
+	for p := range min(len(oldest), len(c.offsets)) {
+		if oldest[p] > c.offsets[p] {
+			return true, nil
+		}
+	}
+	return false, err
 }
 
 func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {

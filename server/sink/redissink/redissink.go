@@ -9,20 +9,22 @@
 // since the writer last saw it. Another leader, a lost reply or a Redis failover therefore cannot
 // cause a duplicate or a gap. Consumers may delete entries that they have read.
 //
-// An entry's ID is "<position>-<index>" of its event, so an entry that Redis loses in a failover gets
-// the same ID again. If that ID would not increase, as after a restore into a new cluster, the entry
-// gets the next possible ID instead.
+// An entry's ID is "<generation>-<number>", where the numbers of each generation count up from 1. A
+// consumer can therefore detect missing entries, and receives a new generation even if the stream was
+// deleted in between. An entry that Redis loses in a failover gets the same ID again.
 package redissink
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/sink"
 )
 
@@ -49,17 +51,20 @@ func (d Destination) keys(shard uint32) []string {
 	return []string{stream, d.Prefix + ":checkpoint:{" + stream + "}"}
 }
 
-// readState is the start of both scripts. It reads the stream's last ID and the checkpoint key.
+// readState is the start of both scripts. It reads the checkpoint key and three IDs of the stream: the
+// last one, the first one that still exists, and the highest one that XDEL removed (since Redis 7).
 const readState = `
-local info, last = redis.pcall('XINFO', 'STREAM', KEYS[1]), '0-0'
+local info, last, first, deleted = redis.pcall('XINFO', 'STREAM', KEYS[1]), '0-0', '0-0', '0-0'
 if info.err and not string.find(info.err, 'no such key') then return info end
 for i = 1, #info, 2 do
   if info[i] == 'last-generated-id' then last = info[i + 1] end
+  if info[i] == 'first-entry' and info[i + 1] then first = info[i + 1][1] end
+  if info[i] == 'max-deleted-entry-id' then deleted = info[i + 1] end
 end
 local stored = redis.call('GET', KEYS[2]) or ''
 `
 
-const readScript = readState + `return {last, stored}`
+const readScript = readState + `return {stored, last, first, deleted}`
 
 // appendScript takes the expected last ID, the expected and new values of the checkpoint key, and
 // the maximum stream length. Each entry follows as its ID, its argument count, and its field names
@@ -90,42 +95,89 @@ type writer struct {
 
 func (w *writer) Close() {}
 
+// streamState is the result of readScript.
+type streamState struct {
+	stored               string
+	last, first, deleted entryID
+}
+
+func (w *writer) read(ctx context.Context, shard uint32) (s streamState, err error) {
+	keys, ids := w.keys(shard), []*entryID{&s.last, &s.first, &s.deleted}
+	values, err := w.Client.Eval(ctx, readScript, keys).StringSlice()
+	if err == nil && len(values) != 1+len(ids) {
+		err = fmt.Errorf("got %d values, want %d", len(values), 1+len(ids))
+	}
+	for i := 0; err == nil && i < len(ids); i++ {
+		*ids[i], err = parseID(values[1+i])
+	}
+	if err != nil {
+		return s, fmt.Errorf("read the Redis stream %s: %w", keys[0], err)
+	}
+	s.stored = values[0]
+	return s, nil
+}
+
 func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint, error) {
-	keys := w.keys(shard)
-	state, err := w.Client.Eval(ctx, readScript, keys).StringSlice()
+	s, err := w.read(ctx, shard)
 	if err != nil {
-		return nil, fmt.Errorf("read the Redis stream %s: %w", keys[0], err)
-	}
-	if len(state) != 2 {
-		return nil, fmt.Errorf("read the Redis stream %s: got %d values, want 2", keys[0], len(state))
-	}
-	last, err := parseID(state[0])
-	if err != nil {
-		return nil, fmt.Errorf("parse the last ID of the Redis stream %s: %w", keys[0], err)
+		return nil, err
 	}
 	if shard == w.shard {
-		w.last, w.stored = last, state[1]
+		w.last, w.stored = s.last, s.stored
 	}
-	switch expectedLast, text, _ := strings.Cut(state[1], " "); {
-	case expectedLast == state[0]:
+	switch expectedLast, text, _ := strings.Cut(s.stored, " "); {
+	case expectedLast == s.last.String():
 		c, err := sink.DecodeCheckpoint([]byte(text))
 		if err != nil {
-			return nil, fmt.Errorf("read the Redis key %s: %w", keys[1], err)
+			return nil, fmt.Errorf("read the Redis key %s: %w", w.keys(shard)[1], err)
 		}
 		return &c, nil
-	case last == entryID{}: // The stream is new or was deleted.
-		return nil, nil
+	case s.last != entryID{}:
+		// The origin of the stream's entries is unknown. Return a checkpoint whose timeline matches no
+		// cluster, so that the shard stops until it is resumed.
+		return &sink.Checkpoint{}, nil
+	case s.stored != "":
+		return &sink.Checkpoint{Deleted: true}, nil
 	}
-	// The origin of the stream's entries is unknown. Return a checkpoint whose timeline matches no
-	// cluster, so that the shard stops until it is resumed.
-	return &sink.Checkpoint{}, nil
+	return nil, nil
+}
+
+func (w *writer) LastGeneration(ctx context.Context) (uint64, error) {
+	// Shard IDs can have gaps, and SCAN would have to visit all keys of all servers.
+	pipe, values := w.Client.Pipeline(), make([]*redis.StringCmd, graph.MaxShards)
+	for shard := range values {
+		values[shard] = pipe.Get(ctx, w.keys(uint32(shard))[1])
+	}
+	_, err := pipe.Exec(ctx)
+	last := w.last.generation
+	for _, value := range values {
+		if errors.Is(err, redis.Nil) || err == nil {
+			err = value.Err()
+		}
+		_, text, _ := strings.Cut(value.Val(), " ")
+		if c, err := sink.DecodeCheckpoint([]byte(text)); err == nil { // A shard reports its own invalid checkpoint.
+			last = max(last, c.Generation)
+		}
+	}
+	if err != nil && !errors.Is(err, redis.Nil) {
+		return 0, fmt.Errorf("read the Redis keys %s:checkpoint:*: %w", w.Prefix, err)
+	}
+	return last, nil
+}
+
+func (w *writer) Trimmed(ctx context.Context, generation uint64) (bool, error) {
+	s, err := w.read(ctx, w.shard)
+	if err != nil || s.last.generation != generation {
+		return false, err
+	}
+	return s.first == entryID{} || s.first.generation == generation && s.first.number > 1 || s.deleted.generation == generation, nil
 }
 
 func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {
 	args := []any{w.last.String(), w.stored, nil, w.MaxLen}
 	last := w.last
 	for i := range events {
-		last = last.next(&events[i])
+		last = last.next(next.Generation)
 		fields := entryFields(&events[i])
 		args = append(append(args, last.String(), len(fields)), fields...)
 	}
@@ -144,24 +196,24 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 }
 
 // entryID is a Redis stream ID.
-type entryID struct{ position, index uint64 }
+type entryID struct{ generation, number uint64 }
 
 func (i entryID) String() string {
-	return strconv.FormatUint(i.position, 10) + "-" + strconv.FormatUint(i.index, 10)
+	return strconv.FormatUint(i.generation, 10) + "-" + strconv.FormatUint(i.number, 10)
 }
 
-// next returns the ID for e in a stream whose last ID is i.
-func (i entryID) next(e *sink.Event) entryID {
-	if e.Position > i.position {
-		return entryID{e.Position, e.Index}
+// next returns the ID for an event of the given generation in a stream whose last ID is i.
+func (i entryID) next(generation uint64) entryID {
+	if generation > i.generation {
+		return entryID{generation, 1}
 	}
-	return entryID{i.position, i.index + 1}
+	return entryID{i.generation, i.number + 1}
 }
 
 func parseID(text string) (i entryID, err error) {
-	position, index, _ := strings.Cut(text, "-")
-	if i.position, err = strconv.ParseUint(position, 10, 64); err == nil {
-		i.index, err = strconv.ParseUint(index, 10, 64)
+	generation, number, _ := strings.Cut(text, "-")
+	if i.generation, err = strconv.ParseUint(generation, 10, 64); err == nil {
+		i.number, err = strconv.ParseUint(number, 10, 64)
 	}
 	return i, err
 }
@@ -194,6 +246,7 @@ func entryFields(e *sink.Event) fieldList {
 	}
 	f.addIf(e.CommitTime != 0, "commit_time", e.CommitTime)
 	f.addIf(e.Snapshot, "snapshot", 1)
+	f.addIf(e.Repair, "repair", 1)
 	if e.Edge != nil {
 		f = append(f, "src", e.Src, "type", e.Type, "dst", e.Dst, "time", e.Time)
 		f.addProperties("properties", e.Properties)

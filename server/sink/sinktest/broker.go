@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -26,7 +27,7 @@ type Broker struct {
 	Topic string
 	// Fake is nil for a real cluster.
 	Fake *kfake.Cluster
-	// ClientOptions are added to the options of Replay's client, for example for TLS.
+	// ClientOptions are added to the options of a consumer's client, for example for TLS.
 	ClientOptions []kgo.Opt
 
 	down atomic.Bool
@@ -123,26 +124,72 @@ func (b *Broker) client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-// Replay applies the topic's events to a new Copy until check returns nil, and returns the Copy. It
-// fails the test with the last error of check if that takes more than two minutes.
+// TopicConsumer builds a Copy from a Kafka topic.
+type TopicConsumer struct {
+	*Copy
+	client *kgo.Client
+}
+
+// NewConsumer returns a consumer that starts at the oldest records. The caller must close it.
+func (b *Broker) NewConsumer(t testing.TB) *TopicConsumer {
+	t.Helper()
+	return &TopicConsumer{NewCopy(), b.client(t, kgo.ConsumeTopics(b.Topic), kgo.FetchMaxWait(pollWait), kgo.MetadataMinAge(pollWait))}
+}
+
+const pollWait = 100 * time.Millisecond
+
+// Poll waits briefly for new records and applies them.
+func (c *TopicConsumer) Poll(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pollWait)
+	defer cancel()
+	for r := range c.client.PollFetches(ctx).RecordsAll() {
+		if err := c.Apply(int(r.Partition), r.Value); err != nil {
+			return fmt.Errorf("partition %d, offset %d: %w", r.Partition, r.Offset, err)
+		}
+	}
+	return nil
+}
+
+// Close disconnects from the brokers.
+func (c *TopicConsumer) Close() { c.client.Close() }
+
+// Replay applies the topic's events to a new Copy until check returns nil, and returns the Copy.
 func (b *Broker) Replay(t testing.TB, check func(*Copy) error) *Copy {
 	t.Helper()
-	client := b.client(t, kgo.ConsumeTopics(b.Topic), kgo.FetchMaxWait(100*time.Millisecond), kgo.MetadataMinAge(100*time.Millisecond))
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	for c := NewCopy(); ; {
-		for r := range client.PollFetches(ctx).RecordsAll() {
-			if err := c.Apply(int(r.Partition), r.Value); err != nil {
-				t.Fatalf("partition %d, offset %d: %v", r.Partition, r.Offset, err)
-			}
+	c := b.NewConsumer(t)
+	defer c.Close()
+	return c.PollUntil(t, c.Poll, check)
+}
+
+// PollUntil calls poll until check returns nil for c, and returns c. It fails the test with the last
+// error of check if that takes more than two minutes.
+func (c *Copy) PollUntil(t testing.TB, poll func(context.Context) error, check func(*Copy) error) *Copy {
+	t.Helper()
+	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		if err := poll(t.Context()); err != nil {
+			t.Fatal(err)
 		}
 		err := check(c)
 		if err == nil {
 			return c
 		}
-		if ctx.Err() != nil {
+		if time.Now().After(end) {
 			t.Fatalf("after replaying %v: %v", c.Kinds, err)
 		}
+	}
+}
+
+// Trim deletes all records of the topic, as Kafka's retention limits eventually do.
+func (b *Broker) Trim(t testing.TB) {
+	t.Helper()
+	client, topic := b.client(t), kmsg.DeleteRecordsRequestTopic{Topic: b.Topic}
+	defer client.Close()
+	for p := range int32(Partitions) {
+		topic.Partitions = append(topic.Partitions, kmsg.DeleteRecordsRequestTopicPartition{Partition: p, Offset: -1})
+	}
+	req := kmsg.NewPtrDeleteRecordsRequest()
+	req.Topics = append(req.Topics, topic)
+	if _, err := req.RequestWith(t.Context(), client); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,11 +1,14 @@
-// Package sinktest provides a Kafka broker and a reference consumer for tests of the change sink.
-// The consumer shares no code with the sink, and follows only the rules in docs/sinks.md.
+// Package sinktest provides a Kafka broker and reference consumers for tests of the change sink.
+// The consumers share no code with the sink, and follow only the rules in docs/sinks.md.
 package sinktest
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
+	"strings"
 )
 
 // EdgeKey identifies an edge. Vertices have the form "user:42".
@@ -68,6 +71,9 @@ type Copy struct {
 	edgeSource    map[EdgeKey]source
 	counterSource map[string]source
 	expireAt      map[string]int64 // by counter, in Unix microseconds; 0 for none
+	// faults holds the first event since the last RESET that did not follow from the earlier ones.
+	faults map[source]error
+	missed map[string]bool // the generations of which the consumer has missed events
 }
 
 type source struct{ partition, slot int }
@@ -77,7 +83,7 @@ func NewCopy() *Copy {
 	return &Copy{
 		Data: NewData(), Kinds: map[string]int{},
 		lastID: map[source]string{}, edgeSource: map[EdgeKey]source{}, counterSource: map[string]source{},
-		expireAt: map[string]int64{},
+		expireAt: map[string]int64{}, faults: map[source]error{}, missed: map[string]bool{},
 	}
 }
 
@@ -95,11 +101,36 @@ type event struct {
 	BinaryKey           []byte `json:"binary_key"`
 	Value, Delta        int64
 	ExpireAt            int64 `json:"expire_at"`
-	Deleted, Snapshot   bool
+	Deleted, Repair     bool
 }
 
-// Apply applies one JSON event. It returns an error if the event does not follow from the earlier
-// ones, such as the deletion of a missing edge. After a GAP event, that check is disabled.
+// Equal is like Data.Equal, but first returns the result of Err.
+func (c *Copy) Equal(want Data) error { return cmp.Or(c.Err(), c.Data.Equal(want)) }
+
+// ErrMissed means that a consumer has missed events, and that no RESET has followed.
+var ErrMissed = errors.New("the consumer has missed events")
+
+// Err returns an error if the consumer has noticed that its copy is not exact. That is the case if it
+// has missed events, or if an event did not follow from the earlier ones, such as the deletion of a
+// missing edge. After a GAP event, the second check is disabled.
+func (c *Copy) Err() error {
+	for _, id := range c.lastID {
+		if len(c.missed) > 0 && c.missed[generationOf(id)] {
+			return ErrMissed
+		}
+	}
+	for _, err := range c.faults {
+		return err
+	}
+	return nil
+}
+
+func generationOf(id string) string {
+	generation, _, _ := strings.Cut(id, "-")
+	return generation
+}
+
+// Apply applies one JSON event. It returns an error if the event is malformed.
 func (c *Copy) Apply(partition int, value []byte) error {
 	var e event
 	if err := json.Unmarshal(value, &e); err != nil {
@@ -113,16 +144,21 @@ func (c *Copy) Apply(partition int, value []byte) error {
 	case e.ID <= c.lastID[from]:
 		c.Duplicates++
 		return nil
-	case c.lastID[from] == "" || e.CommitTime == 0:
-		return fmt.Errorf("%s: the event has no commit time, or no RESET or GAP came before it", value)
-	case e.Kind == "COUNTER_CHANGED":
-		c.lastID[from], consistent = e.ID, c.applyCounter(from, &e)
+	case e.CommitTime == 0:
+		return fmt.Errorf("%s: the event has no commit time", value)
 	default:
-		c.lastID[from], consistent = e.ID, c.applyEdge(from, &e)
+		if generationOf(e.ID) != generationOf(c.lastID[from]) { // No RESET or GAP came before the event.
+			c.missed[generationOf(e.ID)] = true
+		}
+		if c.lastID[from] = e.ID; e.Kind == "COUNTER_CHANGED" {
+			consistent = c.applyCounter(from, &e)
+		} else {
+			consistent = c.applyEdge(from, &e) || e.Repair
+		}
 	}
 	c.Kinds[e.Kind]++
-	if !consistent && c.Kinds["GAP"] == 0 {
-		return fmt.Errorf("%s: the event does not follow from the earlier ones", value)
+	if !consistent && c.Kinds["GAP"] == 0 && c.faults[from] == nil {
+		c.faults[from] = fmt.Errorf("%s: the event does not follow from the earlier ones", value)
 	}
 	return nil
 }
@@ -134,6 +170,7 @@ func (c *Copy) startGeneration(partition int, e *event) {
 			c.lastID[s], discard[s] = e.ID, e.Kind == "RESET"
 		}
 	}
+	maps.DeleteFunc(c.faults, func(s source, _ error) bool { return discard[s] })
 	maps.DeleteFunc(c.Edges, func(key EdgeKey, _ Edge) bool { return discard[c.edgeSource[key]] })
 	maps.DeleteFunc(c.Counters, func(name string, _ int64) bool { return discard[c.counterSource[name]] })
 }

@@ -28,7 +28,8 @@ func newSinkStatusCommand(env *cli.Env) *cobra.Command {
 known to be up to date, which is up to a second for an idle shard. The states are:
 
   starting    connecting to the destination
-  publishing  publishing changes
+  publishing  publishing changes; a consumer that starts at the oldest event gets an exact copy
+  partial     publishing changes, but the destination lacks events that an exact copy needs
   snapshot    publishing the existing edges and counters
   waiting     created by a split, and waiting for the parent shard to publish earlier changes
   retrying    the last attempt failed and will be repeated
@@ -48,7 +49,7 @@ The exit code is 1 if a shard is in one of the last four states.`,
 			if err := env.Out.Message(resp, func(w io.Writer) { printSinkStatus(w, resp) }); err != nil {
 				return err
 			}
-			working := []health.SinkState{health.SinkStarting, health.SinkPublishing, health.SinkSnapshot, health.SinkWaiting}
+			working := []health.SinkState{health.SinkStarting, health.SinkPublishing, health.SinkPartial, health.SinkSnapshot, health.SinkWaiting}
 			for _, s := range resp.GetShards() {
 				if !slices.Contains(working, health.SinkState(s.GetState())) {
 					return &cli.ExitError{Code: exitFailed}
@@ -94,7 +95,7 @@ The command returns once the destination has stored the request. Use "liana sink
 the progress. If a shard could not be resumed, the exit code is 1 and you can run the command again.`,
 		Example: `  liana sink resume
   liana sink resume --from now
-  liana sink resume --all    # publish everything again, for a new consumer or after a rename or drop`,
+  liana sink resume --all    # publish everything again, for a consumer that is new or has missed events`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if from != "snapshot" && from != "now" {

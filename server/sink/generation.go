@@ -1,0 +1,154 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/snapshot"
+	"github.com/lianadb/liana/server/health"
+)
+
+// These errors explain why a shard is in the state health.SinkPartial.
+var (
+	errGap = errors.New("a GAP was published instead of a snapshot, so no consumer has an exact copy; " +
+		"to publish a snapshot, run `liana sink resume --all`")
+	errRemoved = errors.New("the oldest events were removed, so a consumer that has not read them has no exact copy; " +
+		"to publish a snapshot, run `liana sink resume --all`")
+)
+
+// check finds out whether the current generation still describes the shard's data. If a new
+// generation must replace it, check returns how to start that one. Otherwise it returns "", and
+// records whether the destination still has all events that a new consumer needs.
+func (a *attempt) check(ctx context.Context) (Start, error) {
+	switch schema, err := a.schema(); {
+	case err != nil:
+		return "", err
+	case schema.CheckRevision(a.at.Schema) != nil:
+		return a.cfg.Start, nil
+	case time.Since(a.checkedAt) < changeWait:
+		return "", nil
+	}
+	a.checkedAt = time.Now()
+	if a.origin != nil && a.at.Since < a.origin.Base {
+		// The generation began in the parent's events, which are only known to exist while the parent
+		// continues it. A parent that publishes a GAP reports the missing data itself.
+		switch parent, err := a.writer.Checkpoint(ctx, a.origin.Parent); {
+		case err != nil:
+			return "", err
+		case parent != nil && parent.Timeline == a.timeline && parent.Generation != a.generation && parent.Start == StartSnapshot:
+			return StartSnapshot, nil
+		}
+	}
+	trimmed, err := a.writer.Trimmed(ctx, a.generation)
+	if err == nil {
+		a.reportMissing(trimmed)
+	}
+	return "", err
+}
+
+func (a *attempt) reportMissing(trimmed bool) {
+	switch {
+	case a.at.Start == StartNow:
+		a.progress.setMissing(errGap)
+	case trimmed:
+		a.progress.setMissing(errRemoved)
+	default:
+		a.progress.setMissing(nil)
+	}
+}
+
+// startGeneration performs the steps that the package comment describes.
+func (a *attempt) startGeneration(ctx context.Context, start Start) error {
+	head, err := a.head(ctx)
+	if err != nil {
+		return err
+	}
+	if start == StartOldest && !hasWholeHistory(a.shard, &head) { // The shard was split or trimmed in the meantime.
+		start = a.cfg.Start
+	}
+	id := snapshot.ID{Backup: rand.Uint64(), Shard: a.shard}
+	from := snapshot.Info{Timeline: head.Timeline, Owners: head.Owners}
+	switch start {
+	case StartNow:
+		from.Position = head.Through
+	case StartSnapshot:
+		if from, err = a.cfg.Snapshots.PinShard(ctx, id); err != nil {
+			return err
+		}
+		defer func() { _ = a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, false) }() // Releasing cannot fail.
+	}
+	if from.Timeline != a.timeline {
+		return errRestored
+	}
+	for !a.at.Pending && a.at.Position < from.Position {
+		if err := errors.Join(a.publishChanges(ctx, from.Position), a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, true)); err != nil {
+			return err
+		}
+	}
+	slots := graph.Owners(from.Owners).OfShard(a.shard)
+	if err := a.claimGeneration(ctx, start, slots); err != nil {
+		return err
+	}
+	switch start {
+	case StartNow:
+		return a.finishStart(ctx, a.control(Gap, from.Position, slots), from.Position)
+	case StartOldest:
+		return a.finishStart(ctx, a.control(Reset, 0, slots), 0)
+	}
+	return a.publishSnapshot(ctx, id, &from)
+}
+
+// claimGeneration stores a pending checkpoint for a new generation of the given slots, and confirms
+// that no other worker can publish these slots without noticing it.
+func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph.ShardDescriptor) error {
+	if slots == nil {
+		return fmt.Errorf("the shard owns no slots yet: %w", graph.ErrNotFresh)
+	}
+	schema, err := a.schema()
+	if err != nil {
+		return err
+	}
+	last, err := a.writer.LastGeneration(ctx)
+	if err != nil {
+		return err
+	}
+	a.generation = max(last+1, a.seen+1, uint64(time.Now().UnixMicro()))
+	a.position, a.index, a.snapshotBatches = 0, 0, 0
+	pending := Checkpoint{Timeline: a.timeline, Generation: a.generation, Start: start, Pending: true, Schema: schema.Revision()}
+	if err := a.publish(ctx, nil, pending); err != nil {
+		return err
+	}
+	head, err := a.head(ctx)
+	if err != nil {
+		return err
+	}
+	if head.Timeline != a.timeline {
+		return errRestored
+	}
+	if start == StartSnapshot {
+		a.progress.setState(health.SinkSnapshot, nil)
+	} else {
+		a.progress.setState(health.SinkStarting, nil)
+	}
+	a.request.reply(true, nil)
+	if now := graph.Owners(head.Owners).OfShard(a.shard); now == nil || *now != *slots {
+		return ErrConflict // The new shard of a split may already have started a generation with a lower number.
+	}
+	return nil
+}
+
+// finishStart publishes the last events that start a generation at the given position.
+func (a *attempt) finishStart(ctx context.Context, events []Event, position uint64) error {
+	next := a.at
+	next.Pending, next.Since, next.Position = false, position, position
+	if err := a.publish(ctx, events, next); err != nil {
+		return err
+	}
+	a.reportMissing(false)
+	a.progress.started(position)
+	return nil
+}
