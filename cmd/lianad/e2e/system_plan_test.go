@@ -129,9 +129,7 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	const statistics = "returns statistics that the model cannot predict"
 	const bulk = "needs an empty edge type and no hidden vertices; see import_bulk_test.go in cmd/liana"
-	const sink = "does not touch graph data; see kafka_test.go"
 	excused := map[string]string{
-		"Sink.GetSinkStatus": sink, "Sink.ResumeSink": sink,
 		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics, "Activity.ListFinishedJobs": statistics,
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,

@@ -112,6 +112,7 @@ type systemRun struct {
 	clients       []*systemClient
 	operating     sync.RWMutex // held for reading during each client step
 	watcher       *systemWatcher
+	sink          systemSink
 	schema        modelSchema
 	schemaVersion uint64
 	backupSchema  modelSchema
@@ -132,7 +133,7 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
 	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
 	args := []string{
-		"--config", testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"),
+		"--config", testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+s.startSink(seed)),
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
 	}
 	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)

@@ -34,6 +34,7 @@ func systemChecks() []systemCheck {
 		{"replicas", (*systemRun).checkReplicas},
 		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
 		{"Changes.Watch", (*systemRun).checkWatcher},
+		{"Sink.GetSinkStatus Sink.ResumeSink", (*systemRun).checkSink},
 		{"self-repair", (*systemRun).checkNoSelfRepair},
 	}
 }
