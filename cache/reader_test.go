@@ -128,6 +128,20 @@ func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	}
 }
 
+// A node can get a restored schema while its last poll is still recent. The entries that the poll
+// covers may then belong to other types.
+func TestReadSkipsEntriesOfOtherTimeline(t *testing.T) {
+	for timeline, want := range map[uint64]int{1: 0, 2: 1} {
+		l := &listStorage{edges: 5, requests: map[Kind]int{}}
+		poller := NewPoller(time.Hour)
+		poller.record(0, time.Now(), Position{1, 1}, 0)
+		_, err := NewReader(l, l, poller).Read(t.Context(), Options{Timeline: timeline}, []Query{{Kind: HasEdge, Peer: 2}}, make([]Result, 1))
+		if err != nil || l.requests[0] != want {
+			t.Errorf("timeline %d: got %d storage reads, error %v; want %d, nil", timeline, l.requests[0], err, want)
+		}
+	}
+}
+
 // partialSource loads only the entries of vertices with odd IDs and then returns an error.
 type partialSource struct{ *listStorage }
 
