@@ -57,6 +57,7 @@ func scripted(letter byte) *client.Error {
 		'P': client.ItemError("INVERSE_PENDING", "", false),
 		'F': client.ItemError("FORBIDDEN", "", false), 'Q': client.ItemError("QUOTA_EXCEEDED", "", false),
 		'L': client.ItemError("CONNECTION_LOST", "", true), 'T': {Code: codes.Unavailable},
+		'X': {Code: codes.ResourceExhausted},
 	}[letter]
 }
 
@@ -101,6 +102,7 @@ func TestWriteRetries(t *testing.T) {
 func TestBatchRetries(t *testing.T) {
 	outcomes := map[byte]pb.Outcome{
 		'C': pb.Outcome_CHANGED, 'N': pb.Outcome_UNCHANGED, 'U': pb.Outcome_OUTCOME_UNKNOWN, 'R': pb.Outcome_FAILED, 'F': pb.Outcome_FAILED,
+		'Q': pb.Outcome_FAILED,
 	}
 	for _, tc := range []struct {
 		name     string
@@ -114,6 +116,8 @@ func TestBatchRetries(t *testing.T) {
 		{"an overtaken item stops a batch with an ID", false, "aab:RCR", "[FAILED CHANGED FAILED] +"},
 		{"a failure keeps an unknown outcome", false, "ab:!T ab:CF", "[CHANGED OUTCOME_UNKNOWN] +"},
 		{"a failed call keeps earlier results", false, "abc:CUR abc:!F", "[CHANGED OUTCOME_UNKNOWN FAILED] +"},
+		{"a rejection that the server remembers is final", false, "ab:QU ab:!T ab:!F", "[FAILED OUTCOME_UNKNOWN] +"},
+		{"an item gets a reason if the call's error has none", false, "ab:CR ab:!X", "[CHANGED FAILED] +"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			attempts := strings.Fields(tc.attempts + " none:!F")
@@ -138,6 +142,9 @@ func TestBatchRetries(t *testing.T) {
 				func(id string) *pb.Mutation { return &pb.Mutation{SrcId: id} })}
 			resp := must(newClient(t, client.Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).Stub().MutateEdges(t.Context(), req))
 			want(t, tc.want, resp.Outcomes, resp.Token)
+			for _, e := range resp.Errors {
+				want(t, "true", e.Reason != "")
+			}
 		})
 	}
 }

@@ -179,6 +179,20 @@ func itemError(reason, message string, retryable bool) *Error {
 	return e
 }
 
+// itemReason returns the reason to report for a batch item. It is never empty, although the error of a whole
+// attempt has no reason if no server responded.
+func (e *Error) itemReason() string {
+	switch {
+	case e.Reason != "":
+		return e.Reason
+	case errors.Is(e.cause, context.DeadlineExceeded):
+		return "DEADLINE_EXCEEDED"
+	case errors.Is(e.cause, context.Canceled):
+		return "CANCELED"
+	}
+	return "UNREACHABLE"
+}
+
 // withLimit records the exceeded limit and its reset time in e.Metadata, so that the error of a
 // batch item has the same keys as the error of a single write.
 func (e *Error) withLimit(limit, resetAt int64) *Error {

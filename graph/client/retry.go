@@ -134,6 +134,9 @@ type writeState struct {
 
 // record adds the result of an attempt to s. A nil error means success.
 func (w *writeCall) record(s *writeState, err *Error, sent bool) {
+	if w.hasID && err != nil && s.last != nil && s.last.storedWithID() {
+		return // The batch was repeated for other items. No attempt can change this item's result.
+	}
 	s.last = err
 	switch {
 	case err == nil:

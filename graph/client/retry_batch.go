@@ -114,7 +114,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 		}
 		e := s.result()
 		reply.Errors = append(reply.Errors, &pb.MutationError{
-			Index: uint32(i), Reason: e.Reason, Message: e.Message, Retryable: e.temporary(),
+			Index: uint32(i), Reason: e.itemReason(), Message: e.Message, Retryable: e.temporary(),
 			Limit: e.intMetadata("limit"), ResetAt: e.intMetadata("reset_at"),
 		})
 	}
@@ -172,7 +172,7 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 	for i, s := range states {
 		if s.progress != applied {
 			e, r := s.result(), results[i]
-			r.ErrorReason, r.ErrorMessage, r.Retryable = cmp.Or(e.Reason, "UNREACHABLE"), e.Message, e.temporary()
+			r.ErrorReason, r.ErrorMessage, r.Retryable = e.itemReason(), e.Message, e.temporary()
 		}
 	}
 	return nil
