@@ -1,12 +1,14 @@
 package cache
 
 import (
+	"fmt"
 	"math/bits"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // entryTable is a lock-free, set-associative cache of entries with CLOCK eviction. To limit
@@ -75,6 +77,11 @@ func (c *entryTable) put(k Key, e Entry, now time.Time) {
 	for i := range bucket {
 		if item := bucket[i].Load(); rank(item) < rank(old) {
 			best, old = i, item
+		}
+	}
+	if invariants.Slow && old != nil && old.key == k && old.entry.At == e.At {
+		if err := old.entry.Verify(&e); err != nil {
+			panic(fmt.Sprintf("bug: two entries for the %v have position %v but differ: %v", k, e.At, err))
 		}
 	}
 	c.swap(&bucket[best], old, newItem)

@@ -1,6 +1,7 @@
 package edgelist
 
 import (
+	"bytes"
 	"encoding/binary"
 	"slices"
 	"unsafe"
@@ -189,6 +190,24 @@ func (p *Page) MemSize() int {
 		n += int(unsafe.Sizeof(*p.tree))
 	}
 	return n
+}
+
+// Equal reports whether two pages have the same entries and version, regardless of their encoding. A nil
+// page equals only another nil page.
+func (p *Page) Equal(q *Page) bool { return bytes.Equal(p.canonical(), q.canonical()) }
+
+// canonical returns an encoding of p that depends only on its content.
+func (p *Page) canonical() []byte {
+	switch {
+	case p == nil:
+		return nil
+	case p.tree != nil:
+		return p.tree.append(nil)
+	}
+	var t table
+	t.reset(p.kind)
+	p.appendRows(&t)
+	return appendPage(nil, 0, p.version, &t)
 }
 
 // clone returns a modifiable copy of p. The copy shares p's encoded rows, which are immutable.

@@ -46,6 +46,7 @@ func (s *slotCounts) table(kind, generation uint64) *countTable {
 // advance sets the slot's generation before a count is stored. It discards the existing counts if
 // they are not valid for that generation.
 func (s *slotCounts) advance(generation uint64) {
+	AssertForward(s.generation, generation)
 	if !visible(s.generation, generation) {
 		s.tables = nil
 	}

@@ -29,11 +29,13 @@
 package pagecache
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // Cache holds pages and counts for all shards of a node. It is safe for concurrent use.
@@ -96,6 +98,14 @@ func StringIDKey(v graph.Vertex) Key {
 
 // visible reports whether a reader may use a cache entry. The arguments are their generations.
 func visible(entry, reader uint64) bool { return entry <= reader && SameEpoch(entry, reader) }
+
+// AssertForward panics if a cache entry is about to move to an earlier generation of its epoch. It does
+// nothing unless package invariants is enabled.
+func AssertForward(from, to uint64) {
+	if invariants.Enabled && to < from && SameEpoch(from, to) {
+		panic(fmt.Sprintf("bug: a cache entry of generation %d is replaced by one of generation %d", from, to))
+	}
+}
 
 func (c *Cache) lockPartition(k Key) (p *partition, hash uint32) {
 	h := graph.Mix64(graph.Mix64(k.id^c.seed) + k.kind*0x9E3779B97F4A7C15 + k.page)

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // partition approximates an LRU cache with two segments. A hit in the old segment moves the entry
@@ -37,6 +38,10 @@ func (p *partition) peek(k Key, hash uint32) (entry, bool) {
 
 // putPage caches e with the given page. A nil page records that the page does not exist.
 func (p *partition) putPage(e entry, hash uint32, page *edgelist.Page, limit int) {
+	if invariants.Enabled {
+		old, _ := p.peek(e.key, hash)
+		AssertForward(old.generation, e.generation)
+	}
 	if page != nil {
 		if e.encoded = p.encoder.EncodeSmall(page, maxEncoded); e.encoded == nil {
 			e.page = page

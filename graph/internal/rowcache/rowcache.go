@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 const (
@@ -117,6 +118,9 @@ func (c *Cache) Replace(key, row []byte, generation uint64) {
 		switch r := seg.find(hash, key); {
 		case r == nil:
 		case len(r.row()) == len(row):
+			if invariants.Enabled {
+				pagecache.AssertForward(r.generation(), generation)
+			}
 			binary.LittleEndian.PutUint64(r, generation)
 			copy(r.row(), row)
 		default:

@@ -10,12 +10,16 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // storedCount returns the length that a list has in v.Snapshot. It adds no page to the cache.
 func (v *View) storedCount(l graph.ListKey) (uint64, error) {
 	p, head := v.publisher, pagecache.MakeKey(&l, edgelist.PageID{})
 	if n, known := p.cache.Count(head, v.generation); known {
+		if invariants.Slow {
+			v.assertCount(l, n)
+		}
 		return n, nil
 	}
 	n, err := v.readCount(l, head)
@@ -51,6 +55,9 @@ func (v *View) fillCount(key pagecache.Key, x graph.Vertex, n uint64, count rowC
 func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
 	if page, known := v.publisher.cache.Get(head, v.generation); known {
 		if n, ok := edgelist.CountFromHead(page); ok {
+			if invariants.Slow {
+				v.assertCount(l, n)
+			}
 			return n, nil
 		}
 	}

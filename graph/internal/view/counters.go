@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // Counter reads a counter as of v.Now. It does not allocate for a cached counter of typical size.
@@ -30,6 +31,9 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 	b, known := v.Overlay.Get(key, v.OverlayVersion)
 	if !known {
 		b, known = p.counters.Get(buf, key, v.generation)
+		if invariants.Slow && known {
+			v.assertCounterRow(key, b)
+		}
 	}
 	if known && len(b) == 0 {
 		return counter.Row{}, nil

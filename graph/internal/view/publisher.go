@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // A Publisher passes snapshots (views) of one replica from its state machine to readers. It also
@@ -31,6 +32,8 @@ type Publisher struct {
 	onCorrupt func(error) (stopped bool)
 
 	overlays []*View // views since the last write that may be in use, oldest first
+	// asserted is the position after which assertChanges checks the current view.
+	asserted uint64
 
 	view        atomic.Pointer[View]
 	routes      atomic.Pointer[Routes]
@@ -184,6 +187,9 @@ func (p *Publisher) OldestOverlay() uint64 {
 
 func (p *Publisher) install(v *View, checkpoint uint64) {
 	v.publisher, v.Shard, v.generation = p, p.shard, p.Generation()
+	if invariants.Enabled {
+		p.assertNext(v)
+	}
 	v.refs.Store(1)
 	if checkpoint != 0 {
 		v.refs.Add(1)

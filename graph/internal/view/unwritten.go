@@ -1,6 +1,7 @@
 package view
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -8,6 +9,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // Unwritten holds the list pages, edges and string IDs that a shard has applied since its last write
@@ -94,6 +96,9 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 	if page != nil {
 		v.bytes += page.MemSize()
 	}
+	if invariants.Enabled && (oldestInUse >= version || v.prev != nil && v.prev.version > version) {
+		panic(fmt.Sprintf("bug: version %d of a page of list %v is not the newest; %d is in use", version, *l, oldestInUse))
+	}
 	u.bytes += v.bytes
 	u.markChanged(l)
 	u.mu.Lock()
@@ -103,15 +108,23 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 	}
 	u.pages[key] = v
 	if v.prev != nil && v.prev.version <= oldestInUse {
+		var freed *pageVersion
 		for unused := v.prev.prev; unused != nil; unused = unused.prev {
 			u.bytes -= unused.bytes
+			if invariants.Enabled {
+				freed = &pageVersion{version: unused.version} // This lets find detect a use of a freed version.
+			}
 		}
-		v.prev.prev = nil
+		v.prev.prev = freed
 	}
 }
 
 // Add makes an edge visible to views whose Position is at least a.Pos.
 func (u *Unwritten) Add(a BlindAdd) {
+	if invariants.Enabled && (len(u.adds) > 0 && a.Pos <= u.adds[len(u.adds)-1].Pos ||
+		u.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil) {
+		panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page", a.Pos, a.List))
+	}
 	u.bytes += entryBytes
 	u.markChanged(&a.List)
 	u.mu.Lock()
@@ -158,6 +171,9 @@ func (u *Unwritten) find(
 	defer u.mu.RUnlock()
 	for p := u.pages[pagecache.MakeKey(l, id)]; p != nil; p = p.prev {
 		if p.version <= v.OverlayVersion {
+			if invariants.Enabled && p.bytes == 0 {
+				panic(fmt.Sprintf("bug: overlay %d needs a freed version of a page of list %v", v.OverlayVersion, *l))
+			}
 			return p.page, true, nil, 0
 		}
 	}

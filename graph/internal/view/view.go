@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/invariants"
 )
 
 // View is an immutable, reference-counted snapshot of a shard.
@@ -162,6 +163,9 @@ func (v *View) StringID(x graph.Vertex) (string, error) {
 	key := pagecache.StringIDKey(x)
 	rows, known := v.publisher.cache.Count(key, v.generation)
 	if known && rows == 0 {
+		if invariants.Slow {
+			v.assertNoStringID(x)
+		}
 		return "", nil
 	}
 	text, err := codec.ReadStringID(v.Snapshot, x)
@@ -226,7 +230,7 @@ func tryRef(refs *atomic.Int64) bool {
 type pageSource struct {
 	view       *View // nil if the state machine is the reader
 	key        graph.ListKey
-	cache      *pagecache.Cache
+	cache      *pagecache.Cache // nil in assertions
 	read       kv.Reader
 	generation uint64
 	latest     *atomic.Uint64
@@ -256,7 +260,13 @@ func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	if s.view == nil {
 		get, fill = (*pagecache.Cache).GetForWrite, (*pagecache.Cache).FillForWrite
 	}
+	if invariants.Slow && s.cache == nil {
+		return codec.ReadPage(s.read, codec.AppendPageKey(nil, s.key, id))
+	}
 	if page, known := get(s.cache, k, s.generation); known {
+		if invariants.Slow {
+			s.assertPage(id, page)
+		}
 		return page, nil
 	}
 	page, err := codec.ReadPage(s.read, codec.AppendPageKey(s.buf[:0], s.key, id))
