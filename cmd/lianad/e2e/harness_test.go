@@ -49,6 +49,7 @@ const smallPagesEnv = "LIANAD_TEST_SMALL_PAGES"
 func TestMain(m *testing.M) {
 	if os.Getenv(daemonEnv) != "" {
 		h := faultyHost()
+		h.FS = withPowerCuts(h.FS)
 		if os.Getenv(simulateDiskEnv) != "" {
 			h.DiskFree = simulatedDiskFree
 		}

@@ -45,6 +45,8 @@ func systemAdminOps() []adminOp {
 		{name: "raise the limits", run: (*s).raiseLimits},
 		{name: "restore into a new cluster", after: (*s).restoreIntoNewCluster},
 		{name: "import", run: (*s).importEdges},
+		bulkLoadOp(),
+		{name: "idle", run: (*s).idle},
 		{name: "verify --repair", run: (*s).repairFromSource},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
 		{name: "cache warm and drop", rpcs: "Cache.WarmCache Cache.DropCached", needs: systemConfig{cache: true}, run: (*s).warmAndDropCache},
@@ -57,26 +59,28 @@ func systemAdminOps() []adminOp {
 
 // runCLI runs the liana command until it succeeds, as an operator would during a fault.
 func (s *systemRun) runCLI(rng *rand.Rand, args ...string) error {
-	return s.eventually(rng, func(_ context.Context, d *daemon) error {
-		ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
-		defer cancel()
-		go func() { // Cancel the command if the node exits; it will restart on another port.
-			select {
-			case <-d.exited:
-				cancel()
-			case <-ctx.Done():
-			}
-		}()
-		var stderr strings.Builder
-		cmd := exec.CommandContext(ctx, s.cli, append([]string{"--addr", d.info["grpc"]}, args...)...)
-		cmd.Dir, cmd.Stderr = s.dir, &stderr
-		out, err := cmd.Output()
-		s.logf("  liana %v via %s: error %v: %q %q", args, d.info["peer"], err, out, &stderr)
-		if err != nil {
-			return fmt.Errorf("liana %v: %w: %s%s", args, err, out, &stderr)
+	return s.eventually(rng, func(_ context.Context, d *daemon) error { return s.runCLIOnce(d, args...) })
+}
+
+func (s *systemRun) runCLIOnce(d *daemon, args ...string) error {
+	ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
+	defer cancel()
+	go func() { // Cancel the command if the node exits; it will restart on another port.
+		select {
+		case <-d.exited:
+			cancel()
+		case <-ctx.Done():
 		}
-		return nil
-	})
+	}()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, s.cli, append([]string{"--addr", d.info["grpc"]}, args...)...)
+	cmd.Dir, cmd.Stderr = s.dir, &stderr
+	out, err := cmd.Output()
+	s.logf("  liana %v via %s: error %v: %q %q", args, d.info["peer"], err, out, &stderr)
+	if err != nil {
+		return fmt.Errorf("liana %v: %w: %s%s", args, err, out, &stderr)
+	}
+	return nil
 }
 
 // pauseClients waits until all clients are between operations. The caller may use their models
@@ -161,25 +165,42 @@ func (s *systemRun) drawToolEdgeType(rng *rand.Rand) modelEdgeType {
 func (s *systemRun) importEdges(rng *rand.Rand) error {
 	defer s.pauseClients()()
 	c, t := drawFrom(rng, s.clients...), s.drawToolEdgeType(rng)
-	ms := slices.DeleteFunc(c.drawMutations(80, s.schema.variants(t.name)...), func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD })
-	var rows [][]string
-	for i, m := range ms {
+	ms := c.drawImport(80, t)
+	args, err := s.writeImportFile(t, ms)
+	if err != nil || len(ms) == 0 {
+		return err
+	}
+	err = s.runCLI(rng, append(args, "--batch", "8")...)
+	c.recordToolWrites(ms)
+	return err
+}
+
+// drawImport returns up to n additions of edges that have no properties.
+func (c *systemClient) drawImport(n int, t modelEdgeType) []edgeMutation {
+	ms := c.drawMutations(n, c.model.schema.variants(t.name)...)
+	for i := range ms {
 		ms[i].value.tag = ""
+	}
+	return slices.DeleteFunc(ms, func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD })
+}
+
+// writeImportFile writes edges to a file and returns the arguments of the command that imports it.
+func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []string, _ error) {
+	var rows [][]string
+	for _, m := range ms {
 		rows = append(rows, []string{m.src.Id, m.dst.Type, m.dst.Id, fmt.Sprint(m.value.time), "up"},
 			[]string{m.src.Id, m.dst.Type, "999999", fmt.Sprint(m.value.time), "down"})
 	}
 	var file bytes.Buffer
-	if err := csv.NewWriter(&file).WriteAll(rows); err != nil || len(ms) == 0 {
-		return err
+	if err := csv.NewWriter(&file).WriteAll(rows); err != nil {
+		return nil, err
 	}
-	if err := os.WriteFile(filepath.Join(s.dir, "edges.csv"), file.Bytes(), 0o600); err != nil {
-		return err
+	args = []string{
+		"import", "edges", "edges.csv", "--type", t.name, "--from", t.from,
+		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", "src,dst_type,dst,time_us,-",
+		"--where", "5=up", "--duplicates", "first",
 	}
-	err := s.runCLI(rng, "import", "edges", "edges.csv", "--type", t.name, "--from", t.from,
-		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", "src,dst_type,dst,time_us,-", "--batch", "8",
-		"--where", "5=up", "--duplicates", "first")
-	c.recordToolWrites(ms)
-	return err
+	return args, os.WriteFile(filepath.Join(s.dir, "edges.csv"), file.Bytes(), 0o600)
 }
 
 // repairFromSource copies the edges of one type to Redis, including hidden ones, changes a few

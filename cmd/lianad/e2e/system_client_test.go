@@ -27,7 +27,7 @@ import (
 )
 
 // systemClient runs one operation at a time on vertices and counters that no other client uses,
-// so its model knows the order of their writes.
+// so its model knows the order of their writes. For competing writes, it starts rivals; see runRivals.
 type systemClient struct {
 	s     *systemRun
 	name  string

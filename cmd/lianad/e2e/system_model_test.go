@@ -141,7 +141,8 @@ type systemModel struct {
 	hidden   map[vertexName]bool
 	visible  map[modelEdge]revisions[edgeValue] // edge histories; edges of hidden vertices count as absent
 	counters map[counterName]revisions[counterValue]
-	quotas   map[quotaName]int64 // the amounts used
+	quotas   map[quotaName]int64             // the amounts used
+	expiring map[counterName]expiringCounter // lacks the counters whose state is unknown
 }
 
 // quotaName identifies a quota. Its owner is a vertexName or a counterName.
@@ -157,7 +158,7 @@ func newSystemModel(base uint64) *systemModel {
 	m := &systemModel{
 		ids: map[string][]uint64{}, stored: map[modelEdge]edgeValue{}, hidden: map[vertexName]bool{},
 		visible: map[modelEdge]revisions[edgeValue]{}, counters: map[counterName]revisions[counterValue]{},
-		quotas: map[quotaName]int64{},
+		quotas: map[quotaName]int64{}, expiring: map[counterName]expiringCounter{},
 	}
 	// Use few vertices so that operations collide, but more than the 32 that fit in a consistency token.
 	for i := range uint64(40) {
@@ -294,6 +295,7 @@ func (m *systemModel) snapshot() (restore func()) {
 	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters), maps.Clone(m.quotas)
 	return func() {
 		m.hidden, m.quotas = maps.Clone(hidden), maps.Clone(quotas)
+		clear(m.expiring)
 		for e := range m.stored {
 			m.setEdge(e, stored[e], true)
 		}

@@ -55,6 +55,7 @@ func systemRestarts() []systemFault {
 	return []systemFault{
 		{name: "restart", inject: restart((*clusterNode).stop, false)},
 		{name: "kill all", inject: restart((*clusterNode).kill, true)},
+		{name: "power cut", inject: (*systemRun).cutAllPower},
 	}
 }
 
@@ -65,6 +66,7 @@ func systemFaults() []systemFault {
 			n.inject(s.cache, rng)
 		}
 	}})
+	faults = append(faults, systemFault{"two power cuts", systemConfig{cluster: true}, (*systemRun).cutPowerTwice})
 	for _, n := range nemeses() {
 		if n.name == "move" { // This fault would cancel the "drain" admin operation, which covers moves.
 			continue
@@ -128,15 +130,13 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 // TestSystemTablesCoverEveryRPC fails if TestWholeSystem omits a public RPC that is not listed as exempt below.
 func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	const statistics = "returns statistics that the model cannot predict"
-	const bulk = "needs an empty edge type and no hidden vertices; see import_bulk_test.go in cmd/liana"
 	excused := map[string]string{
 		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics, "Activity.ListFinishedJobs": statistics,
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Backup.DropRestore":    "is called only if a fault happens to interrupt a restore",
 		"Multiplexer.Multiplex": "carries the other RPCs whenever the Go client is busy; see graph/callmux",
-		"BulkLoad.BeginLoad":    bulk, "BulkLoad.InternLoadIds": bulk, "BulkLoad.IngestLoad": bulk,
-		"BulkLoad.CommitLoad": bulk, "BulkLoad.AbortLoad": bulk, "BulkLoad.GetLoad": bulk,
+		"BulkLoad.AbortLoad":    "is called only if a fault happens to interrupt a load; see import_bulk_test.go in cmd/liana",
 	}
 	var listed []string
 	for _, op := range slices.Concat(systemWrites(), systemReads()) {

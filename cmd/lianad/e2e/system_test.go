@@ -61,6 +61,7 @@ func checkCasesReached(t *testing.T, seeds []map[string]int) {
 	for _, name := range []string{
 		"edge QUOTA_EXCEEDED", "edge DEGREE_LIMIT_EXCEEDED", "counter QUOTA_EXCEEDED", "replay", "return_count",
 		"restore of an older schema", "revoked grant", "tool on user:like:post",
+		"competing writers", "competing vertex job", "counter expired", "quota reset",
 	} {
 		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
 			t.Errorf("no default seed reached the case %q", name)
@@ -88,7 +89,7 @@ const (
 	systemTimeout = 2 * time.Minute
 	retryInterval = 20 * time.Millisecond
 	// roundSteps is the minimum number of steps of each client in a round.
-	roundSteps = 25
+	roundSteps = 20
 )
 
 // systemRun holds the state of one run of TestWholeSystem with one random seed.
@@ -100,6 +101,8 @@ type systemRun struct {
 	abort   context.CancelCauseFunc // ends the run with its first failure
 	steps   lockedBuffer
 	started time.Time
+
+	isDefaultSeed bool // the run must be short
 
 	countsMu sync.Mutex
 	counts   map[string]int // how often the run reached cases that depend on chance
@@ -126,9 +129,11 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	config, rounds := systemPlan(seed)
 	s := &systemRun{t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, cli: cli, dir: t.TempDir(), source: startRedis(t)}
 	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
+	s.isDefaultSeed = seed < int64(len(systemConfigs()))
 	s.ctx, s.abort = context.WithCancelCause(t.Context())
 	t.Cleanup(func() { s.report(seed) })
 
+	t.Setenv(powerCutsEnv, "1")
 	// Small pages turn short lists into trees. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
 	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
@@ -380,5 +385,5 @@ func (s *systemRun) report(seed int64) {
 			s.t.Logf("all steps are in %s", file.Name())
 		}
 	}
-	s.t.Logf("to repeat: LIANA_SEED=%d go test ./cmd/lianad/e2e -run TestWholeSystem -v", seed)
+	s.t.Logf("to repeat: LIANA_SEED=%d go test -tags invariants ./cmd/lianad/e2e -run TestWholeSystem -v", seed)
 }

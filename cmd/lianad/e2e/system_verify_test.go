@@ -31,6 +31,7 @@ func systemChecks() []systemCheck {
 		{"schema settings", (*systemRun).checkSettings},
 		{"Auth.CreateKey Auth.ListKeys Auth.RevokeKey", (*systemRun).checkKeys},
 		{"counters", (*systemRun).resolveCounters},
+		{"expiring counters", (*systemRun).checkExpiringCounters},
 		{"replicas", (*systemRun).checkReplicas},
 		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
 		{"Changes.Watch", (*systemRun).checkWatcher},
@@ -212,6 +213,7 @@ func (s *systemRun) expectedData() dataCopy {
 func (s *systemRun) checkCopy(got dataCopy) (err error) {
 	want, names := s.expectedData(), maps.Clone(got)
 	maps.Copy(names, want)
+	maps.DeleteFunc(names, func(n copiedName, _ any) bool { return n.isExpiring() })
 	for _, c := range s.clients {
 		for n := range c.model.derivedCounters() {
 			delete(names, n.copiedName())
@@ -342,7 +344,7 @@ func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
 		}
 	}
 	for _, p := range s.cluster.launched {
-		for _, text := range []string{"kv: corruption", "DATA RACE", "panic: "} {
+		for _, text := range []string{"kv: corruption", "DATA RACE", "panic: ", "bug: "} {
 			if strings.Contains(p.stderr.String(), text) {
 				return fmt.Errorf("a node logged %q", text)
 			}

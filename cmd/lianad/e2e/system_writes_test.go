@@ -35,6 +35,9 @@ func systemWrites() []clientOp {
 		{"Counters.Set", 1, (*systemClient).setCounter},
 		{"Counters.Delete", 1, (*systemClient).deleteCounter},
 		{"RESP write", 3, (*systemClient).writeRESP},
+		{"competing writers", 4, (*systemClient).compete},
+		{"competing vertex job", 1, (*systemClient).competeForVertex},
+		{"expiring counter", 4, (*systemClient).useExpiringCounter},
 	}
 }
 
@@ -58,7 +61,7 @@ func (c *systemClient) mayChangeVertex(v vertexName) bool {
 }
 
 func (c *systemClient) changeVertex() error {
-	v, op, want := c.drawVertex(), vertexDelete, pb.VertexState_VERTEX_ACTIVE
+	v, op := c.drawVertex(), vertexDelete
 	switch {
 	case !c.mayChangeVertex(v):
 		return nil
@@ -66,10 +69,24 @@ func (c *systemClient) changeVertex() error {
 	case c.model.hidden[v]:
 		op = vertexRestore
 	default:
-		op, want = vertexHide, pb.VertexState_VERTEX_HIDDEN
+		op = vertexHide
 	}
+	return c.runVertexJob(op, v)
+}
+
+func (c *systemClient) runVertexJob(op vertexOp, v vertexName) error {
+	if _, err := c.startVertexJob(op, v); err != nil {
+		return err
+	}
+	err := c.awaitVertexJob(op, v)
+	c.recent = c.model.changeVertex(op, v)
+	slices.SortFunc(c.recent, func(a, b modelEdge) int { return strings.Compare(a.String(), b.String()) })
+	return err
+}
+
+func (c *systemClient) startVertexJob(op vertexOp, v vertexName) (repeated bool, _ error) {
 	c.logf("  %s %v", op, v)
-	_, err := c.write([]any{v}, func(ctx context.Context, d *daemon) (_ string, err error) {
+	return c.write([]any{v}, func(ctx context.Context, d *daemon) (_ string, err error) {
 		switch op {
 		case vertexDelete:
 			_, err = d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v.ref()})
@@ -80,16 +97,17 @@ func (c *systemClient) changeVertex() error {
 		}
 		return "", err
 	})
-	if err != nil {
-		return err
+}
+
+func (c *systemClient) awaitVertexJob(op vertexOp, v vertexName) error {
+	want := pb.VertexState_VERTEX_ACTIVE
+	if op == vertexHide {
+		want = pb.VertexState_VERTEX_HIDDEN
 	}
-	err = c.s.eventually(c.rng, func(ctx context.Context, d *daemon) error {
+	return c.s.eventually(c.rng, func(ctx context.Context, d *daemon) error {
 		job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.ref()})
 		return errors.Join(err, checkOneOf(v, job.GetState(), want))
 	})
-	c.recent = c.model.changeVertex(op, v)
-	slices.SortFunc(c.recent, func(a, b modelEdge) int { return strings.Compare(a.String(), b.String()) })
-	return err
 }
 
 // addToHiddenVertex checks that adding an edge from a hidden source fails. It does not try a hidden destination,

@@ -1,0 +1,185 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"slices"
+	"strings"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Counters and quotas expire by the clock of their shard's Raft log. After the fault "skew", that clock can differ
+// from the test's by an hour. The test therefore reads the shard's clock, in whole seconds, with clockProbe.
+
+const (
+	microsPerSecond = 1_000_000
+	expiringPrefix  = "expiring-"
+	// The expiring counters have a quota of expiringLimit increments per expiringPeriod seconds.
+	expiringLimit, expiringPeriod = 2, 2
+)
+
+// expiringCounter is the model of a counter that expires within seconds, and of its quota.
+type expiringCounter struct {
+	counterValue
+	quota         string
+	used, resetAt int64
+}
+
+// at returns the state at a later time.
+func (e expiringCounter) at(now int64) expiringCounter {
+	if e.expireAt <= now {
+		e.counterValue = counterValue{}
+	}
+	if e.resetAt <= now {
+		const period = expiringPeriod * microsPerSecond
+		e.used, e.resetAt = 0, now-now%period+period
+	}
+	return e
+}
+
+// expiringCounters returns counters that no other operation uses.
+func (m *systemModel) expiringCounters() []counterName {
+	id := m.ids["note"][0] + clientIDRange - 1
+	return []counterName{{key: fmt.Sprint(expiringPrefix, id)}, {vertex: vertexName{"note", id}, metric: "views"}}
+}
+
+// isExpiring reports whether n is one of the expiringCounters. A copy of the data may or may not have them.
+func (n copiedName) isExpiring() bool {
+	return strings.HasPrefix(n.name, expiringPrefix) || n.src.kind == "note" && n.src.id%clientIDRange == clientIDRange-1
+}
+
+// clockProbe returns an increment that always exceeds its quota. The error tells when the current second ends.
+func clockProbe(n counterName) *pb.Increment {
+	return &pb.Increment{Counter: n.ref(), Delta: 2, Quota: &pb.Quota{Name: "probe", Limit: 1, PeriodSeconds: 1}}
+}
+
+// incrementAt applies increments of n, and returns their results and the second in which the shard applied them.
+func (d *daemon) incrementAt(ctx context.Context, n counterName, requestID string, ins ...*pb.Increment) (now int64, _ []*pb.IncrementResult, _ error) {
+	resp, err := d.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: append(ins, clockProbe(n)), RequestId: requestID})
+	if err != nil {
+		return 0, nil, err
+	}
+	if probe := resp.Results[len(ins)]; probe.ErrorReason != "QUOTA_EXCEEDED" {
+		return 0, nil, fmt.Errorf("%w: the clock probe returned {%v}", errTransient, probe)
+	}
+	return resp.Results[len(ins)].ResetAt - microsPerSecond, resp.Results[:len(ins)], nil
+}
+
+func (c *systemClient) useExpiringCounter() error {
+	return c.incrementExpiring(drawFrom(c.rng, c.model.expiringCounters()...))
+}
+
+// incrementExpiring reads and then increments a counter that may have expired.
+func (c *systemClient) incrementExpiring(n counterName) error {
+	state, known := c.model.expiring[n]
+	if !known {
+		state.quota = c.newRequestID()
+		if err := c.call(func(ctx context.Context, d *daemon) error {
+			_, err := d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: n.ref(), RequestId: state.quota})
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	var before, now int64
+	var read counterValue
+	if err := c.call(func(ctx context.Context, d *daemon) (err error) {
+		if before, _, err = d.incrementAt(ctx, n, ""); err == nil {
+			read, err = d.readCounter(ctx, n, pb.ReadLevel_LINEARIZABLE)
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	in := &pb.Increment{
+		Counter: n.ref(), Delta: 1, ExpireAt: before + drawFrom[int64](c.rng, 1, 2, 3)*microsPerSecond,
+		Quota: &pb.Quota{Name: state.quota, Limit: expiringLimit, PeriodSeconds: expiringPeriod},
+	}
+	id, count := c.newRequestID(), 1+c.rng.Intn(expiringLimit+1)
+	var results []*pb.IncrementResult
+	if err := c.call(func(ctx context.Context, d *daemon) (err error) {
+		now, results, err = d.incrementAt(ctx, n, id, slices.Repeat([]*pb.Increment{in}, count)...)
+		return err
+	}); err != nil {
+		return err
+	}
+	c.logf("  %v was %+v; read %+v at %d; {%v} at %d: %v", n, state, read, before, in, now, results)
+	err := checkOneOf(n, read, state.at(before).counterValue, state.at(now).counterValue)
+	if state.exists && !state.at(now).exists {
+		c.s.count("counter expired")
+	}
+	if state.used == expiringLimit && state.at(now).used == 0 {
+		c.s.count("quota reset")
+	}
+	state = state.at(now)
+	for _, got := range results {
+		switch {
+		case in.ExpireAt <= now:
+			err = errors.Join(err, checkOneOf(n, got.ErrorReason, "INVALID_FIELD"))
+		case state.used == expiringLimit:
+			err = errors.Join(err, checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED"), checkOneOf("reset_at", got.ResetAt, state.resetAt))
+		default:
+			state.used++
+			state.counterValue = counterValue{true, state.value + 1, cmp.Or(state.expireAt, in.ExpireAt)}
+			err = errors.Join(err, checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, state.value))
+		}
+	}
+	c.model.expiring[n] = state
+	return err
+}
+
+// checkExpiringCounters checks that every node, with its cache, serves a counter until it expires and no longer.
+func (s *systemRun) checkExpiringCounters(rng *rand.Rand) (err error) {
+	for _, c := range s.clients {
+		for n, state := range c.model.expiring {
+			err = cmp.Or(err, s.onEveryNode(rng, func(ctx context.Context, d *daemon) error {
+				got, readErr := d.readCounter(ctx, n, pb.ReadLevel_MINIMIZE_LATENCY)
+				now, _, err := d.incrementAt(ctx, n, "")
+				return cmp.Or(readErr, err, checkOneOf(n, got, state.at(now).counterValue))
+			}))
+		}
+	}
+	return err
+}
+
+// idle stops all requests until Raft groups have quiesced and unwritten changes have been written. Counters must
+// expire although no write advances their shard's clock, and the first reads afterward must be correct.
+func (s *systemRun) idle(rng *rand.Rand) error {
+	defer s.pauseClients()()
+	for _, c := range s.clients {
+		c.rng = forkRand(rng)
+		if err := c.useExpiringCounter(); err != nil {
+			return err
+		}
+	}
+	pause := 2500 * time.Millisecond
+	if !s.isDefaultSeed && rng.Intn(4) == 0 {
+		pause = 25 * time.Second // The cache stops polling, and its entries in memory expire.
+	}
+	time.Sleep(pause)
+	for _, c := range s.clients {
+		for _, read := range systemReads() {
+			c.logf("%s", read.name)
+			if err := read.run(c); err != nil {
+				return fmt.Errorf("%s: %s: %w", c.name, read.name, err)
+			}
+		}
+		for n, state := range c.model.expiring {
+			if time.Until(time.UnixMicro(state.expireAt)) > time.Second {
+				continue // The shard's clock is ahead.
+			}
+			if err := s.onEveryNode(rng, func(ctx context.Context, d *daemon) error {
+				got, err := d.readCounter(ctx, n, pb.ReadLevel_MINIMIZE_LATENCY)
+				return cmp.Or(err, checkOneOf(n, got, counterValue{}))
+			}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
