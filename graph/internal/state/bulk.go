@@ -148,6 +148,9 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 		case def.MaxOutDegree > 0:
 			return fmt.Sprintf("edge type %q has a max_out_degree, which a bulk load cannot enforce", def.Name)
 		case slices.ContainsFunc(bl.lists.totals, func(x codec.Total) bool { return x.Type == t && x.Edges != [4]uint64{} }):
+			if bl.meta.lineage != nil { // After a split, the totals are only upper bounds.
+				return fmt.Sprintf("edge type %q is not empty, or had edges when a shard was split", def.Name)
+			}
 			return fmt.Sprintf("edge type %q is not empty", def.Name)
 		}
 		for v := range bl.marks.byVertex { // any order: one match is enough
