@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
@@ -186,7 +188,14 @@ func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 		if r.Intn(2) == 0 {
 			set.ExpireAt = time.Now().Add(time.Duration(10+r.Intn(2000)) * time.Millisecond).UnixMicro()
 		}
-		call = func(ctx context.Context) (interface{ GetToken() string }, error) { return d.counters.Set(ctx, set) }
+		call = func(ctx context.Context) (interface{ GetToken() string }, error) {
+			resp, err := d.counters.Set(ctx, set)
+			if status.Code(err) == codes.InvalidArgument && set.ExpireAt != 0 && set.ExpireAt <= time.Now().UnixMicro() {
+				set.ExpireAt = 0 // The time passed before the request arrived.
+				return d.counters.Set(ctx, set)
+			}
+			return resp, err
+		}
 	case 8:
 		call = func(ctx context.Context) (interface{ GetToken() string }, error) {
 			return d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: counter})

@@ -245,7 +245,10 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 				ms = append(ms, mu)
 			}
 		}
-		return graphtest.MutateCommand(ms...)
+		// The command has no revision, the current one, an earlier one, or one from another timeline.
+		current := view.Schema.Revision()
+		revisions := []uint64{0, 0, current, current, current - 1, current + 1<<48}
+		return codec.Guard(revisions[rng.Intn(len(revisions))], graphtest.MutateCommand(ms...))
 	}
 	return nil
 }
