@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand"
 	"strings"
-	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
@@ -107,7 +106,6 @@ func (s *systemRun) checkSinkCopy(c *sinktest.Copy) (err error) {
 		kind, id, _ := strings.Cut(text, ":")
 		return vertexOf(&pb.Vertex{Type: kind, Id: id})
 	}
-	c.Expire(time.Now().UnixMicro())
 	got := dataCopy{}
 	for key, edge := range c.Edges {
 		got[copiedName{vertex(key.Src), vertex(key.Dst), key.Type}] = edgeValue{edge.Time, edge.Properties["tag"]}
