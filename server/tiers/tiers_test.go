@@ -196,8 +196,8 @@ func TestTokenRoundTrip(t *testing.T) {
 
 // A cache miss must pass the read level to storage, because it decides if a leaderless follower may respond.
 func TestFallbackKeepsReadLevel(t *testing.T) {
-	_, router := open(t)
-	r := NewReader(router, nil, nil)
+	g, router := open(t)
+	r := NewReader(router, g, nil)
 	for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh} {
 		want := graph.ReadOptions{Level: level, Token: (&graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}}}).Encode()}
 		if opt, ok := r.options(want, "", 1); !ok || readOptions(&opt) != want {
