@@ -180,7 +180,7 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 		}
 		requested := queue[:n]
 		queue = queue[n:]
-		if queue, err = w.processRound(depth, requested, runs, queue); err != nil {
+		if queue, err = w.processRound(ctx, depth, requested, runs, queue); err != nil {
 			return err
 		}
 	}
@@ -219,7 +219,7 @@ func (w *traversal) planRound(order graph.Order, queue []listCursor) (n int, rea
 // processRound handles the results of one batch of list reads. It emits the newly reached vertices
 // and requeues the cursors that have more edges to read.
 func (w *traversal) processRound(
-	depth int, requested []listCursor, runs []graph.ListRun, queue []listCursor,
+	ctx context.Context, depth int, requested []listCursor, runs []graph.ListRun, queue []listCursor,
 ) ([]listCursor, error) {
 	var batch []Reached
 	for i := range requested {
@@ -236,7 +236,7 @@ func (w *traversal) processRound(
 			}
 			if w.reached == w.q.Limit {
 				w.stop(VertexLimit, depth, len(requested)-i+len(queue))
-				return nil, w.emitAll(batch)
+				return nil, w.emitAll(ctx, batch)
 			}
 			w.seen[x] = struct{}{}
 			w.frontier = append(w.frontier, x)
@@ -256,11 +256,14 @@ func (w *traversal) processRound(
 		}
 		queue = append(queue, s)
 	}
-	return queue, w.emitAll(batch)
+	return queue, w.emitAll(ctx, batch)
 }
 
-func (w *traversal) emitAll(batch []Reached) error {
+func (w *traversal) emitAll(ctx context.Context, batch []Reached) error {
 	for part := range slices.Chunk(batch, maxEmitted) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		if err := w.emit(part); err != nil {
 			return err
 		}
