@@ -110,8 +110,11 @@ func (f *countFixture) checkCount(v *View, l graph.ListKey, want uint64) {
 func (f *countFixture) checkList(v *View, l graph.ListKey, model map[graph.ListKey]uint64) {
 	list, err := v.List(l)
 	f.must(err)
-	n, stored := model[l]
-	if has, err := list.Has(n - 1); err != nil || has != (n > 0) || list.Count() != n || stored && list.Version() != n+1 {
+	n, version := model[l], uint64(0) // An empty list has no row, and therefore no version.
+	if n > 0 {
+		version = n + 1
+	}
+	if has, err := list.Has(n - 1); err != nil || has != (n > 0) || list.Count() != n || list.Version() != version {
 		f.t.Fatalf("list %v has %d edges, version %d, last edge %v, %v; want %d edges", l, list.Count(), list.Version(), has, err, n)
 	}
 }
