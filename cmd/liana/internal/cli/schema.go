@@ -51,12 +51,13 @@ func CanonicalID(id string, stringIDs bool) (string, error) {
 }
 
 func canonicalInteger(id string) (string, error) {
+	const remedy = "for such IDs, the vertex type needs `ids: string` in the schema"
 	n, err := ParseDecimal(id)
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
-		return "", fmt.Errorf("id %q is not an unsigned decimal number", id)
+		return "", fmt.Errorf("id %q is not an unsigned decimal number; %s", id, remedy)
 	case err != nil || n > graph.MaxID:
-		return "", fmt.Errorf("id %s is outside 0 to %d, the range of integer IDs", id, uint64(graph.MaxID))
+		return "", fmt.Errorf("id %s is outside 0 to %d, the range of integer IDs; %s", id, uint64(graph.MaxID), remedy)
 	case id[0] == '0':
 		return lianav1.FormatID(n), nil
 	}

@@ -71,6 +71,16 @@ func testWhere(t *testing.T, s *databaseServer) {
 	before := node.sortedEdges()
 	liana(votesArgs(t, s, "import", node.addr)...).
 		expect(t, exitFailed, `the rows differ in "score", "deleted_at"`, "--where", "row 3: user:93 like note:9")
+	ignoreType := []string{"--columns", "src=user_id,dst=target_id", "--to", "note", "--dry-run"}
+	for where, want := range map[string]string{
+		"score = 1": `differ in "target_type", "deleted_at", so`,
+		"SCORE = 1 AND target_type <> 'deleted_at' AND target_type = 'Post' -- deleted_at": `differ in "deleted_at", so`,
+		"score = 1 AND id < 3": `differ in "target_type", so`,
+	} {
+		args := tableArgs(s, "import", node.addr, append(ignoreType, "--table", "votes")...)
+		liana(append(args, "--where", where)...).expect(t, exitFailed, want)
+		liana(append(args, "--where", where+"\nAND true")...).expect(t, 0)
+	}
 	s.exec("root", "shop", "CREATE TABLE no_votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT)")
 	for flags, want := range map[string]string{
 		"--where score=7": "matches nothing", "--table no_votes": "matches nothing",
@@ -96,13 +106,17 @@ func testWhere(t *testing.T, s *databaseServer) {
 func testKeyColumns(t *testing.T, s *databaseServer) {
 	_, addr := startFake(t)
 	run := func(flags string) result {
-		return liana(votesArgs(t, s, "import", addr, append(strings.Fields("--where true "+flags), "--policy", "skip")...)...)
+		args := strings.Fields("--where true --policy skip " + flags)
+		for i := range args { // A plus sign stands for a space within an argument.
+			args[i] = strings.ReplaceAll(args[i], "+", " ")
+		}
+		return liana(votesArgs(t, s, "import", addr, args...)...)
 	}
 	for flags, want := range map[string]string{
-		"--table post_likes --key-columns id":                           "read 2 ",
-		"--table post_likes --key-columns label":                        "read 2 ", // An empty string is not NULL.
-		"--table post_likes --key-columns user_id,target_id":            "read 2 ",
-		"--where target_type='Post' --key-columns target_id,user_id,id": "read 4 ",
+		"--table post_likes --key-columns id":                                    "read 2 ",
+		"--table post_likes --key-columns label":                                 "read 2 ", // An empty string is not NULL.
+		"--table post_likes --key-columns user_id,target_id":                     "read 2 ",
+		"--where target_type='Post'+AND+true --key-columns target_id,user_id,id": "read 4 ",
 	} {
 		if r := run("--to note=Post " + flags); r.code != 0 || !strings.HasPrefix(r.stdout, want) {
 			t.Errorf("%s: exit code %d, want 0 and %q in:\n%s%s", flags, r.code, want, r.stdout, r.stderr)

@@ -107,6 +107,9 @@ If the database becomes unavailable, the import retries for two minutes.
 rows. A view has no primary key, so name its unique, indexed columns with --key-columns. If a
 column holds the content type, give it the role dst_type and map its values in --to.
 
+The import stops if the selected rows differ in a column such as score or deleted_at that is in
+neither --columns nor --where. To accept such rows, use --where true, or end --where with "AND true".
+
 Provide the password in $` + migrate.PasswordEnv + ` or with --password-file, not in the URL.
 
 Dates without a time zone use --time-zone. NULL and invalid dates, such as '0000-00-00', are

@@ -258,7 +258,8 @@ func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const reason = `"dst: id ""oops"" is not an unsigned decimal number"`
+	const reason = `"dst: id ""oops"" is not an unsigned decimal number; ` +
+		"for such IDs, the vertex type needs `ids: string` in the schema\""
 	want := fmt.Sprintf("line,reason,row\n1,%s,\"1,oops\"\n%d,%s,\"%d,oops\"\n%d,%s,\"%d,oops\"\n", reason, n/2, reason, n/2, n, reason, n)
 	if string(text) != want {
 		t.Errorf("got\n%s\nwant\n%s", text, want)

@@ -37,12 +37,13 @@ func TestFlagsWithoutEffectAreRejected(t *testing.T) {
 	_, addr := startFake(t)
 	const verify = "verify redis redis://127.0.0.1:1 --counter views:* "
 	for line, want := range map[string]string{
-		verify:                           "--full",
-		verify + "--full --samples 5":    "samples",
-		verify + "--full --dry-run":      "--repair",
-		verify + "--full --save-dir dir": "--repair",
-		"backup list dir --s3-endpoint http://127.0.0.1:1":                   "starts with s3://",
-		"schema show --cert-key key.pem":                                     "--cert",
+		verify:                                             "--full",
+		verify + "--full --samples 5":                      "samples",
+		verify + "--full --yes":                            "--repair",
+		verify + "--full --dry-run":                        "--repair",
+		verify + "--full --save-dir dir":                   "--repair",
+		"backup list dir --s3-endpoint http://127.0.0.1:1": "starts with s3://",
+		"schema show --cert-key key.pem":                   "--cert",
 		"import edges - --progress-file p --type like --from user --to note": "standard input",
 	} {
 		liana(strings.Fields(line+" --addr "+addr)...).expect(t, exitUsage, want)

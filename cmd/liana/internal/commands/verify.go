@@ -17,6 +17,7 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
+	flags.BoolVar(&f.Yes, "yes", false, "with --repair, confirm a repair that deletes most edges of a type, or whose sample has no edge in Liana")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
 	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
@@ -44,6 +45,8 @@ Before --repair deletes or overwrites edges, it saves them to a new CSV file in 
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
 A table, --where condition or key pattern that matches nothing is an error, and nothing is repaired.
+So is a repair that would delete most edges of a type, or that finds none of a type's sampled edges
+in Liana, unless you add --yes.
 
 Only the destination types in --to or in the Redis patterns are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that

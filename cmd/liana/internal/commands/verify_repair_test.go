@@ -80,7 +80,7 @@ func TestPatternThatMatchesNothingIsAnError(t *testing.T) {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 	}
 	s.run("SADD likes:a 2")
-	if r := run("verify", good+repair); r.code != 0 || !strings.HasSuffix(r.stdout, ": 2 differences, 2 repaired, 0 left\n") {
+	if r := run("verify", good+repair+" --yes"); r.code != 0 || !strings.HasSuffix(r.stdout, ": 2 differences, 2 repaired, 0 left\n") {
 		t.Errorf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
 	}
 }
@@ -141,5 +141,39 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 	}
 	if v := verifyJSON(t, 0, append(verify, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {
 		t.Errorf("sampled: got %+v", v)
+	}
+}
+
+// A mistyped pattern can match the right keys and still yield the wrong edges.
+func TestRepairRefusesUnrelatedSource(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("SADD fav:1 11 12", "SADD fav:2 11 13", "SADD few:1 11", "SADD likes:1 1 2 3 4 5 6 7 8 9")
+	for ids, c := range map[string]struct{ pattern, row string }{
+		"string": {"fav{user}", "user::1 favorite note:11"}, "integer": {"fav:{note}", "user:11 favorite note:1"},
+	} {
+		t.Run(ids, func(t *testing.T) {
+			t.Parallel()
+			addr := startWithSchema(t, "vertices: [{name: user, ids: "+ids+"}, {name: note}]\n"+
+				"edges: [{name: like, from: user, to: note}, {name: favorite, from: user, to: note}]")
+			run := func(command, pattern, flags string) result { // The correct likes must not hide the wrong favorites.
+				flags = "--set likes:{user}=user:like:note --set " + pattern + "=user:favorite:note " + flags
+				return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
+			}
+			run("import", "fav:{user}", "").expect(t, 0)
+			before, repair := storedEdges(t, addr, "favorite"), "--repair --save-dir "+t.TempDir()
+			run("verify", c.pattern, repair+" --full").
+				expect(t, exitNotChecked, "delete 4 of Liana's 4 favorite edges", "--yes", c.row, "user:1 favorite note:11")
+			run("verify", c.pattern, repair).expect(t, exitNotChecked, "Liana has none of the", "--yes")
+			run("verify", "few:{user}", repair+" --full").expect(t, exitNotChecked, "delete 3 of Liana's 4 favorite edges")
+			run("verify", "few:{user}", repair+" --full --dry-run").expect(t, exitFaults, "--yes")
+			if after := storedEdges(t, addr, "favorite"); after != before {
+				t.Fatalf("got edges %s, want %s", after, before)
+			}
+			run("verify", "few:{user}", repair+" --full --yes").expect(t, 0)
+			if got, want := storedEdges(t, addr, "favorite"), "1>11@1970-01-02T00:00:00"; got != want {
+				t.Errorf("got edges %s, want %s", got, want)
+			}
+		})
 	}
 }

@@ -50,6 +50,8 @@ func openDataFile(name string, stdin io.Reader, opts FileOptions, kind recordKin
 	f := &dataFile{File: file, name: name, zone: zone, where: opts.Where, logf: logf}
 	if f.columns, err = resolveColumns(file, kind, opts.Columns, opts.Header); err == nil {
 		err = f.columns.addConditions(file, opts.Where)
+	} else {
+		err = f.withFirstRows(err)
 	}
 	if err == nil {
 		err = f.checkHasRows()
@@ -58,6 +60,29 @@ func openDataFile(name string, stdin io.Reader, opts FileOptions, kind recordKin
 		return nil, errors.Join(err, file.Close())
 	}
 	return f, nil
+}
+
+// withFirstRows adds the values of the first rows, including any header, to an error about the
+// columns. Unlike doubtError, it does not need to know the roles of the columns.
+func (f *dataFile) withFirstRows(err error) error {
+	selection := datafile.Selection{Width: len(f.Names), Verbatim: true}
+	for i, name := range f.Names {
+		selection.Columns = append(selection.Columns, datafile.Column{Name: name, Index: i, Nested: true})
+	}
+	sample, sampleErr := f.Sample(selection)
+	var rows string
+	var record datafile.Record
+	for n := 0; n < previewRows && sampleErr == nil && sample.Next(&record) == nil; n++ {
+		var values []string
+		for _, field := range record.Fields {
+			values = append(values, string(field))
+		}
+		rows += fmt.Sprintf("\n  %s %d: %s", f.rowNoun(), record.Number, quoteAll(values))
+	}
+	if rows == "" {
+		return err
+	}
+	return fmt.Errorf("%w\nthe first rows are:%s", err, rows)
 }
 
 // checkHasRows returns an error if the columns cannot be read, or if the file's only row would be

@@ -23,7 +23,8 @@ type recordKind struct {
 	required []string
 	// withoutHeader is the default of --columns for delimited text that has no header.
 	withoutHeader string
-	example       string
+	// example is the --columns value that errors suggest. optional extends it if a file has a third column.
+	example, optional string
 }
 
 // edgeKind returns the columns of an edge file. from and to are the values of --from and --to.
@@ -54,21 +55,35 @@ func edgeKind(from, to string) recordKind {
 			"time":   {"time", "timestamp", "ts", "date", "datetime", "created", "createdat", "creationdate"},
 			"time_s": {"times"}, "time_ms": {"timems"}, "time_us": {"timeus"}, "time_ns": {"timens"},
 		},
-		required: []string{"src", "dst"}, withoutHeader: "src,dst", example: "src=NAME,dst=NAME,time=NAME",
+		required: []string{"src", "dst"}, withoutHeader: "src,dst", example: "src=NAME,dst=NAME", optional: ",time=NAME",
 	}
 }
 
-var counterKind = recordKind{
-	exports: map[datafile.Format]string{
-		datafile.Delimited: export.CounterColumns,
-		datafile.JSONLines: "vertex_type=vertex.type,vertex_id=vertex.id,metric,key,binary_key,value,expire_at",
-		datafile.Parquet:   "vertex_type,vertex_id,metric,key,binary_key,value,expire_at",
-	},
-	aliases: map[string][]string{
-		"vertex": {"vertex"}, "vertex_type": {"vertextype"}, "vertex_id": {"vertexid"}, "metric": {"metric"},
-		"key": {"key"}, "binary_key": {"binarykey"}, "value": {"value", "count"}, "expire_at": {"expireat"},
-	},
-	required: []string{"value"}, withoutHeader: "key,value", example: "key=NAME,value=NAME",
+// counterKind returns the columns of a counter file. Its example suggests a key only if the flags name
+// no vertex type or metric, because an ID that is read as a key would silently become a free-form counter.
+func counterKind(vertexType, metric string) recordKind {
+	example := "vertex_id=NAME,value=NAME"
+	if vertexType == "" {
+		example += " --vertex-type TYPE"
+	}
+	if metric == "" {
+		example += " --metric METRIC"
+	}
+	if vertexType == "" && metric == "" {
+		example += " for the counters of vertices, or with --columns key=NAME,value=NAME for free-form counters"
+	}
+	return recordKind{
+		exports: map[datafile.Format]string{
+			datafile.Delimited: export.CounterColumns,
+			datafile.JSONLines: "vertex_type=vertex.type,vertex_id=vertex.id,metric,key,binary_key,value,expire_at",
+			datafile.Parquet:   "vertex_type,vertex_id,metric,key,binary_key,value,expire_at",
+		},
+		aliases: map[string][]string{
+			"vertex": {"vertex"}, "vertex_type": {"vertextype"}, "vertex_id": {"vertexid"}, "metric": {"metric"},
+			"key": {"key"}, "binary_key": {"binarykey"}, "value": {"value", "count"}, "expire_at": {"expireat"},
+		},
+		required: []string{"value"}, withoutHeader: "key,value", example: example,
+	}
 }
 
 // normalizeName makes user_id, user-id, userId and User.id equal.
@@ -165,6 +180,9 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 	c := &fileColumns{isExport: kind.isExport(file) || file.Empty && spec == ""}
 	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
 	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
+	if len(file.Names) > 2 {
+		kind.example += kind.optional
+	}
 	var entries []string
 	if spec != "" {
 		entries = strings.Split(spec, ",")
@@ -310,14 +328,16 @@ func (c *fileColumns) withRole(old, replacement string) string {
 	return strings.Join(entries, ",")
 }
 
-// quoteAll formats column names for a message.
+// maxQuoted is the number of columns that a message shows.
+const maxQuoted = 30
+
+// quoteAll formats column names or values for a message.
 func quoteAll(names []string) string {
-	const limit = 30
 	var quoted []string
-	for _, name := range names[:min(len(names), limit)] {
+	for _, name := range names[:min(len(names), maxQuoted)] {
 		quoted = append(quoted, strconv.Quote(name[:min(len(name), maxRowTextBytes)]))
 	}
-	if len(names) > limit {
+	if len(names) > maxQuoted {
 		quoted = append(quoted, "...")
 	}
 	return strings.Join(quoted, ", ")

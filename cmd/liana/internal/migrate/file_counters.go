@@ -43,20 +43,21 @@ type counterFile struct {
 // OpenCounterFile is like OpenEdgeFile, but for counters. Importing the source sets each counter to
 // the value in the file. It skips derived counters and counters that have expired.
 func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf func(string, ...any)) (Source, error) {
-	file, err := openDataFile(name, stdin, opts.FileOptions, counterKind, logf)
+	kind := counterKind(opts.VertexType, opts.Metric)
+	file, err := openDataFile(name, stdin, opts.FileOptions, kind, logf)
 	if err != nil {
 		return nil, err
 	}
-	if err := opts.validate(file.columns.roles); err != nil {
-		return nil, errors.Join(err, file.Close())
+	if err := opts.validate(kind, file.columns.roles); err != nil {
+		return nil, errors.Join(file.withFirstRows(err), file.Close())
 	}
 	file.logNotices()
 	return &counterFile{dataFile: file, opts: opts}, nil
 }
 
-func (o *CounterFileOptions) validate(roles []string) error {
+func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 	for i, role := range roles {
-		if counterKind.aliases[role] == nil {
+		if kind.aliases[role] == nil {
 			return cli.Usagef("--columns: want roles among %s; got %q", CounterColumnRoles, role)
 		}
 		if slices.Contains(roles[:i], role) {
@@ -66,7 +67,14 @@ func (o *CounterFileOptions) validate(roles []string) error {
 	has := func(role string) bool { return slices.Contains(roles, role) }
 	hasVertex := has("vertex") || has("vertex_id")
 	switch {
-	case !has("value") || !hasVertex && !has("key") && !has("binary_key") || has("vertex") && has("vertex_id"):
+	case !hasVertex && (o.VertexType != "" || o.Metric != ""):
+		return cli.Usagef("cannot tell which column holds the vertex IDs; choose with --columns %s "+
+			"(without a header, list the roles in order, as in vertex_id,-,value)", kind.example)
+	case !hasVertex && !has("key") && !has("binary_key"):
+		return cli.Usagef("cannot tell which column identifies the counter; choose with --columns %s", kind.example)
+	case has("vertex") && o.VertexType != "":
+		return cli.Usagef("--vertex-type: a vertex column includes the type, as in note:7; for plain IDs, use --columns %s", kind.example)
+	case !has("value") || has("vertex") && has("vertex_id"):
 		return cli.Usagef("--columns: want value, and vertex, vertex_id or key; got %q", strings.Join(roles, ","))
 	case has("vertex_id") != (has("vertex_type") || o.VertexType != ""), has("vertex_type") && o.VertexType != "":
 		return cli.Usagef("--columns: vertex_id must be used together with either a vertex_type column or --vertex-type")

@@ -130,6 +130,9 @@ func (s *edgeFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
 	info.size, info.defaultTime, info.doubts, info.resolveDuplicates = s.Size(), s.defaultTime, s.doubts, s.resolveDuplicates
 	info.duplicates = []string{"first", "last", "newest"}
+	if !s.columns.isExport || s.opts.Columns != "" {
+		info.unitAdvice = columnUnitAdvice
+	}
 	part := sourcePart{rows: func(context.Context, int) rowReader { return s.newRows(s.sampleRecords(false)) }}
 	if s.columns.hasTime() {
 		part.timeRole = s.columns.roles[s.timeIndex]

@@ -92,7 +92,9 @@ type sourceInfo struct {
 	progressFile string
 	// defaultTime is the timestamp for rows that have none, in Unix microseconds. Zero means no default.
 	defaultTime int64
-	mappings    []*Mapping
+	// unitAdvice names the flags that select the unit of times. It is empty if the unit is known.
+	unitAdvice string
+	mappings   []*Mapping
 	// byType is true if each row names its edge type. mappings is then empty.
 	byType bool
 	// mustImportRows makes it an error if every row is rejected.

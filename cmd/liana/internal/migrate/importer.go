@@ -265,8 +265,8 @@ func (r *importer) printWarnings() {
 	if r.inversePending > 0 {
 		r.logf("the inverse is pending for %s and will be written automatically", cli.Plural(r.inversePending, "created edge"))
 	}
-	if r.earliest != 0 && r.earliest < minPlausibleTime {
-		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (time_s, time_ms or time_us)", cli.FormatTime(r.earliest))
+	if r.earliest != 0 && r.earliest < minPlausibleTime && r.source.unitAdvice != "" {
+		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (%s)", cli.FormatTime(r.earliest), r.source.unitAdvice)
 	}
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
 		r.logf("warning: %s: %s", cli.Plural(r.checkpoint.Warnings[text], "row"), text)

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -34,6 +35,7 @@ type Mapping struct {
 	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
 	allow1970   bool
 	defaultTime int64
+	unitAdvice  string // overrides columnUnitAdvice
 	vertices    vertexColumns
 	symmetric   bool // set by bindSchema
 	columns     []columnParser
@@ -149,7 +151,7 @@ func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64)
 		return &earlyTimeError{rejectf("%s: the time %s is in 1970; check the unit, or use --allow-1970", name, cli.FormatTime(micros)), micros}
 	}
 	if micros > m.maxTime {
-		return rejectf("%s: the time %s is in the future; check the unit (time_s, time_ms, time_us or time_ns)", name, cli.FormatTime(micros))
+		return rejectf("%s: the time %s is in the future; check the unit (%s)", name, cli.FormatTime(micros), cmp.Or(m.unitAdvice, columnUnitAdvice))
 	}
 	mutation.Time = micros
 	return nil

@@ -28,6 +28,12 @@ var timeUnits = map[string]timeUnit{
 	"time":    {"microseconds", 1e3},
 }
 
+// These constants tell the user how to select the unit of a time in each kind of source.
+const (
+	columnUnitAdvice = "time_s, time_ms, time_us or time_ns in --columns"
+	scoreUnitAdvice  = "--score s for seconds, --score ms for milliseconds or --score us for microseconds"
+)
+
 // dateLayouts lists the accepted forms of a date. Package time also accepts a fraction after the
 // seconds.
 var dateLayouts = func() []string {

@@ -125,6 +125,7 @@ func (s *redisSource) info() sourceInfo {
 		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
 		settings:    []any{opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime, opts.Expiring},
 		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, duplicates: []string{"first", "last"},
+		unitAdvice: scoreUnitAdvice,
 	}
 	for i, key := range opts.keys {
 		info.parts = append(info.parts, s.part(i))

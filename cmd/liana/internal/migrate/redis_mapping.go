@@ -47,7 +47,7 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 		return nil, cli.Usagef("%s: %s, got %q", flag, edgePatternUsage, text)
 	}
 	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
-		edges: &Mapping{From: parts[0], Type: parts[1], To: parts[2], Columns: "src,dst,time"}}
+		edges: &Mapping{From: parts[0], Type: parts[1], To: parts[2], Columns: "src,dst,time", unitAdvice: scoreUnitAdvice}}
 	switch id := pattern[at[2]:at[3]]; {
 	case id == "src", id == parts[0] && parts[0] != parts[2]:
 		out.vertex = parts[0]

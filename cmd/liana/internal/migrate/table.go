@@ -114,7 +114,7 @@ func (s *tableSource) info() sourceInfo {
 		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row", progressFile: opts.Table + ".liana-progress",
 		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
 		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, duplicates: []string{"first", "last"},
-		parts: []sourcePart{s.part()}, doubts: s.doubts,
+		parts: []sourcePart{s.part()}, doubts: s.doubts, unitAdvice: columnUnitAdvice,
 	}
 }
 
@@ -137,16 +137,35 @@ func (s *tableSource) part() sourcePart {
 // the row still counts.
 var selectorColumn = regexp.MustCompile(`(?i)(^|_)(type|kind|score|vote|direction|status|state|active|deleted|removed|revoked|cancell?ed)(_|$)`)
 
+// confirmedCondition matches a --where that accepts the selected rows as they are.
+var confirmedCondition = regexp.MustCompile(`(?i)(^|\band\s)\s*true\s*$`)
+
+// conditionToken matches a string, a comment or a name in an SQL condition. Only a name is captured.
+var conditionToken = regexp.MustCompile(`'[^']*'|--.*|/\*(?s:.*?)\*/|"([^"]*)"|` + "`([^`]*)`" + `|([\pL\pN_$]+)`)
+
+// mentions reports whether an SQL condition refers to a column.
+func mentions(condition, column string) bool {
+	return slices.ContainsFunc(conditionToken.FindAllStringSubmatch(condition, -1), func(match []string) bool {
+		return strings.EqualFold(strings.Join(match[1:], ""), column)
+	})
+}
+
 // doubts implements sourceInfo.doubts. It detects a table that also holds downvotes or deleted rows.
+// A condition settles the doubt only for the columns that it mentions.
 func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []string {
-	if s.opts.Where != "" {
+	where := s.opts.Where
+	if confirmedCondition.MatchString(where) {
 		return nil
 	}
-	if names := s.VaryingColumns(ctx, selectorColumn.MatchString); len(names) > 0 {
-		return []string{fmt.Sprintf("the rows differ in %s, so some may not be edges of this type; "+
-			"select them with --where CONDITION, or use --where true for all rows", quoteAll(names))}
+	names := s.VaryingColumns(ctx, func(name string) bool { return selectorColumn.MatchString(name) && !mentions(where, name) })
+	if len(names) == 0 {
+		return nil
 	}
-	return nil
+	rows, remedy := "rows", "select them with --where CONDITION, or use --where true for all rows"
+	if where != "" {
+		rows, remedy = "selected rows", `add a condition on each such column to --where, or end it with "AND true" to accept these rows`
+	}
+	return []string{fmt.Sprintf("the %s differ in %s, so some may not be edges of this type; %s", rows, quoteAll(names), remedy)}
 }
 
 // tablePosition is the key of the last row read, and the number of rows read.

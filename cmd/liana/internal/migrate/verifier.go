@@ -33,8 +33,10 @@ type verifier struct {
 	counters    *load.CounterSync
 	inactive    *inactiveVertices
 	// types lists the distinct edge types to compare.
-	types  []comparedType
-	report Report
+	types []comparedType
+	// tallies has one element for each element of types.
+	tallies []typeTally
+	report  Report
 	// suspects holds the edges that may differ between the source and Liana, and must be rechecked.
 	suspects []edgeID
 	// overflow counts the differences beyond MaxSuspects. They are not rechecked.
@@ -161,9 +163,8 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	inSource := make([]bool, len(v.types))
 	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
-		inSource[f.typeIndex] = true
+		v.tallies[f.typeIndex].addSource(f.edgeID)
 		return source.add(f)
 	})
 	if err != nil {
@@ -173,7 +174,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := v.readStored(ctx, stored, inSource); err != nil {
+	if err := v.readStored(ctx, stored); err != nil {
 		return err
 	}
 	b, err := stored.sorted(true)
@@ -188,7 +189,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 
 // readStored exports the edges of the types in v.types from Liana and adds them to the sorter. It
 // fails if Liana has edges of a type of which the source has none, because a repair would delete them all.
-func (v *verifier) readStored(ctx context.Context, stored *edgeSorter, inSource []bool) error {
+func (v *verifier) readStored(ctx context.Context, stored *edgeSorter) error {
 	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
 	exported := make(map[string]bool)
 	for _, t := range v.types {
@@ -200,7 +201,7 @@ func (v *verifier) readStored(ctx context.Context, stored *edgeSorter, inSource 
 			switch i := v.typeIndex(t.name, e.GetDst().GetType()); {
 			case i < 0:
 				return nil
-			case !inSource[i]:
+			case v.tallies[i].source == 0:
 				return fmt.Errorf("nothing was compared or repaired, because the source has no valid %s edges to a %s, but Liana does; "+
 					"check --to, --where and the key patterns", t.name, v.types[i].to.name)
 			default:
@@ -253,6 +254,7 @@ func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
 		}
 		if order >= 0 {
 			v.report.LianaEdges++
+			v.tallies[b.typeIndex].stored++
 			b, errB = stored.next()
 		}
 	}
@@ -319,6 +321,13 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 	}
 	mismatches, resolved, err := v.recheck(ctx)
 	v.report.Resolved += resolved
+	if repair && err == nil && !v.opts.Yes {
+		if doubts := v.repairDoubts(mismatches); doubts != "" && v.opts.DryRun {
+			v.console.Logf("warning: --repair would stop, because %s", doubts)
+		} else if doubts != "" {
+			return errors.New("nothing was repaired, because " + doubts)
+		}
+	}
 	if repair && v.opts.DryRun {
 		v.report.Plan, repair = planRepair(mismatches), false
 	}

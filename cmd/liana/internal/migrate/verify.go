@@ -14,6 +14,7 @@ type VerifyOptions struct {
 	Full       bool
 	Repair     bool
 	DryRun     bool
+	Yes        bool
 	SaveDir    string
 	Samples    int
 	Tolerance  time.Duration
@@ -23,8 +24,8 @@ type VerifyOptions struct {
 
 // Validate returns a usage error for invalid options.
 func (o *VerifyOptions) Validate() error {
-	if !o.Repair && (o.DryRun || o.SaveDir != "") {
-		return cli.Usagef("--dry-run and --save-dir require --repair")
+	if !o.Repair && (o.DryRun || o.Yes || o.SaveDir != "") {
+		return cli.Usagef("--dry-run, --yes and --save-dir require --repair")
 	}
 	if o.Duplicates != "first" && o.Duplicates != "last" {
 		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
@@ -88,6 +89,7 @@ func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOp
 		return Report{}, err
 	}
 	v.addTypes(info.mappings)
+	v.tallies = make([]typeTally, len(v.types))
 	compare := v.compareSamples
 	if opts.Full {
 		compare = v.compareAll

@@ -30,6 +30,60 @@ func planRepair(found []mismatch) *RepairPlan {
 	return &RepairPlan{ops[lianav1.MutationOp_ADD], ops[lianav1.MutationOp_UPDATE], ops[lianav1.MutationOp_DELETE]}
 }
 
+// exampleEdges is the number of edges of each side that a doubt about a repair shows.
+const exampleEdges = 3
+
+// typeTally describes the edges of one comparedType.
+type typeTally struct {
+	// source counts the valid rows that were read. stored counts Liana's edges in a full comparison.
+	source, stored int
+	examples       []edgeID // the first edges of the source
+}
+
+func (t *typeTally) addSource(id edgeID) {
+	if t.source++; len(t.examples) < exampleEdges {
+		t.examples = append(t.examples, id)
+	}
+}
+
+// repairDoubts returns the reasons to believe that the source is misread, or "". It judges each type
+// separately, because the edges of a correct key pattern would otherwise hide a mistyped one.
+func (v *verifier) repairDoubts(mismatches []mismatch) string {
+	deleted, missing := make([][]edgeID, len(v.types)), make([]int, len(v.types))
+	for _, d := range mismatches {
+		if d.stored == nil {
+			missing[d.id.typeIndex]++
+		} else if d.repair.GetOp() == lianav1.MutationOp_DELETE {
+			deleted[d.id.typeIndex] = append(deleted[d.id.typeIndex], d.id)
+		}
+	}
+	var doubts []string
+	for i, t := range v.types {
+		var doubt string
+		switch tally := v.tallies[i]; {
+		case 2*len(deleted[i]) > tally.stored:
+			doubt = fmt.Sprintf("it would delete %d of Liana's %s to a %s",
+				len(deleted[i]), cli.Plural(tally.stored, t.name+" edge"), t.to.name)
+		case !v.opts.Full && missing[i] > 0 && missing[i] == tally.source:
+			doubt = fmt.Sprintf("Liana has none of the %s to a %s", cli.Plural(tally.source, "sampled "+t.name+" edge"), t.to.name)
+		default:
+			continue
+		}
+		for _, id := range v.tallies[i].examples {
+			doubt += "\n  in the source:  " + v.formatEdge(id)
+		}
+		for _, id := range deleted[i][:min(len(deleted[i]), exampleEdges)] {
+			doubt += "\n  only in Liana:  " + v.formatEdge(id)
+		}
+		doubts = append(doubts, doubt)
+	}
+	if len(doubts) == 0 {
+		return ""
+	}
+	return strings.Join(doubts, "\nand because ") +
+		"\ncheck the key patterns, or --columns and --where; if the source is read correctly, add --yes"
+}
+
 // repair makes Liana agree with the source. It first writes local backup files with every edge that
 // it will delete or overwrite.
 func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {

@@ -32,6 +32,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
 		if !sampled[f.edgeID] {
 			sampled[f.edgeID] = true
+			v.tallies[f.typeIndex].addSource(f.edgeID)
 			v.suspects, v.seenInSource[f.edgeID] = append(v.suspects, f.edgeID), true
 		}
 		return nil
