@@ -163,10 +163,13 @@ func shardsOn(m *Map, node string) []*Shard {
 
 // checkCapacity returns an error if removing the given node would leave too few storage nodes.
 func checkCapacity(m *Map, node string, status ClusterStatus, action string) error {
-	eligible := 0
+	eligible, restart := 0, ""
 	for _, n := range m.Nodes {
 		if n.ID != node && n.Storage && n.State == Active && !status.Dead[n.ID] {
 			eligible++
+		}
+		if n.Storage && n.State == Active && !status.isReachable(n.ID) {
+			restart += fmt.Sprintf("Node %s is unreachable, so restart it if you can. ", n.ID)
 		}
 	}
 	replicas := 0
@@ -177,8 +180,8 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 		return nil
 	}
 	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d replicas on separate nodes, and only %d other active storage "+
-		"nodes would be left. Add a storage node first, or lower the replication to %d",
-		ErrRejected, node, action, replicas, eligible, max(1, eligible-(eligible+1)%2))
+		"nodes would be left. %sAdd a storage node first, or lower the replication to %d",
+		ErrRejected, node, action, replicas, eligible, restart, max(1, eligible-(eligible+1)%2))
 }
 
 // checkQuorums returns an error if any shard with a replica on the node lacks quorum. If removing

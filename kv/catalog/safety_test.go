@@ -401,7 +401,7 @@ func TestCheckDrain(t *testing.T) {
 		{four, "nobody", ClusterStatus{}, ErrNotFound, []string{"liana cluster status"}},
 		{&removed, "n0000", ClusterStatus{}, ErrRemoved, nil},
 		{three, "n0001", ClusterStatus{}, ErrRejected, []string{"3 replicas", "2 other active storage nodes", "Add a storage node first", "replication to 1"}},
-		{four, "n0001", ClusterStatus{Dead: set("n0002")}, ErrRejected, []string{"2 other active"}},
+		{four, "n0001", ClusterStatus{Dead: set("n0002")}, ErrRejected, []string{"2 other active", "n0002 is unreachable, so restart it"}},
 		{four, "n0001", ClusterStatus{Unreachable: set("n0002", "n0003")}, ErrRejected, []string{"needs 2 to elect", "n0002, n0003", "back"}},
 	} {
 		wantError(t, i, CheckDrain(c.m, c.node, c.sit), c.is, c.want)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
@@ -100,7 +101,11 @@ func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.Cl
 	return out
 }
 
-func rejectOperation(err error) error { return fmt.Errorf("%w: %w", backend.ErrOperationRejected, err) }
+// rejectOperation wraps both backend.ErrOperationRejected and err, but says "rejected" only once.
+func rejectOperation(err error) error {
+	reason := strings.TrimPrefix(err.Error(), catalog.ErrRejected.Error()+": ")
+	return fmt.Errorf("%w: %s%.0w", backend.ErrOperationRejected, reason, err) // %.0w wraps err without printing it.
+}
 
 // Drain starts moving all replicas off a node.
 func (a *admin) Drain(ctx context.Context, node string) error {
