@@ -13,7 +13,8 @@ import (
 const drainBackoffFactor = 9
 
 // drainer waits for the outboxes of all shards in numbered rounds. A round finishes when every outbox
-// record that existed at its start has been applied by its receiver and deleted by its sender.
+// record that existed at its start has been applied by its receiver and deleted by its sender. It also
+// waits for the purge of dropped types, whose rows may mention any vertex.
 //
 // A round reads the position of every shard, and then polls each shard until it has no records up to
 // that position. A split does not disturb a round, because queued records stay with the shard that

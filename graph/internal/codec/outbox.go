@@ -78,7 +78,7 @@ func DecodeTrim(b []byte) (Trim, error) {
 
 // EncodeDrain returns a command that tests whether a shard has delivered and deleted its outbox
 // records up to pos. It changes nothing. Its result is a DeliverResult that holds the shard's
-// position and slot owners, and that is rejected if such records remain.
+// position and slot owners, and that is rejected if such records or rows of dropped types remain.
 func EncodeDrain(pos uint64) []byte { return encodeUvarints(CmdDrain, pos) }
 
 // DecodeDrain decodes the body of a CmdDrain.

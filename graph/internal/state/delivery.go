@@ -112,6 +112,8 @@ func (m *Machine) applyDrain(body []byte) (codec.DeliverResult, error) {
 	stored, err := m.streams.hasSharedUpTo(pos)
 	if stored || !m.streams.trimmedUpTo(pos) {
 		res.Rejected = "the outbox still has records"
+	} else if m.purge.running != nil { // Vertex jobs leave the edges of dropped types to the purge.
+		res.Rejected = "the shard still has rows of dropped types"
 	}
 	return res, err
 }

@@ -90,6 +90,11 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 				}
 				m = graphtest.OpenInitialized(t, store, shard, 1)
 				step := nextPurgeStep(t, m)
+				// The deletion of a vertex must not end while its edges of a dropped type may remain.
+				res, err := m.ApplyCommand(codec.EncodeDrain(0))
+				if graphtest.Must(t, err); (res.(codec.DeliverResult).Rejected != "") != (step != nil) {
+					t.Fatalf("a drain returned %+v, but the purge is running: %t", res, step != nil)
+				}
 				if step == nil {
 					return
 				}
