@@ -112,6 +112,9 @@ func (s *Set) CanServeStale(id uint32) bool {
 	if r == nil || r.Group() == nil || r.Group().Fault() != nil {
 		return false
 	}
+	if r.Views.IsLeader() && r.Group().WasPaused() {
+		return false // Another node may have been elected during the pause.
+	}
 	leader, age := r.Group().Leader()
 	v := r.Views.Peek()
 	return leader != "" && age <= s.cfg.MaxStaleness && v != nil && v.Schema != nil

@@ -89,6 +89,32 @@ func TestVertexStateChecksAreShared(t *testing.T) {
 	}
 }
 
+// Writers skip the check of a shard that does not respond, but not because one writer was in a hurry.
+func TestShortDeadlineDoesNotDisableVertexStateChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}
+		g.meta.ObserveSchema(graph.DefaultSchema())
+		r := router.New(router.Config{
+			Local: g, Self: "gateway",
+			Replicas: func(uint32) []string { return []string{"dead"} },
+			Service:  func(string) (router.Service, error) { return nil, graph.ErrUnreachable },
+		})
+		m := []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 1}}
+		for _, deadline := range []time.Duration{20 * time.Millisecond, time.Minute} {
+			_, remote := router.VerticesToCheck(r, g.meta.Schema(), m)
+			if len(remote) != 1 {
+				t.Fatalf("the writer with a deadline of %v skips the check", deadline)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), deadline)
+			router.CheckRemoteStates(r, ctx, remote, map[graph.Vertex]graph.VertexState{})
+			cancel()
+		}
+		if _, remote := router.VerticesToCheck(r, g.meta.Schema(), m); len(remote) > 0 {
+			t.Error("the next writer waits for the unresponsive shard again")
+		}
+	})
+}
+
 // gateway is a store without replicas.
 type gateway struct {
 	router.Local
@@ -97,6 +123,7 @@ type gateway struct {
 
 func (g gateway) Meta() *graph.Metadata   { return g.meta }
 func (gateway) Context() context.Context  { return context.Background() }
+func (gateway) HasVertexMarks() bool      { return false }
 func (gateway) IsLeader(uint32) bool      { return false }
 func (gateway) CanServeStale(uint32) bool { return false }
 func (gateway) LeaderOf(uint32) string    { return "" }

@@ -109,7 +109,8 @@ func (l *noMarksLease) mustCheck(now time.Duration) bool {
 // being deleted. remote holds the vertices whose shard has no up-to-date replica on this node.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
 	marked := r.cfg.Local.HasVertexMarks()
-	if !marked && len(ms) > maxSmallWrite && r.leadsAllShards() {
+	isRemote := func(d graph.ShardDescriptor) bool { return !r.cfg.Local.CanServeStale(d.Shard) }
+	if !marked && len(ms) > maxSmallWrite && !slices.ContainsFunc(r.meta.Owners(), isRemote) {
 		return nil, nil
 	}
 	seen, checking := map[graph.Vertex]bool{}, map[uint32]bool{}
@@ -119,7 +120,7 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 		}
 		v := destination(s, &ms[i])
 		id := r.meta.ShardOf(graph.SlotOf(v))
-		here := r.cfg.Local.IsLeader(id) || r.cfg.Local.CanServeStale(id)
+		here := r.cfg.Local.CanServeStale(id)
 		switch {
 		case here && !marked || seen[v]:
 		case here:
@@ -144,6 +145,9 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	resolved, _ := r.vertexStates(limited, vs, into)
+	if timeout < r.cfg.StateCheckTimeout {
+		return // The shard may be healthy, so one caller's short deadline must not disable the check for all.
+	}
 	for i, v := range vs {
 		if !resolved[i] && ctx.Err() == nil {
 			r.noMarks[r.meta.ShardOf(graph.SlotOf(v))].grant(time.Since(r.started))

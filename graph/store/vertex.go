@@ -80,7 +80,7 @@ func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, stat
 	defer tx.close()
 	for i, vertex := range vertices {
 		rep := r.replicas.Get(r.meta.ShardOf(graph.SlotOf(vertex)))
-		if rep == nil || !rep.Views.IsLeader() {
+		if rep == nil || !rep.Views.IsLeader() || r.checkLevel(ctx, rep, graph.MinimizeLatency) != nil {
 			states[i] = graph.VertexNotLocal
 			continue
 		}
