@@ -231,7 +231,7 @@ func (s *systemRun) repairFromSource(rng *rand.Rand) error {
 	if added, err := pipe.Exec(s.ctx); err != nil || len(added) == 0 {
 		return err
 	}
-	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.addr, "--full", "--repair",
+	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.addr, "--full", "--repair", "--yes",
 		"--zset", fmt.Sprintf("%s{src}=%s:%s:%s", prefix, t.from, t.name, t.to))
 	for c, ms := range changes {
 		c.recordToolWrites(ms)
