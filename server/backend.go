@@ -33,8 +33,6 @@ type DataBackend interface {
 // LocalBackend reports on the replicas of this node.
 type LocalBackend interface {
 	api.LocalBackend
-	// Timeline returns the ID of the data history that consistency tokens refer to. Restoring a backup changes it.
-	Timeline() uint64
 	// Owners returns the assignment of slots to shards, which may be out of date.
 	Owners() graph.Owners
 	// Ready returns nil if all shards are serving.

@@ -17,6 +17,7 @@ const (
 	// Flag bits.
 	tokenOverflow    = 1
 	tokenUndelivered = 2
+	tokenHasSchema   = 4
 )
 
 // Encode returns the token as URL-safe text of at most MaxTextBytes. If the token does not fit,
@@ -30,7 +31,7 @@ func (t *Token) Encode() string {
 		case len(short.Floors) > 1:
 			short.Floors = coarsen(short.Floors)
 		default:
-			short = Token{Timeline: t.Timeline, Overflow: true, Undelivered: t.Undelivered}
+			short = Token{Timeline: t.Timeline, SchemaRevision: t.SchemaRevision, Overflow: true, Undelivered: t.Undelivered}
 		}
 	}
 }
@@ -62,6 +63,10 @@ func (t *Token) encode() string {
 		b = binary.AppendUvarint(b, uint64(f.First-previous))
 		b = binary.AppendUvarint(b, f.Pos)
 		previous = f.First
+	}
+	if t.SchemaRevision != 0 {
+		b[1] |= tokenHasSchema
+		b = binary.AppendUvarint(b, t.SchemaRevision)
 	}
 	return EncodeText(b)
 }
@@ -126,6 +131,9 @@ func Parse(text string) (*Token, error) {
 			d.Failf("the token's slot range starting at slot %d is out of order or out of range", first)
 		}
 		t.Floors = append(t.Floors, Floor{first, d.Uvarint()})
+	}
+	if flags&tokenHasSchema != 0 {
+		t.SchemaRevision = d.Uvarint()
 	}
 	if d.Finish() != nil || len(t.Seen) > MaxSlots || len(t.Pending) > MaxSlots {
 		return nil, errors.New("the token's contents are malformed")

@@ -5,7 +5,8 @@
 //
 //	base64url( version [1] | flags [1] | timeline [8] | n | n × (slot, position)
 //	           | n | n × (source shard, position, destination slot)
-//	           | n | n × (first slot minus that of the previous floor, position) | CRC-32C [4] )
+//	           | n | n × (first slot minus that of the previous floor, position)
+//	           | schema revision, if a flag says so | CRC-32C [4] )
 package consistency
 
 import (
@@ -31,6 +32,8 @@ type Slot uint16
 // writes returned. A read with the token reflects all of those changes.
 type Token struct {
 	Timeline uint64
+	// SchemaRevision is the oldest schema with which a read may resolve its names, or 0 for any schema.
+	SchemaRevision uint64
 	// Overflow is set if an entry was dropped because Seen or Pending was full. It is unknown which
 	// slot lost an entry, so every read with this token must be linearizable.
 	Overflow bool
@@ -124,6 +127,7 @@ func (t *Token) Merge(other *Token) {
 		}
 		*t = Token{Timeline: other.Timeline}
 	}
+	t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
 	t.Overflow = t.Overflow || other.Overflow
 	t.Undelivered = t.Undelivered || other.Undelivered
 	t.Floors = maxFloors(t.Floors, other.Floors)

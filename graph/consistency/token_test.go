@@ -78,6 +78,20 @@ func TestLargestTokenFitsInCookie(t *testing.T) {
 	}
 }
 
+func TestSchemaRevisionSurvivesMergeAndOverflow(t *testing.T) {
+	const revision = 1<<48 | 3
+	token := &Token{Timeline: 7, SchemaRevision: 2}
+	token.Merge(&Token{Timeline: 7, SchemaRevision: revision})
+	token.Merge(&Token{Timeline: 7})
+	for i := range Slot(MaxSlots) {
+		token.Observe(4000+i, 1<<63)
+		token.AddPending(PendingInverse{Src: 1 << 31, Pos: 1 << 63, Dst: 4000 + i})
+	}
+	if got := roundTrip(t, token); got.SchemaRevision != revision || !got.Overflow {
+		t.Errorf("got %+v, want an overflowed token with schema revision %d", got, uint64(revision))
+	}
+}
+
 func TestParseRejectsInvalidFloors(t *testing.T) {
 	for _, floors := range [][]Floor{{{5, 1}, {5, 2}}, {{5, 1}, {4, 2}}, {{4000, 1}, {numSlots, 2}}} {
 		if _, err := Parse((&Token{Floors: floors}).Encode()); err == nil {

@@ -148,7 +148,7 @@ func (r *Router) resolveOverflow(ctx context.Context, t *graph.Token) {
 	}
 	everything := graph.Token{Timeline: t.Timeline, Overflow: true, Undelivered: t.Undelivered}
 	if positions := r.positionsAfter(ctx, graph.Linearizable, &everything, slots); len(positions) == len(slots) {
-		*t = graph.Token{Timeline: t.Timeline}
+		*t = graph.Token{Timeline: t.Timeline, SchemaRevision: t.SchemaRevision}
 		r.raiseFloors(t, positions)
 	}
 }

@@ -50,6 +50,8 @@ type graphBackend interface {
 // LocalBackend provides the schema and inspects the replicas on this node.
 type LocalBackend interface {
 	Schema() *graph.Schema
+	// Timeline returns the ID of the data history that consistency tokens refer to. Restoring a backup changes it.
+	Timeline() uint64
 	replicaInspector
 	activityInspector
 }
@@ -132,7 +134,10 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 func (s *Services) Attach(d Dependencies) {
 	schema := d.Local.Schema
 	ids := idCodec{schema: schema, dict: d.Dictionary}
-	s.graph = graphService{schema: schema, ids: ids, backend: d.Data, streams: d.Streams, metrics: d.Metrics, log: d.Log}
+	s.graph = graphService{
+		schema: schema, schemas: schemaSource{d.Local, d.Data}, ids: ids, backend: d.Data,
+		streams: d.Streams, metrics: d.Metrics, log: d.Log,
+	}
 	s.counters = counterService{schema: schema, ids: ids, backend: d.Data, log: d.Log}
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{

@@ -20,6 +20,12 @@ type schemaSyncer interface {
 	AwaitSchema(ctx context.Context, revision uint64) error
 }
 
+// schemaSource implements graph.SchemaSource.
+type schemaSource struct {
+	LocalBackend
+	schemaSyncer
+}
+
 func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
 	schema := s.schema()
 	return &pb.GetSchemaResponse{Yaml: schema.YAML(), Version: schema.Version}, nil

@@ -226,6 +226,7 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 			p.token = *b.token
 		}
 		p.token.Merge(resultToken(&p.token, result.token))
+		p.service.schema().StampToken(&p.token)
 		end := start + uint32(len(b.req.GetMutations()))
 		resp := &pb.StreamMutationsResponse{Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode()}
 		for ; len(result.errors) > 0 && result.errors[0].Index < end; result.errors = result.errors[1:] {

@@ -27,11 +27,16 @@ func (s *Services) Invoke(ctx context.Context, req any, handle grpc.UnaryHandler
 	if err != nil {
 		return nil, err
 	}
+	if !session.write { // A shard rejects a write whose names are outdated.
+		if err := graph.RequireTokenSchema(ctx, s.graph.schemas, session.token); err != nil {
+			return nil, err
+		}
+	}
 	resp, err := handle(ctx, req)
 	if err != nil { // An INVERSE_PENDING error carries a token.
-		rpcerr.UpdateMetadata(err, "token", func(token string) string { return session.extend(ctx, s.graph.backend, token) })
+		rpcerr.UpdateMetadata(err, "token", func(token string) string { return session.extend(ctx, &s.graph, token) })
 	} else if r, ok := resp.(tokenMessage); ok {
-		if token := session.extend(ctx, s.graph.backend, r.GetToken()); token != r.GetToken() {
+		if token := session.extend(ctx, &s.graph, r.GetToken()); token != r.GetToken() {
 			m := r.ProtoReflect()
 			m.Set(m.Descriptor().Fields().ByName("token"), protoreflect.ValueOfString(token))
 		}
@@ -67,8 +72,8 @@ func parseSession(req any) (s session, err error) {
 }
 
 // extend merges result, the consistency token from the backend, with the request's token. It
-// returns the token to send to the client.
-func (s session) extend(ctx context.Context, backend tokenExtender, result string) string {
+// returns the token to send to the client, which also requires the schema that the call has used.
+func (s session) extend(ctx context.Context, service *graphService, result string) string {
 	if s.token == nil {
 		// A token overflows if a read touches more hash slots than the token can track. That would force the
 		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does.
@@ -77,9 +82,10 @@ func (s session) extend(ctx context.Context, backend tokenExtender, result strin
 				return (&graph.Token{Timeline: t.Timeline}).Encode()
 			}
 		}
-		return result
+		return service.schema().StampTokenText(result)
 	}
-	backend.ExtendToken(ctx, s.token, resultToken(s.token, result), s.write)
+	service.backend.ExtendToken(ctx, s.token, resultToken(s.token, result), s.write)
+	service.schema().StampToken(s.token)
 	return s.token.Encode()
 }
 

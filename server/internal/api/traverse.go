@@ -27,6 +27,9 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 		return err
 	}
 	ctx := stream.Context()
+	if err := graph.RequireTokenSchema(ctx, s.schemas, session.token); err != nil {
+		return err
+	}
 	var q query.TraverseQuery
 	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
 		q, err = sc.decodeTraversal(req)
@@ -46,7 +49,7 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return readFields.rename(err)
 	}
-	end.Token = session.extend(ctx, s.backend, end.Token)
+	end.Token = session.extend(ctx, s, end.Token)
 	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end)})
 }
 

@@ -29,6 +29,7 @@ type graphService struct {
 	streams StreamConfig
 	metrics Metrics
 	log     *slog.Logger
+	schemas graph.SchemaSource
 }
 
 // These maps translate the field paths in the backend's validation errors to the field paths of

@@ -11,6 +11,8 @@ import (
 // Backend stores the counters.
 type Backend interface {
 	Schema() *graph.Schema
+	// SyncSchema fetches the cluster's current schema.
+	SyncSchema(ctx context.Context) error
 	// Timeline returns an ID that changes whenever a backup is restored. A consistency token is valid
 	// only for the timeline in which it was issued.
 	Timeline() uint64

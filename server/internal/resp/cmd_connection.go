@@ -95,10 +95,12 @@ func planReset(p *planner, _ [][]byte) {
 func planToken(p *planner, args [][]byte) {
 	switch len(args) {
 	case 1:
-		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.bulkString(c.session.Token()) })
+		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
+			c.w.bulkString(c.batch.schema.StampTokenText(c.session.Token()))
+		})
 	case 2:
 		// Merge the token before the batch is executed, so that it applies to later reads in the batch.
-		if err := p.conn.session.Join(string(args[1])); err != nil {
+		if err := p.joinToken(string(args[1])); err != nil {
 			p.fail(p.conn.server.host.FormatError(err))
 			return
 		}
@@ -106,6 +108,28 @@ func planToken(p *planner, args [][]byte) {
 	default:
 		p.fail(arityError("liana.token"))
 	}
+}
+
+// joinToken merges a token into the session, and ensures that later commands use the schema that it requires.
+func (p *planner) joinToken(text string) error {
+	c := p.conn
+	if err := c.session.Join(text); err != nil {
+		return err
+	}
+	t, err := graph.ParseToken(text)
+	if t == nil || t.SchemaRevision <= p.schema.Revision() {
+		return err
+	}
+	backend := c.server.host.Backend()
+	if err := graph.RequireTokenSchema(c.timeout.get(c.server.ctx, time.Now()), backend, t); err != nil {
+		return err
+	}
+	if len(p.batch.edits) > 0 {
+		return graph.ErrSchemaChanged // A batch has one schema, and earlier commands have used the old one.
+	}
+	p.schema = backend.Schema()
+	p.batch.schema = p.schema
+	return nil
 }
 
 // maxClientName limits the bytes in a connection name, and so the size of CLIENT LIST.

@@ -69,6 +69,8 @@ func refOf(c graph.CounterRef) counter.Ref {
 	return r
 }
 
+func (s *fakeBackend) SyncSchema(context.Context) error { return nil }
+
 func (s *fakeBackend) now() int64 { return time.Now().UnixMicro() }
 
 func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
