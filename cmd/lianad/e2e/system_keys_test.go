@@ -74,6 +74,14 @@ func (s *systemRun) requireKeys() {
 	if err := s.createKey(rand.New(rand.NewSource(0)), admin, "admin"); err != nil {
 		s.t.Fatal(err)
 	}
+	// A node that does not have the key yet would admit a request as anonymous, and fail it when the key arrives.
+	for i := range s.cluster.nodes {
+		waitFor(s.t, "every node requires a key", func() bool {
+			ctx := metadata.AppendToOutgoingContext(testCtx(s.t), "authorization", "Bearer wrong")
+			_, err := s.cluster.node(i).admin.GetSchema(ctx, &pb.GetSchemaRequest{})
+			return status.Code(err) == codes.Unauthenticated
+		})
+	}
 }
 
 // createKey supplies the secret, so that a retry can tell that an earlier attempt has succeeded.
