@@ -113,7 +113,8 @@ test-race:
 
 .PHONY: test-system
 test-system: ## Run the whole-system test and the other black-box tests (LIANA_SEED, LIANA_SOAK)
-	$(PLAIN) $(GOTEST) -vet=off -tags invariants -count 1 -timeout 3h $(TEST_FLAGS) ./cmd/lianad/e2e
+	$(PLAIN) $(GOTEST) -vet=off -tags invariants -count 1 -timeout 3h -run '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad/e2e
+	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -skip '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad/e2e
 	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -run '$(CLI_SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/liana/internal/commands
 
 .PHONY: test-long
