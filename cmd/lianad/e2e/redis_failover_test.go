@@ -81,6 +81,7 @@ func (c *redisCluster) serversOf(key string) (master, replica *redisServer) {
 		for _, s := range c.servers { // Redis lists a replica only after it has received a write.
 			s.tryCommand("set", "{"+key+"}probe", "")
 		}
+		//lint:ignore SA1019 The cluster client under test reads the same table.
 		for _, r := range client.ClusterSlots(c.t.Context()).Val() {
 			if r.Start <= slot && slot <= r.End {
 				nodes = r.Nodes
