@@ -24,8 +24,9 @@ GO_FILES   = $$(find $(LAYERS) proto docs .ci -name node_modules -prune -o -name
 RACE_PKGS  = $$(go list $(LAYERS:%=./%/...) | grep -v -e /cmd/arch$$ -e /cmd/lianad/e2e$$)
 
 # The black-box tests take many minutes with the race detector, so only test-long enables it for them.
-# They are the tests in cmd/lianad/e2e and these tests of the CLI.
-CLI_SYSTEM_TESTS := ^Test(RatingsSurviveRestoreAndCrashes|MigrationGuideEndToEnd)$$
+# They are the tests in cmd/lianad/e2e and these tests of liana and lianabench.
+CLI_SYSTEM_TESTS := ^Test(RatingsSurviveRestoreAndCrashes|MigrationGuideEndToEnd|FeedMixWithUUIDs|LianadConforms
+CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Kafka|Overload|Watch)Command|(Cache|Suite)RunsAllSteps)$$
 
 # These simulations use one goroutine, so the race detector only slows them down. `make test` runs
 # them in full, and test-long also runs them with the race detector.
@@ -115,7 +116,8 @@ test-race:
 test-system: ## Run the whole-system test and the other black-box tests (LIANA_SEED, LIANA_SOAK)
 	$(PLAIN) $(GOTEST) -vet=off -tags invariants -count 1 -timeout 3h -run '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad/e2e
 	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -skip '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad/e2e
-	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -run '$(CLI_SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/liana/internal/commands
+	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -run '$(CLI_SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/liana/internal/commands \
+	  ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target
 
 .PHONY: test-long
 test-long: ## Run the long tests, then each fuzz target for FUZZTIME

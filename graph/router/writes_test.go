@@ -18,8 +18,8 @@ type scriptedLeader struct {
 	script []graph.MutationResult
 }
 
-func (*scriptedLeader) IsLeader(uint32) bool { return true }
-func (*scriptedLeader) HasVertexMarks() bool { return false }
+func (*scriptedLeader) IsLeader(uint32) bool      { return true }
+func (*scriptedLeader) CanServeStale(uint32) bool { return true }
 
 func (l *scriptedLeader) Mutate(context.Context, []graph.Mutation, graph.Wait) ([]graph.MutationResult, string, error) {
 	next := l.script[0]
