@@ -205,7 +205,8 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 		m.add(rng.IntN(20), randomDst())
 		m.add(1400+rng.IntN(200), "note:0")
 	}
-	mustRun(t, importArgs(nodes[1].addr, writeTempFile(t, m.rows.String()), "--to", "note,clip", "--columns", bulkModelColumns)...)
+	mustRun(t, importArgs(nodes[1].addr, writeTempFile(t, m.rows.String()), "--to", "note,clip",
+		"--columns", bulkModelColumns, "--duplicates", "first")...)
 	for _, dst := range []string{"note:0", "note:1", "clip:c2"} {
 		newest := m.list(dst)[0]
 		delete(m.likes, modelEdge{newest, dst})
