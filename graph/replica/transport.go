@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -152,7 +153,7 @@ func (t *Transport) Execute(ctx context.Context, to uint32, cmd []byte) (codec.D
 // Deliver applies a command from another node to a shard that this node leads, and returns the
 // encoded result. It rejects malformed commands before they enter the log.
 func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
-	if err := errors.Join(validateID(to), codec.CheckDelivery(cmd)); err != nil {
+	if err := errors.Join(validateID(to), state.CheckRemoteCommand(cmd)); err != nil {
 		// Use %v instead of %w, so that a malformed command is not mistaken for corruption of this node's data.
 		return nil, fmt.Errorf("rejected an invalid delivery to shard %d: %v", to, err)
 	}

@@ -2,7 +2,6 @@ package codec
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -56,40 +55,6 @@ const RecoverLogIntact byte = 1
 // ErrUnknownCommand returns the corruption error for an unknown command kind.
 func ErrUnknownCommand(kind byte) error {
 	return fmt.Errorf("command kind %d is unknown to this version of Liana: %w", kind, kv.ErrCorruption)
-}
-
-// CheckDelivery validates a command from another node before it is proposed to Raft. Once
-// committed, a malformed command would stop every replica.
-func CheckDelivery(cmd []byte) error {
-	if len(cmd) == 0 {
-		return errors.New("the command is empty")
-	}
-	var err error
-	switch cmd[0] {
-	case CmdDeliver:
-		_, err = DeliveryVersion(cmd[1:])
-	case CmdStreamEnd:
-		_, err = DecodeStreamEnd(cmd[1:])
-	case CmdDrain:
-		_, err = DecodeDrain(cmd[1:])
-	case CmdSkip:
-		_, err = DecodeSkip(cmd[1:])
-	case CmdRepairInverse:
-		_, err = DecodeRepairInverse(cmd[1:])
-	case CmdCheckpoint:
-		_, err = DecodeCheckpoint(cmd[1:])
-	case CmdClearList:
-		_, err = DecodeClearList(cmd[1:])
-	case CmdAdjust:
-		_, err = DecodeAdjustment(cmd[1:])
-	case CmdRestore:
-		_, err = DecodeRestoreCommand(cmd[1:])
-	case CmdLoad:
-		_, err = DecodeLoadCommand(cmd[1:])
-	default:
-		err = errors.New("this command kind cannot be sent between nodes")
-	}
-	return err
 }
 
 // Guard returns a command that applies cmd only if the shard's schema accepts the given revision (see

@@ -6,9 +6,10 @@
 //
 // # Components
 //
-// A [Machine] dispatches commands to components. Each component owns one part of the state, loads
-// it from the store, and writes its pending changes to the batch. A component uses only components
-// that come earlier in this table, and none refers to the Machine.
+// A [Machine] dispatches commands to components, as the table in commands.go describes. Each
+// component owns one part of the state, loads it from the store, and writes its pending changes to
+// the batch. A component uses only components that come earlier in this list, and none refers to
+// the Machine.
 //
 //	restoreState     progress of a restore, and the rows staged for it
 //	metadata         schema, slot owners, split history and log time

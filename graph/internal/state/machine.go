@@ -90,7 +90,7 @@ type entryState struct {
 type batchState struct {
 	startPos   uint64
 	startTime  int64
-	deferrable bool        // all commands satisfy canDefer
+	deferrable bool        // all commands are deferrable
 	checkpoint uint64      // checkpoint ID under which to keep the next view, or 0
 	child      *childShard // shard that was split off, or nil
 	lostSlots  bool
@@ -198,93 +198,6 @@ func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 		return nil, m.views.Fail(fmt.Errorf("shard %d: entry %d: %w", m.cfg.ID, e.Index, err))
 	}
 	return results, nil
-}
-
-func (m *Machine) applyCommand(cmd []byte) (any, error) {
-	if len(cmd) == 0 {
-		return nil, kv.Corruptionf("empty command")
-	}
-	kind := cmd[0]
-	if kind == codec.CmdGuard && m.meta.schema != nil {
-		revision, guarded, err := codec.DecodeGuard(cmd[1:])
-		if err != nil || m.meta.schema.CheckRevision(revision) != nil {
-			return codec.GuardRejected{}, err
-		}
-		return m.applyCommand(guarded)
-	}
-	m.batch.deferrable = m.batch.deferrable && canDefer(kind)
-	switch {
-	case m.restore.closed() && ignoredDuringRestore(kind):
-		return nil, nil
-	case m.meta.schema != nil || kind == codec.CmdInit || kind == codec.CmdRecover:
-		return m.dispatch(kind, cmd[1:])
-	case kind == codec.CmdSetOwners:
-		return nil, nil // Recovery also sends this to shards that were never initialized.
-	}
-	return nil, kv.Corruptionf("received a command of kind %d before the shard was initialized", kind)
-}
-
-func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
-	switch kind {
-	case codec.CmdInit:
-		return nil, m.applyInit(body)
-	case codec.CmdMutate:
-		return m.edges.applyMutate(body)
-	case codec.CmdIntern:
-		return m.ids.applyIntern(body)
-	case codec.CmdDeliver:
-		return m.applyDeliver(body)
-	case codec.CmdTrim:
-		return nil, m.streams.applyTrim(body, m.restore.epoch)
-	case codec.CmdStreamEnd:
-		return m.applyStreamEnd(body)
-	case codec.CmdDrain:
-		return m.applyDrain(body)
-	case codec.CmdSetRetention:
-		return nil, m.log.applySetRetention(body, m.meta.clock.Now)
-	case codec.CmdIncrement:
-		return m.counters.applyIncrement(body)
-	case codec.CmdSetCounter:
-		return m.counters.applySet(body)
-	case codec.CmdRemoveCounter:
-		return m.counters.applyRemove(body)
-	case codec.CmdEdit:
-		return m.counters.applyEdits(body)
-	case codec.CmdExpire:
-		return m.counters.applyExpire()
-	case codec.CmdBackfill:
-		return nil, m.derived.applyBackfill(body)
-	case codec.CmdPurge:
-		return nil, m.purge.applyStep(body)
-	case codec.CmdMark:
-		return m.jobs.applyMark(body)
-	case codec.CmdJobStep:
-		return nil, m.jobs.applyStep(body)
-	case codec.CmdJobEnd:
-		return nil, m.jobs.applyEnd(body)
-	case codec.CmdRepairInverse:
-		return m.repairResult(m.edges.applyRepairInverse(body))
-	case codec.CmdClearList:
-		return m.repairResult(m.edges.applyClearList(body))
-	case codec.CmdAdjust:
-		return m.repairResult(m.applyAdjust(body))
-	case codec.CmdCheckpoint:
-		return m.applyCheckpoint(body)
-	case codec.CmdSetOwners:
-		return nil, m.applySetOwners(body)
-	case codec.CmdSplit:
-		return m.applySplit(body)
-	case codec.CmdRestore:
-		return m.applyRestore(body)
-	case codec.CmdLoad:
-		return m.bulk.apply(body)
-	case codec.CmdRecover:
-		m.applyRecover(body)
-		return nil, nil
-	case codec.CmdSkip:
-		return m.applySkip(body)
-	}
-	return nil, codec.ErrUnknownCommand(kind)
 }
 
 // applyInit applies CmdInit, which initializes a new shard or updates the schema of an existing one.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/counter"
 )
@@ -47,16 +46,6 @@ func (mem *Memory) SetMachines(n int) { mem.machines.Store(int64(n)) }
 func (mem *Memory) filterWords() int { return mem.filterBytes / graph.NumSlots / 8 }
 
 func (mem *Memory) maxUnwrittenBytes() int { return mem.bufferBytes / max(1, int(mem.machines.Load())) }
-
-// canDefer reports whether views can show the effects of a command before they are in the store.
-func canDefer(kind byte) bool {
-	switch kind {
-	case codec.CmdMutate, codec.CmdDeliver, codec.CmdTrim, codec.CmdStreamEnd, codec.CmdDrain, codec.CmdIntern,
-		codec.CmdIncrement, codec.CmdSetCounter, codec.CmdRemoveCounter, codec.CmdEdit, codec.CmdExpire:
-		return true
-	}
-	return false
-}
 
 // mustWrite reports whether the applied entries must be written before they become visible.
 func (m *Machine) mustWrite() bool {

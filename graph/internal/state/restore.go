@@ -177,14 +177,3 @@ func (m *Machine) reload() error {
 	m.SetLeader(m.views.IsLeader())
 	return nil
 }
-
-// ignoredDuringRestore reports whether commands of this kind are dropped while the shard is offline
-// for a restore. Dropping them is safe because they return no result and are proposed again later.
-func ignoredDuringRestore(kind byte) bool {
-	switch kind {
-	case codec.CmdInit, codec.CmdTrim, codec.CmdExpire, codec.CmdSetOwners, codec.CmdBackfill, codec.CmdPurge,
-		codec.CmdJobStep, codec.CmdJobEnd:
-		return true
-	}
-	return false
-}

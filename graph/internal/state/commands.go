@@ -1,0 +1,194 @@
+package state
+
+import (
+	"errors"
+
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// command describes one kind of log command.
+type command struct {
+	// apply applies the command's body and returns its result. An error stops the replica.
+	apply func(m *Machine, body []byte) (any, error)
+	flags commandFlags
+	// remote validates the body of a command from another node. It is nil if only the shard's leader
+	// may propose the command.
+	remote func(body []byte) error
+}
+
+type commandFlags uint8
+
+const (
+	// deferrable means that views can show the command's effects before they are in the store.
+	deferrable commandFlags = 1 << iota
+	// droppedInRestore means that a shard ignores the command while it is offline for a restore.
+	// That is safe only for a command that needs no result and is proposed again later.
+	droppedInRestore
+	// beforeInit means that a shard applies the command even if it is not initialized.
+	beforeInit
+	// droppedBeforeInit means that an uninitialized shard ignores the command, which recovery sends
+	// to all shards.
+	droppedBeforeInit
+)
+
+// commands describes the log commands, indexed by kind. CmdGuard is absent because it only wraps
+// another command.
+var commands = [256]command{
+	codec.CmdInit: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.applyInit(b) },
+		flags: beforeInit | droppedInRestore,
+	},
+	codec.CmdSetOwners: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.applySetOwners(b) },
+		flags: droppedBeforeInit | droppedInRestore,
+	},
+	codec.CmdSetRetention: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.log.applySetRetention(b, m.meta.clock.Now) },
+	},
+	codec.CmdSplit: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.applySplit(b) },
+	},
+	codec.CmdRecover: {
+		apply: func(m *Machine, b []byte) (any, error) { m.applyRecover(b); return nil, nil },
+		flags: beforeInit,
+	},
+	codec.CmdMutate: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.edges.applyMutate(b) },
+		flags: deferrable,
+	},
+	codec.CmdIntern: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.ids.applyIntern(b) },
+		flags: deferrable,
+	},
+	codec.CmdIncrement: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyIncrement(b) },
+		flags: deferrable,
+	},
+	codec.CmdSetCounter: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applySet(b) },
+		flags: deferrable,
+	},
+	codec.CmdRemoveCounter: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyRemove(b) },
+		flags: deferrable,
+	},
+	codec.CmdEdit: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyEdits(b) },
+		flags: deferrable,
+	},
+	codec.CmdExpire: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyExpire() },
+		flags: deferrable | droppedInRestore,
+	},
+	codec.CmdDeliver: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.applyDeliver(b) },
+		flags:  deferrable,
+		remote: checkWith(codec.DeliveryVersion),
+	},
+	codec.CmdTrim: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.streams.applyTrim(b, m.restore.epoch) },
+		flags: deferrable | droppedInRestore,
+	},
+	codec.CmdStreamEnd: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.applyStreamEnd(b) },
+		flags:  deferrable,
+		remote: checkWith(codec.DecodeStreamEnd),
+	},
+	codec.CmdDrain: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.applyDrain(b) },
+		flags:  deferrable,
+		remote: checkWith(codec.DecodeDrain),
+	},
+	codec.CmdSkip: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.applySkip(b) },
+		remote: checkWith(codec.DecodeSkip),
+	},
+	codec.CmdBackfill: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.derived.applyBackfill(b) },
+		flags: droppedInRestore,
+	},
+	codec.CmdPurge: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.purge.applyStep(b) },
+		flags: droppedInRestore,
+	},
+	codec.CmdMark: {
+		apply: func(m *Machine, b []byte) (any, error) { return m.jobs.applyMark(b) },
+	},
+	codec.CmdJobStep: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.jobs.applyStep(b) },
+		flags: droppedInRestore,
+	},
+	codec.CmdJobEnd: {
+		apply: func(m *Machine, b []byte) (any, error) { return nil, m.jobs.applyEnd(b) },
+		flags: droppedInRestore,
+	},
+	codec.CmdRepairInverse: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.repairResult(m.edges.applyRepairInverse(b)) },
+		remote: checkWith(codec.DecodeRepairInverse),
+	},
+	codec.CmdClearList: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.repairResult(m.edges.applyClearList(b)) },
+		remote: checkWith(codec.DecodeClearList),
+	},
+	codec.CmdAdjust: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.repairResult(m.applyAdjust(b)) },
+		remote: checkWith(codec.DecodeAdjustment),
+	},
+	codec.CmdCheckpoint: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.applyCheckpoint(b) },
+		remote: checkWith(codec.DecodeCheckpoint),
+	},
+	codec.CmdRestore: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.applyRestore(b) },
+		remote: checkWith(codec.DecodeRestoreCommand),
+	},
+	codec.CmdLoad: {
+		apply:  func(m *Machine, b []byte) (any, error) { return m.bulk.apply(b) },
+		remote: checkWith(codec.DecodeLoadCommand),
+	},
+}
+
+func checkWith[T any](decode func([]byte) (T, error)) func([]byte) error {
+	return func(body []byte) error {
+		_, err := decode(body)
+		return err
+	}
+}
+
+// CheckRemoteCommand validates a command from another node before it is proposed to Raft. Once
+// committed, a malformed command would stop every replica.
+func CheckRemoteCommand(cmd []byte) error {
+	if len(cmd) == 0 {
+		return errors.New("the command is empty")
+	}
+	if check := commands[cmd[0]].remote; check != nil {
+		return check(cmd[1:])
+	}
+	return errors.New("this command kind cannot be sent between nodes")
+}
+
+func (m *Machine) applyCommand(cmd []byte) (any, error) {
+	if len(cmd) == 0 {
+		return nil, kv.Corruptionf("empty command")
+	}
+	kind, initialized := cmd[0], m.meta.schema != nil
+	if kind == codec.CmdGuard && initialized {
+		revision, guarded, err := codec.DecodeGuard(cmd[1:])
+		if err != nil || m.meta.schema.CheckRevision(revision) != nil {
+			return codec.GuardRejected{}, err
+		}
+		return m.applyCommand(guarded)
+	}
+	c := commands[kind]
+	m.batch.deferrable = m.batch.deferrable && c.flags&deferrable != 0
+	switch {
+	case c.flags&droppedInRestore != 0 && m.restore.closed(), c.flags&droppedBeforeInit != 0 && !initialized:
+		return nil, nil
+	case c.flags&beforeInit == 0 && !initialized:
+		return nil, kv.Corruptionf("received a command of kind %d before the shard was initialized", kind)
+	case c.apply == nil:
+		return nil, codec.ErrUnknownCommand(kind)
+	}
+	return c.apply(m, cmd[1:])
+}
