@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // maxPollHistory is the number of poll results kept per slot. It exceeds the number of polls per staleness
@@ -220,12 +221,7 @@ func (p *Poller) Run(ctx context.Context, leaders Leaders, onError func(error)) 
 				onError(err)
 			}
 		})
-		pause := time.NewTimer(p.bound / maxPollsPerBound)
-		select {
-		case <-ctx.Done():
-		case <-pause.C:
-		}
-		pause.Stop()
+		_ = wait.Sleep(ctx, p.bound/maxPollsPerBound)
 		select {
 		case <-ctx.Done():
 			return

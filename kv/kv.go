@@ -1,4 +1,6 @@
-// Package kv defines the interface between Liana and an ordered key-value storage engine.
+// Package kv defines the interface between Liana and an ordered key-value storage engine. It
+// also defines the contract between a shard and the [StateMachine] that it replicates, so that state
+// machines do not depend on Raft or on networking.
 //
 // Keys have 1 to MaxKeySize bytes and are compared bytewise. A node has one [Store] for the state
 // of all its shards and another for their Raft logs. Package pebblekv is the production

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/activity"
@@ -23,14 +24,7 @@ const copyDelay = time.Second
 // of all nodes have the same timestamps. After each sample, it copies the other nodes' samples.
 func (s *Server) recordActivity() {
 	ctx := s.interceptor.stopping
-	sleepUntil := func(t time.Time) bool {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-time.After(time.Until(t)):
-			return true
-		}
-	}
+	sleepUntil := func(t time.Time) bool { return wait.Sleep(ctx, time.Until(t)) == nil }
 	for sleepUntil(time.Now().Truncate(activity.SampleInterval).Add(activity.SampleInterval)) {
 		now := time.Now()
 		s.recorder.Record(s.interceptor.metrics.sample(s.interceptor.methods, now))

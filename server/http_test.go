@@ -5,7 +5,6 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/goldentest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/diskspace"
 )
@@ -89,15 +89,5 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 		}
 	}
 	slices.Sort(names)
-	got := strings.Join(names, "\n") + "\n"
-	const golden = "testdata/metrics.txt"
-	if os.Getenv("LIANA_REWRITE") != "" {
-		if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(golden)
-	if err != nil || got != string(want) {
-		t.Errorf("metric names differ (read error: %v); set LIANA_REWRITE=1 to update %s to:\n%s", err, golden, got)
-	}
+	goldentest.Check(t, "metrics.txt", []byte(strings.Join(names, "\n")+"\n"))
 }

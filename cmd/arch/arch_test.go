@@ -23,7 +23,7 @@ const (
 // includes all sub-packages.
 type layer struct {
 	pkg     string
-	imports []string // Tests may import any package.
+	imports []string // Every package may also import kv/wait, and tests may import any package.
 }
 
 // layers is the import table, from the lowest layer up. It must cover every package.
@@ -32,35 +32,31 @@ var layers = []layer{
 	{"kv/wire", nil},
 	{"kv", []string{"kv/wire"}},
 	{"kv/invariants", nil},
-	{"kv/localpath", nil},
+	{"kv/wait", nil},
 	{"kv/extsort", nil},
-	{"kv/shard/internal/golden", nil},
+	{"kv/goldentest", nil},
 	{"kv/counter", []string{"kv", "kv/wire"}},
 	{"kv/datadir", []string{"kv"}},
 	{"kv/kvtest", []string{"kv"}},
-	{"kv/shard/internal/ids", []string{"kv"}},
-	{"kv/statemachine", []string{"kv"}},
 	{"kv/backup", []string{"kv", "kv/datadir", "kv/extsort", "kv/wire"}},
-	{"kv/catalog", []string{"kv", "kv/statemachine", "kv/wire"}},
+	{"kv/catalog", []string{"kv", "kv/wire"}},
 	{"kv/pebblekv", []string{"kv", "kv/wire"}},
-	{"kv/shard/internal/diskmon", []string{"kv/shard/internal/ids"}},
-	{"kv/shard/internal/raftlog", []string{"kv", "kv/shard/internal/ids", "kv/wire"}},
+	{"kv/shard/internal/diskmon", []string{"kv"}},
+	{"kv/shard/internal/raftlog", []string{"kv", "kv/wire"}},
 	{"kv/shard/internal/stablestore", []string{"kv", "kv/wire"}},
-	{"kv/shard/internal/transport", []string{"kv", "kv/shard/internal/ids", "kv/wire"}},
+	{"kv/shard/internal/transport", []string{"kv", "kv/wire"}},
 	{"kv/shard/internal/snapshot", []string{"kv", "kv/shard/internal/raftlog", "kv/wire"}},
 	{"kv/shard/internal/override", []string{
-		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/ids", "kv/shard/internal/raftlog",
+		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/raftlog",
 		"kv/shard/internal/snapshot", "kv/shard/internal/stablestore", "kv/shard/internal/transport",
 	}},
 	{"kv/shard", []string{
-		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/ids", "kv/shard/internal/override",
+		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/override",
 		"kv/shard/internal/raftlog", "kv/shard/internal/snapshot", "kv/shard/internal/stablestore",
-		"kv/shard/internal/transport", "kv/statemachine", "kv/wire",
+		"kv/shard/internal/transport", "kv/wire",
 	}},
 	{"graph/admission", nil},
 	{"graph/calltrace", nil},
-	{"graph/internal/wait", nil},
-	{"graph/background", []string{"graph/internal/wait"}},
 	{"graph/consistency", []string{"kv/wire"}},
 	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire"}},
 	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire"}},
@@ -70,44 +66,43 @@ var layers = []layer{
 	{"graph/dictionary", []string{"graph"}},
 	{"graph/query", []string{"edgelist", "graph", "kv/wire"}},
 	{"graph/internal/view", []string{
-		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/internal/codec",
-		"graph/internal/pagecache", "graph/internal/rowcache", "graph/internal/wait", "kv", "kv/counter", "kv/invariants",
+		"edgelist", "graph", "graph/calltrace", "graph/internal/codec",
+		"graph/internal/pagecache", "graph/internal/rowcache", "kv", "kv/counter", "kv/invariants",
 	}},
-	{"graph/watch", []string{"graph", "graph/consistency", "graph/internal/codec", "graph/internal/wait", "kv", "kv/wire"}},
+	{"graph/watch", []string{"graph", "graph/consistency", "graph/internal/codec", "kv", "kv/wire"}},
 	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
 	{"graph/internal/state", []string{
 		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/rowcache", "graph/internal/view", "kv",
-		"kv/backup", "kv/counter", "kv/statemachine", "kv/wire",
+		"kv/backup", "kv/counter", "kv/wire",
 	}},
 	{"graph/router", []string{
-		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/internal/wait", "graph/query",
+		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/query",
 		"graph/watch", "kv",
 	}},
 	{"graph/check", []string{
-		"edgelist", "graph", "graph/background", "graph/internal/codec", "graph/internal/outbox",
-		"graph/internal/pagecache", "graph/internal/state", "graph/internal/view", "graph/internal/wait", "kv",
-		"kv/counter", "kv/shard", "kv/statemachine",
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox",
+		"graph/internal/pagecache", "graph/internal/state", "graph/internal/view", "kv",
+		"kv/counter", "kv/shard",
 	}},
 	{"graph/internal/graphtest", []string{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
-		"graph/internal/state", "graph/internal/view", "kv", "kv/statemachine",
+		"graph/internal/state", "graph/internal/view", "kv",
 	}},
 	{"graph/replica", []string{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache", "graph/internal/rowcache",
-		"graph/internal/state", "graph/internal/view", "graph/internal/wait", "kv", "kv/shard",
+		"graph/internal/state", "graph/internal/view", "kv", "kv/shard",
 	}},
 	{"graph/archive", []string{
 		"edgelist", "graph", "graph/check", "graph/internal/codec", "graph/internal/outbox",
-		"graph/internal/pagecache", "graph/internal/state", "graph/internal/wait", "kv", "kv/shard",
-		"kv/statemachine",
+		"graph/internal/pagecache", "graph/internal/state", "kv", "kv/shard",
 	}},
 	{"graph/snapshot", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/view", "graph/internal/wait",
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/view",
 		"graph/replica", "kv", "kv/backup", "kv/counter",
 	}},
 	{"graph/store", []string{
 		"edgelist", "graph", "graph/consistency", "graph/calltrace", "graph/check", "graph/internal/codec", "graph/internal/outbox",
-		"graph/internal/view", "graph/internal/wait", "graph/replica", "graph/snapshot", "kv", "kv/counter",
+		"graph/internal/view", "graph/replica", "graph/snapshot", "kv", "kv/counter",
 		"kv/shard",
 	}},
 	{"graph/storetest", []string{
@@ -146,7 +141,7 @@ var layers = []layer{
 		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
 	}},
 	{"server/peer", []string{
-		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/check", "graph/router",
+		"edgelist", "graph", "graph/calltrace", "graph/check", "graph/router",
 		"graph/snapshot", "kv", "kv/backup", "kv/counter", "kv/shard", "proto/liana/v1", "proto/peer/v1",
 		"graph/callmux", "graph/protocodec", "kv/wire", "server/internal/connlimit",
 	}},
@@ -154,7 +149,7 @@ var layers = []layer{
 		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/auth", "server/peer",
 	}},
 	{"server/cluster/internal/clustercheck", []string{
-		"graph", "graph/background", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",
+		"graph", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",
 	}},
 	{"server/internal/rpcerr", []string{
 		"edgelist", "graph", "graph/admission", "kv", "kv/shard", "server/auth", "server/internal/backend",
@@ -237,7 +232,7 @@ var owners = []owner{
 	{"golang.org/x/time", []string{"..."}, nil},
 	{"golang.org/x/sys", []string{"..."}, nil},
 	{"go.uber.org/goleak", nil, []string{"..."}},
-	{"github.com/cockroachdb/datadriven", nil, []string{"..."}},
+	{"github.com/cockroachdb/datadriven", []string{"kv/goldentest"}, []string{"..."}},
 	{"github.com/chromedp", nil, []string{"server/internal/console"}},
 	{"github.com/cenkalti/backoff/v5", []string{"..."}, nil},
 	{"github.com/KimMachineGun/automemlimit", []string{"server/node/memory"}, nil},
@@ -399,7 +394,7 @@ func checkImport(t *testing.T, name string, allowed []string, imp string, inTest
 		target := strings.TrimPrefix(imp, module+"/")
 		if within(target, "cmd") && command(target) != command(name) {
 			t.Errorf("%s imports %s, part of another command", name, target)
-		} else if !inTest && !matches(allowed, target) {
+		} else if !inTest && target != "kv/wait" && !matches(allowed, target) {
 			t.Errorf("%s imports %s; it may import %v", name, target, allowed)
 		}
 		return

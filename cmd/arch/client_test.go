@@ -5,7 +5,7 @@ import "testing"
 // Applications import the client, so it must not make them build the server or its dependencies.
 func TestClientLinksNoServerCode(t *testing.T) {
 	allowed := []string{
-		module + "/proto/liana/v1", module + "/graph/consistency", module + "/kv/wire",
+		module + "/proto/liana/v1", module + "/graph/consistency", module + "/kv/wire", module + "/kv/wait",
 		module + "/graph/callmux", module + "/graph/protocodec", "github.com/planetscale/vtprotobuf/protohelpers",
 		"google.golang.org/grpc/...", "google.golang.org/protobuf/...", "google.golang.org/genproto/...",
 		"golang.org/x/net/...", "golang.org/x/sys/...", "golang.org/x/text/...", // dependencies of gRPC

@@ -14,9 +14,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // stallTimeout is how long DrainOutboxes may make no progress before it reports the backup as corrupt.
@@ -109,7 +108,7 @@ func (n *network) waitUntilDrained(ctx context.Context) error {
 func (n *network) apply(r *replica, cmd []byte) (any, error) {
 	index := n.started.Add(1)
 	defer n.finished.Add(1)
-	results, err := r.machine.Apply(statemachine.Entry{Index: index, Term: 1, Now: r.now, Commands: [][]byte{cmd}})
+	results, err := r.machine.Apply(kv.LogEntry{Index: index, Term: 1, Now: r.now, Commands: [][]byte{cmd}})
 	if err != nil {
 		return nil, err
 	}

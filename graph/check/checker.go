@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (

@@ -12,11 +12,11 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/background"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // A Checksum is a hash of a replica's content at one log index. All healthy replicas of a shard
@@ -93,7 +93,7 @@ func (h *hasher) addSpan(ctx context.Context, span kv.Span) (err error) {
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
 	for ok := it.First(); ok; {
-		if err := background.Yield(ctx); err != nil {
+		if err := wait.Yield(ctx); err != nil {
 			return err
 		}
 		key := it.Key()

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // maxRechecks limits how often a mismatched edge is read again before it counts as skipped.

@@ -12,8 +12,8 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (

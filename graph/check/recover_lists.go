@@ -18,7 +18,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // A write to a corrupt list of forward edges stops the replica, and log replay stops it again at every
@@ -299,7 +298,7 @@ func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []Los
 		return err
 	}
 	cmd := []byte{codec.CmdRecover, codec.RecoverLogIntact}
-	entry := statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{cmd}}
+	entry := kv.LogEntry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{cmd}}
 	if _, err := m.Apply(entry); err != nil {
 		return err
 	}

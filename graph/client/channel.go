@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 
 	"github.com/lianadb/liana/graph/protocodec"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // These gRPC service configurations select the nodes that a channel uses.
@@ -136,7 +137,7 @@ func (ch *channel) endCall() { ch.calls.Add(-1) }
 func (ch *channel) monitor(ctx context.Context) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
-	for sleep(ctx, monitorTick) {
+	for wait.Sleep(ctx, monitorTick) == nil {
 		for range ch.checkSockets() {
 			probes.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, closeAfterTicks*monitorTick)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -51,21 +52,11 @@ func (c *call) wait(ctx context.Context, err *Error) bool {
 	if cfg.OnRetry != nil {
 		cfg.OnRetry(err)
 	}
-	if !sleep(ctx, delay) {
+	if wait.Sleep(ctx, delay) != nil {
 		err.cause = ctx.Err()
 		return false
 	}
 	return true
-}
-
-// sleep waits for d and returns true, or returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // write adds a request ID to a copy of req and sends the copy, retrying until it succeeds or cannot

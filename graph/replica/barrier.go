@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // MaxPause limits how long one backup can hold the write barrier.

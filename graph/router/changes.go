@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/graph/watch"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // watchGrace is the extra time, beyond the normal timeout, that a running watch waits for a shard

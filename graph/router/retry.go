@@ -8,7 +8,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // canRetry reports whether a failed request is safe to repeat and may succeed on another node.

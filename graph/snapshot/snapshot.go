@@ -24,10 +24,10 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // idleTimeout is how long an unused snapshot stays pinned.

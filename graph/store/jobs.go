@@ -9,9 +9,9 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (

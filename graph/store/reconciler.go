@@ -11,8 +11,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // The reconciler polls quickly at first, so that a node becomes ready soon after it starts.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (

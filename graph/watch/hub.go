@@ -9,7 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Hub serves the watches of one node. The watches share one change log reader (feed) per shard.

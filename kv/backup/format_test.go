@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 // These values match the files in testdata. The golden block is only decoded, because compressed
@@ -35,9 +36,7 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	if want := golden(t, "manifest.v4"); !bytes.Equal(file, want) {
-		t.Errorf("encoded manifest:\n%q, want\n%q", file, want)
-	}
+	goldentest.Check(t, "manifest.v4", file)
 	m, err := decodeManifest(golden(t, "manifest.v4"))
 	if err != nil || m.Shards[0].Index[0].Digest != DigestOf(nil) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
@@ -65,9 +64,9 @@ func TestGoldenIndexBlock(t *testing.T) {
 	var s Shard
 	w := d.NewShardWriter(&s)
 	must(t, errors.Join(w.Add(t.Context(), goldenIndex[0], nil), w.Flush(t.Context())))
-	if content, err := d.Read(t.Context(), &s.Index[0]); err != nil || !bytes.Equal(content, golden(t, "index.v4")) {
-		t.Errorf("index block = %s, %v; want the content of index.v4", content, err)
-	}
+	content, err := d.Read(t.Context(), &s.Index[0])
+	must(t, err)
+	goldentest.Check(t, "index.v4", content)
 }
 
 func FuzzBlock(f *testing.F) {

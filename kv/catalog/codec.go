@@ -246,7 +246,7 @@ func (d *decoder) replicaID(node string) string {
 	if !d.require(node != "", "replica ID is set, but its node ID is empty") {
 		return ""
 	}
-	return ReplicaID(node, n)
+	return kv.ReplicaID(node, n)
 }
 
 func (d *decoder) replicas() []Replica {

@@ -3,18 +3,14 @@ package catalog
 import (
 	"encoding/hex"
 	"errors"
-	"flag"
 	"math/rand"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/goldentest"
 )
-
-var writeGolden = flag.Bool("write-golden", false, "write missing golden files; existing ones are never changed")
 
 // A failure means that existing data can no longer be read. Increase formatVersion instead of
 // changing a golden file.
@@ -28,18 +24,7 @@ func TestGoldenFormat(t *testing.T) {
 
 func mustBeGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
-	path := filepath.Join("testdata", name)
-	text := hex.Dump(got)
-	golden, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) && *writeGolden {
-		golden, err = []byte(text), os.WriteFile(path, []byte(text), 0o644)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if text != string(golden) {
-		t.Errorf("%s:\n%s\nwant:\n%s", name, text, golden)
-	}
+	goldentest.Check(t, name, []byte(hex.Dump(got)))
 }
 
 // API keys are encoded only if they changed after the delta's base.
@@ -104,8 +89,8 @@ func goldenEdits() []Edit {
 		Initialize{Map: initialMapOf(sample())},
 		RegisterNode{ID: "a", Incarnation: 1, PeerAddr: "p:1", GRPCAddr: "g:2", Gateway: true, Storage: true, Zone: "z", Level: 2},
 		SetNodeState{ID: "a", State: Draining},
-		SetReplicas{Shard: 1, Replicas: []Replica{{Node: "a", ID: ReplicaID("a", 5)}, {Node: "b"}}},
-		SetReplicaID{Shard: CatalogShard, Node: "a", ID: ReplicaID("a", 7)},
+		SetReplicas{Shard: 1, Replicas: []Replica{{Node: "a", ID: kv.ReplicaID("a", 5)}, {Node: "b"}}},
+		SetReplicaID{Shard: CatalogShard, Node: "a", ID: kv.ReplicaID("a", 7)},
 		StartMove{Shard: 300, From: "a", To: "b"},
 		FinishMove{Shard: 300},
 		CancelMove{Shard: 300},
@@ -343,7 +328,7 @@ func TestEncodedSizeOfLargeCluster(t *testing.T) {
 	for i := range s.w.m.Shards {
 		for k := range s.w.m.Shards[i].Replicas {
 			r := &s.w.m.Shards[i].Replicas[k]
-			r.ID = ReplicaID(r.Node, uint64(i))
+			r.ID = kv.ReplicaID(r.Node, uint64(i))
 		}
 	}
 	whole := s.w.snapshot()

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // editCase is an edit and its expected result. want is a substring of the error, "" for success, or
@@ -111,7 +113,7 @@ func TestNodeLimit(t *testing.T) {
 	m := sample()
 	for i := range MaxNodes - len(m.Nodes) {
 		n := m.Nodes[4]
-		n.ID = "n" + ReplicaID("", uint64(i))
+		n.ID = "n" + kv.ReplicaID("", uint64(i))
 		m.Nodes = putNode(m.Nodes, n)
 	}
 	runEdits(t, m, []editCase{
@@ -128,10 +130,10 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: SetReplicas{Shard: 0, Replicas: []Replica{{Node: "a"}}}, want: "finish or cancel", is: ErrRejected},
 		{edit: FinishSplit{Shard: 0, At: 5, New: 50}, want: "finish or cancel", is: ErrRejected},
 		{edit: FinishMove{Shard: 0}, want: "no ID yet", is: ErrRejected},
-		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 77)}},
-		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 77)}, want: "="},
-		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 78)}, want: "already", is: ErrRejected},
-		{edit: SetReplicaID{Shard: 0, Node: "e", ID: ReplicaID("e", 78)}, is: ErrNotFound},
+		{edit: SetReplicaID{Shard: 0, Node: "d", ID: kv.ReplicaID("d", 77)}},
+		{edit: SetReplicaID{Shard: 0, Node: "d", ID: kv.ReplicaID("d", 77)}, want: "="},
+		{edit: SetReplicaID{Shard: 0, Node: "d", ID: kv.ReplicaID("d", 78)}, want: "already", is: ErrRejected},
+		{edit: SetReplicaID{Shard: 0, Node: "e", ID: kv.ReplicaID("e", 78)}, is: ErrNotFound},
 		{edit: StartMove{Shard: 0, From: "b", To: "d"}, want: "="}, // A recorded replica ID does not make this a new move.
 		{edit: FinishMove{Shard: 0}},
 		{edit: FinishMove{Shard: 0}, want: "has no replica move in progress", is: ErrRejected},
@@ -147,17 +149,17 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: StartMove{Shard: 0, From: "a"}},
 		{edit: FinishMove{Shard: 0}},
 		{edit: StartMove{Shard: 0, To: "a"}},
-		{edit: SetReplicaID{Shard: 0, Node: "a", ID: ReplicaID("a", 79)}},
+		{edit: SetReplicaID{Shard: 0, Node: "a", ID: kv.ReplicaID("a", 79)}},
 		{edit: FinishMove{Shard: 0}},
 		{edit: FinishMove{Shard: 1}}, // the move in the sample map
 		{edit: StartMove{Shard: CatalogShard, From: "b", To: "d"}},
-		{edit: SetReplicaID{Shard: CatalogShard, Node: "c", ID: ReplicaID("c", 80)}},
+		{edit: SetReplicaID{Shard: CatalogShard, Node: "c", ID: kv.ReplicaID("c", 80)}},
 		{edit: SetReplicas{Shard: 9, Replicas: []Replica{{Node: "c"}}}},
 		{edit: SetReplicas{Shard: 9, Replicas: []Replica{{Node: "c"}, {Node: "c"}}}, is: ErrRejected, want: "two replicas"},
 		{edit: SetReplicas{Shard: 9}, is: ErrRejected, want: "0 replicas"},
 	})
-	mustEqual(t, w.shard(0).Replicas, []Replica{{"d", ReplicaID("d", 77)}, {"c", ReplicaID("c", 12)}, {"a", ReplicaID("a", 79)}})
-	mustEqual(t, w.shard(1).Replicas[1], Replica{"d", ReplicaID("d", 23)})
+	mustEqual(t, w.shard(0).Replicas, []Replica{{"d", kv.ReplicaID("d", 77)}, {"c", kv.ReplicaID("c", 12)}, {"a", kv.ReplicaID("a", 79)}})
+	mustEqual(t, w.shard(1).Replicas[1], Replica{"d", kv.ReplicaID("d", 23)})
 	mustEqual(t, *w.m.Catalog.Moving, Move{From: "b", To: "d"})
 }
 
@@ -211,7 +213,7 @@ func TestConflictingEditsAreStale(t *testing.T) {
 		{SetSchema{Text: []byte("x")}, 7},
 		{SetReplication{Replicas: 1}, 7},
 		{FinishSplit{Shard: 9, At: 1500, New: 100}, 890},
-		{SetReplicaID{Shard: 9, Node: "a", ID: ReplicaID("a", 1)}, 890},
+		{SetReplicaID{Shard: 9, Node: "a", ID: kv.ReplicaID("a", 1)}, 890},
 		{SetReplicas{Shard: 9, Replicas: []Replica{{Node: "a"}}}, 890},
 		{CancelMove{Shard: 1}, 899},
 	} {

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -137,11 +139,6 @@ func (f *File) SaveUpdates(ctx context.Context, maps *MapCache, interval time.Du
 		case <-maps.NewerThan(m.Version):
 		case <-ctx.Done():
 		}
-		timer := time.NewTimer(interval)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-		}
-		timer.Stop()
+		_ = wait.Sleep(ctx, interval)
 	}
 }

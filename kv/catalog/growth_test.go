@@ -1,6 +1,10 @@
 package catalog
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/lianadb/liana/kv"
+)
 
 // bootstrapping returns a new three-node cluster whose shard has only one of its three desired replicas.
 func bootstrapping(t *testing.T) *state {
@@ -37,7 +41,7 @@ func TestBootstrappingEndsWithTheLastReplica(t *testing.T) {
 			if !w.m.Bootstrapping {
 				t.Fatalf("bootstrapping ended before shard %d had a replica on %s", s.Shard, node)
 			}
-			applyEncoded(t, w, SetReplicaID{Shard: s.Shard, Node: node, ID: ReplicaID(node, 1)})
+			applyEncoded(t, w, SetReplicaID{Shard: s.Shard, Node: node, ID: kv.ReplicaID(node, 1)})
 			applyEncoded(t, w, FinishMove{Shard: s.Shard})
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Row key prefixes. The package documentation describes the layout.
@@ -60,11 +59,11 @@ func (m *Machine) MapCache() *MapCache { return m.maps }
 // IsLeader reports whether this replica is the leader and has applied an entry of its own term.
 func (m *Machine) IsLeader() bool { return m.leading.Load() }
 
-// SetLeader implements statemachine.Machine.
+// SetLeader implements kv.StateMachine.
 func (m *Machine) SetLeader(leading bool) { m.leading.Store(leading) }
 
-// Apply implements statemachine.Machine. Each result is a Result.
-func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
+// Apply implements kv.StateMachine. Each result is a Result.
+func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 	if m.failure != nil {
 		return nil, m.failure
 	}
@@ -82,7 +81,7 @@ func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	return results, nil
 }
 
-// WriteBatch implements statemachine.Machine.
+// WriteBatch implements kv.StateMachine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
 	err := m.state.writeDirty(b)
 	if err != nil {
@@ -91,7 +90,7 @@ func (m *Machine) WriteBatch(b kv.Batch) error {
 	return m.failure
 }
 
-// Publish implements statemachine.Machine.
+// Publish implements kv.StateMachine.
 func (m *Machine) Publish(uint64) {
 	if m.unpublished {
 		m.unpublished = false
@@ -99,13 +98,13 @@ func (m *Machine) Publish(uint64) {
 	}
 }
 
-// Parts implements statemachine.Machine.
+// Parts implements kv.StateMachine.
 func (m *Machine) Parts() kv.SpanSet { return Parts() }
 
 // Parts returns the key spans that hold the catalog's state.
 func Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte(rowPrefix))} }
 
-// Restore implements statemachine.Machine: it reads the map from the store.
+// Restore implements kv.StateMachine: it reads the map from the store.
 func (m *Machine) Restore() error {
 	loaded, err := load(m.store)
 	if err != nil {

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // history applies random edits to a Machine and records the resulting maps.
@@ -18,8 +17,8 @@ type history struct {
 	rng      *rand.Rand
 	store    *kv.Mem
 	machine  *Machine
-	entry    statemachine.Entry // the last one applied
-	maps     []*Map             // all published maps
+	entry    kv.LogEntry // the last one applied
+	maps     []*Map      // all published maps
 	accepted int
 	rejected map[string]int
 }
@@ -53,7 +52,7 @@ func (h *history) apply(cmds ...[]byte) []Result {
 	return results
 }
 
-func applyTo(t *testing.T, m *Machine, store kv.Store, e statemachine.Entry) []Result {
+func applyTo(t *testing.T, m *Machine, store kv.Store, e kv.LogEntry) []Result {
 	t.Helper()
 	raw, err := m.Apply(e)
 	if err != nil {
@@ -130,7 +129,7 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 		if s.Moving != nil && s.Moving.To != "" {
 			n = s.Moving.To
 		}
-		return SetReplicaID{Shard: s.ID, Node: n, ID: ReplicaID(n, uint64(rng.Intn(2)))}
+		return SetReplicaID{Shard: s.ID, Node: n, ID: kv.ReplicaID(n, uint64(rng.Intn(2)))}
 	case 6, 7:
 		move := StartMove{Shard: s.ID, From: held, To: node()}
 		if rng.Intn(4) == 0 {
@@ -211,7 +210,7 @@ func TestWriteBatchWritesOnlyChangedRows(t *testing.T) {
 		FinishSplit{Shard: 9, At: 1500, New: 100}: 3,
 		SetReplication{Replicas: 0}:               0, // rejected
 	} {
-		if _, err := h.machine.Apply(statemachine.Entry{Commands: [][]byte{mustCommand(t, AnyVersion, e)}}); err != nil {
+		if _, err := h.machine.Apply(kv.LogEntry{Commands: [][]byte{mustCommand(t, AnyVersion, e)}}); err != nil {
 			t.Fatal(err)
 		}
 		b := h.store.NewBatch()
@@ -229,10 +228,10 @@ func TestUnknownCommandsStopTheMachine(t *testing.T) {
 	good := mustCommand(t, AnyVersion, SetReplication{Replicas: 1})
 	for _, bad := range [][]byte{{}, {2}, {formatVersion, 12, 0}, append(slices.Clone(good), 0), good[:len(good)-1]} {
 		m := mustMachine(t, h.store)
-		if _, err := m.Apply(statemachine.Entry{Index: 5, Commands: [][]byte{good, bad}}); !errors.Is(err, kv.ErrCorruption) {
+		if _, err := m.Apply(kv.LogEntry{Index: 5, Commands: [][]byte{good, bad}}); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%x: %v", bad, err)
 		}
-		if _, err := m.Apply(statemachine.Entry{Index: 6, Commands: [][]byte{good}}); err == nil {
+		if _, err := m.Apply(kv.LogEntry{Index: 6, Commands: [][]byte{good}}); err == nil {
 			t.Errorf("%x: Apply succeeded after a malformed command", bad)
 		}
 		b := h.store.NewBatch()

@@ -10,7 +10,7 @@ import (
 )
 
 // CatalogShard is the shard ID of the catalog's Raft group.
-const CatalogShard = 0xFFFFFFFF
+const CatalogShard = kv.CatalogShard
 
 // These limits are part of the format. The decoder rejects larger values.
 const (
@@ -259,9 +259,6 @@ func (s *Shard) ReplicaIndex(node string) int {
 func SlotRange(i, n int) (first, last uint16) {
 	return uint16((i*kv.NumSlots + n - 1) / n), uint16(((i+1)*kv.NumSlots+n-1)/n - 1)
 }
-
-// ReplicaID formats the ID of a replica on a node.
-func ReplicaID(node string, number uint64) string { return fmt.Sprintf("%s-%016x", node, number) }
 
 // replicaNumber is the inverse of ReplicaID.
 func replicaNumber(node, id string) (uint64, bool) {

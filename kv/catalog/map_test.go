@@ -14,7 +14,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // sample returns a small map that exercises most fields of the encoding.
 func sample() *Map {
-	replica := func(node string, n uint64) Replica { return Replica{Node: node, ID: ReplicaID(node, n)} }
+	replica := func(node string, n uint64) Replica { return Replica{Node: node, ID: kv.ReplicaID(node, n)} }
 	return &Map{
 		Version: 900, ClusterID: "00112233-4455-4677-8899-aabbccddeeff", Timeline: 0x0123456789abcdef,
 		PageKey: []byte("0123456789abcdef0123456789abcdef"), SettingsVersion: 7, Replication: 3, Schema: []byte("vertices: [user]\n"),
@@ -32,7 +32,7 @@ func sample() *Map {
 			{ID: 9, First: 1024, Last: 2047, Replicas: []Replica{{Node: "a"}, {Node: "b"}, {Node: "c"}}, Changed: 890},
 			{
 				ID: 1, First: 2048, Last: 4095, Replicas: []Replica{replica("c", 20), replica("b", 21), replica("a", 22)},
-				Moving: &Move{From: "b", To: "d", ID: ReplicaID("d", 23)}, Changed: 899,
+				Moving: &Move{From: "b", To: "d", ID: kv.ReplicaID("d", 23)}, Changed: 899,
 			},
 		},
 	}
@@ -110,7 +110,7 @@ func TestValidateErrors(t *testing.T) {
 		`from node "d", because`:             func(m *Map) { m.Shards[2].Moving = &Move{From: "d", To: "b"} },
 		"to node a, because it already has":  func(m *Map) { m.Shards[2].Moving = &Move{From: "b", To: "a"} },
 		"cannot remove its only":             func(m *Map) { m.Shards[2].Replicas = m.Shards[2].Replicas[1:2]; m.Shards[2].Moving = &Move{From: "b"} },
-		"new replica ID \"b-00":              func(m *Map) { m.Shards[2].Moving = &Move{From: "b", ID: ReplicaID("b", 1)} },
+		"new replica ID \"b-00":              func(m *Map) { m.Shards[2].Moving = &Move{From: "b", ID: kv.ReplicaID("b", 1)} },
 		"replica on node e, which is":        func(m *Map) { m.Shards[2].Moving = &Move{To: "e"} },
 		"on node \"x\", which is":            func(m *Map) { m.Shards[2].Moving = &Move{To: "x"} },
 		"the catalog has 0 replicas":         func(m *Map) { m.Catalog.Replicas = nil },

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // simulation models a cluster without data. It applies the planner's edits, completes each move
@@ -129,7 +131,7 @@ func (s *simulation) startMove(step Step) {
 	s.edit(StartMove{Shard: step.Shard, From: step.From, To: step.To, Next: step.Next})
 	if step.To != "" {
 		s.number++
-		s.edit(SetReplicaID{Shard: step.Shard, Node: step.To, ID: ReplicaID(step.To, s.number)})
+		s.edit(SetReplicaID{Shard: step.Shard, Node: step.To, ID: kv.ReplicaID(step.To, s.number)})
 	}
 }
 

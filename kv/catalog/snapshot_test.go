@@ -6,10 +6,9 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
-var _ statemachine.Machine = (*Machine)(nil)
+var _ kv.StateMachine = (*Machine)(nil)
 
 // Installing a snapshot replaces all of the replica's own rows.
 func TestASnapshotReplacesTheMap(t *testing.T) {

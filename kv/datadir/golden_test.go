@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 var identityTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -25,13 +27,11 @@ func TestGoldenIdentity(t *testing.T) {
 		Shards:    4,
 		Created:   identityTime,
 	}
-	golden, err := os.ReadFile(filepath.Join("testdata", "LIANA.v4"))
+	golden, err := id.encode()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := id.encode(); err != nil || !bytes.Equal(got, golden) {
-		t.Errorf("encoded, %v:\n%s\nwant:\n%s", err, got, golden)
-	}
+	goldentest.Check(t, "LIANA.v4", golden)
 	if got, err := decodeIdentity(golden); err != nil || !reflect.DeepEqual(got, id) {
 		t.Errorf("decoded %+v, %v", got, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 func noError(t *testing.T, err error) {
@@ -131,9 +132,5 @@ func TestOpenLogsAndAcceptsTornWrites(t *testing.T) {
 }
 
 func TestSyncMarksFormat(t *testing.T) {
-	golden, err := os.ReadFile("testdata/SYNCED.v1")
-	noError(t, err)
-	if got := (syncMarks{{1, 2, 3}, {4, 5, 6}}).appendTo(nil); !bytes.Equal(got, golden) {
-		t.Errorf("got %x, want %x", got, golden)
-	}
+	goldentest.Check(t, "SYNCED.v1", syncMarks{{1, 2, 3}, {4, 5, 6}}.appendTo(nil))
 }

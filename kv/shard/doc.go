@@ -1,5 +1,5 @@
 // Package shard replicates state machines with Raft. A Node hosts many shards. Each shard is one
-// Raft group whose statemachine.Machine keeps its state in a shared kv.Store. DESIGN.md explains
+// Raft group whose kv.StateMachine keeps its state in a shared kv.Store. DESIGN.md explains
 // the design, and package internal/override lists every change to the behavior of hashicorp/raft.
 //
 // # Durability

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/golden"
+	"github.com/lianadb/liana/kv/goldentest"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
@@ -18,16 +18,16 @@ func testConfiguration() raft.Configuration {
 }
 
 func TestStorageFormat(t *testing.T) {
-	golden.Check(t, "entry_commands", logEntry{kind: kindCommands, term: 3, wall: 1_700_000_000_000_000, inTerm: 300,
+	goldentest.CheckHex(t, "entry_commands", logEntry{kind: kindCommands, term: 3, wall: 1_700_000_000_000_000, inTerm: 300,
 		commands: [][]byte{[]byte("first"), {0, 0xff}}}.encode())
-	golden.Check(t, "entry_open", logEntry{kind: kindOpenTerm, wall: 1}.encode())
-	golden.Check(t, "entry_tick", logEntry{kind: kindTick, term: 1, wall: 2, inTerm: 1}.encode())
-	golden.Check(t, "applied", snapshot.Position{Index: 1, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
+	goldentest.CheckHex(t, "entry_open", logEntry{kind: kindOpenTerm, wall: 1}.encode())
+	goldentest.CheckHex(t, "entry_tick", logEntry{kind: kindTick, term: 1, wall: 2, inTerm: 1}.encode())
+	goldentest.CheckHex(t, "applied", snapshot.Position{Index: 1, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
 		ConfigurationIndex: 6, Configuration: raft.EncodeConfiguration(testConfiguration())}.Encode())
-	golden.Check(t, "replica", replicaRow{origin: replicaBootstrapped, number: 0x0102030405060708}.encode())
-	golden.Check(t, "stamp", identity{incarnation: [8]byte{1, 2, 3, 4, 5, 6, 7, 8}, nodeID: "n1"}.encode())
-	golden.Check(t, "installed", installedRow{300, 2}.encode())
-	golden.Check(t, "applied_key", stateRowKey(stateApplied, 7))
+	goldentest.CheckHex(t, "replica", replicaRow{origin: replicaBootstrapped, number: 0x0102030405060708}.encode())
+	goldentest.CheckHex(t, "stamp", identity{incarnation: [8]byte{1, 2, 3, 4, 5, 6, 7, 8}, nodeID: "n1"}.encode())
+	goldentest.CheckHex(t, "installed", installedRow{300, 2}.encode())
+	goldentest.CheckHex(t, "applied_key", stateRowKey(stateApplied, 7))
 }
 
 func TestEntryRoundTrip(t *testing.T) {

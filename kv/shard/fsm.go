@@ -12,10 +12,8 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // writePolicy decides when applied entries are written to the state store.
@@ -28,12 +26,12 @@ type writePolicy struct {
 // the state store. A restart must replay those entries, and MaySplit must scan them for split commands.
 const maxDeferredEntries = 1024
 
-// fsm adapts a statemachine.Machine to raft.BatchingFSM. It stores configuration entries itself,
+// fsm adapts a kv.StateMachine to raft.BatchingFSM. It stores configuration entries itself,
 // because Raft does not call raft.ConfigurationStore on a batching FSM.
 type fsm struct {
 	shard   uint32
 	store   kv.Store
-	machine statemachine.Machine
+	machine kv.StateMachine
 	policy  writePolicy
 	fault   *fault
 	replica string // ID of the local replica
@@ -72,7 +70,7 @@ type applyResult struct {
 	err     error
 }
 
-func newFSM(shard uint32, store kv.Store, m statemachine.Machine, f *fault, timers *diskmon.Timers) (*fsm, error) {
+func newFSM(shard uint32, store kv.Store, m kv.StateMachine, f *fault, timers *diskmon.Timers) (*fsm, error) {
 	p, err := readPosition(store.Get, shard)
 	if err != nil {
 		return nil, err
@@ -129,7 +127,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		s.timers.Apply.Start() // A long batch that makes progress must not count as stalled.
 		responses[i], err = s.applyLog(log)
 		if err != nil {
-			return fmt.Errorf("shard %v: entry %d: %w", ids.Shard(s.shard), log.Index, err)
+			return fmt.Errorf("shard %v: entry %d: %w", kv.ShardName(s.shard), log.Index, err)
 		}
 		s.unwritten++
 		s.entries.Add(1)
@@ -149,7 +147,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 // publishUnwritten tries to make the applied entries visible to readers without writing them to the
 // store, and reports whether it did.
 func (s *fsm) publishUnwritten() bool {
-	m, ok := s.machine.(statemachine.DeferredWriter)
+	m, ok := s.machine.(kv.DeferredWriter)
 	if !ok || s.unwritten > s.policy.maxDeferred || s.installedAt != (installedRow{}) || !m.PublishUnwritten(s.applied.Index) {
 		return false
 	}
@@ -189,7 +187,7 @@ func (s *fsm) flushLocked() (err error) {
 // recoverPanic turns a panic in the machine into an error, so that other shards keep running.
 func (s *fsm) recoverPanic(err *error) {
 	if p := recover(); p != nil {
-		*err = fmt.Errorf("shard %v: bug in the state machine: %v\n%s", ids.Shard(s.shard), p, debug.Stack())
+		*err = fmt.Errorf("shard %v: bug in the state machine: %v\n%s", kv.ShardName(s.shard), p, debug.Stack())
 	}
 }
 
@@ -210,7 +208,7 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 			return applyResult{}, err
 		}
 		advanceClocks(&next, log.Term, e)
-		results, err = s.machine.Apply(statemachine.Entry{
+		results, err = s.machine.Apply(kv.LogEntry{
 			Index: log.Index, Term: log.Term, Now: next.Now, Elapsed: next.Elapsed, Commands: e.commands,
 		})
 		if err != nil {
@@ -246,17 +244,17 @@ func (s *fsm) writeBatch() error {
 	b := s.store.NewBatch()
 	defer b.Close()
 	if err := s.machine.WriteBatch(b); err != nil {
-		return fmt.Errorf("shard %v: write state at entry %d: %w", ids.Shard(s.shard), s.applied.Index, err)
+		return fmt.Errorf("shard %v: write state at entry %d: %w", kv.ShardName(s.shard), s.applied.Index, err)
 	}
 	if err := b.Set(stateRowKey(stateApplied, s.shard), s.applied.Encode()); err != nil {
-		return fmt.Errorf("shard %v: record applied index %d: %w", ids.Shard(s.shard), s.applied.Index, err)
+		return fmt.Errorf("shard %v: record applied index %d: %w", kv.ShardName(s.shard), s.applied.Index, err)
 	}
 	if s.installedAt != (installedRow{}) {
 		// The replica has moved past the snapshot that it installed, so delete the row that records the
 		// snapshot's index and term. A restart compares that row with the Raft log. If the log had been
 		// truncated past that index, the restart would see a conflict and delete the log.
 		if err := b.Delete(stateRowKey(stateInstalled, s.shard)); err != nil {
-			return fmt.Errorf("shard %v: snapshot installation record: %w", ids.Shard(s.shard), err)
+			return fmt.Errorf("shard %v: snapshot installation record: %w", kv.ShardName(s.shard), err)
 		}
 	}
 	for _, c := range s.children {
@@ -265,7 +263,7 @@ func (s *fsm) writeBatch() error {
 		}
 	}
 	if err := s.commit(b); err != nil {
-		return fmt.Errorf("shard %v: commit state at entry %d: %w", ids.Shard(s.shard), s.applied.Index, err)
+		return fmt.Errorf("shard %v: commit state at entry %d: %w", kv.ShardName(s.shard), s.applied.Index, err)
 	}
 	s.unwritten, s.installedAt, s.children = 0, installedRow{}, nil
 	at := s.applied

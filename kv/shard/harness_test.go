@@ -20,7 +20,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 func TestMain(m *testing.M) {
@@ -40,7 +39,7 @@ type counterMachine struct {
 	deferWrite func() bool   // if non-nil, decides the result of PublishUnwritten
 
 	values, dirty map[string]int64
-	history       []statemachine.Entry // applied entries, without their commands
+	history       []kv.LogEntry // applied entries, without their commands
 
 	mu             sync.Mutex
 	published      map[string]int64
@@ -76,7 +75,7 @@ func (m *counterMachine) load(state kv.Store) error {
 	return errors.Join(it.Error(), it.Close())
 }
 
-func (m *counterMachine) Apply(e statemachine.Entry) ([]any, error) {
+func (m *counterMachine) Apply(e kv.LogEntry) ([]any, error) {
 	if m.block != nil {
 		<-m.block
 	}

@@ -9,9 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Snapshot implements raft.FSM. It never creates a snapshot, because the state machine already
@@ -42,7 +40,7 @@ func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 func (s *fsm) ReceiveSnapshot(conn net.Conn, term func() uint64) error {
 	err := s.receiver.Receive(conn, s, term)
 	if errors.Is(err, snapshot.ErrUnknownRow) { // Every retry would fail in the same way.
-		s.Fail(fmt.Errorf("shard %v: %w", ids.Shard(s.shard), err))
+		s.Fail(fmt.Errorf("shard %v: %w", kv.ShardName(s.shard), err))
 	}
 	return err
 }
@@ -61,7 +59,7 @@ func (s *fsm) StartReplacement(data kv.Span) (kv.Replacement, kv.SpanSet, error)
 
 // ValidateKey implements snapshot.Target.
 func (s *fsm) ValidateKey(key []byte) error {
-	if v, ok := s.machine.(statemachine.KeyValidator); ok {
+	if v, ok := s.machine.(kv.KeyValidator); ok {
 		return v.ValidateKey(key)
 	}
 	return nil
@@ -74,11 +72,11 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	b, err := io.ReadAll(io.LimitReader(r, snapshot.MaxHandleBytes))
 	if err != nil {
-		return fmt.Errorf("shard %v: restore: %w", ids.Shard(s.shard), err)
+		return fmt.Errorf("shard %v: restore: %w", kv.ShardName(s.shard), err)
 	}
 	h, err := snapshot.DecodeHandle(b)
 	if err != nil {
-		return fmt.Errorf("shard %v: restore: %w", ids.Shard(s.shard), err)
+		return fmt.Errorf("shard %v: restore: %w", kv.ShardName(s.shard), err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,12 +85,12 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	}
 	switch p := h.Position; {
 	case p.Index < s.applied.Index:
-		return fmt.Errorf("shard %v: restore: snapshot index %d is below applied index %d", ids.Shard(s.shard), p.Index, s.applied.Index)
+		return fmt.Errorf("shard %v: restore: snapshot index %d is below applied index %d", kv.ShardName(s.shard), p.Index, s.applied.Index)
 	case p.Index == s.applied.Index:
 		return s.flushLocked() // Raft now assumes that the state is stored up to this index.
 	}
 	if err := s.install(h); err != nil {
-		return fmt.Errorf("shard %v: install snapshot at index %d: %w", ids.Shard(s.shard), h.Position.Index, err)
+		return fmt.Errorf("shard %v: install snapshot at index %d: %w", kv.ShardName(s.shard), h.Position.Index, err)
 	}
 	return s.reload(h.Position)
 }
@@ -112,7 +110,7 @@ func (s *fsm) install(h snapshot.Handle) error {
 		return snapshot.ErrNotReceived // A split may have changed the spans during the transfer.
 	}
 	s.installsStarted.Add(1)
-	if v, ok := s.machine.(statemachine.ReplaceObserver); ok {
+	if v, ok := s.machine.(kv.ReplaceObserver); ok {
 		v.BeforeReplace()
 	}
 	return in.Rows.Commit([]kv.Row{
@@ -137,7 +135,7 @@ func (s *fsm) reload(p snapshot.Position) error {
 		err = s.onInstall(s.installedAt)
 	}
 	if err != nil {
-		s.fault.set(fmt.Errorf("shard %v: load installed snapshot: %w", ids.Shard(s.shard), err))
+		s.fault.set(fmt.Errorf("shard %v: load installed snapshot: %w", kv.ShardName(s.shard), err))
 	}
 	return err
 }

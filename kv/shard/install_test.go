@@ -139,7 +139,7 @@ func TestInstalledSnapshotMatchesSender(t *testing.T) {
 	}
 }
 
-// observingMachine implements statemachine.ReplaceObserver with a callback.
+// observingMachine implements kv.ReplaceObserver with a callback.
 type observingMachine struct {
 	*counterMachine
 	beforeReplace func()

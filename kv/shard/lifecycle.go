@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/override"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
@@ -45,7 +44,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 	}
 	r, err := override.Start(cfg)
 	if err != nil {
-		return fmt.Errorf("shard %v: start: %w", ids.Shard(s.id), err)
+		return fmt.Errorf("shard %v: start: %w", kv.ShardName(s.id), err)
 	}
 	s.instance.Store(r)
 	if soleMember && n.cfg.Dial != nil { // Without Dial, the election timeout is short enough to wait for.
@@ -94,7 +93,7 @@ func (s *Shard) supervise() {
 	select {
 	case <-s.exited:
 	case <-time.After(s.storeTimeout()):
-		s.closeErr = fmt.Errorf("shard %v: close timed out: a store call has not returned for %v", ids.Shard(s.id), s.storeTimeout())
+		s.closeErr = fmt.Errorf("shard %v: close timed out: a store call has not returned for %v", kv.ShardName(s.id), s.storeTimeout())
 	}
 	s.proposer.abandon(reason)
 }
@@ -129,7 +128,7 @@ func (s *Shard) restartRaft(index uint64) error {
 	select {
 	case <-closed:
 	case <-time.After(s.storeTimeout()):
-		return fmt.Errorf("shard %v: restart after a snapshot: Raft did not stop within %v", ids.Shard(s.id), s.storeTimeout())
+		return fmt.Errorf("shard %v: restart after a snapshot: Raft did not stop within %v", kv.ShardName(s.id), s.storeTimeout())
 	}
 	s.logger.Info("restarting Raft because a snapshot replaced a divergent log", "index", index)
 	return s.startRaft(replicaRow{origin: replicaJoined})

@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
 // Member is a replica in a shard's Raft configuration.
@@ -73,7 +72,7 @@ func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 		return err
 	}
 	if err := s.truncateForJoin(ctx, replica); err != nil {
-		return fmt.Errorf("shard %v: cannot add replica %s: log truncation failed: %w", ids.Shard(s.id), replica, err)
+		return fmt.Errorf("shard %v: cannot add replica %s: log truncation failed: %w", kv.ShardName(s.id), replica, err)
 	}
 	return s.reconfigure(ctx, "add", replica, func(t time.Duration) raft.Future {
 		return s.raft().AddNonvoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, t)
@@ -93,11 +92,11 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	_, last := s.log.Bounds()
 	switch {
 	case m == nil:
-		return fmt.Errorf("shard %v: promote %s: the replica is not a member of the Raft group", ids.Shard(s.id), replica)
+		return fmt.Errorf("shard %v: promote %s: the replica is not a member of the Raft group", kv.ShardName(s.id), replica)
 	case m.LastIndex == 0:
-		return fmt.Errorf("shard %v: promote %s: %w: no response to a status probe, or its log is empty", ids.Shard(s.id), replica, ErrLagging)
+		return fmt.Errorf("shard %v: promote %s: %w: no response to a status probe, or its log is empty", kv.ShardName(s.id), replica, ErrLagging)
 	case m.LastIndex+maxPromoteLag < last:
-		return fmt.Errorf("shard %v: promote %s: %w: its log ends at index %d, and the leader's at %d", ids.Shard(s.id), replica, ErrLagging, m.LastIndex, last)
+		return fmt.Errorf("shard %v: promote %s: %w: its log ends at index %d, and the leader's at %d", kv.ShardName(s.id), replica, ErrLagging, m.LastIndex, last)
 	}
 	return s.reconfigure(ctx, "promote", replica, func(t time.Duration) raft.Future {
 		return s.raft().Promote(replica, t)
@@ -118,7 +117,7 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 		}
 	}
 	if reachable <= voters/2 {
-		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded", ids.Shard(s.id), replica, ErrNoQuorum, reachable, voters)
+		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded", kv.ShardName(s.id), replica, ErrNoQuorum, reachable, voters)
 	}
 	// Append a barrier entry first. An earlier promotion of a learner may still be uncommitted
 	// because hashicorp/raft ignored the new voter's acknowledgment. Replicating another entry lets
@@ -140,10 +139,10 @@ func (s *Shard) TransferLeadership(ctx context.Context, replica string) error {
 		replica = s.pickSuccessor(ctx)
 	}
 	if !slices.Contains(others, replica) {
-		return fmt.Errorf("shard %v: transfer leadership to %q: the target must be another voter", ids.Shard(s.id), replica)
+		return fmt.Errorf("shard %v: transfer leadership to %q: the target must be another voter", kv.ShardName(s.id), replica)
 	}
 	if err := s.checkTransferTarget(ctx, replica); err != nil {
-		return fmt.Errorf("shard %v: transfer leadership to %s: %w", ids.Shard(s.id), replica, err)
+		return fmt.Errorf("shard %v: transfer leadership to %s: %w", kv.ShardName(s.id), replica, err)
 	}
 	return s.reconfigure(ctx, "transfer leadership to", replica, func(time.Duration) raft.Future {
 		return s.raft().TransferTo(replica)
@@ -174,17 +173,17 @@ func (s *Shard) checkTransferTarget(ctx context.Context, replica string) error {
 
 func (s *Shard) reconfigure(ctx context.Context, what, replica string, change func(time.Duration) raft.Future) error {
 	if s.proposer.openTerm.Load() == 0 {
-		return fmt.Errorf("shard %v: %s %s: %w", ids.Shard(s.id), what, replica, kv.ErrNotLeader)
+		return fmt.Errorf("shard %v: %s %s: %w", kv.ShardName(s.id), what, replica, kv.ErrNotLeader)
 	}
 	timeout := membershipTimeout
 	if end, ok := ctx.Deadline(); ok {
 		timeout = time.Until(end)
 	}
 	if timeout <= 0 { // Raft would treat this as no timeout.
-		return fmt.Errorf("shard %v: %s %s: %w", ids.Shard(s.id), what, replica, context.DeadlineExceeded)
+		return fmt.Errorf("shard %v: %s %s: %w", kv.ShardName(s.id), what, replica, context.DeadlineExceeded)
 	}
 	if err := await(ctx, change(timeout)); err != nil {
-		return fmt.Errorf("shard %v: %s %s: %w", ids.Shard(s.id), what, replica, err)
+		return fmt.Errorf("shard %v: %s %s: %w", kv.ShardName(s.id), what, replica, err)
 	}
 	return nil
 }
@@ -228,14 +227,11 @@ func (s *Shard) Campaign(ctx context.Context) {
 	}
 }
 
-// NodeOf returns the node ID that is part of a replica ID.
-func NodeOf(replica string) string { return ids.Node(replica) }
-
 func membersOf(c raft.Configuration) []Member {
 	var out []Member
 	for _, srv := range c.Servers {
 		out = append(out, Member{
-			Replica: string(srv.ID), Node: NodeOf(string(srv.ID)), Voter: srv.Suffrage == raft.Voter,
+			Replica: string(srv.ID), Node: kv.NodeOf(string(srv.ID)), Voter: srv.Suffrage == raft.Voter,
 		})
 	}
 	return out

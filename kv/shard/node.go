@@ -11,7 +11,6 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/override"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
@@ -146,7 +145,7 @@ func (n *Node) lookupReplica(shard uint32, replica string) (transport.Replica, e
 	defer n.mu.Unlock()
 	switch s := n.shards[shard]; {
 	case s == nil:
-		return nil, fmt.Errorf("no replica of shard %v is running on the dialed node", ids.Shard(shard))
+		return nil, fmt.Errorf("no replica of shard %v is running on the dialed node", kv.ShardName(shard))
 	case s.replica != replica:
 		return nil, errors.New("the dialed node runs another replica of the shard, not the requested replica ID")
 	case s.fault.get() != nil:

@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/override"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
@@ -280,7 +279,7 @@ func (p *proposer) await(future raft.ApplyFuture) (applyResult, error) {
 func (p *proposer) complete(f *inflightEntry, results []any, err error) {
 	p.queue.release(f.proposals)
 	if err != nil {
-		err = fmt.Errorf("shard %v: %w", ids.Shard(p.shard), err)
+		err = fmt.Errorf("shard %v: %w", kv.ShardName(p.shard), err)
 	}
 	next := 0
 	for i, c := range f.proposals {
@@ -327,7 +326,7 @@ func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
 // log entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
 func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
 	if len(cmd) == 0 || len(cmd) > MaxCommandBytes {
-		return nil, fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", ids.Shard(s.id), ErrTooLarge, len(cmd), MaxCommandBytes)
+		return nil, fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", kv.ShardName(s.id), ErrTooLarge, len(cmd), MaxCommandBytes)
 	}
 	return s.queue.push(ctx, cmd, class)
 }
@@ -336,7 +335,7 @@ func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal,
 // maxBytes bytes. If ProposeDeferred returns an error, it does not call d.
 func (s *Shard) ProposeDeferred(d Deferred, maxBytes int) error {
 	if maxBytes < 1 || maxBytes > MaxCommandBytes {
-		return fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", ids.Shard(s.id), ErrTooLarge, maxBytes, MaxCommandBytes)
+		return fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", kv.ShardName(s.id), ErrTooLarge, maxBytes, MaxCommandBytes)
 	}
 	_, err := s.queue.add(&Proposal{deferred: d, maxBytes: maxBytes, class: System, ctx: context.Background()})
 	return err

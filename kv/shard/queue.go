@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
 // A queue is congested, and rejects Client proposals, if more than congestedBytes are waiting and
@@ -89,7 +88,7 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	case <-p.done:
 		return p.result, p.err
 	default:
-		return nil, fmt.Errorf("shard %v: %w: %w", ids.Shard(p.queue.shard), kv.ErrOutcomeUnknown, ctx.Err())
+		return nil, fmt.Errorf("shard %v: %w: %w", kv.ShardName(p.queue.shard), kv.ErrOutcomeUnknown, ctx.Err())
 	}
 }
 
@@ -157,7 +156,7 @@ func (q *queue) add(p *Proposal) (*Proposal, error) {
 		err = ErrBusy
 	}
 	if err != nil {
-		return nil, fmt.Errorf("shard %v: %w", ids.Shard(q.shard), err)
+		return nil, fmt.Errorf("shard %v: %w", kv.ShardName(q.shard), err)
 	}
 	q.items = append(q.items, p)
 	q.queued++
@@ -269,7 +268,7 @@ func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 	q.queuedBytes -= len(p.cmd)
 	q.pending--
 	q.pendingBytes -= len(p.cmd)
-	p.complete(nil, fmt.Errorf("shard %v: the queued command was withdrawn before it was proposed to Raft: %w", ids.Shard(q.shard), err))
+	p.complete(nil, fmt.Errorf("shard %v: the queued command was withdrawn before it was proposed to Raft: %w", kv.ShardName(q.shard), err))
 	return true
 }
 
@@ -301,7 +300,7 @@ func (q *queue) close(reason error) {
 	if q.closed == nil || q.closed == kv.ErrNotLeader {
 		q.closed = reason
 	}
-	err := fmt.Errorf("shard %v: %w", ids.Shard(q.shard), q.closed)
+	err := fmt.Errorf("shard %v: %w", kv.ShardName(q.shard), q.closed)
 	var deferred []*Proposal
 	for _, p := range q.items {
 		if p.taken {

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
 // readIndexer lets concurrent ReadIndex calls share one leadership check, called a round. A call
@@ -42,7 +41,7 @@ func (s *Shard) ReadIndex(ctx context.Context) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("shard %v: read index: %w", ids.Shard(s.id), err)
+		return fmt.Errorf("shard %v: read index: %w", kv.ShardName(s.id), err)
 	}
 	for old := s.verifiedAt.Load(); old < called && !s.verifiedAt.CompareAndSwap(old, called); {
 		old = s.verifiedAt.Load()

@@ -7,7 +7,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/override"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
@@ -78,7 +77,7 @@ func readOffline(state kv.Reader, logs *raftlog.Committer, id uint32) (*offlineR
 // openOffline is like readOffline, but also cleans up and checks the log as StartShard does.
 func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	if err := n.checkNotRunning(id); err != nil {
-		return nil, fmt.Errorf("shard %v: %w", ids.Shard(id), err)
+		return nil, fmt.Errorf("shard %v: %w", kv.ShardName(id), err)
 	}
 	r, err := readOffline(n.cfg.State, n.committer, id)
 	if err != nil {
@@ -94,7 +93,7 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	if err := checkLog(id, r.log, r.row.origin, r.position, installed); err != nil {
 		return nil, err
 	}
-	r.Replica = ids.Replica(n.ID(), r.row.number)
+	r.Replica = kv.ReplicaID(n.ID(), r.row.number)
 	return r, r.readLog()
 }
 
@@ -182,7 +181,7 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		return false, nil
 	}
 	if r.LastIndex == 0 {
-		return false, fmt.Errorf("shard %v: replica %s has no data to recover from", ids.Shard(id), r.Replica)
+		return false, fmt.Errorf("shard %v: replica %s has no data to recover from", kv.ShardName(id), r.Replica)
 	}
 	self := raft.Server{ID: raft.ServerID(r.Replica), Address: raft.ServerAddress(r.Replica)}
 	logs := []*raft.Log{{
@@ -214,7 +213,7 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 		return err
 	}
 	if !HasQuorum(r.Members, []string{n.ID()}) {
-		return fmt.Errorf("shard %v has other voters: rebuild this replica from them instead of recovering it locally", ids.Shard(id))
+		return fmt.Errorf("shard %v has other voters: rebuild this replica from them instead of recovering it locally", kv.ShardName(id))
 	}
 	if err := override.RaiseTerm(n.stable, r.Replica, r.Term); err != nil {
 		return err

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
@@ -23,7 +22,7 @@ func (n *Node) NewReplica(shard uint32) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return ids.Replica(n.identity.nodeID, row.number), nil
+	return kv.ReplicaID(n.identity.nodeID, row.number), nil
 }
 
 // createReplica creates a replica with a new random ID, so that it inherits no log or vote from an
@@ -38,7 +37,7 @@ func (n *Node) createReplica(shard uint32, origin replicaOrigin) (replicaRow, er
 
 func writeReplica(state kv.Store, shard uint32, row replicaRow) error {
 	if err := setSync(state, stateRowKey(stateReplica, shard), row.encode()); err != nil {
-		return fmt.Errorf("shard %v: write replica row: %w", ids.Shard(shard), err)
+		return fmt.Errorf("shard %v: write replica row: %w", kv.ShardName(shard), err)
 	}
 	return nil
 }
@@ -46,13 +45,13 @@ func writeReplica(state kv.Store, shard uint32, row replicaRow) error {
 func readReplica(state kv.Reader, shard uint32) (row replicaRow, err error) {
 	b, err := state.Get(nil, stateRowKey(stateReplica, shard))
 	if errors.Is(err, kv.ErrNotFound) {
-		return row, fmt.Errorf("shard %v: %w", ids.Shard(shard), ErrNoReplica)
+		return row, fmt.Errorf("shard %v: %w", kv.ShardName(shard), ErrNoReplica)
 	}
 	if err == nil {
 		row, err = decodeReplicaRow(b)
 	}
 	if err != nil {
-		return row, fmt.Errorf("shard %v: read replica row: %w", ids.Shard(shard), err)
+		return row, fmt.Errorf("shard %v: read replica row: %w", kv.ShardName(shard), err)
 	}
 	return row, nil
 }
@@ -63,7 +62,7 @@ func readReplica(state kv.Reader, shard uint32) (row replicaRow, err error) {
 func readUsableReplica(state kv.Reader, shard uint32) (replicaRow, error) {
 	row, err := readReplica(state, shard)
 	if err == nil && row.origin == replicaBootstrapping {
-		err = fmt.Errorf("shard %v: %w", ids.Shard(shard), ErrNoReplica)
+		err = fmt.Errorf("shard %v: %w", kv.ShardName(shard), ErrNoReplica)
 	}
 	return row, err
 }
@@ -95,7 +94,7 @@ func (n *Node) ReplicaOf(shard uint32) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return ids.Replica(n.identity.nodeID, row.number), nil
+	return kv.ReplicaID(n.identity.nodeID, row.number), nil
 }
 
 // DestroyReplica deletes the state, metadata and log of a stopped replica. parts holds the key
@@ -108,7 +107,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()
 	if err := n.checkNotRunning(shard); err != nil {
-		return fmt.Errorf("shard %v: destroy: %w", ids.Shard(shard), err)
+		return fmt.Errorf("shard %v: destroy: %w", kv.ShardName(shard), err)
 	}
 	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
 	// Delete the state first, including the row that records the replica's existence. Without that
@@ -123,7 +122,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 		remove = exciseParts
 	}
 	if err := remove(n.cfg.State, parts); err != nil {
-		return fmt.Errorf("shard %v: destroy: %w", ids.Shard(shard), err)
+		return fmt.Errorf("shard %v: destroy: %w", kv.ShardName(shard), err)
 	}
 	n.stable.DropReplica(replica)
 	return raftlog.Clear(n.cfg.Log, shard)

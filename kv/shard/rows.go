@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
@@ -57,11 +56,11 @@ func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (snap
 		return snapshot.Position{}, nil
 	}
 	if err != nil {
-		return snapshot.Position{}, fmt.Errorf("shard %v: read the applied index: %w", ids.Shard(shard), err)
+		return snapshot.Position{}, fmt.Errorf("shard %v: read the applied index: %w", kv.ShardName(shard), err)
 	}
 	p, err := snapshot.DecodePosition(b)
 	if err != nil {
-		return snapshot.Position{}, fmt.Errorf("shard %v: %w", ids.Shard(shard), err)
+		return snapshot.Position{}, fmt.Errorf("shard %v: %w", kv.ShardName(shard), err)
 	}
 	return p, nil
 }
@@ -141,11 +140,11 @@ func readInstalled(store kv.Reader, shard uint32) (installedRow, error) {
 		return installedRow{}, nil
 	}
 	if err != nil {
-		return installedRow{}, fmt.Errorf("shard %v: snapshot installation record: %w", ids.Shard(shard), err)
+		return installedRow{}, fmt.Errorf("shard %v: snapshot installation record: %w", kv.ShardName(shard), err)
 	}
 	r, err := decodeInstalled(b)
 	if err != nil {
-		return r, fmt.Errorf("shard %v: %w", ids.Shard(shard), err)
+		return r, fmt.Errorf("shard %v: %w", kv.ShardName(shard), err)
 	}
 	return r, nil
 }

@@ -12,11 +12,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/override"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Config configures one replica.
@@ -24,7 +22,7 @@ type Config struct {
 	ID uint32
 	// Machine must already have loaded its state from NodeConfig.State. The shard applies the
 	// entries after the stored applied index.
-	Machine statemachine.Machine
+	Machine kv.StateMachine
 	// Join prevents the replica from bootstrapping a new group. The replica must already exist, for
 	// example through Node.NewReplica.
 	Join bool
@@ -67,7 +65,7 @@ func (n *Node) StartShard(cfg Config) (*Shard, error) {
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()
 	if err := n.checkNotRunning(cfg.ID); err != nil {
-		return nil, fmt.Errorf("shard %v: start: %w", ids.Shard(cfg.ID), err)
+		return nil, fmt.Errorf("shard %v: start: %w", kv.ShardName(cfg.ID), err)
 	}
 	s := &Shard{
 		id: cfg.ID, node: n, fault: newFault(),
@@ -95,8 +93,8 @@ func (s *Shard) open(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	s.replica = ids.Replica(s.node.identity.nodeID, row.number)
-	s.logger = s.node.cfg.Logger.With("shard", ids.Shard(s.id))
+	s.replica = kv.ReplicaID(s.node.identity.nodeID, row.number)
+	s.logger = s.node.cfg.Logger.With("shard", kv.ShardName(s.id))
 	if s.fsm, err = newFSM(s.id, s.node.cfg.State, cfg.Machine, s.fault, s.node.disk.NewTimers(s.id)); err != nil {
 		return err
 	}
@@ -133,7 +131,7 @@ func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.Pos
 		return nil
 	case last == 0 || last < at.Index || first > at.Index+1:
 		return fmt.Errorf("shard %v: %w: it holds entries %d to %d, but the applied index is %d; "+
-			"restore the log, or remove this replica so that it is rebuilt", ids.Shard(id), ErrLogLost, first, last, at.Index)
+			"restore the log, or remove this replica so that it is rebuilt", kv.ShardName(id), ErrLogLost, first, last, at.Index)
 	case at.Index < first:
 		return nil
 	}
@@ -143,7 +141,7 @@ func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.Pos
 	}
 	if entry.Term != at.Term {
 		return fmt.Errorf("shard %v: %w: entry %d has term %d, but the applied entry had term %d",
-			ids.Shard(id), ErrLogLost, at.Index, entry.Term, at.Term)
+			kv.ShardName(id), ErrLogLost, at.Index, entry.Term, at.Term)
 	}
 	return nil
 }
@@ -190,7 +188,7 @@ func (s *Shard) unregister() {
 }
 
 // Fail stops the replica with err. The caller uses it after finding corruption in the state.
-func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %v: %w", ids.Shard(s.id), err)) }
+func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %v: %w", kv.ShardName(s.id), err)) }
 
 // Flush writes all applied entries to the state store and runs the callback before anything else is
 // applied. The callback must not block. If the store hangs, Flush returns kv.ErrStopped after
@@ -215,7 +213,7 @@ func (s *Shard) Flush(do func()) error {
 	if decided.Swap(true) {
 		return <-done
 	}
-	return fmt.Errorf("shard %v: %w: a store call has not returned for %v", ids.Shard(s.id), kv.ErrStopped, s.storeTimeout())
+	return fmt.Errorf("shard %v: %w: a store call has not returned for %v", kv.ShardName(s.id), kv.ErrStopped, s.storeTimeout())
 }
 
 // WaitForLeadership waits until this replica is the leader and accepts proposals.
@@ -228,13 +226,13 @@ func (s *Shard) WaitForLeadership(ctx context.Context) error {
 		case <-s.fault.ch:
 		case <-s.done:
 			if s.fault.get() == nil { // A failed replica also stops.
-				return fmt.Errorf("shard %v: %w", ids.Shard(s.id), kv.ErrStopped)
+				return fmt.Errorf("shard %v: %w", kv.ShardName(s.id), kv.ErrStopped)
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("shard %v: wait for leadership: %w", ids.Shard(s.id), ctx.Err())
+			return fmt.Errorf("shard %v: wait for leadership: %w", kv.ShardName(s.id), ctx.Err())
 		}
 		if err := s.fault.get(); err != nil {
-			return fmt.Errorf("shard %v: %w: %w", ids.Shard(s.id), kv.ErrReplicaFailed, err)
+			return fmt.Errorf("shard %v: %w: %w", kv.ShardName(s.id), kv.ErrReplicaFailed, err)
 		}
 	}
 	return nil

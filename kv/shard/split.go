@@ -11,10 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // pendingChild describes the local replica of a shard that was just split off. The next write to
@@ -27,7 +25,7 @@ type pendingChild struct {
 // handleEffects writes the applied changes to the state store immediately if the last entry split
 // the shard, or if the state machine requested an immediate write.
 func (s *fsm) handleEffects() error {
-	sp, ok := s.machine.(statemachine.Splitter)
+	sp, ok := s.machine.(kv.Splitter)
 	if !ok {
 		return nil
 	}
@@ -47,7 +45,7 @@ const maxSplitScan = 4096
 // MaySplit reports whether the Raft log may hold a split command whose effect has not been written
 // to the state store yet. If in doubt, it returns true.
 func (s *fsm) MaySplit(log *raftlog.Log) bool {
-	sp, ok := s.machine.(statemachine.Splitter)
+	sp, ok := s.machine.(kv.Splitter)
 	if !ok {
 		return false
 	}
@@ -76,7 +74,7 @@ func (s *fsm) MaySplit(log *raftlog.Log) bool {
 func (s *fsm) WasSplit() bool { return s.wasSplit.Load() }
 
 func (s *fsm) updateWasSplit() {
-	if sp, ok := s.machine.(statemachine.Splitter); ok {
+	if sp, ok := s.machine.(kv.Splitter); ok {
 		s.wasSplit.Store(sp.WasSplit())
 	}
 }
@@ -85,14 +83,14 @@ func (s *fsm) updateWasSplit() {
 // batch that writes the split. The child starts at the parent's applied index and term, and has replicas on
 // the same nodes. The new replica has no Raft log yet, so it is recorded as having installed a snapshot.
 func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
-	number, err := ids.Number(s.replica)
+	number, err := kv.ReplicaNumber(s.replica)
 	if err != nil {
-		return fmt.Errorf("shard %v: %w", ids.Shard(s.shard), err)
+		return fmt.Errorf("shard %v: %w", kv.ShardName(s.shard), err)
 	}
 	row := replicaRow{replicaJoined, childNumber(number, c.child)}.encode()
 	switch have, err := s.store.Get(nil, stateRowKey(stateReplica, c.child)); {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
-		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
+		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", kv.ShardName(s.shard), c.child, err)
 	case err == nil && !bytes.Equal(have, row):
 		// This node already has a different replica of the child shard, which the child's Raft group added
 		// before this node got to apply the split. Keep that replica. It will receive its data in a snapshot.
@@ -100,7 +98,7 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	}
 	at := c.at
 	if at.Configuration, err = childConfiguration(at.Configuration, c.child); err != nil {
-		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
+		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", kv.ShardName(s.shard), c.child, err)
 	}
 	for _, r := range []kv.Row{
 		{Key: stateRowKey(stateReplica, c.child), Value: row},
@@ -108,7 +106,7 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 		{Key: stateRowKey(stateInstalled, c.child), Value: installedRow{at.Index, at.Term}.encode()},
 	} {
 		if err := b.Set(r.Key, r.Value); err != nil {
-			return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
+			return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", kv.ShardName(s.shard), c.child, err)
 		}
 	}
 	return nil
@@ -132,11 +130,11 @@ func childConfiguration(b []byte, child uint32) ([]byte, error) {
 	}
 	out := raft.Configuration{Servers: make([]raft.Server, len(c.Servers))}
 	for i, s := range c.Servers {
-		number, err := ids.Number(string(s.ID))
+		number, err := kv.ReplicaNumber(string(s.ID))
 		if err != nil {
 			return nil, err
 		}
-		id := ids.Replica(NodeOf(string(s.ID)), childNumber(number, child))
+		id := kv.ReplicaID(kv.NodeOf(string(s.ID)), childNumber(number, child))
 		out.Servers[i] = raft.Server{Suffrage: s.Suffrage, ID: raft.ServerID(id), Address: raft.ServerAddress(id)}
 	}
 	return raft.EncodeConfiguration(out), nil
@@ -146,7 +144,7 @@ func childConfiguration(b []byte, child uint32) ([]byte, error) {
 // covers the given span. The caller must hold s.mu.
 func (s *fsm) partsToReplace(data kv.Span) (kv.SpanSet, error) {
 	own := s.machine.Parts()
-	sp, ok := s.machine.(statemachine.Splitter)
+	sp, ok := s.machine.(kv.Splitter)
 	if !ok {
 		return own, nil
 	}

@@ -19,30 +19,29 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // splitMachine is a counterMachine whose first "split" command creates childShard with a copy of
 // all values.
 type splitMachine struct {
 	*counterMachine
-	effects      statemachine.Effects
+	effects      kv.Effects
 	childPending bool // whether the next batch must write the child's rows
 }
 
 const childShard = 2
 
-func (m *splitMachine) Apply(e statemachine.Entry) ([]any, error) {
+func (m *splitMachine) Apply(e kv.LogEntry) ([]any, error) {
 	before := m.values["split"]
 	results, err := m.counterMachine.Apply(e)
-	m.effects = statemachine.Effects{}
+	m.effects = kv.Effects{}
 	if err == nil && before == 0 && m.values["split"] > 0 {
-		m.effects, m.childPending = statemachine.Effects{Split: true, Child: childShard}, true
+		m.effects, m.childPending = kv.Effects{Split: true, Child: childShard}, true
 	}
 	return results, err
 }
 
-func (m *splitMachine) AfterEntry() statemachine.Effects { return m.effects }
+func (m *splitMachine) AfterEntry() kv.Effects { return m.effects }
 
 func (m *splitMachine) WriteBatch(b kv.Batch) error {
 	if err := m.counterMachine.WriteBatch(b); err != nil || !m.childPending {

@@ -1,6 +1,10 @@
 package shard
 
-import "time"
+import (
+	"time"
+
+	"github.com/lianadb/liana/kv"
+)
 
 // Status describes a replica for health checks and metrics. The fields are not read atomically, so
 // they may be slightly inconsistent under load.
@@ -125,5 +129,5 @@ func (s *Shard) Leader() (node string, age time.Duration) {
 	case string(id) == s.replica && s.proposer.openTerm.Load() != 0:
 		return s.node.identity.nodeID, 0
 	}
-	return NodeOf(string(id)), s.fsm.freshness.age()
+	return kv.NodeOf(string(id)), s.fsm.freshness.age()
 }

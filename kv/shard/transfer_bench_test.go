@@ -16,7 +16,6 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // staticMachine is a state machine whose stored rows never change.
@@ -25,7 +24,7 @@ type staticMachine struct{ shard uint32 }
 func (m staticMachine) span() kv.Span {
 	return kv.PrefixSpan(binary.BigEndian.AppendUint32([]byte{2}, m.shard))
 }
-func (m staticMachine) Apply(e statemachine.Entry) ([]any, error) {
+func (m staticMachine) Apply(e kv.LogEntry) ([]any, error) {
 	return make([]any, len(e.Commands)), nil
 }
 func (m staticMachine) WriteBatch(kv.Batch) error { return nil }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/health"
@@ -183,7 +184,7 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 		if err := progress(res); err != nil || res.Done {
 			return err
 		}
-		sleep(ctx, rebalancePollInterval)
+		_ = wait.Sleep(ctx, rebalancePollInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

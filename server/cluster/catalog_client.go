@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/peer"
@@ -53,7 +54,7 @@ func (c *catalogClient) follow(ctx context.Context) {
 				c.log.Debug("the stream of cluster map updates ended", "node", node, "error", err)
 			}
 		}
-		sleep(ctx, watchRetryDelay)
+		_ = wait.Sleep(ctx, watchRetryDelay)
 	}
 }
 
@@ -187,7 +188,7 @@ func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result
 			res, err = c.proposeAt(ctx, node, cmd)
 		}
 		if isSafeToRetry(err) {
-			sleep(ctx, 20*time.Millisecond)
+			_ = wait.Sleep(ctx, 20*time.Millisecond)
 		}
 	}
 	return res, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -43,7 +44,7 @@ func (h *healthPoller) run(ctx context.Context) {
 		cluster := clusterHealth(h.nodes.self, mp, h.nodes.Poll(ctx, mp))
 		interval = min(interval, max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode))
 		h.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace)})
-		sleep(ctx, interval)
+		_ = wait.Sleep(ctx, interval)
 	}
 }
 

@@ -238,10 +238,3 @@ func (m *Member) Stop() {
 		m.cfg.Log.Warn("failed to stop the catalog replica", "error", err)
 	}
 }
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}

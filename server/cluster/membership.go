@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // keepRegistered updates this node's entry in the cluster map whenever the entry differs from the self
@@ -22,7 +23,7 @@ func keepRegistered(ctx context.Context, client *catalogClient, self catalog.Reg
 		if err := client.edit(ctx, catalog.AnyVersion, self); err != nil && ctx.Err() == nil {
 			log.Info("failed to register this node in the cluster map; will retry", "error", err)
 		}
-		sleep(ctx, registerRetryDelay)
+		_ = wait.Sleep(ctx, registerRetryDelay)
 	}
 }
 

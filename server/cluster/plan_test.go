@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -330,7 +331,7 @@ func TestMoveFinishesAfterTargetIsRebuilt(t *testing.T) {
 		if number > 2 {
 			t.Fatal("the move did not finish after two edits")
 		}
-		group := raftGroup{id: 0, leader: "n01", members: []raftMember{{replica: catalog.ReplicaID("n03", number), node: "n03", voter: true}}}
+		group := raftGroup{id: 0, leader: "n01", members: []raftMember{{replica: kv.ReplicaID("n03", number), node: "n03", voter: true}}}
 		edit(moveCompletionEdit(machine.MapCache().Map().Shard(0), group))
 	}
 	if s := machine.MapCache().Map().Shard(0); s.ReplicaIndex("n03") < 0 || s.ReplicaIndex("n00") >= 0 || moveCompletionEdit(s, raftGroup{}) != nil {

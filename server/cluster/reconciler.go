@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -51,7 +52,7 @@ func (l *reconciler) run(ctx context.Context) {
 			l.runRound(ctx)
 		}
 		if l.nodes.Map().Version == 0 {
-			sleep(ctx, initializeInterval)
+			_ = wait.Sleep(ctx, initializeInterval)
 		} else {
 			l.waitForNextRound(ctx)
 		}
@@ -65,7 +66,7 @@ func (l *reconciler) waitForNextRound(ctx context.Context) {
 	case <-ctx.Done():
 	case <-time.After(roundInterval):
 	case <-l.tasks.finished:
-		sleep(ctx, minRoundInterval)
+		_ = wait.Sleep(ctx, minRoundInterval)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
 )
@@ -154,7 +155,7 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, surviving []string) 
 		}
 	}
 	r.Shards = append(r.Shards, RecoveredShard{
-		ID: newest.Shard, Newest: newest, Node: shard.NodeOf(newest.Replica), Others: replicas[1:], LostVoters: lost,
+		ID: newest.Shard, Newest: newest, Node: kv.NodeOf(newest.Replica), Others: replicas[1:], LostVoters: lost,
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // survivorsOf builds the survivors for the given nodes. lastEntry returns the end of each replica's
@@ -23,10 +22,10 @@ func survivorsOf(m *catalog.Map, nodes []string, lastEntry func(shard uint32, no
 			if sh.ReplicaIndex(node) < 0 {
 				continue
 			}
-			r := shard.StoredReplica{Shard: sh.ID, Replica: catalog.ReplicaID(node, uint64(sh.ID))}
+			r := shard.StoredReplica{Shard: sh.ID, Replica: kv.ReplicaID(node, uint64(sh.ID))}
 			r.Term, r.LastIndex = lastEntry(sh.ID, node)
 			for _, c := range sh.Replicas {
-				r.Members = append(r.Members, shard.Member{Replica: catalog.ReplicaID(c.Node, uint64(sh.ID)), Node: c.Node, Voter: true})
+				r.Members = append(r.Members, shard.Member{Replica: kv.ReplicaID(c.Node, uint64(sh.ID)), Node: c.Node, Voter: true})
 			}
 			s.Shards = append(s.Shards, r)
 		}
@@ -81,7 +80,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 		return 8, map[string]uint64{"n02": 60, "n04": 70}[node]
 	})
 	voters := survivors[0].Shards[0].Members // The catalog's voters are n00, n01 and n02.
-	learner := shard.Member{Replica: catalog.ReplicaID("n04", catalogShard), Node: "n04"}
+	learner := shard.Member{Replica: kv.ReplicaID("n04", catalogShard), Node: "n04"}
 	all := append(slices.Clone(voters), learner)
 	survivors[0].Shards[0].Members = all
 	survivors[1].Shards = append(survivors[1].Shards, shard.StoredReplica{Shard: catalogShard, Replica: learner.Replica, Term: 8, LastIndex: 70, Members: all})
@@ -153,7 +152,7 @@ func TestRecoveryUpdatesCatalog(t *testing.T) {
 	}
 	after := machine.MapCache().Map()
 	for _, s := range append([]catalog.Shard{after.Catalog}, after.Shards...) {
-		if len(s.Replicas) != 1 || s.Replicas[0].Node != "n01" || s.Replicas[0].ID != catalog.ReplicaID("n01", uint64(s.ID)) {
+		if len(s.Replicas) != 1 || s.Replicas[0].Node != "n01" || s.Replicas[0].ID != kv.ReplicaID("n01", uint64(s.ID)) {
 			t.Errorf("shard %d: %+v", s.ID, s.Replicas)
 		}
 	}
@@ -216,7 +215,7 @@ func newTestCatalog(t *testing.T, m *catalog.Map) testCatalog {
 
 func (m testCatalog) apply(cmds [][]byte) (out []catalog.Result) {
 	m.t.Helper()
-	results, err := m.Apply(statemachine.Entry{Index: 1, Commands: cmds})
+	results, err := m.Apply(kv.LogEntry{Index: 1, Commands: cmds})
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -3,8 +3,8 @@ package cluster
 import (
 	"slices"
 
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/diskspace"
@@ -54,7 +54,7 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 			for _, m := range r.GetMembers() {
 				lag := lagOf(reports, r, m.GetReplica())
 				s.members = append(s.members, raftMember{
-					replica: m.GetReplica(), node: shard.NodeOf(m.GetReplica()), voter: m.GetVoter(),
+					replica: m.GetReplica(), node: kv.NodeOf(m.GetReplica()), voter: m.GetVoter(),
 					lag: lag, empty: lag >= r.GetApplied(), failed: isReplicaFailed(reports, s.id, m.GetReplica()),
 				})
 			}
@@ -67,7 +67,7 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 // lagOf returns how many log entries a replica is behind the leader. If the replica has not
 // reported its status, the result is large enough to prevent its promotion to voter.
 func lagOf(reports nodeReports, leader *peerv1.Replica, replica string) uint64 {
-	for _, r := range reports[shard.NodeOf(replica)].GetReplicas() {
+	for _, r := range reports[kv.NodeOf(replica)].GetReplicas() {
 		if r.GetShard() == leader.GetShard() && r.GetReplica() == replica {
 			return leader.GetApplied() - min(leader.GetApplied(), r.GetApplied())
 		}
@@ -121,7 +121,7 @@ func hasFailedReplica(rep *peerv1.GetReplicasResponse, id uint32) bool {
 }
 
 func isReplicaFailed(reports nodeReports, id uint32, replica string) bool {
-	rep := reports[shard.NodeOf(replica)]
+	rep := reports[kv.NodeOf(replica)]
 	return hasFailedReplica(rep, id) && hasReplica(rep, id, replica)
 }
 

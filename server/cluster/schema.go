@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // schemaManager edits the schema stored in the cluster map and passes each new version to this
@@ -104,7 +105,7 @@ func (m *schemaManager) run(ctx context.Context) {
 // The file only creates a cluster. Applying it at a later start could undo a schema change or a restore.
 func (m *schemaManager) reportDifferences(ctx context.Context, file *graph.Schema) {
 	const maxLines = 20
-	for ; ctx.Err() == nil; sleep(ctx, schemaRetryDelay) {
+	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, schemaRetryDelay) {
 		err := m.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
 			if diff := file.DiffByName(current); len(diff) > 0 {
 				m.log.Warn("the --schema file differs from the cluster's schema and is ignored, because it only creates a cluster; "+

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -39,7 +40,7 @@ func (a *admin) SplitShard(ctx context.Context, id uint32, at uint16, progress f
 		if err := progress(res); err != nil || res.Done {
 			return err
 		}
-		sleep(ctx, splitPollInterval)
+		_ = wait.Sleep(ctx, splitPollInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

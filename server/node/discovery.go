@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/health"
@@ -136,7 +137,7 @@ func (d *discovery) brokenLinks() (links []health.BrokenLink) {
 // probeSeeds repeatedly looks up which node is at each seed address, until the cluster map has this
 // node's current address. This lets a cluster restart after the addresses of all its nodes have changed.
 func (d *discovery) probeSeeds(ctx context.Context) {
-	for ; ctx.Err() == nil; sleep(ctx, probeInterval) {
+	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, probeInterval) {
 		if n := d.maps.Map().Node(d.self.ID); n != nil && n.PeerAddr == d.self.PeerAddr {
 			return
 		}
@@ -182,15 +183,5 @@ func peerClients[C any](d *discovery, service func(*peer.Client) C) func() map[s
 			}
 		}
 		return clients
-	}
-}
-
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }

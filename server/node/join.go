@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -139,7 +140,7 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 			d.log.Warn("waiting to join a cluster", "reason", strings.Join(reasons, "; "))
 			nextLog = time.Now().Add(joinLogInterval)
 		}
-		if !sleep(ctx, delay) {
+		if wait.Sleep(ctx, delay) != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -173,7 +174,7 @@ func (d *discovery) registerVia(ctx context.Context, seed string, req *peerv1.Jo
 func (n *Node) rejoinWhileNotReady() {
 	d := n.discovery
 	req := d.joinRequest(d.self.ID, n.dir.Identity().ClusterID)
-	for attempt := 0; len(d.seeds) > 0 && sleep(n.lifetime, rejoinInterval); attempt++ {
+	for attempt := 0; len(d.seeds) > 0 && wait.Sleep(n.lifetime, rejoinInterval) == nil; attempt++ {
 		if n.server.Readiness() == nil {
 			continue
 		}

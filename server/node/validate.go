@@ -13,7 +13,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/kv/localpath"
+	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/node/memory"
 )
@@ -158,7 +158,7 @@ func (c Config) validateLocations() error {
 	}
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(paths)) {
-		errs = append(errs, localpath.Check(key, paths[key]))
+		errs = append(errs, datadir.CheckLocalPath(key, paths[key]))
 	}
 	for _, key := range slices.Sorted(maps.Keys(addresses)) {
 		if strings.Contains(addresses[key], "@") {

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/background"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -26,7 +26,7 @@ const backgroundKey = "liana-background"
 
 // sendPriority adds backgroundKey to the outgoing metadata if ctx belongs to background work.
 func (c *Client) sendPriority(ctx context.Context) context.Context {
-	if background.IsBackground(ctx) {
+	if wait.IsBackground(ctx) {
 		return metadata.AppendToOutgoingContext(ctx, backgroundKey, "1")
 	}
 	return ctx
@@ -41,7 +41,7 @@ type checkServer struct {
 // withCallerPriority marks ctx as background work if the caller set backgroundKey.
 func withCallerPriority(ctx context.Context) context.Context {
 	if len(metadata.ValueFromIncomingContext(ctx, backgroundKey)) > 0 {
-		return background.Background(ctx)
+		return wait.Background(ctx)
 	}
 	return ctx
 }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -95,12 +97,12 @@ func (l *link) use(path Path) (err error) {
 	}
 	l.tasks.Go(func() {
 		<-r.ctx.Done()
-		sleep(l.ctx, drainTime)
+		_ = wait.Sleep(l.ctx, drainTime)
 		_ = r.client.Close()
 	})
 	if l.pool.cfg.Self != nil {
 		l.tasks.Go(func() {
-			for ; r.ctx.Err() == nil; sleep(r.ctx, retryInterval) {
+			for ; r.ctx.Err() == nil; _ = wait.Sleep(r.ctx, retryInterval) {
 				l.serveControl(r)
 				l.suspect(r)
 			}
@@ -230,7 +232,7 @@ func (l *link) repair(current Path) {
 			l.switchTo(other, err)
 		}
 	}
-	sleep(l.ctx, slowDial) // Every failed dial requests a test.
+	_ = wait.Sleep(l.ctx, slowDial) // Every failed dial requests a test.
 }
 
 // findPath tests the alternatives to the current path concurrently and returns the first that works.
@@ -247,7 +249,7 @@ func (l *link) findPath(current Path) (Path, bool) {
 	for _, path := range paths {
 		pings.Go(func() {
 			if path.Relay != "" {
-				sleep(ctx, relayDelay)
+				_ = wait.Sleep(ctx, relayDelay)
 			}
 			if path != current && ctx.Err() == nil && l.ping(ctx, path) == nil {
 				working <- path
@@ -293,11 +295,4 @@ func (l *link) switchTo(path Path, cause error) {
 // closeOnDone closes conn when ctx ends, unless stop is called first.
 func closeOnDone(ctx context.Context, conn net.Conn) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = conn.Close() })
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

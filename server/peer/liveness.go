@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // A node is considered unresponsive if a probe gets no response within probeIntervals *
@@ -74,10 +76,7 @@ func (l *liveness) run(ctx context.Context) {
 		if l.unresponsive() {
 			pause = recoveryInterval
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		_ = wait.Sleep(ctx, pause)
 	}
 }
 

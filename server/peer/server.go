@@ -23,6 +23,7 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/protocodec"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/internal/connlimit"
@@ -167,12 +168,10 @@ func (p *Server) accept() {
 				return
 			}
 			p.log.Warn("failed to accept a peer connection", "error", err)
-			select {
-			case <-time.After(50 * time.Millisecond): // The process may be out of file descriptors.
-				continue
-			case <-p.running.Done():
+			if wait.Sleep(p.running, 50*time.Millisecond) != nil { // The process may be out of file descriptors.
 				return
 			}
+			continue
 		}
 		p.done.Go(func() { p.route(conn) })
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/watch"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -82,7 +83,7 @@ func (a *attempt) loadCheckpoint(ctx context.Context) error {
 			return err
 		}
 		a.progress.setState(health.SinkWaiting, err)
-		if !sleep(ctx, pollInterval) {
+		if wait.Sleep(ctx, pollInterval) != nil {
 			return ctx.Err()
 		}
 	}
@@ -164,7 +165,7 @@ func (a *attempt) publishChanges(ctx context.Context, last uint64) error {
 		a.progress.published(a.at.Position, time.Time{})
 	} else {
 		a.progress.published(a.at.Position, readAt)
-		sleep(ctx, batchInterval)
+		_ = wait.Sleep(ctx, batchInterval)
 	}
 	return ctx.Err()
 }

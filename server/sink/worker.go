@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -112,7 +113,7 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline uint64) {
 		return
 	}
 	if errors.Is(err, ErrConflict) {
-		sleep(ctx, conflictRetryDelay)
+		_ = wait.Sleep(ctx, conflictRetryDelay)
 		return
 	}
 	w.cfg.OnError(fmt.Errorf("shard %d: %w", w.shard, err))
@@ -124,7 +125,7 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline uint64) {
 		w.progress.setState(health.SinkTrimmed, err)
 		// A restore empties the change log before it changes the timeline. Check for the new timeline,
 		// so that the next attempt reports the real cause.
-		for sleep(ctx, pollInterval) {
+		for wait.Sleep(ctx, pollInterval) == nil {
 			if head, err := w.head(ctx); err == nil && head.Timeline != timeline {
 				return
 			}
@@ -132,7 +133,7 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline uint64) {
 	default:
 		w.failed.Inc()
 		w.progress.setState(health.SinkRetrying, err)
-		sleep(ctx, errorRetryDelay)
+		_ = wait.Sleep(ctx, errorRetryDelay)
 	}
 }
 
@@ -140,14 +141,4 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline uint64) {
 // confirms that this node leads the shard.
 func (w *worker) head(ctx context.Context) (graph.ChangeRows, error) {
 	return w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: graph.ChangesNow})
-}
-
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -6,7 +6,6 @@
 package testenv
 
 import (
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -53,18 +52,6 @@ func WriteFile(t testing.TB, name, text string) string {
 		t.Fatal(err)
 	}
 	return path
-}
-
-// BuildCommand compiles cmd/<name> into dir and returns the path of the binary. It uses the same
-// flags as "make build" to reuse cached build results, so the race detector is not enabled.
-func BuildCommand(dir, name string) (string, error) {
-	binary := filepath.Join(dir, name)
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "github.com/lianadb/liana/cmd/"+name)
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", name, err, out)
-	}
-	return binary, nil
 }
 
 // HugeReplyRedis starts a fake Redis server and returns its address. The server responds to the

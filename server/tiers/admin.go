@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -200,10 +201,8 @@ func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 		if err != nil || uninitialized.Load() == before || attempt == warmAttempts {
 			return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}, err
 		}
-		select {
-		case <-time.After(warmRetryDelay):
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := wait.Sleep(ctx, warmRetryDelay); err != nil {
+			return nil, err
 		}
 	}
 }

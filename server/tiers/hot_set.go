@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -50,11 +51,7 @@ func (f *HotSetFile) Load() error {
 // Run saves the hot set periodically and a final time when ctx ends. It passes errors to report.
 func (f *HotSetFile) Run(ctx context.Context, report func(error)) {
 	for done := false; !done; {
-		select {
-		case <-time.After(hotSetSaveInterval):
-		case <-ctx.Done():
-			done = true
-		}
+		done = wait.Sleep(ctx, hotSetSaveInterval) != nil
 		if err := f.save(); err != nil {
 			report(err)
 		}

@@ -1,7 +1,6 @@
 package tiers
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 func TestHotSetFileFormat(t *testing.T) {
@@ -24,9 +24,7 @@ func TestHotSetFileFormat(t *testing.T) {
 	f.Path = filepath.Join(t.TempDir(), "hot-set")
 	must(t, f.Load())
 	must(t, f.save())
-	if b, err := os.ReadFile(golden); err != nil || !bytes.Equal(b, f.saved) {
-		t.Errorf("saved %x, want %x (error %v)", f.saved, b, err)
-	}
+	goldentest.Check(t, "hot-set", f.saved)
 	must(t, os.WriteFile(f.Path, f.saved[:5], 0o600))
 	if f.Load() == nil {
 		t.Error("Load accepted a truncated file")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // containerEnv runs the commands of containers as local processes. It rewrites their network
@@ -28,10 +29,7 @@ type containerEnv struct {
 
 func newContainerEnv(t *testing.T) *containerEnv {
 	t.Helper()
-	cli, err := buildCLI()
-	if err != nil {
-		t.Fatal(err)
-	}
+	cli := testenv.Binary(t, "liana")
 	return &containerEnv{t: t, cli: cli, hosts: map[string]string{}, external: map[string]string{}, ports: map[string]int{}}
 }
 

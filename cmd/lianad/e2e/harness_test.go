@@ -63,22 +63,8 @@ func TestMain(m *testing.M) {
 		h.Version = "devel"
 		os.Exit(command.Run(h, os.Args[1:], os.Stdout, os.Stderr))
 	}
-	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-		_ = os.RemoveAll(cliDir)
-		os.Exit(code)
-	}))
+	goleak.VerifyTestMain(m)
 }
-
-// cliDir is the temporary directory of buildCLI, or empty.
-var cliDir string
-
-// buildCLI returns the path of a liana binary. The tests share it, because linking takes seconds.
-var buildCLI = sync.OnceValues(func() (path string, err error) {
-	if cliDir, err = os.MkdirTemp("", "liana-cli"); err != nil {
-		return "", err
-	}
-	return testenv.BuildCommand(cliDir, "liana")
-})
 
 // process is a running lianad.
 type process struct {

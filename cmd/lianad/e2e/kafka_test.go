@@ -124,10 +124,7 @@ func (r *kafkaRun) matches(c *sinktest.Copy) error { return c.Equal(r.want) }
 // Replaying the topic rebuilds all data across a crash, a split, a broker outage and a restore.
 func TestKafkaSinkInCluster(t *testing.T) {
 	testenv.Integration(t)
-	cli, err := buildCLI()
-	if err != nil {
-		t.Fatal(err)
-	}
+	cli := testenv.Binary(t, "liana")
 	broker := sinktest.StartBroker(t)
 	tc := startCluster(t, 3, "--config", testenv.WriteFile(t, "sink.yaml", broker.Config()), "--schema", testenv.WriteFile(t, "schema.yaml", kafkaSchema))
 	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()

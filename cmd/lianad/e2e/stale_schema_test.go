@@ -31,10 +31,7 @@ func staleSchema(names ...string) string {
 // must not reach the type that had the name or that now has its numeric ID.
 func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 	testenv.Integration(t)
-	cli, err := buildCLI()
-	if err != nil {
-		t.Fatal(err)
-	}
+	cli := testenv.Binary(t, "liana")
 	run := func(t *testing.T, d *daemon, args ...string) {
 		if out, err := exec.Command(cli, append([]string{"--addr", d.info["grpc"]}, args...)...).CombinedOutput(); err != nil {
 			t.Fatalf("liana %v: %v: %s", args, err, out)

@@ -24,10 +24,7 @@ import (
 // docs/development.md explains how to run and extend it.
 func TestWholeSystem(t *testing.T) {
 	testenv.Integration(t)
-	cli, err := buildCLI()
-	if err != nil {
-		t.Fatal(err)
-	}
+	cli := testenv.Binary(t, "liana")
 	var passed []map[string]int // the cases that each successful seed reached
 	runSeed := func(seed int64) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

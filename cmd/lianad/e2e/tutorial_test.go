@@ -13,7 +13,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,10 +47,7 @@ edges:
 func TestTutorialSurvivesNodeFailure(t *testing.T) {
 	testenv.Program(t, "redis-server")
 	ratings := readMovieRatings(t)
-	binary := filepath.Join(t.TempDir(), "likes")
-	if out, err := exec.Command("go", "build", "-o", binary, "../../../docs/examples/likes").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	binary := testenv.Binary(t, "likes")
 	uuid := func(n int) string {
 		b := sha256.Sum256([]byte(strconv.Itoa(n)))
 		return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])

@@ -9,7 +9,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // NewMachine returns an initialized state machine for shard id of an n-shard cluster. The machine
@@ -36,7 +35,7 @@ func OpenInitialized(t testing.TB, store kv.Store, id, n uint32) *state.Machine 
 
 // ApplyCommands applies cmds as one entry at the given log time in microseconds, without committing.
 func ApplyCommands(m *state.Machine, at int64, cmds ...[]byte) ([]any, error) {
-	return m.Apply(statemachine.Entry{Index: 1, Term: 1, Now: at, Elapsed: at, Commands: cmds})
+	return m.Apply(kv.LogEntry{Index: 1, Term: 1, Now: at, Elapsed: at, Commands: cmds})
 }
 
 // Commit writes m's pending batch and makes it visible to readers. It stops the test on error.

@@ -15,7 +15,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // testCluster is a set of state machines that share one store. The test controls all deliveries
@@ -30,7 +29,7 @@ type testCluster struct {
 	smallPages  bool  // whether lists become trees after a few edges
 	clockOffset int64 // microseconds added to the log time
 	// onApply, if non-nil, is called after each entry is applied.
-	onApply func(id uint32, e statemachine.Entry, res []any)
+	onApply func(id uint32, e kv.LogEntry, res []any)
 }
 
 func newTestCluster(t *testing.T, numShards int) *testCluster {
@@ -52,7 +51,7 @@ func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any
 	s.t.Helper()
 	s.index++
 	now := int64(s.index) + s.clockOffset
-	e := statemachine.Entry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
+	e := kv.LogEntry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
 	res, err := m.Apply(e)
 	graphtest.Must(s.t, err)
 	if s.onApply != nil {

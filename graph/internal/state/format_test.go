@@ -3,10 +3,7 @@ package state_test
 import (
 	"bytes"
 	"encoding/hex"
-	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -18,10 +15,9 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/goldentest"
 	"github.com/lianadb/liana/kv/wire"
 )
-
-var rewrite = flag.Bool("rewrite", false, "regenerate the golden files")
 
 // TestFormatsMatchGolden compares the storage and log encodings with a golden file. A difference
 // means that existing data directories would be misread. Add a new format version instead of
@@ -127,21 +123,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
 	line("page token", []byte(graph.PageCursor{Time: -1, ID: 2, Token: "x"}.Encode(graphtest.PageKey, &q)))
 
-	compareGolden(t, "formats.txt", b.String())
-}
-
-func compareGolden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if *rewrite {
-		graphtest.Must(t, os.WriteFile(path, []byte(got), 0o644))
-		return
-	}
-	want, err := os.ReadFile(path)
-	graphtest.Must(t, err)
-	if string(want) != got {
-		t.Errorf("%s differs; got:\n%s", path, got)
-	}
+	goldentest.Check(t, "formats.txt", []byte(b.String()))
 }
 
 func sampleRecords() []codec.Record {

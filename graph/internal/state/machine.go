@@ -12,7 +12,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Config configures a Machine. The callbacks may be nil. They must not block.
@@ -49,7 +48,7 @@ type Config struct {
 	OtherReplicas func(except uint32) []graph.ShardDescriptor
 }
 
-// Machine is the state machine of one shard. It implements statemachine.Machine. Only Views, Parts,
+// Machine is the state machine of one shard. It implements kv.StateMachine. Only Views, Parts,
 // ValidateKey, IsSplitCommand and Close may be called concurrently with other methods.
 type Machine struct {
 	cfg    Config
@@ -83,7 +82,7 @@ type entryState struct {
 	owners    graph.Owners // newer slot owners, or nil
 	split     *codec.Split
 	recovered bool // the entry recovers the shard from the loss of its quorum
-	effects   statemachine.Effects
+	effects   kv.Effects
 }
 
 // batchState describes the Raft entries that have been applied but not yet written to the store.
@@ -174,7 +173,7 @@ func (m *Machine) Close() {
 	m.views.Close()
 }
 
-// SetLeader implements statemachine.Machine.
+// SetLeader implements kv.StateMachine.
 func (m *Machine) SetLeader(leader bool) {
 	m.views.SetLeader(leader)
 	m.outbox.Stop()
@@ -183,8 +182,8 @@ func (m *Machine) SetLeader(leader bool) {
 	}
 }
 
-// Apply implements statemachine.Machine.
-func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
+// Apply implements kv.StateMachine.
+func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 	m.meta.clock, m.entry = counter.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
 	m.log.startEntry(e.Now)
 	results := make([]any, len(e.Commands))
@@ -262,10 +261,10 @@ func (m *Machine) finishEntry() error {
 	return nil
 }
 
-// AfterEntry implements statemachine.Splitter.
-func (m *Machine) AfterEntry() statemachine.Effects { return m.entry.effects }
+// AfterEntry implements kv.Splitter.
+func (m *Machine) AfterEntry() kv.Effects { return m.entry.effects }
 
-// WriteBatch implements statemachine.Machine.
+// WriteBatch implements kv.StateMachine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
 	m.views.BeginWrite()
 	// Write the restore state first, so that its range deletions do not erase the other writes. Write
@@ -296,7 +295,7 @@ func (m *Machine) Commit() error {
 	return nil
 }
 
-// Parts implements statemachine.Machine.
+// Parts implements kv.StateMachine.
 func (m *Machine) Parts() kv.SpanSet {
 	if v := m.views.Peek(); v != nil {
 		return codec.ShardParts(m.cfg.ID, v.Descriptor)
@@ -304,7 +303,7 @@ func (m *Machine) Parts() kv.SpanSet {
 	return codec.ShardParts(m.cfg.ID, nil)
 }
 
-// ValidateKey implements statemachine.KeyValidator.
+// ValidateKey implements kv.KeyValidator.
 func (m *Machine) ValidateKey(key []byte) error {
 	if !codec.IsKnownKey(key) {
 		return kv.Corruptionf("row of an unknown kind: key %x", key)
@@ -312,10 +311,10 @@ func (m *Machine) ValidateKey(key []byte) error {
 	return nil
 }
 
-// BeforeReplace implements statemachine.ReplaceObserver.
+// BeforeReplace implements kv.ReplaceObserver.
 func (m *Machine) BeforeReplace() { m.views.Invalidate() }
 
-// Restore implements statemachine.Machine.
+// Restore implements kv.StateMachine.
 func (m *Machine) Restore() error {
 	m.views.Invalidate()
 	for from := range uint32(graph.MaxShards) {

@@ -18,7 +18,6 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // Two sets of state machines apply the same random log. One set keeps running, and the other is
@@ -78,7 +77,7 @@ func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest 
 			s.configurePages(m)
 		}
 	}
-	r.running.onApply = func(id uint32, e statemachine.Entry, want []any) {
+	r.running.onApply = func(id uint32, e kv.LogEntry, want []any) {
 		for _, cmd := range e.Commands {
 			applied[cmd[0]] = true
 		}
@@ -88,7 +87,7 @@ func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest 
 }
 
 // replay applies an entry to the second set of machines, reopens the machine and compares it.
-func (r *reopenTest) replay(id uint32, e statemachine.Entry, want []any) {
+func (r *reopenTest) replay(id uint32, e kv.LogEntry, want []any) {
 	running, s := r.running.machines[id], r.reopened
 	s.clockOffset = r.running.clockOffset
 	if got := s.apply(s.machines[id], true, e.Commands...); !reflect.DeepEqual(got, want) {

@@ -17,7 +17,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // dumpState formats the logical content of m's store for comparison. It prints the lists that m
@@ -64,7 +63,7 @@ func TestRestartBeforeInit(t *testing.T) {
 	cfg := state.Config{Store: store, Lists: edgelist.DefaultOptions()}
 	m, err := state.Open(cfg, pagecache.New(1<<20))
 	graphtest.Must(t, err)
-	_, err = m.Apply(statemachine.Entry{Index: 1, Term: 1, Now: 5})
+	_, err = m.Apply(kv.LogEntry{Index: 1, Term: 1, Now: 5})
 	graphtest.Must(t, err)
 	graphtest.Commit(t, m)
 	m.Close()

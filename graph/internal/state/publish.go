@@ -69,7 +69,7 @@ func (m *Machine) bufferFull() bool {
 	return bytes >= m.cfg.Memory.maxUnwrittenBytes()
 }
 
-// PublishUnwritten implements statemachine.DeferredWriter.
+// PublishUnwritten implements kv.DeferredWriter.
 func (m *Machine) PublishUnwritten(uint64) bool {
 	// The error of publish can be ignored here, because WriteBatch reports it. bufferFull is
 	// checked afterward, because publishing uses more memory.
@@ -88,7 +88,7 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	return true
 }
 
-// Publish implements statemachine.Machine.
+// Publish implements kv.StateMachine.
 func (m *Machine) Publish(uint64) {
 	m.lists.updateCache()
 	m.log.publishPositions(m.views)

@@ -15,7 +15,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // laggingShard simulates a shard whose last entries are in its Raft log but not in its stored
@@ -23,7 +22,7 @@ import (
 type laggingShard struct {
 	id       uint32
 	snapshot *kv.Mem
-	tail     []statemachine.Entry
+	tail     []kv.LogEntry
 }
 
 // ForEachUnapplied implements StoppedLogs.
@@ -46,7 +45,7 @@ func (s *testCluster) startLagging(m *state.Machine) *laggingShard {
 	s.t.Helper()
 	graphtest.Commit(s.t, m)
 	l := &laggingShard{id: m.Config().ID, snapshot: s.store.(*kv.Mem).AfterKill()}
-	s.onApply = func(id uint32, e statemachine.Entry, _ []any) {
+	s.onApply = func(id uint32, e kv.LogEntry, _ []any) {
 		if id == l.id {
 			l.tail = append(l.tail, e)
 		}

@@ -15,15 +15,15 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // appliedEntry records a log entry, its results, and the counters and lists after it. The counters
 // field is nil if the test read neither.
 type appliedEntry struct {
 	shard    uint32
-	entry    statemachine.Entry
+	entry    kv.LogEntry
 	results  []any
 	counters []graph.CounterValue
 	lists    map[graph.ListKey]string
@@ -50,7 +50,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 	numShards := 1 + rng.Intn(3)
 	s := newJobCluster(t, numShards)
 	var log []appliedEntry
-	s.onApply = func(id uint32, e statemachine.Entry, res []any) {
+	s.onApply = func(id uint32, e kv.LogEntry, res []any) {
 		log = append(log, appliedEntry{shard: id, entry: e, results: res})
 	}
 	for range 400 {

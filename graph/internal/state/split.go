@@ -10,7 +10,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/statemachine"
 )
 
 // A split or a change of slot ownership takes effect at the end of its Raft entry, and the batch is
@@ -24,10 +23,10 @@ type childShard struct {
 	components []interface{ write(kv.Batch) error }
 }
 
-// IsSplitCommand implements statemachine.Splitter.
+// IsSplitCommand implements kv.Splitter.
 func (m *Machine) IsSplitCommand(cmd []byte) bool { return len(cmd) > 0 && cmd[0] == codec.CmdSplit }
 
-// WasSplit implements statemachine.Splitter.
+// WasSplit implements kv.Splitter.
 func (m *Machine) WasSplit() bool { return m.meta.own != nil && m.meta.own.Gen > 0 }
 
 // applySplit validates a split and schedules it for the end of the entry.
@@ -71,7 +70,7 @@ func (m *Machine) split(s codec.Split) {
 		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{rows: rows, totals: totals, unwritten: new(view.Unwritten)},
 		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
 	m.batch.child, m.batch.lostSlots = child, true
-	m.entry.effects = statemachine.Effects{Write: true, Split: true, Child: s.Child}
+	m.entry.effects = kv.Effects{Write: true, Split: true, Child: s.Child}
 }
 
 func (m *Machine) writeChild(b kv.Batch) error {
@@ -172,7 +171,7 @@ func childrenByParent(before, after graph.Owners) map[uint32][]uint32 {
 	return children
 }
 
-// PartsToReplace implements statemachine.Splitter. Installing a Raft snapshot replaces the data in
+// PartsToReplace implements kv.Splitter. Installing a Raft snapshot replaces the data in
 // both the snapshot's slots and the replica's current slots, but never in slots of another shard on
 // this node. A snapshot that includes such slots was taken before a split. It is rejected, and the
 // leader sends a newer one.

@@ -9,9 +9,9 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/rowcache"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/invariants"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // A Publisher passes snapshots (views) of one replica from its state machine to readers. It also

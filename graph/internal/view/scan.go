@@ -6,9 +6,9 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/background"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // StoredRow is an item of a scan: a whole list, a counter row or any other row.
@@ -31,7 +31,7 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 	}
 	defer it.Close()
 	for ok := it.First(); ok; {
-		if err := background.Yield(ctx); err != nil {
+		if err := wait.Yield(ctx); err != nil {
 			return err
 		}
 		row := StoredRow{Key: append([]byte(nil), it.Key()...)}
@@ -88,7 +88,7 @@ func ForEachEdge(ctx context.Context, list *edgelist.List, fn func(*edgelist.Edg
 	it := list.Iter(edgelist.Query{Order: edgelist.ByID})
 	for n := 0; it.Next(); n++ {
 		if n%1024 == 0 {
-			if err := background.Yield(ctx); err != nil {
+			if err := wait.Yield(ctx); err != nil {
 				return err
 			}
 		}

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Store is a storage engine. pebblekv.Store implements it.
@@ -105,12 +106,7 @@ func Start(cfg Config) *Reclaimer {
 	ctx, stop := context.WithCancel(context.Background())
 	r := &Reclaimer{cfg: cfg, stop: stop}
 	r.done.Go(func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(interval):
-			}
+		for wait.Sleep(ctx, interval) == nil {
 			if err := r.round(ctx); err != nil && ctx.Err() == nil {
 				cfg.Logger.Warn("disk: failed to reclaim space, will retry", "error", err)
 			}

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/kv/localpath"
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/peer"
@@ -69,7 +69,7 @@ func (d *Dir) readReports(paths []string) ([]cluster.Survivor, error) {
 	resuming := slices.ContainsFunc(local.Shards, isSoleMember)
 	reports := make([]cluster.Survivor, len(paths))
 	for i, path := range paths {
-		if err := localpath.Check("REPORT", path); err != nil {
+		if err := datadir.CheckLocalPath("REPORT", path); err != nil {
 			return nil, node.ConfigError{Err: err}
 		}
 		text, err := os.ReadFile(path)
@@ -107,7 +107,7 @@ func (d *Dir) printPlan(plan *cluster.Recovery) {
 			shardName(s.ID), s.LostVoters, s.Node, s.Newest.LastIndex, s.Newest.Term, applied)
 		for _, r := range s.Others {
 			fmt.Fprintf(d.out, "  delete the older replica on node %s (index %d, term %d)\n",
-				shard.NodeOf(r.Replica), r.LastIndex, r.Term)
+				kv.NodeOf(r.Replica), r.LastIndex, r.Term)
 		}
 	}
 	fmt.Fprintln(d.out, "Writes that reached only the lost nodes cannot be recovered. Never start those nodes again.")

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/bulk"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -169,8 +169,8 @@ func waitWhile(ctx context.Context, client lianav1.BulkLoadClient, busy func(*li
 		if err != nil || !slices.ContainsFunc(res.GetShards(), busy) {
 			return err
 		}
-		if err := retry.Sleep(ctx, delay); err != nil {
-			return err
+		if wait.Sleep(ctx, delay) != nil {
+			return context.Cause(ctx)
 		}
 	}
 }

@@ -13,9 +13,9 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -166,7 +166,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		for keepAliveCtx.Err() == nil {
 			// A failed keepalive is harmless if a later one succeeds.
 			_, _ = s.client.KeepBackup(keepAliveCtx, &lianav1.KeepBackupRequest{Backup: start.GetBackup()})
-			_ = retry.Sleep(keepAliveCtx, keepAliveInterval)
+			_ = wait.Sleep(keepAliveCtx, keepAliveInterval)
 		}
 	}()
 	defer func() {

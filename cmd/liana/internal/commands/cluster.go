@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -256,7 +256,7 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 		remaining := uint64(replicasOn(resp, node))
 		total = max(total, remaining)
 		bar.Update(total-remaining, cli.Fraction(total-remaining, total))
-		if err := retry.Sleep(ctx, nodePollInterval); err != nil {
+		if err := wait.Sleep(ctx, nodePollInterval); err != nil {
 			return err
 		}
 	}

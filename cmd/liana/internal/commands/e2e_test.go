@@ -20,18 +20,6 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// serverDir holds the binary of lianad; TestMain removes it.
-var serverDir string
-
-// buildServer builds lianad once for all tests and returns the path of the binary. It uses the same
-// flags as `make build`, so that both share the Go build cache.
-var buildServer = sync.OnceValues(func() (binary string, err error) {
-	if serverDir, err = os.MkdirTemp("", "liana-e2e-"); err != nil {
-		return "", err
-	}
-	return testenv.BuildCommand(serverDir, "lianad")
-})
-
 type lianadProcess struct {
 	t         *testing.T
 	binary    string
@@ -48,10 +36,7 @@ type lianadProcess struct {
 // four shards, regardless of the number of cores.
 func startLianad(t *testing.T, flags ...string) *lianadProcess {
 	t.Helper()
-	binary, err := buildServer()
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := testenv.Binary(t, "lianad")
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}

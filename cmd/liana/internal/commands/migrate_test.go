@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -23,14 +22,6 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
-
-// buildClient builds liana without the race detector, so that its memory use can be measured.
-var buildClient = sync.OnceValues(func() (binary string, err error) {
-	if _, err := buildServer(); err != nil { // Creates serverDir.
-		return "", err
-	}
-	return testenv.BuildCommand(serverDir, "liana")
-})
 
 // maxImportMemory is the memory limit for an import of any size.
 const maxImportMemory = 300 << 20
@@ -52,10 +43,7 @@ func migrationRows(t *testing.T) int {
 // importWithKills runs an import, killing and resuming it twice.
 func importWithKills(t *testing.T, n int, args []string) {
 	t.Helper()
-	binary, err := buildClient()
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := testenv.Binary(t, "liana")
 	progress := filepath.Join(t.TempDir(), "progress")
 	start := time.Now()
 	for _, until := range []int{n / 6, n / 3, -1} {

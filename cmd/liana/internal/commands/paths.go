@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lianadb/liana/cmd/liana/internal/s3storage"
-	"github.com/lianadb/liana/kv/localpath"
+	"github.com/lianadb/liana/kv/datadir"
 )
 
 // checkLocalPaths returns an error if cmd was given a URL instead of a local path. It checks the
@@ -20,17 +20,17 @@ func checkLocalPaths(cmd *cobra.Command, args []string) error {
 	var errs []error
 	for i, name := range strings.Fields(cmd.Use)[1:] {
 		if i < len(args) && (name == "DIR" || name == "FILE") {
-			errs = append(errs, localpath.Check(name, args[i]))
+			errs = append(errs, datadir.CheckLocalPath(name, args[i]))
 		}
 		if i < len(args) && name == "LOCATION" && !s3storage.IsURL(args[i]) {
-			if err := localpath.Check(name, args[i]); err != nil {
+			if err := datadir.CheckLocalPath(name, args[i]); err != nil {
 				errs = append(errs, fmt.Errorf("%w, or s3://BUCKET/PREFIX", err))
 			}
 		}
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if isPathFlag(f.Name) {
-			errs = append(errs, localpath.Check("--"+f.Name, f.Value.String()))
+			errs = append(errs, datadir.CheckLocalPath("--"+f.Name, f.Value.String()))
 		}
 	})
 	return errors.Join(errs...)

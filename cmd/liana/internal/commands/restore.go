@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -193,7 +193,7 @@ func completeRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, start
 		case ctx.Err() != nil:
 			return errors.New("stopped waiting; the cluster will complete the restore on its own")
 		}
-		_ = retry.Sleep(ctx, restorePollInterval) // The next iteration handles cancellation.
+		_ = wait.Sleep(ctx, restorePollInterval) // The next iteration handles cancellation.
 	}
 }
 

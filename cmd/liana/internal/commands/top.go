@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -176,7 +176,7 @@ func refreshTop(ctx context.Context, env *cli.Env, screen *os.File, interval tim
 		}
 		fmt.Fprint(screen, clearScreen+clipToScreen(screen,
 			time.Now().Format("15:04:05")+"  "+env.Conn.Addr+"  (Ctrl-C to quit)\n\n"+text.String()))
-		if retry.Sleep(ctx, interval) != nil {
+		if wait.Sleep(ctx, interval) != nil {
 			return nil
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -86,14 +86,14 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 
 // runVertexCall calls startJob and prints the resulting state of the vertex. It prints finalState in place
 // of VERTEX_ACTIVE, because the server reports VERTEX_ACTIVE even for a vertex whose deletion has finished.
-func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, finalState string, startJob vertexCall) error {
+func runVertexCall(ctx context.Context, env *cli.Env, name string, await bool, finalState string, startJob vertexCall) error {
 	v, err := cli.ParseVertex("VERTEX", name)
 	if err != nil {
 		return err
 	}
 	job, err := startJob(ctx, env.Graph(), v)
-	for err == nil && wait && isJobRunning(job.GetState()) {
-		if err := retry.Sleep(ctx, jobPollInterval); err != nil {
+	for err == nil && await && isJobRunning(job.GetState()) {
+		if err := wait.Sleep(ctx, jobPollInterval); err != nil {
 			return err
 		}
 		job, err = getVertexJob(ctx, env.Graph(), v)

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -79,7 +79,7 @@ func Run(ctx context.Context, opts Options) error {
 	opts.StallTimeout = cmp.Or(opts.StallTimeout, defaultStallTimeout)
 	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
 	l := &loader{opts: opts, order: newEdgeOrder(), lastProgress: time.Now()}
-	delays := retry.NewBackOff()
+	delays := cli.NewBackOff()
 	for {
 		before := l.sequence
 		err := l.runStream(ctx)
@@ -116,7 +116,7 @@ func (l *loader) backOff(ctx context.Context, delay time.Duration, cause error) 
 	if l.opts.OnRetry != nil {
 		l.opts.OnRetry(cause)
 	}
-	return retry.Sleep(ctx, delay)
+	return wait.Sleep(ctx, delay)
 }
 
 // fatalError marks an error that must not be retried, whatever its gRPC code.

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -167,7 +166,7 @@ func allIndexes(n int) []int {
 // library retries most failures itself. This loop is needed because the library does not retry a
 // mutation if a later mutation of the same edge list may already have been applied.
 func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) error {
-	for delays := retry.NewBackOff(); len(indexes) > 0; {
+	for delays := cli.NewBackOff(); len(indexes) > 0; {
 		request := &lianav1.MutateEdgesRequest{Wait: l.opts.Wait, Allow1970: true}
 		for _, i := range indexes {
 			request.Mutations = append(request.Mutations, t.batch.Mutations[i])

@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -353,7 +353,7 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, matched uint64, err error) {
 	for attempt := 1; attempt <= maxRechecks && len(v.suspects) > 0; attempt++ {
 		if attempt > 1 {
-			if err := retry.Sleep(ctx, recheckDelay); err != nil {
+			if err := wait.Sleep(ctx, recheckDelay); err != nil {
 				return nil, 0, err
 			}
 		}

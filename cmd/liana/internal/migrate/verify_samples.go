@@ -9,7 +9,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -101,7 +101,7 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 		if lists = left; attempt == maxRechecks || len(left) == 0 {
 			return nil
 		}
-		if err := retry.Sleep(ctx, recheckDelay); err != nil {
+		if err := wait.Sleep(ctx, recheckDelay); err != nil {
 			return err
 		}
 	}
@@ -250,7 +250,7 @@ func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow)
 			return nil
 		}
 		if len(rows) > 0 {
-			if err := retry.Sleep(ctx, recheckDelay); err != nil {
+			if err := wait.Sleep(ctx, recheckDelay); err != nil {
 				return err
 			}
 		}

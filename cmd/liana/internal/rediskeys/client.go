@@ -20,7 +20,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache/redislimit"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 // retryTimeout limits how long an unavailable server is retried.
@@ -72,7 +72,7 @@ func (c *Client) Close() error { return c.client.Close() }
 
 // withRetry runs the callback, and retries it while a Redis server is unavailable or failing over.
 func (c *Client) withRetry(ctx context.Context, do func() error) error {
-	policy := retry.Policy{Retryable: isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
+	policy := cli.RetryPolicy{Retryable: isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		c.logf("Redis is unavailable (%v); retrying for up to %s", err, retryTimeout)
 	}}
 	return policy.Do(ctx, do)

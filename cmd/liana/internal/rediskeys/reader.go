@@ -9,7 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Item is a member of a collection, or a counter.
@@ -307,7 +307,7 @@ func (r *Reader) finishRound(ctx context.Context) error {
 	if r.pos.Round >= maxRounds {
 		return errStillResharding
 	}
-	if err := retry.Sleep(ctx, min(time.Duration(r.pos.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
+	if err := wait.Sleep(ctx, min(time.Duration(r.pos.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
 		return err
 	}
 	r.client.logf("Redis cluster slots have moved; rescanning their keys")

@@ -18,7 +18,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 const (
@@ -114,7 +114,7 @@ func (d *Database) Close() error { return d.db.Close() }
 // query runs a statement and passes every row to a callback. A value is nil if and only if it is
 // NULL. A retry starts again at the first row, so reset is called before each attempt.
 func (d *Database) query(ctx context.Context, reset func(), each func([][]byte) error, statement string, args ...any) error {
-	policy := retry.Policy{Retryable: d.isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
+	policy := cli.RetryPolicy{Retryable: d.isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)
 	}}
 	return policy.Do(ctx, func() error {

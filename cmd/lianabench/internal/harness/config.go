@@ -12,7 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/kv/localpath"
+	"github.com/lianadb/liana/kv/datadir"
 )
 
 // Config holds the flags that all commands share.
@@ -82,7 +82,7 @@ func (c *Config) Validate() (workload.IDs, error) {
 	if strings.Contains(c.Liana.Addr, "@") {
 		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
 	}
-	err := errors.Join(localpath.Check("--work-dir", c.WorkDir), localpath.Check("--lianad", c.Liana.Binary))
+	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir), datadir.CheckLocalPath("--lianad", c.Liana.Binary))
 	if err != nil {
 		return workload.IDs{}, err
 	}

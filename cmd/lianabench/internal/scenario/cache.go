@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // cacheScenario measures reads through gateways that cache in Redis.
@@ -190,7 +191,7 @@ const positionPollDelay = time.Second
 // the gateway's in-memory cache.
 func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	for range 4 {
-		if err := errors.Join(r.readAll(ctx, s), sleep(ctx, positionPollDelay)); err != nil {
+		if err := errors.Join(r.readAll(ctx, s), wait.Sleep(ctx, positionPollDelay)); err != nil {
 			return err
 		}
 	}
@@ -362,7 +363,7 @@ func (r *cacheScenario) measureRedisOutage(
 	var ratios []float64
 	for i := range r.rounds {
 		baseline, err := r.h.MeasureDuring(ctx, r.rate, pools[1], "without Redis", func(ctx context.Context) error {
-			return sleep(ctx, r.outageTime)
+			return wait.Sleep(ctx, r.outageTime)
 		})
 		if err != nil {
 			return err
@@ -381,7 +382,7 @@ func (r *cacheScenario) measureRedisOutage(
 			r.h.Notef("%d reads failed while Redis was suspended: %v", outage.Errors, outage.FirstError)
 		}
 		ratios = append(ratios, ratio)
-		if err := sleep(ctx, r.recoveryTime); err != nil {
+		if err := wait.Sleep(ctx, r.recoveryTime); err != nil {
 			return err
 		}
 	}
@@ -397,7 +398,7 @@ func suspend(ctx context.Context, s *harness.System, duration time.Duration) err
 		}
 		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
 	}
-	return sleep(ctx, duration)
+	return wait.Sleep(ctx, duration)
 }
 
 // feedCallers is the number of concurrent callers in the feed mix.

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // clusterPlan holds the sizes and durations of the cluster scenario.
@@ -220,7 +221,7 @@ func (r *clusterScenario) measureMoves(ctx context.Context) error {
 	for i := range r.plan.moves {
 		start := cpuTime(s)
 		baseline, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "baseline reads", func(ctx context.Context) error {
-			return sleep(ctx, 10*time.Second)
+			return wait.Sleep(ctx, 10*time.Second)
 		})
 		if err != nil {
 			return err
@@ -256,7 +257,7 @@ func drainAndActivate(ctx context.Context, c *target.Cluster, id string) error {
 			return err
 		}
 		// Wait for the moves to start. The catalog leader plans them twice per second.
-		if err := sleep(ctx, 2*time.Second); err != nil {
+		if err := wait.Sleep(ctx, 2*time.Second); err != nil {
 			return err
 		}
 		if err := c.WaitStable(ctx, 5*time.Minute); err != nil {
@@ -264,15 +265,6 @@ func drainAndActivate(ctx context.Context, c *target.Cluster, id string) error {
 		}
 	}
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // measureIdleCPU measures the CPU usage of each node without client load.
@@ -288,7 +280,7 @@ func (r *clusterScenario) measureIdleCPU(ctx context.Context) error {
 		before[i] = measure.UsageOf(pid).CPU
 	}
 	r.h.Progress.Logf("measuring %d idle shards for %v", r.plan.idleShards, r.plan.idleTime)
-	if err := sleep(ctx, r.plan.idleTime); err != nil {
+	if err := wait.Sleep(ctx, r.plan.idleTime); err != nil {
 		return err
 	}
 	var shares []float64

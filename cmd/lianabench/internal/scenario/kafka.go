@@ -22,6 +22,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/kafkasink"
 )
@@ -187,7 +188,7 @@ func (r *kafkaScenario) runRound(ctx context.Context, i int, writers *harness.Po
 		likes += c.Positive
 	}
 	for end := time.Now().Add(time.Minute); err == nil && len(consumed) == 0 && w.seen.Load() < likes; {
-		if err = sleep(ctx, 10*time.Millisecond); time.Now().After(end) {
+		if err = wait.Sleep(ctx, 10*time.Millisecond); time.Now().After(end) {
 			err = fmt.Errorf("the consumer received only %d of %d likes after one minute", w.seen.Load(), likes)
 		}
 	}

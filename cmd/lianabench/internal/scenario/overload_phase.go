@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -159,7 +160,7 @@ func (p *overloadPhase) callWithRetries(
 			return
 		}
 		if p.retry == retryBackoff {
-			_ = sleep(ctx, delay+rand.N(delay+1)) // The loop detects a canceled ctx.
+			_ = wait.Sleep(ctx, delay+rand.N(delay+1)) // The loop detects a canceled ctx.
 		}
 	}
 }
@@ -171,7 +172,7 @@ func (p *overloadPhase) readPoints(ctx context.Context, rec *callRecorder) {
 	start := time.Now()
 	for i := 0; ; i++ {
 		due := start.Add(time.Duration(i) * pointReadInterval)
-		if sleep(ctx, time.Until(due)) != nil {
+		if wait.Sleep(ctx, time.Until(due)) != nil {
 			return
 		}
 		wg.Go(func() {

@@ -7,19 +7,10 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestBulkLoadScenarios(t *testing.T) {
-	testenv.Integration(t)
-	dir := t.TempDir()
-	var lianad string
-	for _, name := range []string{"liana", "lianad"} {
-		var err error
-		if lianad, err = testenv.BuildCommand(dir, name); err != nil {
-			t.Fatal(err)
-		}
-	}
+	lianad := lianadBinary(t) // The scenarios find liana in the same directory.
 	r := runCommand(t, "scale", "--lianad", lianad, "--likes", "10000", "--duration", "1s", "--rounds", "2", "--probes", "10")
 	if len(r.Loads[0].Cells[0].Timeline) != 2 || len(r.Restarts) != 1 || r.Curves[0].Points[0].Edges != 5000 {
 		t.Errorf("incomplete scale report: %+v", r)

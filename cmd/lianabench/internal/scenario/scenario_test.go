@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
-	"sync"
 	"testing"
 	"time"
 
@@ -21,32 +20,14 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-		_ = os.RemoveAll(lianadDir)
-		os.Exit(code)
-	}))
+	goleak.VerifyTestMain(m)
 }
-
-// lianadDir is the temporary directory of buildLianad, or empty.
-var lianadDir string
-
-// buildLianad returns the path of a lianad binary. The tests share it, because linking takes seconds.
-var buildLianad = sync.OnceValues(func() (path string, err error) {
-	if lianadDir, err = os.MkdirTemp("", "lianad"); err != nil {
-		return "", err
-	}
-	return testenv.BuildCommand(lianadDir, "lianad")
-})
 
 // lianadBinary marks the test as an integration test and returns the path of a lianad binary.
 func lianadBinary(t *testing.T) string {
 	t.Helper()
 	testenv.Integration(t)
-	path, err := buildLianad()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
+	return testenv.Binary(t, "lianad")
 }
 
 // runCommand runs lianabench with args and returns the report. It checks that no files are left.

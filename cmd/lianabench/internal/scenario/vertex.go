@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // vertexConfig holds the flags of the vertex command.
@@ -104,7 +105,7 @@ func (r *vertexScenario) runRound(
 	ctx context.Context, i int, writers *harness.Pool, deleter target.VertexDeleter, note uint64,
 ) error {
 	baseline, err := r.h.MeasureDuring(ctx, r.c.rate, writers, "baseline writes", func(ctx context.Context) error {
-		return sleep(ctx, r.c.baselineTime)
+		return wait.Sleep(ctx, r.c.baselineTime)
 	})
 	if err != nil {
 		return err

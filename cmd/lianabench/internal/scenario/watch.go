@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // watchConfig holds the flags of the watch command.
@@ -184,7 +185,7 @@ func (r *watchScenario) runRound(ctx context.Context, i int, writers *harness.Po
 	if err := r.waitForDelivery(ctx, watchers, likes); err != nil || r.c.stalled == 0 {
 		return err
 	}
-	if err := sleep(ctx, minStallTime-time.Since(start)); err != nil {
+	if err := wait.Sleep(ctx, minStallTime-time.Since(start)); err != nil {
 		return err
 	}
 	release()
@@ -203,7 +204,7 @@ func (r *watchScenario) waitForDelivery(ctx context.Context, watchers []*watcher
 			if time.Now().After(end) {
 				return fmt.Errorf("watcher %d received only %d of %d likes after one minute", j, f.seen.Load(), likes)
 			}
-			if err := sleep(ctx, 10*time.Millisecond); err != nil {
+			if err := wait.Sleep(ctx, 10*time.Millisecond); err != nil {
 				return err
 			}
 		}

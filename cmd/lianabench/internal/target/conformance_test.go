@@ -72,10 +72,7 @@ func TestLianaWithUUIDsConforms(t *testing.T) {
 
 func TestLianadConforms(t *testing.T) {
 	testenv.Integration(t)
-	binary, err := testenv.BuildCommand(t.TempDir(), "lianad")
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := testenv.Binary(t, "lianad")
 	s := startServer(t, "liana", Options{Liana: LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: APIStream}})
 	testConformance(t, s, capabilities{lists: true, out: true})
 	testCrashRecovery(t, s)

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/lianadb/liana/kv/localpath"
+	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -72,7 +72,7 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 	cfg = node.DefaultConfig()
 	var fileOnly node.Config // the file's settings without the defaults
 	if path != "" {
-		if err := localpath.Check("--config", path); err != nil {
+		if err := datadir.CheckLocalPath("--config", path); err != nil {
 			return cfg, err
 		}
 		text, err := os.ReadFile(path)

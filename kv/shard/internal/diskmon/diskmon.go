@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv"
 )
 
 // These constants define the thresholds for a slow or stalled disk, relative to the timeout for
@@ -107,7 +107,7 @@ type Timers struct {
 
 // NewTimers returns the timers for a replica of shard.
 func (m *Monitor) NewTimers(shard uint32) *Timers {
-	limit, suffix := m.timeout/stallDivisor, " of shard "+ids.Shard(shard).String()
+	limit, suffix := m.timeout/stallDivisor, " of shard "+kv.ShardName(shard).String()
 	return &Timers{
 		Log:    Timer{monitor: m, limit: limit, name: "storing log entries" + suffix, samplesSyncs: true},
 		Stable: Timer{monitor: m, limit: limit, name: "storing a term or vote" + suffix},

@@ -7,7 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -33,7 +34,7 @@ func (r *Raft) Campaign(ctx context.Context) {
 // campaign is Campaign with an initial delay. It reports whether it started an election.
 func (r *Raft) campaign(ctx context.Context, others []string, need int, delay time.Duration) bool {
 	term := r.CurrentTerm()
-	for ; sleep(ctx, delay) && r.cfg.State.Fault() == nil && r.transport.ctx.Err() == nil; delay = preVoteInterval {
+	for ; wait.Sleep(ctx, delay) == nil && r.cfg.State.Fault() == nil && r.transport.ctx.Err() == nil; delay = preVoteInterval {
 		if _, leader := r.LeaderWithID(); leader != "" || r.CurrentTerm() != term {
 			return false
 		}
@@ -89,7 +90,7 @@ func (r *Raft) NodeDown(node string) { r.transport.spawn(func() { r.replaceLeade
 func (r *Raft) NodeSilent(node string) {
 	r.transport.spawn(func() {
 		contact := r.LastContact()
-		if sleep(r.transport.ctx, time.Until(contact.Add(r.cfg.Timeout*3/2))) && r.LastContact().Equal(contact) {
+		if wait.Sleep(r.transport.ctx, time.Until(contact.Add(r.cfg.Timeout*3/2))) == nil && r.LastContact().Equal(contact) {
 			// Add a delay to avoid a split vote with a voter that detected the unresponsive leader earlier.
 			r.replaceLeaderOn(node, r.cfg.Timeout/staggerDivisor/2)
 		}
@@ -99,7 +100,7 @@ func (r *Raft) NodeSilent(node string) {
 func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	_, leader := r.LeaderWithID()
 	term := r.CurrentTerm()
-	if leader == "" || string(leader) == r.cfg.Replica || ids.Node(string(leader)) != node {
+	if leader == "" || string(leader) == r.cfg.Replica || kv.NodeOf(string(leader)) != node {
 		// As far as this replica knows, the failed node was not the leader, so there is usually nothing
 		// to do. The exception is if this replica is a candidate whose pre-vote failed. It campaigns
 		// now, because Raft would wait a full election timeout before retrying.
@@ -111,7 +112,7 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 		return
 	}
 	others, need := r.OtherVoters()
-	others = slices.DeleteFunc(others, func(replica string) bool { return ids.Node(replica) == node })
+	others = slices.DeleteFunc(others, func(replica string) bool { return kv.NodeOf(replica) == node })
 	// Voters campaign one after another. The order varies by shard to spread the new leaders over the nodes.
 	rank, _ := slices.BinarySearch(slices.Sorted(slices.Values(others)), r.cfg.Replica)
 	turn := (rank + int(r.cfg.Shard)) % (len(others) + 1)

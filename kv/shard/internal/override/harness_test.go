@@ -17,7 +17,6 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
@@ -186,7 +185,7 @@ func (f *fixture) newPeer(id string) *peer {
 	p := &peer{id: id, state: &fakeState{store: kv.NewMem(nil)}}
 	p.state.written.Store(&snapshot.Position{})
 	p.host = transport.NewHost(transport.Config{
-		NodeID: ids.Node(id), HeartbeatTimeout: testTimeout, Logger: slog.New(slog.DiscardHandler), Dial: f.dial,
+		NodeID: kv.NodeOf(id), HeartbeatTimeout: testTimeout, Logger: slog.New(slog.DiscardHandler), Dial: f.dial,
 		Clock:      func() (time.Time, time.Duration) { return time.Now(), 0 },
 		OnNodeDown: func(string) {}, OnNodeSilent: func(string) {},
 		Lookup: func(uint32, string) (transport.Replica, error) {

@@ -1,7 +1,6 @@
 package override
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"math"
@@ -193,13 +192,4 @@ func voters(r *raft.Raft) (replicas []string) {
 
 func isMember(r *raft.Raft, id raft.ServerID) bool {
 	return slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
-}
-
-// sleep waits for d. It returns false if ctx ends.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

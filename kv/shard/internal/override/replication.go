@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -65,7 +66,7 @@ func (t *raftTransport) AppendEntries(
 	for {
 		*resp = raft.AppendEntriesResponse{}
 		err := t.NetworkTransport.AppendEntries(id, target, req, resp)
-		if err == nil || !t.replicatesTo(id, req.Term) || !sleep(t.ctx, delays.NextBackOff()) {
+		if err == nil || !t.replicatesTo(id, req.Term) || wait.Sleep(t.ctx, delays.NextBackOff()) != nil {
 			return err
 		}
 	}

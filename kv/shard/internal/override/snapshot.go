@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 const (
@@ -63,7 +64,7 @@ func (t *raftTransport) dialForSnapshot(target string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(t.ctx, transport.Timeout)
 		conn, err := t.conns.Dial(ctx, target, transport.ForSnapshot)
 		cancel()
-		if err == nil || time.Now().After(deadline) || !sleep(t.ctx, maxRetryDelay) {
+		if err == nil || time.Now().After(deadline) || wait.Sleep(t.ctx, maxRetryDelay) != nil {
 			return conn, err
 		}
 	}

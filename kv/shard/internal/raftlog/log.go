@@ -17,7 +17,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
 // Log is the raft.LogStore of one replica. It occupies a key span in the node's log store.
@@ -72,7 +71,7 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 }
 
 func (l *Log) wrapError(what string, err error) error {
-	return fmt.Errorf("shard %v: log: %s: %w", ids.Shard(l.shard), what, err)
+	return fmt.Errorf("shard %v: log: %s: %w", kv.ShardName(l.shard), what, err)
 }
 
 // Key returns the store key of an entry.
@@ -241,7 +240,7 @@ func Clear(store kv.Store, shard uint32) error {
 		err = b.Commit(kv.NoSync)
 	}
 	if err != nil {
-		return fmt.Errorf("shard %v: clear the log: %w", ids.Shard(shard), err)
+		return fmt.Errorf("shard %v: clear the log: %w", kv.ShardName(shard), err)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/golden"
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 func openTestLog(t *testing.T, store kv.Store) (*Log, *atomic.Int64) {
@@ -224,8 +224,8 @@ func TestStorageFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	golden.Check(t, "log_key", l.Key(9))
-	golden.Check(t, "log", appendEntry(nil, &raft.Log{Type: raft.LogCommand, Term: 300, Data: []byte("data"), Extensions: []byte("x")}))
+	goldentest.CheckHex(t, "log_key", l.Key(9))
+	goldentest.CheckHex(t, "log", appendEntry(nil, &raft.Log{Type: raft.LogCommand, Term: 300, Data: []byte("data"), Extensions: []byte("x")}))
 }
 
 func FuzzDecodeEntry(f *testing.F) {

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/golden"
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 // scriptedConn returns fixed input and records its output.
@@ -57,9 +57,9 @@ func encodeTransfer(t testing.TB, h header, rows ...kv.Row) []byte {
 
 func TestWireFormat(t *testing.T) {
 	h := header{Handle{0x0102030405060708, testPosition()}, 9, testSpan()}
-	golden.Check(t, "transfer", encodeTransfer(t, h, kv.Row{Key: []byte("a"), Value: []byte("1")}, kv.Row{Key: []byte("b")}))
-	golden.Check(t, "handle", h.Handle.Encode())
-	golden.Check(t, "response", codeRejected.encode("why"))
+	goldentest.CheckHex(t, "transfer", encodeTransfer(t, h, kv.Row{Key: []byte("a"), Value: []byte("1")}, kv.Row{Key: []byte("b")}))
+	goldentest.CheckHex(t, "handle", h.Handle.Encode())
+	goldentest.CheckHex(t, "response", codeRejected.encode("why"))
 }
 
 func TestRoundTrip(t *testing.T) {

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 // A corrupt or truncated file must either be rejected or still yield the latest terms and votes.
@@ -68,9 +70,6 @@ func TestStableStoreSavesEachConcurrentWriteBeforeItReturns(t *testing.T) {
 }
 
 func TestStableStoreFormat(t *testing.T) {
-	golden, err := os.ReadFile("testdata/stable.v1")
 	got := encodeRecord(map[string]string{"a/vote": "b", "a/term": "\x00\x00\x00\x00\x00\x00\x00\x07"})
-	if err != nil || !bytes.Equal(got, golden) {
-		t.Errorf("got %x, want %x, %v", got, golden, err)
-	}
+	goldentest.Check(t, "stable.v1", got)
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard/internal/golden"
+	"github.com/lianadb/liana/kv/goldentest"
 )
 
 func testStatus() Status { return Status{Term: 1, OpenTerm: 2, AppliedIndex: 3, LastIndex: 4} }
@@ -27,8 +27,8 @@ func testResults() []HeartbeatResult {
 }
 
 func TestWireFormat(t *testing.T) {
-	golden.Check(t, "handshake", handshake{ForSnapshot, "one", 7, "n1-00000000000000ff"}.encode())
-	golden.Check(t, "status", testStatus().encode(300, time.UnixMicro(1_700_000_000_000_000)))
+	goldentest.CheckHex(t, "handshake", handshake{ForSnapshot, "one", 7, "n1-00000000000000ff"}.encode())
+	goldentest.CheckHex(t, "status", testStatus().encode(300, time.UnixMicro(1_700_000_000_000_000)))
 	for want, got := range map[string][]byte{
 		"800107ac02046e322e31046e312e390105ac02808080800801000178000000": encodeHeartbeats(128, testHeartbeats()),
 		"800100ac0205010001026e6f0001000001":                             encodeResults(128, testResults()),

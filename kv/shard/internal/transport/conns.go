@@ -7,7 +7,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv"
 )
 
 // Conns tracks the incoming and outgoing connections of one replica, so that all of them can be
@@ -76,7 +76,7 @@ func (c *Conns) untrack(conn *trackedConn) {
 
 // Dial connects to another replica of the shard. ctx must have a deadline.
 func (c *Conns) Dial(ctx context.Context, target string, purpose Purpose) (net.Conn, error) {
-	conn, err := c.cfg.dial(ctx, ids.Node(target))
+	conn, err := c.cfg.dial(ctx, kv.NodeOf(target))
 	if err == nil {
 		conn, err = c.track(conn, target)
 	}
@@ -86,7 +86,7 @@ func (c *Conns) Dial(ctx context.Context, target string, purpose Purpose) (net.C
 		}
 		_ = conn.Close()
 	}
-	return nil, fmt.Errorf("shard %v: connect to replica %s: %w", ids.Shard(c.shard), target, err)
+	return nil, fmt.Errorf("shard %v: connect to replica %s: %w", kv.ShardName(c.shard), target, err)
 }
 
 // HasOutgoing reports whether an outgoing connection is open to any replica for which match returns true.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard/internal/ids"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Heartbeat is the heartbeat of one leader to one follower.
@@ -57,7 +57,7 @@ func (h *Host) SendHeartbeat(hb Heartbeat, progress func(term uint64) LeaderProg
 		result <- HeartbeatResult{Err: kv.ErrStopped}
 		return result
 	}
-	node := ids.Node(hb.Target)
+	node := kv.NodeOf(hb.Target)
 	if h.senders[node] == nil {
 		s := &heartbeatSender{cfg: &h.cfg, node: node, queue: newMailbox[pendingHeartbeat]()}
 		h.senders[node] = s
@@ -81,10 +81,8 @@ type heartbeatSender struct {
 
 func (s *heartbeatSender) run(ctx context.Context) {
 	for s.queue.wait(ctx) {
-		select {
-		case <-time.After(s.cfg.coalesceDelay()):
+		if wait.Sleep(ctx, s.cfg.coalesceDelay()) == nil {
 			s.send(ctx, s.queue.take(maxHeartbeats))
-		case <-ctx.Done():
 		}
 	}
 	s.closeConn()
@@ -191,7 +189,7 @@ func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 		if silence != nil {
 			silence.Reset(h.cfg.HeartbeatTimeout)
 		} else if len(heartbeats) > 0 {
-			node := ids.Node(heartbeats[0].Leader)
+			node := kv.NodeOf(heartbeats[0].Leader)
 			remote, silence = node, time.AfterFunc(h.cfg.HeartbeatTimeout, func() { h.cfg.OnNodeSilent(node) })
 		}
 	}
@@ -233,9 +231,7 @@ func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []He
 // after it closes its connections.
 func (h *Host) refusesConnections(node string) bool {
 	for _, delay := range []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond} {
-		select {
-		case <-time.After(delay):
-		case <-h.ctx.Done():
+		if wait.Sleep(h.ctx, delay) != nil {
 			return false
 		}
 		ctx, cancel := context.WithTimeout(h.ctx, Timeout)

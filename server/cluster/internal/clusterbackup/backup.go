@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/peer"
@@ -89,7 +90,7 @@ func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f s
 			if time.Since(start)+elapsed > graph.LeaderTimeout {
 				return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
 			}
-			sleep(ctx, snapshotRetryDelay)
+			_ = wait.Sleep(ctx, snapshotRetryDelay)
 			continue
 		}
 		if elapsed > maxWritePause/4 {
@@ -106,7 +107,7 @@ func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f s
 			}
 			return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
 		}
-		sleep(ctx, max(snapshotRetryDelay, retryDelayFactor*elapsed))
+		_ = wait.Sleep(ctx, max(snapshotRetryDelay, retryDelayFactor*elapsed))
 		start = time.Now()
 	}
 }
@@ -219,11 +220,4 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 		return nil, err
 	}
 	return &pb.ReadBackupResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Checksum: b.Digest[:], Content: b.Content}, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

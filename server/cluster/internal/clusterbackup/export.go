@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/snapshot"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -30,7 +31,7 @@ func (c *Coordinator) Export(ctx context.Context, q snapshot.ExportQuery, emit f
 		defer close(renewalDone)
 		for ctx.Err() == nil {
 			c.retain(ctx, state.GetBackup(), true)
-			sleep(ctx, renewInterval)
+			_ = wait.Sleep(ctx, renewInterval)
 		}
 	}()
 	defer func() {
@@ -58,7 +59,7 @@ func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.Ba
 			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil || errors.Is(err, graph.ErrSnapshotExpired) {
 				break
 			}
-			sleep(ctx, exportRetryDelay)
+			_ = wait.Sleep(ctx, exportRetryDelay)
 		}
 		if err != nil {
 			return err

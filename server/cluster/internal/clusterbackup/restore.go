@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -44,7 +45,7 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	if err := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
 		return nil, err
 	}
-	for start := time.Now(); ; sleep(ctx, restoreRetryDelay) {
+	for start := time.Now(); ; _ = wait.Sleep(ctx, restoreRetryDelay) {
 		current := c.shards.Schema()
 		restored := current.Restored(backupSchema)
 		encoded := restored.Encode()

@@ -24,6 +24,7 @@ import (
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -121,7 +122,7 @@ func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*
 		if !interrupted || restarts == maxRestarts {
 			return c, err
 		}
-		if sleep(ctx, restartDelay); ctx.Err() != nil {
+		if wait.Sleep(ctx, restartDelay) != nil {
 			return c, err
 		}
 	}
@@ -273,11 +274,4 @@ func (c *pass) checksum(ctx context.Context, node string, id uint32) (check.Chec
 type replicaLocation struct {
 	shard uint32
 	node  string
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

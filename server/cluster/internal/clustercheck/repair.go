@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // rebuildTimeout limits how long a repair waits for a replica to be rebuilt. The rebuild continues
@@ -74,7 +75,7 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 // waitForRebuild waits until every shard has all its voters and no replica has failed.
 func (c *pass) waitForRebuild(ctx context.Context) error {
 	for {
-		sleep(ctx, rebuildPollInterval)
+		_ = wait.Sleep(ctx, rebuildPollInterval)
 		if err := ctx.Err(); err != nil {
 			return err
 		}

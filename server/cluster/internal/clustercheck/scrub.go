@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/graph/background"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
@@ -41,7 +41,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 	var due time.Time // zero while this node is not the catalog leader
 	for ctx.Err() == nil {
-		sleep(ctx, min(scrubPollInterval, s.interval))
+		_ = wait.Sleep(ctx, min(scrubPollInterval, s.interval))
 		switch {
 		case !s.isLeader():
 			due = time.Time{}
@@ -56,7 +56,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 // scrub checks and repairs the cluster once, and returns the delay until the next scrub.
 func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 	start := time.Now()
-	r, err := s.checker.Check(background.Background(ctx), true, nil)
+	r, err := s.checker.Check(wait.Background(ctx), true, nil)
 	if err != nil {
 		if ctx.Err() == nil {
 			s.log.Warn("scrub (periodic consistency check) failed; will retry", "error", err, "after", scrubRetryDelay)

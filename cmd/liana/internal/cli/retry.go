@@ -1,6 +1,4 @@
-// Package retry retries SQL queries, Redis commands and the mutation stream of an import with
-// backoff. Package graph/client retries other calls itself.
-package retry
+package cli
 
 import (
 	"context"
@@ -20,8 +18,9 @@ func NewBackOff() backoff.BackOff {
 	}
 }
 
-// Policy defines which errors are retried, and for how long.
-type Policy struct {
+// RetryPolicy defines which errors are retried, and for how long. It is for SQL queries and Redis
+// commands. Package graph/client retries calls to Liana itself.
+type RetryPolicy struct {
 	// Retryable reports whether an error is temporary.
 	Retryable func(error) bool
 	// Timeout limits the total time spent retrying. Zero means no limit.
@@ -32,7 +31,7 @@ type Policy struct {
 
 // Do calls op until it succeeds or the policy gives up, and returns op's last error. If ctx is
 // canceled between attempts, Do returns context.Cause(ctx).
-func (p Policy) Do(ctx context.Context, op func() error) error {
+func (p RetryPolicy) Do(ctx context.Context, op func() error) error {
 	attempt := func() (struct{}, error) {
 		err := op()
 		if err != nil && !p.Retryable(err) {
@@ -49,14 +48,4 @@ func (p Policy) Do(ctx context.Context, op func() error) error {
 	_, err := backoff.Retry(ctx, attempt, backoff.WithBackOff(NewBackOff()), backoff.WithNotify(notify),
 		backoff.WithMaxElapsedTime(p.Timeout))
 	return err
-}
-
-// Sleep waits for d. If ctx is canceled first, Sleep returns the cause.
-func Sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

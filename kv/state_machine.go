@@ -1,26 +1,27 @@
-package statemachine
+package kv
 
-import "github.com/lianadb/liana/kv"
-
-// Machine is the replicated state machine of one shard. The shard never calls its methods
+// StateMachine is the replicated state machine of one shard. The shard never calls its methods
 // concurrently, but it may call them from different goroutines.
-type Machine interface {
+//
+// A machine must be deterministic. Its state must depend only on the entries that it has applied,
+// and never on a clock, randomness or map iteration order.
+type StateMachine interface {
 	// Apply applies e in memory. results[i] is the result of e.Commands[i]. An entry without commands
 	// only advances the machine's time to e.Now and e.Elapsed. Apply must not retain or modify the
 	// commands.
 	//
 	// An error means corruption or an unknown command. It stops the replica, and nothing applied
 	// since the last WriteBatch is written.
-	Apply(e Entry) (results []any, err error)
+	Apply(e LogEntry) (results []any, err error)
 	// WriteBatch adds everything applied since the previous call to b. The shard adds the applied
 	// index to the same batch and commits it.
-	WriteBatch(b kv.Batch) error
+	WriteBatch(b Batch) error
 	// Publish makes the last batch visible to readers after it has been committed. applied is the
 	// index of the last entry in the batch.
 	Publish(applied uint64)
 	// Parts returns the key spans that hold exactly the machine's rows. A snapshot consists of
 	// these rows.
-	Parts() kv.SpanSet
+	Parts() SpanSet
 	// Restore discards the in-memory state and reloads it from the store after a snapshot was
 	// installed. The shard calls Publish afterward.
 	Restore() error
@@ -30,17 +31,17 @@ type Machine interface {
 	SetLeader(leading bool)
 }
 
-// DeferredWriter is an optional Machine interface. It makes applied entries visible to readers
+// DeferredWriter is an optional StateMachine interface. It makes applied entries visible to readers
 // before they are written to the store. After a crash, unwritten entries are replayed from the log.
 // Code that reads the store directly must call Shard.Flush first.
 type DeferredWriter interface {
-	Machine
+	StateMachine
 	// PublishUnwritten makes all applied entries visible without writing them. If it returns false,
 	// readers must see no change, and the shard calls WriteBatch and Publish instead.
 	PublishUnwritten(applied uint64) bool
 }
 
-// ReplaceObserver is an optional interface for a Machine whose readers hold store snapshots.
+// ReplaceObserver is an optional interface for a StateMachine whose readers hold store snapshots.
 // Installing a Raft snapshot removes the old rows even from store snapshots that are already open.
 type ReplaceObserver interface {
 	// BeforeReplace is called just before the installation of a Raft snapshot removes the machine's
@@ -48,7 +49,7 @@ type ReplaceObserver interface {
 	BeforeReplace()
 }
 
-// KeyValidator is an optional Machine interface that detects rows written by a newer version. A
+// KeyValidator is an optional StateMachine interface that detects rows written by a newer version. A
 // replica that receives such a row rejects the whole snapshot and stops.
 type KeyValidator interface {
 	// ValidateKey returns an error if key has an unknown type. It may be called concurrently with
@@ -56,8 +57,8 @@ type KeyValidator interface {
 	ValidateKey(key []byte) error
 }
 
-// Entry is a committed log entry.
-type Entry struct {
+// LogEntry is a committed log entry.
+type LogEntry struct {
 	Index, Term uint64
 	// Now is the timestamp that the leader assigned to the entry, in microseconds since the Unix
 	// epoch. It never decreases from one entry to the next.
@@ -70,10 +71,10 @@ type Entry struct {
 	Commands [][]byte
 }
 
-// Splitter is an optional interface for a Machine whose shard can be split. Each replica of the
+// Splitter is an optional interface for a StateMachine whose shard can be split. Each replica of the
 // parent creates a replica of the child on its own node when it applies the split.
 type Splitter interface {
-	Machine
+	StateMachine
 	// AfterEntry is called once after each Apply. It returns the actions that the shard must take
 	// because of the applied entry.
 	AfterEntry() Effects
@@ -84,14 +85,14 @@ type Splitter interface {
 	// PartsToReplace takes the key spans of an incoming Raft snapshot and returns the spans of this
 	// node's store that installing the snapshot overwrites. It returns an error if the snapshot cannot
 	// be installed now.
-	PartsToReplace(in kv.SpanSet) (kv.SpanSet, error)
+	PartsToReplace(in SpanSet) (SpanSet, error)
 }
 
 // Effects lists the actions that the shard must take after an entry.
 type Effects struct {
 	// Write requests that the applied state be written to the store before the next entry is applied.
 	Write bool
-	// Split reports that the entry split off a new shard with the ID Child. It implies Write. The Machine
+	// Split reports that the entry split off a new shard with the ID Child. It implies Write. The machine
 	// adds the new shard's state to the write batch, and its caller adds the new shard's Raft metadata.
 	Split bool
 	Child uint32

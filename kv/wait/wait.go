@@ -1,4 +1,5 @@
-// Package wait provides waiting primitives that can be canceled.
+// Package wait provides waiting primitives that can be canceled: a sleep, a condition variable, and
+// the pauses that keep long scans from delaying client requests.
 package wait
 
 import (
@@ -34,12 +35,11 @@ func (n *Notifier) Notify() {
 	}
 }
 
-// Sleep pauses for d. It returns ctx's error if ctx ends first.
+// Sleep pauses for d or until ctx ends, and returns ctx.Err().
 func Sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
-		return ctx.Err()
 	case <-time.After(d):
-		return nil
 	}
+	return ctx.Err()
 }

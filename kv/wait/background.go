@@ -1,12 +1,9 @@
-// Package background limits the CPU use of long scans so that they do not delay client requests.
-package background
+package wait
 
 import (
 	"context"
 	"sync/atomic"
 	"time"
-
-	"github.com/lianadb/liana/graph/internal/wait"
 )
 
 // Background returns a low-priority context. With that context, Yield sleeps for as long as the
@@ -39,7 +36,7 @@ func Yield(ctx context.Context) error {
 	if worked < timeSlice {
 		return ctx.Err()
 	}
-	err := wait.Sleep(ctx, worked)
+	err := Sleep(ctx, worked)
 	r.since.Store(time.Now().UnixNano())
 	return err
 }

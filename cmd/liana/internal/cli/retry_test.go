@@ -1,4 +1,4 @@
-package retry
+package cli
 
 import (
 	"errors"
@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-func TestPolicyStopsAtPermanentError(t *testing.T) {
+func TestRetryPolicyStopsAtPermanentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var attempts, notices int
-		policy := Policy{Retryable: func(err error) bool { return err != io.EOF }, OnFirstRetry: func(error) { notices++ }}
+		policy := RetryPolicy{Retryable: func(err error) bool { return err != io.EOF }, OnFirstRetry: func(error) { notices++ }}
 		last := time.Now()
 		err := policy.Do(t.Context(), func() error {
 			if delay := time.Since(last); delay > 2*time.Second {

@@ -1,9 +1,4 @@
-// Package localpath rejects URLs in arguments and settings that take a local path.
-//
-// "s3://bucket/x" is a valid relative path, so an export to it would silently go to a local
-// directory named "s3:". Commands call Check while validating their arguments, before they create
-// any files.
-package localpath
+package datadir
 
 import (
 	"fmt"
@@ -18,10 +13,11 @@ var urlPrefix = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):/`)
 // scpPrefix matches the user@host: prefix that scp and rsync accept.
 var scpPrefix = regexp.MustCompile(`^[^/@]+@[^/:]+:`)
 
-// Check returns an error if path looks like a URL or like user@host:path. name identifies the
-// argument or setting being checked and prefixes the error message. The message includes no part of
-// the path except the URL scheme, because a URL can contain credentials.
-func Check(name, path string) error {
+// CheckLocalPath returns an error if path looks like a URL or like user@host:path. "s3://bucket/x" is
+// a valid relative path, so without this check, data would silently go to a local directory named
+// "s3:". name identifies the argument or setting and prefixes the error message. The message includes
+// no part of the path except the URL scheme, because a URL can contain credentials.
+func CheckLocalPath(name, path string) error {
 	if scpPrefix.MatchString(path) {
 		return fmt.Errorf("%s: remote user@host: paths are not supported: use a path on a local or mounted file system (prefix a local name with ./)", name)
 	}

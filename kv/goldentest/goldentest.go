@@ -1,0 +1,37 @@
+// Package goldentest lets tests detect changes to storage and wire formats by comparing them with
+// golden files in testdata. "go test ./PACKAGE -run NAME -rewrite" updates these files, as it does
+// those of data-driven tests.
+package goldentest
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	_ "github.com/cockroachdb/datadriven" // It defines the -rewrite flag.
+)
+
+// Check compares got with the file testdata/<name>.
+func Check(t testing.TB, name string, got []byte) {
+	t.Helper()
+	path := filepath.Join("testdata", name)
+	if flag.Lookup("rewrite").Value.String() == "true" {
+		if err := os.WriteFile(path, got, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want, err := os.ReadFile(path); err != nil {
+		t.Error(err)
+	} else if !bytes.Equal(got, want) {
+		t.Errorf("%s differs; if the change is intended, run the test with -rewrite\n got %q\nwant %q", path, got, want)
+	}
+}
+
+// CheckHex compares got with the hexadecimal digits in the file testdata/<name>.hex.
+func CheckHex(t testing.TB, name string, got []byte) {
+	t.Helper()
+	Check(t, name+".hex", fmt.Appendf(nil, "%x\n", got))
+}
