@@ -95,7 +95,8 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 		return true
 	})
 	for name, edge := range got {
-		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && !strings.HasSuffix(name, ".vertex_type") &&
+		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && name != "VertexBatch.types" &&
+			!strings.HasSuffix(name, ".vertex_type") &&
 			!strings.HasSuffix(name, ".peer_type") && !strings.HasSuffix(name, ".dst_type") && !strings.HasSuffix(name, ".src_type")
 		if edge != want {
 			t.Errorf("isEdgeType(%s) = %v, want the opposite", name, edge)

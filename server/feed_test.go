@@ -37,7 +37,7 @@ func TestGetVerticesHonorsKeyRestrictions(t *testing.T) {
 		{Counts: likes, Metrics: []string{"views"}}:                                 codes.PermissionDenied,
 		{Counts: []*pb.ListKind{{Type: "favorite"}}, ViewerEdges: []string{"like"}}: codes.PermissionDenied,
 	} {
-		req.Viewer, req.Vertices = user(1), []*pb.Vertex{note(1)}
+		req.Viewer, req.Vertices = user(1), pb.NewVertexBatch(note(1))
 		if _, err := r.graph.GetVertices(ctx, req); status.Code(err) != want {
 			t.Errorf("GetVertices(%v) = %v, want %v", req, err, want)
 		}
@@ -54,7 +54,7 @@ func TestGetVerticesFitsTheMessageLimit(t *testing.T) {
 	if _, err := r.graph.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: edge}); err != nil {
 		t.Fatal(err)
 	}
-	req := &pb.GetVerticesRequest{Viewer: user(1), Vertices: slices.Repeat([]*pb.Vertex{note(1)}, 1000), EdgeDetails: true}
+	req := &pb.GetVerticesRequest{Viewer: user(1), Vertices: pb.NewVertexBatch(slices.Repeat([]*pb.Vertex{note(1)}, 1000)...), EdgeDetails: true}
 	for _, want := range []codes.Code{codes.OK, codes.InvalidArgument} {
 		req.ViewerEdges = append(req.ViewerEdges, "like")
 		if _, err := r.graph.GetVertices(t.Context(), req); status.Code(err) != want {

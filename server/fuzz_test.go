@@ -62,7 +62,7 @@ func FuzzRequests(f *testing.F) {
 		&pb.AddEdgeRequest{Edge: like(1, 2), Wait: 1},
 		&pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: 1, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"}}}},
 		&pb.ListEdgesRequest{Vertex: user(1), Type: "like", PageSize: 3, PageToken: "x", Window: &pb.Window{}},
-		&pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{user(1)}, Lists: []*pb.ListKind{{Type: "like"}}},
+		&pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(user(1)), Lists: []*pb.ListKind{{Type: "like"}}},
 		&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1, Max: new(int64)}},
 		&pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(1)}, Metrics: []string{"views"}},
 	} {

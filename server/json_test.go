@@ -109,7 +109,7 @@ func TestJSONRoutes(t *testing.T) {
 		{"POST", "/v1/edges:has", `{"type": "like", "src_ids": [42], "dst_ids": ["7", "8"]}`, `"exists":[true,false]`},
 		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN", "", `"count":"2"`},
 		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1000&window.allow1970=true", "", `"count":"1"`},
-		{"POST", "/v1/edges:count", `{"vertices": [{"type": "note", "id": 7}], "lists": [{"type": "like", "direction": "IN"}]}`, `"counts":["2"]`},
+		{"POST", "/v1/edges:count", `{"vertices": {"types": ["note"], "ids": [7]}, "lists": [{"type": "like", "direction": "IN"}]}`, `"counts":["2"]`},
 		{"GET", "/v1/vertices/note/7/edges/like?direction=IN&order=OLDEST_FIRST&page_size=1", "", `"next_page_token":"1"`},
 		{"DELETE", edgePath + "?wait=FORWARD", "", `"changed":true`},
 		{"DELETE", edgePath, "", `"changed":false`},

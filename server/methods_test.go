@@ -19,8 +19,8 @@ func TestMethodTable(t *testing.T) {
 	want := methodTable{}
 	for policy, methods := range map[methodPolicy]string{
 		{auth.Read, pb.MethodPolicy_QUERY}: `Graph/GetEdge Graph/HasEdge Graph/HasEdges Graph/ListEdges
-			Graph/CountEdges Graph/CountEdgesBatch Graph/Traverse Graph/Intersect Graph/Difference
-			Graph/Union Graph/IntersectMany Graph/GetVertices Counters/Get Counters/BatchGet`,
+			Graph/CountEdges Graph/CountEdgesBatch Graph/Traverse Graph/CombineLists
+			Graph/IntersectMany Graph/GetVertices Counters/Get Counters/BatchGet`,
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/GetHeatMap Activity/ListFinishedJobs Activity/ListLongest Activity/GetListShape`,

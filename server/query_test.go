@@ -51,7 +51,7 @@ func TestSetOperations(t *testing.T) {
 	following, followers := edgeList(user(1), "follow", pb.Direction_OUT), edgeList(user(1), "follow", pb.Direction_IN)
 	likers := edgeList(note(5), "like", pb.Direction_IN)
 
-	both, err := r.graph.Intersect(ctx, &pb.IntersectRequest{A: following, B: likers})
+	both, err := r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: following, B: likers})
 	if err != nil || fmt.Sprint(memberIDs(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B || both.Members[0].Type != "user" || both.NextPageToken != "" || both.Token == "" {
 		t.Errorf("Intersect = %v, %v; want users [3 2] ordered by B", both, err)
 	} else if m := both.Members[0]; m.GetATime() != 3 || m.GetBTime() != 202 {
@@ -59,7 +59,7 @@ func TestSetOperations(t *testing.T) {
 	}
 	var got []uint64
 	for token := ""; ; {
-		page, err := r.graph.Difference(ctx, &pb.DifferenceRequest{A: following, B: followers, PageSize: 3, PageToken: token})
+		page, err := r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_DIFFERENCE, A: following, B: followers, PageSize: 3, PageToken: token})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,12 +76,12 @@ func TestSetOperations(t *testing.T) {
 	if fmt.Sprint(got) != "[9 7 5 3]" {
 		t.Errorf("difference: %v", got)
 	}
-	union, err := r.graph.Union(ctx, &pb.UnionRequest{A: likers, B: followers})
+	union, err := r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_UNION, A: likers, B: followers})
 	if err != nil || fmt.Sprint(memberIDs(union.Members)) != "[1 2 3 4 6 8 20]" {
 		t.Errorf("Union = %v, %v; want [1 2 3 4 6 8 20]", union, err)
 	}
 	many, err := r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
-		A: following, Vertices: []*pb.Vertex{note(4), note(5)}, Type: "like", Direction: pb.Direction_IN, Limit: 1,
+		A: following, Vertices: pb.NewVertexBatch(note(4), note(5)), Type: "like", Direction: pb.Direction_IN, Limit: 1,
 	})
 	if err != nil || len(many.Results) != 2 || len(many.Results[0].Members) != 0 || fmt.Sprint(memberIDs(many.Results[1].Members)) != "[3]" || !many.Results[1].More {
 		t.Errorf("IntersectMany = %v, %v; want [] and a truncated [3]", many, err)
@@ -135,7 +135,7 @@ func TestTraverse(t *testing.T) {
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)
 	}
 	call := func(a, b *pb.EdgeList) error {
-		_, err := r.graph.Intersect(ctx, &pb.IntersectRequest{A: a, B: b})
+		_, err := r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: a, B: b})
 		return err
 	}
 	good := edgeList(user(1), "follow", pb.Direction_OUT)
@@ -149,10 +149,14 @@ func TestTraverse(t *testing.T) {
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)
 	}
 	invalidToken := &pb.Consistency{Token: "x"}
-	_, err = r.graph.Intersect(ctx, &pb.IntersectRequest{A: good, B: good, Consistency: invalidToken})
+	_, err = r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: good, B: good, Consistency: invalidToken})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "consistency.token")
-	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "follow", Vertices: []*pb.Vertex{user(2)}, Consistency: invalidToken})
+	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "follow", Vertices: pb.NewVertexBatch(user(2)), Consistency: invalidToken})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "consistency.token")
-	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "like", Direction: pb.Direction_IN, Vertices: []*pb.Vertex{note(1), user(1)}})
-	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "vertices[1].type")
+	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "like", Direction: pb.Direction_IN, Vertices: pb.NewVertexBatch(note(1), user(1))})
+	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "vertices.types[1]")
+	for _, op := range []pb.SetOp{pb.SetOp_SET_OP_UNSPECIFIED, 9} {
+		_, err = r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: op, A: good, B: good})
+		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "op")
+	}
 }

@@ -230,13 +230,14 @@ func TestReadsSeeBothDirections(t *testing.T) {
 		t.Fatalf("CountEdges = %v, %v; want 2", count, err)
 	}
 	counts, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
-		Vertices: []*pb.Vertex{user(1), user(2)}, Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
+		Vertices: pb.NewVertexBatch(user(1), user(2)), Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
 	})
 	if err != nil || len(counts.Counts) != 4 || counts.Counts[0] != 2 || counts.Counts[2] != 1 || counts.Counts[3] != 0 {
 		t.Fatalf("CountEdgesBatch = %v, %v; want [2 0 1 0]", counts, err)
 	}
 	same, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
-		VertexType: "user", VertexIds: []string{"1", "2"}, Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
+		Vertices: &pb.VertexBatch{Types: []string{"user", "user"}, Ids: []string{"1", "2"}},
+		Lists:    []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
 	})
 	if err != nil || !slices.Equal(same.Counts, counts.Counts) {
 		t.Fatalf("counts by type and ids: %v, %v", same, err)

@@ -131,7 +131,7 @@ func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 	req := &pb.IntersectManyRequest{A: edgeList(user(1), "follow", pb.Direction_OUT), Type: "like", Direction: pb.Direction_IN,
 		Limit: query.MaxManyMembers, MaxEdges: query.MaxSetEdges}
 	for range query.MaxManyLists {
-		req.Vertices = append(req.Vertices, note(7))
+		req.Vertices = req.Vertices.Append(note(7))
 	}
 	resp, err := r.graph.IntersectMany(ctx, req)
 	if err != nil {

@@ -47,12 +47,12 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		return err
 	}
 	counts := func(vs []*pb.Vertex, ls ...*pb.ListKind) error {
-		_, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Vertices: vs, Lists: ls})
+		_, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(vs...), Lists: ls})
 		return err
 	}
-	countsOf := func(req *pb.CountEdgesBatchRequest) error {
-		req.Lists = []*pb.ListKind{{Type: "like"}}
-		_, err := r.graph.CountEdgesBatch(ctx, req)
+	countsOf := func(types, ids string, packed ...uint64) error {
+		batch := &pb.VertexBatch{Types: strings.Fields(types), Ids: strings.Fields(ids), PackedIds: packed}
+		_, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Vertices: batch, Lists: []*pb.ListKind{{Type: "like"}}})
 		return err
 	}
 	_, noEdge := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{})
@@ -115,13 +115,16 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"no lists", counts([]*pb.Vertex{user(1)}), "lists"},
 		{"too many counts", counts(make([]*pb.Vertex, 5001), &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices"},
 		{"unknown list", counts([]*pb.Vertex{user(1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "x"}), "lists[1].type"},
-		{"vertex of another type", counts([]*pb.Vertex{user(1), note(1)}, &pb.ListKind{Type: "like"}), "vertices[1].type"},
-		{"both vertices and vertex_ids", countsOf(&pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{user(1)}, VertexType: "user", VertexIds: []string{"1"}}), "vertices"},
-		{"ids without a type", countsOf(&pb.CountEdgesBatchRequest{VertexIds: []string{"1"}}), "vertex_type"},
-		{"a type without ids", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user"}), "vertex_ids"},
-		{"ids of another type", countsOf(&pb.CountEdgesBatchRequest{VertexType: "note", VertexIds: []string{"1"}}), "vertex_type"},
-		{"a reserved id", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user", VertexIds: []string{"1", "18446744073709551615"}}), "vertex_ids[1]"},
-		{"vertex with reserved id", counts([]*pb.Vertex{user(1), user(graph.MaxID + 1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices[1].id"},
+		{"vertex of another type", counts([]*pb.Vertex{user(1), note(1)}, &pb.ListKind{Type: "like"}), "vertices.types[1]"},
+		{"both ids and packed_ids", countsOf("user", "1", 1), "vertices.packed_ids"},
+		{"ids without a type", countsOf("", "1"), "vertices.types"},
+		{"too few types", countsOf("user user", "1 2 3"), "vertices.types"},
+		{"packed ids with several types", countsOf("user user", "", 1, 2), "vertices.types"},
+		{"a type without ids", countsOf("user", ""), "vertices"},
+		{"ids of another type", countsOf("note", "1"), "vertices.types[0]"},
+		{"a reserved id", countsOf("user user", "1 18446744073709551615"), "vertices.ids[1]"},
+		{"a reserved packed id", countsOf("user", "", 1, graph.MaxID+1), "vertices.packed_ids[1]"},
+		{"vertex with reserved id", counts([]*pb.Vertex{user(1), user(graph.MaxID + 1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices.ids[1]"},
 		{"no counter", incr(nil), "increment.counter"},
 		{"key and vertex", incr(&pb.CounterRef{Key: "k", Vertex: note(1), Metric: "views"}), "increment.counter"},
 		{"unknown metric", incr(&pb.CounterRef{Vertex: note(1), Metric: "x"}), "increment.counter.metric"},

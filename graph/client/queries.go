@@ -29,27 +29,23 @@ func fromMembers(members []*pb.SetMember) []Member {
 // Intersect iterates over the vertices that are in both lists. They are ordered by the time of
 // their edges in the shorter list, newest first.
 func (c *Client) Intersect(ctx context.Context, a, b List) iter.Seq2[Member, error] {
-	return paginate(func(token string, size int32) ([]Member, string, error) {
-		req := &pb.IntersectRequest{A: a.proto(), B: b.proto(), PageToken: token, PageSize: size}
-		resp, err := read(ctx, c, c.graph.Intersect, req, &req.Consistency)
-		return fromMembers(resp.GetMembers()), resp.GetNextPageToken(), err
-	})
+	return c.combine(ctx, pb.SetOp_INTERSECTION, a, b)
 }
 
 // Difference iterates over the vertices that are in a but not in b, newest first.
 func (c *Client) Difference(ctx context.Context, a, b List) iter.Seq2[Member, error] {
-	return paginate(func(token string, size int32) ([]Member, string, error) {
-		req := &pb.DifferenceRequest{A: a.proto(), B: b.proto(), PageToken: token, PageSize: size}
-		resp, err := read(ctx, c, c.graph.Difference, req, &req.Consistency)
-		return fromMembers(resp.GetMembers()), resp.GetNextPageToken(), err
-	})
+	return c.combine(ctx, pb.SetOp_DIFFERENCE, a, b)
 }
 
 // Union iterates over the vertices that are in either list. The lists must not have a time range.
 func (c *Client) Union(ctx context.Context, a, b List) iter.Seq2[Member, error] {
+	return c.combine(ctx, pb.SetOp_UNION, a, b)
+}
+
+func (c *Client) combine(ctx context.Context, op pb.SetOp, a, b List) iter.Seq2[Member, error] {
 	return paginate(func(token string, size int32) ([]Member, string, error) {
-		req := &pb.UnionRequest{A: a.proto(), B: b.proto(), PageToken: token, PageSize: size}
-		resp, err := read(ctx, c, c.graph.Union, req, &req.Consistency)
+		req := &pb.CombineListsRequest{Op: op, A: a.proto(), B: b.proto(), PageToken: token, PageSize: size}
+		resp, err := read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
 		return fromMembers(resp.GetMembers()), resp.GetNextPageToken(), err
 	})
 }
@@ -72,7 +68,7 @@ func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex
 		return nil, nil
 	}
 	req := &pb.IntersectManyRequest{
-		A: a.proto(), Vertices: convert(vertices, Vertex.proto), Type: b.Type, Direction: direction(b.Incoming),
+		A: a.proto(), Vertices: vertexBatch(vertices), Type: b.Type, Direction: direction(b.Incoming),
 		Window: window(b.Since, b.Until, b.Allow1970), Limit: toInt32(limit),
 	}
 	resp, err := read(ctx, c, c.graph.IntersectMany, req, &req.Consistency)

@@ -59,16 +59,19 @@ func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([
 		return nil, nil
 	}
 	req := &pb.CountEdgesBatchRequest{
-		Window: window(list.Since, list.Until, list.Allow1970),
-		Lists:  []*pb.ListKind{ListKind{list.Type, list.Incoming, list.PeerType}.proto()},
-	}
-	if slices.ContainsFunc(vertices, func(v Vertex) bool { return v.Type != vertices[0].Type }) {
-		req.Vertices = convert(vertices, Vertex.proto)
-	} else {
-		req.VertexType, req.VertexIds = vertices[0].Type, convert(vertices, func(v Vertex) string { return v.ID })
+		Vertices: vertexBatch(vertices), Window: window(list.Since, list.Until, list.Allow1970),
+		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.PeerType}.proto()},
 	}
 	resp, err := read(ctx, c, c.graph.CountEdgesBatch, req, &req.Consistency)
 	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
+}
+
+func vertexBatch(vertices []Vertex) *pb.VertexBatch {
+	b := &pb.VertexBatch{Ids: make([]string, 0, len(vertices))}
+	for _, v := range vertices {
+		b.Append(&pb.Vertex{Type: v.Type, Id: v.ID})
+	}
+	return b
 }
 
 // Page selects a page of a list. The zero value selects the newest 100 edges.
@@ -190,7 +193,7 @@ type ViewerEdge struct {
 // render a feed.
 func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
 	req := &pb.GetVerticesRequest{
-		Vertices: convert(vertices, Vertex.proto), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,
+		Vertices: vertexBatch(vertices), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,
 		Viewer: q.Viewer.proto(), ViewerEdges: q.ViewerEdges, EdgeDetails: q.EdgeDetails,
 	}
 	resp, err := read(ctx, c, c.graph.GetVertices, req, &req.Consistency)

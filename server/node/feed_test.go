@@ -139,7 +139,7 @@ func (m *feedModel) write(t *testing.T, n feedNode) {
 // request returns a random request with mixed types, duplicates and unknown vertices.
 func (m *feedModel) request() *pb.GetVerticesRequest {
 	req := &pb.GetVerticesRequest{
-		Vertices: []*pb.Vertex{feedVertex("user:1")}, Viewer: feedVertex(m.pick(5, "user")),
+		Vertices: pb.NewVertexBatch(feedVertex("user:1")), Viewer: feedVertex(m.pick(5, "user")),
 		Counts: []*pb.ListKind{
 			{Type: "like", Direction: pb.Direction_IN}, {Type: "like"}, {Type: "like", PeerType: "comment"}, {Type: "liked_by"},
 			{Type: "liked_by", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN},
@@ -152,7 +152,7 @@ func (m *feedModel) request() *pb.GetVerticesRequest {
 		req.Viewer, req.ViewerEdges = feedVertex(m.pick(4, "note", "comment")), []string{"liked_by"}
 	}
 	for range m.rng.IntN(20) {
-		req.Vertices = append(req.Vertices, feedVertex(m.pick(5, "user", "note", "comment")))
+		req.Vertices = req.Vertices.Append(feedVertex(m.pick(5, "user", "note", "comment")))
 	}
 	return req
 }
@@ -162,10 +162,11 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 	t.Helper()
 	var resp *pb.GetVerticesResponse
 	untilSuccess(t, func() (err error) { resp, err = n.GetVertices(t.Context(), req); return err })
-	if len(resp.Results) != len(req.Vertices) {
-		t.Fatalf("got %d results, want %d", len(resp.Results), len(req.Vertices))
+	if len(resp.Results) != req.Vertices.Len() {
+		t.Fatalf("got %d results, want %d", len(resp.Results), req.Vertices.Len())
 	}
-	for i, v := range req.Vertices {
+	for i := range req.Vertices.Len() {
+		v := req.Vertices.At(i)
 		name, want := v.Type+":"+v.Id, &pb.VertexResult{Counts: make([]uint64, len(req.Counts))}
 		for j, kind := range req.Counts {
 			for key := range m.edges {
@@ -200,7 +201,7 @@ func feedPage(vertexType string, n int) *pb.GetVerticesRequest {
 		Metrics: []string{"views"}, Viewer: feedVertex("user:1"), ViewerEdges: []string{"like", "favorite"},
 	}
 	for i := range n {
-		req.Vertices = append(req.Vertices, &pb.Vertex{Type: vertexType, Id: strconv.Itoa(i)})
+		req.Vertices = req.Vertices.Append(&pb.Vertex{Type: vertexType, Id: strconv.Itoa(i)})
 	}
 	return req
 }
@@ -217,11 +218,12 @@ func TestGetVerticesOnOneNode(t *testing.T) {
 
 	type request = pb.GetVerticesRequest
 	for want, change := range map[string]func(*request){
-		"vertices: has 1001":  func(r *request) { r.Vertices = append(r.Vertices, r.Viewer) },
+		"vertices: has 1001":  func(r *request) { r.Vertices = r.Vertices.Append(r.Viewer) },
 		"11000 values":        func(r *request) { r.Metrics = slices.Repeat(r.Metrics, 7) },
 		"metrics: has 101":    func(r *request) { r.Vertices, r.Metrics = nil, slices.Repeat(r.Metrics, 101) },
-		"vertices[3].id":      func(r *request) { r.Vertices[3].Id = "" },
-		"vertices[4].type":    func(r *request) { r.Vertices[4].Type = "x" },
+		"vertices.ids[3]":     func(r *request) { r.Vertices.Ids[3] = "" },
+		"vertices.types[0]":   func(r *request) { r.Vertices.Types[0] = "x" },
+		"vertices.types[4]":   func(r *request) { r.Vertices = feedPage("note", 4).Vertices.Append(feedVertex("x:1")) },
 		"counts[1].type":      func(r *request) { r.Counts[1].Type = "x" },
 		"counts[1].direction": func(r *request) { r.Counts[1].Direction = 0 },
 		"counts[0].peer_type": func(r *request) { r.Counts[0].PeerType = "note" },
@@ -345,7 +347,7 @@ func TestGetVerticesInACluster(t *testing.T) {
 				counter.reset(m.token)
 				m.check(t, test.node, req)
 				if trips := counter.reset(""); !test.ok(trips) {
-					return fmt.Errorf("%d vertices, %v: unexpected round trips: %v (Redis is %s)", len(req.Vertices), test.level, trips, counter.redis)
+					return fmt.Errorf("%d vertices, %v: unexpected round trips: %v (Redis is %s)", req.Vertices.Len(), test.level, trips, counter.redis)
 				}
 				return nil
 			})

@@ -50,13 +50,13 @@ func TestResponsesFitWithLongestIDs(t *testing.T) {
 		watched += len(checked(changes.Recv())(t).Changes)
 	}
 	side := &pb.EdgeList{Vertex: owner, Type: edgeType}
-	common := len(checked(g.Intersect(ctx, &pb.IntersectRequest{A: side, B: side, PageSize: total, MaxEdges: 10 * total}))(t).Members)
+	common := len(checked(g.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: side, B: side, PageSize: total, MaxEdges: 10 * total}))(t).Members)
 	if listed != total || reached != total || exported != total || common != total {
 		t.Errorf("listed %d, reached %d, exported %d and intersected %d, want %d each", listed, reached, exported, common, total)
 	}
 	many := &pb.IntersectManyRequest{A: side, Type: edgeType, Limit: 100, MaxEdges: 100 * total}
 	for range 130 {
-		many.Vertices = append(many.Vertices, owner)
+		many.Vertices = many.Vertices.Append(owner)
 	}
 	if r := checked(g.IntersectMany(ctx, many))(t).Results[0]; !r.More || len(r.Members) == 0 || len(r.Members) == 100 {
 		t.Errorf("IntersectMany: got %d members and more=%t, want a shortened result", len(r.Members), r.More)

@@ -203,7 +203,7 @@ func (n stringNode) compare(t *testing.T, model likeModel) {
 	}
 	feed := &pb.GetVerticesRequest{Counts: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}, ViewerEdges: []string{"like"}}
 	for _, id := range ids {
-		feed.Vertices = append(feed.Vertices, noteOf(id))
+		feed.Vertices = feed.Vertices.Append(noteOf(id))
 	}
 	for _, id := range ids {
 		var listed, reached, members []string
@@ -220,8 +220,8 @@ func (n stringNode) compare(t *testing.T, model likeModel) {
 				reached = append(reached, r.Vertex.Id)
 			}
 		}
-		union := &pb.UnionRequest{A: &pb.EdgeList{Vertex: userOf("nobody"), Type: "like"}, B: &pb.EdgeList{Vertex: userOf(id), Type: "like"}}
-		for _, m := range checked(n.Union(ctx, union))(t).GetMembers() {
+		union := &pb.CombineListsRequest{Op: pb.SetOp_UNION, A: &pb.EdgeList{Vertex: userOf("nobody"), Type: "like"}, B: &pb.EdgeList{Vertex: userOf(id), Type: "like"}}
+		for _, m := range checked(n.CombineLists(ctx, union))(t).GetMembers() {
 			members = append(members, m.Id)
 		}
 		liked := slices.Collect(maps.Keys(model[id]))

@@ -101,13 +101,13 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 
 	var vertices []string
 	for id := range uint64(100) {
-		vertices = append(vertices, `{"type": "note", "id": "`+pb.FormatID(id)+`"}`)
+		vertices = append(vertices, `"`+pb.FormatID(id)+`"`)
 	}
-	feed := `"metrics": ["views"], "vertices": [` + strings.Join(vertices, ",") + `]`
+	feed := `"metrics": ["views"], "vertices": {"types": ["note"], "ids": [` + strings.Join(vertices, ",") + `]}`
 	for _, r := range [][2]string{
 		{"Graph.HasEdge", edge}, {"Graph.ListEdges", `"type": "like", "vertex": ` + user},
 		{"Graph.Traverse", `"steps": [{"type": "follow"}], "start": ` + user},
-		{"Graph.GetVertices", feed}, {"Graph.GetVertices", `"vertices": []`}, {"Counters.BatchGet", `"counters": [{"key": "k"}]`},
+		{"Graph.GetVertices", feed}, {"Graph.GetVertices", `"vertices": {}`}, {"Counters.BatchGet", `"counters": [{"key": "k"}]`},
 	} {
 		if got := call(r[0], `{"consistency": {"token": %q}, %s}`, previous.Encode(), r[1]); !covers(got, previous) || got.Overflow {
 			t.Errorf("%s: got token %+v, want one that covers %+v without overflow", r[0], got, previous)

@@ -174,11 +174,6 @@ func (m *variantModel) checkList(l *pb.EdgeList, order pb.Order, skip uint64, si
 	return pages
 }
 
-type variantSetPage interface {
-	GetMembers() []*pb.SetMember
-	GetNextPageToken() string
-}
-
 func appendMemberNames(names []string, members []*pb.SetMember) []string {
 	for _, x := range members {
 		names = append(names, x.Type+":"+x.Id)
@@ -186,7 +181,7 @@ func appendMemberNames(names []string, members []*pb.SetMember) []string {
 	return names
 }
 
-func (m *variantModel) members(read func(pageToken string) (variantSetPage, error)) (got []string) {
+func (m *variantModel) members(read func(pageToken string) (*pb.CombineListsResponse, error)) (got []string) {
 	for i, token := 0, ""; i == 0 || token != "" && i < len(m.edges); i++ {
 		page, err := read(token)
 		m.must(err)
@@ -201,13 +196,13 @@ func (m *variantModel) checkSets() {
 		inB := m.peers(pb.Order_NEWEST_FIRST, b)
 		return slices.DeleteFunc(m.peers(pb.Order_NEWEST_FIRST, a), func(p string) bool { return slices.Contains(inB, p) != keep })
 	}
-	m.equal(fmt.Sprint("difference ", a, b), m.members(func(token string) (variantSetPage, error) {
-		return m.Difference(ctx, &pb.DifferenceRequest{A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
+	m.equal(fmt.Sprint("difference ", a, b), m.members(func(token string) (*pb.CombineListsResponse, error) {
+		return m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_DIFFERENCE, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
 	}), filter(a, b, false))
 
 	want := filter(a, b, true)
-	got := m.members(func(token string) (variantSetPage, error) {
-		resp, err := m.Intersect(ctx, &pb.IntersectRequest{A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
+	got := m.members(func(token string) (*pb.CombineListsResponse, error) {
+		resp, err := m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
 		if resp.GetOrderedBy() == pb.SetSide_B {
 			want = filter(b, a, true)
 		}
@@ -215,15 +210,15 @@ func (m *variantModel) checkSets() {
 	})
 	m.equal(fmt.Sprint("intersection ", a, b), got, want)
 	if b.PeerType == "" {
-		req := &pb.IntersectManyRequest{A: a, Vertices: []*pb.Vertex{a.Vertex, b.Vertex}, Type: b.Type, Window: b.Window, Limit: 100, Consistency: m.fresh}
+		req := &pb.IntersectManyRequest{A: a, Vertices: pb.NewVertexBatch(a.Vertex, b.Vertex), Type: b.Type, Window: b.Window, Limit: 100, Consistency: m.fresh}
 		many, err := m.IntersectMany(ctx, req)
 		m.must(err)
 		m.equal(req, appendMemberNames(nil, many.Results[1].Members), want)
 	}
 
 	a.Window, b.Window = nil, nil
-	m.equal(fmt.Sprint("union ", a, b), m.members(func(token string) (variantSetPage, error) {
-		return m.Union(ctx, &pb.UnionRequest{A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
+	m.equal(fmt.Sprint("union ", a, b), m.members(func(token string) (*pb.CombineListsResponse, error) {
+		return m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_UNION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
 	}), m.peers(pb.Order_ID_ASCENDING, a, b))
 }
 
@@ -272,7 +267,8 @@ func (m *variantModel) checkReads() {
 	}
 	// The largest batch expands to three times as many stored lists.
 	batch, err := m.CountEdgesBatch(m.t.Context(), &pb.CountEdgesBatchRequest{
-		VertexType: "user", PackedVertexIds: slices.Repeat([]uint64{2, 99}, 5000), Lists: []*pb.ListKind{{Type: "like"}}, Consistency: m.fresh,
+		Vertices: &pb.VertexBatch{Types: []string{"user"}, PackedIds: slices.Repeat([]uint64{2, 99}, 5000)},
+		Lists:    []*pb.ListKind{{Type: "like"}}, Consistency: m.fresh,
 	})
 	if !slices.Equal(batch.GetCounts(), slices.Repeat([]uint64{uint64(len(likes)), 0}, 5000)) {
 		m.t.Errorf("CountEdgesBatch returned wrong counts: %v", err)
@@ -393,8 +389,8 @@ func TestDestinationTypeAddedWhilePagingAndWatching(t *testing.T) {
 	m.equal("export", exported, all)
 	pins := &pb.EdgeList{Vertex: req.Vertex, Type: "pin"}
 	m.checkTraversal(pins, 10)
-	m.equal("intersection", m.members(func(token string) (variantSetPage, error) {
-		return m.Intersect(ctx, &pb.IntersectRequest{A: pins, B: pins, PageToken: token, Consistency: m.fresh})
+	m.equal("intersection", m.members(func(token string) (*pb.CombineListsResponse, error) {
+		return m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: pins, B: pins, PageToken: token, Consistency: m.fresh})
 	}), m.peers(pb.Order_NEWEST_FIRST, pins))
 
 	errorOf := func(_ any, err error) error { return err }

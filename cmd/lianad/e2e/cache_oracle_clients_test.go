@@ -234,7 +234,7 @@ func (rd *subgraphReader) counts(q *checkedRead) {
 	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{likersOf(0).list()}}
 	for range 1 + rd.r.Intn(10) {
 		s := likersOf(rd.p.note(rd.r))
-		keys, req.Vertices = append(keys, s), append(req.Vertices, s.vertexRef())
+		keys, req.Vertices = append(keys, s), req.Vertices.Append(s.vertexRef())
 	}
 	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
 		req.Consistency = c

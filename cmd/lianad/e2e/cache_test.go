@@ -109,7 +109,7 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 	case 1:
 		return func(d *daemon, c *pb.Consistency) (string, error) {
 			resp, err := d.graph.CountEdgesBatch(testCtx(t), &pb.CountEdgesBatchRequest{
-				Vertices:    []*pb.Vertex{note(n), note(s.base + (n-s.base)%workloadNotes + 1)},
+				Vertices:    pb.NewVertexBatch(note(n), note(s.base+(n-s.base)%workloadNotes+1)),
 				Lists:       []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN}},
 				Consistency: c,
 			})
@@ -418,7 +418,7 @@ func (d *daemon) readUntil(what string, condition func() bool) {
 	d.t.Helper()
 	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
 	for id := range uint64(workloadNotes) {
-		req.Vertices = append(req.Vertices, note(id+1))
+		req.Vertices = req.Vertices.Append(note(id + 1))
 	}
 	waitFor(d.t, what, func() bool {
 		for range 8 {

@@ -30,7 +30,7 @@ func TestRedisClusterFailover(t *testing.T) {
 				d.addLike(steps, 1)
 				req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
 				for id := range uint64(20) {
-					req.Vertices = append(req.Vertices, note(20*steps+id))
+					req.Vertices = req.Vertices.Append(note(20*steps + id))
 				}
 				if _, err := retryRead(d, d.graph.CountEdgesBatch, req); err != nil {
 					t.Fatal(err)

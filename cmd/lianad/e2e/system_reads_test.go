@@ -19,7 +19,7 @@ func systemReads() []clientOp {
 		{"Graph.CountEdgesBatch", 5, (*systemClient).countEdgesBatch},
 		{"Graph.GetVertices", 4, (*systemClient).getVertices},
 		{"Graph.ListEdges", 3, (*systemClient).listEdges},
-		{"Graph.Intersect Graph.Difference Graph.Union", 3, (*systemClient).combineLists},
+		{"Graph.CombineLists", 3, (*systemClient).combineLists},
 		{"Graph.IntersectMany", 2, (*systemClient).intersectMany},
 		{"Graph.Traverse", 2, (*systemClient).traverse},
 		{"Counters.Get", 1, (*systemClient).getCounter},
@@ -113,11 +113,10 @@ func (c *systemClient) countEdgesBatch() error {
 func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList, w *pb.Window) error {
 	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{lists[0].selector()}, Window: w, Consistency: v.consistency}
 	for _, l := range lists {
-		if lists[0].id%2 == 0 { // Exercise both ways of naming vertices in the request.
-			req.Vertices = append(req.Vertices, l.vertex().ref())
-		} else {
-			req.VertexType, req.VertexIds = l.vertex().kind, append(req.VertexIds, l.vertex().publicID())
-		}
+		req.Vertices = req.Vertices.Append(l.vertex().ref())
+	}
+	if lists[0].id%2 == 0 && len(req.Vertices.Types) == 1 { // Exercise the form with one type per ID too.
+		req.Vertices.Types = slices.Repeat(req.Vertices.Types, len(lists))
 	}
 	resp, err := d.graph.CountEdgesBatch(ctx, req)
 	for i := 0; i < len(lists) && err == nil; i++ {
@@ -231,21 +230,18 @@ func (c *systemClient) combineLists() error {
 		}
 		var got []vertexName
 		var want idBounds
-		var resp interface {
-			GetMembers() []*pb.SetMember
-			GetNextPageToken() string
-		}
+		var resp *pb.CombineListsResponse
 		for page := ""; ; {
 			switch op {
 			case "intersect":
 				want = v.peers(a, w).intersection(v.peers(b, nil))
-				resp, err = d.graph.Intersect(ctx, &pb.IntersectRequest{A: a.operand(w), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
+				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: a.operand(w), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
 			case "difference":
 				want = v.peers(a, nil).difference(v.peers(b, w))
-				resp, err = d.graph.Difference(ctx, &pb.DifferenceRequest{A: a.operand(nil), B: b.operand(w), PageSize: size, PageToken: page, Consistency: v.consistency})
+				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_DIFFERENCE, A: a.operand(nil), B: b.operand(w), PageSize: size, PageToken: page, Consistency: v.consistency})
 			default:
 				want = v.peers(a, nil).union(v.peers(b, nil))
-				resp, err = d.graph.Union(ctx, &pb.UnionRequest{A: a.operand(nil), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
+				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_UNION, A: a.operand(nil), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
 			}
 			got = append(got, setMemberIDs(resp.GetMembers())...)
 			if page = resp.GetNextPageToken(); page == "" {
@@ -263,7 +259,7 @@ func (c *systemClient) intersectMany() error {
 	lists := shuffledCopy(c.rng, c.model.listsLike(b))
 	req := &pb.IntersectManyRequest{A: a.operand(nil), Type: b.selector().Type, Direction: b.selector().Direction, Window: c.drawWindow(), Limit: onePage}
 	for _, l := range lists {
-		req.Vertices = append(req.Vertices, l.vertex().ref())
+		req.Vertices = req.Vertices.Append(l.vertex().ref())
 	}
 	return c.read(a, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency
@@ -325,7 +321,7 @@ func (c *systemClient) getVertices() error {
 		vertices, req.Metrics = append(vertices, n.vertex), []string{n.metric}
 	}
 	for _, vertex := range vertices {
-		req.Vertices = append(req.Vertices, vertex.ref())
+		req.Vertices = req.Vertices.Append(vertex.ref())
 	}
 	return c.read(req, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency

@@ -20,7 +20,7 @@ func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 	const notes = 60
 	read := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}}
 	for id := range uint64(notes) {
-		read.Vertices = append(read.Vertices, note(id+1))
+		read.Vertices = read.Vertices.Append(note(id + 1))
 	}
 	for round := range 60 {
 		write := &pb.MutateEdgesRequest{Wait: []pb.Wait{pb.Wait_BOTH, pb.Wait_FORWARD}[round%2]}

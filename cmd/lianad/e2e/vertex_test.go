@@ -62,7 +62,7 @@ func (d *daemon) wantOneLikeEach(n int) {
 			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		}
 		for u := from; u < min(from+5000, n+1); u++ {
-			req.Vertices = append(req.Vertices, &pb.Vertex{Type: "user", Id: pb.FormatID(uint64(u))})
+			req.Vertices = req.Vertices.Append(&pb.Vertex{Type: "user", Id: pb.FormatID(uint64(u))})
 		}
 		resp, err := d.graph.CountEdgesBatch(testCtx(d.t), req)
 		if err != nil {

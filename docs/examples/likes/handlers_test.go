@@ -79,7 +79,7 @@ func TestPagesAndErrors(t *testing.T) {
 	}{
 		{"1", "/me/likes?page=" + next, 200, `{"next":"","notes":["0"]}`},
 		{"1", "/feed", 200, "[]"},
-		{"1", "/feed?note=x", 400, "vertices[0].id"},
+		{"1", "/feed?note=x", 400, "vertices.ids[0]"},
 		{"1", "/me/likes?page=x", 400, "page_token"},
 		{"", "/feed", 401, "X-User"},
 	} {

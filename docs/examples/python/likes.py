@@ -64,7 +64,8 @@ def main(channel):
     # The user's next request can reach another application server, which has only the cookie.
     session = Session(session.token)
     feed = session.read(graph.GetVertices, graph_pb2.GetVerticesRequest(
-        vertices=notes, counts=[{"type": "like", "direction": types_pb2.IN}], metrics=["views"],
+        vertices={"types": ["note"], "ids": [note["id"] for note in notes]},
+        counts=[{"type": "like", "direction": types_pb2.IN}], metrics=["views"],
         viewer=user, viewer_edges=["like"]))
     for note, item in zip(notes, feed.results):
         print(f"note {note['id']}: liked={item.viewer_edges[0].exists}",

@@ -1966,18 +1966,12 @@ func (x *ListKind) GetPeerType() string {
 type CountEdgesBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of vertices times the number of lists must be 1 to 10,000.
-	Vertices    []*Vertex    `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
-	Lists       []*ListKind  `protobuf:"bytes,2,rep,name=lists,proto3" json:"lists,omitempty"`
-	Window      *Window      `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
-	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// Together with vertex_ids, a more efficient alternative to `vertices` if all vertices have the
-	// same type. Do not combine the two forms.
-	VertexType string   `protobuf:"bytes,5,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
-	VertexIds  []string `protobuf:"bytes,6,rep,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
-	// A more efficient alternative to vertex_ids for integer IDs. Do not set both.
-	PackedVertexIds []uint64 `protobuf:"fixed64,7,rep,packed,name=packed_vertex_ids,json=packedVertexIds,proto3" json:"packed_vertex_ids,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	Vertices      *VertexBatch `protobuf:"bytes,1,opt,name=vertices,proto3" json:"vertices,omitempty"`
+	Lists         []*ListKind  `protobuf:"bytes,2,rep,name=lists,proto3" json:"lists,omitempty"`
+	Window        *Window      `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CountEdgesBatchRequest) Reset() {
@@ -2010,7 +2004,7 @@ func (*CountEdgesBatchRequest) Descriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
 }
 
-func (x *CountEdgesBatchRequest) GetVertices() []*Vertex {
+func (x *CountEdgesBatchRequest) GetVertices() *VertexBatch {
 	if x != nil {
 		return x.Vertices
 	}
@@ -2034,27 +2028,6 @@ func (x *CountEdgesBatchRequest) GetWindow() *Window {
 func (x *CountEdgesBatchRequest) GetConsistency() *Consistency {
 	if x != nil {
 		return x.Consistency
-	}
-	return nil
-}
-
-func (x *CountEdgesBatchRequest) GetVertexType() string {
-	if x != nil {
-		return x.VertexType
-	}
-	return ""
-}
-
-func (x *CountEdgesBatchRequest) GetVertexIds() []string {
-	if x != nil {
-		return x.VertexIds
-	}
-	return nil
-}
-
-func (x *CountEdgesBatchRequest) GetPackedVertexIds() []uint64 {
-	if x != nil {
-		return x.PackedVertexIds
 	}
 	return nil
 }
@@ -2407,7 +2380,7 @@ func (x *PackedEdges) GetTimes() []int64 {
 type GetVerticesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 to 1,000 vertices.
-	Vertices []*Vertex `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	Vertices *VertexBatch `protobuf:"bytes,1,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	// The edge lists to count for each vertex.
 	Counts []*ListKind `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty"`
 	// The names of the metrics to return for each vertex.
@@ -2454,7 +2427,7 @@ func (*GetVerticesRequest) Descriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
 }
 
-func (x *GetVerticesRequest) GetVertices() []*Vertex {
+func (x *GetVerticesRequest) GetVertices() *VertexBatch {
 	if x != nil {
 		return x.Vertices
 	}
@@ -2828,17 +2801,12 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\bListKind\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x1b\n" +
-	"\tpeer_type\x18\x03 \x01(\tR\bpeerType\"\xbf\x02\n" +
-	"\x16CountEdgesBatchRequest\x12,\n" +
-	"\bvertices\x18\x01 \x03(\v2\x10.liana.v1.VertexR\bvertices\x12(\n" +
+	"\tpeer_type\x18\x03 \x01(\tR\bpeerType\"\xd8\x01\n" +
+	"\x16CountEdgesBatchRequest\x121\n" +
+	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12(\n" +
 	"\x05lists\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x05lists\x12(\n" +
 	"\x06window\x18\x03 \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1f\n" +
-	"\vvertex_type\x18\x05 \x01(\tR\n" +
-	"vertexType\x12\x1d\n" +
-	"\n" +
-	"vertex_ids\x18\x06 \x03(\tR\tvertexIds\x12*\n" +
-	"\x11packed_vertex_ids\x18\a \x03(\x06R\x0fpackedVertexIds\"G\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"G\n" +
 	"\x17CountEdgesBatchResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\x9d\x03\n" +
@@ -2867,9 +2835,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\bincoming\x18\x02 \x01(\bR\bincoming\x12\x1b\n" +
 	"\tpeer_type\x18\x03 \x01(\tR\bpeerType\x12\x19\n" +
 	"\bpeer_ids\x18\x04 \x03(\x06R\apeerIds\x12\x14\n" +
-	"\x05times\x18\x05 \x03(\x10R\x05times\"\xb1\x02\n" +
-	"\x12GetVerticesRequest\x12,\n" +
-	"\bvertices\x18\x01 \x03(\v2\x10.liana.v1.VertexR\bvertices\x12*\n" +
+	"\x05times\x18\x05 \x03(\x10R\x05times\"\xb6\x02\n" +
+	"\x12GetVerticesRequest\x121\n" +
+	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +
 	"\ametrics\x18\x03 \x03(\tR\ametrics\x12(\n" +
 	"\x06viewer\x18\x04 \x01(\v2\x10.liana.v1.VertexR\x06viewer\x12!\n" +
@@ -2914,7 +2882,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\xe0\x15\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\x97\x14\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\x9a\x01\n" +
 	"\n" +
@@ -2940,11 +2908,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\fGetVertexJob\x12\x1d.liana.v1.GetVertexJobRequest\x1a\x13.liana.v1.VertexJob\":\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02,\x12*/v1/vertices/{vertex.type}/{vertex.id}/job\x12[\n" +
 	"\bListJobs\x12\x19.liana.v1.ListJobsRequest\x1a\x1a.liana.v1.ListJobsResponse\"\x18\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\n" +
 	"\x12\b/v1/jobs\x12j\n" +
-	"\bTraverse\x12\x19.liana.v1.TraverseRequest\x1a\x1a.liana.v1.TraverseResponse\"%\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/edges:traverse0\x01\x12l\n" +
-	"\tIntersect\x12\x1a.liana.v1.IntersectRequest\x1a\x1b.liana.v1.IntersectResponse\"&\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/edges:intersect\x12p\n" +
-	"\n" +
-	"Difference\x12\x1b.liana.v1.DifferenceRequest\x1a\x1c.liana.v1.DifferenceResponse\"'\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/edges:difference\x12\\\n" +
-	"\x05Union\x12\x16.liana.v1.UnionRequest\x1a\x17.liana.v1.UnionResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:union\x12|\n" +
+	"\bTraverse\x12\x19.liana.v1.TraverseRequest\x1a\x1a.liana.v1.TraverseResponse\"%\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/edges:traverse0\x01\x12s\n" +
+	"\fCombineLists\x12\x1d.liana.v1.CombineListsRequest\x1a\x1e.liana.v1.CombineListsResponse\"$\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/edges:combine\x12|\n" +
 	"\rIntersectMany\x12\x1e.liana.v1.IntersectManyRequest\x1a\x1f.liana.v1.IntersectManyResponse\"*\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/edges:intersectManyB[\n" +
 	"\x1aio.github.lianadb.liana.v1B\n" +
 	"GraphProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
@@ -3007,24 +2972,21 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*Consistency)(nil),             // 40: liana.v1.Consistency
 	(Direction)(0),                  // 41: liana.v1.Direction
 	(*Window)(nil),                  // 42: liana.v1.Window
-	(Order)(0),                      // 43: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 44: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 45: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 46: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),     // 47: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 48: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 49: liana.v1.TraverseRequest
-	(*IntersectRequest)(nil),        // 50: liana.v1.IntersectRequest
-	(*DifferenceRequest)(nil),       // 51: liana.v1.DifferenceRequest
-	(*UnionRequest)(nil),            // 52: liana.v1.UnionRequest
-	(*IntersectManyRequest)(nil),    // 53: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 54: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 55: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 56: liana.v1.TraverseResponse
-	(*IntersectResponse)(nil),       // 57: liana.v1.IntersectResponse
-	(*DifferenceResponse)(nil),      // 58: liana.v1.DifferenceResponse
-	(*UnionResponse)(nil),           // 59: liana.v1.UnionResponse
-	(*IntersectManyResponse)(nil),   // 60: liana.v1.IntersectManyResponse
+	(*VertexBatch)(nil),             // 43: liana.v1.VertexBatch
+	(Order)(0),                      // 44: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 45: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 46: liana.v1.HideVertexRequest
+	(*RestoreVertexRequest)(nil),    // 47: liana.v1.RestoreVertexRequest
+	(*GetVertexJobRequest)(nil),     // 48: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 49: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 50: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 51: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 52: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 53: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 54: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 55: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 56: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 57: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
 	37, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
@@ -3062,18 +3024,18 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	42, // 32: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
 	40, // 33: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
 	41, // 34: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	39, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.Vertex
+	43, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
 	25, // 36: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
 	42, // 37: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
 	40, // 38: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
 	39, // 39: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
 	41, // 40: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	43, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	44, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
 	42, // 42: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
 	40, // 43: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
 	37, // 44: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
 	30, // 45: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	39, // 46: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.Vertex
+	43, // 46: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
 	25, // 47: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
 	39, // 48: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
 	40, // 49: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
@@ -3093,41 +3055,37 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	23, // 63: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
 	26, // 64: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
 	31, // 65: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	44, // 66: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	45, // 67: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	46, // 68: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	47, // 69: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	48, // 70: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	49, // 71: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	50, // 72: liana.v1.Graph.Intersect:input_type -> liana.v1.IntersectRequest
-	51, // 73: liana.v1.Graph.Difference:input_type -> liana.v1.DifferenceRequest
-	52, // 74: liana.v1.Graph.Union:input_type -> liana.v1.UnionRequest
-	53, // 75: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,  // 76: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,  // 77: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,  // 78: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10, // 79: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14, // 80: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16, // 81: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22, // 82: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18, // 83: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20, // 84: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29, // 85: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24, // 86: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27, // 87: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	32, // 88: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	54, // 89: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	54, // 90: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	54, // 91: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	54, // 92: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	55, // 93: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	56, // 94: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	57, // 95: liana.v1.Graph.Intersect:output_type -> liana.v1.IntersectResponse
-	58, // 96: liana.v1.Graph.Difference:output_type -> liana.v1.DifferenceResponse
-	59, // 97: liana.v1.Graph.Union:output_type -> liana.v1.UnionResponse
-	60, // 98: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	76, // [76:99] is the sub-list for method output_type
-	53, // [53:76] is the sub-list for method input_type
+	45, // 66: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	46, // 67: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	47, // 68: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	48, // 69: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	49, // 70: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	50, // 71: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	51, // 72: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	52, // 73: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,  // 74: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,  // 75: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,  // 76: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10, // 77: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14, // 78: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16, // 79: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22, // 80: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18, // 81: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20, // 82: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29, // 83: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24, // 84: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27, // 85: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	32, // 86: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	53, // 87: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	53, // 88: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	53, // 89: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	53, // 90: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	54, // 91: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	55, // 92: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	56, // 93: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	57, // 94: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	74, // [74:95] is the sub-list for method output_type
+	53, // [53:74] is the sub-list for method input_type
 	53, // [53:53] is the sub-list for extension type_name
 	53, // [53:53] is the sub-list for extension extendee
 	0,  // [0:53] is the sub-list for field type_name

@@ -38,9 +38,7 @@ const (
 	Graph_GetVertexJob_FullMethodName    = "/liana.v1.Graph/GetVertexJob"
 	Graph_ListJobs_FullMethodName        = "/liana.v1.Graph/ListJobs"
 	Graph_Traverse_FullMethodName        = "/liana.v1.Graph/Traverse"
-	Graph_Intersect_FullMethodName       = "/liana.v1.Graph/Intersect"
-	Graph_Difference_FullMethodName      = "/liana.v1.Graph/Difference"
-	Graph_Union_FullMethodName           = "/liana.v1.Graph/Union"
+	Graph_CombineLists_FullMethodName    = "/liana.v1.Graph/CombineLists"
 	Graph_IntersectMany_FullMethodName   = "/liana.v1.Graph/IntersectMany"
 )
 
@@ -110,12 +108,8 @@ type GraphClient interface {
 	// Each vertex is returned once, at its minimum depth. The last message reports which limits
 	// truncated the result.
 	Traverse(ctx context.Context, in *TraverseRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraverseResponse], error)
-	// Returns a page of the vertices that are in both of two edge lists.
-	Intersect(ctx context.Context, in *IntersectRequest, opts ...grpc.CallOption) (*IntersectResponse, error)
-	// Returns a page of the vertices that are in one edge list but not in another.
-	Difference(ctx context.Context, in *DifferenceRequest, opts ...grpc.CallOption) (*DifferenceResponse, error)
-	// Returns a page of the vertices that are in either of two edge lists.
-	Union(ctx context.Context, in *UnionRequest, opts ...grpc.CallOption) (*UnionResponse, error)
+	// Returns a page of the intersection, difference or union of two edge lists.
+	CombineLists(ctx context.Context, in *CombineListsRequest, opts ...grpc.CallOption) (*CombineListsResponse, error)
 	// Intersects one edge list with each of many others and returns the newest matches.
 	IntersectMany(ctx context.Context, in *IntersectManyRequest, opts ...grpc.CallOption) (*IntersectManyResponse, error)
 }
@@ -330,30 +324,10 @@ func (c *graphClient) Traverse(ctx context.Context, in *TraverseRequest, opts ..
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Graph_TraverseClient = grpc.ServerStreamingClient[TraverseResponse]
 
-func (c *graphClient) Intersect(ctx context.Context, in *IntersectRequest, opts ...grpc.CallOption) (*IntersectResponse, error) {
+func (c *graphClient) CombineLists(ctx context.Context, in *CombineListsRequest, opts ...grpc.CallOption) (*CombineListsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(IntersectResponse)
-	err := c.cc.Invoke(ctx, Graph_Intersect_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *graphClient) Difference(ctx context.Context, in *DifferenceRequest, opts ...grpc.CallOption) (*DifferenceResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DifferenceResponse)
-	err := c.cc.Invoke(ctx, Graph_Difference_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *graphClient) Union(ctx context.Context, in *UnionRequest, opts ...grpc.CallOption) (*UnionResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(UnionResponse)
-	err := c.cc.Invoke(ctx, Graph_Union_FullMethodName, in, out, cOpts...)
+	out := new(CombineListsResponse)
+	err := c.cc.Invoke(ctx, Graph_CombineLists_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -436,12 +410,8 @@ type GraphServer interface {
 	// Each vertex is returned once, at its minimum depth. The last message reports which limits
 	// truncated the result.
 	Traverse(*TraverseRequest, grpc.ServerStreamingServer[TraverseResponse]) error
-	// Returns a page of the vertices that are in both of two edge lists.
-	Intersect(context.Context, *IntersectRequest) (*IntersectResponse, error)
-	// Returns a page of the vertices that are in one edge list but not in another.
-	Difference(context.Context, *DifferenceRequest) (*DifferenceResponse, error)
-	// Returns a page of the vertices that are in either of two edge lists.
-	Union(context.Context, *UnionRequest) (*UnionResponse, error)
+	// Returns a page of the intersection, difference or union of two edge lists.
+	CombineLists(context.Context, *CombineListsRequest) (*CombineListsResponse, error)
 	// Intersects one edge list with each of many others and returns the newest matches.
 	IntersectMany(context.Context, *IntersectManyRequest) (*IntersectManyResponse, error)
 	mustEmbedUnimplementedGraphServer()
@@ -511,14 +481,8 @@ func (UnimplementedGraphServer) ListJobs(context.Context, *ListJobsRequest) (*Li
 func (UnimplementedGraphServer) Traverse(*TraverseRequest, grpc.ServerStreamingServer[TraverseResponse]) error {
 	return status.Error(codes.Unimplemented, "method Traverse not implemented")
 }
-func (UnimplementedGraphServer) Intersect(context.Context, *IntersectRequest) (*IntersectResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Intersect not implemented")
-}
-func (UnimplementedGraphServer) Difference(context.Context, *DifferenceRequest) (*DifferenceResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Difference not implemented")
-}
-func (UnimplementedGraphServer) Union(context.Context, *UnionRequest) (*UnionResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Union not implemented")
+func (UnimplementedGraphServer) CombineLists(context.Context, *CombineListsRequest) (*CombineListsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CombineLists not implemented")
 }
 func (UnimplementedGraphServer) IntersectMany(context.Context, *IntersectManyRequest) (*IntersectManyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method IntersectMany not implemented")
@@ -868,56 +832,20 @@ func _Graph_Traverse_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Graph_TraverseServer = grpc.ServerStreamingServer[TraverseResponse]
 
-func _Graph_Intersect_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(IntersectRequest)
+func _Graph_CombineLists_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CombineListsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(GraphServer).Intersect(ctx, in)
+		return srv.(GraphServer).CombineLists(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Graph_Intersect_FullMethodName,
+		FullMethod: Graph_CombineLists_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(GraphServer).Intersect(ctx, req.(*IntersectRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Graph_Difference_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DifferenceRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(GraphServer).Difference(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Graph_Difference_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(GraphServer).Difference(ctx, req.(*DifferenceRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Graph_Union_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(UnionRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(GraphServer).Union(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Graph_Union_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(GraphServer).Union(ctx, req.(*UnionRequest))
+		return srv.(GraphServer).CombineLists(ctx, req.(*CombineListsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1016,16 +944,8 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Graph_ListJobs_Handler,
 		},
 		{
-			MethodName: "Intersect",
-			Handler:    _Graph_Intersect_Handler,
-		},
-		{
-			MethodName: "Difference",
-			Handler:    _Graph_Difference_Handler,
-		},
-		{
-			MethodName: "Union",
-			Handler:    _Graph_Union_Handler,
+			MethodName: "CombineLists",
+			Handler:    _Graph_CombineLists_Handler,
 		},
 		{
 			MethodName: "IntersectMany",

@@ -1692,31 +1692,6 @@ func (m *CountEdgesBatchRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PackedVertexIds) > 0 {
-		for iNdEx := len(m.PackedVertexIds) - 1; iNdEx >= 0; iNdEx-- {
-			i -= 8
-			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.PackedVertexIds[iNdEx]))
-		}
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PackedVertexIds)*8))
-		i--
-		dAtA[i] = 0x3a
-	}
-	if len(m.VertexIds) > 0 {
-		for iNdEx := len(m.VertexIds) - 1; iNdEx >= 0; iNdEx-- {
-			i -= len(m.VertexIds[iNdEx])
-			copy(dAtA[i:], m.VertexIds[iNdEx])
-			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.VertexIds[iNdEx])))
-			i--
-			dAtA[i] = 0x32
-		}
-	}
-	if len(m.VertexType) > 0 {
-		i -= len(m.VertexType)
-		copy(dAtA[i:], m.VertexType)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.VertexType)))
-		i--
-		dAtA[i] = 0x2a
-	}
 	if m.Consistency != nil {
 		size, err := m.Consistency.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -1749,17 +1724,15 @@ func (m *CountEdgesBatchRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error
 			dAtA[i] = 0x12
 		}
 	}
-	if len(m.Vertices) > 0 {
-		for iNdEx := len(m.Vertices) - 1; iNdEx >= 0; iNdEx-- {
-			size, err := m.Vertices[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
-			if err != nil {
-				return 0, err
-			}
-			i -= size
-			i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
-			i--
-			dAtA[i] = 0xa
+	if m.Vertices != nil {
+		size, err := m.Vertices.MarshalToSizedBufferVT(dAtA[:i])
+		if err != nil {
+			return 0, err
 		}
+		i -= size
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
+		i--
+		dAtA[i] = 0xa
 	}
 	return len(dAtA) - i, nil
 }
@@ -2172,17 +2145,15 @@ func (m *GetVerticesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0x12
 		}
 	}
-	if len(m.Vertices) > 0 {
-		for iNdEx := len(m.Vertices) - 1; iNdEx >= 0; iNdEx-- {
-			size, err := m.Vertices[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
-			if err != nil {
-				return 0, err
-			}
-			i -= size
-			i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
-			i--
-			dAtA[i] = 0xa
+	if m.Vertices != nil {
+		size, err := m.Vertices.MarshalToSizedBufferVT(dAtA[:i])
+		if err != nil {
+			return 0, err
 		}
+		i -= size
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
+		i--
+		dAtA[i] = 0xa
 	}
 	return len(dAtA) - i, nil
 }
@@ -3034,11 +3005,9 @@ func (m *CountEdgesBatchRequest) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if len(m.Vertices) > 0 {
-		for _, e := range m.Vertices {
-			l = e.SizeVT()
-			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-		}
+	if m.Vertices != nil {
+		l = m.Vertices.SizeVT()
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if len(m.Lists) > 0 {
 		for _, e := range m.Lists {
@@ -3053,19 +3022,6 @@ func (m *CountEdgesBatchRequest) SizeVT() (n int) {
 	if m.Consistency != nil {
 		l = m.Consistency.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-	}
-	l = len(m.VertexType)
-	if l > 0 {
-		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-	}
-	if len(m.VertexIds) > 0 {
-		for _, s := range m.VertexIds {
-			l = len(s)
-			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-		}
-	}
-	if len(m.PackedVertexIds) > 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.PackedVertexIds)*8)) + len(m.PackedVertexIds)*8
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3202,11 +3158,9 @@ func (m *GetVerticesRequest) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if len(m.Vertices) > 0 {
-		for _, e := range m.Vertices {
-			l = e.SizeVT()
-			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-		}
+	if m.Vertices != nil {
+		l = m.Vertices.SizeVT()
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if len(m.Counts) > 0 {
 		for _, e := range m.Counts {
@@ -7809,8 +7763,10 @@ func (m *CountEdgesBatchRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Vertices = append(m.Vertices, &Vertex{})
-			if err := m.Vertices[len(m.Vertices)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+			if m.Vertices == nil {
+				m.Vertices = &VertexBatch{}
+			}
+			if err := m.Vertices.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex
@@ -7920,122 +7876,6 @@ func (m *CountEdgesBatchRequest) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
-		case 5:
-			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field VertexType", wireType)
-			}
-			var stringLen uint64
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				stringLen |= uint64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			intStringLen := int(stringLen)
-			if intStringLen < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			postIndex := iNdEx + intStringLen
-			if postIndex < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			if postIndex > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.VertexType = string(dAtA[iNdEx:postIndex])
-			iNdEx = postIndex
-		case 6:
-			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field VertexIds", wireType)
-			}
-			var stringLen uint64
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				stringLen |= uint64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			intStringLen := int(stringLen)
-			if intStringLen < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			postIndex := iNdEx + intStringLen
-			if postIndex < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			if postIndex > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.VertexIds = append(m.VertexIds, string(dAtA[iNdEx:postIndex]))
-			iNdEx = postIndex
-		case 7:
-			if wireType == 1 {
-				var v uint64
-				if (iNdEx + 8) > l {
-					return io.ErrUnexpectedEOF
-				}
-				v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-				iNdEx += 8
-				m.PackedVertexIds = append(m.PackedVertexIds, v)
-			} else if wireType == 2 {
-				var packedLen int
-				for shift := uint(0); ; shift += 7 {
-					if shift >= 64 {
-						return protohelpers.ErrIntOverflow
-					}
-					if iNdEx >= l {
-						return io.ErrUnexpectedEOF
-					}
-					b := dAtA[iNdEx]
-					iNdEx++
-					packedLen |= int(b&0x7F) << shift
-					if b < 0x80 {
-						break
-					}
-				}
-				if packedLen < 0 {
-					return protohelpers.ErrInvalidLength
-				}
-				postIndex := iNdEx + packedLen
-				if postIndex < 0 {
-					return protohelpers.ErrInvalidLength
-				}
-				if postIndex > l {
-					return io.ErrUnexpectedEOF
-				}
-				var elementCount int
-				elementCount = packedLen / 8
-				if elementCount != 0 && len(m.PackedVertexIds) == 0 {
-					m.PackedVertexIds = make([]uint64, 0, elementCount)
-				}
-				for iNdEx < postIndex {
-					var v uint64
-					if (iNdEx + 8) > l {
-						return io.ErrUnexpectedEOF
-					}
-					v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-					iNdEx += 8
-					m.PackedVertexIds = append(m.PackedVertexIds, v)
-				}
-			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field PackedVertexIds", wireType)
-			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -9050,8 +8890,10 @@ func (m *GetVerticesRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Vertices = append(m.Vertices, &Vertex{})
-			if err := m.Vertices[len(m.Vertices)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+			if m.Vertices == nil {
+				m.Vertices = &VertexBatch{}
+			}
+			if err := m.Vertices.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex

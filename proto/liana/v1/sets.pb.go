@@ -70,6 +70,63 @@ func (SetSide) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_sets_proto_rawDescGZIP(), []int{0}
 }
 
+type SetOp int32
+
+const (
+	SetOp_SET_OP_UNSPECIFIED SetOp = 0
+	// The vertices in both A and B, for example the users whom I follow and who liked a note. They
+	// are sorted by their time in the list that was shorter when the first page was read, newest first.
+	SetOp_INTERSECTION SetOp = 1
+	// The vertices in A but not in B, for example the users whom I follow and who do not follow me.
+	// They are sorted by their time in A, newest first.
+	SetOp_DIFFERENCE SetOp = 2
+	// The vertices in A, B or both, sorted by ascending ID.
+	SetOp_UNION SetOp = 3
+)
+
+// Enum value maps for SetOp.
+var (
+	SetOp_name = map[int32]string{
+		0: "SET_OP_UNSPECIFIED",
+		1: "INTERSECTION",
+		2: "DIFFERENCE",
+		3: "UNION",
+	}
+	SetOp_value = map[string]int32{
+		"SET_OP_UNSPECIFIED": 0,
+		"INTERSECTION":       1,
+		"DIFFERENCE":         2,
+		"UNION":              3,
+	}
+)
+
+func (x SetOp) Enum() *SetOp {
+	p := new(SetOp)
+	*p = x
+	return p
+}
+
+func (x SetOp) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SetOp) Descriptor() protoreflect.EnumDescriptor {
+	return file_liana_v1_sets_proto_enumTypes[1].Descriptor()
+}
+
+func (SetOp) Type() protoreflect.EnumType {
+	return &file_liana_v1_sets_proto_enumTypes[1]
+}
+
+func (x SetOp) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SetOp.Descriptor instead.
+func (SetOp) EnumDescriptor() ([]byte, []int) {
+	return file_liana_v1_sets_proto_rawDescGZIP(), []int{1}
+}
+
 // An operand of a set operation: the vertices at the other end of the selected edges of a vertex.
 type EdgeList struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -77,7 +134,7 @@ type EdgeList struct {
 	// The name of an edge type in the schema.
 	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	// Restricts the edges to a time range. Union does not support it.
+	// Restricts the edges to a time range. A UNION does not support it.
 	Window *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
 	PeerType      string `protobuf:"bytes,5,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
@@ -223,8 +280,7 @@ func (x *SetMember) GetType() string {
 	return ""
 }
 
-// Requests the vertices in both A and B, for example the users whom I follow and who liked a note.
-type IntersectRequest struct {
+type CombineListsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
 	B     *EdgeList              `protobuf:"bytes,2,opt,name=b,proto3" json:"b,omitempty"`
@@ -234,26 +290,28 @@ type IntersectRequest struct {
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// The maximum number of edges to scan for one page, 1 to 1,000,000 (default 100,000). A page that
 	// reaches this limit has a next_page_token and may be empty.
-	MaxEdges      int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	MaxEdges    int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Required.
+	Op            SetOp `protobuf:"varint,7,opt,name=op,proto3,enum=liana.v1.SetOp" json:"op,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *IntersectRequest) Reset() {
-	*x = IntersectRequest{}
+func (x *CombineListsRequest) Reset() {
+	*x = CombineListsRequest{}
 	mi := &file_liana_v1_sets_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *IntersectRequest) String() string {
+func (x *CombineListsRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*IntersectRequest) ProtoMessage() {}
+func (*CombineListsRequest) ProtoMessage() {}
 
-func (x *IntersectRequest) ProtoReflect() protoreflect.Message {
+func (x *CombineListsRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_sets_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -265,58 +323,65 @@ func (x *IntersectRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use IntersectRequest.ProtoReflect.Descriptor instead.
-func (*IntersectRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use CombineListsRequest.ProtoReflect.Descriptor instead.
+func (*CombineListsRequest) Descriptor() ([]byte, []int) {
 	return file_liana_v1_sets_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *IntersectRequest) GetA() *EdgeList {
+func (x *CombineListsRequest) GetA() *EdgeList {
 	if x != nil {
 		return x.A
 	}
 	return nil
 }
 
-func (x *IntersectRequest) GetB() *EdgeList {
+func (x *CombineListsRequest) GetB() *EdgeList {
 	if x != nil {
 		return x.B
 	}
 	return nil
 }
 
-func (x *IntersectRequest) GetPageSize() int32 {
+func (x *CombineListsRequest) GetPageSize() int32 {
 	if x != nil {
 		return x.PageSize
 	}
 	return 0
 }
 
-func (x *IntersectRequest) GetPageToken() string {
+func (x *CombineListsRequest) GetPageToken() string {
 	if x != nil {
 		return x.PageToken
 	}
 	return ""
 }
 
-func (x *IntersectRequest) GetMaxEdges() int32 {
+func (x *CombineListsRequest) GetMaxEdges() int32 {
 	if x != nil {
 		return x.MaxEdges
 	}
 	return 0
 }
 
-func (x *IntersectRequest) GetConsistency() *Consistency {
+func (x *CombineListsRequest) GetConsistency() *Consistency {
 	if x != nil {
 		return x.Consistency
 	}
 	return nil
 }
 
-type IntersectResponse struct {
+func (x *CombineListsRequest) GetOp() SetOp {
+	if x != nil {
+		return x.Op
+	}
+	return SetOp_SET_OP_UNSPECIFIED
+}
+
+type CombineListsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sorted by their time in the list that ordered_by names, newest first.
+	// See SetOp for the order.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// The list that was shorter when the first page was read.
+	// The list whose times determine the order. Unspecified for a UNION.
 	OrderedBy SetSide `protobuf:"varint,2,opt,name=ordered_by,json=orderedBy,proto3,enum=liana.v1.SetSide" json:"ordered_by,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -326,20 +391,20 @@ type IntersectResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *IntersectResponse) Reset() {
-	*x = IntersectResponse{}
+func (x *CombineListsResponse) Reset() {
+	*x = CombineListsResponse{}
 	mi := &file_liana_v1_sets_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *IntersectResponse) String() string {
+func (x *CombineListsResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*IntersectResponse) ProtoMessage() {}
+func (*CombineListsResponse) ProtoMessage() {}
 
-func (x *IntersectResponse) ProtoReflect() protoreflect.Message {
+func (x *CombineListsResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_sets_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -351,33 +416,33 @@ func (x *IntersectResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use IntersectResponse.ProtoReflect.Descriptor instead.
-func (*IntersectResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use CombineListsResponse.ProtoReflect.Descriptor instead.
+func (*CombineListsResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_sets_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *IntersectResponse) GetMembers() []*SetMember {
+func (x *CombineListsResponse) GetMembers() []*SetMember {
 	if x != nil {
 		return x.Members
 	}
 	return nil
 }
 
-func (x *IntersectResponse) GetOrderedBy() SetSide {
+func (x *CombineListsResponse) GetOrderedBy() SetSide {
 	if x != nil {
 		return x.OrderedBy
 	}
 	return SetSide_SET_SIDE_UNSPECIFIED
 }
 
-func (x *IntersectResponse) GetNextPageToken() string {
+func (x *CombineListsResponse) GetNextPageToken() string {
 	if x != nil {
 		return x.NextPageToken
 	}
 	return ""
 }
 
-func (x *IntersectResponse) GetToken() string {
+func (x *CombineListsResponse) GetToken() string {
 	if x != nil {
 		return x.Token
 	}
@@ -391,7 +456,7 @@ type IntersectManyRequest struct {
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
 	// 1 to 1,000 vertices. The fields type, direction and window select the list of each. To
 	// restrict the members to one vertex type, set a.peer_type.
-	Vertices []*Vertex `protobuf:"bytes,2,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	Vertices *VertexBatch `protobuf:"bytes,2,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	// The name of an edge type in the schema.
 	Type      string    `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,4,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
@@ -443,7 +508,7 @@ func (x *IntersectManyRequest) GetA() *EdgeList {
 	return nil
 }
 
-func (x *IntersectManyRequest) GetVertices() []*Vertex {
+func (x *IntersectManyRequest) GetVertices() *VertexBatch {
 	if x != nil {
 		return x.Vertices
 	}
@@ -550,7 +615,7 @@ type IntersectManyResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by their time in the shorter of the two lists, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// True if a limit was reached and there may be more members. Use Intersect to list them all.
+	// True if a limit was reached and there may be more members. Use CombineLists to list them all.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -600,311 +665,6 @@ func (x *IntersectManyResult) GetMore() bool {
 	return false
 }
 
-// Requests the vertices in A but not in B, for example the users whom I follow and who do not
-// follow me.
-type DifferenceRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
-	B     *EdgeList              `protobuf:"bytes,2,opt,name=b,proto3" json:"b,omitempty"`
-	// The maximum number of results, 1 to 10,000 (default 100). A page may contain fewer.
-	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The next_page_token of the previous page of the same query. Empty for the first page.
-	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// The maximum number of edges to scan for one page, 1 to 1,000,000 (default 100,000). A page that
-	// reaches this limit has a next_page_token and may be empty.
-	MaxEdges      int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DifferenceRequest) Reset() {
-	*x = DifferenceRequest{}
-	mi := &file_liana_v1_sets_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DifferenceRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DifferenceRequest) ProtoMessage() {}
-
-func (x *DifferenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_sets_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DifferenceRequest.ProtoReflect.Descriptor instead.
-func (*DifferenceRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_sets_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *DifferenceRequest) GetA() *EdgeList {
-	if x != nil {
-		return x.A
-	}
-	return nil
-}
-
-func (x *DifferenceRequest) GetB() *EdgeList {
-	if x != nil {
-		return x.B
-	}
-	return nil
-}
-
-func (x *DifferenceRequest) GetPageSize() int32 {
-	if x != nil {
-		return x.PageSize
-	}
-	return 0
-}
-
-func (x *DifferenceRequest) GetPageToken() string {
-	if x != nil {
-		return x.PageToken
-	}
-	return ""
-}
-
-func (x *DifferenceRequest) GetMaxEdges() int32 {
-	if x != nil {
-		return x.MaxEdges
-	}
-	return 0
-}
-
-func (x *DifferenceRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-type DifferenceResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sorted by their time in A, newest first.
-	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// Empty on the last page.
-	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DifferenceResponse) Reset() {
-	*x = DifferenceResponse{}
-	mi := &file_liana_v1_sets_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DifferenceResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DifferenceResponse) ProtoMessage() {}
-
-func (x *DifferenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_sets_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DifferenceResponse.ProtoReflect.Descriptor instead.
-func (*DifferenceResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_sets_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *DifferenceResponse) GetMembers() []*SetMember {
-	if x != nil {
-		return x.Members
-	}
-	return nil
-}
-
-func (x *DifferenceResponse) GetNextPageToken() string {
-	if x != nil {
-		return x.NextPageToken
-	}
-	return ""
-}
-
-func (x *DifferenceResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
-// Requests the vertices in A, B or both.
-type UnionRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
-	B     *EdgeList              `protobuf:"bytes,2,opt,name=b,proto3" json:"b,omitempty"`
-	// The maximum number of results, 1 to 10,000 (default 100). A page may contain fewer.
-	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// The next_page_token of the previous page of the same query. Empty for the first page.
-	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// The maximum number of edges to scan for one page, 1 to 1,000,000 (default 100,000). A page that
-	// reaches this limit has a next_page_token and may be empty.
-	MaxEdges      int32        `protobuf:"varint,5,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UnionRequest) Reset() {
-	*x = UnionRequest{}
-	mi := &file_liana_v1_sets_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UnionRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UnionRequest) ProtoMessage() {}
-
-func (x *UnionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_sets_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UnionRequest.ProtoReflect.Descriptor instead.
-func (*UnionRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_sets_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *UnionRequest) GetA() *EdgeList {
-	if x != nil {
-		return x.A
-	}
-	return nil
-}
-
-func (x *UnionRequest) GetB() *EdgeList {
-	if x != nil {
-		return x.B
-	}
-	return nil
-}
-
-func (x *UnionRequest) GetPageSize() int32 {
-	if x != nil {
-		return x.PageSize
-	}
-	return 0
-}
-
-func (x *UnionRequest) GetPageToken() string {
-	if x != nil {
-		return x.PageToken
-	}
-	return ""
-}
-
-func (x *UnionRequest) GetMaxEdges() int32 {
-	if x != nil {
-		return x.MaxEdges
-	}
-	return 0
-}
-
-func (x *UnionRequest) GetConsistency() *Consistency {
-	if x != nil {
-		return x.Consistency
-	}
-	return nil
-}
-
-type UnionResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sorted by ascending ID.
-	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// Empty on the last page.
-	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UnionResponse) Reset() {
-	*x = UnionResponse{}
-	mi := &file_liana_v1_sets_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UnionResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UnionResponse) ProtoMessage() {}
-
-func (x *UnionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_sets_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UnionResponse.ProtoReflect.Descriptor instead.
-func (*UnionResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_sets_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *UnionResponse) GetMembers() []*SetMember {
-	if x != nil {
-		return x.Members
-	}
-	return nil
-}
-
-func (x *UnionResponse) GetNextPageToken() string {
-	if x != nil {
-		return x.NextPageToken
-	}
-	return ""
-}
-
-func (x *UnionResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 var File_liana_v1_sets_proto protoreflect.FileDescriptor
 
 const file_liana_v1_sets_proto_rawDesc = "" +
@@ -922,24 +682,25 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x06b_time\x18\x03 \x01(\x03H\x01R\x05bTime\x88\x01\x01\x12\x12\n" +
 	"\x04type\x18\x04 \x01(\tR\x04typeB\t\n" +
 	"\a_a_timeB\t\n" +
-	"\a_b_time\"\xe8\x01\n" +
-	"\x10IntersectRequest\x12 \n" +
+	"\a_b_time\"\x8c\x02\n" +
+	"\x13CombineListsRequest\x12 \n" +
 	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x12 \n" +
 	"\x01b\x18\x02 \x01(\v2\x12.liana.v1.EdgeListR\x01b\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
 	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\xb2\x01\n" +
-	"\x11IntersectResponse\x12-\n" +
+	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1f\n" +
+	"\x02op\x18\a \x01(\x0e2\x0f.liana.v1.SetOpR\x02op\"\xb5\x01\n" +
+	"\x14CombineListsResponse\x12-\n" +
 	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x120\n" +
 	"\n" +
 	"ordered_by\x18\x02 \x01(\x0e2\x11.liana.v1.SetSideR\torderedBy\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\"\xc3\x02\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\"\xc8\x02\n" +
 	"\x14IntersectManyRequest\x12 \n" +
-	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x12,\n" +
-	"\bvertices\x18\x02 \x03(\v2\x10.liana.v1.VertexR\bvertices\x12\x12\n" +
+	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x121\n" +
+	"\bvertices\x18\x02 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x04 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12(\n" +
 	"\x06window\x18\x05 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x14\n" +
@@ -951,35 +712,17 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"X\n" +
 	"\x13IntersectManyResult\x12-\n" +
 	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xe9\x01\n" +
-	"\x11DifferenceRequest\x12 \n" +
-	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x12 \n" +
-	"\x01b\x18\x02 \x01(\v2\x12.liana.v1.EdgeListR\x01b\x12\x1b\n" +
-	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
-	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
-	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\x81\x01\n" +
-	"\x12DifferenceResponse\x12-\n" +
-	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\xe4\x01\n" +
-	"\fUnionRequest\x12 \n" +
-	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x12 \n" +
-	"\x01b\x18\x02 \x01(\v2\x12.liana.v1.EdgeListR\x01b\x12\x1b\n" +
-	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
-	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
-	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"|\n" +
-	"\rUnionResponse\x12-\n" +
-	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token*1\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more*1\n" +
 	"\aSetSide\x12\x18\n" +
 	"\x14SET_SIDE_UNSPECIFIED\x10\x00\x12\x05\n" +
 	"\x01A\x10\x01\x12\x05\n" +
-	"\x01B\x10\x02BZ\n" +
+	"\x01B\x10\x02*L\n" +
+	"\x05SetOp\x12\x16\n" +
+	"\x12SET_OP_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fINTERSECTION\x10\x01\x12\x0e\n" +
+	"\n" +
+	"DIFFERENCE\x10\x02\x12\t\n" +
+	"\x05UNION\x10\x03BZ\n" +
 	"\x1aio.github.lianadb.liana.v1B\tSetsProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -994,55 +737,46 @@ func file_liana_v1_sets_proto_rawDescGZIP() []byte {
 	return file_liana_v1_sets_proto_rawDescData
 }
 
-var file_liana_v1_sets_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_sets_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_liana_v1_sets_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_liana_v1_sets_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_liana_v1_sets_proto_goTypes = []any{
 	(SetSide)(0),                  // 0: liana.v1.SetSide
-	(*EdgeList)(nil),              // 1: liana.v1.EdgeList
-	(*SetMember)(nil),             // 2: liana.v1.SetMember
-	(*IntersectRequest)(nil),      // 3: liana.v1.IntersectRequest
-	(*IntersectResponse)(nil),     // 4: liana.v1.IntersectResponse
-	(*IntersectManyRequest)(nil),  // 5: liana.v1.IntersectManyRequest
-	(*IntersectManyResponse)(nil), // 6: liana.v1.IntersectManyResponse
-	(*IntersectManyResult)(nil),   // 7: liana.v1.IntersectManyResult
-	(*DifferenceRequest)(nil),     // 8: liana.v1.DifferenceRequest
-	(*DifferenceResponse)(nil),    // 9: liana.v1.DifferenceResponse
-	(*UnionRequest)(nil),          // 10: liana.v1.UnionRequest
-	(*UnionResponse)(nil),         // 11: liana.v1.UnionResponse
-	(*Vertex)(nil),                // 12: liana.v1.Vertex
-	(Direction)(0),                // 13: liana.v1.Direction
-	(*Window)(nil),                // 14: liana.v1.Window
-	(*Consistency)(nil),           // 15: liana.v1.Consistency
+	(SetOp)(0),                    // 1: liana.v1.SetOp
+	(*EdgeList)(nil),              // 2: liana.v1.EdgeList
+	(*SetMember)(nil),             // 3: liana.v1.SetMember
+	(*CombineListsRequest)(nil),   // 4: liana.v1.CombineListsRequest
+	(*CombineListsResponse)(nil),  // 5: liana.v1.CombineListsResponse
+	(*IntersectManyRequest)(nil),  // 6: liana.v1.IntersectManyRequest
+	(*IntersectManyResponse)(nil), // 7: liana.v1.IntersectManyResponse
+	(*IntersectManyResult)(nil),   // 8: liana.v1.IntersectManyResult
+	(*Vertex)(nil),                // 9: liana.v1.Vertex
+	(Direction)(0),                // 10: liana.v1.Direction
+	(*Window)(nil),                // 11: liana.v1.Window
+	(*Consistency)(nil),           // 12: liana.v1.Consistency
+	(*VertexBatch)(nil),           // 13: liana.v1.VertexBatch
 }
 var file_liana_v1_sets_proto_depIdxs = []int32{
-	12, // 0: liana.v1.EdgeList.vertex:type_name -> liana.v1.Vertex
-	13, // 1: liana.v1.EdgeList.direction:type_name -> liana.v1.Direction
-	14, // 2: liana.v1.EdgeList.window:type_name -> liana.v1.Window
-	1,  // 3: liana.v1.IntersectRequest.a:type_name -> liana.v1.EdgeList
-	1,  // 4: liana.v1.IntersectRequest.b:type_name -> liana.v1.EdgeList
-	15, // 5: liana.v1.IntersectRequest.consistency:type_name -> liana.v1.Consistency
-	2,  // 6: liana.v1.IntersectResponse.members:type_name -> liana.v1.SetMember
-	0,  // 7: liana.v1.IntersectResponse.ordered_by:type_name -> liana.v1.SetSide
-	1,  // 8: liana.v1.IntersectManyRequest.a:type_name -> liana.v1.EdgeList
-	12, // 9: liana.v1.IntersectManyRequest.vertices:type_name -> liana.v1.Vertex
-	13, // 10: liana.v1.IntersectManyRequest.direction:type_name -> liana.v1.Direction
-	14, // 11: liana.v1.IntersectManyRequest.window:type_name -> liana.v1.Window
-	15, // 12: liana.v1.IntersectManyRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 13: liana.v1.IntersectManyResponse.results:type_name -> liana.v1.IntersectManyResult
-	2,  // 14: liana.v1.IntersectManyResult.members:type_name -> liana.v1.SetMember
-	1,  // 15: liana.v1.DifferenceRequest.a:type_name -> liana.v1.EdgeList
-	1,  // 16: liana.v1.DifferenceRequest.b:type_name -> liana.v1.EdgeList
-	15, // 17: liana.v1.DifferenceRequest.consistency:type_name -> liana.v1.Consistency
-	2,  // 18: liana.v1.DifferenceResponse.members:type_name -> liana.v1.SetMember
-	1,  // 19: liana.v1.UnionRequest.a:type_name -> liana.v1.EdgeList
-	1,  // 20: liana.v1.UnionRequest.b:type_name -> liana.v1.EdgeList
-	15, // 21: liana.v1.UnionRequest.consistency:type_name -> liana.v1.Consistency
-	2,  // 22: liana.v1.UnionResponse.members:type_name -> liana.v1.SetMember
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	9,  // 0: liana.v1.EdgeList.vertex:type_name -> liana.v1.Vertex
+	10, // 1: liana.v1.EdgeList.direction:type_name -> liana.v1.Direction
+	11, // 2: liana.v1.EdgeList.window:type_name -> liana.v1.Window
+	2,  // 3: liana.v1.CombineListsRequest.a:type_name -> liana.v1.EdgeList
+	2,  // 4: liana.v1.CombineListsRequest.b:type_name -> liana.v1.EdgeList
+	12, // 5: liana.v1.CombineListsRequest.consistency:type_name -> liana.v1.Consistency
+	1,  // 6: liana.v1.CombineListsRequest.op:type_name -> liana.v1.SetOp
+	3,  // 7: liana.v1.CombineListsResponse.members:type_name -> liana.v1.SetMember
+	0,  // 8: liana.v1.CombineListsResponse.ordered_by:type_name -> liana.v1.SetSide
+	2,  // 9: liana.v1.IntersectManyRequest.a:type_name -> liana.v1.EdgeList
+	13, // 10: liana.v1.IntersectManyRequest.vertices:type_name -> liana.v1.VertexBatch
+	10, // 11: liana.v1.IntersectManyRequest.direction:type_name -> liana.v1.Direction
+	11, // 12: liana.v1.IntersectManyRequest.window:type_name -> liana.v1.Window
+	12, // 13: liana.v1.IntersectManyRequest.consistency:type_name -> liana.v1.Consistency
+	8,  // 14: liana.v1.IntersectManyResponse.results:type_name -> liana.v1.IntersectManyResult
+	3,  // 15: liana.v1.IntersectManyResult.members:type_name -> liana.v1.SetMember
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_sets_proto_init() }
@@ -1057,8 +791,8 @@ func file_liana_v1_sets_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_sets_proto_rawDesc), len(file_liana_v1_sets_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   11,
+			NumEnums:      2,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

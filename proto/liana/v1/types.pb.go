@@ -246,6 +246,70 @@ func (x *Vertex) GetId() string {
 	return ""
 }
 
+// The vertices that a batch read applies to, for example {"types": ["note"], "ids": [7, 8]}.
+type VertexBatch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Either one vertex type for all IDs, or one type per ID.
+	Types []string `protobuf:"bytes,1,rep,name=types,proto3" json:"types,omitempty"`
+	// See Vertex.id.
+	Ids []string `protobuf:"bytes,2,rep,name=ids,proto3" json:"ids,omitempty"`
+	// A more efficient encoding of ids for vertices of one type that has integer IDs. Do not set both.
+	PackedIds     []uint64 `protobuf:"fixed64,3,rep,packed,name=packed_ids,json=packedIds,proto3" json:"packed_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VertexBatch) Reset() {
+	*x = VertexBatch{}
+	mi := &file_liana_v1_types_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VertexBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VertexBatch) ProtoMessage() {}
+
+func (x *VertexBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VertexBatch.ProtoReflect.Descriptor instead.
+func (*VertexBatch) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VertexBatch) GetTypes() []string {
+	if x != nil {
+		return x.Types
+	}
+	return nil
+}
+
+func (x *VertexBatch) GetIds() []string {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *VertexBatch) GetPackedIds() []uint64 {
+	if x != nil {
+		return x.PackedIds
+	}
+	return nil
+}
+
 // A directed edge from src to dst. Its type and its two vertices identify it.
 type Edge struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -265,7 +329,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_liana_v1_types_proto_msgTypes[1]
+	mi := &file_liana_v1_types_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -277,7 +341,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[1]
+	mi := &file_liana_v1_types_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -290,7 +354,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Edge) GetSrc() *Vertex {
@@ -341,7 +405,7 @@ type Consistency struct {
 
 func (x *Consistency) Reset() {
 	*x = Consistency{}
-	mi := &file_liana_v1_types_proto_msgTypes[2]
+	mi := &file_liana_v1_types_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +417,7 @@ func (x *Consistency) String() string {
 func (*Consistency) ProtoMessage() {}
 
 func (x *Consistency) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[2]
+	mi := &file_liana_v1_types_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +430,7 @@ func (x *Consistency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consistency.ProtoReflect.Descriptor instead.
 func (*Consistency) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Consistency) GetLevel() ReadLevel {
@@ -399,7 +463,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_liana_v1_types_proto_msgTypes[3]
+	mi := &file_liana_v1_types_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +475,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[3]
+	mi := &file_liana_v1_types_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +488,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Window) GetSince() int64 {
@@ -472,7 +536,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_liana_v1_types_proto_msgTypes[4]
+	mi := &file_liana_v1_types_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -484,7 +548,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[4]
+	mi := &file_liana_v1_types_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -497,7 +561,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Quota) GetName() string {
@@ -535,7 +599,12 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x14liana/v1/types.proto\x12\bliana.v1\",\n" +
 	"\x06Vertex\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xf5\x01\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"T\n" +
+	"\vVertexBatch\x12\x14\n" +
+	"\x05types\x18\x01 \x03(\tR\x05types\x12\x10\n" +
+	"\x03ids\x18\x02 \x03(\tR\x03ids\x12\x1d\n" +
+	"\n" +
+	"packed_ids\x18\x03 \x03(\x06R\tpackedIds\"\xf5\x01\n" +
 	"\x04Edge\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -592,22 +661,23 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(ReadLevel)(0),      // 1: liana.v1.ReadLevel
 	(Order)(0),          // 2: liana.v1.Order
 	(*Vertex)(nil),      // 3: liana.v1.Vertex
-	(*Edge)(nil),        // 4: liana.v1.Edge
-	(*Consistency)(nil), // 5: liana.v1.Consistency
-	(*Window)(nil),      // 6: liana.v1.Window
-	(*Quota)(nil),       // 7: liana.v1.Quota
-	nil,                 // 8: liana.v1.Edge.PropertiesEntry
+	(*VertexBatch)(nil), // 4: liana.v1.VertexBatch
+	(*Edge)(nil),        // 5: liana.v1.Edge
+	(*Consistency)(nil), // 6: liana.v1.Consistency
+	(*Window)(nil),      // 7: liana.v1.Window
+	(*Quota)(nil),       // 8: liana.v1.Quota
+	nil,                 // 9: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
 	3, // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
 	3, // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	8, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	9, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
 	1, // 3: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
 	4, // [4:4] is the sub-list for method output_type
 	4, // [4:4] is the sub-list for method input_type
@@ -621,14 +691,14 @@ func file_liana_v1_types_proto_init() {
 	if File_liana_v1_types_proto != nil {
 		return
 	}
-	file_liana_v1_types_proto_msgTypes[3].OneofWrappers = []any{}
+	file_liana_v1_types_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -54,7 +54,7 @@ func checkFeedSize(req *pb.GetVerticesRequest) error {
 		name     string
 		n, limit int
 	}{
-		{"vertices", len(req.GetVertices()), maxFeedVertices}, {"counts", len(req.GetCounts()), maxFeedColumns},
+		{"vertices", req.GetVertices().Len(), maxFeedVertices}, {"counts", len(req.GetCounts()), maxFeedColumns},
 		{"metrics", len(req.GetMetrics()), maxFeedColumns}, {"viewer_edges", len(req.GetViewerEdges()), maxFeedColumns},
 	} {
 		if f.n > f.limit {
@@ -66,7 +66,7 @@ func checkFeedSize(req *pb.GetVerticesRequest) error {
 
 // feedValues returns the number of values that the response to req will contain.
 func feedValues(req *pb.GetVerticesRequest) int {
-	return len(req.GetVertices()) * (len(req.GetCounts()) + len(req.GetMetrics()) + len(req.GetViewerEdges()))
+	return req.GetVertices().Len() * (len(req.GetCounts()) + len(req.GetMetrics()) + len(req.GetViewerEdges()))
 }
 
 func checkFeedValues(n int) error {
@@ -98,13 +98,10 @@ func (p *feedPlan) add(row, column int, q graph.Lookup) {
 // decode builds the storage lookups for req. It orders them by requested field instead of by vertex. This
 // keeps together the lookups that read the same edge list, such as the viewing user's likes.
 func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
-	p.vertices = make([]graph.Vertex, len(req.GetVertices()))
-	p.lookups, p.cells = make([]graph.Lookup, 0, feedValues(req)), make([]feedCell, 0, feedValues(req))
-	for i, v := range req.GetVertices() {
-		if p.vertices[i], err = p.sc.decodeVertex("vertex", v); err != nil {
-			return fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
-		}
+	if p.vertices, err = p.sc.decodeVertices(req.GetVertices()); err != nil {
+		return err
 	}
+	p.lookups, p.cells = make([]graph.Lookup, 0, feedValues(req)), make([]feedCell, 0, feedValues(req))
 	var viewer graph.Vertex
 	if req.GetViewer() != nil || len(req.GetViewerEdges()) > 0 {
 		if viewer, err = p.sc.decodeVertex("viewer", req.GetViewer()); err != nil {

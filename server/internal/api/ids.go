@@ -170,6 +170,33 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 	return ids, nil
 }
 
+// decodeVertices decodes the request field "vertices". The caller must have checked its length.
+func (sc schemaCodec) decodeVertices(b *pb.VertexBatch) (vertices []graph.Vertex, err error) {
+	vertices = make([]graph.Vertex, b.Len())
+	switch types := b.GetTypes(); {
+	case len(types) == 1:
+		t, err := sc.decodeVertexType("vertices.types[0]", types[0])
+		if err != nil {
+			return nil, err
+		}
+		ids, err := sc.decodeIDs("ids", t, b.GetIds(), b.GetPackedIds())
+		for i, id := range ids {
+			vertices[i] = graph.Vertex{Type: t, ID: id}
+		}
+		return vertices, prefixField("vertices", err)
+	case len(types) != len(b.GetIds()) || len(b.GetPackedIds()) > 0:
+		return nil, graph.Invalidf("vertices.types", "one type, or one for each element of ids",
+			"the list has %d types", len(types))
+	}
+	for i := range vertices {
+		if vertices[i], err = sc.decodeVertex("v", b.At(i)); err != nil {
+			fields := fieldMap{"v.type", elementPath("vertices.types", i), "v.id", elementPath("vertices.ids", i)}
+			return nil, fields.rename(err)
+		}
+	}
+	return vertices, nil
+}
+
 // maxIntIDBytes is the length of the largest integer ID in decimal.
 const maxIntIDBytes = 20
 

@@ -141,7 +141,9 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 	if err != nil {
 		return nil, err
 	}
-	counts, token, err := s.countLists(ctx, opts, window, newCountBatch(list))
+	var batch countBatch
+	batch.add(&list)
+	counts, token, err := s.countLists(ctx, opts, window, batch)
 	if err != nil {
 		return nil, err
 	}
@@ -172,19 +174,10 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 		return nil, err
 	}
 	var batch countBatch
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		switch byID := req.GetVertexType() != "" || len(req.GetVertexIds())+len(req.GetPackedVertexIds()) > 0; {
-		case byID && len(req.GetVertices()) > 0:
-			err = graph.Invalidf("vertices", "vertices, or vertex_type and vertex_ids",
-				"cannot be combined with vertex_type or vertex_ids")
-		case byID:
-			batch, err = decodeListsByID(sc, req)
-		default:
-			var lists []edgeList
-			lists, err = decodeLists(sc, req.GetVertices(), req.GetLists())
-			batch = newCountBatch(lists...)
-		}
-		return err
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) error {
+		n := min(req.GetVertices().Len()*len(req.GetLists()), graph.MaxBatch)
+		batch = countBatch{make([]graph.ListKey, 0, n), make([]int, 0, n)}
+		return decodeLists(sc, req.GetVertices(), req.GetLists(), batch.add)
 	})
 	if err != nil {
 		return nil, err
@@ -200,39 +193,40 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	return &pb.CountEdgesBatchResponse{Counts: counts, Token: token}, nil
 }
 
-// decodeLists returns one edge list for each combination of a vertex and a kind (edge type and
-// direction). The lists are grouped by vertex.
-func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]edgeList, error) {
-	decoded, err := decodeKinds(sc, "vertices", len(vertices), kinds)
+// decodeLists calls add with the edge list of each combination of a vertex and a kind (edge type and
+// direction). The lists are grouped by vertex. add must not keep its argument.
+func decodeLists(sc schemaCodec, batch *pb.VertexBatch, kinds []*pb.ListKind, add func(*edgeList)) error {
+	decoded, err := decodeKinds(sc, batch.Len(), kinds)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	lists := make([]edgeList, 0, len(vertices)*len(kinds))
-	for i, pv := range vertices {
-		v, err := sc.decodeVertex("vertex", pv)
-		if err != nil {
-			return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
-		}
-		for j := range kinds {
-			list, err := sc.selectList(v, decoded[j])
-			if err != nil {
-				return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
+	vertices, err := sc.decodeVertices(batch)
+	if err != nil {
+		return err
+	}
+	lists := make([]edgeList, len(kinds))
+	for i, v := range vertices {
+		for j := range lists {
+			// Consecutive vertices of one type have the same lists, except for the ID.
+			if lists[j].Vertex.Type != v.Type {
+				if lists[j], err = sc.selectList(v, decoded[j]); err != nil {
+					return fieldMap{"vertex.type", elementPath("vertices.types", i)}.rename(err)
+				}
 			}
-			lists = append(lists, list)
+			lists[j].Vertex = v
+			add(&lists[j])
 		}
 	}
-	return lists, nil
+	return nil
 }
 
 // decodeKinds returns the edge type and direction of each element of kinds. It also checks the batch size.
-func decodeKinds(
-	sc schemaCodec, field string, vertices int, kinds []*pb.ListKind,
-) ([]listKind, error) {
+func decodeKinds(sc schemaCodec, vertices int, kinds []*pb.ListKind) ([]listKind, error) {
 	if len(kinds) == 0 || len(kinds) > graph.MaxBatch {
 		return nil, batchSizeError("lists", len(kinds))
 	}
 	if vertices == 0 || vertices*len(kinds) > graph.MaxBatch {
-		return nil, graph.Invalidf(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
+		return nil, graph.Invalidf("vertices", fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
 			"the batch size of %d vertices x %d lists is out of range", vertices, len(kinds))
 	}
 	decoded := make([]listKind, len(kinds))
@@ -243,28 +237,6 @@ func decodeKinds(
 		}
 	}
 	return decoded, nil
-}
-
-// decodeListsByID is like decodeLists for vertices of a single type.
-func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) (countBatch, error) {
-	kinds := req.GetLists()
-	decoded, err := decodeKinds(sc, "vertex_ids", max(len(req.GetVertexIds()), len(req.GetPackedVertexIds())), kinds)
-	if err != nil {
-		return countBatch{}, err
-	}
-	t, err := sc.decodeVertexType("vertex_type", req.GetVertexType())
-	templates := make([]edgeList, len(kinds))
-	for j := 0; err == nil && j < len(kinds); j++ {
-		templates[j], err = sc.selectList(graph.Vertex{Type: t}, decoded[j])
-	}
-	if err != nil {
-		return countBatch{}, fieldMap{"vertex.type", "vertex_type"}.rename(err)
-	}
-	ids, err := sc.decodeIDs("vertex_ids", t, req.GetVertexIds(), req.GetPackedVertexIds())
-	if err != nil {
-		return countBatch{}, err
-	}
-	return newCountBatch(templates...).forVertices(ids), nil
 }
 
 func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {

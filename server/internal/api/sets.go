@@ -14,29 +14,15 @@ type setQuerier interface {
 	IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error)
 }
 
-// setRequest is an Intersect, Difference or Union request.
-type setRequest interface {
-	GetA() *pb.EdgeList
-	GetB() *pb.EdgeList
-	GetPageSize() int32
-	GetPageToken() string
-	GetMaxEdges() int32
-	GetConsistency() *pb.Consistency
-}
-
-// setPage holds one page of a set operation's result, along with the page's vertices as API messages.
-type setPage struct {
-	query.SetPage
-	members []*pb.SetMember
-}
-
-// combine runs a set operation.
-func (s *graphService) combine(ctx context.Context, op query.SetOp, req setRequest) (setPage, error) {
+func (s *graphService) CombineLists(ctx context.Context, req *pb.CombineListsRequest) (*pb.CombineListsResponse, error) {
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
-		return setPage{}, err
+		return nil, err
 	}
-	q := query.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
+	q := query.SetQuery{PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
+	if q.Op, err = decodeSetOp(req.GetOp()); err != nil {
+		return nil, err
+	}
 	sc, err := s.ids.read(ctx, pageConsistency(opts, req.GetPageToken()), func(sc schemaCodec) (err error) {
 		if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 			return err
@@ -45,14 +31,32 @@ func (s *graphService) combine(ctx context.Context, op query.SetOp, req setReque
 		return err
 	})
 	if err != nil {
-		return setPage{}, err
+		return nil, err
 	}
 	page, err := s.backend.Combine(ctx, opts, q)
 	if err != nil {
-		return setPage{}, readFields.rename(err)
+		return nil, readFields.rename(err)
 	}
 	enc := s.ids.encoder(sc, len(page.Members))
-	return setPage{page, enc.encodeMembers(page.Members)}, enc.flush(ctx)
+	resp := &pb.CombineListsResponse{Members: enc.encodeMembers(page.Members), NextPageToken: page.Next, Token: page.Token}
+	if page.ByB {
+		resp.OrderedBy = pb.SetSide_B
+	} else if q.Op != query.Union {
+		resp.OrderedBy = pb.SetSide_A
+	}
+	return resp, enc.flush(ctx)
+}
+
+func decodeSetOp(op pb.SetOp) (query.SetOp, error) {
+	switch op {
+	case pb.SetOp_INTERSECTION:
+		return query.Intersect, nil
+	case pb.SetOp_DIFFERENCE:
+		return query.Difference, nil
+	case pb.SetOp_UNION:
+		return query.Union, nil
+	}
+	return 0, graph.Invalidf("op", "INTERSECTION, DIFFERENCE, UNION", "is missing or unknown (%d)", op)
 }
 
 // decodeSetSide returns an operand of a set operation.
@@ -105,40 +109,6 @@ func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
 	return out
 }
 
-func (s *graphService) Intersect(ctx context.Context, req *pb.IntersectRequest) (*pb.IntersectResponse, error) {
-	page, err := s.combine(ctx, query.Intersect, req)
-	if err != nil {
-		return nil, err
-	}
-	by := pb.SetSide_A
-	if page.ByB {
-		by = pb.SetSide_B
-	}
-	return &pb.IntersectResponse{
-		Members: page.members, OrderedBy: by, NextPageToken: page.Next, Token: page.Token,
-	}, nil
-}
-
-func (s *graphService) Difference(ctx context.Context, req *pb.DifferenceRequest) (*pb.DifferenceResponse, error) {
-	page, err := s.combine(ctx, query.Difference, req)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.DifferenceResponse{
-		Members: page.members, NextPageToken: page.Next, Token: page.Token,
-	}, nil
-}
-
-func (s *graphService) Union(ctx context.Context, req *pb.UnionRequest) (*pb.UnionResponse, error) {
-	page, err := s.combine(ctx, query.Union, req)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.UnionResponse{
-		Members: page.members, NextPageToken: page.Next, Token: page.Token,
-	}, nil
-}
-
 func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyRequest) (*pb.IntersectManyResponse, error) {
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
@@ -173,12 +143,10 @@ func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query
 	if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 		return q, err
 	}
-	if k := len(req.GetVertices()); k == 0 || k > query.MaxManyLists {
+	if k := req.GetVertices().Len(); k == 0 || k > query.MaxManyLists {
 		return q, graph.Invalidf("vertices", "1 to 1000", "the request has %d vertices", k)
 	}
-	lists, err := decodeLists(sc, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
-	for i := range lists {
-		q.Lists = append(q.Lists, lists[i].ListKey)
-	}
+	kinds := []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}}
+	err = decodeLists(sc, req.GetVertices(), kinds, func(l *edgeList) { q.Lists = append(q.Lists, l.ListKey) })
 	return q, fieldMap{"lists[0].type", "type", "lists[0].direction", "direction"}.rename(err)
 }

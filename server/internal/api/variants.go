@@ -113,41 +113,23 @@ func (l *edgeList) mergedTypes() []graph.VertexType {
 type countBatch struct {
 	keys []graph.ListKey
 	// widths holds, for each result, the number of consecutive keys whose counts are summed. An
-	// edge type has one key for each destination type. The widths repeat for each vertex.
+	// edge type has one key for each destination type.
 	widths []int
 }
 
-func newCountBatch(lists ...edgeList) countBatch {
-	b := countBatch{keys: make([]graph.ListKey, 0, len(lists)), widths: make([]int, len(lists))}
-	for i := range lists {
-		b.keys, b.widths[i] = lists[i].appendKeys(b.keys), len(lists[i].variants)
-	}
-	return b
-}
-
-// forVertices returns a batch that repeats b for each of the vertex IDs.
-func (b countBatch) forVertices(ids []uint64) countBatch {
-	keys := make([]graph.ListKey, 0, len(ids)*len(b.keys))
-	for _, id := range ids {
-		for _, key := range b.keys {
-			key.Vertex.ID = id
-			keys = append(keys, key)
-		}
-	}
-	return countBatch{keys, b.widths}
+func (b *countBatch) add(l *edgeList) {
+	b.keys, b.widths = l.appendKeys(b.keys), append(b.widths, len(l.variants))
 }
 
 // sum converts the counts of b.keys to the results of the request. It overwrites counts.
 func (b countBatch) sum(counts []uint64) []uint64 {
 	results := counts[:0]
-	for len(counts) > 0 {
-		for _, width := range b.widths {
-			var sum uint64
-			for _, n := range counts[:width] {
-				sum += n
-			}
-			results, counts = append(results, sum), counts[width:]
+	for _, width := range b.widths {
+		var sum uint64
+		for _, n := range counts[:width] {
+			sum += n
 		}
+		results, counts = append(results, sum), counts[width:]
 	}
 	return results
 }

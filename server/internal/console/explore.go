@@ -156,7 +156,7 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 	if len(p.Lists) == 0 {
 		return nil
 	}
-	req := &pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{p.Vertex}}
+	req := &pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(p.Vertex)}
 	for _, l := range p.Lists {
 		req.Lists = append(req.Lists, &pb.ListKind{Type: l.Type, Direction: l.Direction})
 	}

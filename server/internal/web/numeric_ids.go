@@ -9,7 +9,7 @@ import (
 // isIDField reports whether a JSON key names a request field that holds vertex IDs.
 func isIDField(key string) bool {
 	switch key {
-	case "id", "src_id", "srcId", "dst_id", "dstId", "src_ids", "srcIds", "dst_ids", "dstIds", "vertex_ids", "vertexIds":
+	case "id", "ids", "src_id", "srcId", "dst_id", "dstId", "src_ids", "srcIds", "dst_ids", "dstIds":
 		return true
 	}
 	return false

@@ -161,7 +161,7 @@ func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string
 		req.Window = &lianav1.Window{Until: &until}
 	}
 	for _, id := range ids {
-		req.Vertices = append(req.Vertices, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)})
+		req.Vertices = req.Vertices.Append(&lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)})
 	}
 	resp, err := g.CountEdgesBatch(ctx, req)
 	if err != nil {

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -37,13 +35,6 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	}
 }
 
-// setPage is the response to an intersect, difference or union request.
-type setPage interface {
-	proto.Message
-	GetMembers() []*lianav1.SetMember
-	GetNextPageToken() string
-}
-
 const edgeListHelp = `A list is written VERTEX TYPE for outgoing edges, or VERTEX TYPE:in for incoming edges.
 Its members are the vertices at the other end of those edges.`
 
@@ -65,13 +56,7 @@ vertices for the second list, each of their lists is intersected with the first.
 			if len(args) > 4 {
 				return intersectMany(cmd.Context(), env, flags, args)
 			}
-			a, b, consistency, err := flags.parseLists(args)
-			if err != nil {
-				return err
-			}
-			return printSetPage(cmd.Context(), env, env.Graph().Intersect, &lianav1.IntersectRequest{
-				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
-			})
+			return flags.combine(cmd.Context(), env, lianav1.SetOp_INTERSECTION, args)
 		},
 	}
 	flags.register(cmd, "maximum results per page (default 100, max 10000), or per intersection if you give more than two lists (default 3, max 1000)", true)
@@ -88,13 +73,7 @@ func newDifferenceCommand(env *cli.Env) *cobra.Command {
 		Example: "  liana difference user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a, b, consistency, err := flags.parseLists(args)
-			if err != nil {
-				return err
-			}
-			return printSetPage(cmd.Context(), env, env.Graph().Difference, &lianav1.DifferenceRequest{
-				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
-			})
+			return flags.combine(cmd.Context(), env, lianav1.SetOp_DIFFERENCE, args)
 		},
 	}
 	flags.register(cmd, "page size, up to 10000 (default 100)", true)
@@ -110,13 +89,7 @@ func newUnionCommand(env *cli.Env) *cobra.Command {
 		Example: "  liana union user:42 follow user:42 follow:in",
 		Args:    cobra.ExactArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a, b, consistency, err := flags.parseLists(args)
-			if err != nil {
-				return err
-			}
-			return printSetPage(cmd.Context(), env, env.Graph().Union, &lianav1.UnionRequest{
-				A: a, B: b, PageSize: flags.limit, PageToken: flags.pageToken, MaxEdges: flags.maxEdges, Consistency: consistency,
-			})
+			return flags.combine(cmd.Context(), env, lianav1.SetOp_UNION, args)
 		},
 	}
 	flags.register(cmd, "page size, up to 10000 (default 100)", false)
@@ -154,10 +127,15 @@ func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, consistenc
 	return a, b, consistency, err
 }
 
-// printSetPage requests one page and prints it.
-func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *cli.Env,
-	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) error {
-	page, err := method(ctx, req)
+// combine requests one page of a set operation and prints it.
+func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, args []string) error {
+	a, b, consistency, err := f.parseLists(args)
+	if err != nil {
+		return err
+	}
+	page, err := env.Graph().CombineLists(ctx, &lianav1.CombineListsRequest{
+		Op: op, A: a, B: b, PageSize: f.limit, PageToken: f.pageToken, MaxEdges: f.maxEdges, Consistency: consistency,
+	})
 	if err != nil {
 		return err
 	}
@@ -188,43 +166,32 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 		return cli.Usagef("--page-token cannot be used with more than two lists")
 	}
 	last := len(args) - 1
-	req := &lianav1.IntersectManyRequest{Limit: flags.limit, MaxEdges: flags.maxEdges}
-	var err error
-	if req.A, err = parseEdgeList(args[0], args[1]); err != nil {
+	a, b, consistency, err := flags.parseLists([]string{args[0], args[1], args[2], args[last]})
+	if err != nil {
 		return err
 	}
-	req.A.PeerType = flags.peerType
-	for _, text := range args[2:last] {
-		v, err := cli.ParseVertex("VERTEX", text)
-		if err != nil {
-			return err
-		}
-		req.Vertices = append(req.Vertices, v)
+	req := &lianav1.IntersectManyRequest{
+		A: a, Type: b.Type, Direction: b.Direction, Window: b.Window,
+		Limit: flags.limit, MaxEdges: flags.maxEdges, Consistency: consistency,
 	}
-	if req.Type, req.Direction, err = parseListKind(args[last]); err != nil {
-		return err
-	}
-	if req.Window, err = flags.window.Window(time.Now()); err != nil {
-		return err
-	}
-	if req.Consistency, err = flags.consistency(); err != nil {
+	if req.Vertices, err = parseVertexBatch(args[2:last]); err != nil {
 		return err
 	}
 	resp, err := env.Graph().IntersectMany(ctx, req)
 	if err != nil {
 		return err
 	}
-	if len(resp.GetResults()) != len(req.Vertices) {
-		return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetResults()), len(req.Vertices))
+	if len(resp.GetResults()) != req.Vertices.Len() {
+		return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetResults()), req.Vertices.Len())
 	}
 	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintln(w, "LIST\tVERTEX\tTIME A\tTIME B")
 		for i, r := range resp.GetResults() {
 			for _, m := range r.GetMembers() {
-				fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(req.Vertices[i]), formatMemberRow(m))
+				fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(req.Vertices.At(i)), formatMemberRow(m))
 			}
 			if r.GetMore() {
-				fmt.Fprintf(w, "%s\tmore\t\t\n", cli.FormatVertex(req.Vertices[i]))
+				fmt.Fprintf(w, "%s\tmore\t\t\n", cli.FormatVertex(req.Vertices.At(i)))
 			}
 		}
 	})

@@ -28,24 +28,14 @@ func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStre
 	}})
 }
 
-func (f *fakeServer) Intersect(_ context.Context, r *lianav1.IntersectRequest) (*lianav1.IntersectResponse, error) {
-	f.record("intersect", r)
-	return &lianav1.IntersectResponse{Members: []*lianav1.SetMember{{Type: "user", Id: "8", ATime: proto.Int64(1e6)}}, NextPageToken: "n", Token: "t"}, nil
+func (f *fakeServer) CombineLists(_ context.Context, r *lianav1.CombineListsRequest) (*lianav1.CombineListsResponse, error) {
+	f.record("sets", r)
+	return &lianav1.CombineListsResponse{Members: []*lianav1.SetMember{{Type: "user", Id: "8", ATime: proto.Int64(1e6)}}, NextPageToken: "n", Token: "t"}, nil
 }
 
 func (f *fakeServer) IntersectMany(_ context.Context, r *lianav1.IntersectManyRequest) (*lianav1.IntersectManyResponse, error) {
-	f.record("intersect", r)
+	f.record("sets", r)
 	return &lianav1.IntersectManyResponse{Results: []*lianav1.IntersectManyResult{{}, {Members: []*lianav1.SetMember{{Type: "user", Id: "8"}}, More: true}}}, nil
-}
-
-func (f *fakeServer) Difference(_ context.Context, r *lianav1.DifferenceRequest) (*lianav1.DifferenceResponse, error) {
-	f.record("difference", r)
-	return &lianav1.DifferenceResponse{}, nil
-}
-
-func (f *fakeServer) Union(_ context.Context, r *lianav1.UnionRequest) (*lianav1.UnionResponse, error) {
-	f.record("union", r)
-	return &lianav1.UnionResponse{}, nil
 }
 
 func TestQueryCommandsBuildRequests(t *testing.T) {
@@ -54,16 +44,16 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us --allow-1970 --token x", "traverse",
 			`start:{type:"user" id:"42"} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5 allow1970:true}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5 allow1970:true} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
 			"user:8"},
-		{"intersect user:42 follow note:7 like:in --limit 5 --until 9us --allow-1970 --page-token p", "intersect",
-			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9 allow1970:true}} page_size:5 page_token:"p"`,
+		{"intersect user:42 follow note:7 like:in --limit 5 --until 9us --allow-1970 --page-token p", "sets",
+			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9 allow1970:true}} page_size:5 page_token:"p" op:INTERSECTION`,
 			"1970-01-01T00:00:01Z"},
-		{"intersect user:42 follow note:7 note:9 like:in --linearizable", "intersect",
-			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} vertices:{type:"note" id:"7"} vertices:{type:"note" id:"9"} type:"like" direction:IN consistency:{level:LINEARIZABLE}`,
+		{"intersect user:42 follow note:7 note:9 like:in --linearizable", "sets",
+			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} vertices:{types:"note" ids:"7" ids:"9"} type:"like" direction:IN consistency:{level:LINEARIZABLE}`,
 			"note:9"},
-		{"difference user:1 follow user:1 follow:in --max-edges 7", "difference",
-			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} max_edges:7`, "TIME A"},
-		{"union user:1 follow user:1 follow:in", "union",
-			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN}`, "VERTEX"},
+		{"difference user:1 follow user:1 follow:in --max-edges 7", "sets",
+			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} max_edges:7 op:DIFFERENCE`, "TIME A"},
+		{"union user:1 follow user:1 follow:in", "sets",
+			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} op:UNION`, "VERTEX"},
 	} {
 		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
 		f.mu.Lock()
@@ -77,7 +67,7 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 		}
 	}
 	runJSON(t, new(lianav1.TraverseResponse), "traverse", "user:1", "follow", "--addr", addr)
-	page := runJSON(t, new(lianav1.IntersectResponse), "intersect", "user:1", "follow", "note:7", "like:in", "--addr", addr)
+	page := runJSON(t, new(lianav1.CombineListsResponse), "intersect", "user:1", "follow", "note:7", "like:in", "--addr", addr)
 	if page.NextPageToken != "n" || page.Members[0].BTime != nil {
 		t.Errorf("%v", page)
 	}

@@ -66,12 +66,8 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 		return nil, cli.Usagef("--details requires --has")
 	}
 	req = &lianav1.GetVerticesRequest{Metrics: f.metrics, ViewerEdges: f.has, EdgeDetails: f.details}
-	for _, arg := range args {
-		v, err := cli.ParseVertex("VERTEX", arg)
-		if err != nil {
-			return nil, err
-		}
-		req.Vertices = append(req.Vertices, v)
+	if req.Vertices, err = parseVertexBatch(args); err != nil {
+		return nil, err
 	}
 	for _, text := range f.counts {
 		kind, err := parseCountFlag(text)
@@ -89,6 +85,17 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 	return req, err
 }
 
+func parseVertexBatch(args []string) (batch *lianav1.VertexBatch, err error) {
+	for _, arg := range args {
+		v, err := cli.ParseVertex("VERTEX", arg)
+		if err != nil {
+			return nil, err
+		}
+		batch = batch.Append(v)
+	}
+	return batch, nil
+}
+
 func parseCountFlag(text string) (*lianav1.ListKind, error) {
 	name, rest, hasDirection := strings.Cut(text, ":")
 	direction, peerType, _ := strings.Cut(rest, ":")
@@ -104,7 +111,7 @@ func parseCountFlag(text string) (*lianav1.ListKind, error) {
 	return kind, nil
 }
 
-func (f *vertexGetFlags) print(w io.Writer, vertices []*lianav1.Vertex, results []*lianav1.VertexResult) {
+func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, results []*lianav1.VertexResult) {
 	header := slices.Concat([]string{"vertex"}, f.counts, f.metrics)
 	for _, name := range f.has {
 		header = append(header, "has "+name)
@@ -114,7 +121,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices []*lianav1.Vertex, results 
 	}
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(header, "\t")))
 	for i, r := range results {
-		fmt.Fprint(w, cli.FormatVertex(vertices[i]))
+		fmt.Fprint(w, cli.FormatVertex(vertices.At(i)))
 		for _, n := range r.GetCounts() {
 			fmt.Fprintf(w, "\t%d", n)
 		}

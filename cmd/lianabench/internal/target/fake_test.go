@@ -159,9 +159,9 @@ func (f *fakeGraph) CountEdgesBatch(
 	_ context.Context, r *lianav1.CountEdgesBatchRequest) (*lianav1.CountEdgesBatchResponse, error,
 ) {
 	out := &lianav1.CountEdgesBatchResponse{}
-	for _, id := range r.GetPackedVertexIds() {
+	for _, id := range r.GetVertices().GetPackedIds() {
 		out.Counts = append(out.Counts,
-			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertexType(), Id: lianav1.FormatID(id)}, r.GetLists()[0].GetDirection()))))
+			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertices().GetTypes()[0], Id: lianav1.FormatID(id)}, r.GetLists()[0].GetDirection()))))
 	}
 	return out, nil
 }

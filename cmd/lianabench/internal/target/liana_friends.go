@@ -31,8 +31,8 @@ func (s *lianaServer) Follow(ctx context.Context, user uint64, others []uint64) 
 // CountFriendsWhoLiked implements FriendsQuerier.
 func (s *lianaServer) CountFriendsWhoLiked(ctx context.Context, user, note uint64) (int, error) {
 	conn := s.conns[s.roundRobin.Add(1)%uint64(len(s.conns))]
-	resp, err := lianav1.NewGraphClient(conn).Intersect(ctx, &lianav1.IntersectRequest{
-		A: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: userType, Id: lianav1.FormatID(user)}, Type: "follow"},
+	resp, err := lianav1.NewGraphClient(conn).CombineLists(ctx, &lianav1.CombineListsRequest{
+		Op: lianav1.SetOp_INTERSECTION, A: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: userType, Id: lianav1.FormatID(user)}, Type: "follow"},
 		B: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: noteType, Id: lianav1.FormatID(note)}, Type: likeType,
 			Direction: lianav1.Direction_IN},
 		PageSize: 1000,

@@ -174,8 +174,8 @@ func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, 
 func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	texts, packed := s.ids.batch(ids)
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
-		VertexType: s.vertexOf(List{In: in}).GetType(), VertexIds: texts, PackedVertexIds: packed,
-		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in), PeerType: peerType(in)}}, Consistency: s.consistency,
+		Vertices: &lianav1.VertexBatch{Types: []string{s.vertexOf(List{In: in}).GetType()}, Ids: texts, PackedIds: packed},
+		Lists:    []*lianav1.ListKind{{Type: likeType, Direction: direction(in), PeerType: peerType(in)}}, Consistency: s.consistency,
 	})
 	if err != nil {
 		return err

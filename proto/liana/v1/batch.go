@@ -1,0 +1,36 @@
+package lianav1
+
+import "slices"
+
+// NewVertexBatch returns a batch that holds the given vertices.
+func NewVertexBatch(vertices ...*Vertex) *VertexBatch { return new(VertexBatch).Append(vertices...) }
+
+// Append adds vertices to b and returns b. If b is nil, it returns a new batch. b must not have
+// PackedIds. As long as all vertices have the same type, the batch names that type only once.
+func (b *VertexBatch) Append(vertices ...*Vertex) *VertexBatch {
+	if b == nil {
+		b = new(VertexBatch)
+	}
+	b.Ids = slices.Grow(b.Ids, len(vertices))
+	for _, v := range vertices {
+		if len(b.Types) != 1 {
+			b.Types = append(b.Types, v.GetType())
+		} else if b.Types[0] != v.GetType() {
+			b.Types = append(slices.Repeat(b.Types, len(b.Ids)), v.GetType())
+		}
+		b.Ids = append(b.Ids, v.GetId())
+	}
+	return b
+}
+
+// Len returns the number of vertices in b, which may be nil.
+func (b *VertexBatch) Len() int { return max(len(b.GetIds()), len(b.GetPackedIds())) }
+
+// At returns vertex i of a valid batch.
+func (b *VertexBatch) At(i int) *Vertex {
+	t := b.Types[min(i, len(b.Types)-1)]
+	if len(b.PackedIds) > 0 {
+		return &Vertex{Type: t, Id: FormatID(b.PackedIds[i])}
+	}
+	return &Vertex{Type: t, Id: b.Ids[i]}
+}
