@@ -168,8 +168,8 @@ func TestMemoryTierSkipsColdKeys(t *testing.T) {
 
 // requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
 func requiredPosition(p *Poller, slot graph.Slot) (Position, bool) {
-	a := make([]queryState, 1)
-	p.setMinPositions([]Query{{Slot: slot}}, a)
+	a := []queryState{{slot: slot}}
+	p.setMinPositions(a)
 	return a[0].min, !a[0].bypass
 }
 
@@ -337,25 +337,6 @@ func TestRebuildsAreLimited(t *testing.T) {
 	})
 }
 
-func TestTokenMinPosition(t *testing.T) {
-	var tok graph.Token
-	for i := range graph.Slot(graph.MaxTokenSlots) {
-		Observe(&tok, i, Position{7, uint64(i) + 1})
-	}
-	Observe(&tok, 3, Position{7, 1}) // older than the recorded position
-	Observe(&tok, 4, Position{8, 99})
-	tok.Pending = append(tok.Pending, graph.PendingInverse{Src: 1, Pos: 5, Dst: 9})
-	for _, c := range []struct {
-		slot  graph.Slot
-		want  uint64
-		known bool
-	}{{3, 4, true}, {4, 5, true}, {31, 32, true}, {2000, 0, true}, {9, 0, false}} {
-		if n, known := tokenMinPosition(&tok, c.slot); n != c.want || known != c.known {
-			t.Errorf("slot %d: got %d, %v; want %d, %v", c.slot, n, known, c.want, c.known)
-		}
-	}
-}
-
 // partialLeaders responds for slot 1 and hangs for all other slots.
 type partialLeaders struct{ calls atomic.Int64 }
 
@@ -374,9 +355,9 @@ func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
 		run.Go(func() { p.Run(ctx, l, func(error) {}) })
-		results := make([]queryState, 2)
+		results := []queryState{{slot: 1}, {slot: 2}}
 		for range 5000 {
-			p.setMinPositions([]Query{{Slot: 1}, {Slot: 2}}, results)
+			p.setMinPositions(results)
 			time.Sleep(time.Millisecond)
 		}
 		if age := time.Now().UnixMilli() - int64(results[0].min.Number); l.calls.Load() > 25 || age < 750 {

@@ -94,16 +94,16 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 // setMinPositions sets, for each query, the oldest change log position at which a cache entry is
 // still fresh enough. A query bypasses the cache if its slot was not polled within the staleness
 // bound. setMinPositions also marks the slots as recently read, so that they are polled.
-func (p *Poller) setMinPositions(qs []Query, states []queryState) {
+func (p *Poller) setMinPositions(states []queryState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now, allPolled := p.now(), true
-	for i := range qs {
-		if i > 0 && qs[i].Slot == qs[i-1].Slot {
+	for i := range states {
+		if i > 0 && states[i].slot == states[i-1].slot {
 			states[i].min, states[i].bypass = states[i-1].min, states[i-1].bypass
 			continue
 		}
-		s := p.slot(qs[i].Slot)
+		s := p.slot(states[i].slot)
 		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
 		at, ok := s.minPosition(now, monoTime(p.bound))
 		if floor := states[i].floor; ok && floor > 0 {

@@ -2,63 +2,97 @@ package cache
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/lianadb/liana/graph"
 )
 
-// Reader serves queries from cached entries if possible, and from storage otherwise.
+// Reader serves queries from cached entries if possible. Like storage, it returns a consistency token
+// that covers only the data that it has read.
 type Reader struct {
 	storage Storage
 	source  Source
 	poller  *Poller
 	hints   chunkHints
-	scratch sync.Pool // holds *scratch
+	batches sync.Pool // holds *batch
 	stats   Stats
 }
 
 // NewReader returns a Reader whose top cache tier is source.
 func NewReader(storage Storage, source Source, poller *Poller) *Reader {
-	return &Reader{storage: storage, source: source, poller: poller, scratch: sync.Pool{New: func() any { return new(scratch) }}}
+	batches := func() any { return new(batch) }
+	return &Reader{storage: storage, source: source, poller: poller, batches: sync.Pool{New: batches}}
 }
 
 // Stats returns the reader's counters.
 func (r *Reader) Stats() *Stats { return &r.stats }
 
-// Read executes qs and stores the result of qs[i] in results[i]. It returns a consistency token
-// that covers both opt.Token and the data that was read.
-func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error) {
-	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch)}
+// Lookup stores the result of qs[i] in results[i]. It sends the lookups that the cache cannot serve to
+// storage. The time window w applies only to edge counts. The lookups must be valid for the schema, and
+// their lists must be in the form that Schema.Resolve returns.
+func (r *Reader) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
+	hasKey := func(q graph.Lookup) bool { return q.Key != "" } // Only the counters of vertices are cached.
+	if r.bypasses(ro, len(qs)) || w.Since > w.Until || slices.ContainsFunc(qs, hasKey) {
+		return r.storage.Lookup(ctx, ro, qs, w, results)
+	}
+	b := r.newBatch(qs, results)
 	defer b.release()
-	b.readAllFromCache(ctx)
-	return b.readFromStorage(ctx)
+	b.window = w
+	if misses := b.read(ctx, ro.Token); misses > 0 {
+		return b.readFromStorage(ctx, ro, misses)
+	}
+	return b.token, nil
 }
 
-// ReadCached is like Read, but does not send queries to storage. If the cache cannot serve all of
-// them, it returns false and increments Stats.StorageReads, on the assumption that the caller then
-// reads from storage.
-func (r *Reader) ReadCached(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, bool) {
-	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch)}
+// A Page is a query for a page of a list, and its result.
+type Page struct {
+	List  graph.ListKey
+	Query PageQuery
+
+	Edges []Edge // newest first
+	More  bool   // whether another page follows Edges
+}
+
+// ReadPages sets the results of pages without reading them from storage. If the cache cannot serve all
+// of them, it returns false and increments Stats.StorageReads, because the caller then reads from storage.
+func (r *Reader) ReadPages(ctx context.Context, ro graph.ReadOptions, pages []Page) (*graph.Token, bool) {
+	if r.bypasses(ro, 1) {
+		return nil, false
+	}
+	qs := make([]graph.Lookup, len(pages))
+	for i := range pages {
+		qs[i] = graph.Lookup{Kind: lookupPage, List: pages[i].List}
+	}
+	b := r.newBatch(qs, nil)
 	defer b.release()
-	b.readAllFromCache(ctx)
-	for i := range b.states {
-		if !b.states[i].done {
-			r.stats.StorageReads.Add(1)
-			return graph.Token{}, false
-		}
+	b.pages = pages
+	if b.read(ctx, ro.Token) > 0 {
+		r.stats.StorageReads.Add(1)
+		return nil, false
 	}
 	return b.token, true
 }
 
-// MayContain executes HasEdge queries without reading storage. It sets results[i].Found to false if
-// the cache shows that the list of qs[i] does not contain the peer, and to true otherwise.
+// lookupPage is the kind of the lookups that stand for pages in a batch. No graph.LookupKind is zero.
+const lookupPage graph.LookupKind = 0
+
+// MayContain executes lookups of kind LookupExists without reading storage. It sets results[i].Found to
+// false if the cache shows that the list of qs[i] does not contain the peer, and to true otherwise.
 //
 // MayContain also uses lists of incoming edges. Those lists are updated asynchronously, so a result
 // of false does not prove that the edge itself is absent.
-func (r *Reader) MayContain(ctx context.Context, opt Options, qs []Query, results []Result) graph.Token {
-	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch), allowInverse: true}
+func (r *Reader) MayContain(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, results []graph.LookupResult,
+) *graph.Token {
+	b := r.newBatch(qs, results)
 	defer b.release()
-	b.readAllFromCache(ctx)
+	if !r.bypasses(ro, len(qs)) {
+		b.allowInverse = true
+		b.read(ctx, ro.Token)
+	}
 	var remaining uint64
 	for i := range b.states {
 		if results[i].Found = results[i].Found || !b.states[i].done; results[i].Found {
@@ -69,30 +103,25 @@ func (r *Reader) MayContain(ctx context.Context, opt Options, qs []Query, result
 	return b.token
 }
 
-// readAllFromCache initializes the batch and executes the queries that the cache can serve.
-func (b *batch) readAllFromCache(ctx context.Context) {
-	opt, qs := b.opt, b.qs
-	b.states = append(b.states[:0], make([]queryState, len(qs))...)
-	b.token = opt.Token
-	b.token.Seen = append(make([]graph.SlotPosition, 0, min(len(opt.Token.Seen)+len(qs), graph.MaxTokenSlots)), opt.Token.Seen...)
-	b.setMinPositions()
-	for _, first := range [...]bool{true, false} {
-		if err := b.readFromCache(ctx, first); err != nil {
-			break // Fall back to storage. Loading entries needs a leader, but queries can use a follower.
-		}
+// bypasses reports whether a read must be linearizable, and if so counts its queries.
+func (r *Reader) bypasses(ro graph.ReadOptions, queries int) bool {
+	if ro.Level <= graph.AtLeastAsFresh && (ro.Token == nil || !ro.Token.Overflow) {
+		return false
 	}
+	r.stats.Linearizable.Add(uint64(queries))
+	return true
 }
 
-// batch holds the state of one Read call.
+// batch holds the state of one read.
 type batch struct {
-	r       *Reader
-	opt     *Options
-	qs      []Query
-	results []Result
-	token   graph.Token
-	*scratch
-
-	allowInverse bool // HasEdge queries may use lists of incoming edges
+	r            *Reader
+	qs           []graph.Lookup
+	window       graph.Window
+	results      []graph.LookupResult
+	pages        []Page       // replaces results for lookups of kind lookupPage
+	allowInverse bool         // existence checks may use lists of incoming edges
+	token        *graph.Token // covers the entries that have served queries; nil if there are none
+	scratch
 }
 
 // scratch holds buffers that are reused between reads. Tiers must not retain them.
@@ -103,79 +132,103 @@ type scratch struct {
 	entries []Entry
 }
 
-// release clears references to entries and returns the buffers to the pool.
-func (b *batch) release() {
-	clear(b.entries[:cap(b.entries)])
-	b.r.scratch.Put(b.scratch)
-}
-
 type queryState struct {
 	min        Position // oldest position at which a cache entry may serve the query
 	floor      uint64   // the token's floor for the query's slot
-	hash       uint64   // hash of the chunk key, for HasEdge
+	hash       uint64   // hash of the chunk key, for LookupExists
 	request    int      // index into reqs, or -1
-	chunkFirst bool     // look up the list's Chunk before its Window
-	tryOther   bool     // the query may be served by the other kind of entry (Window or Chunk)
-	bypass     bool     // only storage may serve the query
+	slot       graph.Slot
+	chunkFirst bool // look up the list's Chunk before its Window
+	tryOther   bool // the query may be served by the other kind of entry (Window or Chunk)
+	bypass     bool // only storage may serve the query
 	done       bool
+}
+
+// newBatch returns a batch, which the caller must release.
+func (r *Reader) newBatch(qs []graph.Lookup, results []graph.LookupResult) *batch {
+	b := r.batches.Get().(*batch)
+	b.r, b.qs, b.results = r, qs, results
+	b.states = append(b.states[:0], make([]queryState, len(qs))...)
+	return b
+}
+
+// release clears references to entries and returns the batch to the pool.
+func (b *batch) release() {
+	r := b.r
+	clear(b.entries[:cap(b.entries)])
+	*b = batch{scratch: b.scratch}
+	r.batches.Put(b)
+}
+
+// read executes the queries that the cache can serve, and returns the number of the others. required
+// may be nil.
+func (b *batch) read(ctx context.Context, required *graph.Token) (misses int) {
+	if required == nil {
+		required = &graph.Token{}
+	}
+	b.setMinPositions(required)
+	for _, first := range [...]bool{true, false} {
+		if err := b.readFromCache(ctx, first); err != nil {
+			break // Fall back to storage. Loading entries needs a leader, but queries can use a follower.
+		}
+	}
+	for i := range b.states {
+		if !b.states[i].done {
+			misses++
+		}
+	}
+	return misses
 }
 
 // setMinPositions sets, for each query, the change log position that a cache entry must have
 // reached to satisfy both the staleness bound and the request's consistency token.
-func (b *batch) setMinPositions() {
-	t, bypassed := &b.opt.Token, uint64(0)
-	if len(t.Floors) > 0 {
-		for i := range b.states {
-			b.states[i].floor = t.Floor(b.qs[i].Slot)
-		}
-	}
-	b.r.poller.setMinPositions(b.qs, b.states)
+func (b *batch) setMinPositions(t *graph.Token) {
 	for i := range b.states {
 		state := &b.states[i]
-		seen, ok := tokenMinPosition(t, b.qs[i].Slot)
-		ok = ok && (t.Timeline == 0 || t.Timeline == state.min.Timeline) && (b.opt.Timeline == 0 || b.opt.Timeline == state.min.Timeline)
-		if state.bypass = state.bypass || !ok; state.bypass {
+		if state.slot = b.r.storage.SlotOf(b.qs[i].List.Vertex); len(t.Floors) > 0 {
+			state.floor = t.Floor(state.slot)
+		}
+	}
+	b.r.poller.setMinPositions(b.states)
+	timeline, bypassed := b.r.storage.Timeline(), uint64(0)
+	for i := range b.states {
+		state := &b.states[i]
+		other := func(timeline uint64) bool { return timeline != 0 && timeline != state.min.Timeline }
+		// Only storage can wait for an inverse edge that another shard may not have delivered yet.
+		pending := slices.ContainsFunc(t.Pending, func(p graph.PendingInverse) bool { return p.Dst == state.slot })
+		if state.bypass = state.bypass || pending || other(t.Timeline) || other(timeline); state.bypass {
 			bypassed++
 		}
-		state.min.Number = max(state.min.Number, seen)
+		state.min.Number = max(state.min.Number, t.Position(state.slot))
 	}
 	b.r.stats.FreshnessUnknown.Add(bypassed)
 }
 
-// key returns the cache key to look up for query i, if any. Read makes two passes over the cache,
-// so that a HasEdge query can try both the list's newest edges (Window) and its bitmap (Chunk).
+// key returns the cache key to look up for query i, if any. A read makes two passes over the cache,
+// so that an existence check can try both the list's newest edges (Window) and its bitmap (Chunk).
 // first is true in the first pass.
 func (b *batch) key(i int, first bool) (Key, bool) {
-	q := &b.qs[i]
-	switch q.Kind {
-	case HasEdge:
+	q, state := &b.qs[i], &b.states[i]
+	switch {
+	case q.Kind == graph.LookupExists:
 		// Only the source vertex's outgoing list is authoritative for whether an edge exists. Incoming
 		// lists are updated asynchronously, so even a freshly cached one can be missing the edge.
-		if q.List.Dir == graph.In && !b.allowInverse || !first && !b.states[i].tryOther {
+		if q.List.Dir == graph.In && !b.allowInverse || !first && !state.tryOther {
 			return Key{}, false
 		}
-		chunk := ChunkKey(q.Slot, q.List, q.Peer)
+		chunk := ChunkKey(state.slot, q.List, q.Peer)
 		if first {
-			b.states[i].hash = chunk.hash()
-			b.states[i].chunkFirst = b.r.hints.preferChunk(b.states[i].hash)
+			state.hash = chunk.hash()
+			state.chunkFirst = b.r.hints.preferChunk(state.hash)
 		}
-		if b.states[i].chunkFirst == first {
+		if state.chunkFirst == first {
 			return chunk, true
 		}
-		return WindowKey(q.Slot, q.List), true
-	case CountEdges:
-		if q.Page.isAllTime() {
-			return RowKey(q.Slot, q.List.Vertex), first
-		}
-		return WindowKey(q.Slot, q.List), first
-	case GetEdge:
-		return WindowKey(q.Slot, q.List), first && q.List.Dir != graph.In
-	case ListPage:
-		return WindowKey(q.Slot, q.List), first
-	case ReadMetric:
-		return RowKey(q.Slot, q.List.Vertex), first
+		return WindowKey(state.slot, q.List), true
+	case q.Kind == graph.LookupCounter, q.Kind == graph.LookupCount && b.window.IsAll():
+		return RowKey(state.slot, q.List.Vertex), first
 	}
-	return Key{}, false
+	return WindowKey(state.slot, q.List), first && (q.Kind != graph.LookupEdge || q.List.Dir != graph.In)
 }
 
 // readFromCache loads cache entries for the queries that have no result yet and evaluates those queries.
@@ -219,73 +272,85 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 }
 
 func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64) {
-	q := &b.qs[i]
-	if q.Kind == HasEdge {
-		b.states[i].tryOther = req.Key.Kind == KindChunk || e.Window != nil && e.Window.isDense()
-		b.r.hints.observe(req.Key.Kind, e, b.states[i].hash)
+	state := &b.states[i]
+	if b.qs[i].Kind == graph.LookupExists {
+		state.tryOther = req.Key.Kind == KindChunk || e.Window != nil && e.Window.isDense()
+		b.r.hints.observe(req.Key.Kind, e, state.hash)
 	}
 	switch {
 	case e.IsZero() || !e.At.Covers(req.Min):
-	case e.evaluate(q, &b.results[i]):
-		b.states[i].done = true
-		Observe(&b.token, q.Slot, e.At)
+	case b.evaluate(i, e):
+		state.done = true
+		if b.token == nil {
+			seen := make([]graph.SlotPosition, 0, min(len(b.qs), graph.MaxTokenSlots))
+			b.token = &graph.Token{Timeline: e.At.Timeline, Seen: seen}
+		}
+		if b.token.Timeline == e.At.Timeline { // Otherwise a backup was restored during the read.
+			b.token.Observe(state.slot, e.At.Number)
+		}
 		*hits++
 	default:
 		*notCovered++
 	}
 }
 
-// readFromStorage sends the queries that the cache could not serve to storage.
-func (b *batch) readFromStorage(ctx context.Context) (graph.Token, error) {
-	var qs []Query
-	var indexes []int
-	for i := range b.states {
-		if !b.states[i].done {
-			qs, indexes = append(qs, b.qs[i]), append(indexes, i)
-		}
-	}
-	if len(qs) == 0 {
-		return b.token, nil
-	}
-	b.r.stats.StorageReads.Add(uint64(len(qs)))
-	results := make([]Result, len(qs))
-	// Pass the request's original token, not b.token. b.token has advanced to include the data read
-	// from the cache, so it would make storage wait for writes that the caller did not require.
-	t, err := b.r.storage.Read(ctx, *b.opt, qs, results)
-	if err != nil {
-		return graph.Token{}, err
-	}
-	for j, i := range indexes {
-		b.results[i] = results[j]
-	}
-	for _, s := range b.token.Seen {
-		Observe(&t, s.Slot, Position{b.token.Timeline, s.Pos})
-	}
-	t.Overflow = t.Overflow || b.token.Overflow
-	return t, nil
-}
-
-// evaluate computes the result of q. It returns false if the entry lacks the necessary data.
-func (e *Entry) evaluate(q *Query, result *Result) (known bool) {
+// evaluate computes the result of query i. It returns false if the entry lacks the necessary data.
+func (b *batch) evaluate(i int, e *Entry) (known bool) {
+	q := &b.qs[i]
+	var result graph.LookupResult
 	switch {
-	case e.Chunk != nil && q.Kind == HasEdge:
+	case e.Window != nil && q.Kind == lookupPage:
+		p := &b.pages[i]
+		p.Edges, p.More, known = e.Window.page(&p.Query)
+		return known
+	case e.Chunk != nil && q.Kind == graph.LookupExists:
 		result.Found, known = e.Chunk.has(q.Peer), true
-	case e.Window != nil && q.Kind == HasEdge:
+	case e.Window != nil && q.Kind == graph.LookupExists:
 		result.Found, known = e.Window.has(q.Peer)
-	case e.Window != nil && q.Kind == GetEdge:
-		result.Value, result.Found, known = e.Window.get(q.Peer)
-	case e.Window != nil && q.Kind == CountEdges:
-		result.Count, known = e.Window.count(q.Page.Since, q.Page.Until)
-	case e.Window != nil && q.Kind == ListPage:
-		result.Edges, result.More, known = e.Window.page(&q.Page)
-	case e.Row != nil && q.Kind == CountEdges:
+	case e.Window != nil && q.Kind == graph.LookupEdge:
+		result.Time, result.Found, known = e.Window.get(q.Peer)
+	case e.Window != nil && q.Kind == graph.LookupCount:
+		var n uint64
+		n, known = e.Window.count(b.window.Since, b.window.Until)
+		result.Value = int64(n)
+	case e.Row != nil && q.Kind == graph.LookupCount:
 		f := e.Row.field(CountField(q.List))
-		result.Count, known = uint64(max(f, 0)), f >= 0 || f == Absent
-	case e.Row != nil && q.Kind == ReadMetric:
+		result.Value, known = int64(max(f, 0)), f >= 0 || f == Absent
+	case e.Row != nil && q.Kind == graph.LookupCounter:
 		f := e.Row.field(MetricField(q.Metric))
 		if known = f != Unknown; known && f != Absent {
 			result.Found, result.Value = true, int64(f)
 		}
 	}
+	if known {
+		b.results[i] = result
+	}
 	return known
+}
+
+// readFromStorage sends the lookups that the cache could not serve to storage.
+func (b *batch) readFromStorage(ctx context.Context, ro graph.ReadOptions, misses int) (*graph.Token, error) {
+	b.r.stats.StorageReads.Add(uint64(misses))
+	if misses == len(b.qs) {
+		return b.r.storage.Lookup(ctx, ro, b.qs, b.window, b.results)
+	}
+	qs, results := make([]graph.Lookup, 0, misses), make([]graph.LookupResult, misses)
+	for i := range b.states {
+		if !b.states[i].done {
+			qs = append(qs, b.qs[i])
+		}
+	}
+	t, err := b.r.storage.Lookup(ctx, ro, qs, b.window, results)
+	if err != nil {
+		return nil, err
+	}
+	for i := range b.states {
+		if !b.states[i].done {
+			b.results[i], results = results[0], results[1:]
+		}
+	}
+	if t.Timeline == b.token.Timeline {
+		t.Merge(b.token)
+	}
+	return t, nil
 }

@@ -76,7 +76,9 @@ type listStorage struct {
 	edges    int
 	chunks   bool
 	idShift  int // spreads the peer IDs
+	timeline uint64
 	requests map[Kind]int
+	level    graph.ReadLevel // of the last Lookup call
 }
 
 func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error {
@@ -98,9 +100,62 @@ func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error
 	return nil
 }
 
-func (l *listStorage) Read(_ context.Context, _ Options, qs []Query, _ []Result) (graph.Token, error) {
+func (l *listStorage) Lookup(
+	_ context.Context, ro graph.ReadOptions, qs []graph.Lookup, _ graph.Window, _ []graph.LookupResult,
+) (*graph.Token, error) {
 	l.requests[0] += len(qs)
-	return graph.Token{}, nil
+	l.level = ro.Level
+	return &graph.Token{Timeline: 1}, nil
+}
+
+func (*listStorage) SlotOf(graph.Vertex) graph.Slot { return 0 }
+func (l *listStorage) Timeline() uint64             { return l.timeline }
+
+// hasPeer looks up a peer in the list of vertex 0.
+func hasPeer(t *testing.T, r *Reader, ro graph.ReadOptions, peer uint64) (*graph.Token, error) {
+	qs := []graph.Lookup{{Kind: graph.LookupExists, Peer: peer}}
+	return r.Lookup(t.Context(), ro, qs, graph.AllTime(), make([]graph.LookupResult, 1))
+}
+
+// A cache miss must pass the read level to storage, because it decides if a leaderless follower may respond.
+func TestFallbackKeepsReadLevel(t *testing.T) {
+	l := &listStorage{requests: map[Kind]int{}}
+	for _, level := range []graph.ReadLevel{graph.AtLeastAsFresh, graph.MinimizeLatency} {
+		_, err := hasPeer(t, NewReader(l, l, NewPoller(time.Hour)), graph.ReadOptions{Level: level}, 1)
+		if err != nil || l.level != level {
+			t.Errorf("storage got level %v and the read got error %v; want level %v", l.level, err, level)
+		}
+	}
+}
+
+// An overflowed token may have lost the position of any slot, so the cache cannot honor it.
+func TestOverflowedTokenBypassesCache(t *testing.T) {
+	l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
+	poller.record(0, time.Now(), Position{1, 1}, 0)
+	_, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{Token: &graph.Token{Timeline: 1, Overflow: true}}, 2)
+	if err != nil || l.requests[0] != 1 || l.requests[KindWindow] != 0 {
+		t.Errorf("got requests %v and error %v, want only a storage read", l.requests, err)
+	}
+}
+
+func TestTokenMinPosition(t *testing.T) {
+	for _, c := range []struct {
+		token graph.Token
+		want  uint64 // position of the entry that serves the read, or 0 if storage serves it
+	}{
+		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Pos: 9}, {Slot: 0, Pos: 4}}}, 4},
+		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Pos: 9}}}, 1},
+		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Pos: 5, Dst: 9}}}, 1},
+		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Pos: 5, Dst: 0}}}, 0},
+		{graph.Token{Timeline: 8, Seen: []graph.SlotPosition{{Slot: 0, Pos: 4}}}, 0},
+	} {
+		l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
+		poller.record(0, time.Now(), Position{1, 1}, 0)
+		got, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{Token: &c.token}, 2)
+		if err != nil || got.Position(0) != c.want {
+			t.Errorf("token %+v: got %+v, %v; want position %d", c.token, got, err, c.want)
+		}
+	}
 }
 
 func (l *listStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
@@ -122,7 +177,7 @@ func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
 	poller.record(0, time.Now(), Position{1, 1}, 0)
-	_, err := NewReader(l, l, poller).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5}}, make([]Result, 1))
+	_, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{}, 5)
 	if err != nil || l.requests[0] != 1 {
 		t.Errorf("got %d storage reads, error %v; want 1, nil", l.requests[0], err)
 	}
@@ -132,10 +187,10 @@ func TestReadFallsBackWhenLoadFails(t *testing.T) {
 // covers may then belong to other types.
 func TestReadSkipsEntriesOfOtherTimeline(t *testing.T) {
 	for timeline, want := range map[uint64]int{1: 0, 2: 1} {
-		l := &listStorage{edges: 5, requests: map[Kind]int{}}
+		l := &listStorage{edges: 5, timeline: timeline, requests: map[Kind]int{}}
 		poller := NewPoller(time.Hour)
 		poller.record(0, time.Now(), Position{1, 1}, 0)
-		_, err := NewReader(l, l, poller).Read(t.Context(), Options{Timeline: timeline}, []Query{{Kind: HasEdge, Peer: 2}}, make([]Result, 1))
+		_, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{}, 2)
 		if err != nil || l.requests[0] != want {
 			t.Errorf("timeline %d: got %d storage reads, error %v; want %d, nil", timeline, l.requests[0], err, want)
 		}
@@ -158,13 +213,13 @@ func TestReadUsesPartialLoad(t *testing.T) {
 	l := &listStorage{edges: 5, requests: map[Kind]int{}}
 	poller := NewPoller(time.Hour)
 	poller.record(0, time.Now(), Position{1, 1}, 0)
-	var qs []Query
+	var qs []graph.Lookup
 	for id := range uint64(10) {
-		qs = append(qs, Query{Kind: HasEdge, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Peer: 2})
+		qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Peer: 2})
 	}
-	results := make([]Result, len(qs))
+	results := make([]graph.LookupResult, len(qs))
 	r := NewReader(l, NewSingleFlight(partialSource{l}), poller)
-	if _, err := r.Read(t.Context(), Options{}, qs, results); err != nil || l.requests[0] != 5 || !results[1].Found {
+	if _, err := r.Lookup(t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results); err != nil || l.requests[0] != 5 || !results[1].Found {
 		t.Errorf("got %d storage reads, error %v; want 5, nil", l.requests[0], err)
 	}
 }
@@ -189,8 +244,7 @@ func TestLongListsPreferChunks(t *testing.T) {
 			r := NewReader(l, l, poller)
 			poller.record(0, time.Now(), Position{1, 1}, 0)
 			for range 1000 {
-				q := Query{Kind: HasEdge, Peer: 5}
-				if _, err := r.Read(t.Context(), Options{}, []Query{q}, make([]Result, 1)); err != nil {
+				if _, err := hasPeer(t, r, graph.ReadOptions{}, 5); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -210,7 +264,7 @@ func TestChunksAreRequestedByDensity(t *testing.T) {
 		poller.record(0, time.Now(), Position{1, 1}, 0)
 		r := NewReader(l, l, poller)
 		for range 10 {
-			if _, err := r.Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5}}, make([]Result, 1)); err != nil {
+			if _, err := hasPeer(t, r, graph.ReadOptions{}, 5); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -29,10 +29,15 @@ type Storage interface {
 	// log position in that snapshot. A Window must hold the list's newest edges, up to WindowEdges.
 	// For a Chunk with fewer than MinChunkEdges edges, Load must leave the entry zero.
 	Source
-	// Read executes queries with the consistency that opt requires. It returns a consistency token
-	// that covers both opt.Token and the data that was read.
-	Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error)
 	Leaders
+	// Lookup executes the lookups that the cache cannot serve, and returns a token for what it read.
+	Lookup(
+		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+	) (*graph.Token, error)
+	// SlotOf returns the slot of a vertex.
+	SlotOf(v graph.Vertex) graph.Slot
+	// Timeline returns the timeline whose type IDs the queries use, or 0 if any timeline will do.
+	Timeline() uint64
 }
 
 // WindowEdges is the maximum number of a list's newest edges that a Window caches.
@@ -56,53 +61,6 @@ type Leaders interface {
 	// at or after the slot's last change. Poll must be linearizable: the positions include every
 	// write acknowledged before the call. Slots whose leader does not respond in time are omitted.
 	Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error
-}
-
-// Options specifies the consistency of a read. Linearizable reads must not use the cache.
-type Options struct {
-	// AllowStale lets storage return data that is older than the staleness limit, as long as the data
-	// includes the writes that Token requires.
-	AllowStale bool
-	// Token holds the change log positions that the data must have reached before it is read.
-	// Token.Overflow must be false.
-	Token graph.Token
-	// Timeline, if not 0, is the timeline whose type IDs the queries use. Entries of other timelines are not used.
-	Timeline uint64
-}
-
-// QueryKind is the operation that a Query performs.
-type QueryKind uint8
-
-// Query kinds. All except ListPage can be converted to a graph.LookupKind.
-const (
-	HasEdge    = QueryKind(graph.LookupExists) // whether List contains Peer
-	GetEdge    = QueryKind(graph.LookupEdge)   // like HasEdge, but also reads the time and properties
-	CountEdges = QueryKind(graph.LookupCount)  // number of edges in List from Page.Since to Page.Until
-	ReadMetric = QueryKind(graph.LookupMetric) // value of Metric for List.Vertex
-	ListPage   = GetEdge + 1                   // a page of List
-)
-
-// Query is a read of one edge list or one vertex counter.
-type Query struct {
-	Kind   QueryKind
-	Slot   graph.Slot
-	List   graph.ListKey
-	Peer   uint64
-	Page   PageQuery
-	Metric graph.Metric
-}
-
-// Result is the result of a Query. Which fields are set depends on the query's kind.
-type Result struct {
-	Found bool   // whether the edge or counter exists
-	Count uint64 // result of a CountEdges query
-	Value int64  // result of a ReadMetric query, or the edge's time for GetEdge
-	Edges []Edge // result of a ListPage query, newest first
-	More  bool   // whether another page follows Edges
-	// Properties and expiry times are not cached, so only storage sets these fields. Props is
-	// parallel to Edges, or nil if no edge has properties. For GetEdge, it has at most one element.
-	Props    [][]byte
-	ExpireAt int64
 }
 
 // Log gives a rediscache.Feeder access to the change logs of the shards that this node leads.

@@ -39,14 +39,14 @@ func TestConformance(t *testing.T) {
 // exists.
 func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 	m, poller := cachetest.NewModel(16), cache.NewPoller(time.Hour)
-	r := cache.NewReader(m, m, poller)
+	r := cachetest.NewReader(m, m, poller)
 	for _, dir := range []graph.Direction{graph.Out, graph.In} {
 		l := cachetest.Like(1)
 		l.Dir = dir
 		in := dir == graph.In
-		q := cache.Query{Kind: cache.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7}
+		q := cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7}
 		read := func() (reads int) {
-			if _, err := r.Read(t.Context(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
+			if _, err := r.Read(t.Context(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1)); err != nil {
 				t.Fatal(err)
 			}
 			_, reads = m.Calls()

@@ -71,8 +71,6 @@ func (q PageQuery) AllTime() PageQuery {
 	return q
 }
 
-func (q *PageQuery) isAllTime() bool { return q.Since == math.MinInt64 && q.Until == math.MaxInt64 }
-
 // lookupsBeforeSet is the number of linear searches of a window after which a peerSet is built.
 // That many searches cost about as much as building the set.
 const lookupsBeforeSet = 8

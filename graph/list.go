@@ -85,7 +85,7 @@ type ListQuery struct {
 type ListPage struct {
 	Edges []edgelist.Edge
 	Next  string
-	Token string
+	Token *Token
 	// PeerTypes[i] is the vertex type of Edges[i].Peer. It is set only if the query requested more
 	// than one type.
 	PeerTypes []VertexType

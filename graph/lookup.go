@@ -5,20 +5,50 @@ type LookupKind uint8
 
 // Lookup kinds.
 const (
-	LookupCount  LookupKind = iota + 1 // the number of edges in List
-	LookupMetric                       // the value of Metric for List.Vertex
-	LookupExists                       // whether List contains Peer
-	LookupEdge                         // like LookupExists, but also reads the time and properties
+	LookupCount   LookupKind = iota + 1 // the number of edges in List
+	LookupCounter                       // the value of a counter; see CounterLookup
+	LookupExists                        // whether List contains Peer
+	LookupEdge                          // like LookupExists, but also reads the time and properties
 )
 
 // Lookup is a read of a single value. A batch may mix all kinds of lookup, so loading the data for
-// a page of a user's feed takes only one request per node. Use [EdgeTypeDef.Locate] to find the
-// List and Peer of an edge.
+// a page of a user's feed takes only one request per node. All point reads are lookups.
 type Lookup struct {
 	List   ListKey
 	Peer   uint64
+	Key    string // set only for a counter that has a string key
 	Metric Metric
 	Kind   LookupKind
+}
+
+// EdgeLookup returns a lookup of the edge from src to dst. kind is LookupExists or LookupEdge.
+func EdgeLookup(kind LookupKind, def *EdgeTypeDef, src, dst uint64) Lookup {
+	list, peer := def.Locate(src, dst)
+	return Lookup{Kind: kind, List: list, Peer: peer}
+}
+
+// CountLookup returns a lookup of the number of edges that a vertex has in one direction.
+func CountLookup(def *EdgeTypeDef, dir Direction, id uint64) Lookup {
+	if dir == In {
+		return Lookup{Kind: LookupCount, List: def.InverseList(id)}
+	}
+	return Lookup{Kind: LookupCount, List: def.ForwardList(id)}
+}
+
+// CounterLookup returns a lookup of a counter.
+func CounterLookup(c CounterRef) Lookup {
+	return Lookup{Kind: LookupCounter, List: ListKey{Vertex: c.Vertex}, Metric: c.Metric, Key: c.Key}
+}
+
+// Counter returns the counter that a lookup of kind LookupCounter reads.
+func (q *Lookup) Counter() CounterRef {
+	return CounterRef{Vertex: q.List.Vertex, Metric: q.Metric, Key: q.Key}
+}
+
+// Slot returns the slot that stores the value.
+func (q *Lookup) Slot() Slot {
+	c := q.Counter()
+	return c.Slot()
 }
 
 // LookupResult is the result of a Lookup.

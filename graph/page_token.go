@@ -18,7 +18,7 @@ type PageCursor struct {
 	Time     int64
 	ID       uint64
 	PeerType VertexType // 0 if the query has no PeerTypes
-	Token    string
+	Token    *Token
 }
 
 const (
@@ -42,13 +42,13 @@ func queryFingerprint(q *ListQuery) uint64 {
 
 // Encode returns the signed page token for q.
 func (c PageCursor) Encode(key []byte, q *ListQuery) string {
-	b := make([]byte, 0, cursorHeaderSize+len(c.Token)+macSize)
+	b := make([]byte, 0, 2*cursorHeaderSize+macSize)
 	b = append(b, cursorVersion)
 	b = binary.BigEndian.AppendUint64(b, queryFingerprint(q))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = binary.BigEndian.AppendUint16(b, uint16(c.PeerType))
-	b = append(b, c.Token...)
+	b = append(b, c.Token.Encode()...)
 	return SignPageToken(key, b)
 }
 
@@ -97,12 +97,13 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
 		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, peer type, direction, order or window")
 	}
+	first, err := ParseToken(string(body[cursorHeaderSize:]))
 	return &PageCursor{
 		Time:     int64(binary.BigEndian.Uint64(body[9:])),
 		ID:       binary.BigEndian.Uint64(body[17:]),
 		PeerType: VertexType(binary.BigEndian.Uint16(body[25:])),
-		Token:    string(body[cursorHeaderSize:]),
-	}, nil
+		Token:    first,
+	}, err
 }
 
 // PageStart validates and normalizes q and returns its cursor, which is nil for the first page.
@@ -121,9 +122,9 @@ func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Encode(md.PageKey(), q) }
 
 // NextPageToken returns the page token for the results of q that follow the given nonempty page.
-// The argument first is the consistency token returned with the query's initial page, or "" if this
+// The argument first is the consistency token returned with the query's initial page, or nil if this
 // is the initial page.
-func (md *Metadata) NextPageToken(q *ListQuery, page *ListPage, first string) string {
+func (md *Metadata) NextPageToken(q *ListQuery, page *ListPage, first *Token) string {
 	last := len(page.Edges) - 1
 	c := PageCursor{Time: page.Edges[last].Time, ID: page.Edges[last].Peer, Token: cmp.Or(first, page.Token)}
 	if len(q.PeerTypes) > 1 {

@@ -83,9 +83,8 @@ func (s *Session) position(slot Slot) uint64 {
 // ObserveRead records the sequence numbers in the token that a read returned. If some did not fit
 // in the token (Token.Overflow), they are ignored. That is safe because a session guarantees only
 // read-your-writes, not monotonic reads.
-func (s *Session) ObserveRead(text string) {
-	t, err := ParseToken(text)
-	if err != nil || t == nil || !s.advance(t.Timeline) {
+func (s *Session) ObserveRead(t *Token) {
+	if t == nil || !s.advance(t.Timeline) {
 		return
 	}
 	for _, p := range t.Seen {
@@ -95,48 +94,48 @@ func (s *Session) ObserveRead(text string) {
 
 // Join merges a token into the session. It returns ErrOldTimeline for a token from before a
 // restore.
-func (s *Session) Join(text string) error {
-	t, err := ParseToken(text)
-	if err != nil || t == nil || t.IsEmpty() && s.ValidFor(t.Timeline) {
-		return err
+func (s *Session) Join(t *Token) error {
+	if t == nil || t.IsEmpty() && s.ValidFor(t.Timeline) {
+		return nil
 	}
 	if !s.advance(t.Timeline) {
 		return ErrOldTimeline
 	}
-	s.ObserveRead(text)
-	t.Timeline, t.Seen = 0, nil
-	s.rest.Merge(t)
+	s.ObserveRead(t)
+	rest := *t
+	rest.Timeline, rest.Seen = 0, nil
+	s.rest.Merge(&rest)
 	return nil
 }
 
 // Token returns a token that covers everything the session has seen.
-func (s *Session) Token() string {
+func (s *Session) Token() *Token {
 	t := s.rest
-	t.Timeline = s.timeline
+	t.Timeline, t.Pending = s.timeline, slices.Clone(t.Pending)
 	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // An overflowed token needs no more positions.
 		if pos := s.position(slot); pos > 0 {
 			t.Observe(slot, pos)
 		}
 	}
-	return t.Encode()
+	return &t
 }
 
-// TokenFor returns the consistency token that makes a read of the given counters see the session's
-// writes, or "" if no token is needed.
+// TokenFor returns the consistency token that makes the given lookups see the session's
+// writes, or nil if no token is needed.
 //
 // A token can list only MaxTokenSlots slots. Beyond that it overflows, which forces a linearizable
-// read. For more counters than that, TokenFor therefore returns a token with one minimum position
+// read. For more lookups than that, TokenFor therefore returns a token with one minimum position
 // (a floor) for each shard in owners. The token is correct even if owners is out of date.
-func (s *Session) TokenFor(owners Owners, refs []CounterRef) string {
+func (s *Session) TokenFor(owners Owners, qs []Lookup) *Token {
 	if s.dense == nil && len(s.sparse) == 0 && s.rest.IsEmpty() {
-		return ""
+		return nil
 	}
 	t := Token{Timeline: s.timeline, Overflow: s.rest.Overflow}
-	if len(refs) > MaxTokenSlots && len(owners) > 0 {
-		t.Floors = s.floors(owners, refs)
+	if len(qs) > MaxTokenSlots && len(owners) > 0 {
+		t.Floors = s.floors(owners, qs)
 	} else {
-		for i := range refs {
-			slot := refs[i].Slot()
+		for i := range qs {
+			slot := qs[i].Slot()
 			if pos := s.position(slot); pos > 0 {
 				t.Observe(slot, pos)
 			}
@@ -144,20 +143,20 @@ func (s *Session) TokenFor(owners Owners, refs []CounterRef) string {
 	}
 	t.Merge(&Token{Timeline: s.timeline, Floors: s.rest.Floors})
 	if t.IsEmpty() {
-		return ""
+		return nil
 	}
-	return t.Encode()
+	return &t
 }
 
 // floors returns, for each shard, the highest sequence number that the session has seen in the slots
-// of the given counters.
-func (s *Session) floors(owners Owners, refs []CounterRef) []consistency.Floor {
+// of the given lookups.
+func (s *Session) floors(owners Owners, qs []Lookup) []consistency.Floor {
 	floors := make([]consistency.Floor, len(owners))
 	for i := range owners {
 		floors[i].First = owners[i].First
 	}
-	for i := range refs {
-		slot := refs[i].Slot()
+	for i := range qs {
+		slot := qs[i].Slot()
 		f := &floors[sort.Search(len(owners)-1, func(j int) bool { return owners[j].Last >= slot })]
 		f.Pos = max(f.Pos, s.position(slot))
 	}

@@ -17,27 +17,27 @@ func TestSession(t *testing.T) {
 	for i := range refs {
 		refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
 	}
-	if got := s.TokenFor(nil, refs); got != "" {
-		t.Errorf("token of a new session = %q, want none", got)
+	if got := s.TokenFor(nil, counterLookups(refs)); got != nil {
+		t.Errorf("token of a new session = %v, want none", got)
 	}
 	for i := range refs {
 		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: uint64(i + 1)})
 		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: 1})
 	}
-	tok, err := graph.ParseToken(s.TokenFor(nil, refs[40:42]))
+	tok, err := graph.ParseToken(s.TokenFor(nil, counterLookups(refs[40:42])).Encode())
 	graphtest.Must(t, err)
 	if tok.Overflow || len(tok.Seen) != 2 || tok.Position(refs[41].Slot()) != 42 || tok.Timeline != timeline {
 		t.Errorf("token for two counters = %+v, want exactly their positions", tok)
 	}
-	if tok, err = graph.ParseToken(s.Token()); err != nil || !tok.Overflow || len(tok.Seen) != graph.MaxTokenSlots {
+	if tok, err = graph.ParseToken(s.Token().Encode()); err != nil || !tok.Overflow || len(tok.Seen) != graph.MaxTokenSlots {
 		t.Errorf("token for all counters = %+v, %v; want a full token with overflow", tok, err)
 	}
-	if got := s.TokenFor(nil, []graph.CounterRef{{Key: "elsewhere"}}); got != "" {
-		t.Errorf("token for an unseen counter = %q, want none", got)
+	if got := s.TokenFor(nil, counterLookups([]graph.CounterRef{{Key: "elsewhere"}})); got != nil {
+		t.Errorf("token for an unseen counter = %v, want none", got)
 	}
 	other := graph.NewSession(timeline)
 	graphtest.Must(t, other.Join(s.Token()))
-	if tok, err = graph.ParseToken(other.TokenFor(nil, refs[:1])); err != nil || !tok.Overflow {
+	if tok, err = graph.ParseToken(other.TokenFor(nil, counterLookups(refs[:1])).Encode()); err != nil || !tok.Overflow {
 		t.Errorf("after joining an overflowed token: got %+v, %v; want overflow", tok, err)
 	}
 	if err := graph.NewSession(8).Join(s.Token()); !errors.Is(err, graph.ErrOldTimeline) {
@@ -46,7 +46,7 @@ func TestSession(t *testing.T) {
 	// After a change with an unknown position, every read must be linearizable.
 	s = graph.NewSession(timeline)
 	s.ObserveEdit(&refs[0], &graph.EditResult{EditResult: counter.EditResult{Changed: true}})
-	if tok, err = graph.ParseToken(s.TokenFor(nil, refs[1:2])); err != nil || !tok.Overflow {
+	if tok, err = graph.ParseToken(s.TokenFor(nil, counterLookups(refs[1:2])).Encode()); err != nil || !tok.Overflow {
 		t.Errorf("after a change without a position: got %+v, %v; want overflow", tok, err)
 	}
 }
@@ -58,12 +58,31 @@ func TestSessionCoversLongPipelinesWithFloors(t *testing.T) {
 			refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
 			s.ObserveEdit(&refs[i], &graph.EditResult{Pos: uint64(i) << 30})
 		}
-		tok, err := graph.ParseToken(s.TokenFor(graph.InitialOwners(shards), refs))
+		tok, err := graph.ParseToken(s.TokenFor(graph.InitialOwners(shards), counterLookups(refs)).Encode())
 		graphtest.Must(t, err)
 		for i := range refs {
 			if got, want := tok.Floor(refs[i].Slot()), uint64(i)<<30; tok.Overflow || got < want {
 				t.Fatalf("%d shards: floor = %d, overflow = %t; want at least %d and no overflow", shards, got, tok.Overflow, want)
 			}
 		}
+	}
+}
+
+func counterLookups(refs []graph.CounterRef) (qs []graph.Lookup) {
+	for _, ref := range refs {
+		qs = append(qs, graph.CounterLookup(ref))
+	}
+	return qs
+}
+
+func TestMergeTokens(t *testing.T) {
+	a := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}}}
+	b := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Pos: 9}, {Slot: 2, Pos: 3}}}
+	got, err := graph.MergeTokens(1, nil, a, &graph.Token{Timeline: 2}, b)
+	if err != nil || got.Encode() != b.Encode() || a.Position(1) != 5 {
+		t.Errorf("MergeTokens = %+v, %v and left %+v; want %+v and unchanged arguments", got, err, a, b)
+	}
+	if _, err := graph.MergeTokens(77, a, &graph.Token{Timeline: 78, Seen: a.Seen}); !errors.Is(err, graph.ErrOldTimeline) {
+		t.Errorf("tokens of two timelines: got %v, want ErrOldTimeline", err)
 	}
 }

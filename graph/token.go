@@ -10,7 +10,8 @@ import (
 
 // These types are defined in package consistency, so that clients can use them without this package.
 type (
-	// Token is a decoded consistency token.
+	// Token is a decoded consistency token. Tokens are text only on the network. A function must not
+	// modify a token that it is given, and its caller owns the token that it returns.
 	Token = consistency.Token
 	// SlotPosition pairs a slot with a sequence number in its shard's change log.
 	SlotPosition = consistency.SlotPosition
@@ -28,31 +29,24 @@ func ParseToken(text string) (*Token, error) {
 	return t, nil
 }
 
-// MergeTokens returns a consistency token that combines the requirements of all the given tokens. It
-// returns ErrOldTimeline if they have different cluster history IDs, for example because a backup was
-// restored between them. The timeline argument supplies that ID only if all tokens are empty.
-func MergeTokens(timeline uint64, texts []string) (string, error) {
-	if len(texts) == 1 {
-		return texts[0], nil
+// MergeTokens returns a consistency token that combines the requirements of all the given tokens, which
+// may be nil. It returns ErrOldTimeline if they have different timelines, for example because a backup was
+// restored between them. The result has the given timeline only if all tokens are empty.
+func MergeTokens(timeline uint64, tokens ...*Token) (*Token, error) {
+	if len(tokens) == 1 {
+		return tokens[0], nil
 	}
-	out, first := Token{Timeline: timeline}, true
-	for _, text := range texts {
-		t, err := ParseToken(text)
-		if err != nil {
-			return "", fmt.Errorf("merging tokens: %w", err)
-		}
+	out := &Token{Timeline: timeline}
+	for _, t := range tokens {
 		if t.IsEmpty() {
 			continue
 		}
-		if first {
-			out.Timeline, first = t.Timeline, false
-		}
-		if t.Timeline != out.Timeline {
-			return "", ErrOldTimeline
+		if !out.IsEmpty() && t.Timeline != out.Timeline {
+			return nil, ErrOldTimeline
 		}
 		out.Merge(t)
 	}
-	return out.Encode(), nil
+	return out, nil
 }
 
 // StampToken makes t require s or a later schema. The first schema of a cluster is left out, because
@@ -61,19 +55,6 @@ func (s *Schema) StampToken(t *Token) {
 	if s.Revision() > 1 {
 		t.SchemaRevision = max(t.SchemaRevision, s.Revision())
 	}
-}
-
-// StampTokenText is StampToken for an encoded token. It returns empty or malformed text unchanged.
-func (s *Schema) StampTokenText(text string) string {
-	if s.Revision() <= 1 {
-		return text
-	}
-	t, _ := consistency.Parse(text)
-	if t == nil {
-		return text
-	}
-	s.StampToken(t)
-	return t.Encode()
 }
 
 // SchemaSource is a node that can bring its schema up to date.

@@ -123,7 +123,7 @@ const (
 // ReadOptions sets the consistency of a read. The token is honored at every level.
 type ReadOptions struct {
 	Level ReadLevel
-	Token string
+	Token *Token // may be nil
 }
 
 // Limits that bound the cost of a request.

@@ -192,19 +192,6 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	return nil
 }
 
-// ValidateCounterReads validates the counters of a GetCounters request.
-func ValidateCounterReads(s *Schema, refs []CounterRef) error {
-	if err := ValidateBatchSize("counters", len(refs)); err != nil {
-		return err
-	}
-	for i := range refs {
-		if ValidateCounter(s, "", &refs[i], false) != nil { // Format the field path only if validation fails.
-			return ValidateCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false)
-		}
-	}
-	return nil
-}
-
 // ValidateIncrements validates the arguments of IncrBy.
 func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error {
 	if err := ValidateBatchSize("increments", len(ins)); err != nil {
@@ -305,27 +292,6 @@ func ValidateLookups(lists []ListKey, peers []uint64) error {
 	}
 	if !slices.IsSorted(peers) {
 		return Invalidf("peers", "IDs in ascending order", "the peer IDs are not sorted")
-	}
-	return nil
-}
-
-// ValidatePairs checks the vertex IDs of a HasEdges request.
-func ValidatePairs(srcs, dsts []uint64) error {
-	if err := ValidateBatchSize("dst_ids", len(dsts)); err != nil {
-		return err
-	}
-	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return Invalidf("src_ids", "one source ID, or one for each entry in dst_ids", "got %d source IDs for %d destinations", len(srcs), len(dsts))
-	}
-	for i, id := range srcs {
-		if id > MaxID {
-			return ValidateID(fmt.Sprintf("src_ids[%d]", i), id)
-		}
-	}
-	for i, id := range dsts {
-		if id > MaxID {
-			return ValidateID(fmt.Sprintf("dst_ids[%d]", i), id)
-		}
 	}
 	return nil
 }

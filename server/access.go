@@ -111,7 +111,7 @@ const maxSchemaAttempts = 3
 // In both cases the node has the new schema when the handler returns, and invoke starts over.
 func (c *interceptor) invoke(ctx context.Context, method string, caller *auth.Caller, req any, handle grpc.UnaryHandler) (any, error) {
 	if caller == nil {
-		return c.services.Invoke(ctx, req, handle)
+		return handle(ctx, req)
 	}
 	for range maxSchemaAttempts {
 		schema, callCtx := c.schema(), ctx
@@ -121,7 +121,7 @@ func (c *interceptor) invoke(ctx context.Context, method string, caller *auth.Ca
 			}
 			callCtx = graph.WithSchemaRevision(ctx, schema.Revision())
 		}
-		resp, err := c.services.Invoke(callCtx, req, handle)
+		resp, err := handle(callCtx, req)
 		if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
 			continue
 		}

@@ -11,25 +11,25 @@ import (
 // These methods are stubs. The corresponding RPCs are tested with a real graph.
 
 func (f *fakeBackend) Traverse(ctx context.Context, opts graph.ReadOptions, _ query.TraverseQuery, _ func([]query.Reached) error) (query.TraverseResult, error) {
-	return query.TraverseResult{}, f.read(ctx, opts)
+	return query.TraverseResult{}, f.read(ctx)
 }
 
 func (f *fakeBackend) Combine(ctx context.Context, opts graph.ReadOptions, _ query.SetQuery) (query.SetPage, error) {
-	return query.SetPage{}, f.read(ctx, opts)
+	return query.SetPage{}, f.read(ctx)
 }
 
-func (f *fakeBackend) IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error) {
-	return make([]query.ManyResult, len(q.Lists)), "", f.read(ctx, opts)
+func (f *fakeBackend) IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error) {
+	return make([]query.ManyResult, len(q.Lists)), nil, f.read(ctx)
 }
 
 func (f *fakeBackend) VertexJob(ctx context.Context, _ graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	return graph.VertexJob{Vertex: v}, f.read(ctx, graph.ReadOptions{})
+	return graph.VertexJob{Vertex: v}, f.read(ctx)
 }
 
 func (f *fakeBackend) MayLoseData(context.Context, *graph.Schema) (bool, error) { return true, nil }
 
 func (f *fakeBackend) Jobs(ctx context.Context) ([]graph.ShardJobs, error) {
-	return nil, f.read(ctx, graph.ReadOptions{})
+	return nil, f.read(ctx)
 }
 
 // Watch emits only the initial resume token.

@@ -64,16 +64,16 @@ func (f *fakeBackend) hook(set func(*fakeBackend)) {
 	set(f)
 }
 
-func (f *fakeBackend) token() string {
+func (f *fakeBackend) token() *graph.Token {
 	f.calls++
-	return (&graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Pos: uint64(f.calls)}}}).Encode()
+	return &graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Pos: uint64(f.calls)}}}
 }
 
 func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Token, _ bool) {
 	session.Merge(result)
 }
 
-func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.Wait) ([]graph.MutationResult, string, error) {
+func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
 	f.mu.Lock()
 	hook := f.onMutate
 	f.mu.Unlock()
@@ -83,12 +83,12 @@ func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.W
 			err = &graph.InvalidError{Field: fmt.Sprintf("mutations[%d].time", i), Limit: "0 or more", Msg: "before 1970"}
 		}
 		if err != nil {
-			return nil, "", err
+			return nil, nil, err
 		}
 	}
 	if hook != nil {
 		res, err := hook(ctx, ms)
-		return res, hookToken().Encode(), err
+		return res, hookToken(), err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -123,45 +123,37 @@ func (f *fakeBackend) mutateLocked(m graph.Mutation) graph.MutationResult {
 	return graph.MutationResult{Outcome: graph.Changed, Changed: true}
 }
 
-func (f *fakeBackend) read(ctx context.Context, opts graph.ReadOptions) error {
+func (f *fakeBackend) read(ctx context.Context) error {
 	f.mu.Lock()
 	hook := f.onRead
 	f.mu.Unlock()
-	if opts.Token == "bad" {
-		return &graph.InvalidError{Field: "token", Limit: "a token from an earlier response", Msg: "not a token"}
-	}
 	if hook == nil {
 		return nil
 	}
 	return hook(ctx)
 }
 
-func (f *fakeBackend) HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
-	if err := f.read(ctx, opts); err != nil {
-		return "", err
+func (f *fakeBackend) Lookup(
+	ctx context.Context, _ graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
+	if err := f.read(ctx); err != nil {
+		return nil, err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for i, dst := range dsts {
-		if err := checkID(fmt.Sprintf("dst_ids[%d]", i), dst); err != nil {
-			return "", err
+	for i, q := range qs {
+		switch q.Kind {
+		case graph.LookupCount:
+			results[i] = graph.LookupResult{Value: int64(len(f.list(q.List, w)))}
+		case graph.LookupCounter:
+			c := f.counters[q.Counter()]
+			results[i] = graph.LookupResult{Found: c.Exists, Value: c.Value, Time: c.ExpireAt}
+		default:
+			m, ok := f.edges[edgeKey{q.List.Type, q.List.Vertex.ID, q.Peer}]
+			results[i] = graph.LookupResult{Found: ok, Time: m.Time, Props: m.Props}
 		}
-		_, exists[i] = f.edges[edgeKey{t, srcs[min(i, len(srcs)-1)], dst}]
 	}
 	return f.token(), nil
-}
-
-func (f *fakeBackend) GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
-	if err := f.read(ctx, opts); err != nil {
-		return edgelist.Edge{}, "", err
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m, ok := f.edges[edgeKey{t, src, dst}]
-	if !ok {
-		return edgelist.Edge{}, "", fmt.Errorf("%w: %d", graph.ErrNoEdge, dst)
-	}
-	return edgelist.Edge{Peer: dst, Time: m.Time, Props: m.Props}, f.token(), nil
 }
 
 func (f *fakeBackend) list(l graph.ListKey, w graph.Window) []edgelist.Edge {
@@ -179,23 +171,8 @@ func (f *fakeBackend) list(l graph.ListKey, w graph.Window) []edgelist.Edge {
 	return out
 }
 
-func (f *fakeBackend) CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
-	if err := f.read(ctx, opts); err != nil {
-		return "", err
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for i, l := range lists {
-		if err := checkID("vertex.id", l.Vertex.ID); err != nil {
-			return "", err
-		}
-		counts[i] = uint64(len(f.list(l, w)))
-	}
-	return f.token(), nil
-}
-
 func (f *fakeBackend) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	if err := f.read(ctx, opts); err != nil {
+	if err := f.read(ctx); err != nil {
 		return graph.ListPage{}, err
 	}
 	f.mu.Lock()
@@ -221,9 +198,9 @@ func (f *fakeBackend) ListEdges(ctx context.Context, opts graph.ReadOptions, q g
 	return page, nil
 }
 
-func (f *fakeBackend) IncrBy(_ context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
+func (f *fakeBackend) IncrBy(_ context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error) {
 	if len(requestID) > graph.MaxRequestID {
-		return nil, "", &graph.InvalidError{Field: "request_id", Limit: "1 to 64 bytes", Msg: "too long"}
+		return nil, nil, &graph.InvalidError{Field: "request_id", Limit: "1 to 64 bytes", Msg: "too long"}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -245,22 +222,9 @@ func (f *fakeBackend) IncrBy(_ context.Context, incs []graph.Increment, requestI
 	return res, f.token(), nil
 }
 
-func (f *fakeBackend) GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
-	if err := f.read(ctx, opts); err != nil {
-		return nil, "", err
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	out := make([]graph.CounterValue, len(refs))
-	for i, r := range refs {
-		out[i] = f.counters[r]
-	}
-	return out, f.token(), nil
-}
-
-func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value, expireAt int64, _ string) (string, error) {
+func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value, expireAt int64, _ string) (*graph.Token, error) {
 	if len(ref.Key) > graph.MaxCounterKey {
-		return "", &graph.InvalidError{Field: "counter.key", Limit: "1 to 512 bytes", Msg: "too long"}
+		return nil, &graph.InvalidError{Field: "counter.key", Limit: "1 to 512 bytes", Msg: "too long"}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -268,7 +232,7 @@ func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value,
 	return f.token(), nil
 }
 
-func (f *fakeBackend) DeleteCounter(_ context.Context, ref graph.CounterRef, _ string) (bool, string, error) {
+func (f *fakeBackend) DeleteCounter(_ context.Context, ref graph.CounterRef, _ string) (bool, *graph.Token, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, exists := f.counters[ref]

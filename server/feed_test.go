@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"slices"
 	"testing"
 
@@ -11,20 +10,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
-
-// Lookup supports only edge lookups. Package node tests GetVertices against real storage.
-func (f *fakeBackend) Lookup(ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, _ graph.Window, results []graph.LookupResult) (string, error) {
-	if err := f.read(ctx, opts); err != nil {
-		return "", err
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for i, q := range qs {
-		m, ok := f.edges[edgeKey{q.List.Type, q.List.Vertex.ID, q.Peer}]
-		results[i] = graph.LookupResult{Found: ok, Time: m.Time, Props: m.Props}
-	}
-	return f.token(), nil
-}
 
 func TestGetVerticesHonorsKeyRestrictions(t *testing.T) {
 	r := newTestEnv(t, nil)

@@ -52,28 +52,18 @@ type routedStore struct {
 
 // Queries read the store directly, because the largest ones can exceed the router's timeout for one
 // attempt under the race detector.
-func (s routedStore) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error) {
-	return query.IntersectMany(ctx, s.Metadata, directLister{s.Store, s.Router}, ro, q)
+func (s routedStore) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error) {
+	return query.IntersectMany(ctx, s.Metadata, s.Store, ro, q)
 }
 
 func (s routedStore) Combine(ctx context.Context, ro graph.ReadOptions, q query.SetQuery) (query.SetPage, error) {
-	return query.Combine(ctx, s.Metadata, directLister{s.Store, s.Router}, ro, q)
+	return query.Combine(ctx, s.Metadata, s.Store, ro, q)
 }
 
 func (s routedStore) Traverse(
 	ctx context.Context, ro graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error,
 ) (query.TraverseResult, error) {
-	return query.Traverse(ctx, s.Metadata, directLister{s.Store, s.Router}, ro, q, emit)
-}
-
-// directLister reads edges from the store. Only the router has CountEdges.
-type directLister struct {
-	*store.Store
-	router *router.Router
-}
-
-func (l directLister) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
-	return l.router.CountEdges(ctx, ro, lists, w, counts)
+	return query.Traverse(ctx, s.Metadata, s.Store, ro, q, emit)
 }
 
 // localStore embeds the store one level deeper, so that the router's methods take precedence.

@@ -299,7 +299,7 @@ func (m *Model) window(l graph.ListKey) *cache.Window {
 var ErrOldTimeline = fmt.Errorf("token is from before a restore")
 
 // Read implements cache.Storage.
-func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (graph.Token, error) {
+func (m *Model) Read(_ context.Context, opt Options, qs []Query, results []Result) (graph.Token, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if opt.Token.Timeline != 0 && opt.Token.Timeline != m.timeline {
@@ -311,12 +311,12 @@ func (m *Model) Read(_ context.Context, opt cache.Options, qs []cache.Query, res
 		m.reads++
 		q := &qs[i]
 		results[i] = evaluate(q, m.edges(q.List), m.value(q))
-		cache.Observe(&t, q.Slot, cache.Position{Timeline: m.timeline, Number: m.last[q.Slot]})
+		Observe(&t, q.Slot, cache.Position{Timeline: m.timeline, Number: m.last[q.Slot]})
 	}
 	return t, nil
 }
 
-func (m *Model) value(q *cache.Query) cache.Field {
+func (m *Model) value(q *Query) cache.Field {
 	if f, ok := m.metrics[q.List.Vertex][q.Metric]; ok {
 		return f
 	}

@@ -10,25 +10,25 @@ import (
 )
 
 // evaluate is the reference implementation of queries.
-func evaluate(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Result {
-	var a cache.Result
+func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
+	var a Result
 	in := func(e cache.Edge) bool {
 		return e.Time >= q.Page.Since && (e.Time < q.Page.Until || q.Page.Until == 1<<63-1)
 	}
 	switch q.Kind {
-	case cache.HasEdge:
+	case HasEdge:
 		a.Found = slices.ContainsFunc(edges, func(e cache.Edge) bool { return e.Peer == q.Peer })
-	case cache.GetEdge:
+	case GetEdge:
 		if i := slices.IndexFunc(edges, func(e cache.Edge) bool { return e.Peer == q.Peer }); i >= 0 {
 			a.Found, a.Value = true, edges[i].Time
 		}
-	case cache.CountEdges:
+	case CountEdges:
 		for _, e := range edges {
 			if in(e) {
 				a.Count++
 			}
 		}
-	case cache.ListPage:
+	case ListPage:
 		skip := q.Page.Skip
 		for i := len(edges) - 1; i >= 0; i-- {
 			e := edges[i]
@@ -45,7 +45,7 @@ func evaluate(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Resul
 			}
 			a.Edges = append(a.Edges, e)
 		}
-	case cache.ReadMetric:
+	case ReadMetric:
 		if value > cache.Absent {
 			a.Found, a.Value = true, int64(value)
 		}
@@ -53,13 +53,13 @@ func evaluate(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Resul
 	return a
 }
 
-func equalResults(a, b *cache.Result) bool {
+func equalResults(a, b *Result) bool {
 	return a.Found == b.Found && a.Count == b.Count && a.Value == b.Value && a.More == b.More && slices.Equal(a.Edges, b.Edges)
 }
 
 // Invocation describes a read: its query, consistency token, start time and staleness bound.
 type Invocation struct {
-	Query cache.Query
+	Query Query
 	Token graph.Token
 	At    time.Time
 	Bound time.Duration
@@ -68,7 +68,7 @@ type Invocation struct {
 // Check verifies a read result against the model's past states. The result must match a state that
 // is no more stale than inv.Bound allows. That state must also be at least as new as both the
 // request's consistency token and the returned token t.
-func (m *Model) Check(inv *Invocation, a *cache.Result, t *graph.Token) error {
+func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := &inv.Query
@@ -95,7 +95,7 @@ func (m *Model) Check(inv *Invocation, a *cache.Result, t *graph.Token) error {
 	return nil
 }
 
-func describe(q *cache.Query) string {
+func describe(q *Query) string {
 	return fmt.Sprintf("query kind %d on list %v, peer %d, metric %d, page %+v", q.Kind, q.List, q.Peer, q.Metric, q.Page)
 }
 
@@ -109,9 +109,9 @@ func numberOf(t *graph.Token, s graph.Slot) uint64 {
 }
 
 // states returns the history of the list or metric that q reads, starting with the empty state.
-func (m *Model) states(q *cache.Query) []version {
+func (m *Model) states(q *Query) []version {
 	first := version{value: cache.Absent}
-	if q.Kind == cache.ReadMetric {
+	if q.Kind == ReadMetric {
 		return append([]version{first}, m.values[metricKey{q.List.Vertex, q.Metric}]...)
 	}
 	return append([]version{first}, m.history[q.List]...)

@@ -43,7 +43,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 		t.Run(c.name, func(t *testing.T) {
 			m := NewModel(8)
 			w := &harness{t: t, m: m, s: build(t, m), poller: cache.NewPoller(stalenessBound)}
-			w.reader = cache.NewReader(m, w.s.Source, w.poller)
+			w.reader = NewReader(m, w.s.Source, w.poller)
 			for s := range m.Slots { // Read every slot once, because the poller ignores unread slots.
 				w.read(has(Like(uint64(s)), 1))
 			}
@@ -57,7 +57,7 @@ type harness struct {
 	m      *Model
 	s      Stack
 	poller *cache.Poller
-	reader *cache.Reader
+	reader *Reader
 	token  graph.Token
 }
 
@@ -72,7 +72,7 @@ func (w *harness) write(cs ...cache.Change) {
 func (w *harness) seeAll(cs []cache.Change) {
 	for _, c := range cs {
 		s := w.m.SlotOf(c.List.Vertex)
-		cache.Observe(&w.token, s, w.m.Last(s))
+		Observe(&w.token, s, w.m.Last(s))
 	}
 }
 
@@ -88,18 +88,18 @@ func (w *harness) sync() {
 
 // read runs queries with the session token and compares the results with the model. It runs them
 // three times to exercise missing, newly filled and already cached entries.
-func (w *harness) read(qs ...cache.Query) {
+func (w *harness) read(qs ...Query) {
 	w.t.Helper()
 	for i := range qs {
 		qs[i].Slot = w.m.SlotOf(qs[i].List.Vertex)
 	}
-	want := make([]cache.Result, len(qs))
+	want := make([]Result, len(qs))
 	for i := range qs {
 		want[i] = evaluate(&qs[i], w.m.edgesOf(qs[i].List), w.m.valueOf(&qs[i]))
 	}
 	for round := range 3 {
-		results := make([]cache.Result, len(qs))
-		if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, qs, results); err != nil {
+		results := make([]Result, len(qs))
+		if _, err := w.reader.Read(context.Background(), Options{Token: w.token}, qs, results); err != nil {
 			w.t.Fatal(err)
 		}
 		for i := range qs {
@@ -116,7 +116,7 @@ func (m *Model) edgesOf(l graph.ListKey) []cache.Edge {
 	return m.edges(l)
 }
 
-func (m *Model) valueOf(q *cache.Query) cache.Field {
+func (m *Model) valueOf(q *Query) cache.Field {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.value(q)
@@ -137,20 +137,20 @@ func Remove(l graph.ListKey, peer uint64) cache.Change {
 	return cache.Change{Kind: cache.EdgeDeleted, List: l, Edge: cache.Edge{Peer: peer}}
 }
 
-func has(l graph.ListKey, peer uint64) cache.Query {
-	return cache.Query{Kind: cache.HasEdge, List: l, Peer: peer}
+func has(l graph.ListKey, peer uint64) Query {
+	return Query{Kind: HasEdge, List: l, Peer: peer}
 }
 
-func count(l graph.ListKey) cache.Query {
-	return cache.Query{Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}
+func count(l graph.ListKey) Query {
+	return Query{Kind: CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}
 }
 
-func page(l graph.ListKey, limit int) cache.Query {
-	return cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
+func page(l graph.ListKey, limit int) Query {
+	return Query{Kind: ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
 }
 
-func value(v graph.Vertex, metric graph.Metric) cache.Query {
-	return cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: v}, Metric: metric}
+func value(v graph.Vertex, metric graph.Metric) Query {
+	return Query{Kind: ReadMetric, List: graph.ListKey{Vertex: v}, Metric: metric}
 }
 
 func testEmpty(t *testing.T, w *harness) {
@@ -256,7 +256,7 @@ func testMetrics(t *testing.T, w *harness) {
 	set := func(metric graph.Metric, f cache.Field) cache.Change {
 		return cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: v}, Metric: metric, Value: f}
 	}
-	all := []cache.Query{value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In})}
+	all := []Query{value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In})}
 	w.read(all...)
 	for i, c := range []cache.Change{
 		set(1, 5), set(2, -7), set(1, 6), set(0, 1<<62), set(3, cache.FieldOf(math.MaxInt64)), set(2, cache.FieldOf(math.MinInt64+2)),
@@ -297,9 +297,9 @@ func testPages(t *testing.T, w *harness) {
 	for _, limit := range []int{1, 7, 60, 100} {
 		q := page(l, limit)
 		for {
-			results := make([]cache.Result, 1)
+			results := make([]Result, 1)
 			w.read(q)
-			if _, err := w.reader.Read(context.Background(), cache.Options{Token: w.token}, []cache.Query{q}, results); err != nil {
+			if _, err := w.reader.Read(context.Background(), Options{Token: w.token}, []Query{q}, results); err != nil {
 				t.Fatal(err)
 			}
 			if !results[0].More {
@@ -315,7 +315,7 @@ func testPages(t *testing.T, w *harness) {
 				q := page(l, 9)
 				q.Page.Since, q.Page.Until, q.Page.Skip = since, until, skip
 				c := q
-				c.Kind = cache.CountEdges
+				c.Kind = CountEdges
 				w.read(q, c)
 			}
 		}
@@ -323,11 +323,11 @@ func testPages(t *testing.T, w *harness) {
 }
 
 func testBigBatch(t *testing.T, w *harness) {
-	var qs []cache.Query
+	var qs []Query
 	for i := range uint64(300) {
 		w.m.Apply(Add(Like(i), i+1, int64(i)), cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: Like(i).Vertex}, Metric: 1, Value: cache.Field(i)})
 		qs = append(qs, has(Like(i), i+1), count(Like(i)), value(Like(i).Vertex, 1), has(Like(i), 7))
-		cache.Observe(&w.token, w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
+		Observe(&w.token, w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
 	}
 	w.read(qs...)
 	w.sync()

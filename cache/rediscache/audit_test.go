@@ -26,13 +26,13 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	audit := cache.NewAuditor(w.tier, w.m, w.poller)
 	found := make(chan cache.Key, 1000)
 	running.Go(func() { audit.Run(ctx, func(k cache.Key, err error) { found <- k }) })
-	reader := cache.NewReader(w.m, audit, w.poller)
+	reader := cachetest.NewReader(w.m, audit, w.poller)
 	must(t, w.poller.PollOnce(t.Context(), w.m))
 	q := count(1)
 	q.Slot = 1
 	read := func() uint64 {
-		results := make([]cache.Result, 1)
-		_, err := reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, results)
+		results := make([]cachetest.Result, 1)
+		_, err := reader.Read(t.Context(), cachetest.Options{}, []cachetest.Query{q}, results)
 		must(t, err)
 		return results[0].Count
 	}

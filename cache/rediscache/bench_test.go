@@ -32,8 +32,8 @@ const (
 type benchEnv struct {
 	m     *cachetest.Model
 	plain redis.UniversalClient
-	redis *cache.Reader
-	hot   *cache.Reader
+	redis *cachetest.Reader
+	hot   *cachetest.Reader
 	likes [][]uint64
 }
 
@@ -91,43 +91,43 @@ func benchNote(id uint64) graph.ListKey {
 }
 
 // reader returns a Reader that has polled every slot, with polls that outlast the benchmark.
-func (w *benchEnv) reader(b *testing.B, s cache.Source) *cache.Reader {
+func (w *benchEnv) reader(b *testing.B, s cache.Source) *cachetest.Reader {
 	poller := cache.NewPoller(time.Hour)
-	r := cache.NewReader(w.m, s, poller)
-	var qs []cache.Query
+	r := cachetest.NewReader(w.m, s, poller)
+	var qs []cachetest.Query
 	for id := range uint64(graph.NumSlots) {
 		qs = append(qs, w.count(id))
 	}
-	_, err := r.Read(b.Context(), cache.Options{}, qs, make([]cache.Result, len(qs)))
+	_, err := r.Read(b.Context(), cachetest.Options{}, qs, make([]cachetest.Result, len(qs)))
 	must(b, err)
 	must(b, poller.PollOnce(b.Context(), w.m))
 	return r
 }
 
-func (w *benchEnv) count(note uint64) cache.Query {
+func (w *benchEnv) count(note uint64) cachetest.Query {
 	l := benchNote(note)
-	return cache.Query{Kind: cache.CountEdges, List: l, Slot: w.m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
+	return cachetest.Query{Kind: cachetest.CountEdges, List: l, Slot: w.m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
 }
 
-func (w *benchEnv) has(user, note uint64) cache.Query {
+func (w *benchEnv) has(user, note uint64) cachetest.Query {
 	l := benchUser(user)
-	return cache.Query{Kind: cache.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Peer: note}
+	return cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Peer: note}
 }
 
-func (w *benchEnv) allQueries() [][]cache.Query {
-	var counts, has []cache.Query
+func (w *benchEnv) allQueries() [][]cachetest.Query {
+	var counts, has []cachetest.Query
 	for note := range uint64(benchNotes) {
 		counts = append(counts, w.count(note))
 	}
 	for user := range w.likes {
 		has = append(has, w.has(uint64(user), benchNotes+1))
 	}
-	return [][]cache.Query{counts, has}
+	return [][]cachetest.Query{counts, has}
 }
 
-func (w *benchEnv) read(b *testing.B, r *cache.Reader, qs []cache.Query) {
-	results := make([]cache.Result, len(qs))
-	if _, err := r.Read(context.Background(), cache.Options{}, qs, results); err != nil {
+func (w *benchEnv) read(b *testing.B, r *cachetest.Reader, qs []cachetest.Query) {
+	results := make([]cachetest.Result, len(qs))
+	if _, err := r.Read(context.Background(), cachetest.Options{}, qs, results); err != nil {
 		b.Error(err)
 	}
 }
@@ -151,8 +151,8 @@ func BenchmarkReads(b *testing.B) {
 	s := startServer(b)
 	w := newBenchEnv(b, s.client)
 	b.Run("CountEdgesBatch", func(b *testing.B) {
-		w.compare(b, func(r *rand.Rand) []cache.Query {
-			qs := make([]cache.Query, benchBatch)
+		w.compare(b, func(r *rand.Rand) []cachetest.Query {
+			qs := make([]cachetest.Query, benchBatch)
 			for i := range qs {
 				qs[i] = w.count(r.Uint64N(benchNotes / 5))
 			}
@@ -171,8 +171,8 @@ func BenchmarkReads(b *testing.B) {
 		{"ManyUsersOf1500Likes", userRange(benchShort+benchMedium, benchLong), false},
 	} {
 		b.Run("HasEdges/"+c.name, func(b *testing.B) {
-			w.compare(b, func(r *rand.Rand) []cache.Query {
-				qs, user := make([]cache.Query, benchBatch), c.user(r)
+			w.compare(b, func(r *rand.Rand) []cachetest.Query {
+				qs, user := make([]cachetest.Query, benchBatch), c.user(r)
 				for i := range qs {
 					if !c.one {
 						user = c.user(r)
@@ -186,11 +186,11 @@ func BenchmarkReads(b *testing.B) {
 }
 
 // compare alternates between the read methods and reports their median queries per second.
-func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) {
-	methods := []func(qs []cache.Query){
-		func(qs []cache.Query) { w.readPlain(b, qs) },
-		func(qs []cache.Query) { w.read(b, w.redis, qs) },
-		func(qs []cache.Query) { w.read(b, w.hot, qs) },
+func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cachetest.Query) {
+	methods := []func(qs []cachetest.Query){
+		func(qs []cachetest.Query) { w.readPlain(b, qs) },
+		func(qs []cachetest.Query) { w.read(b, w.redis, qs) },
+		func(qs []cachetest.Query) { w.read(b, w.hot, qs) },
 	}
 	_, before := w.m.Calls()
 	rates := make([][]float64, len(methods))
@@ -216,14 +216,14 @@ func (w *benchEnv) compare(b *testing.B, draw func(*rand.Rand) []cache.Query) {
 }
 
 // benchRate returns the queries per second after a warmup.
-func benchRate(read func([]cache.Query), draw func(*rand.Rand) []cache.Query) float64 {
+func benchRate(read func([]cachetest.Query), draw func(*rand.Rand) []cachetest.Query) float64 {
 	const warmup, duration = 150 * time.Millisecond, 300 * time.Millisecond
 	var queries atomic.Int64
 	var callers sync.WaitGroup
 	seed, start := rand.Uint64(), time.Now()
 	for i := range uint64(benchCalls) {
 		r := rand.New(rand.NewPCG(i, seed))
-		batches := make([][]cache.Query, 32)
+		batches := make([][]cachetest.Query, 32)
 		for j := range batches {
 			batches[j] = draw(r)
 		}
@@ -245,10 +245,10 @@ func benchRate(read func([]cache.Query), draw func(*rand.Rand) []cache.Query) fl
 }
 
 // readPlain is the baseline: one Redis bitmap per user and one counter per note.
-func (w *benchEnv) readPlain(b *testing.B, qs []cache.Query) {
+func (w *benchEnv) readPlain(b *testing.B, qs []cachetest.Query) {
 	ctx, pipe := context.Background(), w.plain.Pipeline()
 	for i := range qs {
-		if q := &qs[i]; q.Kind == cache.HasEdge {
+		if q := &qs[i]; q.Kind == cachetest.HasEdge {
 			pipe.GetBit(ctx, fmt.Sprint("bits:", q.List.Vertex.ID), int64(q.Peer))
 		} else {
 			pipe.Get(ctx, fmt.Sprint("count:", q.List.Vertex.ID))

@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/cachetest"
 )
 
 // BenchmarkCallCost measures the time and allocations of one batch of queries.
@@ -13,17 +13,17 @@ func BenchmarkCallCost(b *testing.B) {
 	w := newBenchEnv(b, s.client)
 	for _, from := range []struct {
 		name string
-		r    *cache.Reader
+		r    *cachetest.Reader
 	}{{"Redis", w.redis}, {"Memory", w.hot}} {
 		b.Run("Counts/"+from.name, func(b *testing.B) {
-			w.cost(b, from.r, func(r *rand.Rand, qs []cache.Query) {
+			w.cost(b, from.r, func(r *rand.Rand, qs []cachetest.Query) {
 				for i := range qs {
 					qs[i] = w.count(r.Uint64N(2000))
 				}
 			})
 		})
 		b.Run("HasEdges/"+from.name, func(b *testing.B) {
-			w.cost(b, from.r, func(r *rand.Rand, qs []cache.Query) {
+			w.cost(b, from.r, func(r *rand.Rand, qs []cachetest.Query) {
 				user := benchShort + r.IntN(20)
 				for i := range qs {
 					qs[i] = w.has(uint64(user), w.note(user, r))
@@ -33,11 +33,11 @@ func BenchmarkCallCost(b *testing.B) {
 	}
 }
 
-func (w *benchEnv) cost(b *testing.B, from *cache.Reader, draw func(*rand.Rand, []cache.Query)) {
+func (w *benchEnv) cost(b *testing.B, from *cachetest.Reader, draw func(*rand.Rand, []cachetest.Query)) {
 	r := rand.New(rand.NewPCG(1, 1))
-	batches := make([][]cache.Query, 512)
+	batches := make([][]cachetest.Query, 512)
 	for i := range batches {
-		batches[i] = make([]cache.Query, benchBatch)
+		batches[i] = make([]cachetest.Query, benchBatch)
 		draw(r, batches[i])
 	}
 	for range 40 { // Warm the memory tier.

@@ -43,12 +43,12 @@ func TestLateFillIsRejected(t *testing.T) {
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	held := &hookedSource{Source: w.m}
 	tier := NewTier(testTierConfig(), s.client(), held)
-	slow := cache.NewReader(w.m, tier, w.poller)
+	slow := cachetest.NewReader(w.m, tier, w.poller)
 	must(t, w.feeder.Sync(t.Context()))
-	for i, c := range []cache.Query{
-		{Kind: cache.CountEdges, List: cachetest.Like(1), Page: cache.PageQuery{}.AllTime()},
-		{Kind: cache.HasEdge, List: cachetest.Like(2), Peer: 7},
-		{Kind: cache.ListPage, List: cachetest.Like(3), Page: cache.PageQuery{Limit: 5}.AllTime()},
+	for i, c := range []cachetest.Query{
+		{Kind: cachetest.CountEdges, List: cachetest.Like(1), Page: cache.PageQuery{}.AllTime()},
+		{Kind: cachetest.HasEdge, List: cachetest.Like(2), Peer: 7},
+		{Kind: cachetest.ListPage, List: cachetest.Like(3), Page: cache.PageQuery{Limit: 5}.AllTime()},
 	} {
 		c.Slot = w.m.SlotOf(c.List.Vertex)
 		wrote := func() {
@@ -56,7 +56,7 @@ func TestLateFillIsRejected(t *testing.T) {
 			must(t, w.feeder.Sync(t.Context()))
 		}
 		held.afterLoad.Store(&wrote)
-		_, err := slow.Read(t.Context(), cache.Options{}, []cache.Query{c}, make([]cache.Result, 1))
+		_, err := slow.Read(t.Context(), cachetest.Options{}, []cachetest.Query{c}, make([]cachetest.Result, 1))
 		must(t, err)
 		if st := tier.Stats(); st.FillsRejected.Load() != uint64(i+1) || st.Fills.Load() != 0 {
 			t.Errorf("query %d: %d fills rejected and %d accepted, want all rejected", i, st.FillsRejected.Load(), st.Fills.Load())
@@ -103,8 +103,8 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 	c := s.client()
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	l := cachetest.Like(1)
-	page := func(limit int) cache.Query {
-		return cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
+	page := func(limit int) cachetest.Query {
+		return cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
 	}
 	k := cache.WindowKey(1, l)
 	must(t, w.feeder.Sync(t.Context()))
@@ -123,11 +123,11 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 		}
 		if n >= 999 && n <= 1001 || n == 1500 {
 			must(t, w.poller.PollOnce(t.Context(), w.m))
-			for _, q := range []cache.Query{page(1), page(999), page(1000), page(1001), {Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}} {
+			for _, q := range []cachetest.Query{page(1), page(999), page(1000), page(1001), {Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}} {
 				w.checkRead(q)
 			}
 			for _, peer := range []uint64{1, 2, uint64(n), uint64(n) + 1, uint64(n) - 999, uint64(n) - 1000} {
-				w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer})
+				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: peer})
 			}
 		}
 	}
@@ -150,7 +150,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	}
 	add(0, 700)
 	must(t, w.feeder.Sync(t.Context()))
-	all := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 1}.AllTime()}
+	all := cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 1}.AllTime()}
 	w.checkRead(all)
 	add(700, 1200) // The feeder adds these edges to the cached entry in Lua.
 	must(t, w.feeder.Sync(t.Context()))
@@ -162,8 +162,8 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	q.Slot, q.Page.Limit = w.m.SlotOf(l.Vertex), 70
 	for more := true; more; {
 		w.checkRead(q)
-		results := make([]cache.Result, 1)
-		_, err := w.reader.Read(t.Context(), cache.Options{}, []cache.Query{q}, results)
+		results := make([]cachetest.Result, 1)
+		_, err := w.reader.Read(t.Context(), cachetest.Options{}, []cachetest.Query{q}, results)
 		must(t, err)
 		got = append(got, results[0].Edges...)
 		q.Page.From, more = &got[len(got)-1], results[0].More
@@ -199,8 +199,8 @@ func TestSharedServer(t *testing.T) {
 	}
 	for round := range uint64(5) {
 		must(t, w.poller.PollOnce(ctx, w.m))
-		w.checkRead(cache.Query{Kind: cache.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
-		w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(1), Peer: round})
+		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
+		w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: cachetest.Like(1), Peer: round})
 		for i := range uint64(80) {
 			w.m.Apply(cachetest.Remove(cachetest.Like(1), (round*80+i)%1200), cachetest.Add(cachetest.Like(1), 2000+round*80+i, int64(i)))
 		}
@@ -282,7 +282,7 @@ func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		q := count(i)
 		q.Slot = w.m.SlotOf(q.List.Vertex)
-		if _, err := w.reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
+		if _, err := w.reader.Read(ctx, cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1)); err != nil {
 			t.Errorf("read %d: %v", i, err)
 		}
 		if ctx.Err() != nil {
@@ -319,7 +319,7 @@ func TestHugeIDsUseLittleMemory(t *testing.T) {
 		for range 2 {
 			for _, p := range peers {
 				for _, peer := range []uint64{p, p + 1, p - 1} {
-					w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(id), Peer: peer})
+					w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: cachetest.Like(id), Peer: peer})
 				}
 			}
 		}
@@ -356,7 +356,7 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 				tier := newTier(TierConfig{}, r, cache.NewSingleFlight(m))
 				hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 64), 64, 1<<20, 0)
 				poller := cache.NewPoller(time.Second)
-				reader := cache.NewReader(m, hot, poller)
+				reader := cachetest.NewReader(m, hot, poller)
 				ctx, stop := context.WithCancel(t.Context())
 				var running sync.WaitGroup
 				defer running.Wait()
@@ -371,7 +371,7 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 						for time.Sleep(time.Duration(i) * 17 * time.Microsecond); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 							q := count(5)
 							q.Slot = 5
-							_, err := reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
+							_, err := reader.Read(ctx, cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
 							must(t, err)
 							served.Add(1)
 						}

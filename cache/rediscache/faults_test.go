@@ -28,14 +28,14 @@ type redisEnv struct {
 	tier   *Tier
 	feeder *Feeder
 	poller *cache.Poller
-	reader *cache.Reader
+	reader *cachetest.Reader
 }
 
 func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClient) *redisEnv {
 	m := cachetest.NewModel(16)
 	m.RecordHistory = true
 	w := &redisEnv{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), poller: cache.NewPoller(envBound)}
-	w.reader = cache.NewReader(m, cache.NewSingleFlight(w.tier), w.poller)
+	w.reader = cachetest.NewReader(m, cache.NewSingleFlight(w.tier), w.poller)
 	for s := range uint64(16) {
 		w.checkRead(count(s))
 	}
@@ -43,17 +43,17 @@ func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClien
 	return w
 }
 
-func count(id uint64) cache.Query {
-	return cache.Query{Kind: cache.CountEdges, List: cachetest.Like(id), Page: cache.PageQuery{}.AllTime()}
+func count(id uint64) cachetest.Query {
+	return cachetest.Query{Kind: cachetest.CountEdges, List: cachetest.Like(id), Page: cache.PageQuery{}.AllTime()}
 }
 
 // checkRead runs a query, verifies the result against the history and returns the latency.
-func (w *redisEnv) checkRead(q cache.Query) time.Duration {
+func (w *redisEnv) checkRead(q cachetest.Query) time.Duration {
 	w.t.Helper()
 	q.Slot = w.m.SlotOf(q.List.Vertex)
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Bound: envBound}
-	results := make([]cache.Result, 1)
-	tok, err := w.reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, results)
+	results := make([]cachetest.Result, 1)
+	tok, err := w.reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, results)
 	must(w.t, err)
 	if err := w.m.Check(&inv, &results[0], &tok); err != nil {
 		w.t.Error(err)
@@ -194,12 +194,12 @@ func TestOneLoadForAllGateways(t *testing.T) {
 	loads, _ := w.m.Calls()
 	var all sync.WaitGroup
 	for range 4 {
-		reader := cache.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, s.client(), w.m)), w.poller)
+		reader := cachetest.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, s.client(), w.m)), w.poller)
 		for range 16 {
 			all.Go(func() {
 				q := count(3)
 				q.Slot = w.m.SlotOf(q.List.Vertex)
-				if _, err := reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
+				if _, err := reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1)); err != nil {
 					t.Error(err)
 				}
 			})

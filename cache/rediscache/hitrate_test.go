@@ -162,11 +162,11 @@ type queryHitCounter struct {
 }
 
 // count records a call in which storageReads queries fell back to storage.
-func (c *queryHitCounter) count(qs []cache.Query, storageReads uint64) {
+func (c *queryHitCounter) count(qs []cachetest.Query, storageReads uint64) {
 	hits := len(qs) - int(storageReads)
 	for i := range qs {
 		k := cache.WindowKey(qs[i].Slot, qs[i].List)
-		if qs[i].Kind == cache.CountEdges {
+		if qs[i].Kind == cachetest.CountEdges {
 			k = cache.RowKey(qs[i].Slot, qs[i].List.Vertex)
 		}
 		if c.loaded[k] {
@@ -247,24 +247,24 @@ func (w *feedWorkload) batch() int {
 func (w *feedWorkload) note() uint64 { return w.notes[w.popular.draw(w.r)] }
 
 // step runs one random operation.
-func (w *feedWorkload) step(read func([]cache.Query)) {
+func (w *feedWorkload) step(read func([]cachetest.Query)) {
 	user, x := w.users[w.readers.draw(w.r)], w.r.Float64()*100
-	var qs []cache.Query
-	add := func(q cache.Query, l graph.ListKey) {
+	var qs []cachetest.Query
+	add := func(q cachetest.Query, l graph.ListKey) {
 		q.List, q.Slot = l, w.m.SlotOf(l.Vertex)
 		qs = append(qs, q)
 	}
 	switch {
 	case x < 45:
 		for range w.batch() {
-			add(cache.Query{Kind: cache.HasEdge, Peer: w.note()}, benchUser(user))
+			add(cachetest.Query{Kind: cachetest.HasEdge, Peer: w.note()}, benchUser(user))
 		}
 	case x < 80:
 		for range w.batch() {
-			add(cache.Query{Kind: cache.CountEdges, Page: cache.PageQuery{}.AllTime()}, benchNote(w.note()))
+			add(cachetest.Query{Kind: cachetest.CountEdges, Page: cache.PageQuery{}.AllTime()}, benchNote(w.note()))
 		}
 	case x < 97.2: // 0.2% of all operations read a page after the first.
-		q := cache.Query{Kind: cache.ListPage, Page: cache.PageQuery{Limit: 20}.AllTime()}
+		q := cachetest.Query{Kind: cachetest.ListPage, Page: cache.PageQuery{Limit: 20}.AllTime()}
 		if x >= 97 {
 			q.Page.Skip = 20 * (1 + w.r.Uint64N(10))
 		}
@@ -317,12 +317,12 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	must(b, admin.ConfigSet(ctx, "maxmemory", fmt.Sprint(before+all/4)).Err())
 	must(b, feeder.Sync(ctx))
 	poller := cache.NewPoller(time.Second)
-	reader := cache.NewReader(w.m, lruRecorder{hot, c}, poller)
+	reader := cachetest.NewReader(w.m, lruRecorder{hot, c}, poller)
 	running.Go(func() { poller.Run(ctx, w.m, func(err error) { b.Error(err) }) })
 	running.Go(func() { feeder.Run(ctx, func(err error) { b.Error(err) }) })
-	read := func(qs []cache.Query) {
+	read := func(qs []cachetest.Query) {
 		storageReads := reader.Stats().StorageReads.Load()
-		_, err := reader.Read(ctx, cache.Options{}, qs, make([]cache.Result, len(qs)))
+		_, err := reader.Read(ctx, cachetest.Options{}, qs, make([]cachetest.Result, len(qs)))
 		must(b, err)
 		q.count(qs, reader.Stats().StorageReads.Load()-storageReads)
 	}

@@ -23,7 +23,7 @@ import (
 type oracle struct {
 	t       *testing.T
 	m       *cachetest.Model
-	readers []*cache.Reader
+	readers []*cachetest.Reader
 	tiers   []*Tier
 	audits  []*cache.Auditor
 	reads   atomic.Int64
@@ -47,7 +47,7 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 		running.Go(func() {
 			audit.Run(ctx, func(k cache.Key, err error) { t.Errorf("audit mismatch for %v: %v", k, err) })
 		})
-		o.tiers, o.audits, o.readers = append(o.tiers, tier), append(o.audits, audit), append(o.readers, cache.NewReader(o.m, audit, poller))
+		o.tiers, o.audits, o.readers = append(o.tiers, tier), append(o.audits, audit), append(o.readers, cachetest.NewReader(o.m, audit, poller))
 	}
 	f := NewFeeder(FeederConfig{Tick: 20 * time.Millisecond}, dial(withFeederOptions), o.m)
 	running.Go(func() { f.Run(ctx, func(error) {}) })
@@ -79,17 +79,17 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 		if r.IntN(10) == 0 {
 			applied := o.m.Apply([]cache.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
 			if len(applied) > 0 {
-				cache.Observe(&tok, applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Number})
+				cachetest.Observe(&tok, applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Number})
 			}
 		}
-		q := cache.Query{Kind: cache.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
+		q := cachetest.Query{Kind: cachetest.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
 		k := cachetest.Invocation{Query: q, Bound: oracleBound, At: time.Now()}
 		if r.IntN(2) == 0 {
 			k.Token = tok
 			k.Token.Seen = slices.Clone(tok.Seen)
 		}
-		results := make([]cache.Result, 1)
-		got, err := o.readers[r.IntN(2)].Read(ctx, cache.Options{Token: k.Token}, []cache.Query{q}, results)
+		results := make([]cachetest.Result, 1)
+		got, err := o.readers[r.IntN(2)].Read(ctx, cachetest.Options{Token: k.Token}, []cachetest.Query{q}, results)
 		if err != nil {
 			if ctx.Err() == nil {
 				o.t.Error(err)
@@ -102,7 +102,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			return
 		}
 		for _, p := range got.Seen {
-			cache.Observe(&tok, p.Slot, cache.Position{Timeline: got.Timeline, Number: p.Pos})
+			cachetest.Observe(&tok, p.Slot, cache.Position{Timeline: got.Timeline, Number: p.Pos})
 		}
 	}
 }

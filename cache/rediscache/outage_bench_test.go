@@ -24,7 +24,7 @@ func (f slowStorage) Load(ctx context.Context, reqs []cache.Request, got []cache
 	return f.Model.Load(ctx, reqs, got)
 }
 
-func (f slowStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (graph.Token, error) {
+func (f slowStorage) Read(ctx context.Context, opt cachetest.Options, qs []cachetest.Query, results []cachetest.Result) (graph.Token, error) {
 	time.Sleep(f.latency)
 	return f.Model.Read(ctx, opt, qs, results)
 }
@@ -43,16 +43,16 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	storage := slowStorage{m, 300 * time.Microsecond}
 	poller := cache.NewPoller(time.Hour)
 	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), m)
-	gateway := func() func(cache.Query) {
+	gateway := func() func(cachetest.Query) {
 		hot := cache.NewMemoryTier(NewTier(TierConfig{}, s.client(), cache.NewSingleFlight(storage)), cache.NewTopK(4096, 64), 2, 1<<24, 0)
-		r := cache.NewReader(storage, hot, poller)
-		return func(q cache.Query) {
-			_, err := r.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
+		r := cachetest.NewReader(storage, hot, poller)
+		return func(q cachetest.Query) {
+			_, err := r.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
 			must(b, err)
 		}
 	}
-	plain := func(q cache.Query) {
-		_, err := storage.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
+	plain := func(q cachetest.Query) {
+		_, err := storage.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
 		must(b, err)
 	}
 	for range 2 { // Read every slot so that the poller tracks it.
@@ -95,17 +95,17 @@ func quantile(q float64) func([]time.Duration) float64 {
 	}
 }
 
-func benchQuery(m *cachetest.Model, id, n uint64) cache.Query {
+func benchQuery(m *cachetest.Model, id, n uint64) cachetest.Query {
 	l := cachetest.Like(id)
-	q := cache.Query{Kind: cache.CountEdges, List: l, Slot: m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
+	q := cachetest.Query{Kind: cachetest.CountEdges, List: l, Slot: m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
 	if n%2 == 0 {
-		q.Kind, q.Peer = cache.HasEdge, n%16
+		q.Kind, q.Peer = cachetest.HasEdge, n%16
 	}
 	return q
 }
 
 // measureLatencies runs single-query reads from benchCalls goroutines for two seconds.
-func measureLatencies(m *cachetest.Model, read func(cache.Query)) (times []time.Duration) {
+func measureLatencies(m *cachetest.Model, read func(cachetest.Query)) (times []time.Duration) {
 	var mu sync.Mutex
 	var callers sync.WaitGroup
 	start := time.Now()

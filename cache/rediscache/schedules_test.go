@@ -71,19 +71,19 @@ func (w *scenario) feed() {
 }
 
 // checkRead polls the leaders and runs q. It sets w.violation if the result is stale or wrong.
-func (w *scenario) checkRead(q cache.Query, tok graph.Token) (cache.Result, graph.Token) {
+func (w *scenario) checkRead(q cachetest.Query, tok graph.Token) (cachetest.Result, graph.Token) {
 	w.t.Helper()
 	poller := cache.NewPoller(time.Hour)
-	reader := cache.NewReader(w.m, w.source, poller)
+	reader := cachetest.NewReader(w.m, w.source, poller)
 	q.Slot = w.m.SlotOf(q.List.Vertex)
-	results := make([]cache.Result, 1)
-	_, err := reader.Read(context.Background(), cache.Options{}, []cache.Query{q}, results)
+	results := make([]cachetest.Result, 1)
+	_, err := reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, results)
 	must(w.t, err)
 	must(w.t, poller.PollOnce(context.Background(), w.leaders))
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Token: tok}
 	w.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
 	time.Sleep(2 * time.Millisecond) // Let leases expire.
-	got, err := reader.Read(context.Background(), cache.Options{Token: tok}, []cache.Query{q}, results)
+	got, err := reader.Read(context.Background(), cachetest.Options{Token: tok}, []cachetest.Query{q}, results)
 	must(w.t, err)
 	if err := w.m.Check(&inv, &results[0], &got); err != nil && w.violation == nil {
 		w.violation = err
@@ -96,12 +96,12 @@ func (w *scenario) checkAllReads(l graph.ListKey) {
 	w.t.Helper()
 	for range 2 {
 		for peer := range uint64(6) {
-			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer + 1}, graph.Token{})
+			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: peer + 1}, graph.Token{})
 		}
-		w.checkRead(cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()}, graph.Token{})
-		w.checkRead(cache.Query{Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}, graph.Token{})
+		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()}, graph.Token{})
+		w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}, graph.Token{})
 		for metric := range graph.Metric(2) {
-			w.checkRead(cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: metric}, graph.Token{})
+			w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: metric}, graph.Token{})
 		}
 	}
 }
@@ -160,8 +160,8 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(cachetest.Like(5), 1, 1)) // This list is in the same slot as l.
 			w.feed()
 			var tok graph.Token
-			cache.Observe(&tok, 1, w.m.Last(1))
-			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, tok) }) == 0 {
+			cachetest.Observe(&tok, 1, w.m.Last(1))
+			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, tok) }) == 0 {
 				w.violation = errors.New("got a miss with a token from another list in the slot")
 			}
 		}, nil},
@@ -200,7 +200,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, far+3, 9), cachetest.Remove(l, 1), cachetest.Add(l, 3, 0))
 			w.feed()
 			w.checkAllReads(l)
-			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, graph.Token{}) }) < 2 {
+			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, graph.Token{}) }) < 2 {
 				w.violation = errors.New("unrelated changes evicted the chunk")
 			}
 		}, nil},
@@ -220,7 +220,7 @@ func TestCounterexamples(t *testing.T) {
 				w.m.Apply(cachetest.Add(l, 2, 2))
 				w.feed()
 			}
-			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, graph.Token{})
+			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, graph.Token{})
 			w.violation = nil // The read above started before the write, so it may be stale.
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.fillAnyPosition = true }},
@@ -233,7 +233,7 @@ func TestCounterexamples(t *testing.T) {
 				clear(w.redis.keys)
 				w.feed()
 			}
-			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, graph.Token{})
+			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, graph.Token{})
 			w.violation = nil
 			w.checkAllReads(l)
 		}, nil},
@@ -294,7 +294,7 @@ func TestCounterexamples(t *testing.T) {
 			w.checkAllReads(in)
 			tok := graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 3, Pos: 1, Dst: 1}}}
 			if w.hits(func() {
-				w.checkRead(cache.Query{Kind: cache.CountEdges, List: in, Page: cache.PageQuery{}.AllTime()}, tok)
+				w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: in, Page: cache.PageQuery{}.AllTime()}, tok)
 			}) > 0 {
 				w.violation = errors.New("got a cache hit despite a pending inverse edge")
 			}
@@ -305,7 +305,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(in, 1, 1), cachetest.Add(in, 2, 1))
 			w.feed()
 			w.checkAllReads(in)
-			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: in, Peer: 1}, graph.Token{}) }) > 0 {
+			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: in, Peer: 1}, graph.Token{}) }) > 0 {
 				w.violation = errors.New("HasEdge was served from a cached inverse list")
 			}
 		}, nil},
@@ -316,7 +316,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 			w.m.Apply(cachetest.Remove(l, 3), cachetest.Add(l, 3, 0)) // The edge to peer 3 becomes the oldest.
-			q := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
+			q := cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
 			a, tok := w.checkRead(q, graph.Token{}) // served by storage because Redis is behind
 			// Continue on a gateway whose polls predate the change.
 			w.leaders = outdatedLeaders{w.m}
@@ -340,7 +340,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(set(l.Vertex, 0, cache.Unknown))
 			w.feed()
 			storageReads := w.reads(func() {
-				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}}, graph.Token{})
+				w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}}, graph.Token{})
 			})
 			if w.violation = nil; storageReads < 2 { // checkRead always reads storage once before it polls.
 				w.violation = errors.New("expiring counter was served from the cache")
@@ -352,7 +352,7 @@ func TestCounterexamples(t *testing.T) {
 				w.t.Fatal("slot header is missing")
 			}
 			storageReads := w.reads(func() {
-				w.checkRead(cache.Query{Kind: cache.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: 100}, graph.Token{})
+				w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: 100}, graph.Token{})
 			})
 			if storageReads < 2 {
 				w.violation = errors.New("metric was served from a row that does not contain it")

@@ -95,7 +95,7 @@ type gateway struct {
 	name   string
 	tier   *Tier
 	poller *cache.Poller
-	reader *cache.Reader
+	reader *cachetest.Reader
 	conn   *simConn
 }
 
@@ -275,6 +275,8 @@ type simStorage struct {
 	name string
 }
 
+func (st *simStorage) SlotOf(v graph.Vertex) graph.Slot { return st.s.m.SlotOf(v) }
+
 func (st *simStorage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	found := make([]cache.Entry, len(got))
 	var err error
@@ -285,8 +287,8 @@ func (st *simStorage) Load(ctx context.Context, reqs []cache.Request, got []cach
 	return err
 }
 
-func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Query, results []cache.Result) (graph.Token, error) {
-	found := make([]cache.Result, len(results))
+func (st *simStorage) Read(ctx context.Context, opt cachetest.Options, qs []cachetest.Query, results []cachetest.Result) (graph.Token, error) {
+	found := make([]cachetest.Result, len(results))
 	var tok graph.Token
 	var err error
 	if e := st.s.call(ctx, st.name+" read", func() { tok, err = st.s.m.Read(ctx, opt, qs, found) }); e != nil {
@@ -336,7 +338,7 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 		gens := rand.New(rand.NewPCG(seed, uint64(i)))
 		g.tier = newTier(TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond, Rand: gens.Uint64}, g.conn, st)
 		g.poller = cache.NewPoller(simBound)
-		g.reader = cache.NewReader(st, s.upperTiers(g), g.poller)
+		g.reader = cachetest.NewReader(st, s.upperTiers(g), g.poller)
 		s.gateways = append(s.gateways, g)
 	}
 	s.tokens = make([]graph.Token, 3)
@@ -412,7 +414,9 @@ func (s *sim) warm(ctx context.Context) {
 			for _, g := range s.gateways {
 				q := count(id)
 				q.Slot = s.m.SlotOf(q.List.Vertex)
-				s.spawn(func() { _, _ = g.reader.Read(ctx, cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)) })
+				s.spawn(func() {
+					_, _ = g.reader.Read(ctx, cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
+				})
 			}
 		}
 		s.feed(ctx, s.feeders[0])
@@ -477,7 +481,7 @@ func (s *sim) write(ctx context.Context) {
 	if len(applied) == 0 {
 		return
 	}
-	cache.Observe(&s.tokens[s.r.IntN(len(s.tokens))], applied[0].Slot, s.m.Last(applied[0].Slot))
+	cachetest.Observe(&s.tokens[s.r.IntN(len(s.tokens))], applied[0].Slot, s.m.Last(applied[0].Slot))
 	if s.faults.rowWriters {
 		s.writeRow(ctx, &applied[len(applied)-1])
 	}
@@ -511,16 +515,16 @@ func (s *sim) writeRow(ctx context.Context, c *cache.Change) {
 
 func (s *sim) spawn(f func()) { s.procs.Go(f) }
 
-func (s *sim) query() cache.Query {
+func (s *sim) query() cachetest.Query {
 	l := s.list()
 	wantTime := s.r.IntN(2) != 0
-	q := cache.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Metric: graph.Metric(s.r.IntN(2)), Peer: s.r.Uint64N(6) + 1}
-	q.Kind = []cache.QueryKind{cache.HasEdge, cache.CountEdges, cache.ListPage, cache.ReadMetric}[s.r.IntN(4)]
-	if q.Kind == cache.HasEdge && wantTime && q.Peer%2 == 0 {
-		q.Kind = cache.GetEdge // It reads the same entry.
+	q := cachetest.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Metric: graph.Metric(s.r.IntN(2)), Peer: s.r.Uint64N(6) + 1}
+	q.Kind = []cachetest.QueryKind{cachetest.HasEdge, cachetest.CountEdges, cachetest.ListPage, cachetest.ReadMetric}[s.r.IntN(4)]
+	if q.Kind == cachetest.HasEdge && wantTime && q.Peer%2 == 0 {
+		q.Kind = cachetest.GetEdge // It reads the same entry.
 	}
 	q.Page = cache.PageQuery{Limit: 1 + s.r.IntN(4)}.AllTime()
-	if q.Kind == cache.HasEdge || q.Kind == cache.GetEdge {
+	if q.Kind == cachetest.HasEdge || q.Kind == cachetest.GetEdge {
 		q.List.Dir = graph.Out
 	}
 	return q
@@ -537,8 +541,8 @@ func (s *sim) read(ctx context.Context) {
 	g.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
 	g.tier.breakers = newReaderBreakers()
 	s.spawn(func() {
-		results := make([]cache.Result, 1)
-		tok, err := g.reader.Read(ctx, cache.Options{Token: k.Token}, []cache.Query{k.Query}, results)
+		results := make([]cachetest.Result, 1)
+		tok, err := g.reader.Read(ctx, cachetest.Options{Token: k.Token}, []cachetest.Query{k.Query}, results)
 		switch {
 		case errors.Is(err, cachetest.ErrOldTimeline):
 			if session < len(s.tokens) {
@@ -566,7 +570,7 @@ func (s *sim) see(session int, tok graph.Token, reset bool) {
 		*t = graph.Token{}
 	}
 	for _, p := range tok.Seen {
-		cache.Observe(t, p.Slot, cache.Position{Timeline: tok.Timeline, Number: p.Pos})
+		cachetest.Observe(t, p.Slot, cache.Position{Timeline: tok.Timeline, Number: p.Pos})
 	}
 }
 

@@ -139,7 +139,7 @@ func TestVertexJobRequiresRepairOfCorruptList(t *testing.T) {
 
 func (f *faultFixture) has(def *graph.EdgeTypeDef, src, dst uint64) bool {
 	exists := make([]bool, 1)
-	_, err := f.node.Store.HasEdges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, def.ID, []uint64{src}, []uint64{dst}, exists)
+	_, err := storetest.HasEdges(context.Background(), f.node.Store, graph.ReadOptions{Level: graph.Linearizable}, def.ID, []uint64{src}, []uint64{dst}, exists)
 	graphtest.Must(f.t, err)
 	return exists[0]
 }

@@ -21,8 +21,11 @@ const (
 )
 
 // Encode returns the token as URL-safe text of at most MaxTextBytes. If the token does not fit,
-// Encode drops detail in a way that can only make reads stricter.
+// Encode drops detail in a way that can only make reads stricter. It returns "" for a nil token.
 func (t *Token) Encode() string {
+	if t == nil {
+		return ""
+	}
 	short := *t
 	for {
 		switch text := short.encode(); {
@@ -76,14 +79,6 @@ func EncodeText(b []byte) string {
 	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 	var text [320]byte
 	return string(base64.RawURLEncoding.AppendEncode(text[:0], b))
-}
-
-// Overflowed reports whether text, a result of Token.Encode, has Token.Overflow set. It decodes only
-// the flags and does not validate the token.
-func Overflowed(text string) bool {
-	var head [3]byte
-	_, err := base64.RawURLEncoding.Decode(head[:], []byte(text[:min(len(text), 4)]))
-	return err == nil && head[1]&tokenOverflow != 0
 }
 
 // DecodeText is the inverse of EncodeText. It checks the length of the text, the checksum

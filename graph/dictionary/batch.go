@@ -103,7 +103,7 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 	lookup := func(level graph.ReadLevel, wanted func(int) bool) error {
 		return fetch(ids, internal, wanted, func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
 	}
-	confirm := opts.Level == graph.Linearizable || opts.Token != ""
+	confirm := opts.Level == graph.Linearizable || opts.Token != nil
 	tryStale := func(i int) bool { return !confirm || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
 	if err := lookup(min(opts.Level, graph.AtLeastAsFresh), tryStale); err != nil {
 		return nil, err

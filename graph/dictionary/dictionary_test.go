@@ -74,7 +74,7 @@ func resolve(t *testing.T, d *Dictionary, text string, create bool, opts graph.R
 func TestStaleMissIsConfirmedIfRequired(t *testing.T) {
 	s := &laggingStore{rows: map[graph.Vertex]string{}}
 	alice := resolve(t, s.newNode(), "alice", true, graph.ReadOptions{})
-	for _, opts := range []graph.ReadOptions{{Token: "any"}, {Level: graph.Linearizable}} {
+	for _, opts := range []graph.ReadOptions{{Token: &graph.Token{}}, {Level: graph.Linearizable}} {
 		d := s.newNode()
 		if v := resolve(t, d, "alice", false, graph.ReadOptions{}); !v.IsPlaceholder() {
 			t.Error("a read without a token went to the leader")
@@ -94,7 +94,7 @@ func TestStaleMissIsConfirmedIfRequired(t *testing.T) {
 func TestUnknownIDTakesOneRoundTrip(t *testing.T) {
 	s := &laggingStore{rows: map[graph.Vertex]string{}, remote: true}
 	alice := resolve(t, s.newNode(), "alice", true, graph.ReadOptions{})
-	for i, opts := range []graph.ReadOptions{{}, {Token: "any"}, {Level: graph.Linearizable}} {
+	for i, opts := range []graph.ReadOptions{{}, {Token: &graph.Token{}}, {Level: graph.Linearizable}} {
 		s.calls = 0
 		if v := resolve(t, s.newNode(), "bob", false, opts); !v.IsPlaceholder() || s.calls != 1 {
 			t.Errorf("%+v: got %v after %d calls, want a placeholder after one", opts, v, s.calls)

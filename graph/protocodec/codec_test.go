@@ -20,7 +20,7 @@ func samples() []proto.Message {
 		&pb.AddEdgeRequest{Edge: like(), RequestId: "request-1"},
 		&pb.ListEdgesResponse{Edges: slices.Repeat([]*pb.Edge{like()}, 20)},
 		&pb.Edge{Properties: map[string]string{"émoji": "♥"}},
-		&peerv1.Response{Exists: []bool{true, false}, Dictionary: &peerv1.DictionaryResponse{InternalIds: []uint64{1, 2}}},
+		&peerv1.Response{Lookup: &peerv1.LookupResponse{Found: []bool{true, false}}, Dictionary: &peerv1.DictionaryResponse{InternalIds: []uint64{1, 2}}},
 	}
 }
 

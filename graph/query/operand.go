@@ -69,7 +69,7 @@ type operandReader struct {
 	schema *graph.Schema
 	lister Lister
 	ro     graph.ReadOptions
-	tokens []string
+	tokens []*graph.Token
 }
 
 // variant returns the key of the stored list that holds o's edges to vertices of type t. t must be
@@ -81,22 +81,23 @@ func (r *operandReader) variant(o *operand, t graph.VertexType) graph.ListKey {
 
 // count returns the number of edges in each operand. All operands must have the same time window.
 func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint64, error) {
-	var lists []graph.ListKey
+	var lookups []graph.Lookup
 	var owners []int
 	for i := range operands {
 		for _, t := range operands[i].types {
-			lists, owners = append(lists, r.variant(&operands[i], t)), append(owners, i)
+			q := graph.Lookup{Kind: graph.LookupCount, List: r.variant(&operands[i], t)}
+			lookups, owners = append(lookups, q), append(owners, i)
 		}
 	}
 	sums := make([]uint64, len(operands))
-	for chunk := range slices.Chunk(lists, graph.MaxBatch) {
-		counts := make([]uint64, len(chunk))
-		token, err := r.lister.CountEdges(ctx, r.ro, chunk, operands[0].window, counts)
+	for chunk := range slices.Chunk(lookups, graph.MaxBatch) {
+		counts := make([]graph.LookupResult, len(chunk))
+		token, err := r.lister.Lookup(ctx, r.ro, chunk, operands[0].window, counts)
 		if err != nil {
 			return nil, err
 		}
 		for i, n := range counts {
-			sums[owners[i]] += n
+			sums[owners[i]] += uint64(n.Value)
 		}
 		r.tokens, owners = append(r.tokens, token), owners[len(chunk):]
 	}

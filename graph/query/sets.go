@@ -64,7 +64,7 @@ type SetPage struct {
 	Members []SetMember
 	ByB     bool
 	Next    string
-	Token   string
+	Token   *graph.Token
 }
 
 // Combine returns one page of the intersection, difference or union of two lists.
@@ -83,7 +83,7 @@ func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.
 		c.firstToken, c.page.ByB = from.Token, from.ByB
 		c.from = &position{peer: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
 		// Later pages must be at least as fresh as the first.
-		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), []string{ro.Token, from.Token}); err != nil {
+		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), ro.Token, from.Token); err != nil {
 			return SetPage{}, err
 		}
 		c.addToken(c.ro.Token)
@@ -110,19 +110,19 @@ type pageBuilder struct {
 	meta       *graph.Metadata
 	a, b       operand
 	q          SetQuery
-	from       *position // last edge processed in the scanned list; a union sets only the peer
-	budget     int       // number of edges that may still be read
-	firstToken string    // consistency token of the first page; empty while building that page
+	from       *position    // last edge processed in the scanned list; a union sets only the peer
+	budget     int          // number of edges that may still be read
+	firstToken *graph.Token // consistency token of the first page; nil while building that page
 	page       SetPage
 }
 
-func (c *pageBuilder) addToken(token string) { c.tokens = append(c.tokens, token) }
+func (c *pageBuilder) addToken(token *graph.Token) { c.tokens = append(c.tokens, token) }
 
 // finish sets the consistency token and page token and returns the page.
 func (c *pageBuilder) finish(more bool) (SetPage, error) {
 	meta := c.meta
 	var err error
-	if c.page.Token, err = graph.MergeTokens(meta.Timeline(), c.tokens); err != nil {
+	if c.page.Token, err = graph.MergeTokens(meta.Timeline(), c.tokens...); err != nil {
 		return SetPage{}, err
 	}
 	if more {

@@ -18,7 +18,7 @@ type setCursor struct {
 	Time  int64
 	ID    uint64
 	Type  graph.VertexType
-	Token string
+	Token *graph.Token
 }
 
 const (
@@ -43,12 +43,12 @@ func (q *SetQuery) fingerprint() uint64 {
 }
 
 func (c setCursor) Encode(key []byte, q *SetQuery) string {
-	b := append(make([]byte, 0, 64+len(c.Token)), setCursorVersion)
+	b := append(make([]byte, 0, 128), setCursorVersion)
 	b = wire.AppendBool(binary.BigEndian.AppendUint64(b, q.fingerprint()), c.ByB)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = binary.BigEndian.AppendUint16(b, uint16(c.Type))
-	return graph.SignPageToken(key, append(b, c.Token...))
+	return graph.SignPageToken(key, append(b, c.Token.Encode()...))
 }
 
 func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
@@ -62,8 +62,9 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	if binary.BigEndian.Uint64(body[1:]) != q.fingerprint() {
 		return nil, graph.InvalidPageToken("the page token was issued for a different operation, list or window")
 	}
+	first, err := graph.ParseToken(string(body[setCursorHeaderSize:]))
 	return &setCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),
-		Type: graph.VertexType(binary.BigEndian.Uint16(body[26:])), Token: string(body[setCursorHeaderSize:]),
-	}, nil
+		Type: graph.VertexType(binary.BigEndian.Uint16(body[26:])), Token: first,
+	}, err
 }

@@ -39,11 +39,11 @@ type ManyResult struct {
 // IntersectMany returns one result for each of q.Lists, and a consistency token.
 func IntersectMany(
 	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q ManyQuery,
-) ([]ManyResult, string, error) {
+) ([]ManyResult, *graph.Token, error) {
 	schema := meta.Schema()
 	a, lists, err := normalizeManyQuery(schema, &q)
 	if err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	m := multiIntersection{
 		operandReader: operandReader{schema: schema, lister: lister, ro: ro}, q: q, a: a, lists: lists,
@@ -57,9 +57,9 @@ func IntersectMany(
 		err = m.driveByA(ctx, long)
 	}
 	if err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
-	token, err := graph.MergeTokens(meta.Timeline(), m.tokens)
+	token, err := graph.MergeTokens(meta.Timeline(), m.tokens...)
 	return m.results, token, err
 }
 

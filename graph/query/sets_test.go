@@ -168,7 +168,7 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 	} {
 		ro := linearizable
 		if field == "token" {
-			ro = graph.ReadOptions{Token: "x"}
+			ro = graph.ReadOptions{Token: &graph.Token{Timeline: 7}}
 		}
 		_, err := g.Routers[0].Combine(context.Background(), ro, q)
 		var invalid *graph.InvalidError
@@ -197,7 +197,7 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 
 func FuzzSetCursor(f *testing.F) {
 	q := query.SetQuery{Op: query.Intersect, A: query.SetSide{Window: graph.AllTime()}, B: query.SetSide{Window: graph.AllTime()}}
-	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: "abc"}.Encode(graphtest.PageKey, &q))
+	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
 		q := q

@@ -81,7 +81,7 @@ type TraverseResult struct {
 	Query       TraverseQuery
 	Truncations []Truncation
 	Edges       int // edges read
-	Token       string
+	Token       *graph.Token
 }
 
 // Traverse runs a breadth-first search. It passes each vertex other than the start to emit once, in
@@ -102,7 +102,7 @@ func Traverse(
 			return TraverseResult{}, err
 		}
 	}
-	token, err := graph.MergeTokens(meta.Timeline(), w.tokens)
+	token, err := graph.MergeTokens(meta.Timeline(), w.tokens...)
 	return TraverseResult{Query: q, Truncations: w.truncations, Edges: w.edges, Token: token}, err
 }
 
@@ -121,7 +121,7 @@ type traversal struct {
 	truncations []Truncation
 	edges       int
 	reached     int
-	tokens      []string
+	tokens      []*graph.Token
 	stopped     bool
 }
 
@@ -173,7 +173,7 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 			return err
 		}
 		if w.tokens = append(w.tokens, token); len(w.tokens) > graph.MaxTokenSlots {
-			if token, err = graph.MergeTokens(w.timeline, w.tokens); err != nil {
+			if token, err = graph.MergeTokens(w.timeline, w.tokens...); err != nil {
 				return err
 			}
 			w.tokens = append(w.tokens[:0], token)

@@ -156,7 +156,7 @@ type countingLister struct {
 
 func (r *countingLister) ReadLists(
 	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
-) (string, error) {
+) (*graph.Token, error) {
 	r.n++
 	return r.Lister.ReadLists(ctx, ro, reads, runs)
 }

@@ -109,9 +109,9 @@ func (t *throttledLister) startStep(ctx context.Context, cost int, lease time.Du
 
 func (t *throttledLister) ReadLists(
 	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
-) (string, error) {
+) (*graph.Token, error) {
 	if err := t.startStep(ctx, len(reads)*openListCost, readLease); err != nil {
-		return "", err
+		return nil, err
 	}
 	token, err := t.Lister.ReadLists(ctx, ro, reads, runs)
 	for i := range runs {
@@ -122,9 +122,9 @@ func (t *throttledLister) ReadLists(
 
 func (t *throttledLister) FindPeers(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
-) (string, error) {
+) (*graph.Token, error) {
 	if err := t.startStep(ctx, len(lists)*(openListCost+len(peers)), readLease); err != nil {
-		return "", err
+		return nil, err
 	}
 	return t.Lister.FindPeers(ctx, ro, lists, peers, found)
 }

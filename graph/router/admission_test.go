@@ -59,7 +59,7 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 			}
 		}
 		counts := []uint64{0}
-		_, err = r.CountEdges(t.Context(), graph.ReadOptions{Token: token}, []graph.ListKey{like.ForwardList(1)}, graph.AllTime(), counts)
+		_, err = storetest.CountEdges(t.Context(), r, graph.ReadOptions{Token: token}, []graph.ListKey{like.ForwardList(1)}, graph.AllTime(), counts)
 		if err != nil || counts[0] != 1 {
 			t.Errorf("read during overload: %d edges, error %v, want 1", counts[0], err)
 		}
@@ -69,11 +69,11 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 func TestWriteThatWaitsForALeaderHoldsNoPermit(t *testing.T) {
 	r := storetest.NewNode(t, true, nil).Router()
 	var inFlight []int
-	_, _, err := r.WriteToShardZero(t.Context(), 100, func(context.Context, router.Service, []int) (string, []int, error) {
+	_, _, err := r.WriteToShardZero(t.Context(), 100, func(context.Context, router.Service, []int) (*graph.Token, []int, error) {
 		if inFlight = append(inFlight, r.BatchLimiter().Stats().InFlight); len(inFlight) == 1 {
-			return "", nil, graph.ErrUnreachable
+			return nil, nil, graph.ErrUnreachable
 		}
-		return "", nil, nil
+		return nil, nil, nil
 	})
 	graphtest.Must(t, err)
 	if inFlight[0] != 100 || inFlight[1] != 0 {

@@ -13,14 +13,14 @@ import (
 
 // batchFunc sends the items at the given indexes to a node. It returns the consistency token and
 // the indexes to retry. If it returns a retryable error, all items that it was given are retried.
-type batchFunc func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error)
+type batchFunc func(ctx context.Context, s Service, indexes []int) (token *graph.Token, retry []int, err error)
 
 // nodeBatch is the part of a batch that is sent to one node.
 type nodeBatch struct {
 	node    string
 	indexes []int // indexes of the items in the whole batch
 	shards  []uint32
-	token   string
+	token   *graph.Token
 	retry   []int // indexes of the items to send again
 	err     error
 }
@@ -30,17 +30,17 @@ type nodeBatch struct {
 // unfinished items, and err is set if a request to a node failed in the last attempt. If err is set
 // and remaining is empty, the whole batch has failed.
 func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32, call batchFunc,
-) (token string, remaining []int, err error) {
+) (token *graph.Token, remaining []int, err error) {
 	permit, err := r.admit(ctx, kind, n)
 	if err != nil {
-		return "", nil, err
+		return nil, nil, err
 	}
 	defer permit.Release()
 	remaining = make([]int, n)
 	for i := range remaining {
 		remaining[i] = i
 	}
-	var tokens []string
+	var tokens []*graph.Token
 	retries := newRetrier(r.cfg.Timeout)
 	for {
 		batches := r.groupByNode(remaining, retries.attempt, kind, shardOf)
@@ -59,7 +59,7 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 				remaining, err = append(remaining, s.indexes...), s.err
 			case s.err != nil:
 				r.refreshTimeline(ctx, s.err)
-				return "", nil, s.err
+				return nil, nil, s.err
 			default:
 				tokens = append(tokens, s.token)
 				remaining = append(remaining, s.retry...)
@@ -73,7 +73,7 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 		}
 		slices.Sort(remaining) // Mutations of one source must keep their order.
 	}
-	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens)
+	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens...)
 	if errors.Is(mergeErr, graph.ErrOldTimeline) {
 		// A backup was restored during the request. ErrOldTimeline would be misleading here, because
 		// the caller's token was valid and a write may have been partly applied.
@@ -81,20 +81,25 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 		if kind == kindWrite {
 			mergeErr = kv.ErrOutcomeUnknown
 		}
-		return "", nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", mergeErr)
+		return nil, nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", mergeErr)
 	}
 	if mergeErr != nil {
-		return "", nil, mergeErr
+		return nil, nil, mergeErr
 	}
 	return token, remaining, err
 }
 
 // routeReads is routeBatch for a read with one result per item. It stores the result of items[i] in results[i].
-func routeReads[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, results []R, vertexOf func(*I) graph.Vertex,
-	read func(context.Context, Service, []I, []R) (string, error),
-) (string, error) {
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(vertexOf(&items[i]))) }
-	token, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
+func routeReads[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, results []R, slotOf func(*I) graph.Slot,
+	read func(context.Context, Service, []I, []R) (*graph.Token, error),
+) (*graph.Token, error) {
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(&items[i])) }
+	token, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+		if len(indexes) == len(items) {
+			clear(results) // A failed attempt may have stored some.
+			token, err := read(ctx, s, items, results)
+			return token, nil, err
+		}
 		part := make([]R, len(indexes))
 		token, err := read(ctx, s, selectItems(items, indexes), part)
 		for j, i := range indexes {

@@ -22,7 +22,7 @@ func TestRoutersMatchModel(t *testing.T) {
 	ctx := context.Background()
 	rng := rand.New(rand.NewSource(5))
 	like, follow := pair.Nodes[0].EdgeType("like"), pair.Nodes[0].EdgeType("follow")
-	m, last := graphtest.Model{}, ""
+	m := graphtest.Model{}
 	for step := range 80 {
 		r := pair.Routers[step%2]
 		ms := make([]graph.Mutation, 1+rng.Intn(30))
@@ -38,9 +38,8 @@ func TestRoutersMatchModel(t *testing.T) {
 				t.Fatalf("step %d, %+v: %+v, want %v", step, ms[i], res[i], want[i])
 			}
 		}
-		last = token
 		// The other router must see both the forward and the inverse edges.
-		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: last}
+		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
 		compareWithModel(t, pair.Routers[1-step%2], m, ms, ro)
 	}
 }
@@ -54,14 +53,14 @@ func compareWithModel(t *testing.T, r *router.Router, m graphtest.Model, ms []gr
 		def, _ := r.Meta().Schema().EdgeTypeByID(mu.Type)
 		lists = append(lists, def.ForwardList(mu.Src), def.InverseList(mu.Dst))
 		exists := make([]bool, 1)
-		_, err := r.HasEdges(ctx, ro, mu.Type, []uint64{mu.Src}, []uint64{mu.Dst}, exists)
+		_, err := storetest.HasEdges(ctx, r, ro, mu.Type, []uint64{mu.Src}, []uint64{mu.Dst}, exists)
 		graphtest.Must(t, err)
 		if _, want := m[graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}]; exists[0] != want {
 			t.Fatalf("%+v: HasEdges = %v, want the opposite", mu, exists[0])
 		}
 	}
 	counts := make([]uint64, len(lists))
-	_, err := r.CountEdges(ctx, ro, lists, graph.AllTime(), counts)
+	_, err := storetest.CountEdges(ctx, r, ro, lists, graph.AllTime(), counts)
 	graphtest.Must(t, err)
 	for i, l := range lists {
 		want := m.List(l)

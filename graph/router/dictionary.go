@@ -53,17 +53,17 @@ func routeDictionary[I, R any](ctx context.Context, r *Router, kind requestKind,
 ) ([]R, error) {
 	results := make([]R, len(items))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(items[i])) }
-	_, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
+	_, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 		part := make([]R, len(indexes))
 		timeline, err := call(ctx, s, selectItems(items, indexes), part)
 		if err != nil {
-			return "", nil, err
+			return nil, nil, err
 		}
 		for j, i := range indexes {
 			results[i] = part[j]
 		}
 		r.meta.ObserveTimeline(timeline)
-		return "", nil, r.meta.RequireTimeline(timeline)
+		return nil, nil, r.meta.RequireTimeline(timeline)
 	})
 	return results, err
 }

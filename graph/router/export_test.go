@@ -15,7 +15,6 @@ var (
 	CheckRemoteStates = (*Router).checkRemoteStates
 )
 
-func (r *Router) Meta() *graph.Metadata            { return r.meta }
 func (r *Router) SmallLimiter() *admission.Limiter { return r.admission.small }
 func (r *Router) BatchLimiter() *admission.Limiter { return r.admission.batch }
 func (r *Router) SetQuerySlots(n int)              { r.admission.queries = admission.NewSlots(n) }
@@ -23,8 +22,8 @@ func (r *Router) NodeForWrite(shard uint32) string { return r.chooseNode(shard, 
 func (r *Router) AssumeLocalLeader(shard uint32)   { r.leaders[shard].Store(&r.cfg.Self) }
 
 func (r *Router) WriteToShardZero(
-	ctx context.Context, items int, call func(context.Context, Service, []int) (string, []int, error),
-) (string, []int, error) {
+	ctx context.Context, items int, call func(context.Context, Service, []int) (*graph.Token, []int, error),
+) (*graph.Token, []int, error) {
 	return r.routeBatch(ctx, items, kindWrite, func(int) uint32 { return 0 }, call)
 }
 

@@ -16,8 +16,6 @@ import (
 // Local is the store of this node. It may have no replicas.
 type Local interface {
 	Service
-	// CountLists is a cheaper form of Lookup for a batch that only reads the lengths of lists.
-	CountLists(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, counts []uint64) (string, error)
 	// Meta returns the cluster metadata, which the router shares with the store.
 	Meta() *graph.Metadata
 	// Context returns a context that is canceled when the store closes.
@@ -199,3 +197,6 @@ func (r *Router) refreshTimeline(ctx context.Context, err error) {
 		_ = r.SyncSchema(ctx) // If this fails, the next rejected token causes another refresh.
 	}
 }
+
+// Meta returns the cluster metadata.
+func (r *Router) Meta() *graph.Metadata { return r.meta }

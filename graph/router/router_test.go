@@ -39,7 +39,7 @@ func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 				return err
 			},
 			"batch read": func(ctx context.Context) error {
-				_, err := r.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, make([]bool, 1))
+				_, err := storetest.HasEdges(ctx, r, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, make([]bool, 1))
 				return err
 			},
 			"cache validation": func(ctx context.Context) error { return r.LastChanges(ctx, []graph.Slot{0}, nil) },

@@ -42,9 +42,9 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
 	}
 	empty := graph.Token{Timeline: storetest.Timeline} // Mutate returns such a token if it rejects all mutations.
-	for _, token := range []string{token, empty.Encode()} {
-		if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
-			t.Errorf("read with token %s: %v", token, err)
+	for _, token := range []*graph.Token{token, &empty} {
+		if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
+			t.Errorf("read with token %v: %v", token, err)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("write: got %v, want an unknown outcome", err)
 	}
-	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.Linearizable}, keys); !errors.Is(err, graph.ErrNotFresh) {
+	if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.Linearizable}, keys); !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("read without a token: got %v, want %v", err, graph.ErrNotFresh)
 	}
 }
@@ -73,11 +73,11 @@ func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	if !s.ValidFor(old) || !s.ValidFor(consistency.NextTimeline(old)) {
 		t.Error("the session would be discarded, and with it the position of its write")
 	}
-	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(nil, keys)}, keys); err != nil {
+	if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(nil, []graph.Lookup{graph.CounterLookup(keys[0])})}, keys); err != nil {
 		t.Errorf("reading the session's own write: %v", err)
 	}
 	current := graph.Token{Timeline: consistency.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Pos: 1}}}
-	if err := graph.NewSession(old).Join(current.Encode()); err != nil {
+	if err := graph.NewSession(old).Join(&current); err != nil {
 		t.Errorf("joining a token from after the restore: %v", err)
 	}
 }

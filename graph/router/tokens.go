@@ -73,7 +73,7 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 }
 
 // resolveFromRead replaces the pending inverse edges that a read has waited for with the positions
-// that the read saw. A read's token can also repeat a position from the request without having read
+// that the read saw. A read's token can also repeat a position from a page token without having read
 // that slot. In that case, it must repeat the slot's pending entries too.
 func resolveFromRead(session, result *graph.Token) {
 	session.Pending = slices.DeleteFunc(session.Pending, func(p graph.PendingInverse) bool {
@@ -158,7 +158,7 @@ func (r *Router) resolveOverflow(ctx context.Context, t *graph.Token) {
 func (r *Router) positionsAfter(ctx context.Context, level graph.ReadLevel, t *graph.Token, slots []graph.Slot) []graph.SlotPosition {
 	var mu sync.Mutex
 	positions := make([]graph.SlotPosition, 0, len(slots))
-	_ = r.lastChanges(ctx, graph.ReadOptions{Level: level, Token: t.Encode()}, slots, func(s graph.Slot, head graph.ShardHead, pos uint64) {
+	_ = r.lastChanges(ctx, graph.ReadOptions{Level: level, Token: t}, slots, func(s graph.Slot, head graph.ShardHead, pos uint64) {
 		mu.Lock()
 		defer mu.Unlock()
 		if head.Timeline == t.Timeline {

@@ -166,15 +166,15 @@ func (r *Router) vertexStates(
 	}
 	states := make([]graph.VertexState, len(vs))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(vs[i])) }
-	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
+	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf, func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 		got := make([]graph.VertexState, len(indexes))
 		asked := time.Since(r.started) // The answer may be outdated by the time that it arrives.
 		unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
 		if err != nil && !graph.CanRetryRead(err) && ctx.Err() == nil {
-			return "", nil, nil // One failing leader must not fail the unrelated mutations of a batch.
+			return nil, nil, nil // One failing leader must not fail the unrelated mutations of a batch.
 		}
 		if err != nil {
-			return "", nil, err
+			return nil, nil, err
 		}
 		var retry []int
 		for j, i := range indexes {
@@ -190,7 +190,7 @@ func (r *Router) vertexStates(
 			}
 			states[i], resolved[i] = got[j], true
 		}
-		return "", retry, nil
+		return nil, retry, nil
 	})
 	if err == nil && len(remaining) > 0 {
 		err = fmt.Errorf("reading the states of %d vertices: %w", len(remaining), kv.ErrNotLeader)

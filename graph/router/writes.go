@@ -12,18 +12,18 @@ import (
 // mutation's outcome is Failed if no leader is found for its shard before the timeout, and Unknown
 // if the connection is lost. If a mutation has a request ID, Mutate retries it even after an
 // unknown outcome, because the shard detects duplicates.
-func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
 	s := r.meta.Schema()
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	// Shed load before the check for hidden vertices, because that check may call other nodes.
 	if err := r.Shed(ctx, len(ms)); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	ms, err := r.withDestinationStates(ctx, s, ms)
 	if err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	if len(ms) == 1 && r.cfg.Local.IsLeader(r.sourceShard(s, &ms[0])) {
 		return r.mutateOneLocally(ctx, s, ms, wait)
@@ -40,10 +40,10 @@ func (r *Router) sourceShard(s *graph.Schema, m *graph.Mutation) uint32 {
 // cost of routing a batch unless the mutation must be retried.
 func (r *Router) mutateOneLocally(
 	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
-) ([]graph.MutationResult, string, error) {
+) ([]graph.MutationResult, *graph.Token, error) {
 	permit, err := r.admit(ctx, kindWrite, 1)
 	if err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	defer permit.Release()
 	inner, step := r.startSpan(ctx, r.cfg.Self)
@@ -53,7 +53,7 @@ func (r *Router) mutateOneLocally(
 	switch {
 	case err != nil && !canRetry(err, kindWrite):
 		r.refreshTimeline(ctx, err)
-		return nil, "", err
+		return nil, nil, err
 	case err != nil:
 		return r.mutate(ctx, s, ms, wait)
 	case !needsRetry(&ms[0], first[0]) || ctx.Err() != nil:
@@ -80,20 +80,20 @@ func resolvesUnknown(res graph.MutationResult) bool {
 // mutate sends each mutation to the leader of the shard that stores its source vertex.
 func (r *Router) mutate(
 	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
-) ([]graph.MutationResult, string, error) {
+) ([]graph.MutationResult, *graph.Token, error) {
 	results := make([]graph.MutationResult, len(ms))
 	anyUnknown := func() bool {
 		return slices.ContainsFunc(results, func(r graph.MutationResult) bool { return r.Outcome == graph.Unknown })
 	}
 	shardOf := func(i int) uint32 { return r.sourceShard(s, &ms[i]) }
-	token, remaining, err := r.routeBatch(ctx, len(ms), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+	token, remaining, err := r.routeBatch(ctx, len(ms), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (*graph.Token, []int, error) {
 		res, token, err := svc.Mutate(ctx, selectItems(ms, indexes), wait)
 		switch {
 		case err == nil:
 		case graph.IsOutcomeUnknown(err):
 			res = slices.Repeat([]graph.MutationResult{{Outcome: graph.Unknown, Err: err}}, len(indexes))
 		case canRetry(err, kindWrite), len(indexes) == len(ms) && !anyUnknown():
-			return "", nil, err
+			return nil, nil, err
 		default:
 			res = slices.Repeat([]graph.MutationResult{{Outcome: graph.Failed, Err: err}}, len(indexes))
 		}
@@ -109,7 +109,7 @@ func (r *Router) mutate(
 		return token, retry, nil
 	})
 	if err != nil && (len(remaining) == 0 || len(remaining) == len(ms) && !anyUnknown()) {
-		return nil, "", err
+		return nil, nil, err
 	}
 	for _, i := range remaining {
 		if results[i].Outcome == 0 {
@@ -131,16 +131,16 @@ func isFinalRejection(err error) bool {
 
 // IncrBy applies counter increments. If requestID is set, IncrBy also retries increments whose
 // outcome is unknown, because the shard detects duplicates.
-func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
+func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error) {
 	if err := r.meta.ValidateIncrements(ins, requestID); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	shouldRetry := func(err error) bool {
 		return canRetry(err, kindWrite) || requestID != "" && graph.IsOutcomeUnknown(err)
 	}
 	results, ambiguous := make([]graph.IncrResult, len(ins)), make([]error, len(ins))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(ins[i].Counter.Slot()) }
-	token, remaining, err := r.routeBatch(ctx, len(ins), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+	token, remaining, err := r.routeBatch(ctx, len(ins), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (*graph.Token, []int, error) {
 		ordinals := make([]uint32, len(indexes))
 		for j, i := range indexes {
 			ordinals[j] = uint32(i)
@@ -149,10 +149,10 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 		if err != nil && !shouldRetry(err) && len(indexes) == len(ins) {
 			for _, earlier := range ambiguous {
 				if earlier != nil {
-					return "", nil, earlier
+					return nil, nil, earlier
 				}
 			}
-			return "", nil, err
+			return nil, nil, err
 		}
 		var retry []int
 		for j, i := range indexes {
@@ -170,7 +170,7 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 		return token, retry, nil
 	})
 	if len(remaining) == 0 && err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	for _, i := range remaining {
 		if results[i].Err == nil {
@@ -186,7 +186,7 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 }
 
 // SetCounter sets a counter and its expiry time, which is in Unix microseconds or 0 for never.
-func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (token string, err error) {
+func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (token *graph.Token, err error) {
 	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
 		token, err = s.SetCounter(ctx, c, value, expireAt, requestID)
 		return err
@@ -195,7 +195,7 @@ func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expi
 }
 
 // DeleteCounter deletes a counter and reports whether it existed.
-func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (existed bool, token string, err error) {
+func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (existed bool, token *graph.Token, err error) {
 	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
 		existed, token, err = s.DeleteCounter(ctx, c, requestID)
 		return err
@@ -245,10 +245,10 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 func (r *Router) routeEdits(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	results := make([]graph.EditResult, len(es))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(es[i].Counter.Slot()) }
-	_, remaining, err := r.routeBatch(ctx, len(es), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+	_, remaining, err := r.routeBatch(ctx, len(es), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (*graph.Token, []int, error) {
 		res, err := svc.EditCounters(ctx, selectItems(es, indexes))
 		if err != nil && !canRetry(err, kindWrite) && len(indexes) == len(es) {
-			return "", nil, err
+			return nil, nil, err
 		}
 		var retry []int
 		for j, i := range indexes {
@@ -260,7 +260,7 @@ func (r *Router) routeEdits(ctx context.Context, es []graph.CounterEdit) ([]grap
 				retry = append(retry, i)
 			}
 		}
-		return "", retry, nil
+		return nil, retry, nil
 	})
 	if len(remaining) == 0 && err != nil {
 		return nil, err

@@ -21,12 +21,12 @@ type scriptedLeader struct {
 func (*scriptedLeader) IsLeader(uint32) bool      { return true }
 func (*scriptedLeader) CanServeStale(uint32) bool { return true }
 
-func (l *scriptedLeader) Mutate(context.Context, []graph.Mutation, graph.Wait) ([]graph.MutationResult, string, error) {
+func (l *scriptedLeader) Mutate(context.Context, []graph.Mutation, graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
 	next := l.script[0]
 	if l.script = l.script[1:]; next.Outcome == 0 {
-		return nil, "", next.Err
+		return nil, nil, next.Err
 	}
-	return []graph.MutationResult{next}, "", nil
+	return []graph.MutationResult{next}, nil, nil
 }
 
 func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {

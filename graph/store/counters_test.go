@@ -238,7 +238,7 @@ func TestDailyLikeLimit(t *testing.T) {
 		}
 	}
 	passed.Store(int64(24*time.Hour + time.Second))
-	got, _, err := node.Store.GetCounters(ctx, graph.ReadOptions{}, []graph.CounterRef{c})
+	got, _, err := storetest.GetCounters(ctx, node.Store, graph.ReadOptions{}, []graph.CounterRef{c})
 	graphtest.Must(t, err)
 	if got[0].Value != 0 || got[0].Exists {
 		t.Errorf("got %+v on the next day, want an expired counter", got[0])

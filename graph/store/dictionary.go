@@ -42,7 +42,7 @@ func readDictionary[T any](
 	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
 		return 0, err
 	}
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: level}, "")
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: level}, nil)
 	if err != nil {
 		return 0, err
 	}

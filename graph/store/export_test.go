@@ -20,7 +20,7 @@ const EdgesPerCancelCheck = edgesPerCancelCheck
 var (
 	SlotView       = (*readTxn).slotView
 	ShardView      = (*readTxn).shardView
-	HasEdges       = (*readTxn).hasEdges
+	Lookup         = (*readTxn).lookup
 	ReadFills      = (*readTxn).readFills
 	AdvanceRestore = (*Restorer).advance
 	FinishRestore  = (*Restorer).finish
@@ -30,21 +30,8 @@ func (tx *readTxn) Close()                            { tx.close() }
 func (r *Reader) SetTokenWaitTimeout(d time.Duration) { r.tokenWaitTimeout = d }
 func (w *Writer) Barrier() *replica.Barrier           { return w.barrier }
 
-func (r *Reader) NewReadTxn(opts graph.ReadOptions, firstPage string) (*readTxn, error) {
+func (r *Reader) NewReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*readTxn, error) {
 	return r.newReadTxn(opts, firstPage)
-}
-
-// CountEdges is a shorthand for a Lookup of counts.
-func (r *Reader) CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
-	qs, results := make([]graph.Lookup, len(lists)), make([]graph.LookupResult, len(lists))
-	for i, l := range lists {
-		qs[i] = graph.Lookup{Kind: graph.LookupCount, List: l}
-	}
-	token, err := r.Lookup(ctx, opts, qs, w, results)
-	for i := range results {
-		counts[i] = uint64(results[i].Value)
-	}
-	return token, err
 }
 
 // MutateWithoutAdmission applies forward edges even if the write barrier is held.

@@ -22,7 +22,7 @@ func lastChange(node *storetest.Node, slot graph.Slot) uint64 {
 }
 
 // incrBy applies a whole IncrBy request to one store.
-func incrBy(ctx context.Context, node *storetest.Node, increments []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
+func incrBy(ctx context.Context, node *storetest.Node, increments []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error) {
 	ordinals := make([]uint32, len(increments))
 	for i := range ordinals {
 		ordinals[i] = uint32(i)

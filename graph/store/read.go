@@ -100,19 +100,15 @@ func (h heldView) release() {
 }
 
 // newReadTxn starts a read that satisfies opts. When continuing a paginated listing, firstPage is
-// the consistency token from its first page; otherwise it is "". The caller must close the result.
-func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage string) (*readTxn, error) {
+// the consistency token from its first page; otherwise it is nil. The caller must close the result.
+func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*readTxn, error) {
 	timeline := r.meta.Timeline()
 	tx, ok := r.txns.Get().(*readTxn)
 	if !ok {
 		tx = &readTxn{viewIndex: new([graph.MaxShards]uint16)}
 	}
 	tx.reader, tx.level, tx.observed.Timeline = r, opts.Level, timeline
-	for _, text := range [...]string{opts.Token, firstPage} {
-		t, err := graph.ParseToken(text)
-		if err != nil {
-			return nil, err
-		}
+	for _, t := range [...]*graph.Token{opts.Token, firstPage} {
 		// An empty token requires nothing, so it stays valid after a restore.
 		if t == nil || t.IsEmpty() && t.Timeline != timeline && consistency.TimelineAfter(timeline, t.Timeline) {
 			continue
@@ -136,26 +132,30 @@ func (tx *readTxn) close() {
 		v.release()
 	}
 	clear(tx.views)
+	clear(tx.tokens)
 	r := tx.reader
-	*tx = readTxn{views: tx.views[:0], viewIndex: tx.viewIndex, observed: graph.Token{Seen: tx.observed.Seen[:0]}}
+	*tx = readTxn{
+		tokens: tx.tokens[:0], views: tx.views[:0], viewIndex: tx.viewIndex,
+		observed: graph.Token{Seen: tx.observed.Seen[:0]},
+	}
 	r.txns.Put(tx)
 }
 
 // finish returns the consistency token of the read. It fails if a replica's state was replaced
 // during the read, because the read may then have missed rows.
-func (tx *readTxn) finish() (string, error) {
+func (tx *readTxn) finish() (*graph.Token, error) {
 	err := tx.releasedErr
 	for _, v := range tx.views {
 		err = errors.Join(err, v.Validate())
 	}
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	// An overflowed token forces a linearizable read, so its positions are redundant.
-	if tx.observed.Overflow {
-		tx.observed.Seen = tx.observed.Seen[:0]
+	t := &graph.Token{Timeline: tx.observed.Timeline, Overflow: tx.observed.Overflow}
+	if !t.Overflow { // An overflowed token forces a linearizable read, so its positions are redundant.
+		t.Seen = slices.Clone(tx.observed.Seen)
 	}
-	return tx.observed.Encode(), nil
+	return t, nil
 }
 
 // vertexView returns a sufficiently fresh view of the shard that owns a vertex.
@@ -351,23 +351,23 @@ func (tx *readTxn) listError(err error, key graph.ListKey) error {
 // covers all the lists.
 func (r *Reader) forEachList(
 	ctx context.Context, opts graph.ReadOptions, keys []graph.ListKey, read func(i int, list *edgelist.List) error,
-) (string, error) {
-	tx, err := r.newReadTxn(opts, "")
+) (*graph.Token, error) {
+	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer tx.close()
 	schema := r.meta.Schema()
 	for i, key := range keys {
 		if key, err = resolveList(schema, key); err != nil {
-			return "", err
+			return nil, err
 		}
 		list, err := tx.openList(ctx, key)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		if err := read(i, list); err != nil {
-			return "", tx.listError(err, key)
+			return nil, tx.listError(err, key)
 		}
 	}
 	return tx.finish()

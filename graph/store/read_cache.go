@@ -13,7 +13,7 @@ func (r *Reader) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 	if err := graph.ValidateFills(requests); err != nil {
 		return err
 	}
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, "")
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, nil)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 func (r *Reader) LastChanges(
 	ctx context.Context, opts graph.ReadOptions, id uint32, slots []graph.Slot, positions []uint64,
 ) (head graph.ShardHead, err error) {
-	tx, err := r.newReadTxn(opts, "")
+	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {
 		return head, err
 	}

@@ -127,7 +127,7 @@ func TestLastChanges(t *testing.T) {
 		src := graph.Vertex{Type: 1, ID: i + 1}
 		_, text, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src.ID, Dst: 9, Time: 1}}, graph.WaitBoth)
 		graphtest.Must(t, err)
-		tok, err := graph.ParseToken(text)
+		tok, err := graph.ParseToken(text.Encode())
 		graphtest.Must(t, err)
 		for _, r := range pair.Routers {
 			got := lastChanges(t, r, graph.SlotOf(src), graph.SlotOf(graph.Vertex{Type: 2, ID: 9}))

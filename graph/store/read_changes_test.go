@@ -105,7 +105,7 @@ func (f *logReader) compare(t *testing.T, node *storetest.Node) {
 		t.Errorf("replay gave %d list entries, want %d", ends, exists)
 	}
 	for c, v := range f.counters {
-		values, _, err := node.Store.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
+		values, _, err := storetest.GetCounters(context.Background(), node.Store, graph.ReadOptions{}, []graph.CounterRef{c})
 		graphtest.Must(t, err)
 		if !values[0].Exists || values[0].Value != v {
 			t.Errorf("counter %+v: replay gave %d, want %+v", c, v, values[0])

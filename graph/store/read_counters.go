@@ -6,26 +6,6 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// GetCounters returns the value of each counter.
-func (r *Reader) GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
-	if err := graph.ValidateCounterReads(r.meta.Schema(), refs); err != nil {
-		return nil, "", err
-	}
-	tx, err := r.newReadTxn(opts, "")
-	if err != nil {
-		return nil, "", err
-	}
-	defer tx.close()
-	out := make([]graph.CounterValue, len(refs))
-	for i := range refs {
-		if out[i], err = tx.readCounter(ctx, refs[i]); err != nil {
-			return nil, "", err
-		}
-	}
-	token, err := tx.finish()
-	return out, token, err
-}
-
 // readCounter reads one counter. If the counter has expired by this node's clock but not by the
 // shard's replicated clock, readCounter first advances the replicated clock through Raft. Otherwise
 // the expired counter could reappear under a leader with a slower clock.

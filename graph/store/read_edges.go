@@ -13,65 +13,13 @@ const (
 	usualVariants       = 4   // variants of a list that a read can track on the stack
 )
 
-func (r *Reader) edgeType(t graph.EdgeType) (*graph.EdgeTypeDef, error) {
-	def, ok := r.meta.Schema().EdgeTypeByID(t)
-	if !ok {
-		return nil, graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", t)
-	}
-	return def, nil
-}
-
-// HasEdges sets exists[i] to whether the edge to dsts[i] exists. srcs holds either a single source
-// or one source per destination.
-func (r *Reader) HasEdges(
-	ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool,
-) (string, error) {
-	def, err := r.edgeType(t)
-	if err != nil {
-		return "", err
-	}
-	if err := graph.ValidatePairs(srcs, dsts); err != nil {
-		return "", err
-	}
-	tx, err := r.newReadTxn(opts, "")
-	if err != nil {
-		return "", err
-	}
-	defer tx.close()
-	return tx.hasEdges(ctx, def, srcs, dsts, exists)
-}
-
-func (tx *readTxn) hasEdges(ctx context.Context, def *graph.EdgeTypeDef, srcs, dsts []uint64, exists []bool) (_ string, err error) {
-	var list *edgelist.List // stays open for consecutive edges from listSrc
-	var listSrc uint64
-	for i, dst := range dsts {
-		src := srcs[0]
-		if len(srcs) > 1 {
-			src = srcs[i]
-		}
-		if def.Symmetric && src > dst {
-			src, dst = dst, src
-		}
-		if list == nil || listSrc != src {
-			if list, err = tx.openList(ctx, def.ForwardList(src)); err != nil {
-				return "", err
-			}
-			listSrc = src
-		}
-		if exists[i], err = list.Has(dst); err != nil {
-			return "", tx.listError(err, def.ForwardList(src))
-		}
-	}
-	return tx.finish()
-}
-
 // ListEdges returns one page of a list, limited to q.PageSize edges and about graph.MaxPageBytes.
 func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	from, err := r.meta.PageStart(&q)
 	if err != nil {
 		return graph.ListPage{}, err
 	}
-	firstPage := ""
+	var firstPage *graph.Token
 	if from != nil {
 		firstPage = from.Token
 	}
@@ -175,26 +123,26 @@ func (tx *readTxn) readPage(ctx context.Context, q *graph.ListQuery, from *graph
 
 // ReadLists stores the result of reads[i] in runs[i]. It stops after graph.MaxRunEdges edges in
 // total. The caller must repeat reads[i] if runs[i].Done is false.
-func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
 	if err := graph.ValidateListReads(reads); err != nil {
-		return "", err
+		return nil, err
 	}
-	tx, err := r.newReadTxn(opts, "")
+	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer tx.close()
 	schema, budget := r.meta.Schema(), graph.MaxRunEdges
 	for i := 0; i < len(reads) && budget > 0; i++ {
 		if err := ctx.Err(); err != nil {
-			return "", err
+			return nil, err
 		}
 		key, err := resolveList(schema, reads[i].List)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		if err := tx.readRun(ctx, &runs[i], key, &reads[i], min(budget, reads[i].Limit)); err != nil {
-			return "", err
+			return nil, err
 		}
 		budget -= len(runs[i].Peers)
 	}
@@ -239,9 +187,9 @@ func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.Li
 // must be in ascending order.
 func (r *Reader) FindPeers(
 	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
-) (string, error) {
+) (*graph.Token, error) {
 	if err := graph.ValidateLookups(lists, peers); err != nil {
-		return "", err
+		return nil, err
 	}
 	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) error { return findPeers(ctx, &found[i], list, peers) })
 }

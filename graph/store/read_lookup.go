@@ -12,42 +12,25 @@ import (
 // Lookups in the same list are cheaper if they are adjacent in qs.
 func (r *Reader) Lookup(
 	ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
-) (string, error) {
+) (*graph.Token, error) {
 	if err := cmp.Or(graph.ValidateBatchSize("lookups", len(qs)), graph.ValidateWindow(window)); err != nil {
-		return "", err
+		return nil, err
 	}
-	tx, err := r.newReadTxn(opts, "")
+	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer tx.close()
-	b := lookupBatch{tx: tx, schema: r.meta.Schema(), window: window}
-	for i := range qs {
-		if results[i], err = b.read(ctx, &qs[i]); err != nil {
-			return "", err
-		}
-	}
-	return tx.finish()
+	return tx.lookup(ctx, qs, window, results)
 }
 
-// CountLists sets counts[i] to the length of lists[i].
-func (r *Reader) CountLists(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, counts []uint64) (string, error) {
-	tx, err := r.newReadTxn(opts, "")
-	if err != nil {
-		return "", err
-	}
-	defer tx.close()
-	schema := r.meta.Schema()
-	for i, key := range lists {
-		if key, err = resolveList(schema, key); err != nil {
-			return "", err
-		}
-		v, err := tx.vertexView(ctx, key.Vertex)
-		if err != nil {
-			return "", err
-		}
-		if counts[i], err = v.Count(key); err != nil {
-			return "", err
+func (tx *readTxn) lookup(
+	ctx context.Context, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
+) (_ *graph.Token, err error) {
+	b := lookupBatch{tx: tx, schema: tx.reader.meta.Schema(), window: window}
+	for i := range qs {
+		if results[i], err = b.read(ctx, &qs[i]); err != nil {
+			return nil, err
 		}
 	}
 	return tx.finish()
@@ -65,9 +48,9 @@ type lookupBatch struct {
 }
 
 func (b *lookupBatch) read(ctx context.Context, q *graph.Lookup) (graph.LookupResult, error) {
-	if q.Kind == graph.LookupMetric {
+	if q.Kind == graph.LookupCounter {
 		b.list = nil
-		return b.readMetric(ctx, graph.CounterRef{Vertex: q.List.Vertex, Metric: q.Metric})
+		return b.readCounter(ctx, q.Counter())
 	}
 	if b.list == nil || b.key != q.List {
 		b.list, b.key = nil, q.List
@@ -94,7 +77,7 @@ func (b *lookupBatch) read(ctx context.Context, q *graph.Lookup) (graph.LookupRe
 	return result, nil
 }
 
-func (b *lookupBatch) readMetric(ctx context.Context, ref graph.CounterRef) (graph.LookupResult, error) {
+func (b *lookupBatch) readCounter(ctx context.Context, ref graph.CounterRef) (graph.LookupResult, error) {
 	if graph.ValidateCounter(b.schema, "", &ref, false) != nil { // Build the field path only on failure.
 		return graph.LookupResult{}, graph.ValidateCounter(b.schema, "counter", &ref, false)
 	}

@@ -37,10 +37,10 @@ func TestStaleReplicaRejectsMinimizeLatencyReads(t *testing.T) {
 	m := g.Replicas.Get(0).Machine
 	graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	var exists [1]bool
-	if _, err := g.HasEdges(t.Context(), graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:]); !errors.Is(err, kv.ErrNotLeader) {
-		t.Errorf("HasEdges = %v, %v, want a retryable error", exists, err)
+	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:]); !errors.Is(err, kv.ErrNotLeader) {
+		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
-	if _, err := g.HasEdges(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); err != nil || !exists[0] {
+	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); err != nil || !exists[0] {
 		t.Errorf("HasEdges at AtLeastAsFresh = %v, %v, want true", exists, err)
 	}
 }
@@ -52,8 +52,8 @@ func TestReadOfClosedReplicaIsRetryable(t *testing.T) {
 	graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	m.Close()
 	var exists [1]bool
-	if _, err := g.HasEdges(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); !graph.CanRetryRead(err) {
-		t.Errorf("HasEdges = %v, %v, want a retryable error", exists, err)
+	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); !graph.CanRetryRead(err) {
+		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	node.Add(1, 1, 2, 1)
 	graphtest.Must(t, node.WrittenState().Flush())
 	m := node.Store.Replicas.Get(0).Machine
-	r, err := node.Store.NewReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, "")
+	r, err := node.Store.NewReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, nil)
 	graphtest.Must(t, err)
 	defer r.Close()
 	_, err = store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.HotKey{})
@@ -73,10 +73,10 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	graphtest.Must(t, err)
 	graphtest.Must(t, next.Commit(nil))
 	def, _ := node.Store.Meta().Schema().EdgeTypeByID(1)
-	exists := make([]bool, 1)
-	_, err = store.HasEdges(r, t.Context(), def, []uint64{1}, []uint64{2}, exists)
+	exists := make([]graph.LookupResult, 1)
+	_, err = store.Lookup(r, t.Context(), []graph.Lookup{graph.EdgeLookup(graph.LookupExists, def, 1, 2)}, graph.AllTime(), exists)
 	if !graph.CanRetryRead(err) {
-		t.Errorf("HasEdges = %v, %v, want a retryable error", exists, err)
+		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
 	err = store.ReadFills(r, t.Context(), []graph.FillRequest{{Kind: graph.FillNewest, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}, Edges: 10}}, make([]graph.Fill, 1))
 	if !graph.CanRetryRead(err) {
@@ -153,7 +153,7 @@ func TestSlotAndListStats(t *testing.T) {
 	note := def.InverseList(7)
 	counts := make([]uint64, 1)
 	for range 5 {
-		_, err = node.Store.CountEdges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{note}, graph.AllTime(), counts)
+		_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{note}, graph.AllTime(), counts)
 		graphtest.Must(t, err)
 	}
 	node.Store.SlotActivity(func(slot graph.Slot, reads, writes uint64) {

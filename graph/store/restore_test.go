@@ -131,7 +131,7 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	if now := node.Store.Meta().Timeline(); now != consistency.NextTimeline(timeline) {
 		t.Fatalf("got timeline %d, want the successor of %d", now, timeline)
 	}
-	if _, err := node.Store.HasEdges(context.Background(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{1}, []uint64{2}, make([]bool, 1)); !errors.Is(err, graph.ErrOldTimeline) {
+	if _, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{1}, []uint64{2}, make([]bool, 1)); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Fatalf("token from before the restore: got %v, want ErrOldTimeline", err)
 	}
 	node.Reopen() // The restored state must be durable.

@@ -106,7 +106,7 @@ func writeAndVerify(r *router.Router, schema *graph.Schema, rng *rand.Rand, m gr
 		_, exists := m[graphtest.EdgeKey{Type: ms[i].Type, Src: ms[i].Src, Dst: ms[i].Dst}]
 		def, _ := schema.EdgeTypeByID(ms[i].Type)
 		var has [1]bool
-		if _, err := r.HasEdges(context.Background(), graph.ReadOptions{Level: graph.ReadLevel(rng.Intn(3)), Token: token}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
+		if _, err := storetest.HasEdges(context.Background(), r, graph.ReadOptions{Level: graph.ReadLevel(rng.Intn(3)), Token: token}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
 			return fmt.Errorf("step %d: has: %w", step, err)
 		}
 		if has[0] != exists {
@@ -155,7 +155,7 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 	defer cancel()
 	like := node.EdgeType("like")
 	low, high := graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1)
-	add := func(src, dst uint64) string {
+	add := func(src, dst uint64) *graph.Token {
 		t.Helper()
 		for {
 			_, token, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: dst, Time: 1}}, graph.WaitForward)
@@ -176,15 +176,15 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 		add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, i+2))
 	}
 	after := add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 600))
-	for name, token := range map[string]string{"before": before, "after": after} {
+	for name, token := range map[string]*graph.Token{"before": before, "after": after} {
 		var has [1]bool
-		_, err := node.Router().HasEdges(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{high}, []uint64{note}, has[:])
+		_, err := storetest.HasEdges(ctx, node.Router(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{high}, []uint64{note}, has[:])
 		if err != nil || !has[0] {
 			t.Errorf("token from %s the split: got %v, %v, want true", name, has[0], err)
 		}
 	}
 	// The parent no longer owns the slot.
-	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, "")
+	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
 	graphtest.Must(t, err)
 	defer r.Close()
 	if v, err := store.ShardView(r, ctx, 0, graph.SlotOf(graph.Vertex{Type: 1, ID: high})); err != nil || v.Descriptor.Owns(graph.SlotOf(graph.Vertex{Type: 1, ID: high})) {

@@ -29,13 +29,13 @@ func TestWaitBothTokenCoversBothDirections(t *testing.T) {
 	user, note := crossShardPair(node)
 	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
 	graphtest.Must(t, err)
-	tok, err := graph.ParseToken(text)
+	tok, err := graph.ParseToken(text.Encode())
 	graphtest.Must(t, err)
 	if tok.Position(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == 0 || tok.Position(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) == 0 || len(tok.Pending) != 0 {
 		t.Errorf("unexpected token %+v", tok)
 	}
 	var n [1]uint64
-	_, err = node.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+	_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 	graphtest.Must(t, err)
 	if n[0] != 1 {
 		t.Errorf("got count %d with the token, want 1", n[0])
@@ -52,13 +52,13 @@ func TestWaitForwardTokenWaitsForInverse(t *testing.T) {
 		}
 		_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
 		graphtest.Must(t, err)
-		tok, err := graph.ParseToken(text)
+		tok, err := graph.ParseToken(text.Encode())
 		graphtest.Must(t, err)
 		if len(tok.Pending) != 1 {
 			t.Fatalf("got token %+v, want one pending inverse edge", tok)
 		}
 		var n [1]uint64
-		_, err = node.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+		_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 		graphtest.Must(t, err)
 		if n[0] != uint64(1-i%2) {
 			t.Fatalf("step %d: got stale count %d with the token", i, n[0])
@@ -76,7 +76,7 @@ func TestNoOpWriteTokenIsSatisfied(t *testing.T) {
 	}
 	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
 	graphtest.Must(t, err)
-	tok, err := graph.ParseToken(text)
+	tok, err := graph.ParseToken(text.Encode())
 	graphtest.Must(t, err)
 	slot := graph.SlotOf(graph.Vertex{Type: 1, ID: user})
 	if p := tok.Position(slot); p == 0 || p > lastChange(node, slot) {
@@ -90,16 +90,16 @@ func TestReadTokens(t *testing.T) {
 	node.Add(1, 1, 2, 5)
 	ctx := context.Background()
 	var has [1]bool
-	text, err := node.Store.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, has[:])
+	text, err := storetest.HasEdges(ctx, node.Store, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, has[:])
 	graphtest.Must(t, err)
-	tok, err := graph.ParseToken(text)
+	tok, err := graph.ParseToken(text.Encode())
 	graphtest.Must(t, err)
 	slot := graph.SlotOf(graph.Vertex{Type: 1, ID: 1})
 	if tok.Position(slot) == 0 {
 		t.Errorf("the read's token %+v does not cover its slot", tok)
 	}
 	tok.Seen[0].Pos += 1000
-	_, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:])
+	_, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:])
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("token ahead of the shard: got %v, want ErrNotFresh", err)
 	}
@@ -115,17 +115,17 @@ func TestReadTokens(t *testing.T) {
 			_, _, _ = node.Store.Mutate(context.Background(), ms, graph.WaitForward)
 		}
 	})
-	if _, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:]); err != nil {
+	if _, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:]); err != nil {
 		t.Errorf("read while the shard catches up: %v", err)
 	}
 	tok.Timeline++
-	if _, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.Is(err, graph.ErrOldTimeline) {
+	if _, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Errorf("token from another timeline: got %v, want ErrOldTimeline", err)
 	}
-	text = tok.Encode()
-	for _, bad := range []string{"x", text[:len(text)-2], "B" + text[1:], string(make([]byte, 1<<16))} {
+	encoded := tok.Encode()
+	for _, bad := range []string{"x", encoded[:len(encoded)-2], "B" + encoded[1:], string(make([]byte, 1<<16))} {
 		var inv *graph.InvalidError
-		if _, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: bad}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.As(err, &inv) {
+		if _, err = graph.ParseToken(bad); !errors.As(err, &inv) {
 			t.Errorf("token %.20q: got %v, want an InvalidError", bad, err)
 		}
 	}
@@ -140,7 +140,7 @@ func TestOverflowedTokenForcesLinearizableReads(t *testing.T) {
 	}
 	_, text, err := node.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 	graphtest.Must(t, err)
-	tok, err := graph.ParseToken(text)
+	tok, err := graph.ParseToken(text.Encode())
 	graphtest.Must(t, err)
 	if !tok.Overflow || len(tok.Seen) > graph.MaxTokenSlots {
 		t.Fatalf("unexpected token %+v", tok)
@@ -148,7 +148,7 @@ func TestOverflowedTokenForcesLinearizableReads(t *testing.T) {
 	before := node.Store.Replicas.Status()
 	var has [1]bool
 	for i := range uint64(200) {
-		_, err = node.Store.HasEdges(context.Background(), graph.ReadOptions{Token: text}, 1, []uint64{i + 1}, []uint64{i + 1000}, has[:])
+		_, err = storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, 1, []uint64{i + 1}, []uint64{i + 1000}, has[:])
 		graphtest.Must(t, err)
 		if !has[0] {
 			t.Fatalf("the edge from user %d is missing", i+1)
@@ -168,7 +168,7 @@ func TestLinearizableReadsSeeAcknowledgedWrites(t *testing.T) {
 	var has [1]bool
 	for i := range uint64(50) {
 		node.Add(1, 1, i+1, 5)
-		_, err := node.Store.HasEdges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 1, []uint64{1}, []uint64{i + 1}, has[:])
+		_, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.Linearizable}, 1, []uint64{1}, []uint64{i + 1}, has[:])
 		graphtest.Must(t, err)
 		if !has[0] {
 			t.Fatalf("edge %d is missing", i+1)
@@ -184,7 +184,7 @@ func TestTokensSurviveRestart(t *testing.T) {
 	graphtest.Must(t, err)
 	node.Reopen()
 	var n [1]uint64
-	_, err = node.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+	_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 	graphtest.Must(t, err)
 	if n[0] != 1 {
 		t.Errorf("got count %d, want 1", n[0])
@@ -266,7 +266,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 	reads := map[string]func(graph.ReadOptions) (bool, error){
 		"CountEdges": func(ro graph.ReadOptions) (bool, error) {
 			counts := make([]uint64, 2)
-			_, err := node.Store.CountEdges(ctx, ro, lists, graph.AllTime(), counts)
+			_, err := storetest.CountEdges(ctx, node.Store, ro, lists, graph.AllTime(), counts)
 			return counts[1] == 1, err
 		},
 		"ReadLists": func(ro graph.ReadOptions) (bool, error) {
@@ -329,22 +329,22 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 	}
 	setDelivering(node, false)
 	session := graph.NewSession(node.Store.Meta().Timeline())
-	var singles []string
+	var singles []*graph.Token
 	for i := range ms {
 		_, token, err := node.Store.Mutate(ctx, ms[i:i+1], graph.WaitForward)
 		graphtest.Must(t, err)
 		graphtest.Must(t, session.Join(token))
 		singles = append(singles, token)
 	}
-	merged, err := graph.MergeTokens(node.Store.Meta().Timeline(), singles)
+	merged, err := graph.MergeTokens(node.Store.Meta().Timeline(), singles...)
 	graphtest.Must(t, err)
 	_, batch, err := node.Store.Mutate(ctx, ms, graph.WaitForward)
 	graphtest.Must(t, err)
-	tokens := map[string]string{"batch": batch, "merged": merged, "session": session.Token()}
-	count := func(token string) (uint64, error) {
+	tokens := map[string]*graph.Token{"batch": batch, "merged": merged, "session": session.Token()}
+	count := func(token *graph.Token) (uint64, error) {
 		var n [1]uint64
 		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
-		_, err := node.Store.CountEdges(ctx, ro, []graph.ListKey{graphtest.LikesOfNote(note)}, graph.AllTime(), n[:])
+		_, err := storetest.CountEdges(ctx, node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(note)}, graph.AllTime(), n[:])
 		return n[0], err
 	}
 
@@ -375,8 +375,8 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 			lists = append(lists, graphtest.LikesOfNote(id+1))
 		}
 		before := node.Store.Replicas.Status()[0].Raft.ReadIndexRounds
-		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token.Encode()}
-		_, err := node.Store.CountEdges(context.Background(), ro, lists, graph.AllTime(), make([]uint64, n))
+		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: &token}
+		_, err := storetest.CountEdges(context.Background(), node.Store, ro, lists, graph.AllTime(), make([]uint64, n))
 		graphtest.Must(t, err)
 		// Allow extra ReadIndex rounds, because a round is repeated if the process stalls during it.
 		if rounds := node.Store.Replicas.Status()[0].Raft.ReadIndexRounds - before; rounds == 0 || rounds > 10 {
@@ -391,8 +391,8 @@ func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	node.Add(1, 1, 1, 5)
 	node.Store.Meta().ObserveTimeline(consistency.NextTimeline(node.Store.Meta().Timeline()))
-	ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()}).Encode()}
-	_, err := node.Store.CountEdges(context.Background(), ro, []graph.ListKey{graphtest.LikesOfNote(1)}, graph.AllTime(), make([]uint64, 1))
+	ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()})}
+	_, err := storetest.CountEdges(context.Background(), node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(1)}, graph.AllTime(), make([]uint64, 1))
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("got %v, want ErrNotFresh", err)
 	}
@@ -414,10 +414,10 @@ func TestFloorAcrossSplit(t *testing.T) {
 	token := graph.Token{Timeline: node.Store.Meta().Timeline()}
 	token.RaiseFloor(0, graph.NumSlots-1, lastChange(node, refs[0].Slot()))
 	session := graph.NewSession(token.Timeline) // The Redis protocol must keep floors too.
-	graphtest.Must(t, session.Join(token.Encode()))
-	for _, text := range []string{token.Encode(), session.Token(), session.TokenFor(nil, refs[:])} {
+	graphtest.Must(t, session.Join(&token))
+	for _, text := range []*graph.Token{&token, session.Token(), session.TokenFor(nil, []graph.Lookup{graph.CounterLookup(refs[0]), graph.CounterLookup(refs[1])})} {
 		before := node.Store.Replicas.Status()
-		_, _, err := node.Store.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: text}, refs[:])
+		_, _, err := storetest.GetCounters(t.Context(), node.Store, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: text}, refs[:])
 		graphtest.Must(t, err)
 		for i, after := range node.Store.Replicas.Status() {
 			if confirmed := after.Raft.ReadIndexRounds > before[i].Raft.ReadIndexRounds; confirmed != (i == 1) {

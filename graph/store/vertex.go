@@ -56,7 +56,7 @@ func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
 }
 
 func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.VertexJob, error) {
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, "")
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
@@ -73,7 +73,7 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.V
 // not lead its shard. Of the shards that it read, it returns those with no hidden vertices and no
 // running vertex jobs.
 func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error) {
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, "")
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	if err != nil {
 		return nil, err
 	}

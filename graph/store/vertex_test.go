@@ -272,7 +272,7 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	}
 	change(graph.VertexRestore, graph.VertexActive)
 	graphtest.Must(t, add(5)[0])
-	if _, err := r.CountEdges(ctx, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{{Vertex: note, Type: like, Dir: graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
+	if _, err := storetest.CountEdges(ctx, r, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{{Vertex: note, Type: like, Dir: graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
 		t.Error(err)
 	}
 }
@@ -320,7 +320,7 @@ func TestDeleteHighDegreeVertex(t *testing.T) {
 	}
 	counts := make([]uint64, likers)
 	for part := range slices.Chunk(lists, 10_000) {
-		_, err := node.Store.CountEdges(context.Background(), graph.ReadOptions{}, part, graph.AllTime(), counts[:len(part)])
+		_, err := storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{}, part, graph.AllTime(), counts[:len(part)])
 		graphtest.Must(t, err)
 		for i, n := range counts[:len(part)] {
 			if n != 1 {

@@ -16,15 +16,15 @@ import (
 // within ten minutes returns the original results. An error means that nothing was changed.
 func (w *Writer) IncrPart(
 	ctx context.Context, increments []graph.Increment, ordinals []uint32, requestID string,
-) ([]graph.IncrResult, string, error) {
+) ([]graph.IncrResult, *graph.Token, error) {
 	if len(ordinals) != len(increments) {
-		return nil, "", graph.Invalidf("ordinals", "one for each increment", "got %d ordinals (indexes in the original request) for %d increments", len(ordinals), len(increments))
+		return nil, nil, graph.Invalidf("ordinals", "one for each increment", "got %d ordinals (indexes in the original request) for %d increments", len(ordinals), len(increments))
 	}
 	if err := w.meta.ValidateIncrements(increments, requestID); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	if err := w.admit(ctx, false); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	token := graph.Token{Timeline: w.meta.Timeline()}
 	batches := w.groupIncrements(increments, ordinals, requestID)
@@ -54,7 +54,7 @@ func (w *Writer) IncrPart(
 			token.Observe(slot, w.replicas.LastChange(b.shard, slot))
 		}
 	}
-	return results, token.Encode(), nil
+	return results, &token, nil
 }
 
 type incrementBatch struct {
@@ -102,50 +102,50 @@ func outcomeError(o counter.Outcome) error {
 
 // SetCounter sets a counter and returns a consistency token. expireAt is a Unix time in microseconds,
 // or 0 if the counter never expires.
-func (w *Writer) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (string, error) {
+func (w *Writer) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error) {
 	if err := graph.ValidateCounter(w.meta.Schema(), "counter", &ref, true); err != nil {
-		return "", err
+		return nil, err
 	}
 	if err := w.meta.ValidateOverwrite(expireAt, requestID); err != nil {
-		return "", err
+		return nil, err
 	}
 	id, res, err := w.execute(ctx, ref.Slot(), false, codec.EncodeSetCounter(&ref, value, expireAt, requestID))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	switch outcome := res.(counter.Result).Outcome; outcome {
 	case counter.Capped:
-		return "", graph.Invalidf("value", "a value between the metric's min and max", "%d is out of range", value)
+		return nil, graph.Invalidf("value", "a value between the metric's min and max", "%d is out of range", value)
 	case outcomeNotOwned:
-		return "", w.errNotOwned(id, ref.Slot())
+		return nil, w.errNotOwned(id, ref.Slot())
 	default:
 		return w.slotToken(id, ref.Slot()), outcomeError(outcome)
 	}
 }
 
 // DeleteCounter deletes a counter.
-func (w *Writer) DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (existed bool, token string, err error) {
+func (w *Writer) DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (existed bool, token *graph.Token, err error) {
 	if err := graph.ValidateCounter(w.meta.Schema(), "counter", &ref, true); err != nil {
-		return false, "", err
+		return false, nil, err
 	}
 	if err := w.meta.ValidateOverwrite(0, requestID); err != nil {
-		return false, "", err
+		return false, nil, err
 	}
 	id, res, err := w.execute(ctx, ref.Slot(), true, codec.EncodeRemoveCounter(&ref, requestID))
 	if err != nil {
-		return false, "", err
+		return false, nil, err
 	}
 	result := res.(counter.Result)
 	if result.Outcome == outcomeNotOwned {
-		return false, "", w.errNotOwned(id, ref.Slot())
+		return false, nil, w.errNotOwned(id, ref.Slot())
 	}
 	return result.Value == 1, w.slotToken(id, ref.Slot()), outcomeError(result.Outcome)
 }
 
-func (w *Writer) slotToken(id uint32, slot graph.Slot) string {
+func (w *Writer) slotToken(id uint32, slot graph.Slot) *graph.Token {
 	t := graph.Token{Timeline: w.meta.Timeline()}
 	t.Observe(slot, w.replicas.LastChange(id, slot))
-	return t.Encode()
+	return &t
 }
 
 // EditCounters applies edits and returns one result for each. The edits of one shard apply in order,

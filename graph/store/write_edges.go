@@ -30,19 +30,19 @@ const (
 // If the wait mode is graph.WaitBoth, Mutate also waits until each inverse edge (the copy stored
 // with the destination vertex) is durable. With graph.WaitForward, Mutate returns sooner, and a
 // read that presents the token waits for the inverse edges instead.
-func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
 	schema := w.meta.Schema()
 	if err := w.meta.NormalizeMutations(schema, mutations); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	p := w.newPendingWrite(schema, mutations, wait)
 	w.assignTimestamps(p.mutations)
 	onlyDeletes := !slices.ContainsFunc(mutations, func(m graph.Mutation) bool { return m.Op != graph.OpDelete })
 	if err := w.admit(ctx, onlyDeletes); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	if err := w.checkBacklogs(p.inverses, wait); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	p.propose(ctx)
 	spanCtx, span := calltrace.Start(ctx, "log")
@@ -226,7 +226,7 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 // token returns a consistency token that covers both directions of each edge. If this node does not
 // know the sequence number at which the destination's shard applied an inverse edge, the token
 // lists that edge as pending, so that a read waits for its delivery.
-func (p *pendingWrite) token() string {
+func (p *pendingWrite) token() *graph.Token {
 	replicas := p.writer.replicas
 	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
 	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses, func(e inverseEdge) bool { return e.pos > 0 }) ||
@@ -244,5 +244,5 @@ func (p *pendingWrite) token() string {
 			t.AddPending(graph.PendingInverse{Src: e.from, Pos: e.pos, Dst: dst})
 		}
 	}
-	return t.Encode()
+	return &t
 }

@@ -293,9 +293,11 @@ edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 				t.Fatalf("got count %d for user %d, direction %v, want 1", n, i, d)
 			}
 		}
-		e, _, err := node.Router().GetEdge(context.Background(), graph.ReadOptions{}, friend, i, 1)
-		if err != nil || e.Peer != 1 || e.Time != int64(i) {
-			t.Fatalf("GetEdge = %+v, %v, want the edge to user 1", e, err)
+		def, _ := node.Store.Meta().Schema().EdgeTypeByID(friend)
+		qs, e := []graph.Lookup{graph.EdgeLookup(graph.LookupEdge, def, i, 1)}, make([]graph.LookupResult, 1)
+		_, err := node.Router().Lookup(context.Background(), graph.ReadOptions{}, qs, graph.AllTime(), e)
+		if err != nil || !e[0].Found || e[0].Time != int64(i) {
+			t.Fatalf("Lookup = %+v, %v, want the edge to user 1", e, err)
 		}
 	}
 	if n := node.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: friend}, graph.AllTime()); n != 18 {

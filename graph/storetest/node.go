@@ -277,7 +277,7 @@ func (n *Node) Delete(t graph.EdgeType, src, dst uint64) bool {
 func (n *Node) Has(t graph.EdgeType, src, dst uint64) bool {
 	n.T.Helper()
 	var out [1]bool
-	_, err := n.Store.HasEdges(context.Background(), graph.ReadOptions{}, t, []uint64{src}, []uint64{dst}, out[:])
+	_, err := HasEdges(context.Background(), n.Store, graph.ReadOptions{}, t, []uint64{src}, []uint64{dst}, out[:])
 	graphtest.Must(n.T, err)
 	return out[0]
 }
@@ -312,7 +312,7 @@ func (n *Node) List(q graph.ListQuery) []edgelist.Edge {
 // Counter returns the value of a counter.
 func (n *Node) Counter(c graph.CounterRef) int64 {
 	n.T.Helper()
-	v, _, err := n.Store.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
+	v, _, err := GetCounters(context.Background(), n.Store, graph.ReadOptions{}, []graph.CounterRef{c})
 	graphtest.Must(n.T, err)
 	return v[0].Value
 }

@@ -79,22 +79,22 @@ type link struct {
 	to   int
 }
 
-func (l link) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+func (l link) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
 	err := l.pair.failure()
 	if errors.Is(err, graph.ErrUnreachable) {
-		return nil, "", err
+		return nil, nil, err
 	}
 	res, token, callErr := l.Service.Mutate(ctx, ms, wait)
 	if err != nil {
-		return nil, "", err // The response is lost.
+		return nil, nil, err // The response is lost.
 	}
 	return res, token, callErr
 }
 
-func (l link) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, string, error) {
+func (l link) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, *graph.Token, error) {
 	res, token, callErr := l.Service.IncrPart(ctx, ins, ordinals, id)
 	if err := l.pair.failure(); err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
 	return res, token, callErr
 }

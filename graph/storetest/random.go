@@ -74,7 +74,7 @@ type partialReader struct {
 
 func (s partialReader) ReadLists(
 	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
-) (string, error) {
+) (*graph.Token, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := 1 + s.rng.Intn(len(reads))

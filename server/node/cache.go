@@ -67,7 +67,7 @@ func (n *Node) openCache() error {
 // cache in front of Redis.
 func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClient) {
 	cfg, a := n.cfg.Cache, &n.cache.admin
-	a.Storage = tiers.NewStorage(n.router, n.graph)
+	a.Storage = tiers.NewStorage(n.router)
 	a.Tier = rediscache.NewTier(rediscache.TierConfig{
 		TTL: cfg.TTL, Timeout: cfg.RedisTimeout,
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
@@ -84,7 +84,7 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 	poller := cache.NewPoller(cfg.Staleness)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
-	n.cache.reader = tiers.NewReader(n.router, n.graph, a.Reader)
+	n.cache.reader = tiers.NewReader(n.router, a.Reader)
 	n.cache.workers.Go(func() {
 		poller.Run(ctx, a.Storage, warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
 	})

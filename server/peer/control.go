@@ -30,7 +30,11 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_LastChanges:
 		r := body.LastChanges
 		positions := make([]uint64, len(r.GetSlots()))
-		head, err := local.LastChanges(ctx, readOptionsFromProto(req.GetOptions()), r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
+		ro, err := readOptionsFromProto(req.GetOptions())
+		if err != nil {
+			return nil, err
+		}
+		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
 			Timeline: head.Timeline, Head: head.Pos, SchemaRevision: head.SchemaRevision, Positions: positions,
 		}}, err

@@ -22,12 +22,13 @@ func mapSlice[A, B any](in []A, f func(A) B) []B {
 	return out
 }
 
-func readOptionsFromProto(o *peerv1.ReadOptions) graph.ReadOptions {
-	return graph.ReadOptions{Level: graph.ReadLevel(o.GetLevel()), Token: o.GetToken()}
+func readOptionsFromProto(o *peerv1.ReadOptions) (graph.ReadOptions, error) {
+	token, err := graph.ParseToken(o.GetToken())
+	return graph.ReadOptions{Level: graph.ReadLevel(o.GetLevel()), Token: token}, err
 }
 
 func readOptionsToProto(o graph.ReadOptions) *peerv1.ReadOptions {
-	return &peerv1.ReadOptions{Level: uint32(o.Level), Token: o.Token}
+	return &peerv1.ReadOptions{Level: uint32(o.Level), Token: o.Token.Encode()}
 }
 
 func mutationFromProto(m *peerv1.Mutation) graph.Mutation {

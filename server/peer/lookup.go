@@ -11,7 +11,7 @@ import (
 // Lookup implements router.Service.
 func (c *Client) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
-) (string, error) {
+) (*graph.Token, error) {
 	n := len(qs)
 	req := &peerv1.LookupRequest{
 		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Peers: make([]uint64, n), Window: windowToProto(w),
@@ -21,19 +21,25 @@ func (c *Client) Lookup(
 		req.Selectors[i] = uint64(q.Kind) | uint64(q.List.Dir)<<8 | uint64(q.List.Vertex.Type)<<16 |
 			uint64(q.List.Type)<<32 | uint64(q.Metric)<<48
 		req.VertexIds[i], req.Peers[i] = q.List.Vertex.ID, q.Peer
+		if q.Key != "" {
+			if req.Keys == nil {
+				req.Keys = map[uint32][]byte{}
+			}
+			req.Keys[uint32(i)] = []byte(q.Key)
+		}
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_Lookup{Lookup: req}})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	r := res.GetLookup()
 	if err := cmp.Or(c.checkLen(len(r.GetFound()), n), c.checkLen(len(r.GetValues()), n), c.checkLen(len(r.GetTimes()), n)); err != nil {
-		return "", err
+		return nil, err
 	}
 	for i := range qs {
 		results[i] = graph.LookupResult{Found: r.Found[i], Value: r.Values[i], Time: r.Times[i], Props: r.Properties[uint32(i)]}
 	}
-	return res.GetToken(), nil
+	return c.token(res)
 }
 
 func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *peerv1.LookupRequest) (*peerv1.Response, error) {
@@ -45,7 +51,7 @@ func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *pe
 	for i, s := range req.GetSelectors() {
 		vertex := graph.Vertex{Type: graph.VertexType(s >> 16), ID: req.VertexIds[i]}
 		qs[i] = graph.Lookup{
-			Kind: graph.LookupKind(s), Peer: req.Peers[i], Metric: graph.Metric(s >> 48),
+			Kind: graph.LookupKind(s), Peer: req.Peers[i], Metric: graph.Metric(s >> 48), Key: string(req.Keys[uint32(i)]),
 			List: graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8)},
 		}
 	}
@@ -62,5 +68,5 @@ func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *pe
 			res.Properties[uint32(i)] = r.Props
 		}
 	}
-	return &peerv1.Response{Token: token, Lookup: res}, nil
+	return &peerv1.Response{Token: token.Encode(), Lookup: res}, nil
 }

@@ -25,15 +25,18 @@ func openStream(t *testing.T, c *Client) {
 	t.Fatal("no call was multiplexed")
 }
 
-// sourceEcho derives its HasEdges response from the request, which exposes misrouted responses.
+// sourceEcho derives its Lookup response from the request, which exposes misrouted responses.
 type sourceEcho struct{ fakeNode }
 
-func (*sourceEcho) HasEdges(_ context.Context, _ graph.ReadOptions, _ graph.EdgeType, srcs, _ []uint64, exists []bool) (string, error) {
-	if srcs[0]%7 == 0 {
-		return "", fmt.Errorf("%w: %d", graph.ErrNoEdge, srcs[0])
+func (*sourceEcho) Lookup(
+	_ context.Context, _ graph.ReadOptions, qs []graph.Lookup, _ graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
+	src := qs[0].List.Vertex.ID
+	if src%7 == 0 {
+		return nil, fmt.Errorf("%w: %d", graph.ErrNoEdge, src)
 	}
-	exists[0] = srcs[0]%2 == 0
-	return fmt.Sprint(srcs[0]), nil
+	results[0].Found = src%2 == 0
+	return testToken(src), nil
 }
 
 func TestBatchedResponsesReachTheirCallers(t *testing.T) {
@@ -45,12 +48,12 @@ func TestBatchedResponsesReachTheirCallers(t *testing.T) {
 		wg.Go(func() {
 			for i := range uint64(50) {
 				src := caller<<32 | i
-				exists := make([]bool, 1)
-				token, err := c.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{src}, []uint64{1}, exists)
+				qs, exists := []graph.Lookup{{List: graph.ListKey{Vertex: graph.Vertex{ID: src}}}}, make([]graph.LookupResult, 1)
+				token, err := c.Lookup(ctx, graph.ReadOptions{}, qs, graph.AllTime(), exists)
 				switch {
 				case src%7 == 0 && errors.Is(err, graph.ErrNoEdge):
-				case src%7 == 0 || err != nil || token != fmt.Sprint(src) || exists[0] != (src%2 == 0):
-					t.Errorf("wrong response for source %d: %v, %s, %v", src, exists[0], token, err)
+				case src%7 == 0 || err != nil || token.Timeline != src || exists[0].Found != (src%2 == 0):
+					t.Errorf("wrong response for source %d: %v, %v, %v", src, exists[0], token, err)
 				}
 			}
 		})
@@ -90,10 +93,10 @@ type blockingWrites struct {
 	arrived, open chan struct{}
 }
 
-func (g *blockingWrites) SetCounter(context.Context, graph.CounterRef, int64, int64, string) (string, error) {
+func (g *blockingWrites) SetCounter(context.Context, graph.CounterRef, int64, int64, string) (*graph.Token, error) {
 	g.arrived <- struct{}{}
 	<-g.open
-	return "", nil
+	return nil, nil
 }
 
 // A request that is too large to batch uses a unary RPC.
@@ -106,8 +109,8 @@ func TestLargeRequest(t *testing.T) {
 		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: uint64(i + 1), Props: make([]byte, 200)}
 	}
 	res, token, err := c.Mutate(testCtx(t), ms, graph.WaitBoth)
-	if err != nil || len(res) != len(ms) || token != "token" {
-		t.Errorf("got %d results, token %q and error %v; want one result per mutation", len(res), token, err)
+	if err != nil || len(res) != len(ms) || token.Timeline != 1 {
+		t.Errorf("got %d results, token %v and error %v; want one result per mutation", len(res), token, err)
 	}
 }
 
@@ -121,18 +124,15 @@ func TestCancellationReachesServer(t *testing.T) {
 	for i := range many {
 		many[i] = graph.ListRead{List: list, Limit: 1, Window: graph.AllTime()}
 	}
-	for name, call := range map[string]func(context.Context) (string, error){
-		"HasEdges": func(ctx context.Context) (string, error) {
-			return c.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1))
-		},
-		"Lookup": func(ctx context.Context) (string, error) { return lookupOne(ctx, c) },
-		"ReadLists": func(ctx context.Context) (string, error) {
+	for name, call := range map[string]func(context.Context) (*graph.Token, error){
+		"Lookup": func(ctx context.Context) (*graph.Token, error) { return lookupOne(ctx, c) },
+		"ReadLists": func(ctx context.Context) (*graph.Token, error) {
 			return c.ReadLists(ctx, graph.ReadOptions{}, many[:1], make([]graph.ListRun, 1))
 		},
-		"many ReadLists": func(ctx context.Context) (string, error) {
+		"many ReadLists": func(ctx context.Context) (*graph.Token, error) {
 			return c.ReadLists(ctx, graph.ReadOptions{}, many, make([]graph.ListRun, len(many)))
 		},
-		"FindPeers": func(ctx context.Context) (string, error) {
+		"FindPeers": func(ctx context.Context) (*graph.Token, error) {
 			return c.FindPeers(ctx, graph.ReadOptions{}, []graph.ListKey{list}, []uint64{1}, make([]graph.FoundPeers, 1))
 		},
 	} {
@@ -165,7 +165,7 @@ func TestDeadlineReachesServer(t *testing.T) {
 		<-w.started
 		cancel()
 	}()
-	_, _ = c.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1))
+	_, _ = lookupOne(ctx, c)
 	if err := <-w.ended; err == nil {
 		t.Error("the call did not end")
 	}
@@ -182,27 +182,23 @@ type blockingReads struct {
 	hadDeadline bool
 }
 
-func (w *blockingReads) block(ctx context.Context) (string, error) {
+func (w *blockingReads) block(ctx context.Context) (*graph.Token, error) {
 	_, w.hadDeadline = ctx.Deadline()
 	w.started <- struct{}{}
 	<-ctx.Done()
 	w.ended <- ctx.Err()
-	return "", ctx.Err()
+	return nil, ctx.Err()
 }
 
-func (w *blockingReads) HasEdges(ctx context.Context, _ graph.ReadOptions, _ graph.EdgeType, _, _ []uint64, _ []bool) (string, error) {
+func (w *blockingReads) Lookup(ctx context.Context, _ graph.ReadOptions, _ []graph.Lookup, _ graph.Window, _ []graph.LookupResult) (*graph.Token, error) {
 	return w.block(ctx)
 }
 
-func (w *blockingReads) Lookup(ctx context.Context, _ graph.ReadOptions, _ []graph.Lookup, _ graph.Window, _ []graph.LookupResult) (string, error) {
+func (w *blockingReads) ReadLists(ctx context.Context, _ graph.ReadOptions, _ []graph.ListRead, _ []graph.ListRun) (*graph.Token, error) {
 	return w.block(ctx)
 }
 
-func (w *blockingReads) ReadLists(ctx context.Context, _ graph.ReadOptions, _ []graph.ListRead, _ []graph.ListRun) (string, error) {
-	return w.block(ctx)
-}
-
-func (w *blockingReads) FindPeers(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundPeers) (string, error) {
+func (w *blockingReads) FindPeers(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundPeers) (*graph.Token, error) {
 	return w.block(ctx)
 }
 
@@ -242,15 +238,15 @@ func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
 	}
 }
 
-// invalidToken returns a token that is not valid UTF-8.
-type invalidToken struct{ fakeNode }
+// invalidPage returns a page token that is not valid UTF-8.
+type invalidPage struct{ fakeNode }
 
-func (*invalidToken) SetCounter(context.Context, graph.CounterRef, int64, int64, string) (string, error) {
-	return "\xff", nil
+func (*invalidPage) ListEdges(context.Context, graph.ReadOptions, graph.ListQuery) (graph.ListPage, error) {
+	return graph.ListPage{Next: "\xff"}, nil
 }
 
 func TestClientSurvivesBadMessages(t *testing.T) {
-	_, c := serve(t, &invalidToken{}, nil)
+	_, c := serve(t, &invalidPage{}, nil)
 	openStream(t, c)
 	ctx := testCtx(t)
 	if _, err := c.write(ctx, &peerv1.Request{}); !strings.Contains(fmt.Sprint(err), errUnsupportedRequest.Error()) {
@@ -259,7 +255,8 @@ func TestClientSurvivesBadMessages(t *testing.T) {
 	if _, _, err := c.IncrPart(ctx, nil, nil, "\xff"); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("request that cannot be encoded: got %v, want an error for an unsent request", err)
 	}
-	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); !errors.Is(err, kv.ErrOutcomeUnknown) {
+	page := &peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ListEdges{ListEdges: &peerv1.ListEdgesRequest{}}}
+	if _, err := c.call(ctx, true, page); !errors.Is(err, kv.ErrOutcomeUnknown) { // It is sent as a write.
 		t.Errorf("response that cannot be encoded: got %v, want ErrOutcomeUnknown", err)
 	}
 	if _, err := c.Deliver(ctx, 1, []byte("d")); err != nil {

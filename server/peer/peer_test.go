@@ -52,42 +52,39 @@ func (e *fakeNode) record(ctx context.Context, got any) error {
 	return e.err
 }
 
-func (e *fakeNode) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+func (e *fakeNode) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
 	res := make([]graph.MutationResult, len(ms))
 	for i := range res {
 		res[i] = graph.MutationResult{Outcome: graph.Changed, Changed: true, Created: true}
 	}
 	res[0] = graph.MutationResult{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}
-	return res, "token", e.record(ctx, []any{ms, wait})
+	return res, testToken(1), e.record(ctx, []any{ms, wait})
 }
 
-func (e *fakeNode) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
-	exists[len(exists)-1] = true
-	return "token", e.record(ctx, []any{ro, t, srcs, dsts})
-}
-
-func (e *fakeNode) Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (string, error) {
+func (e *fakeNode) Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (*graph.Token, error) {
 	results[len(results)-1] = graph.LookupResult{Found: true, Value: -9, Time: 5, Props: []byte("p")}
-	return "token", e.record(ctx, []any{ro, qs, w})
+	return testToken(1), e.record(ctx, []any{ro, qs, w})
 }
+
+func testToken(timeline uint64) *graph.Token { return &graph.Token{Timeline: timeline} }
 
 // lookupOne sends a small read.
-func lookupOne(ctx context.Context, c *Client) (string, error) {
+func lookupOne(ctx context.Context, c *Client) (*graph.Token, error) {
 	return c.Lookup(ctx, graph.ReadOptions{}, make([]graph.Lookup, 1), graph.AllTime(), make([]graph.LookupResult, 1))
 }
 
 func (e *fakeNode) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	return graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: "token"}, e.record(ctx, []any{ro, q})
+	return graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: testToken(1)}, e.record(ctx, []any{ro, q})
 }
 
-func (e *fakeNode) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (e *fakeNode) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
 	runs[0] = graph.ListRun{Peers: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}
-	return "token", e.record(ctx, []any{ro, reads})
+	return testToken(1), e.record(ctx, []any{ro, reads})
 }
 
-func (e *fakeNode) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+func (e *fakeNode) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (*graph.Token, error) {
 	found[0] = graph.FoundPeers{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}
-	return "token", e.record(ctx, []any{ro, lists, peers})
+	return testToken(1), e.record(ctx, []any{ro, lists, peers})
 }
 
 func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
@@ -97,16 +94,12 @@ func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (g
 	}, e.record(ctx, []any{want})
 }
 
-func (e *fakeNode) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, string, error) {
-	return []graph.IncrResult{{Value: 4, Changed: true}, {Err: graph.ErrOverflow}}, "token", e.record(ctx, []any{ins, ordinals, id})
+func (e *fakeNode) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, *graph.Token, error) {
+	return []graph.IncrResult{{Value: 4, Changed: true}, {Err: graph.ErrOverflow}}, testToken(1), e.record(ctx, []any{ins, ordinals, id})
 }
 
-func (e *fakeNode) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
-	return []graph.CounterValue{{Counter: refs[0], Value: 3, Exists: true, ExpireAt: 8}}, "token", e.record(ctx, []any{ro, refs})
-}
-
-func (e *fakeNode) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (string, error) {
-	return "token", e.record(ctx, []any{c, value, expireAt, requestID})
+func (e *fakeNode) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error) {
+	return testToken(1), e.record(ctx, []any{c, value, expireAt, requestID})
 }
 
 func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
@@ -121,8 +114,8 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 	return res, e.record(ctx, []any{es})
 }
 
-func (e *fakeNode) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (bool, string, error) {
-	return true, "token", e.record(ctx, []any{c, requestID})
+func (e *fakeNode) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (bool, *graph.Token, error) {
+	return true, testToken(1), e.record(ctx, []any{c, requestID})
 }
 
 func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
@@ -270,7 +263,7 @@ func TestCallsRoundTrip(t *testing.T) {
 	e := &fakeNode{}
 	_, c := serve(t, e, nil)
 	ctx := testCtx(t)
-	ro := graph.ReadOptions{Level: graph.Linearizable, Token: "t"}
+	ro := graph.ReadOptions{Level: graph.Linearizable, Token: testToken(2)}
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 1 << 63}, Type: 3, Dir: graph.In}
 	key := graph.CounterRef{Key: "k"}
 	metric := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 4}
@@ -300,8 +293,9 @@ func TestCallsRoundTrip(t *testing.T) {
 		{List: list, Window: graph.AllTime(), Limit: 1},
 	}
 	lookups := []graph.Lookup{
-		{Kind: graph.LookupMetric, List: graph.ListKey{Vertex: graph.Vertex{Type: 65535}, Type: 65534}, Metric: 65533},
+		{Kind: graph.LookupCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 65535}, Type: 65534}, Metric: 65533},
 		{Kind: graph.LookupEdge, List: list, Peer: 1<<64 - 2},
+		graph.CounterLookup(graph.CounterRef{Key: "\xff\x00"}),
 	}
 	query := graph.ListQuery{List: list, Order: graph.IDAscending, PageSize: 5, PageToken: "p", Skip: 8, Window: graph.AllTime()}
 	for _, call := range []struct {
@@ -314,31 +308,26 @@ func TestCallsRoundTrip(t *testing.T) {
 			res, token, err := c.Mutate(ctx, ms, graph.WaitForward)
 			return []any{res, token}, err
 		}, []any{ms, graph.WaitForward}, []any{[]graph.MutationResult{
-			{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}, {Outcome: graph.Changed, Changed: true, Created: true}}, "token"}},
-		{"HasEdges", func() ([]any, error) {
-			exists := make([]bool, 2)
-			token, err := c.HasEdges(ctx, ro, 3, []uint64{1}, []uint64{2, 3}, exists)
-			return []any{exists, token}, err
-		}, []any{ro, graph.EdgeType(3), []uint64{1}, []uint64{2, 3}}, []any{[]bool{false, true}, "token"}},
+			{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}, {Outcome: graph.Changed, Changed: true, Created: true}}, testToken(1)}},
 		{"Lookup", func() ([]any, error) {
-			results := make([]graph.LookupResult, 2)
+			results := make([]graph.LookupResult, 3)
 			token, err := c.Lookup(ctx, ro, lookups, graph.Window{Since: -1, Until: 3}, results)
 			return []any{results, token}, err
-		}, []any{ro, lookups, graph.Window{Since: -1, Until: 3}}, []any{[]graph.LookupResult{{}, {Found: true, Value: -9, Time: 5, Props: []byte("p")}}, "token"}},
+		}, []any{ro, lookups, graph.Window{Since: -1, Until: 3}}, []any{[]graph.LookupResult{{}, {}, {Found: true, Value: -9, Time: 5, Props: []byte("p")}}, testToken(1)}},
 		{"ListEdges", func() ([]any, error) {
 			page, err := c.ListEdges(ctx, ro, query)
 			return []any{page}, err
-		}, []any{ro, query}, []any{graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: "token"}}},
+		}, []any{ro, query}, []any{graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: testToken(1)}}},
 		{"ReadLists", func() ([]any, error) {
 			runs := make([]graph.ListRun, len(reads))
 			token, err := c.ReadLists(ctx, ro, reads, runs)
 			return []any{runs, token}, err
-		}, []any{ro, reads}, []any{[]graph.ListRun{{Peers: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}, {}}, "token"}},
+		}, []any{ro, reads}, []any{[]graph.ListRun{{Peers: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}, {}}, testToken(1)}},
 		{"FindPeers", func() ([]any, error) {
 			found := make([]graph.FoundPeers, 2)
 			token, err := c.FindPeers(ctx, ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}, found)
 			return []any{found, token}, err
-		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundPeers{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, "token"}},
+		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundPeers{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, testToken(1)}},
 		{"ChangeRows", func() ([]any, error) {
 			rows, err := c.ChangeRows(ctx, graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second})
 			return []any{rows}, err
@@ -352,19 +341,15 @@ func TestCallsRoundTrip(t *testing.T) {
 				t.Errorf("IncrPart: %v", res[1].Err)
 			}
 			return []any{res[0], token}, err
-		}, []any{ins, []uint32{4, 9}, "id"}, []any{graph.IncrResult{Value: 4, Changed: true}, "token"}},
-		{"GetCounters", func() ([]any, error) {
-			v, token, err := c.GetCounters(ctx, ro, []graph.CounterRef{metric})
-			return []any{v, token}, err
-		}, []any{ro, []graph.CounterRef{metric}}, []any{[]graph.CounterValue{{Counter: metric, Value: 3, Exists: true, ExpireAt: 8}}, "token"}},
+		}, []any{ins, []uint32{4, 9}, "id"}, []any{graph.IncrResult{Value: 4, Changed: true}, testToken(1)}},
 		{"SetCounter", func() ([]any, error) {
 			token, err := c.SetCounter(ctx, key, -5, 6, "r")
 			return []any{token}, err
-		}, []any{key, int64(-5), int64(6), "r"}, []any{"token"}},
+		}, []any{key, int64(-5), int64(6), "r"}, []any{testToken(1)}},
 		{"DeleteCounter", func() ([]any, error) {
 			ok, token, err := c.DeleteCounter(ctx, key, "r")
 			return []any{ok, token}, err
-		}, []any{key, "r"}, []any{true, "token"}},
+		}, []any{key, "r"}, []any{true, testToken(1)}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
 			timeline, err := c.LookupIDs(ctx, graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
@@ -473,8 +458,8 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 	c, ctx := clientOf(t, p, "b"), testCtx(t)
 	small := func() error { _, err := lookupOne(ctx, c); return err }
 	large := func() error {
-		many := make([]uint64, 20_000) // too large to batch
-		_, err := c.HasEdges(ctx, graph.ReadOptions{}, 1, many, many, make([]bool, len(many)))
+		many := make([]graph.Lookup, 20_000) // too large to batch
+		_, err := c.Lookup(ctx, graph.ReadOptions{}, many, graph.AllTime(), make([]graph.LookupResult, len(many)))
 		return err
 	}
 	write := func() error { _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); return err }
@@ -699,7 +684,7 @@ func TestCheckCallsRoundTrip(t *testing.T) {
 
 type panickingNode struct{ fakeNode }
 
-func (*panickingNode) Lookup(context.Context, graph.ReadOptions, []graph.Lookup, graph.Window, []graph.LookupResult) (string, error) {
+func (*panickingNode) Lookup(context.Context, graph.ReadOptions, []graph.Lookup, graph.Window, []graph.LookupResult) (*graph.Token, error) {
 	panic("planted")
 }
 
@@ -710,7 +695,7 @@ func TestPanicFailsOnlyItsCall(t *testing.T) {
 	if _, err := lookupOne(testCtx(t), c); err == nil || errors.Is(err, graph.ErrConnectionLost) {
 		t.Errorf("got %v, want a non-retryable error", err)
 	}
-	if _, err := c.HasEdges(testCtx(t), graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1)); err != nil {
+	if _, err := c.ListEdges(testCtx(t), graph.ReadOptions{}, graph.ListQuery{}); err != nil {
 		t.Errorf("call after the panic: %v", err)
 	}
 }

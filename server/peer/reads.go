@@ -10,13 +10,11 @@ import (
 // serveRead executes a request of class READ. A new kind of read needs a field in Request in
 // calls.proto, a case here and a Client method below.
 func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.Response, error) {
-	ro := readOptionsFromProto(req.GetOptions())
+	ro, err := readOptionsFromProto(req.GetOptions())
+	if err != nil {
+		return nil, err
+	}
 	switch body := req.GetBody().(type) {
-	case *peerv1.Request_HasEdges:
-		r := body.HasEdges
-		exists := make([]bool, len(r.GetDsts()))
-		token, err := local.HasEdges(ctx, ro, graph.EdgeType(r.GetType()), r.GetSrcs(), r.GetDsts(), exists)
-		return &peerv1.Response{Token: token, Exists: exists}, err
 	case *peerv1.Request_Lookup:
 		return serveLookup(ctx, local, ro, body.Lookup)
 	case *peerv1.Request_ListEdges:
@@ -27,21 +25,18 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 			PeerTypes: convertTypes[graph.VertexType](r.GetPeerTypes()),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
-		return &peerv1.Response{Token: page.Token, Page: &peerv1.EdgePage{
+		return &peerv1.Response{Token: page.Token.Encode(), Page: &peerv1.EdgePage{
 			Edges: edges, NextPageToken: page.Next, PeerTypes: convertTypes[uint32](page.PeerTypes),
 		}}, err
-	case *peerv1.Request_GetCounters:
-		values, token, err := local.GetCounters(ctx, ro, mapSlice(body.GetCounters.GetCounters(), counterRefFromProto))
-		return &peerv1.Response{Token: token, Values: mapSlice(values, counterValueToProto)}, err
 	case *peerv1.Request_ReadLists:
 		runs := make([]graph.ListRun, len(body.ReadLists.GetReads()))
 		token, err := local.ReadLists(ctx, ro, mapSlice(body.ReadLists.GetReads(), listReadFromProto), runs)
-		return &peerv1.Response{Token: token, Runs: mapSlice(runs, listRunToProto)}, err
+		return &peerv1.Response{Token: token.Encode(), Runs: mapSlice(runs, listRunToProto)}, err
 	case *peerv1.Request_FindPeers:
 		r := body.FindPeers
 		found := make([]graph.FoundPeers, len(r.GetLists()))
 		token, err := local.FindPeers(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), r.GetPeers(), found)
-		return &peerv1.Response{Token: token, Found: mapSlice(found, foundPeersToProto)}, err
+		return &peerv1.Response{Token: token.Encode(), Found: mapSlice(found, foundPeersToProto)}, err
 	case *peerv1.Request_LookupIds:
 		return serveLookupIDs(ctx, local, ro.Level, body.LookupIds)
 	case *peerv1.Request_LookupStrings:
@@ -59,17 +54,13 @@ func (c *Client) read(ctx context.Context, ro graph.ReadOptions, req *peerv1.Req
 	return c.call(ctx, false, req)
 }
 
-// HasEdges implements router.Service.
-func (c *Client) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
-	req := &peerv1.HasEdgesRequest{
-		Type: uint32(t), Srcs: srcs, Dsts: dsts,
-	}
-	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_HasEdges{HasEdges: req}})
+// token returns the consistency token of a response.
+func (c *Client) token(res *peerv1.Response) (*graph.Token, error) {
+	t, err := graph.ParseToken(res.GetToken())
 	if err != nil {
-		return "", err
+		return nil, &remoteError{c.node, "malformed response: " + err.Error(), graph.ErrConnectionLost}
 	}
-	copy(exists, res.GetExists())
-	return res.GetToken(), c.checkLen(len(res.GetExists()), len(dsts))
+	return t, nil
 }
 
 // ListEdges implements router.Service.
@@ -83,84 +74,65 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 		return graph.ListPage{}, err
 	}
 	page := graph.ListPage{
-		Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(), Token: res.GetToken(),
+		Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(),
 		PeerTypes: convertTypes[graph.VertexType](res.GetPage().GetPeerTypes()),
 	}
-	if len(q.PeerTypes) > 1 {
+	if page.Token, err = c.token(res); err == nil && len(q.PeerTypes) > 1 {
 		err = c.checkLen(len(page.PeerTypes), len(page.Edges))
 	}
 	return page, err
 }
 
-// GetCounters implements router.Service.
-func (c *Client) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
-	req := &peerv1.GetCountersRequest{
-		Counters: mapSlice(refs, counterRefToProto),
-	}
-	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_GetCounters{GetCounters: req}})
-	if err != nil {
-		return nil, "", err
-	}
-	if err := c.checkLen(len(res.GetValues()), len(refs)); err != nil {
-		return nil, "", err
-	}
-	out := make([]graph.CounterValue, len(refs))
-	for i, v := range res.GetValues() {
-		out[i] = graph.CounterValue{Counter: refs[i], Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
-	}
-	return out, res.GetToken(), nil
-}
-
 // ReadLists implements router.Service.
-func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
 	req := &peerv1.ReadListsRequest{Reads: mapSlice(reads, listReadToProto)}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ReadLists{ReadLists: req}})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if err := c.checkLen(len(res.GetRuns()), len(reads)); err != nil {
-		return "", err
+		return nil, err
 	}
 	for i, r := range res.GetRuns() {
 		if err := c.checkLen(len(r.GetTimes()), len(r.GetPeers())); err != nil {
-			return "", err
+			return nil, err
 		}
 		runs[i] = graph.ListRun{Peers: r.GetPeers(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone()}
 		if len(reads[i].PeerTypes) > 1 {
 			if err := c.checkLen(len(r.GetPeerTypes()), len(r.GetPeers())); err != nil {
-				return "", err
+				return nil, err
 			}
 			runs[i].PeerTypes = convertTypes[graph.VertexType](r.GetPeerTypes())
 		}
 	}
-	return res.GetToken(), nil
+	return c.token(res)
 }
 
 // FindPeers implements router.Service.
-func (c *Client) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+func (c *Client) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (*graph.Token, error) {
 	req := &peerv1.FindPeersRequest{
 		Lists: mapSlice(lists, listKeyToProto), Peers: peers,
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_FindPeers{FindPeers: req}})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if err := c.checkLen(len(res.GetFound()), len(lists)); err != nil {
-		return "", err
+		return nil, err
 	}
 	for i, f := range res.GetFound() {
 		at := deltaDecode(f.GetAt())
 		if err := c.checkLen(len(f.GetTimes()), len(at)); err != nil {
-			return "", err
+			return nil, err
 		}
 		for _, k := range at {
 			if int(k) >= len(peers) {
-				return "", c.checkLen(int(k)+1, len(peers))
+				return nil, c.checkLen(int(k)+1, len(peers))
 			}
 		}
 		found[i] = graph.FoundPeers{Indexes: at, Times: deltaDecode(f.GetTimes())}
 	}
-	return res.GetToken(), nil
+	return c.token(res)
 }
 
 // ReadFills implements router.Service. It reads the data for cache entries. It does not use the

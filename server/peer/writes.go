@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/lianadb/liana/graph"
@@ -18,23 +19,23 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 			ms[i].RequestID = r.GetRequestId()
 		}
 		results, token, err := local.Mutate(ctx, ms, graph.Wait(r.GetWait()))
-		return &peerv1.Response{Token: token, Mutations: mapSlice(results, mutationResultToProto)}, err
+		return &peerv1.Response{Token: token.Encode(), Mutations: mapSlice(results, mutationResultToProto)}, err
 	case *peerv1.Request_Increment:
 		r := body.Increment
 		ordinals := mapSlice(r.GetIncrements(), (*peerv1.Increment).GetOrdinal)
 		results, token, err := local.IncrPart(ctx, mapSlice(r.GetIncrements(), incrementFromProto), ordinals, r.GetRequestId())
-		return &peerv1.Response{Token: token, Increments: mapSlice(results, incrResultToProto)}, err
+		return &peerv1.Response{Token: token.Encode(), Increments: mapSlice(results, incrResultToProto)}, err
 	case *peerv1.Request_EditCounters:
 		results, err := local.EditCounters(ctx, mapSlice(body.EditCounters.GetEdits(), counterEditFromProto))
 		return &peerv1.Response{Edits: mapSlice(results, editResultToProto)}, err
 	case *peerv1.Request_SetCounter:
 		r := body.SetCounter
 		token, err := local.SetCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetValue(), r.GetExpireAt(), r.GetRequestId())
-		return &peerv1.Response{Token: token}, err
+		return &peerv1.Response{Token: token.Encode()}, err
 	case *peerv1.Request_DeleteCounter:
 		r := body.DeleteCounter
 		existed, token, err := local.DeleteCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetRequestId())
-		return &peerv1.Response{Token: token, Existed: existed}, err
+		return &peerv1.Response{Token: token.Encode(), Existed: existed}, err
 	case *peerv1.Request_InternIds:
 		return serveInternIDs(ctx, local, body.InternIds)
 	case *peerv1.Request_Deliver:
@@ -55,41 +56,43 @@ func (c *Client) write(ctx context.Context, req *peerv1.Request) (*peerv1.Respon
 }
 
 // Mutate implements router.Service.
-func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
 	req := &peerv1.MutateRequest{Mutations: mapSlice(ms, mutationToProto), Wait: uint32(wait)}
 	if len(ms) > 0 {
 		req.RequestId = ms[0].RequestID
 	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Mutate{Mutate: req}})
 	if err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
-	if err := c.checkLen(len(res.GetMutations()), len(ms)); err != nil {
-		return nil, "", err
+	token, err := c.token(res)
+	if err := cmp.Or(err, c.checkLen(len(res.GetMutations()), len(ms))); err != nil {
+		return nil, nil, err
 	}
 	return mapSlice(res.GetMutations(), func(r *peerv1.MutationResult) graph.MutationResult {
 		return graph.MutationResult{
 			Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Created: r.GetCreated(), Err: decodeError(c.node, r.GetError()),
 		}
-	}), res.GetToken(), nil
+	}), token, nil
 }
 
 // IncrPart implements router.Service.
-func (c *Client) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, string, error) {
+func (c *Client) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, *graph.Token, error) {
 	req := &peerv1.IncrementRequest{RequestId: requestID}
 	for i := range ins {
 		req.Increments = append(req.Increments, incrementToProto(ins[i], ordinals[i]))
 	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Increment{Increment: req}})
 	if err != nil {
-		return nil, "", err
+		return nil, nil, err
 	}
-	if err := c.checkLen(len(res.GetIncrements()), len(ins)); err != nil {
-		return nil, "", err
+	token, err := c.token(res)
+	if err := cmp.Or(err, c.checkLen(len(res.GetIncrements()), len(ins))); err != nil {
+		return nil, nil, err
 	}
 	return mapSlice(res.GetIncrements(), func(r *peerv1.IncrementResult) graph.IncrResult {
 		return graph.IncrResult{Value: r.GetValue(), Changed: r.GetChanged(), Err: decodeError(c.node, r.GetError())}
-	}), res.GetToken(), nil
+	}), token, nil
 }
 
 // EditCounters implements router.Service.
@@ -114,19 +117,26 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 }
 
 // SetCounter implements router.Service.
-func (c *Client) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (string, error) {
+func (c *Client) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error) {
 	req := &peerv1.SetCounterRequest{
 		Counter: counterRefToProto(ref), Value: value, ExpireAt: expireAt, RequestId: requestID,
 	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_SetCounter{SetCounter: req}})
-	return res.GetToken(), err
+	if err != nil {
+		return nil, err
+	}
+	return c.token(res)
 }
 
 // DeleteCounter implements router.Service.
-func (c *Client) DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (bool, string, error) {
+func (c *Client) DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (bool, *graph.Token, error) {
 	req := &peerv1.DeleteCounterRequest{Counter: counterRefToProto(ref), RequestId: requestID}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_DeleteCounter{DeleteCounter: req}})
-	return res.GetExisted(), res.GetToken(), err
+	if err != nil {
+		return false, nil, err
+	}
+	token, err := c.token(res)
+	return res.GetExisted(), token, err
 }
 
 // Deliver applies an encoded batch of cross-shard updates to a shard that the remote node leads,

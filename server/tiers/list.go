@@ -12,47 +12,44 @@ import (
 
 // ListEdges is the cached version of the router's ListEdges. Only newest-first order is cached.
 func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	original, meta := q, r.graph.Meta()
+	if page, ok := r.cachedPage(ctx, ro, q); ok {
+		return page, nil
+	}
+	return r.Router.ListEdges(ctx, ro, q)
+}
+
+// cachedPage returns false if q is invalid or the cache cannot serve all of its lists.
+func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, bool) {
+	meta := r.Meta()
 	from, err := meta.PageStart(&q)
 	if err != nil || q.Order != graph.NewestFirst || q.Window.Since == q.Window.Until {
-		return r.Router.ListEdges(ctx, ro, original)
+		return graph.ListPage{}, false
 	}
-	first := ""
+	var first *graph.Token
 	if from != nil {
 		first = from.Token
-	}
-	buf := r.getBuffer(max(1, len(q.PeerTypes)))
-	defer r.putBuffer(buf)
-	opt, ok := r.options(ro, first, 1)
-	if !ok || !buildPageQueries(meta.Schema(), &q, from, buf.qs) {
-		return r.Router.ListEdges(ctx, ro, original)
-	}
-	var page graph.ListPage
-	var token graph.Token
-	var more bool
-	if len(buf.qs) == 1 {
-		if token, err = r.cache.Read(ctx, opt, buf.qs, buf.results); err != nil {
-			return graph.ListPage{}, err
+		if ro.Token, err = graph.MergeTokens(meta.Timeline(), ro.Token, first); err != nil {
+			return graph.ListPage{}, false
 		}
-		page, more = singlePage(&buf.results[0])
-	} else {
-		// The query spans several lists, one per destination type. On a cache miss, send the whole query to
-		// storage, which merges the lists in one request and applies q.Skip without reading the skipped edges.
-		if token, ok = r.cache.ReadCached(ctx, opt, buf.qs, buf.results); !ok {
-			return r.Router.ListEdges(ctx, ro, original)
-		}
-		page, more = mergePages(&q, buf.results)
 	}
-	page.Token = encodeToken(&token)
-	if more {
+	pages := make([]cache.Page, max(1, len(q.PeerTypes)))
+	if !buildPageQueries(meta.Schema(), &q, from, pages) {
+		return graph.ListPage{}, false
+	}
+	token, ok := r.cache.ReadPages(ctx, ro, pages)
+	if !ok {
+		return graph.ListPage{}, false
+	}
+	page, more := mergePages(&q, pages)
+	if page.Token = token; more {
 		page.Next = meta.NextPageToken(&q, &page, first)
 	}
-	return page, nil
+	return page, true
 }
 
 // buildPageQueries fills qs with one cache query for each list that q spans. There is one list per
 // destination type. It returns false if q is invalid.
-func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCursor, qs []cache.Query) bool {
+func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCursor, qs []cache.Page) bool {
 	page := cache.PageQuery{Skip: q.Skip, Limit: q.PageSize, Since: q.Window.Since, Until: q.Window.Until}
 	if len(qs) > 1 { // Any variant may hold all of the skipped edges.
 		page.Skip, page.Limit = 0, q.PageSize+int(min(q.Skip, math.MaxInt32-graph.MaxPageSize))
@@ -61,7 +58,7 @@ func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCurso
 		page.From = &cache.Edge{Time: from.Time, Peer: from.ID}
 	}
 	for i := range qs {
-		qs[i] = cache.Query{Kind: cache.ListPage, Slot: graph.SlotOf(q.List.Vertex), List: q.List, Page: page}
+		qs[i] = cache.Page{List: q.List, Query: page}
 	}
 	for i, t := range q.PeerTypes {
 		var err error
@@ -69,27 +66,23 @@ func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCurso
 			return false
 		}
 		if from != nil && t < from.PeerType { // An edge with the cursor's time and ID is still to come.
-			qs[i].Page.From = &cache.Edge{Time: from.Time, Peer: from.ID + 1}
+			qs[i].Query.From = &cache.Edge{Time: from.Time, Peer: from.ID + 1}
 		}
 	}
 	return true
 }
 
-func singlePage(result *cache.Result) (page graph.ListPage, more bool) {
-	page.Edges = make([]edgelist.Edge, len(result.Edges))
-	for i, e := range result.Edges {
-		page.Edges[i] = edgelist.Edge{Peer: e.Peer, Time: e.Time}
-		if result.Props != nil {
-			page.Edges[i].Props = result.Props[i]
-		}
-	}
-	return page, result.More
-}
-
 // mergePages merges the cached edges of several lists into one page, newest first, and removes them
 // from results. It need not check graph.MaxPageBytes, because cached edges have no properties and
 // are too small to reach that limit.
-func mergePages(q *graph.ListQuery, results []cache.Result) (page graph.ListPage, more bool) {
+func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, more bool) {
+	if len(results) == 1 { // The cache has applied q.Skip.
+		page.Edges = make([]edgelist.Edge, len(results[0].Edges))
+		for i, e := range results[0].Edges {
+			page.Edges[i] = edgelist.Edge{Peer: e.Peer, Time: e.Time}
+		}
+		return page, results[0].More
+	}
 	total := 0
 	for i := range results {
 		total, more = total+len(results[i].Edges), more || results[i].More

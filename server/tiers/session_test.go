@@ -1,6 +1,7 @@
 package tiers
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"testing"
@@ -36,7 +37,7 @@ type cachedSession struct {
 	readers [2]*Reader
 	polls   [2]func()
 	calls   int
-	token   string
+	token   *graph.Token
 	liked   [150]bool
 	views   [150]int64
 }
@@ -44,9 +45,9 @@ type cachedSession struct {
 func newCachedSession(t *testing.T) *cachedSession {
 	s, pair := &cachedSession{T: t}, storetest.NewPair(t)
 	for i, router := range pair.Routers {
-		g, poller := pair.Nodes[i].Store, cache.NewPoller(time.Hour)
-		storage := NewStorage(router, g)
-		s.readers[i] = NewReader(router, g, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+		poller := cache.NewPoller(time.Hour)
+		storage := NewStorage(router)
+		s.readers[i] = NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
 		s.polls[i] = func() { must(t, poller.PollOnce(t.Context(), storage)) }
 	}
 	for range 4 { // Fill both caches.
@@ -62,18 +63,18 @@ func (s *cachedSession) poll() {
 	}
 }
 
-func (s *cachedSession) call(write bool, do func(*Reader, graph.ReadOptions) (string, error)) {
+func (s *cachedSession) call(write bool, do func(*Reader, graph.ReadOptions) (*graph.Token, error)) {
 	s.calls++
 	r := s.readers[s.calls%2]
-	text, err := do(r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.token})
+	result, err := do(r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.token})
 	must(s.T, err)
-	if s.token == "" && !write {
+	if s.token == nil && !write {
 		return
 	}
-	session, _ := parseTokens(s.token)
-	result, _ := parseTokens(text)
-	r.ExtendToken(s.Context(), &session, &result, write)
-	s.token = session.Encode()
+	session := cmp.Or(s.token, &graph.Token{})
+	r.ExtendToken(s.Context(), session, result, write)
+	s.token, err = graph.ParseToken(session.Encode())
+	must(s.T, err)
 }
 
 func viewsOf(note int) graph.CounterRef {
@@ -88,7 +89,7 @@ func (s *cachedSession) toggle(wait graph.Wait, notes ...int) {
 			ms[i].Op = graph.OpAdd
 		}
 	}
-	s.call(true, func(r *Reader, _ graph.ReadOptions) (string, error) {
+	s.call(true, func(r *Reader, _ graph.ReadOptions) (*graph.Token, error) {
 		_, token, err := r.Mutate(s.Context(), ms, wait)
 		return token, err
 	})
@@ -96,7 +97,7 @@ func (s *cachedSession) toggle(wait graph.Wait, notes ...int) {
 
 func (s *cachedSession) view(note int) {
 	s.views[note]++
-	s.call(true, func(r *Reader, _ graph.ReadOptions) (string, error) {
+	s.call(true, func(r *Reader, _ graph.ReadOptions) (*graph.Token, error) {
 		_, token, err := r.IncrBy(s.Context(), []graph.Increment{{Counter: viewsOf(note), Delta: 1}}, "")
 		return token, err
 	})
@@ -111,14 +112,14 @@ func (s *cachedSession) checkFeed() {
 	}
 	liked, counts := make([]bool, n), make([]uint64, n)
 	var views []graph.CounterValue
-	s.call(false, func(r *Reader, ro graph.ReadOptions) (string, error) {
-		return r.HasEdges(s.Context(), ro, 1, []uint64{0}, notes, liked)
+	s.call(false, func(r *Reader, ro graph.ReadOptions) (*graph.Token, error) {
+		return storetest.HasEdges(s.Context(), r, ro, 1, []uint64{0}, notes, liked)
 	})
-	s.call(false, func(r *Reader, ro graph.ReadOptions) (string, error) {
-		return r.CountEdges(s.Context(), ro, lists, graph.AllTime(), counts)
+	s.call(false, func(r *Reader, ro graph.ReadOptions) (*graph.Token, error) {
+		return storetest.CountEdges(s.Context(), r, ro, lists, graph.AllTime(), counts)
 	})
-	s.call(false, func(r *Reader, ro graph.ReadOptions) (token string, err error) {
-		views, token, err = r.GetCounters(s.Context(), ro, refs)
+	s.call(false, func(r *Reader, ro graph.ReadOptions) (token *graph.Token, err error) {
+		views, token, err = storetest.GetCounters(s.Context(), r, ro, refs)
 		return token, err
 	})
 	for i := range n {
@@ -137,10 +138,10 @@ func TestLikeRemainsVisibleAfterViewCount(t *testing.T) {
 
 	// Without the token of the like, the cache returns the old state.
 	s.toggle(graph.WaitBoth, 8)
-	s.token = ""
+	s.token = nil
 	s.view(8)
 	liked := make([]bool, 1)
-	_, err := s.readers[0].HasEdges(t.Context(), graph.ReadOptions{Token: s.token}, 1, []uint64{0}, []uint64{8}, liked)
+	_, err := storetest.HasEdges(t.Context(), s.readers[0], graph.ReadOptions{Token: s.token}, 1, []uint64{0}, []uint64{8}, liked)
 	if err != nil || liked[0] {
 		t.Errorf("with only the token of the view count: got %v, %v; want a stale result", liked, err)
 	}
@@ -166,8 +167,7 @@ func TestLongSessionReturnsToCache(t *testing.T) {
 		if wait == graph.WaitBoth { // A cookie may store only the tokens of writes.
 			eventually(t, "a write returns a compact token", func() bool {
 				s.toggle(wait, rng.Perm(len(s.liked))[:10+round*10]...)
-				token, _ := parseTokens(s.token)
-				return !token.Overflow && len(token.Pending) == 0
+				return !s.token.Overflow && len(s.token.Pending) == 0
 			})
 		}
 		s.checkFeed()

@@ -17,14 +17,14 @@ const maxFilteredLookups = 4096
 func (r *Reader) Combine(ctx context.Context, ro graph.ReadOptions, q query.SetQuery) (query.SetPage, error) {
 	lists, done := r.Throttle(r.newFilteringLister())
 	defer done()
-	return query.Combine(ctx, r.graph.Meta(), lists, ro, q)
+	return query.Combine(ctx, r.Meta(), lists, ro, q)
 }
 
 // IntersectMany is the cached version of the router's IntersectMany.
-func (r *Reader) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error) {
+func (r *Reader) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error) {
 	lists, done := r.Throttle(r.newFilteringLister())
 	defer done()
-	return query.IntersectMany(ctx, r.graph.Meta(), lists, ro, q)
+	return query.IntersectMany(ctx, r.Meta(), lists, ro, q)
 }
 
 // filteringLister reads the lists of one intersection. It uses the cached bitmaps of long lists, such
@@ -40,15 +40,15 @@ func (r *Reader) newFilteringLister() *filteringLister {
 	return &filteringLister{Lister: r.Router, reader: r, long: map[graph.ListKey]bool{}}
 }
 
-// CountEdges implements query.Lister. It also records which lists are long. An intersection always
+// Lookup implements query.Lister. It also records which lists are long. An intersection always
 // counts its lists before it searches them, so this needs no additional request.
-func (f *filteringLister) CountEdges(
-	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64,
-) (string, error) {
-	token, err := f.Lister.CountEdges(ctx, ro, lists, w, counts)
-	for i, l := range lists {
-		if counts[i] > cache.WindowEdges {
-			f.long[l] = true
+func (f *filteringLister) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
+	token, err := f.Lister.Lookup(ctx, ro, qs, w, results)
+	for i := range qs {
+		if qs[i].Kind == graph.LookupCount && results[i].Value > cache.WindowEdges {
+			f.long[qs[i].List] = true
 		}
 	}
 	return token, err
@@ -57,7 +57,7 @@ func (f *filteringLister) CountEdges(
 // FindPeers implements query.Lister.
 func (f *filteringLister) FindPeers(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
-) (string, error) {
+) (*graph.Token, error) {
 	var long, short search
 	for i, l := range lists {
 		if f.long[l] {
@@ -72,46 +72,41 @@ func (f *filteringLister) FindPeers(
 	}
 	longToken, err := long.run(ctx, f.Lister, ro, candidates, peers)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	shortToken, err := short.run(ctx, f.Lister, ro, peers, peers)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	return graph.MergeTokens(f.reader.graph.Meta().Timeline(), []string{cacheToken, longToken, shortToken})
+	return graph.MergeTokens(f.reader.Meta().Timeline(), cacheToken, longToken, shortToken)
 }
 
 // candidates returns the peers that may be in one of the lists, and a consistency token for the cache
 // entries that rule out the others.
-func (f *filteringLister) candidates(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64) ([]uint64, string) {
+func (f *filteringLister) candidates(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64) ([]uint64, *graph.Token) {
 	r, n := f.reader, len(lists)*len(peers)
 	if n == 0 || n > maxFilteredLookups {
-		return peers, ""
+		return peers, nil
 	}
-	opt, ok := r.options(ro, "", n)
-	if !ok {
-		return peers, ""
-	}
-	buf := r.getBuffer(n)
-	defer r.putBuffer(buf)
-	for i, l := range lists {
-		l, err := r.graph.Meta().Schema().Resolve(l)
+	qs, results := make([]graph.Lookup, 0, n), make([]graph.LookupResult, n)
+	for _, l := range lists {
+		l, err := r.Meta().Schema().Resolve(l)
 		if err != nil {
-			return peers, ""
+			return peers, nil
 		}
-		for j, peer := range peers {
-			buf.qs[i*len(peers)+j] = cache.Query{Kind: cache.HasEdge, Slot: graph.SlotOf(l.Vertex), List: l, Peer: peer}
+		for _, peer := range peers {
+			qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: l, Peer: peer})
 		}
 	}
-	token := r.cache.MayContain(ctx, opt, buf.qs, buf.results)
+	token := r.cache.MayContain(ctx, ro, qs, results)
 	var candidates []uint64
-	for i := range buf.qs {
-		if buf.results[i].Found {
-			candidates = append(candidates, buf.qs[i].Peer)
+	for i := range qs {
+		if results[i].Found {
+			candidates = append(candidates, qs[i].Peer)
 		}
 	}
 	slices.Sort(candidates)
-	return slices.Compact(candidates), encodeToken(&token)
+	return slices.Compact(candidates), token
 }
 
 // search holds some of the lists of a FindPeers call and the locations of their results.
@@ -125,14 +120,14 @@ func (s *search) add(l graph.ListKey, result *graph.FoundPeers) {
 }
 
 // run searches the lists for candidates, a subset of peers. The indexes in the results refer to peers.
-func (s *search) run(ctx context.Context, storage query.Lister, ro graph.ReadOptions, candidates, peers []uint64) (string, error) {
+func (s *search) run(ctx context.Context, storage query.Lister, ro graph.ReadOptions, candidates, peers []uint64) (*graph.Token, error) {
 	if len(s.lists) == 0 || len(candidates) == 0 {
-		return "", nil
+		return nil, nil
 	}
 	found := make([]graph.FoundPeers, len(s.lists))
 	token, err := storage.FindPeers(ctx, ro, s.lists, candidates, found)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	for i, f := range found {
 		for j, at := range f.Indexes {

@@ -15,7 +15,7 @@ import (
 func TestIntersectionsUseBitmapsOfLikers(t *testing.T) {
 	const popular, other, newLikers = 7, 8, 100
 	s, r := newCachedSession(t), rand.New(rand.NewPCG(1, 1))
-	schema := s.readers[0].graph.Meta().Schema()
+	schema := s.readers[0].Meta().Schema()
 	like, _ := schema.EdgeTypeByID(1)
 	times := map[[2]uint64]int64{} // by user and note
 	var ms []graph.Mutation
@@ -42,7 +42,7 @@ func TestIntersectionsUseBitmapsOfLikers(t *testing.T) {
 		A:     query.SetSide{List: like.InverseList(1), Window: graph.AllTime()},
 		Lists: []graph.ListKey{like.InverseList(other), like.InverseList(popular)}, Window: graph.AllTime(), Limit: 100,
 	}
-	check := func(reader *Reader, ro graph.ReadOptions) (string, error) {
+	check := func(reader *Reader, ro graph.ReadOptions) (*graph.Token, error) {
 		results, token, err := reader.IntersectMany(t.Context(), ro, q)
 		for i, result := range results {
 			got, want, note := map[uint64]int64{}, map[uint64]int64{}, q.Lists[i].Vertex.ID
@@ -62,7 +62,7 @@ func TestIntersectionsUseBitmapsOfLikers(t *testing.T) {
 	}
 	hits := s.readers[0].cache.Stats().Hits.Load()
 	for range 20 {
-		s.call(true, func(reader *Reader, _ graph.ReadOptions) (string, error) {
+		s.call(true, func(reader *Reader, _ graph.ReadOptions) (*graph.Token, error) {
 			_, token, err := reader.Mutate(t.Context(), ms, graph.WaitForward)
 			return token, err
 		})

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 )
@@ -156,7 +157,7 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 	_, err = g.SetCounter(ctx, graph.CounterRef{Vertex: note, Metric: 2}, 6, time.Now().Add(time.Hour).UnixMicro(), "")
 	must(t, err)
 	got := make([]cache.Entry, 1)
-	must(t, NewStorage(router, g).Load(ctx, []cache.Request{{Key: cache.RowKey(graph.SlotOf(note), note)}}, got))
+	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.RowKey(graph.SlotOf(note), note)}}, got))
 	r := got[0].Row
 	if r == nil || got[0].At.Timeline != 77 || got[0].At.Number == 0 {
 		t.Fatalf("%+v", got[0])
@@ -171,59 +172,15 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 	}
 }
 
-func TestTokenRoundTrip(t *testing.T) {
-	want := graph.Token{
-		Timeline: 77, Overflow: true, Undelivered: true,
-		Seen:    []graph.SlotPosition{{Slot: 1, Pos: 5}, {Slot: 4095, Pos: 1 << 40}},
-		Pending: []graph.PendingInverse{{Src: 4000, Pos: 9, Dst: 4}, {Src: 1, Pos: 8, Dst: 7}},
-	}
-	tok, ok := parseTokens(want.Encode(), "")
-	if !ok || encodeToken(&tok) != want.Encode() {
-		t.Errorf("%+v, %v", tok, ok)
-	}
-	// A storage response for slot 4 removes the token's pending inverse edge writes to that slot.
-	mergeResponseToken(&tok, &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 4, Pos: 3}}})
-	if len(tok.Pending) != 1 || tok.Pending[0].Dst != 7 {
-		t.Errorf("Pending = %+v, want only slot 7", tok.Pending)
-	}
-	other := graph.Token{Timeline: 78, Seen: want.Seen}
-	for _, texts := range [][]string{{want.Encode(), other.Encode()}, {"no token"}} {
-		if _, ok := parseTokens(texts...); ok {
-			t.Errorf("parseTokens(%v) succeeded, want failure", texts)
-		}
-	}
-}
-
-// A cache miss must pass the read level to storage, because it decides if a leaderless follower may respond.
-func TestFallbackKeepsReadLevel(t *testing.T) {
-	g, router := open(t)
-	r := NewReader(router, g, nil)
-	for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh} {
-		want := graph.ReadOptions{Level: level, Token: (&graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}}}).Encode()}
-		if opt, ok := r.options(want, "", 1); !ok || readOptions(&opt) != want {
-			t.Errorf("read options %+v were converted to %+v", want, readOptions(&opt))
-		}
-	}
-}
-
 func TestLinearizableReadsAreCounted(t *testing.T) {
-	g, router := open(t)
-	s := NewStorage(router, g)
+	_, router := open(t)
+	s := NewStorage(router)
 	c := cache.NewReader(s, s, cache.NewPoller(time.Second))
 	lists := []graph.ListKey{{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}}
-	_, err := NewReader(router, g, c).CountEdges(t.Context(), graph.ReadOptions{Level: graph.Linearizable}, lists, graph.Window{Since: math.MinInt64, Until: math.MaxInt64}, make([]uint64, 1))
+	_, err := storetest.CountEdges(t.Context(), NewReader(router, c), graph.ReadOptions{Level: graph.Linearizable}, lists, graph.Window{Since: math.MinInt64, Until: math.MaxInt64}, make([]uint64, 1))
 	must(t, err)
 	if n := c.Stats().Linearizable.Load(); n != 1 {
 		t.Errorf("got %d linearizable reads, want 1", n)
-	}
-}
-
-// An overflowed token may have lost the position of any slot, so the cache cannot honor it.
-func TestOverflowedTokenBypassesCache(t *testing.T) {
-	r := &Reader{cache: cache.NewReader(nil, nil, nil)}
-	token := graph.Token{Timeline: 77, Overflow: true}
-	if _, ok := r.options(graph.ReadOptions{Token: token.Encode()}, "", 1); ok {
-		t.Error("options() allowed a cached read, want a bypass")
 	}
 }
 

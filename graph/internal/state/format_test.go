@@ -121,7 +121,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	tok := sampleToken()
 	line("token", []byte(tok.Encode()))
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
-	line("page token", []byte(graph.PageCursor{Time: -1, ID: 2, Token: "x"}.Encode(graphtest.PageKey, &q)))
+	line("page token", []byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q)))
 
 	goldentest.Check(t, "formats.txt", []byte(b.String()))
 }

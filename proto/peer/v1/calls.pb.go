@@ -85,12 +85,10 @@ type Request struct {
 	SchemaRevision uint64 `protobuf:"varint,60,opt,name=schema_revision,json=schemaRevision,proto3" json:"schema_revision,omitempty"`
 	// Types that are valid to be assigned to Body:
 	//
-	//	*Request_HasEdges
 	//	*Request_Lookup
 	//	*Request_ListEdges
 	//	*Request_ReadLists
 	//	*Request_FindPeers
-	//	*Request_GetCounters
 	//	*Request_ReadFills
 	//	*Request_LookupIds
 	//	*Request_LookupStrings
@@ -177,15 +175,6 @@ func (x *Request) GetBody() isRequest_Body {
 	return nil
 }
 
-func (x *Request) GetHasEdges() *HasEdgesRequest {
-	if x != nil {
-		if x, ok := x.Body.(*Request_HasEdges); ok {
-			return x.HasEdges
-		}
-	}
-	return nil
-}
-
 func (x *Request) GetLookup() *LookupRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_Lookup); ok {
@@ -217,15 +206,6 @@ func (x *Request) GetFindPeers() *FindPeersRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_FindPeers); ok {
 			return x.FindPeers
-		}
-	}
-	return nil
-}
-
-func (x *Request) GetGetCounters() *GetCountersRequest {
-	if x != nil {
-		if x, ok := x.Body.(*Request_GetCounters); ok {
-			return x.GetCounters
 		}
 	}
 	return nil
@@ -379,12 +359,8 @@ type isRequest_Body interface {
 	isRequest_Body()
 }
 
-type Request_HasEdges struct {
-	// Class READ:
-	HasEdges *HasEdgesRequest `protobuf:"bytes,6,opt,name=has_edges,json=hasEdges,proto3,oneof"`
-}
-
 type Request_Lookup struct {
+	// Class READ:
 	Lookup *LookupRequest `protobuf:"bytes,7,opt,name=lookup,proto3,oneof"`
 }
 
@@ -398,10 +374,6 @@ type Request_ReadLists struct {
 
 type Request_FindPeers struct {
 	FindPeers *FindPeersRequest `protobuf:"bytes,11,opt,name=find_peers,json=findPeers,proto3,oneof"`
-}
-
-type Request_GetCounters struct {
-	GetCounters *GetCountersRequest `protobuf:"bytes,12,opt,name=get_counters,json=getCounters,proto3,oneof"`
 }
 
 type Request_ReadFills struct {
@@ -470,8 +442,6 @@ type Request_MayLoseData struct {
 	MayLoseData *MayLoseDataRequest `protobuf:"bytes,70,opt,name=may_lose_data,json=mayLoseData,proto3,oneof"`
 }
 
-func (*Request_HasEdges) isRequest_Body() {}
-
 func (*Request_Lookup) isRequest_Body() {}
 
 func (*Request_ListEdges) isRequest_Body() {}
@@ -479,8 +449,6 @@ func (*Request_ListEdges) isRequest_Body() {}
 func (*Request_ReadLists) isRequest_Body() {}
 
 func (*Request_FindPeers) isRequest_Body() {}
-
-func (*Request_GetCounters) isRequest_Body() {}
 
 func (*Request_ReadFills) isRequest_Body() {}
 
@@ -524,12 +492,10 @@ type Response struct {
 	Schema []byte `protobuf:"bytes,60,opt,name=schema,proto3" json:"schema,omitempty"`
 	// The error of a failed request. It is used only together with schema; otherwise the call fails.
 	Error         *Error                   `protobuf:"bytes,61,opt,name=error,proto3" json:"error,omitempty"`
-	Exists        []bool                   `protobuf:"varint,4,rep,packed,name=exists,proto3" json:"exists,omitempty"` // HasEdges
 	Lookup        *LookupResponse          `protobuf:"bytes,5,opt,name=lookup,proto3" json:"lookup,omitempty"`
 	Page          *EdgePage                `protobuf:"bytes,7,opt,name=page,proto3" json:"page,omitempty"`              // ListEdges
 	Runs          []*ListRun               `protobuf:"bytes,8,rep,name=runs,proto3" json:"runs,omitempty"`              // ReadLists
 	Found         []*FoundPeers            `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`            // FindPeers
-	Values        []*CounterValue          `protobuf:"bytes,10,rep,name=values,proto3" json:"values,omitempty"`         // GetCounters
 	Fills         []*Fill                  `protobuf:"bytes,11,rep,name=fills,proto3" json:"fills,omitempty"`           // ReadFills
 	Mutations     []*MutationResult        `protobuf:"bytes,12,rep,name=mutations,proto3" json:"mutations,omitempty"`   // Mutate
 	Ack           []byte                   `protobuf:"bytes,13,opt,name=ack,proto3" json:"ack,omitempty"`               // Deliver
@@ -598,13 +564,6 @@ func (x *Response) GetError() *Error {
 	return nil
 }
 
-func (x *Response) GetExists() []bool {
-	if x != nil {
-		return x.Exists
-	}
-	return nil
-}
-
 func (x *Response) GetLookup() *LookupResponse {
 	if x != nil {
 		return x.Lookup
@@ -629,13 +588,6 @@ func (x *Response) GetRuns() []*ListRun {
 func (x *Response) GetFound() []*FoundPeers {
 	if x != nil {
 		return x.Found
-	}
-	return nil
-}
-
-func (x *Response) GetValues() []*CounterValue {
-	if x != nil {
-		return x.Values
 	}
 	return nil
 }
@@ -1585,67 +1537,6 @@ func (x *MutationResult) GetCreated() bool {
 	return false
 }
 
-type HasEdgesRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Type  uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
-	// Either one source for all destinations, or one source per destination.
-	Srcs          []uint64 `protobuf:"fixed64,2,rep,packed,name=srcs,proto3" json:"srcs,omitempty"`
-	Dsts          []uint64 `protobuf:"fixed64,3,rep,packed,name=dsts,proto3" json:"dsts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *HasEdgesRequest) Reset() {
-	*x = HasEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *HasEdgesRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*HasEdgesRequest) ProtoMessage() {}
-
-func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
-func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
-}
-
-func (x *HasEdgesRequest) GetType() uint32 {
-	if x != nil {
-		return x.Type
-	}
-	return 0
-}
-
-func (x *HasEdgesRequest) GetSrcs() []uint64 {
-	if x != nil {
-		return x.Srcs
-	}
-	return nil
-}
-
-func (x *HasEdgesRequest) GetDsts() []uint64 {
-	if x != nil {
-		return x.Dsts
-	}
-	return nil
-}
-
 type Edge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Peer          uint64                 `protobuf:"varint,1,opt,name=peer,proto3" json:"peer,omitempty"`
@@ -1657,7 +1548,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1669,7 +1560,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1682,7 +1573,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Edge) GetPeer() uint64 {
@@ -1718,7 +1609,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1730,7 +1621,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1743,7 +1634,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1784,7 +1675,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1796,7 +1687,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1809,7 +1700,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1832,17 +1723,19 @@ type LookupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// From the least significant bit: kind (8 bits), direction (8), vertex type (16), edge type (16)
 	// and metric (16).
-	Selectors     []uint64 `protobuf:"fixed64,1,rep,packed,name=selectors,proto3" json:"selectors,omitempty"`
-	VertexIds     []uint64 `protobuf:"fixed64,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
-	Peers         []uint64 `protobuf:"varint,3,rep,packed,name=peers,proto3" json:"peers,omitempty"`
-	Window        *Window  `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	Selectors []uint64 `protobuf:"fixed64,1,rep,packed,name=selectors,proto3" json:"selectors,omitempty"`
+	VertexIds []uint64 `protobuf:"fixed64,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
+	Peers     []uint64 `protobuf:"varint,3,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	Window    *Window  `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	// The keys of counters that have one. The key of the map is the index of the lookup.
+	Keys          map[uint32][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1854,7 +1747,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1867,7 +1760,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LookupRequest) GetSelectors() []uint64 {
@@ -1898,6 +1791,13 @@ func (x *LookupRequest) GetWindow() *Window {
 	return nil
 }
 
+func (x *LookupRequest) GetKeys() map[uint32][]byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 type LookupResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Found  []bool                 `protobuf:"varint,1,rep,packed,name=found,proto3" json:"found,omitempty"`
@@ -1911,7 +1811,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1923,7 +1823,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1936,7 +1836,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LookupResponse) GetFound() []bool {
@@ -1982,7 +1882,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1994,7 +1894,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2007,7 +1907,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -2070,7 +1970,7 @@ type EdgePage struct {
 
 func (x *EdgePage) Reset() {
 	*x = EdgePage{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +1982,7 @@ func (x *EdgePage) String() string {
 func (*EdgePage) ProtoMessage() {}
 
 func (x *EdgePage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +1995,7 @@ func (x *EdgePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
 func (*EdgePage) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *EdgePage) GetEdges() []*Edge {
@@ -2130,7 +2030,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2042,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2155,7 +2055,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Key) GetTime() int64 {
@@ -2189,7 +2089,7 @@ type ListRead struct {
 
 func (x *ListRead) Reset() {
 	*x = ListRead{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2101,7 @@ func (x *ListRead) String() string {
 func (*ListRead) ProtoMessage() {}
 
 func (x *ListRead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2114,7 @@ func (x *ListRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRead.ProtoReflect.Descriptor instead.
 func (*ListRead) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListRead) GetList() *List {
@@ -2275,7 +2175,7 @@ type ReadListsRequest struct {
 
 func (x *ReadListsRequest) Reset() {
 	*x = ReadListsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2287,7 +2187,7 @@ func (x *ReadListsRequest) String() string {
 func (*ReadListsRequest) ProtoMessage() {}
 
 func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2300,7 +2200,7 @@ func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadListsRequest.ProtoReflect.Descriptor instead.
 func (*ReadListsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReadListsRequest) GetReads() []*ListRead {
@@ -2324,7 +2224,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2336,7 +2236,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2349,7 +2249,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListRun) GetPeers() []uint64 {
@@ -2398,7 +2298,7 @@ type FindPeersRequest struct {
 
 func (x *FindPeersRequest) Reset() {
 	*x = FindPeersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2410,7 +2310,7 @@ func (x *FindPeersRequest) String() string {
 func (*FindPeersRequest) ProtoMessage() {}
 
 func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2423,7 +2323,7 @@ func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPeersRequest.ProtoReflect.Descriptor instead.
 func (*FindPeersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FindPeersRequest) GetLists() []*List {
@@ -2451,7 +2351,7 @@ type FoundPeers struct {
 
 func (x *FoundPeers) Reset() {
 	*x = FoundPeers{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2363,7 @@ func (x *FoundPeers) String() string {
 func (*FoundPeers) ProtoMessage() {}
 
 func (x *FoundPeers) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2376,7 @@ func (x *FoundPeers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundPeers.ProtoReflect.Descriptor instead.
 func (*FoundPeers) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FoundPeers) GetAt() []uint32 {
@@ -2506,7 +2406,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2418,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2431,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2571,7 +2471,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2583,7 +2483,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2596,7 +2496,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -2651,7 +2551,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2663,7 +2563,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2676,7 +2576,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2707,7 +2607,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2619,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2632,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -2779,7 +2679,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2791,7 +2691,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2804,7 +2704,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Increment) GetCounter() *Counter {
@@ -2866,7 +2766,7 @@ type IncrementRequest struct {
 
 func (x *IncrementRequest) Reset() {
 	*x = IncrementRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2878,7 +2778,7 @@ func (x *IncrementRequest) String() string {
 func (*IncrementRequest) ProtoMessage() {}
 
 func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2891,7 +2791,7 @@ func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
 func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *IncrementRequest) GetIncrements() []*Increment {
@@ -2919,7 +2819,7 @@ type IncrementResult struct {
 
 func (x *IncrementResult) Reset() {
 	*x = IncrementResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2931,7 +2831,7 @@ func (x *IncrementResult) String() string {
 func (*IncrementResult) ProtoMessage() {}
 
 func (x *IncrementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2944,7 +2844,7 @@ func (x *IncrementResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementResult.ProtoReflect.Descriptor instead.
 func (*IncrementResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *IncrementResult) GetValue() int64 {
@@ -2968,50 +2868,6 @@ func (x *IncrementResult) GetError() *Error {
 	return nil
 }
 
-type GetCountersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counters      []*Counter             `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetCountersRequest) Reset() {
-	*x = GetCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetCountersRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetCountersRequest) ProtoMessage() {}
-
-func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetCountersRequest.ProtoReflect.Descriptor instead.
-func (*GetCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
-}
-
-func (x *GetCountersRequest) GetCounters() []*Counter {
-	if x != nil {
-		return x.Counters
-	}
-	return nil
-}
-
 type CounterValue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Value         int64                  `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
@@ -3023,7 +2879,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3035,7 +2891,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3048,7 +2904,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -3084,7 +2940,7 @@ type SetCounterRequest struct {
 
 func (x *SetCounterRequest) Reset() {
 	*x = SetCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +2952,7 @@ func (x *SetCounterRequest) String() string {
 func (*SetCounterRequest) ProtoMessage() {}
 
 func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +2965,7 @@ func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCounterRequest.ProtoReflect.Descriptor instead.
 func (*SetCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetCounterRequest) GetCounter() *Counter {
@@ -3150,7 +3006,7 @@ type DeleteCounterRequest struct {
 
 func (x *DeleteCounterRequest) Reset() {
 	*x = DeleteCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3018,7 @@ func (x *DeleteCounterRequest) String() string {
 func (*DeleteCounterRequest) ProtoMessage() {}
 
 func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3031,7 @@ func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCounterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DeleteCounterRequest) GetCounter() *Counter {
@@ -3201,7 +3057,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3213,7 +3069,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3226,7 +3082,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -3250,7 +3106,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3262,7 +3118,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3275,7 +3131,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3336,7 +3192,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3348,7 +3204,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3361,7 +3217,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3424,7 +3280,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3436,7 +3292,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3449,7 +3305,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3477,7 +3333,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3345,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3358,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3540,7 +3396,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3552,7 +3408,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3565,7 +3421,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3621,7 +3477,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3489,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +3502,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3675,7 +3531,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3687,7 +3543,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3700,7 +3556,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3726,7 +3582,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +3594,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3751,7 +3607,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3774,7 +3630,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3786,7 +3642,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3799,7 +3655,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3841,7 +3697,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3853,7 +3709,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3866,7 +3722,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -3894,7 +3750,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3906,7 +3762,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3919,7 +3775,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3954,7 +3810,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3966,7 +3822,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3979,7 +3835,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -4010,7 +3866,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +3878,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +3891,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -4075,7 +3931,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4087,7 +3943,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4100,7 +3956,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4129,7 +3985,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4141,7 +3997,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4154,7 +4010,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4248,7 +4104,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4260,7 +4116,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4273,7 +4129,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4351,7 +4207,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4219,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4232,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4418,7 +4274,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4430,7 +4286,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4443,7 +4299,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4471,13 +4327,12 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xdf\f\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xe4\v\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
 	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12'\n" +
-	"\x0fschema_revision\x18< \x01(\x04R\x0eschemaRevision\x127\n" +
-	"\thas_edges\x18\x06 \x01(\v2\x18.peer.v1.HasEdgesRequestH\x00R\bhasEdges\x120\n" +
+	"\x0fschema_revision\x18< \x01(\x04R\x0eschemaRevision\x120\n" +
 	"\x06lookup\x18\a \x01(\v2\x16.peer.v1.LookupRequestH\x00R\x06lookup\x12:\n" +
 	"\n" +
 	"list_edges\x18\t \x01(\v2\x19.peer.v1.ListEdgesRequestH\x00R\tlistEdges\x12:\n" +
@@ -4485,8 +4340,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"read_lists\x18\n" +
 	" \x01(\v2\x19.peer.v1.ReadListsRequestH\x00R\treadLists\x12:\n" +
 	"\n" +
-	"find_peers\x18\v \x01(\v2\x19.peer.v1.FindPeersRequestH\x00R\tfindPeers\x12@\n" +
-	"\fget_counters\x18\f \x01(\v2\x1b.peer.v1.GetCountersRequestH\x00R\vgetCounters\x12:\n" +
+	"find_peers\x18\v \x01(\v2\x19.peer.v1.FindPeersRequestH\x00R\tfindPeers\x12:\n" +
 	"\n" +
 	"read_fills\x18\r \x01(\v2\x19.peer.v1.ReadFillsRequestH\x00R\treadFills\x12:\n" +
 	"\n" +
@@ -4513,18 +4367,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xc6\a\n" +
+	"\x04body\"\xff\x06\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
-	"\x05error\x18= \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x16\n" +
-	"\x06exists\x18\x04 \x03(\bR\x06exists\x12/\n" +
+	"\x05error\x18= \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12/\n" +
 	"\x06lookup\x18\x05 \x01(\v2\x17.peer.v1.LookupResponseR\x06lookup\x12%\n" +
 	"\x04page\x18\a \x01(\v2\x11.peer.v1.EdgePageR\x04page\x12$\n" +
 	"\x04runs\x18\b \x03(\v2\x10.peer.v1.ListRunR\x04runs\x12)\n" +
-	"\x05found\x18\t \x03(\v2\x13.peer.v1.FoundPeersR\x05found\x12-\n" +
-	"\x06values\x18\n" +
-	" \x03(\v2\x15.peer.v1.CounterValueR\x06values\x12#\n" +
+	"\x05found\x18\t \x03(\v2\x13.peer.v1.FoundPeersR\x05found\x12#\n" +
 	"\x05fills\x18\v \x03(\v2\r.peer.v1.FillR\x05fills\x125\n" +
 	"\tmutations\x18\f \x03(\v2\x17.peer.v1.MutationResultR\tmutations\x12\x10\n" +
 	"\x03ack\x18\r \x01(\fR\x03ack\x128\n" +
@@ -4611,11 +4462,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
 	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x18\n" +
-	"\acreated\x18\x04 \x01(\bR\acreated\"M\n" +
-	"\x0fHasEdgesRequest\x12\x12\n" +
-	"\x04type\x18\x01 \x01(\rR\x04type\x12\x12\n" +
-	"\x04srcs\x18\x02 \x03(\x06R\x04srcs\x12\x12\n" +
-	"\x04dsts\x18\x03 \x03(\x06R\x04dsts\"N\n" +
+	"\acreated\x18\x04 \x01(\bR\acreated\"N\n" +
 	"\x04Edge\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\x04R\x04peer\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1e\n" +
@@ -4630,13 +4477,17 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tdirection\x18\x04 \x01(\rR\tdirection\"4\n" +
 	"\x06Window\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\x8b\x01\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\xfa\x01\n" +
 	"\rLookupRequest\x12\x1c\n" +
 	"\tselectors\x18\x01 \x03(\x06R\tselectors\x12\x1d\n" +
 	"\n" +
 	"vertex_ids\x18\x02 \x03(\x06R\tvertexIds\x12\x14\n" +
 	"\x05peers\x18\x03 \x03(\x04R\x05peers\x12'\n" +
-	"\x06window\x18\x04 \x01(\v2\x0f.peer.v1.WindowR\x06window\"\xdc\x01\n" +
+	"\x06window\x18\x04 \x01(\v2\x0f.peer.v1.WindowR\x06window\x124\n" +
+	"\x04keys\x18\x05 \x03(\v2 .peer.v1.LookupRequest.KeysEntryR\x04keys\x1a7\n" +
+	"\tKeysEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xdc\x01\n" +
 	"\x0eLookupResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x03(\bR\x05found\x12\x16\n" +
 	"\x06values\x18\x02 \x03(\x12R\x06values\x12\x14\n" +
@@ -4729,9 +4580,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
-	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"B\n" +
-	"\x12GetCountersRequest\x12,\n" +
-	"\bcounters\x18\x01 \x03(\v2\x10.peer.v1.CounterR\bcounters\"Y\n" +
+	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"Y\n" +
 	"\fCounterValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x16\n" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
@@ -4866,7 +4715,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -4884,136 +4733,132 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*Mutation)(nil),                // 13: peer.v1.Mutation
 	(*MutateRequest)(nil),           // 14: peer.v1.MutateRequest
 	(*MutationResult)(nil),          // 15: peer.v1.MutationResult
-	(*HasEdgesRequest)(nil),         // 16: peer.v1.HasEdgesRequest
-	(*Edge)(nil),                    // 17: peer.v1.Edge
-	(*List)(nil),                    // 18: peer.v1.List
-	(*Window)(nil),                  // 19: peer.v1.Window
-	(*LookupRequest)(nil),           // 20: peer.v1.LookupRequest
-	(*LookupResponse)(nil),          // 21: peer.v1.LookupResponse
-	(*ListEdgesRequest)(nil),        // 22: peer.v1.ListEdgesRequest
-	(*EdgePage)(nil),                // 23: peer.v1.EdgePage
-	(*Key)(nil),                     // 24: peer.v1.Key
-	(*ListRead)(nil),                // 25: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 26: peer.v1.ReadListsRequest
-	(*ListRun)(nil),                 // 27: peer.v1.ListRun
-	(*FindPeersRequest)(nil),        // 28: peer.v1.FindPeersRequest
-	(*FoundPeers)(nil),              // 29: peer.v1.FoundPeers
-	(*ChangeRowsRequest)(nil),       // 30: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 31: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 32: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 33: peer.v1.Counter
-	(*Increment)(nil),               // 34: peer.v1.Increment
-	(*IncrementRequest)(nil),        // 35: peer.v1.IncrementRequest
-	(*IncrementResult)(nil),         // 36: peer.v1.IncrementResult
-	(*GetCountersRequest)(nil),      // 37: peer.v1.GetCountersRequest
-	(*CounterValue)(nil),            // 38: peer.v1.CounterValue
-	(*SetCounterRequest)(nil),       // 39: peer.v1.SetCounterRequest
-	(*DeleteCounterRequest)(nil),    // 40: peer.v1.DeleteCounterRequest
-	(*EditCountersRequest)(nil),     // 41: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 42: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 43: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 44: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 45: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 46: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 47: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 48: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 49: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 50: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 51: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 52: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 53: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 54: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 55: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 56: peer.v1.FillRequest
-	(*Fill)(nil),                    // 57: peer.v1.Fill
-	(*Metric)(nil),                  // 58: peer.v1.Metric
-	(*Length)(nil),                  // 59: peer.v1.Length
-	nil,                             // 60: peer.v1.LookupResponse.PropertiesEntry
+	(*Edge)(nil),                    // 16: peer.v1.Edge
+	(*List)(nil),                    // 17: peer.v1.List
+	(*Window)(nil),                  // 18: peer.v1.Window
+	(*LookupRequest)(nil),           // 19: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 20: peer.v1.LookupResponse
+	(*ListEdgesRequest)(nil),        // 21: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 22: peer.v1.EdgePage
+	(*Key)(nil),                     // 23: peer.v1.Key
+	(*ListRead)(nil),                // 24: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 25: peer.v1.ReadListsRequest
+	(*ListRun)(nil),                 // 26: peer.v1.ListRun
+	(*FindPeersRequest)(nil),        // 27: peer.v1.FindPeersRequest
+	(*FoundPeers)(nil),              // 28: peer.v1.FoundPeers
+	(*ChangeRowsRequest)(nil),       // 29: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 30: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 31: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 32: peer.v1.Counter
+	(*Increment)(nil),               // 33: peer.v1.Increment
+	(*IncrementRequest)(nil),        // 34: peer.v1.IncrementRequest
+	(*IncrementResult)(nil),         // 35: peer.v1.IncrementResult
+	(*CounterValue)(nil),            // 36: peer.v1.CounterValue
+	(*SetCounterRequest)(nil),       // 37: peer.v1.SetCounterRequest
+	(*DeleteCounterRequest)(nil),    // 38: peer.v1.DeleteCounterRequest
+	(*EditCountersRequest)(nil),     // 39: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 40: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 41: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 42: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 43: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 44: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 45: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 46: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 47: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 48: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 49: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 50: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 51: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 52: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 53: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 54: peer.v1.FillRequest
+	(*Fill)(nil),                    // 55: peer.v1.Fill
+	(*Metric)(nil),                  // 56: peer.v1.Metric
+	(*Length)(nil),                  // 57: peer.v1.Length
+	nil,                             // 58: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 59: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
 	12, // 1: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
-	16, // 2: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
-	20, // 3: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
-	22, // 4: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	26, // 5: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	28, // 6: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
-	37, // 7: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
-	55, // 8: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
-	9,  // 9: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
-	10, // 10: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	14, // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	44, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	35, // 13: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
-	39, // 14: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
-	40, // 15: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
-	41, // 16: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	45, // 17: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	9,  // 18: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	30, // 19: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	53, // 20: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	47, // 21: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	49, // 22: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	51, // 23: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	3,  // 24: peer.v1.Response.error:type_name -> peer.v1.Error
-	21, // 25: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	23, // 26: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	27, // 27: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	29, // 28: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	38, // 29: peer.v1.Response.values:type_name -> peer.v1.CounterValue
-	57, // 30: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	15, // 31: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	36, // 32: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	43, // 33: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	46, // 34: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	31, // 35: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	54, // 36: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	48, // 37: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	50, // 38: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	11, // 39: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	6,  // 40: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	4,  // 41: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	7,  // 42: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	8,  // 43: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	5,  // 44: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	13, // 45: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 46: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	19, // 47: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	60, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	18, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	19, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	17, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	18, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
-	19, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	24, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	25, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	18, // 56: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	6,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	32, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	33, // 59: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	5,  // 60: peer.v1.Increment.quota:type_name -> peer.v1.Quota
-	34, // 61: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	3,  // 62: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	33, // 63: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	33, // 64: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	33, // 65: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	42, // 66: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	33, // 67: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	38, // 68: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 69: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	46, // 70: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	52, // 71: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	6,  // 72: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	56, // 73: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	58, // 74: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	59, // 75: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 76: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 77: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	77, // [77:78] is the sub-list for method output_type
-	76, // [76:77] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	19, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	21, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	25, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	27, // 5: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	53, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	9,  // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
+	10, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
+	14, // 9: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	42, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	34, // 11: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
+	37, // 12: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
+	38, // 13: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
+	39, // 14: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	43, // 15: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	9,  // 16: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	29, // 17: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	51, // 18: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	45, // 19: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	47, // 20: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	49, // 21: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	3,  // 22: peer.v1.Response.error:type_name -> peer.v1.Error
+	20, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	22, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	26, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	28, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	55, // 27: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	15, // 28: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	35, // 29: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	41, // 30: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	44, // 31: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	30, // 32: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	52, // 33: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	46, // 34: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	48, // 35: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	11, // 36: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	6,  // 37: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	4,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	7,  // 39: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	8,  // 40: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	5,  // 41: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	13, // 42: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 43: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	18, // 44: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	58, // 45: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	59, // 46: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	17, // 47: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	18, // 48: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	16, // 49: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	17, // 50: peer.v1.ListRead.list:type_name -> peer.v1.List
+	18, // 51: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	23, // 52: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	24, // 53: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	17, // 54: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	6,  // 55: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	31, // 56: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	32, // 57: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	5,  // 58: peer.v1.Increment.quota:type_name -> peer.v1.Quota
+	33, // 59: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	3,  // 60: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	32, // 61: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	32, // 62: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	40, // 63: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	32, // 64: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	36, // 65: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 66: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	44, // 67: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	50, // 68: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	6,  // 69: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	54, // 70: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	56, // 71: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	57, // 72: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 73: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 74: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	74, // [74:75] is the sub-list for method output_type
+	73, // [73:74] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5022,12 +4867,10 @@ func file_peer_v1_calls_proto_init() {
 		return
 	}
 	file_peer_v1_calls_proto_msgTypes[0].OneofWrappers = []any{
-		(*Request_HasEdges)(nil),
 		(*Request_Lookup)(nil),
 		(*Request_ListEdges)(nil),
 		(*Request_ReadLists)(nil),
 		(*Request_FindPeers)(nil),
-		(*Request_GetCounters)(nil),
 		(*Request_ReadFills)(nil),
 		(*Request_LookupIds)(nil),
 		(*Request_LookupStrings)(nil),
@@ -5045,14 +4888,14 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[33].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   60,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -140,8 +140,8 @@ func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRe
 		return nil, err
 	}
 	out := new(pb.GetListShapeResponse)
-	for _, key := range l.appendKeys(nil) {
-		shape, err := a.local.ListShape(ctx, key)
+	for _, def := range l.variants {
+		shape, err := a.local.ListShape(ctx, graph.ListKey{Vertex: l.Vertex, Type: def.ID, Dir: l.Dir})
 		if err != nil {
 			return nil, err
 		}

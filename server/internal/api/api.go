@@ -27,8 +27,7 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// DataBackend reads and writes data on any shard of the cluster. The string that its methods
-// return is a consistency token.
+// DataBackend reads and writes data on any shard of the cluster.
 type DataBackend interface {
 	graphBackend
 	counterStore
@@ -134,11 +133,13 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 func (s *Services) Attach(d Dependencies) {
 	schema := d.Local.Schema
 	ids := idCodec{schema: schema, dict: d.Dictionary}
+	sessions := &sessions{ids: ids, schemas: schemaSource{d.Local, d.Data}, extender: d.Data}
+	lookups := &lookups{backend: d.Data, sessions: sessions}
 	s.graph = graphService{
-		schema: schema, schemas: schemaSource{d.Local, d.Data}, ids: ids, backend: d.Data,
+		schema: schema, sessions: sessions, lookups: lookups, ids: ids, backend: d.Data,
 		streams: d.Streams, metrics: d.Metrics, log: d.Log,
 	}
-	s.counters = counterService{schema: schema, ids: ids, backend: d.Data, log: d.Log}
+	s.counters = counterService{sessions: sessions, lookups: lookups, ids: ids, backend: d.Data, log: d.Log}
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{
 		schema: schema, ids: ids, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,

@@ -13,32 +13,35 @@ import (
 )
 
 type counterStore interface {
-	IncrBy(ctx context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, string, error)
-	// GetCounters returns one value per element of refs.
-	GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
-	SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (string, error)
-	DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (changed bool, token string, err error)
+	IncrBy(ctx context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error)
+	SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error)
+	DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (changed bool, token *graph.Token, err error)
 }
 
 // counterService implements liana.v1.Counters.
 type counterService struct {
 	pb.UnimplementedCountersServer
-	schema  schemaFunc
-	ids     idCodec
-	backend counterStore
-	log     *slog.Logger
+	sessions *sessions
+	lookups  *lookups
+	ids      idCodec
+	backend  counterStore
+	log      *slog.Logger
 }
 
 // The backend validates a single-counter request as a batch of one. These maps convert the field
 // paths in its errors to those of the client's request.
 var (
 	incrementFields = fieldMap{"increments[0]", "increment", "expire_at", "increment.expire_at"}
-	counterFields   = fieldMap{"token", "consistency.token", "counters[0]", "counter"}
+	counterFields   = fieldMap{"counters[0]", "counter"}
 )
 
 func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
+	session, err := s.sessions.write(req.GetToken())
+	if err != nil {
+		return nil, err
+	}
 	var inc graph.Increment
-	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		inc, err = decodeIncrement(sc, "increment", req.GetIncrement())
 		return err
 	}, func(md *graph.Metadata) error {
@@ -58,15 +61,19 @@ func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb
 	if err != nil {
 		return nil, incrementFields.rename(err)
 	}
-	return &pb.IncrByResponse{Value: results[0].Value, Changed: results[0].Changed, Token: token}, nil
+	return &pb.IncrByResponse{Value: results[0].Value, Changed: results[0].Changed, Token: session.extend(ctx, token)}, nil
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
+	session, err := s.sessions.write(req.GetToken())
+	if err != nil {
+		return nil, err
+	}
 	if len(req.GetIncrements()) == 0 || len(req.GetIncrements()) > graph.MaxBatch {
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
 	incs := make([]graph.Increment, len(req.GetIncrements()))
-	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		for i, p := range req.GetIncrements() {
 			if incs[i], err = decodeIncrement(sc, "increment", p); err != nil {
 				_, err = decodeIncrement(sc, elementPath("increments", i), p) // Format the field path only on failure.
@@ -87,7 +94,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.IncrByBatchResponse{Results: make([]*pb.IncrementResult, len(results)), Token: token}
+	resp := &pb.IncrByBatchResponse{Results: make([]*pb.IncrementResult, len(results)), Token: session.extend(ctx, token)}
 	for i, r := range results {
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
 		if r.Err != nil {
@@ -115,53 +122,40 @@ func decodeIncrement(sc schemaCodec, field string, p *pb.Increment) (graph.Incre
 	return inc, nil
 }
 
-func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*pb.GetCounterResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
+func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (_ *pb.GetCounterResponse, err error) {
 	var requested []*pb.CounterRef
-	var refs []graph.CounterRef
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		requested, refs, err = decodeGet(sc, req)
+	resp := &pb.GetCounterResponse{}
+	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) (err error) {
+		requested, err = decodeGet(sc, b, req)
 		return err
+	}, func(results []graph.LookupResult) error {
+		resp.Counters = encodeCounters(requested, results)
+		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	if len(refs) == 0 { // The vertex type has no metrics.
-		return &pb.GetCounterResponse{}, nil
-	}
-	values, token, err := s.backend.GetCounters(ctx, opts, refs)
-	if err != nil {
-		return nil, counterFields.rename(err)
-	}
-	return &pb.GetCounterResponse{Counters: encodeCounters(requested, values), Token: token}, nil
+	return resp, err
 }
 
-// decodeGet returns the requested counters as two parallel slices: API references, which use names,
-// and storage references, which use numeric IDs. If the request names a vertex but no metric,
-// decodeGet returns a counter for each metric of the vertex.
-func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
+// decodeGet adds a lookup for each requested counter and returns the counters. If the request names a
+// vertex but no metric, it requests every metric of the vertex.
+func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb.CounterRef, error) {
 	ref := req.GetCounter()
 	wanted := req.GetMetrics()
 	if len(wanted) > graph.MaxBatch {
-		return nil, nil, batchSizeError("metrics", len(wanted))
+		return nil, batchSizeError("metrics", len(wanted))
 	}
 	if counterKey(ref) != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
-			return nil, nil, graph.Invalidf("metrics", "only with counter.vertex", "metric names cannot be used without a vertex")
+			return nil, graph.Invalidf("metrics", "only with counter.vertex", "metric names cannot be used without a vertex")
 		}
-		r, err := sc.decodeCounter("counter", ref)
-		return []*pb.CounterRef{ref}, []graph.CounterRef{r}, err
+		return []*pb.CounterRef{ref}, sc.addCounterLookup(b, ref)
 	}
 	v, err := sc.decodeVertex("counter.vertex", ref.GetVertex())
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if ref.GetMetric() != "" {
 		if _, err := sc.decodeMetric("counter.metric", v.Type, ref.GetMetric()); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		wanted = append([]string{ref.GetMetric()}, wanted...)
 	}
@@ -171,16 +165,15 @@ func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []g
 		}
 	}
 	requested := make([]*pb.CounterRef, len(wanted))
-	refs := make([]graph.CounterRef, len(wanted))
 	for i, name := range wanted {
 		m, err := sc.decodeMetric(elementPath("metrics", i), v.Type, name)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		requested[i] = &pb.CounterRef{Vertex: ref.GetVertex(), Metric: name}
-		refs[i] = graph.CounterRef{Vertex: v, Metric: m}
+		b.add(graph.CounterLookup(graph.CounterRef{Vertex: v, Metric: m}))
 	}
-	return requested, refs, checkKeyBytes("metrics", requested)
+	return requested, checkKeyBytes("metrics", requested)
 }
 
 // maxKeyBytes limits the total size of the keys, IDs and names in a read request. The response
@@ -198,48 +191,52 @@ func checkKeyBytes(field string, refs []*pb.CounterRef) error {
 	return nil
 }
 
-func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersRequest) (*pb.BatchGetCountersResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
+func (s *counterService) BatchGet(
+	ctx context.Context, req *pb.BatchGetCountersRequest,
+) (_ *pb.BatchGetCountersResponse, err error) {
 	requested := req.GetCounters()
 	if len(requested) == 0 || len(requested) > graph.MaxBatch {
 		return nil, batchSizeError("counters", len(requested))
 	}
-	refs := make([]graph.CounterRef, len(requested))
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+	resp := &pb.BatchGetCountersResponse{}
+	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
 		for i, ref := range requested {
-			if refs[i], err = sc.decodeCounter("counter", ref); err != nil {
+			if err := sc.addCounterLookup(b, ref); err != nil {
 				return fieldMap{"counter", elementPath("counters", i)}.rename(err)
 			}
 		}
+		return checkKeyBytes("counters", requested)
+	}, func(results []graph.LookupResult) error {
+		resp.Counters = encodeCounters(requested, results)
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	if err := checkKeyBytes("counters", requested); err != nil {
-		return nil, err
-	}
-	values, token, err := s.backend.GetCounters(ctx, opts, refs)
-	if err != nil {
-		return nil, readFields.rename(err)
-	}
-	return &pb.BatchGetCountersResponse{Counters: encodeCounters(requested, values), Token: token}, nil
+	return resp, err
 }
 
-func encodeCounters(requested []*pb.CounterRef, values []graph.CounterValue) []*pb.Counter {
+func (sc schemaCodec) addCounterLookup(b *lookupBatch, ref *pb.CounterRef) error {
+	c, err := sc.decodeCounter("counter", ref)
+	if err != nil {
+		return err
+	}
+	b.add(graph.CounterLookup(c))
+	return graph.ValidateCounter(sc.Schema, "counter", &c, false)
+}
+
+func encodeCounters(requested []*pb.CounterRef, values []graph.LookupResult) []*pb.Counter {
 	out := make([]*pb.Counter, len(values))
 	for i, v := range values {
-		out[i] = &pb.Counter{Counter: requested[i], Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}
+		out[i] = &pb.Counter{Counter: requested[i], Value: v.Value, Exists: v.Found, ExpireAt: v.Time}
 	}
 	return out
 }
 
 func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
+	session, err := s.sessions.write(req.GetToken())
+	if err != nil {
+		return nil, err
+	}
 	var ref graph.CounterRef
-	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ref, err = sc.creating(true).decodeWritableCounter("counter", req.GetCounter())
 		return err
 	}, func(md *graph.Metadata) error {
@@ -252,12 +249,16 @@ func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*p
 	if err != nil {
 		return nil, counterFields.rename(err)
 	}
-	return &pb.SetCounterResponse{Token: token}, nil
+	return &pb.SetCounterResponse{Token: session.extend(ctx, token)}, nil
 }
 
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
+	session, err := s.sessions.write(req.GetToken())
+	if err != nil {
+		return nil, err
+	}
 	var ref graph.CounterRef
-	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		// If the request has a request ID, assign an internal ID even to an unknown string vertex ID. A
 		// retry then refers to the same internal ID and is recognized as a duplicate.
 		ref, err = sc.creating(req.GetRequestId() != "").decodeWritableCounter("counter", req.GetCounter())
@@ -272,5 +273,5 @@ func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterReques
 	if err != nil {
 		return nil, counterFields.rename(err)
 	}
-	return &pb.DeleteCounterResponse{Changed: changed, Token: token}, nil
+	return &pb.DeleteCounterResponse{Changed: changed, Token: session.extend(ctx, token)}, nil
 }

@@ -60,15 +60,19 @@ func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
 }
 
 func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
-	opts := graph.ReadOptions{Token: c.GetToken()}
+	token, err := graph.ParseToken(c.GetToken())
+	opts := graph.ReadOptions{Token: token}
+	if err != nil {
+		return opts, prefixField("consistency", err)
+	}
 	switch c.GetLevel() {
 	case pb.ReadLevel_READ_LEVEL_UNSPECIFIED:
-		if opts.Token != "" {
+		if token != nil {
 			opts.Level = graph.AtLeastAsFresh
 		}
 	case pb.ReadLevel_MINIMIZE_LATENCY:
 	case pb.ReadLevel_AT_LEAST_AS_FRESH:
-		if opts.Token == "" {
+		if token == nil {
 			return opts, graph.Invalidf("consistency.token", "a token from an earlier response", "is required for AT_LEAST_AS_FRESH")
 		}
 		opts.Level = graph.AtLeastAsFresh

@@ -9,44 +9,25 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-type lookupReader interface {
-	// Lookup stores the result of qs[i] in results[i]. The time range w applies only to lookups that
-	// count edges.
-	Lookup(ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (string, error)
-}
-
 const (
 	maxFeedVertices = 1000
 	maxFeedColumns  = 100 // elements in each of counts, metrics and viewer_edges
 )
 
-func (s *graphService) GetVertices(ctx context.Context, req *pb.GetVerticesRequest) (*pb.GetVerticesResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
+func (s *graphService) GetVertices(ctx context.Context, req *pb.GetVerticesRequest) (_ *pb.GetVerticesResponse, err error) {
 	if err := checkFeedSize(req); err != nil {
 		return nil, err
 	}
 	var plan feedPlan
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) error {
-		plan = feedPlan{sc: sc}
+	resp := &pb.GetVerticesResponse{}
+	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
+		plan = feedPlan{sc: sc, batch: b}
 		return plan.decode(req)
+	}, func(results []graph.LookupResult) (err error) {
+		resp.Results, err = plan.encode(req, results)
+		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	token, results := opts.Token, make([]graph.LookupResult, len(plan.lookups))
-	if len(results) > 0 {
-		if token, err = s.backend.Lookup(ctx, opts, plan.lookups, graph.AllTime(), results); err != nil {
-			return nil, readFields.rename(err)
-		}
-	}
-	rows, err := plan.encode(req, results)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.GetVerticesResponse{Results: rows, Token: token}, nil
+	return resp, err
 }
 
 func checkFeedSize(req *pb.GetVerticesRequest) error {
@@ -83,8 +64,8 @@ func checkFeedValues(n int) error {
 type feedPlan struct {
 	sc       schemaCodec
 	vertices []graph.Vertex
-	lookups  []graph.Lookup
-	cells    []feedCell // cells[i] receives the result of lookups[i]
+	batch    *lookupBatch
+	cells    []feedCell // cells[i] receives the result of batch.qs[i]
 }
 
 // feedCell locates one value in a GetVertices response. row is the index of the vertex. column is
@@ -92,7 +73,8 @@ type feedPlan struct {
 type feedCell struct{ row, column uint16 }
 
 func (p *feedPlan) add(row, column int, q graph.Lookup) {
-	p.lookups, p.cells = append(p.lookups, q), append(p.cells, feedCell{uint16(row), uint16(column)})
+	p.batch.add(q)
+	p.cells = append(p.cells, feedCell{uint16(row), uint16(column)})
 }
 
 // decode builds the storage lookups for req. It orders them by requested field instead of by vertex. This
@@ -101,7 +83,7 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 	if p.vertices, err = p.sc.decodeVertices(req.GetVertices()); err != nil {
 		return err
 	}
-	p.lookups, p.cells = make([]graph.Lookup, 0, feedValues(req)), make([]feedCell, 0, feedValues(req))
+	p.cells = make([]feedCell, 0, feedValues(req))
 	var viewer graph.Vertex
 	if req.GetViewer() != nil || len(req.GetViewerEdges()) > 0 {
 		if viewer, err = p.sc.decodeVertex("viewer", req.GetViewer()); err != nil {
@@ -128,7 +110,7 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 		}
 		// Check the limit on the number of values again. A requested edge count needs one lookup per
 		// destination vertex type, so there may be more lookups than requested values.
-		if err := checkFeedValues(len(p.lookups)); err != nil {
+		if err := checkFeedValues(len(p.batch.qs)); err != nil {
 			return err
 		}
 	}
@@ -152,8 +134,7 @@ func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, k
 				src, dst = dst, src
 			}
 			if src.Type == variant.From && dst.Type == variant.To {
-				list, peer := variant.Locate(src.ID, dst.ID)
-				p.add(row, column, graph.Lookup{Kind: kind, List: list, Peer: peer})
+				p.add(row, column, graph.EdgeLookup(kind, variant, src.ID, dst.ID))
 			}
 		}
 	}
@@ -170,7 +151,7 @@ func (p *feedPlan) addMetric(column int, name string) error {
 		declared = true
 		for row, v := range p.vertices {
 			if v.Type == t.ID {
-				p.add(row, column, graph.Lookup{Kind: graph.LookupMetric, List: graph.ListKey{Vertex: v}, Metric: def.ID})
+				p.add(row, column, graph.CounterLookup(graph.CounterRef{Vertex: v, Metric: def.ID}))
 			}
 		}
 	}
@@ -192,21 +173,17 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 	if err != nil {
 		return err
 	}
-	before := len(p.lookups)
+	before := len(p.batch.qs)
 	for row, v := range p.vertices {
 		for _, variant := range k.def.Select(v.Type, k.dir, k.peer) {
-			list := variant.ForwardList(v.ID)
-			if k.dir == graph.In {
-				list = variant.InverseList(v.ID)
-			}
-			p.add(row, column, graph.Lookup{Kind: graph.LookupCount, List: list})
+			p.add(row, column, graph.CountLookup(variant, k.dir, v.ID))
 		}
 	}
 	// The request may select outgoing edges implicitly, by omitting the direction or by combining IN
 	// with the edge type's inverse name. If the vertices can have only incoming edges of this type,
 	// that is probably a mistake. Return an error instead of counts that are all zero.
 	isDestination := func(v graph.Vertex) bool { return len(k.def.Select(v.Type, graph.In, 0)) > 0 }
-	if len(p.lookups) == before && k.dir == graph.Out && req.GetDirection() != pb.Direction_OUT &&
+	if len(p.batch.qs) == before && k.dir == graph.Out && req.GetDirection() != pb.Direction_OUT &&
 		slices.ContainsFunc(p.vertices, isDestination) {
 		return graph.Invalidf("direction", "IN or OUT", "none of the vertices has outgoing %q edges; use the opposite direction", k.def.Name)
 	}
@@ -223,10 +200,10 @@ func (p *feedPlan) encode(req *pb.GetVerticesRequest, results []graph.LookupResu
 	}
 	propBytes := 0
 	for i, cell := range p.cells {
-		switch r, row := &results[i], rows[cell.row]; p.lookups[i].Kind {
+		switch r, row := &results[i], rows[cell.row]; p.batch.qs[i].Kind {
 		case graph.LookupCount:
 			row.Counts[cell.column] += uint64(r.Value)
-		case graph.LookupMetric:
+		case graph.LookupCounter:
 			row.Metrics[cell.column] = r.Value
 		default:
 			// Limit the total size of edge properties, so that the response fits in a gRPC message (see

@@ -98,16 +98,6 @@ func (sc schemaCodec) decodeStringID(field string, t graph.VertexType, text stri
 	}
 }
 
-// pageConsistency returns the read options for looking up string vertex IDs in a paginated read.
-// After the first page, the lookups are linearizable. Otherwise a lagging replica might fail to
-// find an ID that was found for the first page.
-func pageConsistency(opts graph.ReadOptions, pageToken string) graph.ReadOptions {
-	if pageToken != "" {
-		opts.Level = graph.Linearizable
-	}
-	return opts
-}
-
 // creating returns a copy of sc. If create is true, the copy assigns new internal IDs to unknown
 // string vertex IDs. Pass true for operations that can write data for a new vertex.
 func (sc schemaCodec) creating(create bool) schemaCodec {

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"slices"
-
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -25,15 +23,20 @@ type edgeRequest interface {
 	GetDst() *pb.Vertex
 }
 
-// decodeEdgeRead is like decodeEndpoints, but also accepts an edge type's inverse name, such as
-// "liked_by" for "like". In that case it swaps the source and destination.
-func (sc schemaCodec) decodeEdgeRead(req edgeRequest) (def *graph.EdgeTypeDef, src, dst uint64, err error) {
-	forward, ok := sc.EdgeTypeByInverse(req.GetType())
-	if !ok {
-		return sc.decodeEndpoints(req.GetType(), req.GetSrc(), req.GetDst())
+// addEdgeLookup adds a lookup of the edge that req names, and returns its type. It also accepts an edge
+// type's inverse name, such as "liked_by" for "like". In that case it swaps the source and destination.
+func (sc schemaCodec) addEdgeLookup(b *lookupBatch, kind graph.LookupKind, req edgeRequest) (*graph.EdgeTypeDef, error) {
+	name, from, to := req.GetType(), req.GetSrc(), req.GetDst()
+	var fields fieldMap
+	if forward, ok := sc.EdgeTypeByInverse(name); ok {
+		name, from, to, fields = forward.Name, to, from, fieldMap{"src", "dst", "dst", "src"}
 	}
-	def, src, dst, err = sc.decodeEndpoints(forward.Name, req.GetDst(), req.GetSrc())
-	return def, src, dst, fieldMap{"src", "dst", "dst", "src"}.rename(err)
+	def, src, dst, err := sc.decodeEndpoints(name, from, to)
+	if err != nil {
+		return nil, fields.rename(err)
+	}
+	b.add(graph.EdgeLookup(kind, def, src, dst))
+	return def, nil
 }
 
 // decodeHasEdgesType returns the definition of the edge type that req reads, and the direction of
@@ -52,12 +55,6 @@ func (sc schemaCodec) decodeHasEdgesType(req *pb.HasEdgesRequest) (*graph.EdgeTy
 	}
 	def, err = sc.decodeVariant(toField, def, to)
 	return def, dir, err
-}
-
-// reverseEdges swaps the sources and destinations of a batch of edges. srcs holds either a single
-// source for all edges or one source per destination.
-func reverseEdges(srcs, dsts []uint64) (newSrcs, newDsts []uint64) {
-	return dsts, slices.Repeat(srcs, len(dsts)/len(srcs))
 }
 
 // listTypes returns the type of the vertex that an edge list belongs to, and the type of the

@@ -11,143 +11,101 @@ import (
 )
 
 type edgeReader interface {
-	// HasEdges sets exists[i] to whether there is an edge from srcs[i] to dsts[i]. If srcs has only
-	// one element, that source is used for all destinations.
-	HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error)
-	// GetEdge returns graph.ErrNoEdge if the edge does not exist.
-	GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
-	// CountEdges sets counts[i] to the number of edges of lists[i] that are in the time window w.
-	CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
 	ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 }
 
-// These maps translate the field paths in the backend's validation errors to the field paths of
-// read requests.
-var (
-	readFields     = fieldMap{"token", "consistency.token"}
-	edgeReadFields = fieldMap{"token", "consistency.token", "src_ids[0]", "src.id", "dst_ids[0]", "dst.id"}
-)
+// readFields translates the field paths in the backend's validation errors to those of read requests.
+var readFields = fieldMap{"token", "consistency.token"}
 
-func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
-	var def *graph.EdgeTypeDef
-	var src, dst uint64
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		def, src, dst, err = sc.decodeEdgeRead(req)
+func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (_ *pb.HasEdgeResponse, err error) {
+	resp := &pb.HasEdgeResponse{}
+	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
+		_, err := sc.addEdgeLookup(b, graph.LookupExists, req)
 		return err
+	}, func(results []graph.LookupResult) error {
+		resp.Exists = results[0].Found
+		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	var exists [1]bool
-	token, err := s.backend.HasEdges(ctx, opts, def.ID, []uint64{src}, []uint64{dst}, exists[:])
-	if err != nil {
-		return nil, edgeReadFields.rename(err)
-	}
-	return &pb.HasEdgeResponse{Exists: exists[0], Token: token}, nil
+	return resp, err
 }
 
-func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*pb.HasEdgesResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
-	var def *graph.EdgeTypeDef
-	var srcs, dsts []uint64
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		def, srcs, dsts, err = sc.decodeHasEdges(req)
-		return err
+func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (_ *pb.HasEdgesResponse, err error) {
+	resp := &pb.HasEdgesResponse{}
+	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
+		return sc.decodeHasEdges(b, req)
+	}, func(results []graph.LookupResult) error {
+		resp.Exists = make([]bool, len(results))
+		for i := range results {
+			resp.Exists[i] = results[i].Found
+		}
+		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	exists := make([]bool, len(dsts))
-	token, err := s.backend.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
-	if err != nil {
-		return nil, readFields.rename(err)
-	}
-	return &pb.HasEdgesResponse{Exists: exists, Token: token}, nil
+	return resp, err
 }
 
-func (sc schemaCodec) decodeHasEdges(req *pb.HasEdgesRequest) (def *graph.EdgeTypeDef, srcs, dsts []uint64, err error) {
+func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) error {
 	def, dir, err := sc.decodeHasEdgesType(req)
 	if err != nil {
-		return nil, nil, nil, err
+		return err
 	}
 	srcType, dstType := listTypes(def, dir)
 	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
 	if n == 0 || n > graph.MaxBatch {
-		return nil, nil, nil, batchSizeError("dst_ids", n)
+		return batchSizeError("dst_ids", n)
 	}
 	if k := max(len(req.GetSrcIds()), len(req.GetPackedSrcIds())); k != 1 && k != n {
-		return nil, nil, nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "the list has %d IDs", k)
+		return graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "the list has %d IDs", k)
 	}
-	if srcs, err = sc.decodeIDs("src_ids", srcType, req.GetSrcIds(), req.GetPackedSrcIds()); err != nil {
-		return nil, nil, nil, err
+	srcs, err := sc.decodeIDs("src_ids", srcType, req.GetSrcIds(), req.GetPackedSrcIds())
+	if err != nil {
+		return err
 	}
-	dsts, err = sc.decodeIDs("dst_ids", dstType, req.GetDstIds(), req.GetPackedDstIds())
-	if err == nil && dir == graph.In {
-		srcs, dsts = reverseEdges(srcs, dsts)
+	dsts, err := sc.decodeIDs("dst_ids", dstType, req.GetDstIds(), req.GetPackedDstIds())
+	for i, dst := range dsts {
+		src := srcs[min(i, len(srcs)-1)]
+		if dir == graph.In {
+			src, dst = dst, src
+		}
+		b.add(graph.EdgeLookup(graph.LookupExists, def, src, dst))
 	}
-	return def, srcs, dsts, err
+	return err
 }
 
-func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb.GetEdgeResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
+func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (_ *pb.GetEdgeResponse, err error) {
 	var def *graph.EdgeTypeDef
-	var src, dst uint64
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		def, src, dst, err = sc.decodeEdgeRead(req)
+	edge := &pb.Edge{Src: req.GetSrc(), Dst: req.GetDst()}
+	token, err := s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) (err error) {
+		def, err = sc.addEdgeLookup(b, graph.LookupEdge, req)
+		return err
+	}, func(results []graph.LookupResult) (err error) {
+		if !results[0].Found {
+			return graph.ErrNoEdge
+		}
+		if req.GetType() != def.Name { // The request used the inverse name.
+			edge.Src, edge.Dst = edge.Dst, edge.Src
+		}
+		edge.Type, edge.Time = def.Name, results[0].Time
+		edge.Properties, err = graph.DecodeProps(results[0].Props)
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	e, token, err := s.backend.GetEdge(ctx, opts, def.ID, src, dst)
-	if err != nil {
-		return nil, edgeReadFields.rename(err)
-	}
-	props, err := graph.DecodeProps(e.Props)
-	if err != nil {
-		return nil, err
-	}
-	edge := &pb.Edge{Src: req.GetSrc(), Type: def.Name, Dst: req.GetDst(), Time: e.Time, Properties: props}
-	if req.GetType() != def.Name { // The request used the inverse name.
-		edge.Src, edge.Dst = edge.Dst, edge.Src
-	}
-	return &pb.GetEdgeResponse{Edge: edge, Token: token}, nil
+	return &pb.GetEdgeResponse{Edge: edge, Token: token}, err
 }
 
-func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest) (*pb.CountEdgesResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
-	var list edgeList
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		list, err = decodeList(sc, req)
+func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest) (_ *pb.CountEdgesResponse, err error) {
+	resp := &pb.CountEdgesResponse{}
+	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
+		list, err := decodeList(sc, req)
+		if err != nil {
+			return err
+		}
+		list.addCounts(b)
+		b.window, err = decodeWindow(req.GetWindow())
 		return err
+	}, func(results []graph.LookupResult) error {
+		resp.Count = sumCounts(results)
+		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	window, err := decodeWindow(req.GetWindow())
-	if err != nil {
-		return nil, err
-	}
-	var batch countBatch
-	batch.add(&list)
-	counts, token, err := s.countLists(ctx, opts, window, batch)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.CountEdgesResponse{Count: counts[0], Token: token}, nil
+	return resp, err
 }
 
 // listRequest is a request that identifies one edge list.
@@ -168,29 +126,28 @@ func decodeList(sc schemaCodec, req listRequest) (edgeList, error) {
 	return sc.selectList(v, kind)
 }
 
-func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBatchRequest) (*pb.CountEdgesBatchResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
-	var batch countBatch
-	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) error {
-		n := min(req.GetVertices().Len()*len(req.GetLists()), graph.MaxBatch)
-		batch = countBatch{make([]graph.ListKey, 0, n), make([]int, 0, n)}
-		return decodeLists(sc, req.GetVertices(), req.GetLists(), batch.add)
+func (s *graphService) CountEdgesBatch(
+	ctx context.Context, req *pb.CountEdgesBatchRequest,
+) (_ *pb.CountEdgesBatchResponse, err error) {
+	resp := &pb.CountEdgesBatchResponse{}
+	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
+		// Until the results arrive, each count holds the number of lookups whose results it sums.
+		resp.Counts = make([]uint64, 0, min(req.GetVertices().Len()*len(req.GetLists()), graph.MaxBatch))
+		err := decodeLists(sc, req.GetVertices(), req.GetLists(), func(l *edgeList) {
+			l.addCounts(b)
+			resp.Counts = append(resp.Counts, uint64(len(l.variants)))
+		})
+		if err == nil {
+			b.window, err = decodeWindow(req.GetWindow())
+		}
+		return err
+	}, func(results []graph.LookupResult) error {
+		for i, n := range resp.Counts {
+			resp.Counts[i], results = sumCounts(results[:n]), results[n:]
+		}
+		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	window, err := decodeWindow(req.GetWindow())
-	if err != nil {
-		return nil, err
-	}
-	counts, token, err := s.countLists(ctx, opts, window, batch)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.CountEdgesBatchResponse{Counts: counts, Token: token}, nil
+	return resp, err
 }
 
 // decodeLists calls add with the edge list of each combination of a vertex and a kind (edge type and
@@ -240,12 +197,8 @@ func decodeKinds(sc schemaCodec, vertices int, kinds []*pb.ListKind) ([]listKind
 }
 
 func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
 	var list edgeList
-	sc, err := s.ids.read(ctx, pageConsistency(opts, req.GetPageToken()), func(sc schemaCodec) (err error) {
+	session, err := s.sessions.read(ctx, req, func(sc schemaCodec) (err error) {
 		list, err = decodeList(sc, req)
 		return err
 	})
@@ -256,7 +209,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	size, err := pageSize(req.GetPageSize(), sc.edgeOverhead(list.variants...))
+	size, err := pageSize(req.GetPageSize(), session.sc.edgeOverhead(list.variants...))
 	if err != nil {
 		return nil, err
 	}
@@ -264,23 +217,23 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	page, err := s.backend.ListEdges(ctx, opts, graph.ListQuery{
+	page, err := s.backend.ListEdges(ctx, session.ReadOptions, graph.ListQuery{
 		List: list.ListKey, PeerTypes: list.mergedTypes(), Order: order, PageSize: size, PageToken: req.GetPageToken(),
 		Skip: req.GetSkip(), Window: window,
 	})
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
-	resp := &pb.ListEdgesResponse{NextPageToken: page.Next, Token: page.Token}
+	resp := &pb.ListEdgesResponse{NextPageToken: page.Next, Token: session.extend(ctx, page.Token)}
 	if len(page.Edges) == 0 {
 		return resp, nil
 	}
 	if req.GetAllowPacked() {
-		if resp.Packed = sc.packPage(list.variants[0], list.Dir, &page); resp.Packed != nil {
+		if resp.Packed = session.sc.packPage(list.variants[0], list.Dir, &page); resp.Packed != nil {
 			return resp, nil
 		}
 	}
-	enc := s.ids.encoder(sc, len(page.Edges))
+	enc := s.ids.encoder(session.sc, len(page.Edges))
 	resp.Edges, err = enc.encodePage(req.GetVertex(), list.variants[0], list.Dir, page)
 	if err != nil {
 		return nil, err

@@ -11,19 +11,15 @@ import (
 type setQuerier interface {
 	Combine(ctx context.Context, opts graph.ReadOptions, q query.SetQuery) (query.SetPage, error)
 	// IntersectMany returns one result per element of q.Lists.
-	IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error)
+	IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error)
 }
 
-func (s *graphService) CombineLists(ctx context.Context, req *pb.CombineListsRequest) (*pb.CombineListsResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
+func (s *graphService) CombineLists(ctx context.Context, req *pb.CombineListsRequest) (_ *pb.CombineListsResponse, err error) {
 	q := query.SetQuery{PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
 	if q.Op, err = decodeSetOp(req.GetOp()); err != nil {
 		return nil, err
 	}
-	sc, err := s.ids.read(ctx, pageConsistency(opts, req.GetPageToken()), func(sc schemaCodec) (err error) {
+	session, err := s.sessions.read(ctx, req, func(sc schemaCodec) (err error) {
 		if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 			return err
 		}
@@ -33,12 +29,14 @@ func (s *graphService) CombineLists(ctx context.Context, req *pb.CombineListsReq
 	if err != nil {
 		return nil, err
 	}
-	page, err := s.backend.Combine(ctx, opts, q)
+	page, err := s.backend.Combine(ctx, session.ReadOptions, q)
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
-	enc := s.ids.encoder(sc, len(page.Members))
-	resp := &pb.CombineListsResponse{Members: enc.encodeMembers(page.Members), NextPageToken: page.Next, Token: page.Token}
+	enc := s.ids.encoder(session.sc, len(page.Members))
+	resp := &pb.CombineListsResponse{
+		Members: enc.encodeMembers(page.Members), NextPageToken: page.Next, Token: session.extend(ctx, page.Token),
+	}
 	if page.ByB {
 		resp.OrderedBy = pb.SetSide_B
 	} else if q.Op != query.Union {
@@ -110,26 +108,22 @@ func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
 }
 
 func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyRequest) (*pb.IntersectManyResponse, error) {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return nil, err
-	}
 	var q query.ManyQuery
-	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+	session, err := s.sessions.read(ctx, req, func(sc schemaCodec) (err error) {
 		q, err = sc.decodeIntersectMany(req)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	results, token, err := s.backend.IntersectMany(ctx, opts, q)
+	results, token, err := s.backend.IntersectMany(ctx, session.ReadOptions, q)
 	if err != nil {
 		return nil, fieldMap{"token", "consistency.token", "b", "vertices"}.rename(err)
 	}
-	resp := &pb.IntersectManyResponse{Token: token}
-	enc := s.ids.encoder(sc, len(results))
+	resp := &pb.IntersectManyResponse{Token: session.extend(ctx, token)}
+	enc := s.ids.encoder(session.sc, len(results))
 	for _, r := range results {
-		n := sc.fittingMembers(r.Members, maxMemberBytes/len(results))
+		n := session.sc.fittingMembers(r.Members, maxMemberBytes/len(results))
 		resp.Results = append(resp.Results, &pb.IntersectManyResult{Members: enc.encodeMembers(r.Members[:n]), More: r.More || n < len(r.Members)})
 	}
 	return resp, enc.flush(ctx)

@@ -128,8 +128,7 @@ func (p *batchPipeline) receive() (b receivedBatch) {
 		return b
 	}
 	if b.size, b.err = p.service.streams.Limiter.ReserveBytes(b.req); b.err == nil {
-		session, err := parseSession(b.req)
-		b.token, b.err = session.token, err
+		b.token, b.err = graph.ParseToken(b.req.GetToken())
 	}
 	if b.err == nil && len(b.req.GetMutations()) == 0 {
 		b.err = batchSizeError("mutations", 0)
@@ -225,7 +224,7 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 			b.token.Merge(&p.token)
 			p.token = *b.token
 		}
-		p.token.Merge(resultToken(&p.token, result.token))
+		p.token.Merge(result.token)
 		p.service.schema().StampToken(&p.token)
 		end := start + uint32(len(b.req.GetMutations()))
 		resp := &pb.StreamMutationsResponse{Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode()}

@@ -3,14 +3,8 @@ package api
 import (
 	"context"
 
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 type tokenExtender interface {
@@ -19,83 +13,65 @@ type tokenExtender interface {
 	ExtendToken(ctx context.Context, session, result *graph.Token, write bool)
 }
 
-// Invoke calls a unary handler. If the request has a consistency token, Invoke validates the token
-// first and afterward merges it into the response's token. A handler therefore only needs to return
-// a token for its own reads and writes.
-func (s *Services) Invoke(ctx context.Context, req any, handle grpc.UnaryHandler) (any, error) {
-	session, err := parseSession(req)
-	if err != nil {
-		return nil, err
-	}
-	if !session.write { // A shard rejects a write whose names are outdated.
-		if err := graph.RequireTokenSchema(ctx, s.graph.schemas, session.token); err != nil {
-			return nil, err
-		}
-	}
-	resp, err := handle(ctx, req)
-	if err != nil { // An INVERSE_PENDING error carries a token.
-		rpcerr.UpdateMetadata(err, "token", func(token string) string { return session.extend(ctx, &s.graph, token) })
-	} else if r, ok := resp.(tokenMessage); ok {
-		if token := session.extend(ctx, &s.graph, r.GetToken()); token != r.GetToken() {
-			m := r.ProtoReflect()
-			m.Set(m.Descriptor().Fields().ByName("token"), protoreflect.ValueOfString(token))
-		}
-	}
-	return resp, err
+// sessions parses the consistency tokens of requests. A token is parsed here, is passed to the backend as
+// a *graph.Token, and is encoded again by session.extend.
+type sessions struct {
+	ids      idCodec
+	schemas  graph.SchemaSource
+	extender tokenExtender
 }
 
-// tokenMessage is a message that has a top-level consistency token field, such as a write request
-// or a response.
-type tokenMessage interface {
-	proto.Message
-	GetToken() string
-}
-
-// session holds the consistency token that the client sent with a request. token is nil if the
-// client sent none.
+// session holds the consistency options of one request. Token is nil if the client sent none.
 type session struct {
-	token *graph.Token
+	graph.ReadOptions
+	owner *sessions
 	write bool
+	sc    schemaCodec // the codec that decoded a read
 }
 
-func parseSession(req any) (s session, err error) {
-	switch req := req.(type) {
-	case interface{ GetConsistency() *pb.Consistency }:
-		if s.token, err = graph.ParseToken(req.GetConsistency().GetToken()); err != nil {
-			err = prefixField("consistency", err)
-		}
-	case tokenMessage:
-		s.write = true
-		s.token, err = graph.ParseToken(req.GetToken())
+type readRequest interface{ GetConsistency() *pb.Consistency }
+
+// read starts a read. It brings the schema up to date with the request's token, and then calls decode as
+// idCodec.read does.
+func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schemaCodec) error) (s session, err error) {
+	s.owner = ss
+	if s.ReadOptions, err = decodeConsistency(req.GetConsistency()); err != nil {
+		return s, err
 	}
+	if err := graph.RequireTokenSchema(ctx, ss.schemas, s.Token); err != nil {
+		return s, err
+	}
+	// After the first page, string IDs are looked up linearizably. Otherwise a lagging replica might fail
+	// to find an ID that was found for the first page.
+	opts := s.ReadOptions
+	if paged, ok := req.(interface{ GetPageToken() string }); ok && paged.GetPageToken() != "" {
+		opts.Level = graph.Linearizable
+	}
+	s.sc, err = ss.ids.read(ctx, opts, decode)
+	return s, err
+}
+
+// write starts a write. It need not update the schema, because a shard rejects a write whose names are outdated.
+func (ss *sessions) write(token string) (s session, err error) {
+	s.owner, s.write = ss, true
+	s.Token, err = graph.ParseToken(token)
 	return s, err
 }
 
 // extend merges result, the consistency token from the backend, with the request's token. It
 // returns the token to send to the client, which also requires the schema that the call has used.
-func (s session) extend(ctx context.Context, service *graphService, result string) string {
-	if s.token == nil {
+func (s *session) extend(ctx context.Context, result *graph.Token) string {
+	switch {
+	case s.Token != nil:
+		s.owner.extender.ExtendToken(ctx, s.Token, result, s.write)
+		result = s.Token
+	case result == nil:
+		return ""
+	case result.Overflow && !s.write:
 		// A token overflows if a read touches more hash slots than the token can track. That would force the
 		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does.
-		if !s.write && consistency.Overflowed(result) {
-			if t, err := graph.ParseToken(result); err == nil {
-				return (&graph.Token{Timeline: t.Timeline}).Encode()
-			}
-		}
-		return service.schema().StampTokenText(result)
+		result = &graph.Token{Timeline: result.Timeline}
 	}
-	service.backend.ExtendToken(ctx, s.token, resultToken(s.token, result), s.write)
-	service.schema().StampToken(s.token)
-	return s.token.Encode()
-}
-
-// resultToken parses a consistency token from the backend. It returns no error, because a completed
-// write must not be reported as failed. If text is malformed, it returns a conservative token that
-// makes later reads include all earlier writes.
-func resultToken(session *graph.Token, text string) *graph.Token {
-	t, err := graph.ParseToken(text)
-	if err != nil {
-		return &graph.Token{Timeline: session.Timeline, Overflow: true, Undelivered: true}
-	}
-	return t
+	s.owner.ids.schema().StampToken(result)
+	return result.Encode()
 }

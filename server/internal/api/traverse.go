@@ -18,28 +18,17 @@ type traverser interface {
 }
 
 func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStreamingServer[pb.TraverseResponse]) error {
-	opts, err := decodeConsistency(req.GetConsistency())
-	if err != nil {
-		return err
-	}
-	session, err := parseSession(req)
-	if err != nil {
-		return err
-	}
 	ctx := stream.Context()
-	if err := graph.RequireTokenSchema(ctx, s.schemas, session.token); err != nil {
-		return err
-	}
 	var q query.TraverseQuery
-	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+	session, err := s.sessions.read(ctx, req, func(sc schemaCodec) (err error) {
 		q, err = sc.decodeTraversal(req)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	end, err := s.backend.Traverse(ctx, opts, q, func(rs []query.Reached) error {
-		enc := s.ids.encoder(sc, 2*len(rs))
+	end, err := s.backend.Traverse(ctx, session.ReadOptions, q, func(rs []query.Reached) error {
+		enc := s.ids.encoder(session.sc, 2*len(rs))
 		resp := &pb.TraverseResponse{Vertices: enc.encodeReached(rs)}
 		if err := enc.flush(ctx); err != nil {
 			return err
@@ -49,8 +38,7 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return readFields.rename(err)
 	}
-	end.Token = session.extend(ctx, s, end.Token)
-	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end)})
+	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end, session.extend(ctx, end.Token))})
 }
 
 func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQuery, error) {
@@ -91,9 +79,9 @@ func (enc *encoder) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 	return out
 }
 
-func encodeTraverseEnd(e query.TraverseResult) *pb.TraverseEnd {
+func encodeTraverseEnd(e query.TraverseResult, token string) *pb.TraverseEnd {
 	out := &pb.TraverseEnd{
-		Limit: int32(e.Query.Limit), MaxEdges: int32(e.Query.MaxEdges), EdgesRead: uint64(e.Edges), Token: e.Token,
+		Limit: int32(e.Query.Limit), MaxEdges: int32(e.Query.MaxEdges), EdgesRead: uint64(e.Edges), Token: token,
 	}
 	for _, st := range e.Query.Steps {
 		out.StepLimits = append(out.StepLimits, int32(st.Limit))

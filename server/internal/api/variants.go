@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -91,12 +90,18 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 	return l, nil
 }
 
-// appendKeys appends the storage keys of l to keys. There is one key per destination vertex type.
-func (l *edgeList) appendKeys(keys []graph.ListKey) []graph.ListKey {
+// addCounts adds the lookups that count the edges of l. There is one for each destination vertex type.
+func (l *edgeList) addCounts(b *lookupBatch) {
 	for _, def := range l.variants {
-		keys = append(keys, graph.ListKey{Vertex: l.Vertex, Type: def.ID, Dir: l.Dir})
+		b.add(graph.CountLookup(def, l.Dir, l.Vertex.ID))
 	}
-	return keys
+}
+
+func sumCounts(results []graph.LookupResult) (sum uint64) {
+	for i := range results {
+		sum += uint64(results[i].Value)
+	}
+	return sum
 }
 
 // mergedTypes returns the value of graph.ListQuery.PeerTypes for reading l: the destination vertex types
@@ -107,46 +112,4 @@ func (l *edgeList) mergedTypes() []graph.VertexType {
 		return nil
 	}
 	return graph.PeerTypes(l.variants, l.Dir)
-}
-
-// countBatch holds the stored lists that a request counts.
-type countBatch struct {
-	keys []graph.ListKey
-	// widths holds, for each result, the number of consecutive keys whose counts are summed. An
-	// edge type has one key for each destination type.
-	widths []int
-}
-
-func (b *countBatch) add(l *edgeList) {
-	b.keys, b.widths = l.appendKeys(b.keys), append(b.widths, len(l.variants))
-}
-
-// sum converts the counts of b.keys to the results of the request. It overwrites counts.
-func (b countBatch) sum(counts []uint64) []uint64 {
-	results := counts[:0]
-	for _, width := range b.widths {
-		var sum uint64
-		for _, n := range counts[:width] {
-			sum += n
-		}
-		results, counts = append(results, sum), counts[width:]
-	}
-	return results
-}
-
-// countLists returns the number of edges that each list has in the time window w, along with a
-// consistency token.
-func (s *graphService) countLists(ctx context.Context, opts graph.ReadOptions, w graph.Window, batch countBatch) ([]uint64, string, error) {
-	keys := batch.keys
-	counts, tokens := make([]uint64, len(keys)), make([]string, 0, 1)
-	for start := 0; start < len(keys); start += graph.MaxBatch {
-		end := min(len(keys), start+graph.MaxBatch)
-		token, err := s.backend.CountEdges(ctx, opts, keys[start:end], w, counts[start:end])
-		if err != nil {
-			return nil, "", readFields.rename(err)
-		}
-		tokens = append(tokens, token)
-	}
-	token, err := graph.MergeTokens(0, tokens) // The token of a read always names its timeline.
-	return batch.sum(counts), token, err
 }

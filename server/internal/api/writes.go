@@ -17,19 +17,20 @@ import (
 type edgeWriter interface {
 	// Mutate applies ms and returns one result per mutation. Mutations with the same source vertex
 	// are applied in order. An error means that nothing was changed.
-	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error)
+	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error)
 }
 
 // graphService implements liana.v1.Graph.
 type graphService struct {
 	pb.UnimplementedGraphServer
-	schema  schemaFunc
-	ids     idCodec
-	backend graphBackend
-	streams StreamConfig
-	metrics Metrics
-	log     *slog.Logger
-	schemas graph.SchemaSource
+	schema   schemaFunc
+	ids      idCodec
+	backend  graphBackend
+	streams  StreamConfig
+	metrics  Metrics
+	log      *slog.Logger
+	sessions *sessions
+	lookups  *lookups
 }
 
 // These maps translate the field paths in the backend's validation errors to the field paths of
@@ -82,6 +83,7 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 
 // edgeWriteOptions provides the fields that are common to all requests that write a single edge.
 type edgeWriteOptions interface {
+	GetToken() string
 	GetWait() pb.Wait
 	GetRequestId() string
 	GetReturnCount() bool
@@ -99,6 +101,10 @@ func (s *graphService) writeEdge(
 	fields := edgeFields
 	if op == graph.OpDelete {
 		fields = endpointFields
+	}
+	session, err := s.sessions.write(opts.GetToken())
+	if err != nil {
+		return r, err
 	}
 	wait, err := decodeWait(opts.GetWait())
 	if err != nil {
@@ -130,12 +136,14 @@ func (s *graphService) writeEdge(
 		return r, err
 	}
 	m.Type = def.ID
-	if r.MutationResult, r.token, err = s.mutateOne(ctx, m, wait); err != nil {
+	var token *graph.Token
+	if r.MutationResult, token, err = s.mutateOne(ctx, &session, m, wait); err != nil {
 		return r, fields.rename(err)
 	}
 	if opts.GetReturnCount() {
-		r.count = s.countAfterWrite(ctx, def.InverseList(m.Dst), r.token)
+		r.count = s.countAfterWrite(ctx, graph.CountLookup(def, graph.In, m.Dst), token)
 	}
+	r.token = session.extend(ctx, token)
 	return r, nil
 }
 
@@ -148,41 +156,44 @@ func needsStableIDs(op graph.Op, requestID string) bool { return op.MayAdd() || 
 // mutateOne applies a single mutation. An edge is stored in its source's list and then copied to
 // its destination's list. If the backend reports that the copy is still pending, mutateOne returns
 // an error and puts the mutation's result in the error's metadata.
-func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait graph.Wait) (graph.MutationResult, string, error) {
+func (s *graphService) mutateOne(
+	ctx context.Context, session *session, m graph.Mutation, wait graph.Wait,
+) (graph.MutationResult, *graph.Token, error) {
 	results, token, err := s.backend.Mutate(ctx, []graph.Mutation{m}, wait)
 	if err != nil {
-		return graph.MutationResult{}, "", err
+		return graph.MutationResult{}, nil, err
 	}
 	r := results[0]
 	s.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
 	switch r.Outcome {
 	case graph.Missing:
-		return r, "", graph.ErrNoEdge
+		return r, nil, graph.ErrNoEdge
 	case graph.InversePending:
-		return r, "", rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
-			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token", token)
+		return r, nil, rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
+			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token", session.extend(ctx, token))
 	}
 	return r, token, r.Err
 }
 
-// countAfterWrite returns the number of edges in list after a write. token is the write's consistency
+// countAfterWrite returns the edge count that q looks up after a write. token is the write's consistency
 // token, which ensures that the count reflects the write. If counting fails, countAfterWrite returns nil
 // instead of an error, so that the successful write is not reported as failed. Counting may use only half
 // of the time until ctx's deadline, so that the write's response is still sent in time.
-func (s *graphService) countAfterWrite(ctx context.Context, list graph.ListKey, token string) *uint64 {
+func (s *graphService) countAfterWrite(ctx context.Context, q graph.Lookup, token *graph.Token) *uint64 {
 	timeout := graph.LeaderTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/2)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	counts := make([]uint64, 1)
-	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
-	if _, err := s.backend.CountEdges(ctx, opts, []graph.ListKey{list}, graph.AllTime(), counts); err != nil {
+	b := s.lookups.newBatch()
+	defer b.release()
+	b.add(q)
+	if _, err := b.run(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}); err != nil {
 		rpcerr.Report(ctx, s.log, err) // This logs bugs and corruption.
 		return nil
 	}
-	return &counts[0]
+	return new(sumCounts(b.results))
 }
 
 func decodeQuota(q *pb.Quota) *graph.Quota {
@@ -193,14 +204,15 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 }
 
 func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
-	if err := validateTimeUnits(req.GetMutations(), req.GetAllow1970()); err != nil {
+	session, err := s.sessions.write(req.GetToken())
+	if err := cmp.Or(err, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
 		return nil, err
 	}
 	b, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), req.GetRequestId())
 	if err != nil {
 		return nil, err
 	}
-	return &pb.MutateEdgesResponse{Outcomes: b.outcomes, Errors: b.errors, Token: b.token}, nil
+	return &pb.MutateEdgesResponse{Outcomes: b.outcomes, Errors: b.errors, Token: session.extend(ctx, b.token)}, nil
 }
 
 func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
@@ -216,7 +228,7 @@ func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 type batchResult struct {
 	outcomes []pb.Outcome
 	errors   []*pb.MutationError
-	token    string
+	token    *graph.Token
 }
 
 // mutateBatch applies a batch. An error means that no mutation was applied.

@@ -21,7 +21,9 @@ type Backend interface {
 	// EditCounters applies the edits of each shard atomically and in order. An error means that
 	// nothing was changed.
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
-	GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
+	Lookup(
+		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+	) (*graph.Token, error)
 }
 
 // replyFunc writes the reply to a Redis command, given the results of the command's counter operations.
@@ -50,7 +52,7 @@ type batch struct {
 	// transactions holds the ranges of edits that must be applied in one backend call.
 	transactions []span
 	results      []graph.EditResult
-	refs         []graph.CounterRef
+	lookups      []graph.Lookup
 
 	stringEdits []stringEdit
 	// stringID is the vertex's string ID in the most recently parsed Redis key, or "" if that key has
@@ -177,11 +179,12 @@ func (b *batch) read(ctx context.Context, backend Backend, s *graph.Session, fro
 }
 
 func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
-	b.refs = b.refs[:0]
+	b.lookups = b.lookups[:0]
 	for i := from; i < to; i++ {
-		b.refs = append(b.refs, b.edits[i].Counter)
+		b.lookups = append(b.lookups, graph.CounterLookup(b.edits[i].Counter))
 	}
-	values, token, err := backend.GetCounters(ctx, graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.refs)}, b.refs)
+	ro, values := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups)}, make([]graph.LookupResult, to-from)
+	token, err := backend.Lookup(ctx, ro, b.lookups, graph.AllTime(), values)
 	if changed := backend.Schema().CheckRevision(b.schema.Revision()); changed != nil {
 		err = changed // The values may belong to other metrics.
 	}
@@ -192,7 +195,7 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 		}
 		v := &values[i-from]
 		b.results[i] = graph.EditResult{EditResult: counter.EditResult{
-			Before: counter.Counter{Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}, Value: v.Value, Outcome: counter.Applied,
+			Before: counter.Counter{Value: v.Value, Exists: v.Found, ExpireAt: v.Time}, Value: v.Value, Outcome: counter.Applied,
 		}}
 	}
 	if err == nil {

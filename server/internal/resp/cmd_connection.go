@@ -96,7 +96,9 @@ func planToken(p *planner, args [][]byte) {
 	switch len(args) {
 	case 1:
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
-			c.w.bulkString(c.batch.schema.StampTokenText(c.session.Token()))
+			t := c.session.Token()
+			c.batch.schema.StampToken(t)
+			c.w.bulkString(t.Encode())
 		})
 	case 2:
 		// Merge the token before the batch is executed, so that it applies to later reads in the batch.
@@ -113,11 +115,11 @@ func planToken(p *planner, args [][]byte) {
 // joinToken merges a token into the session, and ensures that later commands use the schema that it requires.
 func (p *planner) joinToken(text string) error {
 	c := p.conn
-	if err := c.session.Join(text); err != nil {
+	t, err := graph.ParseToken(text)
+	if t == nil {
 		return err
 	}
-	t, err := graph.ParseToken(text)
-	if t == nil || t.SchemaRevision <= p.schema.Revision() {
+	if err := c.session.Join(t); err != nil || t.SchemaRevision <= p.schema.Revision() {
 		return err
 	}
 	backend := c.server.host.Backend()

@@ -146,7 +146,7 @@ func TestPipelineBatchesWrites(t *testing.T) {
 	if want := "$10 nil :11 $11 :1 [$11 $1] :1 nil $11"; strings.Join(got, " ") != want {
 		t.Errorf("replies %q, want %q", got, want)
 	}
-	// The leading and trailing reads use GetCounters. Reads between writes use EditCounters.
+	// The leading and trailing reads use Lookup. Reads between writes use EditCounters.
 	if len(r.backend.calls) != 1 || len(r.backend.calls[0]) != 6 || r.backend.reads != 2 {
 		t.Errorf("got %d write calls and %d read calls, want 1 (with 6 edits) and 2: %v", len(r.backend.calls), r.backend.reads, r.backend.calls)
 	}

@@ -31,8 +31,8 @@ type fakeBackend struct {
 	state  *counter.State
 	pos    uint64
 	calls  [][]graph.CounterEdit // arguments of each EditCounters call
-	reads  int                   // number of GetCounters calls
-	tokens []string              // token of each GetCounters call
+	reads  int                   // number of Lookup calls
+	tokens []string              // token of each Lookup call
 	// onEdit, if non-nil, replaces EditCounters.
 	onEdit func([]graph.CounterEdit) ([]graph.EditResult, error)
 }
@@ -102,20 +102,21 @@ func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 	return out, nil
 }
 
-func (s *fakeBackend) GetCounters(_ context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
+func (s *fakeBackend) Lookup(
+	_ context.Context, ro graph.ReadOptions, qs []graph.Lookup, _ graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.reads++
-	s.tokens = append(s.tokens, ro.Token)
-	out := make([]graph.CounterValue, len(refs))
-	for i, ref := range refs {
-		c, err := s.state.Get(refOf(ref), s.now())
+	s.tokens = append(s.tokens, ro.Token.Encode())
+	for i := range qs {
+		c, err := s.state.Get(refOf(qs[i].Counter()), s.now())
 		if err != nil {
-			return nil, "", err
+			return nil, err
 		}
-		out[i] = graph.CounterValue{Counter: ref, Value: c.Value, Exists: c.Exists, ExpireAt: c.ExpireAt}
+		results[i] = graph.LookupResult{Value: c.Value, Found: c.Exists, Time: c.ExpireAt}
 	}
-	return out, "", nil
+	return nil, nil
 }
 
 // testServer is a Server with a fakeBackend.

@@ -21,16 +21,16 @@ func (b *batch) resolveStringIDs(
 ) error {
 	var opts graph.ReadOptions
 	ids := dict.NewBatch()
-	b.refs = b.refs[:0]
+	b.lookups = b.lookups[:0]
 	for _, se := range b.stringEdits {
 		e := &b.edits[se.index]
 		ids.Add(e.Counter.Vertex.Type, se.id, e.Kind == counter.Add || e.Kind == counter.Put)
-		b.refs = append(b.refs, e.Counter)
+		b.lookups = append(b.lookups, graph.CounterLookup(e.Counter))
 		if !b.isPlainRead(se.index) {
 			opts.Level = graph.Linearizable
 		}
 	}
-	opts.Token = s.TokenFor(owners, b.refs)
+	opts.Token = s.TokenFor(owners, b.lookups)
 	if _, err := ids.Resolve(ctx, opts); err != nil {
 		return err
 	}

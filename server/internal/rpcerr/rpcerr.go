@@ -307,14 +307,6 @@ func WithMetadata(err error, keysAndValues ...string) error {
 	return &metadataError{error: err, meta: meta}
 }
 
-// UpdateMetadata applies update to the value that WithMetadata attached to err under key, if there is one.
-func UpdateMetadata(err error, key string, update func(string) string) {
-	var extra *metadataError
-	if errors.As(err, &extra) && extra.meta[key] != "" {
-		extra.meta[key] = update(extra.meta[key])
-	}
-}
-
 // FirstLine returns the first line of text, truncated. It keeps stack traces out of responses.
 func FirstLine(text string) string {
 	line, _, _ := strings.Cut(text, "\n")
