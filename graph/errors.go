@@ -10,6 +10,8 @@ import (
 
 // Sentinel errors. They are usually wrapped, so test for them with errors.Is.
 var (
+	// ErrInvalid means that a request field is invalid. See InvalidError.
+	ErrInvalid = errors.New("invalid field")
 	// ErrInversePending means that an edge is durable on its source vertex's shard, but the write
 	// stopped waiting for the destination's shard to store the inverse edge. Delivery continues in the
 	// background, so the write does not need to be retried.
@@ -47,8 +49,6 @@ var (
 	// ErrTooManyJobs means that a shard is already deleting, hiding or unhiding the maximum number of
 	// vertices.
 	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden or unhidden")
-	// ErrTooManyReads means that a node has reached its limit of reads forwarded by other nodes.
-	ErrTooManyReads = errors.New("too many concurrent reads on the node that stores the data")
 	// ErrReplicaBehind means that a replica lags, or that it installed a snapshot during the read.
 	ErrReplicaBehind = errors.New("the replica is catching up; try again")
 	// ErrSplitRejected means that a shard cannot be split as requested.
@@ -104,6 +104,9 @@ func (e *InvalidError) Error() string {
 	return fmt.Sprintf("%s: %s (allowed: %s)", e.Field, e.Msg, e.Limit)
 }
 
+// Unwrap returns ErrInvalid.
+func (e *InvalidError) Unwrap() error { return ErrInvalid }
+
 // Invalidf returns an *InvalidError with a formatted message.
 func Invalidf(field, limit, format string, args ...any) error {
 	return &InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
@@ -148,7 +151,7 @@ func IsWrongReplica(err error) bool {
 // CanRetryWrite reports whether a write that failed with err certainly changed nothing and may
 // succeed on another node.
 func CanRetryWrite(err error) bool {
-	return err != nil && (IsWrongReplica(err) || errors.Is(err, ErrUnreachable))
+	return err != nil && (IsWrongReplica(err) || errors.Is(err, ErrUnreachable) && !errors.Is(err, kv.ErrOutcomeUnknown))
 }
 
 // CanRetryRead reports whether a read that failed with err may succeed on another node.

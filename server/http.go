@@ -93,14 +93,6 @@ func requestName(r *http.Request) string {
 	return r.Method + " " + rpcerr.Truncate(r.URL.Path, maxLoggedString)
 }
 
-// authenticationStatus returns a gRPC status error if r is not authenticated.
-func (s *Server) authenticationStatus(r *http.Request) error {
-	if _, err := s.authenticateAndLog(r); err != nil {
-		return rpcerr.Classify(err).Status()
-	}
-	return nil
-}
-
 // reserveBodyBytes counts n bytes against the memory limit for HTTP request bodies. A negative n
 // releases bytes. Bodies need their own accounting because the JSON gateway buffers each one in
 // full before the gRPC interceptor's limit applies.
@@ -109,7 +101,7 @@ func (s *Server) reserveBodyBytes(n int) error {
 	if held := s.httpBodyBytes.Add(int64(n)); n <= 0 || held <= int64(limit) {
 		return nil
 	}
-	return rpcerr.Classify(fmt.Errorf("%w (allowed: %d bytes of request bodies)", rpcerr.ErrTooManyCalls, limit)).Status()
+	return fmt.Errorf("%w (allowed: %d bytes of request bodies)", rpcerr.ErrTooManyCalls, limit)
 }
 
 // requireRole wraps a handler so that only callers with the given role can use it. Requests to
@@ -141,18 +133,10 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 			return
 		}
 		v := rpcerr.Classify(err)
-		code = v.Code
-		status := http.StatusForbidden
-		switch code {
-		case codes.Unauthenticated:
-			status = http.StatusUnauthorized
+		if code = v.Code; code == codes.Unauthenticated {
 			w.Header().Set("WWW-Authenticate", `Basic realm="Enter a Liana API key as the password"`)
-		case codes.ResourceExhausted:
-			status = http.StatusTooManyRequests
-		case codes.Unavailable:
-			status = http.StatusServiceUnavailable
 		}
-		http.Error(w, v.Message, status)
+		http.Error(w, v.Message, web.HTTPStatus(err))
 	})
 }
 
@@ -164,7 +148,7 @@ func (s *Server) newGateway() (*web.Gateway, error) {
 	pages := console.New(s.inproc, func(err error) { s.log.Error("console request failed", "error", err) })
 	return web.New(web.Config{
 		Console: s.requireRole(auth.Read, pages.Handler()), // Browsers prompt for the key.
-		Conn:    s.inproc, Authenticate: s.authenticationStatus, ReserveBytes: s.reserveBodyBytes,
+		Conn:    s.inproc, Authenticate: s.authenticateAndLog, ReserveBytes: s.reserveBodyBytes,
 		MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.RequestTimeout,
 		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
 	})

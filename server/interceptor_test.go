@@ -106,7 +106,7 @@ func TestConcurrentCallLimit(t *testing.T) {
 	}
 	waitFor(t, "two calls", func() bool { return r.interceptor.inFlight.Load() == 2 })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
-	if info := wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", ""); info.Metadata["retryable"] != "true" {
+	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["retryable"] != "true" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	// Health checks are exempt from the limit.
@@ -135,7 +135,7 @@ func TestConcurrentStreamLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = second.Recv()
-	wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", "")
+	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
 	if err := first.CloseSend(); err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +156,7 @@ func TestHealthWatchesHaveSeparateLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	wantError(t, watch(), codes.ResourceExhausted, "TOO_MANY_CALLS", "")
+	wantError(t, watch(), codes.ResourceExhausted, "OVERLOADED", "")
 	stream, err := r.graph.StreamMutations(ctx)
 	if err != nil {
 		t.Fatal(err)

@@ -312,8 +312,8 @@ func TestJSONErrorsUseRPCStatus(t *testing.T) {
 		}
 	})
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
-	wantHTTPError(t, got, 503, "BACKLOGGED", "")
-	if got.header.Get("Retry-After") != "1" || got.field("code") != 14.0 || got.field("details", 1, "retry_delay") != "1s" {
+	wantHTTPError(t, got, 429, "OVERLOADED", "")
+	if got.header.Get("Retry-After") != "1" || got.field("code") != 8.0 || got.field("details", 1, "retry_delay") != "1s" {
 		t.Errorf("%v %s", got.header, got.text)
 	}
 	r.fake.hook(func(f *fakeBackend) { f.onMutate = nil; f.onRead = func(context.Context) error { panic("oh") } })
@@ -341,7 +341,7 @@ func TestLimitsApplyToJSON(t *testing.T) {
 	first := make(chan httpResponse, 1)
 	go func() { first <- doHTTP(t, r.Server, "GET", edgePath, "") }()
 	<-start
-	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, ""), 429, "TOO_MANY_CALLS", "")
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, ""), 429, "OVERLOADED", "")
 	close(release)
 	wantHTTPError(t, <-first, 404, "EDGE_NOT_FOUND", "")
 }
@@ -393,7 +393,7 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 	fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", minMessageBytes, strings.Repeat(" ", part))
 	waitFor(t, "the partial body to be counted", func() bool { return r.httpBodyBytes.Load() == part })
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
-	wantHTTPError(t, got, 429, "TOO_MANY_CALLS", "")
+	wantHTTPError(t, got, 429, "OVERLOADED", "")
 	if got.header.Get("Retry-After") == "" {
 		t.Errorf("headers %v lack Retry-After", got.header)
 	}

@@ -64,7 +64,7 @@ func TestRequestByteLimit(t *testing.T) {
 		}
 	})
 	waitFor(t, "the first call", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
-	info := wantError(t, big(2), codes.ResourceExhausted, "TOO_MANY_CALLS", "")
+	info := wantError(t, big(2), codes.ResourceExhausted, "OVERLOADED", "")
 	if info.Metadata["retryable"] != "true" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
@@ -82,7 +82,7 @@ func TestRequestByteLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = stream.Recv()
-	if info := wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", ""); info.Metadata["sequence"] != "7" {
+	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["sequence"] != "7" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	close(release)
@@ -109,7 +109,7 @@ func TestRequestByteLimitIncludesStreams(t *testing.T) {
 	stream := open(1)
 	waitFor(t, "the batch", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(2)})
-	wantError(t, err, codes.ResourceExhausted, "TOO_MANY_CALLS", "")
+	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
 	close(release)
 	if _, err := stream.Recv(); err != nil {
 		t.Fatal(err)

@@ -65,5 +65,6 @@ func (e emitter) admission(class string, s admission.Stats) {
 	e.gauge("liana_admission_in_flight_items", "Edge and counter updates that passed admission control and have not finished.", float64(s.InFlight), "class", class)
 	e.gauge("liana_admission_queued_items", "Edge and counter updates queued by admission control.", float64(s.Queued), "class", class)
 	e.gauge("liana_admission_queue_delay_seconds", "Expected time that a write waits in the admission queue.", s.QueueDelay.Seconds(), "class", class)
-	e.counter("liana_admission_rejected_total", "Writes rejected with OVERLOADED.", float64(s.Rejected), "class", class)
+	e.counter("liana_admission_rejected_total", "Writes that admission control rejected with OVERLOADED.",
+		float64(s.Rejected), "class", class)
 }

@@ -66,7 +66,7 @@ func TestPreAuthCallLimit(t *testing.T) {
 			t.Fatalf("call %d: %v", i, err)
 		}
 	}
-	wantError(t, call(), codes.ResourceExhausted, "TOO_MANY_CALLS", "")
+	wantError(t, call(), codes.ResourceExhausted, "OVERLOADED", "")
 	if _, err := pb.NewGraphClient(conn).HasEdge(withKey(ctx, k.read), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
 		t.Fatal(err)
 	}

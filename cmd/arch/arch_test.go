@@ -128,7 +128,6 @@ var layers = []layer{
 	{"server/internal/reclaim", []string{"kv"}},
 	{"server/internal/tracing", []string{"graph/calltrace"}},
 	{"server/internal/web/gateway", []string{"proto/liana/v1"}},
-	{"server/internal/web", []string{"proto/liana/v1", "server/internal/web/gateway"}},
 	{"server/health", []string{"graph", "proto/liana/v1"}},
 	{"server/internal/console", []string{"graph", "proto/liana/v1", "server/health"}},
 	{"server/internal/diskspace", []string{"graph"}},
@@ -140,7 +139,15 @@ var layers = []layer{
 	{"server/internal/backend", []string{
 		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
 	}},
+	{"server/internal/rpcerr", []string{
+		"edgelist", "graph", "graph/admission", "kv", "kv/shard", "server/auth", "server/internal/backend",
+		"server/internal/resp",
+	}},
+	{"server/internal/web", []string{
+		"graph", "proto/liana/v1", "server/auth", "server/internal/rpcerr", "server/internal/web/gateway",
+	}},
 	{"server/peer", []string{
+		"server/internal/rpcerr",
 		"edgelist", "graph", "graph/calltrace", "graph/check", "graph/router",
 		"graph/snapshot", "kv", "kv/backup", "kv/counter", "kv/shard", "proto/liana/v1", "proto/peer/v1",
 		"graph/callmux", "graph/protocodec", "kv/wire", "server/internal/connlimit",
@@ -150,10 +157,6 @@ var layers = []layer{
 	}},
 	{"server/cluster/internal/clustercheck", []string{
 		"graph", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",
-	}},
-	{"server/internal/rpcerr", []string{
-		"edgelist", "graph", "graph/admission", "kv", "kv/shard", "server/auth", "server/internal/backend",
-		"server/internal/resp",
 	}},
 	{"server/tiers", []string{
 		"cache", "cache/rediscache", "edgelist", "graph", "graph/dictionary", "graph/calltrace", "graph/router", "graph/store",

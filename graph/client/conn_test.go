@@ -154,7 +154,7 @@ func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {
 		results := []*pb.IncrementResult{{Value: req.Increments[0].Delta}}
 		if len(req.Increments) == 3 {
 			results = append(results, &pb.IncrementResult{ErrorReason: "CONNECTION_LOST", Retryable: true},
-				&pb.IncrementResult{ErrorReason: "BUSY", Retryable: true})
+				&pb.IncrementResult{ErrorReason: "OVERLOADED", Retryable: true})
 		}
 		return s.SendMsg(&pb.IncrByBatchResponse{Results: results})
 	})

@@ -138,19 +138,18 @@ func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edi
 	if err != nil {
 		return fmt.Errorf("catalog: %w", err)
 	}
-	if res.Err == nil {
-		_, _ = c.waitFor(ctx, func(mp *catalog.Map) bool { return mp.Version >= res.Version })
+	if res.Err != nil { // Every rejection matches ErrRejected. %.0w wraps it without printing it.
+		return fmt.Errorf("%w%.0w", res.Err, catalog.ErrRejected)
 	}
-	return res.Err
+	_, _ = c.waitFor(ctx, func(mp *catalog.Map) bool { return mp.Version >= res.Version })
+	return nil
 }
 
 // editForOperator is like edit, but wraps catalog rejections in backend.ErrOperationRejected.
 func (c *catalogClient) editForOperator(ctx context.Context, version uint64, e catalog.Edit) error {
 	err := c.edit(ctx, version, e)
-	for _, reason := range rejectionReasons() {
-		if errors.Is(err, reason) {
-			return rejectOperation(err)
-		}
+	if errors.Is(err, catalog.ErrRejected) {
+		return rejectOperation(err)
 	}
 	return err
 }

@@ -157,41 +157,20 @@ func (c *catalogReplica) propose(ctx context.Context, cmd []byte) (catalog.Resul
 	return res.(catalog.Result), nil
 }
 
-// rejectionReasons lists the catalog's errors in the order of their protocol codes, starting at 1.
-func rejectionReasons() []error {
-	return []error{
-		catalog.ErrRejected, catalog.ErrStale, catalog.ErrUninitialized, catalog.ErrNotFound, catalog.ErrWiped, catalog.ErrRemoved,
-	}
-}
-
-// remoteRejection is a catalog error returned by another node.
-type remoteRejection struct {
-	text   string
-	reason error
-}
-
-func (r *remoteRejection) Error() string { return r.text }
-func (r *remoteRejection) Unwrap() error { return r.reason }
-
 func resultToProto(r catalog.Result) *peerv1.ProposeResponse {
-	out := &peerv1.ProposeResponse{MapVersion: r.Version, Changed: r.Changed}
-	if r.Err == nil {
-		return out
-	}
-	out.Rejection, out.Message = 1, r.Err.Error()
-	for i, reason := range rejectionReasons() {
-		if errors.Is(r.Err, reason) {
-			out.Rejection = uint32(i + 1)
-		}
+	out := &peerv1.ProposeResponse{MapVersion: r.Version, Changed: r.Changed, Stale: errors.Is(r.Err, catalog.ErrStale)}
+	if r.Err != nil {
+		out.Rejection = r.Err.Error()
 	}
 	return out
 }
 
 func resultFromProto(r *peerv1.ProposeResponse) catalog.Result {
 	out := catalog.Result{Version: r.GetMapVersion(), Changed: r.GetChanged()}
-	if n := r.GetRejection(); n > 0 {
-		known := rejectionReasons()
-		out.Err = &remoteRejection{r.GetMessage(), known[min(int(n), len(known))-1]}
+	if r.GetStale() {
+		out.Err = fmt.Errorf("%s%.0w", r.GetRejection(), catalog.ErrStale) // %.0w wraps an error without printing it.
+	} else if r.GetRejection() != "" {
+		out.Err = errors.New(r.GetRejection())
 	}
 	return out
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/router"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // Local serves requests from the replicas on this node.
@@ -62,7 +63,7 @@ func (s *callsServer) serve(ctx context.Context, req *peerv1.Request) (*peerv1.R
 	case peerv1.Request_READ:
 		defer s.activeReads.Add(-1)
 		if s.activeReads.Add(1) > s.maxReads && s.maxReads > 0 {
-			return nil, fmt.Errorf("%w (allowed: %d)", graph.ErrTooManyReads, s.maxReads)
+			return nil, fmt.Errorf("%w (allowed: %d reads for other nodes)", rpcerr.ErrTooManyCalls, s.maxReads)
 		}
 		return serveRead(ctx, s.local, req)
 	case peerv1.Request_WRITE:

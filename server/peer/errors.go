@@ -9,91 +9,27 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// These protocol error codes have special handling in encodeError and decodeError.
-const (
-	kindOther   = 1
-	kindMoved   = 2
-	kindInvalid = 3
-	kindLimit   = 4
-)
-
-// errorKind assigns a protocol code to a sentinel error.
-type errorKind struct {
-	number uint32
-	err    error
-}
-
-// errorKinds lists the sentinel errors that still match with errors.Is after being sent to another
-// node. The codes must not change. An error is encoded as the first sentinel that it matches, so
-// those that describe the outcome of a write come first.
-func errorKinds() []errorKind {
-	return []errorKind{
-		{10, graph.ErrInversePending},
-		{11, kv.ErrOutcomeUnknown},
-		{kindMoved, kv.ErrNotLeader},
-		{12, graph.ErrNoEdge},
-		{13, graph.ErrOverflow},
-		{14, graph.ErrDerived},
-		{15, graph.ErrRequestIDReused},
-		{16, graph.ErrIDTooOld},
-		{17, graph.ErrOldTimeline},
-		{19, graph.ErrDiskFull},
-		{32, graph.ErrSplitRejected},
-		{33, graph.ErrTrimmed},
-		{34, graph.ErrUnreachable},
-		{40, graph.ErrDeleting},
-		{41, graph.ErrHidden},
-		{42, graph.ErrTooManyJobs},
-		{43, graph.ErrSnapshotUnavailable},
-		{44, graph.ErrSnapshotExpired},
-		{45, graph.ErrReplicaBehind},
-		{46, graph.ErrTooManyReads},
-		{50, graph.ErrLoading},
-		{60, graph.ErrSchemaChanged},
-		{20, graph.ErrBacklogged},
-		{21, graph.ErrNotFresh},
-		{22, edgelist.ErrPropsTooLarge},
-		{23, edgelist.ErrFull},
-		{24, shard.ErrBusy},
-		{25, shard.ErrTooLarge},
-		{26, kv.ErrStopped},
-		{27, kv.ErrReplicaFailed},
-		{28, kv.ErrCorruption},
-		{29, kv.ErrClosed},
-		{30, context.DeadlineExceeded},
-		{31, context.Canceled},
-	}
-}
-
+// encodeError converts an error for sending. After decodeError, it matches the same rules of the error
+// table as err does, so callers need not know on which node it occurred.
 func encodeError(err error) *peerv1.Error {
 	if err == nil {
 		return nil
 	}
+	out := &peerv1.Error{Reasons: rpcerr.Encode(err), Message: strings.ToValidUTF8(err.Error(), "?")}
+	if e, ok := errors.AsType[*graph.InvalidError](err); ok {
+		out.Invalid = &peerv1.InvalidField{Field: e.Field, Limit: e.Limit, Message: strings.ToValidUTF8(e.Msg, "?")}
+	}
 	if e, ok := errors.AsType[*graph.LimitError](err); ok {
-		return &peerv1.Error{Kind: kindLimit, Exceeded: &peerv1.ExceededLimit{Name: e.Name, Limit: e.Limit, ResetAt: e.ResetAt}}
+		out.Exceeded = &peerv1.ExceededLimit{Name: e.Name, Limit: e.Limit, ResetAt: e.ResetAt}
 	}
-	out := &peerv1.Error{Kind: kindOther, Message: strings.ToValidUTF8(err.Error(), "?")}
-	var invalid *graph.InvalidError
-	if errors.As(err, &invalid) {
-		out.Kind, out.Message, out.Field, out.Limit = kindInvalid, invalid.Msg, invalid.Field, invalid.Limit
-		return out
-	}
-	for _, k := range errorKinds() {
-		if errors.Is(err, k.err) {
-			out.Kind = k.number
-			break
-		}
-	}
-	var moved *graph.MovedError
-	if errors.As(err, &moved) {
-		out.Shard, out.Leader, out.Owners = moved.Shard, moved.Leader, mapSlice(moved.Owners, descriptorToProto)
+	if e, ok := errors.AsType[*graph.MovedError](err); ok {
+		out.Moved = &peerv1.Redirect{Shard: e.Shard, Leader: e.Leader, Owners: mapSlice(e.Owners, descriptorToProto)}
 	}
 	return out
 }
@@ -101,29 +37,31 @@ func encodeError(err error) *peerv1.Error {
 // remoteError is an error from a call to another node.
 type remoteError struct {
 	node, text string
-	cause      error // the matching local sentinel, or nil
+	cause      error // the matching local errors, or nil
 }
 
 func (e *remoteError) Error() string { return fmt.Sprintf("node %s: %s", e.node, e.text) }
 func (e *remoteError) Unwrap() error { return e.cause }
 
 func decodeError(node string, e *peerv1.Error) error {
-	switch {
-	case e == nil || e.Kind == 0:
+	if e == nil {
 		return nil
-	case e.Kind == kindInvalid:
-		return &graph.InvalidError{Field: e.Field, Limit: e.Limit, Msg: e.Message}
-	case e.Kind == kindLimit:
-		return &graph.LimitError{Name: e.Exceeded.GetName(), Limit: e.Exceeded.GetLimit(), ResetAt: e.Exceeded.GetResetAt()}
-	case e.Kind == kindMoved:
-		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Owners: mapSlice(e.Owners, descriptorFromProto)}
 	}
-	for _, k := range errorKinds() {
-		if k.number == e.Kind {
-			return &remoteError{node, e.Message, k.err}
+	if d := e.Invalid; d != nil {
+		return &graph.InvalidError{Field: d.Field, Limit: d.Limit, Msg: d.Message}
+	}
+	if d := e.Exceeded; d != nil {
+		return &graph.LimitError{Name: d.Name, Limit: d.Limit, ResetAt: d.ResetAt}
+	}
+	cause := rpcerr.Decode(e.Reasons)
+	if d := e.Moved; d != nil {
+		moved := &graph.MovedError{Shard: d.Shard, Leader: d.Leader, Owners: mapSlice(d.Owners, descriptorFromProto)}
+		if len(e.Reasons) == 1 { // The redirect has no other cause.
+			return moved
 		}
+		cause = errors.Join(cause, moved)
 	}
-	return &remoteError{node, e.Message, nil}
+	return &remoteError{node, e.Message, cause}
 }
 
 // toStatus wraps a handler's error in a gRPC status. It leaves nil and existing statuses unchanged.

@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -421,10 +422,14 @@ func TestErrorsRoundTrip(t *testing.T) {
 	_, c := serve(t, e, nil)
 	openStream(t, c)
 	ctx := testCtx(t)
-	for _, k := range errorKinds() {
-		e.err = fmt.Errorf("shard 7: %w", k.err)
+	// Package rpcerr tests that every rule of the error table can be encoded.
+	for _, want := range []error{
+		graph.ErrInversePending, kv.ErrOutcomeUnknown, kv.ErrNotLeader, kv.ErrStopped, kv.ErrClosed, graph.ErrBacklogged,
+		graph.ErrRestore, graph.ErrUnconfirmed, rpcerr.ErrNotReady, context.DeadlineExceeded,
+	} {
+		e.err = fmt.Errorf("shard 7: %w", want)
 		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
-		if !errors.Is(err, k.err) {
+		if !errors.Is(err, want) {
 			t.Errorf("server returned %v, but client got %v", e.err, err)
 		}
 	}
@@ -469,8 +474,8 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		<-e.arrived
 	}
 	for _, call := range []func() error{small, large} {
-		if err := call(); !errors.Is(err, graph.ErrTooManyReads) {
-			t.Errorf("third read: got %v, want ErrTooManyReads", err)
+		if err := call(); !errors.Is(err, rpcerr.ErrTooManyCalls) {
+			t.Errorf("third read: got %v, want ErrTooManyCalls", err)
 		}
 	}
 	close(e.block)
@@ -697,6 +702,17 @@ func TestPanicFailsOnlyItsCall(t *testing.T) {
 	}
 	if _, err := c.ListEdges(testCtx(t), graph.ReadOptions{}, graph.ListQuery{}); err != nil {
 		t.Errorf("call after the panic: %v", err)
+	}
+}
+
+// A follower that is behind refers a read to the leader. The router needs the referral, and the client
+// needs the cause.
+func TestReferralKeepsItsCause(t *testing.T) {
+	sent := fmt.Errorf("%w: %w", &graph.MovedError{Leader: "c"}, graph.ErrNotFresh)
+	got := decodeError("b", encodeError(sent))
+	moved, ok := errors.AsType[*graph.MovedError](got)
+	if !ok || moved.Leader != "c" || !errors.Is(got, graph.ErrNotFresh) {
+		t.Errorf("got %v, want a referral to node c that matches ErrNotFresh", got)
 	}
 }
 

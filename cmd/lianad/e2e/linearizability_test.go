@@ -168,7 +168,7 @@ func (in opInput) call(d *daemon, opt grpc.CallOption) (opOutput, error) {
 func nothingChanged(err error) bool {
 	reason, _ := reasonOf(err)
 	return slices.Contains([]string{
-		"UNREACHABLE", "BACKLOGGED", "NO_LEADER", "SHARD_FAILED", "NOT_READY", "STOPPING", "BUSY", "TOO_MANY_CALLS", "DEADLINE_EXCEEDED",
+		"UNREACHABLE", "OVERLOADED", "NO_LEADER", "SHARD_FAILED", "NOT_READY", "STOPPING", "DEADLINE_EXCEEDED",
 	}, reason)
 }
 

@@ -686,18 +686,12 @@ func (x *Response) GetDictionary() *DictionaryResponse {
 // Error describes a failed request or a failed item of a request.
 type Error struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A code from errorKinds in server/peer/errors.go. 0 means success.
-	Kind    uint32 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// For a redirect: the shard and its leader, which is empty if unknown.
-	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	Leader string `protobuf:"bytes,4,opt,name=leader,proto3" json:"leader,omitempty"`
-	// For an invalid request: the field and the limit that it violates.
-	Field string `protobuf:"bytes,5,opt,name=field,proto3" json:"field,omitempty"`
-	Limit string `protobuf:"bytes,6,opt,name=limit,proto3" json:"limit,omitempty"`
-	// For a redirect after a split: the current owners of the slots.
-	Owners        []*ShardDescriptor `protobuf:"bytes,7,rep,name=owners,proto3" json:"owners,omitempty"`
-	Exceeded      *ExceededLimit     `protobuf:"bytes,8,opt,name=exceeded,proto3" json:"exceeded,omitempty"`
+	// The IDs of the rules in server/internal/rpcerr that the error matches, such as "OVERLOADED/backlog".
+	Reasons       []string       `protobuf:"bytes,1,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	Message       string         `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	Invalid       *InvalidField  `protobuf:"bytes,3,opt,name=invalid,proto3" json:"invalid,omitempty"`
+	Exceeded      *ExceededLimit `protobuf:"bytes,4,opt,name=exceeded,proto3" json:"exceeded,omitempty"`
+	Moved         *Redirect      `protobuf:"bytes,5,opt,name=moved,proto3" json:"moved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -732,11 +726,11 @@ func (*Error) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *Error) GetKind() uint32 {
+func (x *Error) GetReasons() []string {
 	if x != nil {
-		return x.Kind
+		return x.Reasons
 	}
-	return 0
+	return nil
 }
 
 func (x *Error) GetMessage() string {
@@ -746,37 +740,9 @@ func (x *Error) GetMessage() string {
 	return ""
 }
 
-func (x *Error) GetShard() uint32 {
+func (x *Error) GetInvalid() *InvalidField {
 	if x != nil {
-		return x.Shard
-	}
-	return 0
-}
-
-func (x *Error) GetLeader() string {
-	if x != nil {
-		return x.Leader
-	}
-	return ""
-}
-
-func (x *Error) GetField() string {
-	if x != nil {
-		return x.Field
-	}
-	return ""
-}
-
-func (x *Error) GetLimit() string {
-	if x != nil {
-		return x.Limit
-	}
-	return ""
-}
-
-func (x *Error) GetOwners() []*ShardDescriptor {
-	if x != nil {
-		return x.Owners
+		return x.Invalid
 	}
 	return nil
 }
@@ -784,6 +750,135 @@ func (x *Error) GetOwners() []*ShardDescriptor {
 func (x *Error) GetExceeded() *ExceededLimit {
 	if x != nil {
 		return x.Exceeded
+	}
+	return nil
+}
+
+func (x *Error) GetMoved() *Redirect {
+	if x != nil {
+		return x.Moved
+	}
+	return nil
+}
+
+// See graph.InvalidError.
+type InvalidField struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Field         string                 `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
+	Limit         string                 `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InvalidField) Reset() {
+	*x = InvalidField{}
+	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InvalidField) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InvalidField) ProtoMessage() {}
+
+func (x *InvalidField) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InvalidField.ProtoReflect.Descriptor instead.
+func (*InvalidField) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *InvalidField) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *InvalidField) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *InvalidField) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+// See graph.MovedError.
+type Redirect struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Leader        string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`
+	Owners        []*ShardDescriptor     `protobuf:"bytes,3,rep,name=owners,proto3" json:"owners,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Redirect) Reset() {
+	*x = Redirect{}
+	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Redirect) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Redirect) ProtoMessage() {}
+
+func (x *Redirect) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
+func (*Redirect) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Redirect) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *Redirect) GetLeader() string {
+	if x != nil {
+		return x.Leader
+	}
+	return ""
+}
+
+func (x *Redirect) GetOwners() []*ShardDescriptor {
+	if x != nil {
+		return x.Owners
 	}
 	return nil
 }
@@ -800,7 +895,7 @@ type ExceededLimit struct {
 
 func (x *ExceededLimit) Reset() {
 	*x = ExceededLimit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -812,7 +907,7 @@ func (x *ExceededLimit) String() string {
 func (*ExceededLimit) ProtoMessage() {}
 
 func (x *ExceededLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -825,7 +920,7 @@ func (x *ExceededLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExceededLimit.ProtoReflect.Descriptor instead.
 func (*ExceededLimit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{3}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExceededLimit) GetName() string {
@@ -861,7 +956,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +968,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +981,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{4}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Quota) GetName() string {
@@ -931,7 +1026,7 @@ type ShardDescriptor struct {
 
 func (x *ShardDescriptor) Reset() {
 	*x = ShardDescriptor{}
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -943,7 +1038,7 @@ func (x *ShardDescriptor) String() string {
 func (*ShardDescriptor) ProtoMessage() {}
 
 func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -956,7 +1051,7 @@ func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardDescriptor.ProtoReflect.Descriptor instead.
 func (*ShardDescriptor) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ShardDescriptor) GetFirst() uint32 {
@@ -998,7 +1093,7 @@ type StringID struct {
 
 func (x *StringID) Reset() {
 	*x = StringID{}
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1105,7 @@ func (x *StringID) String() string {
 func (*StringID) ProtoMessage() {}
 
 func (x *StringID) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1118,7 @@ func (x *StringID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StringID.ProtoReflect.Descriptor instead.
 func (*StringID) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StringID) GetVertexType() uint32 {
@@ -1057,7 +1152,7 @@ type InternalID struct {
 
 func (x *InternalID) Reset() {
 	*x = InternalID{}
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1069,7 +1164,7 @@ func (x *InternalID) String() string {
 func (*InternalID) ProtoMessage() {}
 
 func (x *InternalID) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1082,7 +1177,7 @@ func (x *InternalID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InternalID.ProtoReflect.Descriptor instead.
 func (*InternalID) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *InternalID) GetVertexType() uint32 {
@@ -1108,7 +1203,7 @@ type StringIDsRequest struct {
 
 func (x *StringIDsRequest) Reset() {
 	*x = StringIDsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1215,7 @@ func (x *StringIDsRequest) String() string {
 func (*StringIDsRequest) ProtoMessage() {}
 
 func (x *StringIDsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1228,7 @@ func (x *StringIDsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StringIDsRequest.ProtoReflect.Descriptor instead.
 func (*StringIDsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StringIDsRequest) GetIds() []*StringID {
@@ -1152,7 +1247,7 @@ type LookupStringsRequest struct {
 
 func (x *LookupStringsRequest) Reset() {
 	*x = LookupStringsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1259,7 @@ func (x *LookupStringsRequest) String() string {
 func (*LookupStringsRequest) ProtoMessage() {}
 
 func (x *LookupStringsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1272,7 @@ func (x *LookupStringsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupStringsRequest.ProtoReflect.Descriptor instead.
 func (*LookupStringsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LookupStringsRequest) GetIds() []*InternalID {
@@ -1199,7 +1294,7 @@ type DictionaryResponse struct {
 
 func (x *DictionaryResponse) Reset() {
 	*x = DictionaryResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1211,7 +1306,7 @@ func (x *DictionaryResponse) String() string {
 func (*DictionaryResponse) ProtoMessage() {}
 
 func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1224,7 +1319,7 @@ func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DictionaryResponse.ProtoReflect.Descriptor instead.
 func (*DictionaryResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DictionaryResponse) GetTimeline() uint64 {
@@ -1258,7 +1353,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1270,7 +1365,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1283,7 +1378,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadOptions) GetLevel() uint32 {
@@ -1318,7 +1413,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1425,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1438,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Mutation) GetOp() uint32 {
@@ -1420,7 +1515,7 @@ type MutateRequest struct {
 
 func (x *MutateRequest) Reset() {
 	*x = MutateRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1432,7 +1527,7 @@ func (x *MutateRequest) String() string {
 func (*MutateRequest) ProtoMessage() {}
 
 func (x *MutateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1445,7 +1540,7 @@ func (x *MutateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateRequest.ProtoReflect.Descriptor instead.
 func (*MutateRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MutateRequest) GetMutations() []*Mutation {
@@ -1481,7 +1576,7 @@ type MutationResult struct {
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1588,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1601,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MutationResult) GetOutcome() uint32 {
@@ -1548,7 +1643,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1655,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1668,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Edge) GetPeer() uint64 {
@@ -1609,7 +1704,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1716,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1729,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1675,7 +1770,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1687,7 +1782,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1700,7 +1795,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1735,7 +1830,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1842,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1855,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LookupRequest) GetSelectors() []uint64 {
@@ -1811,7 +1906,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1823,7 +1918,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1836,7 +1931,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LookupResponse) GetFound() []bool {
@@ -1882,7 +1977,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1894,7 +1989,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1907,7 +2002,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -1970,7 +2065,7 @@ type EdgePage struct {
 
 func (x *EdgePage) Reset() {
 	*x = EdgePage{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1982,7 +2077,7 @@ func (x *EdgePage) String() string {
 func (*EdgePage) ProtoMessage() {}
 
 func (x *EdgePage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1995,7 +2090,7 @@ func (x *EdgePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
 func (*EdgePage) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *EdgePage) GetEdges() []*Edge {
@@ -2030,7 +2125,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2137,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2150,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Key) GetTime() int64 {
@@ -2089,7 +2184,7 @@ type ListRead struct {
 
 func (x *ListRead) Reset() {
 	*x = ListRead{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2101,7 +2196,7 @@ func (x *ListRead) String() string {
 func (*ListRead) ProtoMessage() {}
 
 func (x *ListRead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2209,7 @@ func (x *ListRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRead.ProtoReflect.Descriptor instead.
 func (*ListRead) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListRead) GetList() *List {
@@ -2175,7 +2270,7 @@ type ReadListsRequest struct {
 
 func (x *ReadListsRequest) Reset() {
 	*x = ReadListsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2282,7 @@ func (x *ReadListsRequest) String() string {
 func (*ReadListsRequest) ProtoMessage() {}
 
 func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2295,7 @@ func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadListsRequest.ProtoReflect.Descriptor instead.
 func (*ReadListsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadListsRequest) GetReads() []*ListRead {
@@ -2224,7 +2319,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2331,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2344,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListRun) GetPeers() []uint64 {
@@ -2298,7 +2393,7 @@ type FindPeersRequest struct {
 
 func (x *FindPeersRequest) Reset() {
 	*x = FindPeersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2310,7 +2405,7 @@ func (x *FindPeersRequest) String() string {
 func (*FindPeersRequest) ProtoMessage() {}
 
 func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2323,7 +2418,7 @@ func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPeersRequest.ProtoReflect.Descriptor instead.
 func (*FindPeersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FindPeersRequest) GetLists() []*List {
@@ -2351,7 +2446,7 @@ type FoundPeers struct {
 
 func (x *FoundPeers) Reset() {
 	*x = FoundPeers{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2363,7 +2458,7 @@ func (x *FoundPeers) String() string {
 func (*FoundPeers) ProtoMessage() {}
 
 func (x *FoundPeers) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2471,7 @@ func (x *FoundPeers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundPeers.ProtoReflect.Descriptor instead.
 func (*FoundPeers) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FoundPeers) GetAt() []uint32 {
@@ -2406,7 +2501,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2513,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2526,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2471,7 +2566,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2483,7 +2578,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2496,7 +2591,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -2551,7 +2646,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2658,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2671,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2607,7 +2702,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2619,7 +2714,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2632,7 +2727,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -2679,7 +2774,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2786,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2799,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Increment) GetCounter() *Counter {
@@ -2766,7 +2861,7 @@ type IncrementRequest struct {
 
 func (x *IncrementRequest) Reset() {
 	*x = IncrementRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2778,7 +2873,7 @@ func (x *IncrementRequest) String() string {
 func (*IncrementRequest) ProtoMessage() {}
 
 func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2791,7 +2886,7 @@ func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
 func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *IncrementRequest) GetIncrements() []*Increment {
@@ -2819,7 +2914,7 @@ type IncrementResult struct {
 
 func (x *IncrementResult) Reset() {
 	*x = IncrementResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2831,7 +2926,7 @@ func (x *IncrementResult) String() string {
 func (*IncrementResult) ProtoMessage() {}
 
 func (x *IncrementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2844,7 +2939,7 @@ func (x *IncrementResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementResult.ProtoReflect.Descriptor instead.
 func (*IncrementResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *IncrementResult) GetValue() int64 {
@@ -2879,7 +2974,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2891,7 +2986,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2904,7 +2999,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -2940,7 +3035,7 @@ type SetCounterRequest struct {
 
 func (x *SetCounterRequest) Reset() {
 	*x = SetCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3047,7 @@ func (x *SetCounterRequest) String() string {
 func (*SetCounterRequest) ProtoMessage() {}
 
 func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3060,7 @@ func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCounterRequest.ProtoReflect.Descriptor instead.
 func (*SetCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SetCounterRequest) GetCounter() *Counter {
@@ -3006,7 +3101,7 @@ type DeleteCounterRequest struct {
 
 func (x *DeleteCounterRequest) Reset() {
 	*x = DeleteCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3018,7 +3113,7 @@ func (x *DeleteCounterRequest) String() string {
 func (*DeleteCounterRequest) ProtoMessage() {}
 
 func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3031,7 +3126,7 @@ func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCounterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeleteCounterRequest) GetCounter() *Counter {
@@ -3057,7 +3152,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3164,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3177,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -3106,7 +3201,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3213,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3226,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3192,7 +3287,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3204,7 +3299,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3217,7 +3312,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3280,7 +3375,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3387,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3305,7 +3400,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3333,7 +3428,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3440,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3453,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3396,7 +3491,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3408,7 +3503,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3421,7 +3516,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3477,7 +3572,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3584,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3597,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3531,7 +3626,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3543,7 +3638,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3556,7 +3651,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3582,7 +3677,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3689,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3702,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3630,7 +3725,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3642,7 +3737,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3655,7 +3750,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3697,7 +3792,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3709,7 +3804,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3722,7 +3817,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -3750,7 +3845,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3762,7 +3857,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3775,7 +3870,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3810,7 +3905,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3917,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3930,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -3866,7 +3961,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3878,7 +3973,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3891,7 +3986,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -3931,7 +4026,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4038,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4051,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -3985,7 +4080,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4092,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4105,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4104,7 +4199,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4116,7 +4211,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4129,7 +4224,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4207,7 +4302,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4219,7 +4314,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4232,7 +4327,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4274,7 +4369,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4381,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4394,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4394,16 +4489,21 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\x12;\n" +
 	"\n" +
 	"dictionary\x18( \x01(\v2\x1b.peer.v1.DictionaryResponseR\n" +
-	"dictionary\"\xf5\x01\n" +
-	"\x05Error\x12\x12\n" +
-	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
-	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x16\n" +
-	"\x06leader\x18\x04 \x01(\tR\x06leader\x12\x14\n" +
-	"\x05field\x18\x05 \x01(\tR\x05field\x12\x14\n" +
-	"\x05limit\x18\x06 \x01(\tR\x05limit\x120\n" +
-	"\x06owners\x18\a \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x122\n" +
-	"\bexceeded\x18\b \x01(\v2\x16.peer.v1.ExceededLimitR\bexceeded\"T\n" +
+	"dictionary\"\xc9\x01\n" +
+	"\x05Error\x12\x18\n" +
+	"\areasons\x18\x01 \x03(\tR\areasons\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12/\n" +
+	"\ainvalid\x18\x03 \x01(\v2\x15.peer.v1.InvalidFieldR\ainvalid\x122\n" +
+	"\bexceeded\x18\x04 \x01(\v2\x16.peer.v1.ExceededLimitR\bexceeded\x12'\n" +
+	"\x05moved\x18\x05 \x01(\v2\x11.peer.v1.RedirectR\x05moved\"T\n" +
+	"\fInvalidField\x12\x14\n" +
+	"\x05field\x18\x01 \x01(\tR\x05field\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\tR\x05limit\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"j\n" +
+	"\bRedirect\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
+	"\x06leader\x18\x02 \x01(\tR\x06leader\x120\n" +
+	"\x06owners\x18\x03 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\"T\n" +
 	"\rExceededLimit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12\x19\n" +
@@ -4715,150 +4815,154 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
 	(*Response)(nil),                // 2: peer.v1.Response
 	(*Error)(nil),                   // 3: peer.v1.Error
-	(*ExceededLimit)(nil),           // 4: peer.v1.ExceededLimit
-	(*Quota)(nil),                   // 5: peer.v1.Quota
-	(*ShardDescriptor)(nil),         // 6: peer.v1.ShardDescriptor
-	(*StringID)(nil),                // 7: peer.v1.StringID
-	(*InternalID)(nil),              // 8: peer.v1.InternalID
-	(*StringIDsRequest)(nil),        // 9: peer.v1.StringIDsRequest
-	(*LookupStringsRequest)(nil),    // 10: peer.v1.LookupStringsRequest
-	(*DictionaryResponse)(nil),      // 11: peer.v1.DictionaryResponse
-	(*ReadOptions)(nil),             // 12: peer.v1.ReadOptions
-	(*Mutation)(nil),                // 13: peer.v1.Mutation
-	(*MutateRequest)(nil),           // 14: peer.v1.MutateRequest
-	(*MutationResult)(nil),          // 15: peer.v1.MutationResult
-	(*Edge)(nil),                    // 16: peer.v1.Edge
-	(*List)(nil),                    // 17: peer.v1.List
-	(*Window)(nil),                  // 18: peer.v1.Window
-	(*LookupRequest)(nil),           // 19: peer.v1.LookupRequest
-	(*LookupResponse)(nil),          // 20: peer.v1.LookupResponse
-	(*ListEdgesRequest)(nil),        // 21: peer.v1.ListEdgesRequest
-	(*EdgePage)(nil),                // 22: peer.v1.EdgePage
-	(*Key)(nil),                     // 23: peer.v1.Key
-	(*ListRead)(nil),                // 24: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 25: peer.v1.ReadListsRequest
-	(*ListRun)(nil),                 // 26: peer.v1.ListRun
-	(*FindPeersRequest)(nil),        // 27: peer.v1.FindPeersRequest
-	(*FoundPeers)(nil),              // 28: peer.v1.FoundPeers
-	(*ChangeRowsRequest)(nil),       // 29: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 30: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 31: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 32: peer.v1.Counter
-	(*Increment)(nil),               // 33: peer.v1.Increment
-	(*IncrementRequest)(nil),        // 34: peer.v1.IncrementRequest
-	(*IncrementResult)(nil),         // 35: peer.v1.IncrementResult
-	(*CounterValue)(nil),            // 36: peer.v1.CounterValue
-	(*SetCounterRequest)(nil),       // 37: peer.v1.SetCounterRequest
-	(*DeleteCounterRequest)(nil),    // 38: peer.v1.DeleteCounterRequest
-	(*EditCountersRequest)(nil),     // 39: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 40: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 41: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 42: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 43: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 44: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 45: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 46: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 47: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 48: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 49: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 50: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 51: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 52: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 53: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 54: peer.v1.FillRequest
-	(*Fill)(nil),                    // 55: peer.v1.Fill
-	(*Metric)(nil),                  // 56: peer.v1.Metric
-	(*Length)(nil),                  // 57: peer.v1.Length
-	nil,                             // 58: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 59: peer.v1.LookupResponse.PropertiesEntry
+	(*InvalidField)(nil),            // 4: peer.v1.InvalidField
+	(*Redirect)(nil),                // 5: peer.v1.Redirect
+	(*ExceededLimit)(nil),           // 6: peer.v1.ExceededLimit
+	(*Quota)(nil),                   // 7: peer.v1.Quota
+	(*ShardDescriptor)(nil),         // 8: peer.v1.ShardDescriptor
+	(*StringID)(nil),                // 9: peer.v1.StringID
+	(*InternalID)(nil),              // 10: peer.v1.InternalID
+	(*StringIDsRequest)(nil),        // 11: peer.v1.StringIDsRequest
+	(*LookupStringsRequest)(nil),    // 12: peer.v1.LookupStringsRequest
+	(*DictionaryResponse)(nil),      // 13: peer.v1.DictionaryResponse
+	(*ReadOptions)(nil),             // 14: peer.v1.ReadOptions
+	(*Mutation)(nil),                // 15: peer.v1.Mutation
+	(*MutateRequest)(nil),           // 16: peer.v1.MutateRequest
+	(*MutationResult)(nil),          // 17: peer.v1.MutationResult
+	(*Edge)(nil),                    // 18: peer.v1.Edge
+	(*List)(nil),                    // 19: peer.v1.List
+	(*Window)(nil),                  // 20: peer.v1.Window
+	(*LookupRequest)(nil),           // 21: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 22: peer.v1.LookupResponse
+	(*ListEdgesRequest)(nil),        // 23: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 24: peer.v1.EdgePage
+	(*Key)(nil),                     // 25: peer.v1.Key
+	(*ListRead)(nil),                // 26: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 27: peer.v1.ReadListsRequest
+	(*ListRun)(nil),                 // 28: peer.v1.ListRun
+	(*FindPeersRequest)(nil),        // 29: peer.v1.FindPeersRequest
+	(*FoundPeers)(nil),              // 30: peer.v1.FoundPeers
+	(*ChangeRowsRequest)(nil),       // 31: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 32: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 33: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 34: peer.v1.Counter
+	(*Increment)(nil),               // 35: peer.v1.Increment
+	(*IncrementRequest)(nil),        // 36: peer.v1.IncrementRequest
+	(*IncrementResult)(nil),         // 37: peer.v1.IncrementResult
+	(*CounterValue)(nil),            // 38: peer.v1.CounterValue
+	(*SetCounterRequest)(nil),       // 39: peer.v1.SetCounterRequest
+	(*DeleteCounterRequest)(nil),    // 40: peer.v1.DeleteCounterRequest
+	(*EditCountersRequest)(nil),     // 41: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 42: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 43: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 44: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 45: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 46: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 47: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 48: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 49: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 50: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 51: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 52: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 53: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 54: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 55: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 56: peer.v1.FillRequest
+	(*Fill)(nil),                    // 57: peer.v1.Fill
+	(*Metric)(nil),                  // 58: peer.v1.Metric
+	(*Length)(nil),                  // 59: peer.v1.Length
+	nil,                             // 60: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 61: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
-	12, // 1: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
-	19, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
-	21, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	25, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	27, // 5: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
-	53, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
-	9,  // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
-	10, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	14, // 9: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	42, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	34, // 11: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
-	37, // 12: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
-	38, // 13: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
-	39, // 14: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	43, // 15: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	9,  // 16: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	29, // 17: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	51, // 18: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	45, // 19: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	47, // 20: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	49, // 21: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	14, // 1: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
+	21, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	23, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	27, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	29, // 5: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	55, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	11, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
+	12, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
+	16, // 9: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	44, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	36, // 11: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
+	39, // 12: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
+	40, // 13: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
+	41, // 14: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	45, // 15: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	11, // 16: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	31, // 17: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	53, // 18: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	47, // 19: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	49, // 20: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	51, // 21: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
 	3,  // 22: peer.v1.Response.error:type_name -> peer.v1.Error
-	20, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	22, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	26, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	28, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	55, // 27: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	15, // 28: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	35, // 29: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	41, // 30: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	44, // 31: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	30, // 32: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	52, // 33: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	46, // 34: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	48, // 35: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	11, // 36: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	6,  // 37: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	4,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	7,  // 39: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	8,  // 40: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	5,  // 41: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	13, // 42: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 43: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	18, // 44: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	58, // 45: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	59, // 46: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	17, // 47: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	18, // 48: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	16, // 49: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	17, // 50: peer.v1.ListRead.list:type_name -> peer.v1.List
-	18, // 51: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	23, // 52: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	24, // 53: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	17, // 54: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	6,  // 55: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	31, // 56: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	32, // 57: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	5,  // 58: peer.v1.Increment.quota:type_name -> peer.v1.Quota
-	33, // 59: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	3,  // 60: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	32, // 61: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	32, // 62: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	40, // 63: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	32, // 64: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	36, // 65: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 66: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	44, // 67: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	50, // 68: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	6,  // 69: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	54, // 70: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	56, // 71: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	57, // 72: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 73: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 74: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	74, // [74:75] is the sub-list for method output_type
-	73, // [73:74] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	22, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	24, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	28, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	30, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	57, // 27: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	17, // 28: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	37, // 29: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	43, // 30: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	46, // 31: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	32, // 32: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	54, // 33: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	48, // 34: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	50, // 35: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	13, // 36: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	4,  // 37: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
+	6,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	5,  // 39: peer.v1.Error.moved:type_name -> peer.v1.Redirect
+	8,  // 40: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
+	9,  // 41: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	10, // 42: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	7,  // 43: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	15, // 44: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 45: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	20, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	60, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	61, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	19, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	20, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	18, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	19, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
+	20, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	25, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	26, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	19, // 56: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	8,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	33, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	34, // 59: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	7,  // 60: peer.v1.Increment.quota:type_name -> peer.v1.Quota
+	35, // 61: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	3,  // 62: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	34, // 63: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	34, // 64: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	42, // 65: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	34, // 66: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	38, // 67: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 68: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	46, // 69: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	52, // 70: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	8,  // 71: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	56, // 72: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	58, // 73: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	59, // 74: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 75: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 76: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	76, // [76:77] is the sub-list for method output_type
+	75, // [75:76] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4888,14 +4992,14 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[32].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[34].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   59,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -432,9 +432,10 @@ type ProposeResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MapVersion uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	Changed    bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Why the catalog rejected the command, or 0 on success. See rejectionReasons in server/cluster.
-	Rejection     uint32 `protobuf:"varint,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
-	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	// Why the catalog rejected the command, or empty on success.
+	Rejection string `protobuf:"bytes,3,opt,name=rejection,proto3" json:"rejection,omitempty"`
+	// Whether the rejection is catalog.ErrStale, so that the command may succeed with a newer map.
+	Stale         bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -483,18 +484,18 @@ func (x *ProposeResponse) GetChanged() bool {
 	return false
 }
 
-func (x *ProposeResponse) GetRejection() uint32 {
+func (x *ProposeResponse) GetRejection() string {
 	if x != nil {
 		return x.Rejection
 	}
-	return 0
+	return ""
 }
 
-func (x *ProposeResponse) GetMessage() string {
+func (x *ProposeResponse) GetStale() bool {
 	if x != nil {
-		return x.Message
+		return x.Stale
 	}
-	return ""
+	return false
 }
 
 type PrepareReplicaRequest struct {
@@ -1240,13 +1241,13 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x10WatchMapResponse\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\"*\n" +
 	"\x0eProposeRequest\x12\x18\n" +
-	"\acommand\x18\x01 \x01(\fR\acommand\"\x84\x01\n" +
+	"\acommand\x18\x01 \x01(\fR\acommand\"\x80\x01\n" +
 	"\x0fProposeResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x1c\n" +
-	"\trejection\x18\x03 \x01(\rR\trejection\x12\x18\n" +
-	"\amessage\x18\x04 \x01(\tR\amessage\"-\n" +
+	"\trejection\x18\x03 \x01(\tR\trejection\x12\x14\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\"-\n" +
 	"\x15PrepareReplicaRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"2\n" +
 	"\x16PrepareReplicaResponse\x12\x18\n" +

@@ -19,9 +19,8 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/web"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -117,11 +116,11 @@ func (s *switchableConn) Invoke(ctx context.Context, method string, req, reply a
 	return s.current.Load().Invoke(ctx, method, req, reply, opts...)
 }
 
-func requireTestKey(r *http.Request) error {
+func requireTestKey(r *http.Request) (*auth.Caller, error) {
 	if r.Header.Get("Authorization") != "Bearer test-key" {
-		return status.Error(codes.Unauthenticated, "the API key is missing")
+		return nil, auth.ErrMissingKey
 	}
-	return nil
+	return nil, nil
 }
 
 // Set LIANA_SCREENSHOTS to a directory to save a screenshot of every page.

@@ -1,23 +1,32 @@
-package rpcerr
+package rpcerr_test
 
 import (
 	"os"
-	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
+	"google.golang.org/genproto/googleapis/rpc/code"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 	"github.com/lianadb/liana/server/internal/web"
 )
 
-func TestEveryCallAndReasonIsDocumented(t *testing.T) {
+func readAPIDoc(t *testing.T) string {
+	t.Helper()
 	b, err := os.ReadFile("../../../docs/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc := string(b)
+	return string(b)
+}
+
+func TestEveryCallIsDocumented(t *testing.T) {
+	doc := readAPIDoc(t)
 	for _, desc := range []grpc.ServiceDesc{pb.Graph_ServiceDesc, pb.Counters_ServiceDesc, pb.Changes_ServiceDesc, pb.Admin_ServiceDesc, pb.Cache_ServiceDesc, pb.Activity_ServiceDesc, pb.Sink_ServiceDesc} {
 		for _, m := range desc.Methods {
 			if !strings.Contains(doc, "`"+m.MethodName+"`") {
@@ -30,24 +39,45 @@ func TestEveryCallAndReasonIsDocumented(t *testing.T) {
 			}
 		}
 	}
-	rows := append(slices.Clone(rules), rule{Reason: reasonInvalid}, rule{Reason: reasonInternal})
+}
+
+// reasons returns the set of reasons that the server can return.
+func reasons() map[string]bool {
 	known := map[string]bool{}
-	for _, r := range rows {
-		known[r.Reason] = true
-		if !strings.Contains(doc, "| `"+r.Reason+"` |") {
-			t.Errorf("docs/api.md does not explain %s", r.Reason)
+	for _, err := range rpcerr.Targets() {
+		known[rpcerr.Classify(err).Reason] = true
+	}
+	return known
+}
+
+// The docs must give the same reasons, gRPC codes, HTTP statuses and retry rules as the table.
+func TestDocsMatchTheTable(t *testing.T) {
+	type row struct{ section, codes string }
+	rows, section, known := map[string]row{}, "", reasons()
+	_, doc, _ := strings.Cut(readAPIDoc(t), "\n## Errors\n")
+	for line := range strings.Lines(doc) {
+		if heading, ok := strings.CutPrefix(line, "### "); ok {
+			section = strings.TrimSpace(heading)
+		}
+		if cells := strings.Split(line, "|"); strings.HasPrefix(line, "| `") {
+			reason := strings.Trim(cells[1], " `")
+			if rows[reason] = (row{section, cells[2]}); !known[reason] {
+				t.Errorf("docs/api.md documents %s, which the server never returns", reason)
+			}
 		}
 	}
-	for _, reason := range web.Reasons() {
-		known[reason] = true
-		if !strings.Contains(doc, "| `"+reason+"` |") {
-			t.Errorf("docs/api.md does not explain %s", reason)
+	for _, err := range rpcerr.Targets() {
+		e := rpcerr.Classify(err)
+		row, name, httpStatus := rows[e.Reason], code.Code(e.Code).String(), strconv.Itoa(web.HTTPStatus(err))
+		if !strings.Contains(row.codes, " "+name+",") || !strings.Contains(row.codes, httpStatus) {
+			t.Errorf("docs/api.md gives %s the codes %q, want %s and %s", e.Reason, row.codes, name, httpStatus)
 		}
-	}
-	for line := range strings.Lines(doc[strings.Index(doc, "| Reason |"):]) {
-		cells := strings.Split(line, "`")
-		if strings.HasPrefix(line, "| `") && !known[cells[1]] {
-			t.Errorf("docs/api.md documents %s, which the server never returns", cells[1])
+		if e.Retryable() != (row.section == "Retryable errors") {
+			t.Errorf("docs/api.md lists %s under %q, but retryable is %v", e.Reason, row.section, e.Retryable())
+		}
+		cause := status.Convert(e.Status()).Details()[0].(*errdetails.ErrorInfo).Metadata["cause"]
+		if e.Reason == "OVERLOADED" && !strings.Contains(doc, "- `"+cause+"`") {
+			t.Errorf("docs/api.md does not explain the overload cause %s", cause)
 		}
 	}
 }

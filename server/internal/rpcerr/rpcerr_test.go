@@ -13,11 +13,13 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 )
@@ -30,7 +32,7 @@ var expectedErrors = map[string]struct {
 	retryable bool
 }{
 	"graph.ErrInversePending":      {graph.ErrInversePending, codes.Aborted, "INVERSE_PENDING", false},
-	"graph.ErrBacklogged":          {graph.ErrBacklogged, codes.Unavailable, "BACKLOGGED", true},
+	"graph.ErrBacklogged":          {graph.ErrBacklogged, codes.ResourceExhausted, "OVERLOADED", true},
 	"graph.ErrOldTimeline":         {graph.ErrOldTimeline, codes.FailedPrecondition, "OLD_TIMELINE", false},
 	"graph.ErrTrimmed":             {graph.ErrTrimmed, codes.OutOfRange, "CHANGES_TRIMMED", false},
 	"graph.ErrNotFresh":            {graph.ErrNotFresh, codes.Unavailable, "TOKEN_NOT_REACHED", true},
@@ -69,9 +71,9 @@ var expectedErrors = map[string]struct {
 	"kv.ErrEmptyKey":               {kv.ErrEmptyKey, codes.Internal, "INTERNAL", false},
 	"kv.ErrNotOperand":             {kv.ErrNotOperand, codes.Internal, "INTERNAL", false},
 	"kv.ErrNotLeader":              {kv.ErrNotLeader, codes.Unavailable, "NO_LEADER", true},
-	"kv/shard.ErrBusy":             {shard.ErrBusy, codes.ResourceExhausted, "BUSY", true},
+	"kv/shard.ErrBusy":             {shard.ErrBusy, codes.ResourceExhausted, "OVERLOADED", true},
 	"kv/shard.ErrTooLarge":         {shard.ErrTooLarge, codes.InvalidArgument, "COMMAND_TOO_LARGE", false},
-	"graph.ErrTooManyReads":        {graph.ErrTooManyReads, codes.ResourceExhausted, "TOO_MANY_CALLS", true},
+	"graph.ErrInvalid":             {graph.ErrInvalid, codes.InvalidArgument, "INVALID_FIELD", false},
 	"graph.ErrReplicaBehind":       {graph.ErrReplicaBehind, codes.Unavailable, "REPLICA_BEHIND", true},
 	"kv.ErrStopped":                {kv.ErrStopped, codes.Unavailable, "STOPPING", true},
 	"kv.ErrReplicaFailed":          {kv.ErrReplicaFailed, codes.Unavailable, "SHARD_FAILED", true},
@@ -186,7 +188,7 @@ func TestWriteOutcomeTakesPrecedenceOverCause(t *testing.T) {
 func TestMessagesAreBounded(t *testing.T) {
 	err := &graph.InvalidError{Field: "f", Limit: "l", Msg: strings.Repeat("é", 1000)}
 	v := Classify(err)
-	if len(v.Message) > maxMessageLen || !utf8.ValidString(v.Message) {
+	if len(v.Message) > short || !utf8.ValidString(v.Message) {
 		t.Errorf("the message has %d bytes (valid UTF-8: %v), want it truncated and valid", len(v.Message), utf8.ValidString(v.Message))
 	}
 	if st := status.Convert(v.Status()); len(st.Details()) != 1 {
@@ -207,5 +209,35 @@ func TestNoLeaderMessageExplainsQuorum(t *testing.T) {
 func TestWithMetadataPreservesNil(t *testing.T) {
 	if err := WithMetadata(nil, "resume_token", "t"); err != nil {
 		t.Errorf("WithMetadata(nil) returned a %T, want nil", err)
+	}
+}
+
+// A forwarded error must match the same rules as the original, whichever errors it combines.
+func TestForwardedErrorsMatchTheSameRules(t *testing.T) {
+	for _, a := range rules {
+		for _, b := range rules {
+			sent := fmt.Errorf("shard 3: %w: %w", a.target, b.target)
+			received := Decode(Encode(sent))
+			for _, r := range rules {
+				if got, want := errors.Is(received, r.target), errors.Is(sent, r.target); got != want {
+					t.Fatalf("%s with %s: matches %s: got %v, want %v", a.id, b.id, r.id, got, want)
+				}
+			}
+		}
+	}
+	if err := Decode(Encode(errors.New("injected"))); err != nil {
+		t.Errorf("an unclassified error was decoded as %v", err)
+	}
+}
+
+func TestOverloadHasOneReason(t *testing.T) {
+	for cause, err := range map[string]error{
+		"calls": ErrTooManyCalls, "admission": admission.ErrOverloaded, "backlog": graph.ErrBacklogged,
+		"shard_queue": shard.ErrBusy,
+	} {
+		info := status.Convert(Classify(err).Status()).Details()[0].(*errdetails.ErrorInfo)
+		if info.Reason != "OVERLOADED" || info.Metadata["cause"] != cause || info.Metadata["retryable"] != "true" {
+			t.Errorf("%v: got %v, want a retryable OVERLOADED with the cause %s", err, info, cause)
+		}
 	}
 }

@@ -3,15 +3,14 @@ package web
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"mime"
 	"net/http"
 	"os"
-	"strconv"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // readBody reads the whole request body into memory and replaces r.Body with it. Reading it first
@@ -30,25 +29,20 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(g.cfg.IOTimeout)) // not every ResponseWriter supports deadlines
 	b, err := io.ReadAll(r.Body)
-	var tooLarge *http.MaxBytesError
-	_, isStatus := status.FromError(err)
-	switch {
-	case err != nil && isStatus:
+	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
+	case errors.Is(err, rpcerr.ErrTooManyCalls):
 		return err
-	case errors.As(err, &tooLarge):
-		return &requestError{httpStatus: http.StatusRequestEntityTooLarge, code: codes.ResourceExhausted, reason: reasonTooLarge,
-			message: "request body exceeds the limit of " + strconv.Itoa(g.cfg.MaxBodyBytes) + " bytes"}
+	case tooLarge:
+		return fmt.Errorf("%w of %d bytes", rpcerr.ErrBodyTooLarge, g.cfg.MaxBodyBytes)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &requestError{httpStatus: http.StatusRequestTimeout, code: codes.DeadlineExceeded, reason: reasonSlowBody,
-			message: "request body did not arrive within " + g.cfg.IOTimeout.String()}
+		return fmt.Errorf("%w within %v", rpcerr.ErrSlowBody, g.cfg.IOTimeout)
 	case err != nil:
-		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody, message: "failed to read the request body"}
+		return fmt.Errorf("%w: it could not be read completely", rpcerr.ErrBody)
 	}
 	_ = rc.SetReadDeadline(time.Time{}) // Clear the deadline: net/http keeps reading to detect a disconnect.
 	// Tolerate "{}" even if the method takes no body, because some HTTP libraries send it with every request.
 	if content := bytes.TrimSpace(b); !hasBody && len(content) > 0 && string(content) != "{}" {
-		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody,
-			message: "a " + r.Method + " request takes no body; put its fields in the query string"}
+		return fmt.Errorf("%w: a %s request takes no body; put its fields in the query string", rpcerr.ErrBody, r.Method)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	return nil
@@ -77,8 +71,7 @@ func (b *meteredBody) release() { _ = b.reserve(-b.n) } // releasing cannot fail
 func checkContentType(r *http.Request) error {
 	mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil || mediaType != "application/json" || r.Header.Get("Content-Encoding") != "" {
-		return &requestError{httpStatus: http.StatusUnsupportedMediaType, code: codes.InvalidArgument, reason: reasonBody,
-			message: "request body must be uncompressed JSON with the header Content-Type: application/json"}
+		return rpcerr.ErrContentType
 	}
 	return nil
 }

@@ -15,74 +15,40 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// These are the ErrorInfo values of errors that the gateway itself returns. docs/api.md explains
-// them.
-const (
-	errorDomain = "liana.dev"
-
-	reasonInvalid  = "INVALID_FIELD" // also returned by the RPC handlers
-	reasonNoRoute  = "ROUTE_NOT_FOUND"
-	reasonHost     = "HOST_NOT_ALLOWED"
-	reasonOrigin   = "ORIGIN_NOT_ALLOWED"
-	reasonBody     = "INVALID_BODY"
-	reasonTooLarge = "BODY_TOO_LARGE"
-	reasonSlowBody = "BODY_TIMEOUT"
-)
-
-// Reasons returns the error reasons that occur only over HTTP.
-func Reasons() []string {
-	return []string{reasonNoRoute, reasonHost, reasonOrigin, reasonBody, reasonTooLarge, reasonSlowBody}
+// httpStatuses lists the errors whose HTTP status does not follow from their gRPC code.
+var httpStatuses = map[error]int{
+	rpcerr.ErrMethod:       http.StatusMethodNotAllowed,
+	rpcerr.ErrHost:         http.StatusMisdirectedRequest,
+	rpcerr.ErrContentType:  http.StatusUnsupportedMediaType,
+	rpcerr.ErrBodyTooLarge: http.StatusRequestEntityTooLarge,
+	rpcerr.ErrSlowBody:     http.StatusRequestTimeout,
 }
 
-// requestError rejects an HTTP request before it becomes an RPC.
-type requestError struct {
-	httpStatus int
-	code       codes.Code
-	reason     string
-	message    string
+// HTTPStatus returns the HTTP status for an error of the table in package rpcerr.
+func HTTPStatus(err error) int {
+	for target, code := range httpStatuses { // any order: at most one matches
+		if errors.Is(err, target) {
+			return code
+		}
+	}
+	return runtime.HTTPStatusFromCode(rpcerr.Classify(err).Code)
 }
 
-func (e *requestError) Error() string { return e.message }
-
-// writeError responds with err, which is a *requestError or a gRPC status error.
+// writeError rejects a request before it becomes an RPC.
 func writeError(w http.ResponseWriter, err error) {
-	var e *requestError
-	if !errors.As(err, &e) {
-		st := status.Convert(err)
-		writeStatus(w, runtime.HTTPStatusFromCode(st.Code()), st)
-		return
-	}
-	writeStatus(w, e.httpStatus, newStatus(e.code, e.message, e.reason, "", ""))
-}
-
-// newStatus returns a status with an ErrorInfo detail. The field and limit arguments may be empty.
-func newStatus(code codes.Code, message, reason, field, limit string) *status.Status {
-	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: reason, Metadata: map[string]string{"retryable": "false"}}
-	if field != "" {
-		info.Metadata["field"] = field
-	}
-	if limit != "" {
-		info.Metadata["limit"] = limit
-	}
-	st := status.New(code, strings.ToValidUTF8(message, "?"))
-	full, err := st.WithDetails(info)
-	if err != nil { // the field name is not valid UTF-8
-		return st
-	}
-	return full
+	writeStatus(w, HTTPStatus(err), status.Convert(rpcerr.Classify(err).Status()))
 }
 
 // handleRPCError writes the HTTP response for a failed RPC or a request that could not be decoded.
 func handleRPCError(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
 	st := status.Convert(err)
-	var malformed *runtime.HTTPStatusError
-	if errors.As(err, &malformed) {
-		st = status.New(codes.InvalidArgument, malformed.Error())
-	}
-	if len(st.Details()) == 0 && st.Code() == codes.InvalidArgument {
+	_, malformed := errors.AsType[*runtime.HTTPStatusError](err)
+	if malformed || len(st.Details()) == 0 && st.Code() == codes.InvalidArgument {
 		st = invalidRequest(st.Message())
 	}
 	writeStatus(w, runtime.HTTPStatusFromCode(st.Code()), st)
@@ -107,7 +73,9 @@ func invalidRequest(message string) *status.Status {
 	if limit != "" {
 		message += " (allowed: " + limit + ")"
 	}
-	return newStatus(codes.InvalidArgument, message, reasonInvalid, field, limit)
+	e := rpcerr.Classify(&graph.InvalidError{Field: field, Limit: limit})
+	e.Message = strings.ToValidUTF8(message, "?") // The message already names the field.
+	return status.Convert(e.Status())
 }
 
 // enumValues lists the values of the first enum field with the given name. It returns "" if there
@@ -134,11 +102,11 @@ func enumValues(field string) string {
 
 // handleRoutingError responds to an unknown path or method.
 func handleRoutingError(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, code int) {
-	e := &requestError{httpStatus: code, code: codes.NotFound, reason: reasonNoRoute, message: "unknown API path; see /docs for the list of routes"}
+	err := rpcerr.ErrNoRoute
 	if code == http.StatusMethodNotAllowed {
-		e.code, e.message = codes.Unimplemented, "method not allowed for this path; see /docs for the list of routes"
+		err = rpcerr.ErrMethod
 	}
-	writeError(w, e)
+	writeStatus(w, code, status.Convert(rpcerr.Classify(err).Status()))
 }
 
 // writeStatus responds with st encoded as a google.rpc.Status.

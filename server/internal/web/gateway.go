@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
 	gateway "github.com/lianadb/liana/server/internal/web/gateway"
 )
 
@@ -22,14 +23,14 @@ import (
 type Config struct {
 	// Conn executes the RPCs. Its errors must be gRPC statuses.
 	Conn grpc.ClientConnInterface
-	// Authenticate returns a gRPC status error if the client is not authenticated. It is called
-	// before the request body is read.
-	Authenticate func(*http.Request) error
+	// Authenticate returns an error if the client is not authenticated. It is called before the
+	// request body is read.
+	Authenticate func(*http.Request) (*auth.Caller, error)
 	// MaxBodyBytes limits the size of a request body.
 	MaxBodyBytes int
-	// ReserveBytes charges n body bytes to a memory budget; a negative n releases them. It returns a
-	// gRPC status error to reject the request. It must charge the bytes even if it returns an error,
-	// because the gateway always releases them.
+	// ReserveBytes charges n body bytes to a memory budget; a negative n releases them. It returns
+	// rpcerr.ErrTooManyCalls to reject the request. It must charge the bytes even then, because the
+	// gateway always releases them.
 	ReserveBytes func(n int) error
 	// IOTimeout limits the time to read a request body, and the time for each write of a response.
 	IOTimeout time.Duration
@@ -109,8 +110,8 @@ func (g *Gateway) Mount(mux *http.ServeMux) {
 func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if err := g.cfg.Authenticate(r); err != nil {
-		handleRPCError(r.Context(), nil, nil, w, r, err)
+	if _, err := g.cfg.Authenticate(r); err != nil {
+		writeError(w, err)
 		return
 	}
 	body := &meteredBody{ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)), reserve: g.cfg.ReserveBytes}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc/codes"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // CheckHost rejects requests with an unknown Host header. This prevents DNS rebinding, in which an
@@ -16,8 +16,7 @@ import (
 func (g *Gateway) CheckHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !g.allowsHost(hostname(r.Host)) {
-			writeError(w, &requestError{httpStatus: http.StatusMisdirectedRequest, code: codes.PermissionDenied, reason: reasonHost,
-				message: "the Host header does not match this server; add the name to http.hosts in the configuration"})
+			writeError(w, rpcerr.ErrHost)
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -52,8 +51,7 @@ func (g *Gateway) CheckOrigin(next http.Handler) http.Handler {
 		case origin != "" && g.allowsOrigin(origin):
 			setCORSHeaders(w, r, origin)
 		default:
-			writeError(w, &requestError{httpStatus: http.StatusForbidden, code: codes.PermissionDenied, reason: reasonOrigin,
-				message: "origin is not allowed; add it to http.cors_origins in the configuration"})
+			writeError(w, rpcerr.ErrOrigin)
 			return
 		}
 		if r.Method == http.MethodOptions {

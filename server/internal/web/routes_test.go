@@ -15,6 +15,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"google.golang.org/genproto/googleapis/api/annotations"
+
+	"github.com/lianadb/liana/server/auth"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -81,7 +83,10 @@ func (c *recordingConn) NewStream(_ context.Context, _ *grpc.StreamDesc, method 
 // route such as {type}:count must therefore come after the route that ends in {type}.
 func TestRoutesInvokeTheirRPC(t *testing.T) {
 	conn := &recordingConn{}
-	g, err := New(Config{Conn: conn, Authenticate: func(*http.Request) error { return nil }, ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1000, IOTimeout: time.Second})
+	g, err := New(Config{
+		Conn: conn, Authenticate: func(*http.Request) (*auth.Caller, error) { return nil, nil },
+		ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1000, IOTimeout: time.Second,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

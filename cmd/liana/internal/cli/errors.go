@@ -100,7 +100,7 @@ func (env *Env) PrintError(err error) {
 
 // hint returns advice for errors whose message does not suggest a remedy, or "".
 func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo) string {
-	switch {
+	switch reason := info.GetReason(); {
 	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
 		return "the server may require TLS (use --ca FILE or --tls), or --addr may not be its gRPC port"
 	case code == codes.Unimplemented && info == nil && strings.HasPrefix(message, "unknown service"):
@@ -109,20 +109,20 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR", c.Addr)
 	case code == codes.DeadlineExceeded:
 		return fmt.Sprintf("no response within %s; a write may still have been applied (use --timeout to wait longer)", c.Timeout)
-	case info != nil && (info.Reason == "API_KEY_MISSING" || info.Reason == "API_KEY_INVALID"):
+	case reason == "API_KEY_MISSING" || reason == "API_KEY_INVALID":
 		return "provide an API key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin can create one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
-	case info != nil && info.Reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
+	case reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
 		return "to continue the watch, use the same --resume-file, or --token " + info.Metadata["resume_token"]
-	case info != nil && info.Reason == "REQUEST_ID_REUSED":
+	case reason == "REQUEST_ID_REUSED":
 		return "use a new --request-id for each write; to retry one, use absolute times, because a time such as -1h changes with each run"
-	case info != nil && info.Reason == "DISK_FULL":
+	case reason == "DISK_FULL":
 		return "free up space on the server's data disk; it rejects writes when less than disk.reserve_bytes is free"
-	case info != nil && (info.Reason == "NO_LEADER" || info.Reason == "UNREACHABLE"):
+	case reason == "NO_LEADER" || reason == "UNREACHABLE":
 		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: liana cluster status"
-	case info != nil && info.Reason == "OUTCOME_UNKNOWN":
+	case reason == "OUTCOME_UNKNOWN":
 		return "the write may or may not have been applied; it is safe to retry, but an increment or toggle needs the same --request-id"
-	case info != nil && info.Reason == "INVERSE_PENDING":
+	case reason == "INVERSE_PENDING":
 		return "the edge is durable, and its inverse (the copy stored with the destination vertex) will be written automatically; nothing needs to be done"
 	default:
 		return ""

@@ -111,7 +111,7 @@ func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 		seen[lianav1.IntID(m.SrcId)]++
 		switch {
 		case lianav1.IntID(m.SrcId)%50 == 0 && seen[lianav1.IntID(m.SrcId)] == 1:
-			return lianav1.Outcome_FAILED, &lianav1.MutationError{Reason: "BUSY", Message: "busy", Retryable: true}
+			return lianav1.Outcome_FAILED, &lianav1.MutationError{Reason: "OVERLOADED", Message: "busy", Retryable: true}
 		case lianav1.IntID(m.SrcId)%50 == 1 && seen[lianav1.IntID(m.SrcId)] <= 2:
 			return lianav1.Outcome_OUTCOME_UNKNOWN, &lianav1.MutationError{Reason: "OUTCOME_UNKNOWN"}
 		case m.SrcId == "99":

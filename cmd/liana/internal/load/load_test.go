@@ -24,7 +24,7 @@ func (busyServer) MutateEdges(_ context.Context, req *lianav1.MutateEdgesRequest
 	resp := new(lianav1.MutateEdgesResponse)
 	for i := range req.GetMutations() {
 		resp.Outcomes = append(resp.Outcomes, lianav1.Outcome_FAILED)
-		resp.Errors = append(resp.Errors, &lianav1.MutationError{Index: uint32(i), Reason: "BUSY", Message: "overloaded", Retryable: true})
+		resp.Errors = append(resp.Errors, &lianav1.MutationError{Index: uint32(i), Reason: "OVERLOADED", Message: "overloaded", Retryable: true})
 	}
 	return resp, nil
 }
@@ -72,7 +72,7 @@ func TestRunGivesUpWithServerError(t *testing.T) {
 		Client: serve(t, busyServer{}), Source: endlessSource{}, InFlight: 2, RetryTimeout: 200 * time.Millisecond,
 		OnBatch: func(*Batch, Result) error { t.Error("OnBatch was called for a failed batch"); return nil },
 	})
-	const want = "gave up after retrying for 200ms: the server could not apply 10 mutations: BUSY overloaded"
+	const want = "gave up after retrying for 200ms: the server could not apply 10 mutations: OVERLOADED overloaded"
 	if got := status.Convert(err).Message(); got != want {
 		t.Errorf("got error %q, want %q", got, want)
 	}

@@ -1,0 +1,78 @@
+package rpcerr_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/server/internal/rpcerr"
+)
+
+// Clients cannot import the table, so they spell out the reasons that they handle.
+func TestClientsNameOnlyKnownReasons(t *testing.T) {
+	known, literal := reasons(), regexp.MustCompile(`"([A-Z][A-Z_]{4,})"`)
+	for reason := range rpcerr.RESPPrefixes {
+		if !known[reason] {
+			t.Errorf("respPrefixes names %s, which the server never returns", reason)
+		}
+	}
+	patterns := []string{"graph/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go"}
+	for _, pattern := range patterns {
+		files, _ := filepath.Glob(filepath.Join("../../..", pattern))
+		if len(files) == 0 {
+			t.Errorf("no files match %s", pattern)
+		}
+		for _, file := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_test.go") }) {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range literal.FindAllStringSubmatch(string(text), -1) {
+				if !known[m[1]] {
+					t.Errorf("%s names %s, which the server never returns", file, m[1])
+				}
+			}
+		}
+	}
+}
+
+func TestGoClientErrorsMatchTheTable(t *testing.T) {
+	matches := map[error][]string{
+		client.ErrOutcomeUnknown: {"OUTCOME_UNKNOWN"},
+		client.ErrInversePending: {"INVERSE_PENDING"},
+		client.ErrInvalid:        {"INVALID_FIELD", "INVALID_SCHEMA", "COMMAND_TOO_LARGE", "INVALID_BODY"},
+		client.ErrNotFound:       {"EDGE_NOT_FOUND"},
+		client.ErrQuotaExceeded:  {"QUOTA_EXCEEDED"},
+		client.ErrListFull:       {"LIST_FULL", "DEGREE_LIMIT_EXCEEDED"},
+		client.ErrVertexInactive: {"VERTEX_HIDDEN", "VERTEX_DELETING"},
+		client.ErrOldTimeline:    {"OLD_TIMELINE"},
+		client.ErrChangesTrimmed: {"CHANGES_TRIMMED"},
+		client.ErrUnauthorized: {
+			"API_KEY_MISSING", "API_KEY_INVALID", "API_KEYS_NOT_CONFIGURED", "FORBIDDEN", "HOST_NOT_ALLOWED",
+			"ORIGIN_NOT_ALLOWED",
+		},
+	}
+	for _, err := range rpcerr.Targets() {
+		if err == rpcerr.ErrNoRoute {
+			continue // The Go client does not use HTTP.
+		}
+		e := rpcerr.Classify(err)
+		received := &client.Error{
+			Code: e.Code, Reason: e.Reason, Metadata: map[string]string{"retryable": strconv.FormatBool(e.Retryable())},
+		}
+		for target, reasons := range matches {
+			if got, want := errors.Is(received, target), slices.Contains(reasons, e.Reason); got != want {
+				t.Errorf("%s matches %q: got %v, want %v", e.Reason, target, got, want)
+			}
+		}
+		if got := errors.Is(received, client.ErrUnavailable); got != e.Retryable() {
+			t.Errorf("the client retries %s: got %v, want %v", e.Reason, got, e.Retryable())
+		}
+	}
+}
