@@ -82,7 +82,7 @@ func (m *callMetrics) sample(methods methodTable, now time.Time) activity.Sample
 		switch methods[name].class {
 		case pb.MethodPolicy_QUERY:
 			method.Kind = activity.Read
-		case pb.MethodPolicy_MUTATION, pb.MethodPolicy_BATCH_MUTATION:
+		case pb.MethodPolicy_MUTATION:
 			method.Kind = activity.Write
 		case pb.MethodPolicy_STREAM_MUTATION:
 			method.Kind, method.Calls = activity.Write, readCallStats(m.batchSeconds)

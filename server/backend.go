@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -71,8 +72,8 @@ type Attachment struct {
 	BrokenLinks func() []health.BrokenLink
 	// Certificates, if non-nil, returns when the certificates expire that the server has not loaded itself.
 	Certificates func() []auth.Expiry
-	// Admission decides which writes Backend accepts under overload. It may be nil.
-	Admission Admission
+	// AdmissionStats, if non-nil, returns the state of admission control for small writes and for batches.
+	AdmissionStats func() (small, batch admission.Stats)
 	// Metrics are additional collectors for /metrics.
 	Metrics []prometheus.Collector
 }

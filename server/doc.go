@@ -8,12 +8,11 @@
 //
 //  1. The caller is authorized from the headers, before the body is read (access.go). Connections
 //     that have not presented a key have tight limits (preauth.go).
-//  2. Under overload, a batch write may be rejected before it is decoded (shed.go).
-//  3. The interceptor applies [Limits] and sets a deadline (interceptor.go).
-//  4. A handler in internal/api calls the [Backend].
-//  5. The interceptor converts an error with internal/rpcerr, and records metrics and audit logs.
+//  2. The interceptor applies [Limits] and sets a deadline (interceptor.go).
+//  3. A handler in internal/api calls the [Backend].
+//  4. The interceptor converts an error with internal/rpcerr, and records metrics and audit logs.
 //
-// JSON calls enter at step 3 through internal/inproc and are authorized there. The role and
+// JSON calls enter at step 2 through internal/inproc and are authorized there. The role and
 // request class of each method are declared in its .proto file (methods.go).
 //
 // Under overload, graph.Router decides which writes to admit. This package delays the responses to

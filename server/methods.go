@@ -13,7 +13,7 @@ import (
 )
 
 // methodTable maps "/package.Service/Method" to the policy option in the method's .proto file. It
-// drives authorization, auditing, load shedding and activity statistics.
+// drives authorization, auditing and activity statistics.
 type methodTable map[string]methodPolicy
 
 type methodPolicy struct {

@@ -25,8 +25,7 @@ func TestMethodTable(t *testing.T) {
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/GetHeatMap Activity/ListFinishedJobs Activity/ListLongest Activity/GetListShape`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
-			Counters/IncrBy Counters/Set Counters/Delete`,
-		{auth.Write, pb.MethodPolicy_BATCH_MUTATION}:  `Graph/MutateEdges Counters/IncrByBatch`,
+			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/IncrByBatch`,
 		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
 		{auth.Write, pb.MethodPolicy_OTHER}:           `Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters

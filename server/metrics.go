@@ -159,8 +159,8 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_backup_last_success_timestamp_seconds",
 		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.", float64(a.Cluster.LastBackup()))
 	emit.scrub(a.Cluster.ScrubStats())
-	if a.Admission != nil {
-		small, batch := a.Admission.AdmissionStats()
+	if a.AdmissionStats != nil {
+		small, batch := a.AdmissionStats()
 		emit.admission("small", small)
 		emit.admission("batch", batch)
 	}

@@ -22,7 +22,7 @@ func (s *Server) newMultiplexer() *callmux.Server {
 		cfg.Interceptor = s.tracer.WithSpans(cfg.Interceptor)
 	}
 	mux := callmux.NewServer(cfg)
-	s.services.Register(sheddingRegistrar{mux, c, &s.attached})
+	s.services.Register(mux)
 	return mux
 }
 

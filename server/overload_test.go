@@ -120,35 +120,3 @@ func TestWritesLeaveRoomForPointReads(t *testing.T) {
 		t.Errorf("point read while writes exhaust the limits: %v", err)
 	}
 }
-
-// shedAbove is a fake Admission that always reports a queue and rejects writes with more items than its value.
-type shedAbove int
-
-func (shedAbove) AdmissionStats() (small, batch admission.Stats) {
-	return small, admission.Stats{Queued: 1}
-}
-
-func (limit shedAbove) Shed(_ context.Context, items int) error {
-	if items > int(limit) {
-		return admission.ErrOverloaded
-	}
-	return nil
-}
-
-func TestBatchesAreShedBeforeTheyAreDecoded(t *testing.T) {
-	r, ctx := newTestEnv(t, nil), testCtx(t)
-	a := *r.attached.Load()
-	a.Admission = shedAbove(2)
-	r.Attach(a)
-
-	// The empty items are invalid, so an OVERLOADED error shows that the request never reached its handler.
-	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{}, {}, {}}})
-	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
-	_, err = r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{{}, {}, {}}})
-	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
-
-	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(1)[:2], Wait: pb.Wait_BOTH})
-	if err != nil || len(resp.GetOutcomes()) != 2 || resp.GetOutcomes()[1] != pb.Outcome_CHANGED {
-		t.Errorf("a batch that is not shed: %v, %v", resp, err)
-	}
-}

@@ -156,7 +156,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		options = append(options, s.tracer.ServerOption())
 	}
 	g := grpc.NewServer(options...)
-	s.services.Register(sheddingRegistrar{g, s.interceptor, &s.attached})
+	s.services.Register(g)
 	pb.RegisterMultiplexerServer(g, s.newMultiplexer())
 	healthpb.RegisterHealthServer(g, s.health)
 	reflection.Register(g)

@@ -244,19 +244,19 @@ type nodeBackend struct {
 func (n *Node) attachment() server.Attachment {
 	id := n.dir.Identity()
 	a := server.Attachment{
-		Backend:       nodeBackend{n.router, n.localBackend()},
-		Node:          server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
-		Stores:        []server.Store{{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats}},
-		Disk:          n.disk,
-		Cluster:       n.member.Admin(),
-		ActivityPeers: peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
-		SinkPeers:     peerClients(n.discovery, func(c *peer.Client) pb.SinkClient { return c.Sink }),
-		Backup:        n.member.Backup(),
-		Loader:        n.graph.Loader,
-		Dictionary:    n.router.Dictionary(),
-		Admission:     n.router,
-		BrokenLinks:   n.discovery.brokenLinks,
-		Certificates:  n.certificateExpiries(),
+		Backend:        nodeBackend{n.router, n.localBackend()},
+		Node:           server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
+		Stores:         []server.Store{{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats}},
+		Disk:           n.disk,
+		Cluster:        n.member.Admin(),
+		ActivityPeers:  peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
+		SinkPeers:      peerClients(n.discovery, func(c *peer.Client) pb.SinkClient { return c.Sink }),
+		Backup:         n.member.Backup(),
+		Loader:         n.graph.Loader,
+		Dictionary:     n.router.Dictionary(),
+		AdmissionStats: n.router.AdmissionStats,
+		BrokenLinks:    n.discovery.brokenLinks,
+		Certificates:   n.certificateExpiries(),
 	}
 	if n.cache != nil {
 		a.Cache = &n.cache.admin

@@ -1141,7 +1141,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\tR\x05token2\xb3\a\n" +
 	"\bCounters\x12a\n" +
 	"\x06IncrBy\x12\x17.liana.v1.IncrByRequest\x1a\x18.liana.v1.IncrByResponse\"$\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/counters:incr\x12u\n" +
-	"\vIncrByBatch\x12\x1c.liana.v1.IncrByBatchRequest\x1a\x1d.liana.v1.IncrByBatchResponse\")\u0083\x1c\x04\b\x02\x10\x03\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/counters:batchIncr\x12\xb2\x01\n" +
+	"\vIncrByBatch\x12\x1c.liana.v1.IncrByBatchRequest\x1a\x1d.liana.v1.IncrByBatchResponse\")\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/counters:batchIncr\x12\xb2\x01\n" +
 	"\x03Get\x12\x1b.liana.v1.GetCounterRequest\x1a\x1c.liana.v1.GetCounterResponse\"p\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02bZ\x1f\x12\x1d/v1/counters/{counter.key=**}\x12?/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters\x12{\n" +
 	"\bBatchGet\x12!.liana.v1.BatchGetCountersRequest\x1a\".liana.v1.BatchGetCountersResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/counters:batchGet\x12\xca\x01\n" +
 	"\x03Set\x12\x1b.liana.v1.SetCounterRequest\x1a\x1c.liana.v1.SetCounterResponse\"\x87\x01\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02y:\x01*Z\":\x01*\x1a\x1d/v1/counters/{counter.key=**}\x1aP/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}\x12\xcd\x01\n" +

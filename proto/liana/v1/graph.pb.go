@@ -2891,7 +2891,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"UpdateEdge\x12\x1b.liana.v1.UpdateEdgeRequest\x1a\x1c.liana.v1.UpdateEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*2\t/v1/edges\x12l\n" +
 	"\n" +
 	"ToggleEdge\x12\x1b.liana.v1.ToggleEdgeRequest\x1a\x1c.liana.v1.ToggleEdgeResponse\"#\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:toggle\x12o\n" +
-	"\vMutateEdges\x12\x1c.liana.v1.MutateEdgesRequest\x1a\x1d.liana.v1.MutateEdgesResponse\"#\u0083\x1c\x04\b\x02\x10\x03\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:mutate\x12d\n" +
+	"\vMutateEdges\x12\x1c.liana.v1.MutateEdgesRequest\x1a\x1d.liana.v1.MutateEdgesResponse\"#\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:mutate\x12d\n" +
 	"\x0fStreamMutations\x12 .liana.v1.StreamMutationsRequest\x1a!.liana.v1.StreamMutationsResponse\"\b\u0083\x1c\x04\b\x02\x10\x04(\x010\x01\x12\x91\x01\n" +
 	"\aGetEdge\x12\x18.liana.v1.GetEdgeRequest\x1a\x19.liana.v1.GetEdgeResponse\"Q\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02C\x12A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12\x98\x01\n" +
 	"\aHasEdge\x12\x18.liana.v1.HasEdgeRequest\x1a\x19.liana.v1.HasEdgeResponse\"X\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02J\x12H/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}:exists\x12c\n" +

@@ -83,11 +83,8 @@ const (
 	MethodPolicy_REQUEST_CLASS_UNSPECIFIED MethodPolicy_RequestClass = 0
 	// Reads edges or counters.
 	MethodPolicy_QUERY MethodPolicy_RequestClass = 1
-	// Writes one edge or counter.
+	// Writes edges or counters.
 	MethodPolicy_MUTATION MethodPolicy_RequestClass = 2
-	// Writes the items in repeated field 1 of the request. An overloaded server counts them and
-	// may reject the request without decoding it.
-	MethodPolicy_BATCH_MUTATION MethodPolicy_RequestClass = 3
 	// Writes a stream of batches. Latency is measured per batch.
 	MethodPolicy_STREAM_MUTATION MethodPolicy_RequestClass = 4
 	// Counts as neither a read nor a write in activity statistics.
@@ -100,7 +97,6 @@ var (
 		0: "REQUEST_CLASS_UNSPECIFIED",
 		1: "QUERY",
 		2: "MUTATION",
-		3: "BATCH_MUTATION",
 		4: "STREAM_MUTATION",
 		5: "OTHER",
 	}
@@ -108,7 +104,6 @@ var (
 		"REQUEST_CLASS_UNSPECIFIED": 0,
 		"QUERY":                     1,
 		"MUTATION":                  2,
-		"BATCH_MUTATION":            3,
 		"STREAM_MUTATION":           4,
 		"OTHER":                     5,
 	}
@@ -235,7 +230,7 @@ var File_liana_v1_policy_proto protoreflect.FileDescriptor
 
 const file_liana_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xc3\x02\n" +
+	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xb5\x02\n" +
 	"\fMethodPolicy\x12/\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x1b.liana.v1.MethodPolicy.RoleR\x04role\x12H\n" +
 	"\rrequest_class\x18\x02 \x01(\x0e2#.liana.v1.MethodPolicy.RequestClassR\frequestClass\"<\n" +
@@ -243,14 +238,13 @@ const file_liana_v1_policy_proto_rawDesc = "" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\t\n" +
-	"\x05ADMIN\x10\x03\"z\n" +
+	"\x05ADMIN\x10\x03\"l\n" +
 	"\fRequestClass\x12\x1d\n" +
 	"\x19REQUEST_CLASS_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05QUERY\x10\x01\x12\f\n" +
-	"\bMUTATION\x10\x02\x12\x12\n" +
-	"\x0eBATCH_MUTATION\x10\x03\x12\x13\n" +
+	"\bMUTATION\x10\x02\x12\x13\n" +
 	"\x0fSTREAM_MUTATION\x10\x04\x12\t\n" +
-	"\x05OTHER\x10\x05:P\n" +
+	"\x05OTHER\x10\x05\"\x04\b\x03\x10\x03:P\n" +
 	"\x06policy\x12\x1e.google.protobuf.MethodOptions\x18\xb8\xc0\x03 \x01(\v2\x16.liana.v1.MethodPolicyR\x06policy:7\n" +
 	"\x06redact\x12\x1d.google.protobuf.FieldOptions\x18\xb9\xc0\x03 \x01(\bR\x06redactB\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vPolicyProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
