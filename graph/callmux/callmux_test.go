@@ -2,7 +2,6 @@ package callmux
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -178,18 +177,6 @@ func TestDeadlineAndCancellationReachTheHandler(t *testing.T) {
 		want(t, "handler's error", remote.Err(), context.Canceled)
 		e.openStream()
 		want(t, "call that was canceled in advance", e.call(ctx, ""), "declined")
-	})
-}
-
-func TestLazyContextExpires(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		polled := &lazyContext{values: context.Background(), deadline: time.Now().Add(time.Second)}
-		child, cancel := context.WithCancel(&lazyContext{values: polled.values, deadline: polled.deadline})
-		defer cancel()
-		want(t, "before the deadline", errors.Join(polled.Err(), child.Err()), nil)
-		<-child.Done()
-		want(t, "derived context", child.Err(), context.DeadlineExceeded)
-		want(t, "polled context", polled.Err(), context.DeadlineExceeded)
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph/protocodec"
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -30,7 +31,7 @@ const (
 )
 
 type serverCall struct {
-	ctx     lazyContext
+	ctx     wait.LazyContext
 	id      uint32
 	method  *method
 	request []byte
@@ -82,7 +83,7 @@ func (s *serverStream) drain(err error) {
 	if err != nil && s.err == nil {
 		s.err = err
 		for _, call := range s.calls { // any order: the calls are independent
-			call.ctx.cancel()
+			call.ctx.Cancel()
 		}
 	}
 	s.draining, s.idle = true, 0
@@ -126,7 +127,7 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 		case r.kind != kindCancel:
 			return errMalformed
 		case call != nil:
-			call.ctx.cancel()
+			call.ctx.Cancel()
 		}
 	}
 	return nil
@@ -139,12 +140,12 @@ func (s *serverStream) enqueueLocked(r record, now time.Time) {
 		s.respondLocked(record{kind: kindDeclined, id: r.id})
 		return
 	}
-	call := &serverCall{ctx: lazyContext{values: s.values}, id: r.id, method: m, request: r.payload}
+	call := &serverCall{ctx: wait.LazyContext{Parent: s.values}, id: r.id, method: m, request: r.payload}
 	if convert := s.server.cfg.Timeout; convert != nil {
 		r.timeout = convert(r.timeout)
 	}
 	if r.timeout != 0 {
-		call.ctx.deadline = now.Add(r.timeout)
+		call.ctx.Until = now.Add(r.timeout)
 	}
 	if s.head == nil {
 		s.head = call
@@ -280,7 +281,7 @@ func newWorker(cfg *ServerConfig) *worker {
 
 // run calls the handler. The result is valid until the next call of run.
 func (w *worker) run(call *serverCall) record {
-	defer call.ctx.cancel()
+	defer call.ctx.Cancel()
 	if w.cfg.Accept != nil && !w.cfg.Accept(&call.ctx, call.method.name) {
 		return record{kind: kindDeclined, id: call.id}
 	}

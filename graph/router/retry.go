@@ -53,8 +53,8 @@ func runAttempt(ctx context.Context, kind requestKind, call func(context.Context
 	if kind == kindWrite {
 		return call(ctx)
 	}
-	limited := &attemptContext{ctx: ctx}
-	defer limited.stop()
+	limited := &wait.LazyContext{Parent: ctx, Timeout: readAttemptTimeout}
+	defer limited.Cancel()
 	err := call(limited)
 	if err != nil && ctx.Err() == nil && limited.Err() != nil {
 		return errSlowRead

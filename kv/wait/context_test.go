@@ -1,0 +1,52 @@
+package wait
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func wantContextError(t *testing.T, what string, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func TestLazyContextExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		polled := &LazyContext{Parent: t.Context(), Until: time.Now().Add(time.Second)}
+		child, cancel := context.WithCancel(&LazyContext{Parent: t.Context(), Until: polled.Until})
+		defer cancel()
+		wantContextError(t, "before the deadline", errors.Join(polled.Err(), child.Err()), nil)
+		<-child.Done()
+		wantContextError(t, "derived context", child.Err(), context.DeadlineExceeded)
+		wantContextError(t, "polled context", polled.Err(), context.DeadlineExceeded)
+	})
+}
+
+func TestLazyTimeoutStartsAtTheFirstWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := &LazyContext{Parent: t.Context(), Timeout: time.Second}
+		time.Sleep(time.Minute)
+		wantContextError(t, "before waiting", ctx.Err(), nil)
+		start := time.Now()
+		if <-ctx.Done(); time.Since(start) != time.Second {
+			t.Errorf("waited for %v, want 1s", time.Since(start))
+		}
+		wantContextError(t, "after waiting", ctx.Err(), context.DeadlineExceeded)
+	})
+}
+
+func TestLazyContextIsCanceled(t *testing.T) {
+	parent, cancel := context.WithCancel(t.Context())
+	direct, inherited := &LazyContext{Parent: t.Context()}, &LazyContext{Parent: parent, Timeout: time.Hour}
+	direct.Cancel()
+	cancel()
+	for name, ctx := range map[string]context.Context{"directly": direct, "through its parent": inherited} {
+		wantContextError(t, name, ctx.Err(), context.Canceled)
+		<-ctx.Done()
+	}
+}
