@@ -2,17 +2,14 @@ package rediscache
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 
 	"github.com/lianadb/liana/cache"
 )
 
-// ErrCorrupt is wrapped by errors for Redis values that cannot be decoded.
-var ErrCorrupt = errors.New("rediscache: corrupt value")
-
+// corruptf returns the error for a Redis value that cannot be decoded.
 func corruptf(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrCorrupt, fmt.Errorf(format, args...))
+	return fmt.Errorf("rediscache: corrupt value: "+format, args...)
 }
 
 // These constants are the sizes and flags of the Redis value formats described in the package comment.

@@ -234,21 +234,13 @@ func (e *events) reportFatal(err error) {
 	}
 }
 
-// fatalError is a message from Pebble. It wraps ErrFatal and any errors among the format arguments.
-type fatalError struct {
-	text   string
-	causes []error
-}
-
+// newFatalError converts a message from Pebble. The result wraps ErrFatal and any errors among args.
 func newFatalError(format string, args []any) error {
-	f := &fatalError{text: fmt.Sprintf(format, args...), causes: []error{ErrFatal}}
+	causes := ErrFatal
 	for _, a := range args {
 		if cause, ok := a.(error); ok {
-			f.causes = append(f.causes, markCorruption(cause))
+			causes = errors.Join(causes, markCorruption(cause))
 		}
 	}
-	return f
+	return fmt.Errorf("%v: %s%.0w", ErrFatal, fmt.Sprintf(format, args...), causes) // %.0w wraps without printing.
 }
-
-func (f *fatalError) Error() string   { return ErrFatal.Error() + ": " + f.text }
-func (f *fatalError) Unwrap() []error { return f.causes }

@@ -24,8 +24,6 @@ const (
 	recoveryInterval = 50 * time.Millisecond
 )
 
-var errUnresponsive = status.Error(codes.Unavailable, "no response to liveness probes")
-
 // liveness detects a node that keeps its connections open but does not respond, because it is
 // paused or partitioned. gRPC keepalive is too slow for this purpose, because its minimum interval
 // is 10 seconds.
@@ -118,5 +116,5 @@ func (c failFastConn) Invoke(ctx context.Context, method string, in, out any, op
 			return err
 		}
 	}
-	return errUnresponsive
+	return status.Error(codes.Unavailable, "no response to liveness probes")
 }

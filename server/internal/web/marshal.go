@@ -55,8 +55,8 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		if err != nil {
 			return err
 		}
-		if len(bytes.TrimSpace(b)) == 0 {
-			return errNoBody
+		if len(bytes.TrimSpace(b)) == 0 { // A missing body must not count as an empty message.
+			return errors.New("request body is empty; send {} for a message without fields")
 		}
 		msg, ok := v.(proto.Message)
 		if !ok { // the route maps the body to a scalar field
@@ -65,6 +65,3 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		return m.UnmarshalOptions.Unmarshal(quoteNumericIDs(b), msg)
 	})
 }
-
-// errNoBody prevents a missing body from being treated as an empty message.
-var errNoBody = errors.New("request body is empty; send {} for a message without fields")

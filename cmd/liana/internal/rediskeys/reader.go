@@ -2,6 +2,7 @@ package rediskeys
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -305,7 +306,8 @@ func (r *Reader) finishRound(ctx context.Context) error {
 		return io.EOF
 	}
 	if r.pos.Round >= maxRounds {
-		return errStillResharding
+		return errors.New("the Redis cluster slots keep moving; " +
+			"run the same command again after resharding has finished")
 	}
 	if err := wait.Sleep(ctx, min(time.Duration(r.pos.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
 		return err

@@ -2,7 +2,6 @@ package rediskeys
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -164,5 +163,3 @@ func slotOf(key string) int {
 	}
 	return int(crc) % slotCount
 }
-
-var errStillResharding = errors.New("the Redis cluster slots keep moving; run the same command again after resharding has finished")
