@@ -1,7 +1,7 @@
 version: v2
 inputs:
   - directory: .
-    paths: [liana, peer] # The code for google/api comes from genproto.
+    paths: [catalog, liana, peer] # The code for google/api comes from genproto.
 plugins:
   - local: ["go", "run", "google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12"]
     out: .

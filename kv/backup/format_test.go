@@ -36,8 +36,8 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	goldentest.Check(t, "manifest.v4", file)
-	m, err := decodeManifest(golden(t, "manifest.v4"))
+	goldentest.Check(t, "manifest.v5", file)
+	m, err := decodeManifest(golden(t, "manifest.v5"))
 	if err != nil || m.Shards[0].Index[0].Digest != DigestOf(nil) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}
@@ -66,7 +66,7 @@ func TestGoldenIndexBlock(t *testing.T) {
 	must(t, errors.Join(w.Add(t.Context(), goldenIndex[0], nil), w.Flush(t.Context())))
 	content, err := d.Read(t.Context(), &s.Index[0])
 	must(t, err)
-	goldentest.Check(t, "index.v4", content)
+	goldentest.Check(t, "index.v5", content)
 }
 
 func FuzzBlock(f *testing.F) {
@@ -105,9 +105,9 @@ func TestOlderFormatIsRejected(t *testing.T) {
 	defer d.Close()
 	_, _, err = d.Put(t.Context(), goldenContent)
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v3"), 0o600))
+	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v4"), 0o600))
 	_, err = d.Load(t.Context(), goldenManifest.Name)
-	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 3, written by an older") {
+	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 4, written by an older") {
 		t.Errorf("Load: got %v, want ErrFormat for an older version", err)
 	}
 	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {

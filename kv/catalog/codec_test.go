@@ -4,61 +4,75 @@ import (
 	"encoding/hex"
 	"errors"
 	"math/rand"
+	"reflect"
 	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/goldentest"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // A failure means that existing data can no longer be read. Increase formatVersion instead of
 // changing a golden file.
 func TestGoldenFormat(t *testing.T) {
 	for name, got := range map[string][]byte{
-		"map.v2": sample().Encode(), "delta.v2": sample().Since(850).Encode(), "commands.v2": goldenCommands(t), "rows.v2": goldenRows(t),
+		"map.v3": fullSample().Encode(), "delta.v3": fullSample().Since(850).Encode(),
+		"commands.v3": goldenCommands(t), "rows.v3": goldenRows(t),
 	} {
-		mustBeGolden(t, name, got)
+		goldentest.Check(t, name, []byte(hex.Dump(got)))
 	}
 }
 
-func mustBeGolden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	goldentest.Check(t, name, []byte(hex.Dump(got)))
-}
-
-// API keys are encoded only if they changed after the delta's base.
-func TestGoldenKeysFormat(t *testing.T) {
+// fullSample returns a map that uses every field of the encoding.
+func fullSample() *Map {
 	m := withKeys()
-	var all []byte
-	for _, b := range [][]byte{m.Encode(), m.Since(850).Encode(), mustCommand(t, 5, SetKeys{Text: m.Keys})} {
-		all = append(all, b...)
+	m.Bootstrapping, m.LastBackup, m.DeletionVersion = true, 1_797_487_262, 840
+	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}
+	m.Shards[1].Splitting, m.Shards[1].Gen = &Split{At: 1500, New: 10}, 2
+	return m
+}
+
+func TestEveryFieldOfMapIsEncoded(t *testing.T) {
+	v := reflect.ValueOf(*fullSample())
+	for i := range v.NumField() {
+		if v.Field(i).IsZero() {
+			t.Errorf("the sample does not set %s", v.Type().Field(i).Name)
+		}
 	}
-	mustBeGolden(t, "keys.v2", all)
+	got, err := DecodeMap(fullSample().Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustEqual(t, got, fullSample())
+}
+
+func TestDeltaOmitsUnchangedKeys(t *testing.T) {
+	m := withKeys()
 	if same := m.Since(m.KeysVersion).Encode(); len(same) >= len(m.Since(850).Encode()) || strings.Contains(string(same), string(m.Keys)) {
 		t.Errorf("the delta contains unchanged keys: %q", same)
 	}
 }
 
-func TestGoldenLastBackupFormat(t *testing.T) {
-	edit := RecordBackup{Time: 1_797_487_262}
+func TestEarlierBackupTimeReplacesLaterOne(t *testing.T) {
+	edit := &catalogv1.RecordBackup{Time: 1_797_487_262}
 	w := newState(*sample())
-	for _, e := range []Edit{RecordBackup{Time: edit.Time + 1}, edit, SetReplication{Replicas: 5}} {
+	for _, e := range []Edit{&catalogv1.RecordBackup{Time: edit.Time + 1}, edit, &catalogv1.SetReplication{Replicas: 5}} {
 		if changed, err := w.apply(AnyVersion, e); !changed || err != nil {
 			t.Fatalf("%+v: changed = %v, %v", e, changed, err)
 		}
 	}
 	delta := w.m.Since(sample().Version).Encode()
-	mustBeGolden(t, "lastbackup.v2", slices.Concat(delta, mustCommand(t, 5, edit)))
 	d, err := DecodeDelta(delta)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if m, err := sample().Advance(d); err != nil || m.LastBackup != edit.Time || m.Replication != 5 {
 		t.Errorf("map = %+v, %v; want the last backup at %d", m, err, edit.Time)
-	}
-	if RequiredLevel(edit) <= 13 {
-		t.Error("RecordBackup may be proposed to nodes that cannot decode it")
 	}
 }
 
@@ -71,7 +85,7 @@ func withKeys() *Map {
 
 func TestOtherFormatVersionsAreRejected(t *testing.T) {
 	for _, version := range []byte{formatVersion - 1, formatVersion + 1} {
-		encodedMap, cmd := sample().Encode(), mustCommand(t, 1, CancelMove{})
+		encodedMap, cmd := sample().Encode(), mustCommand(t, 1, &catalogv1.CancelMove{})
 		encodedMap[0], cmd[0] = version, version
 		_, mapErr := DecodeMap(encodedMap)
 		_, _, cmdErr := DecodeCommand(cmd)
@@ -86,18 +100,24 @@ func TestOtherFormatVersionsAreRejected(t *testing.T) {
 // goldenEdits returns the edits that are encoded in the golden command file.
 func goldenEdits() []Edit {
 	return []Edit{
-		Initialize{Map: initialMapOf(sample())},
-		RegisterNode{ID: "a", Incarnation: 1, PeerAddr: "p:1", GRPCAddr: "g:2", Gateway: true, Storage: true, Zone: "z", Level: 2},
-		SetNodeState{ID: "a", State: Draining},
-		SetReplicas{Shard: 1, Replicas: []Replica{{Node: "a", ID: kv.ReplicaID("a", 5)}, {Node: "b"}}},
-		SetReplicaID{Shard: CatalogShard, Node: "a", ID: kv.ReplicaID("a", 7)},
-		StartMove{Shard: 300, From: "a", To: "b"},
-		FinishMove{Shard: 300},
-		CancelMove{Shard: 300},
-		SetSchema{Text: []byte("text")},
-		SetReplication{Replicas: 5},
-		FinishSplit{Shard: 1, At: 3000, New: 70000},
-		RaiseLevel{Level: 3},
+		&catalogv1.Initialize{Map: initialMapOf(sample()).Proto()},
+		NewRegisterNode(Node{ID: "a", PeerAddr: "p:1", GRPCAddr: "g:2", Gateway: true, Storage: true, Zone: "z", Level: 2}),
+		NewSetNodeState("a", Draining),
+		NewSetReplicas(1, []Replica{{Node: "a", ID: kv.ReplicaID("a", 5)}, {Node: "b"}}),
+		&catalogv1.SetReplicaID{Shard: CatalogShard, Node: "a", Id: kv.ReplicaID("a", 7)},
+		&catalogv1.StartMove{Shard: 300, From: "a", To: "b"},
+		&catalogv1.FinishMove{Shard: 300},
+		&catalogv1.CancelMove{Shard: 300},
+		&catalogv1.SetSchema{Text: []byte("text")},
+		&catalogv1.SetReplication{Replicas: 5},
+		&catalogv1.FinishSplit{Shard: 1, At: 3000, New: 70000},
+		&catalogv1.RaiseLevel{Level: 3},
+		&catalogv1.StartSplit{Shard: 9, At: 1500, New: 10},
+		&catalogv1.StartMove{To: "b", Next: "d"},
+		&catalogv1.FastForward{Map: sample().Proto()},
+		&catalogv1.SetKeys{Text: []byte("hashes")},
+		&catalogv1.RecordBackup{Time: 1_797_487_262},
+		&catalogv1.DeleteGateway{Id: "g"},
 	}
 }
 
@@ -109,7 +129,9 @@ func goldenCommands(t *testing.T) []byte {
 		if err != nil || expected != uint64(i*100) {
 			t.Fatalf("%T: %d, %v", e, expected, err)
 		}
-		mustEqual(t, got, e)
+		if !proto.Equal(got, e) {
+			t.Fatalf("decoded %v, want %v", got, e)
+		}
 		all = append(append(all, byte(len(b))), b...)
 	}
 	return all
@@ -127,11 +149,10 @@ func mustCommand(t testing.TB, expected uint64, e Edit) []byte {
 func goldenRows(t *testing.T) []byte {
 	store := kv.NewMem(nil)
 	defer store.Close()
-	w := newState(*sample())
-	w.markAllDirty()
+	w := newState(*fullSample())
 	b := store.NewBatch()
 	defer b.Close()
-	if err := errors.Join(w.writeDirty(b), b.Commit(kv.Sync)); err != nil {
+	if err := errors.Join(w.writeChanges(b), b.Commit(kv.Sync)); err != nil {
 		t.Fatal(err)
 	}
 	var all []byte
@@ -143,7 +164,7 @@ func goldenRows(t *testing.T) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustEqual(t, m, sample())
+	mustEqual(t, m, fullSample())
 	return all
 }
 
@@ -163,35 +184,60 @@ func forEachRow(t *testing.T, r kv.Reader, f func(key, value []byte)) {
 	}
 }
 
-func TestEncodeCommandRejectsInvalidEdits(t *testing.T) {
+// An edit with a bad value must be rejected. It must neither stop the catalog nor enter the map.
+func TestEditsWithInvalidValuesAreRejected(t *testing.T) {
+	long := strings.Repeat("x", 65)
+	broken := sample().Proto()
+	broken.Version, broken.Shards[1].Last = 1000, 1<<16+1023
 	for _, e := range []Edit{
-		Initialize{}, Initialize{Map: &Map{Version: 1}},
-		RegisterNode{}, RegisterNode{ID: strings.Repeat("x", 65)}, RegisterNode{ID: "a", Zone: strings.Repeat("x", 65)},
-		SetNodeState{ID: "a", State: 9}, SetReplicas{Replicas: []Replica{{Node: "a", ID: "a-1"}}}, SetReplicas{Replicas: make([]Replica, 8)},
-		SetReplicaID{Node: "a", ID: "b-0000000000000001"}, SetReplication{Replicas: -1}, SetReplication{Replicas: 8},
-		SetSchema{Text: make([]byte, MaxSchema+1)}, FinishSplit{At: 4096}, RecordBackup{}, RecordBackup{Time: -1},
+		&catalogv1.Initialize{}, &catalogv1.Initialize{Map: &catalogv1.Map{Version: 1}},
+		&catalogv1.FastForward{Map: broken},
+		&catalogv1.RegisterNode{}, NewRegisterNode(Node{ID: long, Storage: true, Level: 2}),
+		NewRegisterNode(Node{ID: "a", Zone: long, Storage: true, Level: 2}),
+		NewRegisterNode(Node{ID: "a", Zone: "\xff", Storage: true, Level: 2}),
+		NewSetNodeState("a", 9), NewSetNodeState("a", 1<<8+Draining),
+		NewSetReplicas(0, []Replica{{Node: "a", ID: "a-1"}}), NewSetReplicas(0, make([]Replica, 8)),
+		&catalogv1.SetReplicaID{Shard: 9, Node: "a", Id: "b-0000000000000001"},
+		&catalogv1.SetReplication{Replicas: -1}, &catalogv1.SetReplication{Replicas: 8},
+		&catalogv1.SetSchema{Text: make([]byte, MaxSchema+1)}, &catalogv1.SetKeys{Text: make([]byte, MaxKeys+1)},
+		&catalogv1.FinishSplit{At: 4096, New: 50}, &catalogv1.StartSplit{At: 1<<16 + 5, New: 50},
+		&catalogv1.RecordBackup{}, &catalogv1.RecordBackup{Time: -1},
 	} {
-		if _, err := EncodeCommand(1, e); !errors.Is(err, ErrRejected) {
-			t.Errorf("%T: %v", e, err)
+		h := newHistory(t, nil)
+		cmd, err := EncodeCommand(AnyVersion, e)
+		if err == nil {
+			err = h.apply(cmd)[0].Err
+		}
+		if !errors.Is(err, ErrRejected) || h.machine.MapCache().Map().Version != 1 {
+			t.Errorf("%T %.100v: %v", e, e, err)
 		}
 	}
 }
 
-// Each message has exactly one encoding, so equal maps have equal bytes.
-func TestNonCanonicalEncodingsAreRejected(t *testing.T) {
+func TestEveryEditHasGoldenBytesAndAnEvaluation(t *testing.T) {
+	names := map[string]bool{}
+	for _, e := range goldenEdits() {
+		names[EditName(e)] = true
+		_, _ = newState(*sample()).apply(AnyVersion, e)
+	}
+	if want := editFields().Fields().Len(); len(names) != want {
+		t.Errorf("goldenEdits has %d kinds of edit, want %d", len(names), want)
+	}
+}
+
+// A replica that ignored the fields of a newer version would diverge from the others.
+func TestUnknownFieldsAreRejected(t *testing.T) {
+	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 99, protowire.VarintType), 1)
+	node := &catalogv1.Node{Id: "a"}
+	node.ProtoReflect().SetUnknown(unknown)
 	for name, b := range map[string][]byte{
-		"overlong varint":                {formatVersion, byte(kindSetReplication), 0, 0x85, 0x00},
-		"node ID repeated in full":       {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'a'},
-		"undefined node ID index":        {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 2},
-		"a flag that is neither 0 nor 1": {formatVersion, byte(kindStartMove), 0, 5, 2, 0, 1, 'a', 0},
+		"no edit":       {formatVersion},
+		"unknown edit":  append([]byte{formatVersion}, unknown...),
+		"unknown field": mustCommand(t, 1, &catalogv1.RegisterNode{Node: node}),
 	} {
 		if _, e, err := DecodeCommand(b); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%s: %+v, %v", name, e, err)
 		}
-	}
-	good := []byte{formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'b'}
-	if _, _, err := DecodeCommand(good); err != nil {
-		t.Error(err)
 	}
 }
 
@@ -267,13 +313,13 @@ func fuzzDecoder(f *testing.F, seeds [][]byte, decode func(b []byte) (encoded []
 			}
 			return
 		}
-		if !slices.Equal(again, b) {
-			t.Fatalf("re-encoded input = %x, want %x", again, b)
+		if third, err := decode(again); err != nil || len(again) != len(b) || !slices.Equal(third, again) {
+			t.Fatalf("%x was re-encoded as %x and then as %x, %v", b, again, third, err)
 		}
 	})
 }
 
-// Any accepted input must be the canonical encoding of a valid map.
+// Any accepted input must be a valid map.
 func FuzzDecodeMap(f *testing.F) {
 	fuzzDecoder(f, [][]byte{sample().Encode(), withKeys().Encode(), initialMapOf(sample()).Encode(), (&Map{}).Encode()}, func(b []byte) ([]byte, error) {
 		m, err := DecodeMap(b)
@@ -297,10 +343,10 @@ func FuzzDecodeDelta(f *testing.F) {
 	})
 }
 
-// Any accepted command must be canonical and must leave the map valid.
+// Any accepted command must leave the map valid.
 func FuzzParseCommand(f *testing.F) {
 	var seeds [][]byte
-	for _, e := range append(goldenEdits(), SetKeys{Text: []byte("hashes")}, RecordBackup{Time: 1}, DeleteGateway{ID: "g"}) {
+	for _, e := range goldenEdits() {
 		seeds = append(seeds, mustCommand(f, AnyVersion, e))
 	}
 	fuzzDecoder(f, seeds, func(b []byte) ([]byte, error) {
@@ -338,8 +384,8 @@ func TestEncodedSizeOfLargeCluster(t *testing.T) {
 	b := whole.Encode()
 	one := m.Since(whole.Version).Encode()
 	t.Logf("map: %d bytes; delta for one move: %d bytes", len(b), len(one))
-	if len(b) > 256<<10 || len(one) > 400 {
-		t.Errorf("map has %d bytes and delta has %d, want at most 256 KiB and 400", len(b), len(one))
+	if len(b) > 1536<<10 || len(one) > 600 {
+		t.Errorf("map has %d bytes and delta has %d, want at most 1.5 MiB and 600", len(b), len(one))
 	}
 	got, err := DecodeMap(b)
 	if err != nil {
@@ -366,7 +412,7 @@ func BenchmarkMap(b *testing.B) {
 	b.Run("Edit", func(b *testing.B) { // The time includes copying the map after each edit.
 		w := newState(*m)
 		for i := 0; b.Loop(); i++ {
-			if _, err := w.apply(AnyVersion, SetReplication{Replicas: 1 + i%7}); err != nil {
+			if _, err := w.apply(AnyVersion, &catalogv1.SetReplication{Replicas: int64(1 + i%7)}); err != nil {
 				b.Fatal(err)
 			}
 			w.snapshot()

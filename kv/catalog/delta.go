@@ -3,10 +3,9 @@ package catalog
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
-	"github.com/lianadb/liana/kv"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // Errors returned by Map.Advance. Test for them with errors.Is.
@@ -18,9 +17,6 @@ var (
 	// should request a delta that starts from the map's current version.
 	ErrGap = errors.New("the cluster map update skips versions")
 )
-
-// formatVersion is the first byte of every stored catalog row, Raft command and encoded Delta.
-const formatVersion = 2
 
 // Delta holds the changes to a map since an earlier version, so that an edit does not require
 // sending the whole map to every node. A delta since version 0 is a complete map.
@@ -152,145 +148,16 @@ func DecodeMap(b []byte) (*Map, error) {
 	return &d.Part, nil
 }
 
-// Encode returns the encoding of d, which the package documentation describes.
+// Encode returns the encoding of d, which must be a part of a valid map.
 func (d Delta) Encode() []byte {
-	p, e := &d.Part, newEncoder(formatVersion)
-	e.uvarint(d.Base)
-	e.header(p)
-	if p.SettingsVersion > d.Base {
-		e.bytes(p.Schema)
-	}
-	e.uvarint(uint64(len(p.Nodes)))
-	for i := range p.Nodes {
-		e.node(&p.Nodes[i])
-	}
-	shards := len(p.Shards)
-	if p.Catalog.Changed > d.Base {
-		shards++
-	}
-	e.uvarint(uint64(shards))
-	if p.Catalog.Changed > d.Base {
-		e.shard(&p.Catalog)
-	}
-	for i := range p.Shards {
-		e.shard(&p.Shards[i])
-	}
-	if p.KeysVersion > d.Base {
-		e.keys(p)
-	}
-	return e.b
+	b, _ := marshal(&catalogv1.Delta{Base: d.Base, Part: d.Part.Proto()})
+	return b
 }
 
-// These flags are packed into the same value as the replication factor.
-const (
-	bootstrappingFlag = 8  // encodes Map.Bootstrapping
-	lastBackupFlag    = 16 // the header includes Map.LastBackup
-	deletionFlag      = 32 // the header includes Map.DeletionVersion
-	headerFlags       = bootstrappingFlag | lastBackupFlag | deletionFlag
-)
-
-func (e *encoder) header(m *Map) {
-	e.uvarint(m.Version)
-	e.string(m.ClusterID)
-	e.uint64(m.Timeline)
-	e.uvarint(uint64(m.Level))
-	e.uvarint(m.SettingsVersion)
-	replication := uint64(m.Replication)
-	if m.Bootstrapping {
-		replication |= bootstrappingFlag
-	}
-	if m.LastBackup != 0 {
-		replication |= lastBackupFlag
-	}
-	if m.DeletionVersion != 0 {
-		replication |= deletionFlag
-	}
-	e.uvarint(replication)
-	e.bytes(m.PageKey)
-	if m.LastBackup != 0 {
-		e.uvarint(uint64(m.LastBackup))
-	}
-	if m.DeletionVersion != 0 {
-		e.uvarint(m.DeletionVersion)
-	}
-}
-
-func (e *encoder) keys(m *Map) {
-	e.uvarint(m.KeysVersion)
-	e.bytes(m.Keys)
-}
-
-func (d *decoder) keys(m *Map, base uint64) {
-	m.KeysVersion, m.Keys = d.uvarint(maxVersion), d.bytes(MaxKeys)
-	d.require(m.KeysVersion > base, "cluster map update includes API keys that have not changed since its base version")
-}
-
-func (d *decoder) header() Map {
-	m := Map{Version: d.uvarint(maxVersion), ClusterID: d.string(MaxClusterID), Timeline: d.uint64()}
-	m.Level = d.level()
-	m.SettingsVersion = d.uvarint(maxVersion)
-	replication := d.uvarint(MaxReplication | headerFlags)
-	m.Replication, m.Bootstrapping = int(replication&^headerFlags), replication&bootstrappingFlag != 0
-	m.PageKey = d.bytes(MaxPageKey)
-	if replication&lastBackupFlag != 0 {
-		m.LastBackup = d.backupTime()
-	}
-	if replication&deletionFlag != 0 {
-		m.DeletionVersion = d.uvarint(maxVersion)
-		d.require(m.DeletionVersion != 0, "node deletion version is 0")
-	}
-	return m
-}
-
-func (d *decoder) backupTime() int64 {
-	seconds := d.uvarint(math.MaxInt64)
-	d.require(seconds != 0, "backup time is 0")
-	return int64(seconds)
-}
-
-// DecodeDelta decodes the output of Delta.Encode. Errors match kv.ErrCorruption. It does not check
-// that the nodes and shards are consistent with each other; Map.Advance does.
+// DecodeDelta decodes the output of Delta.Encode. Errors match kv.ErrCorruption. It does not validate
+// the nodes and shards; Map.Advance does.
 func DecodeDelta(b []byte) (Delta, error) {
-	d := newDecoder(b)
-	out := Delta{Base: d.uvarint(maxVersion)}
-	out.Part = d.header()
-	if out.Part.SettingsVersion > out.Base {
-		out.Part.Schema = d.bytes(MaxSchema)
-	}
-	d.nodes(&out)
-	d.shards(&out)
-	if len(d.in.Rest) > 0 {
-		d.keys(&out.Part, out.Base)
-	}
-	return out, d.finish("map")
-}
-
-// nodes reads the nodes of a delta. They must be sorted by ID and must have changed after version out.Base.
-func (d *decoder) nodes(out *Delta) {
-	for n := d.uvarint(MaxNodes); n > 0 && d.in.Err == nil; n-- {
-		node := d.node()
-		k := len(out.Part.Nodes)
-		d.require(node.Changed > out.Base, "cluster map update includes a node that has not changed since its base version")
-		d.require(k == 0 || out.Part.Nodes[k-1].ID < node.ID, "nodes in the cluster map are out of order")
-		out.Part.Nodes = append(out.Part.Nodes, node)
-	}
-}
-
-// shards reads the shards of a delta. The catalog's own shard comes first if present, and the rest
-// are in slot order.
-func (d *decoder) shards(out *Delta) {
-	for n := d.uvarint(kv.NumSlots + 1); n > 0 && d.in.Err == nil; n-- {
-		s := d.shard()
-		k := len(out.Part.Shards)
-		switch {
-		case s.Changed <= out.Base:
-			d.in.Failf("cluster map update includes a shard that has not changed since its base version")
-		case s.ID == CatalogShard && k == 0 && out.Part.Catalog.Changed == 0:
-			out.Part.Catalog = s
-		case s.ID == CatalogShard, k > 0 && out.Part.Shards[k-1].First >= s.First:
-			d.in.Failf("shards in the cluster map are out of order")
-		default:
-			out.Part.Shards = append(out.Part.Shards, s)
-		}
-	}
+	var p catalogv1.Delta
+	err := unmarshal(b, &p)
+	return Delta{Base: p.Base, Part: mapFromProto(p.Part)}, err
 }

@@ -15,39 +15,17 @@
 //
 // # Encoding
 //
-// Fixed-size integers are big-endian and varints are minimal, so each message has one encoding.
-// [n] stands for n bytes. Every row value, delta and command starts with the format version, 2.
+// Every row value, delta and command is the format version, 3, followed by a message of package
+// proto/catalog/v1: a Map, a Delta and a Command, respectively. The file is
 //
-//	delta    uvarint base | header | bytes schema, if changed | uvarint n | n nodes by ID
-//	         | uvarint n | n shards, the catalog first and then by slot | keys, if changed
-//	command  [1] kind | uvarint expected version | body (see edit.go)
-//	file     "LIANAMAP" | [1] file version 1 | [4] CRC-32C of the rest | delta since version 0
+//	"LIANAMAP" | [1] file version 1 | [4] CRC-32C of the rest | delta since version 0
 //
-// The rows in the state store are:
+// where [n] stands for n bytes and integers are big-endian. Each row in the state store holds a part
+// of the map, so that an edit writes only what it changed. Merging all rows gives the whole map.
 //
-//	FF F1 'm'                 header
-//	FF F1 'n' | node ID       node
-//	FF F1 's' | [4] shard ID  shard; the catalog has ID FFFFFFFF, first slot 1 and last slot 0
+//	FF F1 'n' | node ID       one node
+//	FF F1 's' | [4] shard ID  one shard; the catalog has ID FFFFFFFF, first slot 1 and last slot 0
 //	FF F1 'y'                 schema text
-//	FF F1 'k'                 keys, once any have been set
-//
-// They are built from these parts:
-//
-//	header   uvarint version | bytes cluster ID | [8] timeline | uvarint feature level
-//	         | uvarint settings version | uvarint replication, plus 8 while bootstrapping,
-//	         plus 16 after a backup, plus 32 after a node deletion | bytes page key
-//	         | uvarint last backup time | uvarint deletion version (each only if flagged)
-//	node     id | uvarint changed | [8] incarnation | [1] roles: 1 gateway, 2 storage
-//	         | [1] NodeState | uvarint feature level
-//	         | bytes peer address | bytes gRPC address | bytes zone
-//	shard    uvarint ID | uvarint changed | uvarint first slot | uvarint last slot
-//	         | uvarint n | n × (id | number) | [1] flags: 1 move, 2 split, 4 generation, 8 next
-//	         | move | id of the next node | split | uvarint generation (each only if flagged)
-//	move     optional from | optional to | number
-//	split    uvarint first slot of the child | uvarint child ID
-//	keys     uvarint version | bytes text
-//	number   [1] 0, or 1 and [8] the numeric suffix of a replica ID
-//	optional [1] 0, or 1 and an id
-//	id       uvarint k for the message's k-th node ID, or 0 and bytes for a new one
-//	bytes    uvarint n | [n]
+//	FF F1 'k'                 API keys, once any have been set
+//	FF F1 'm'                 all other fields
 package catalog

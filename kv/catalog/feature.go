@@ -7,28 +7,12 @@ package catalog
 // To add a log entry or message that older binaries cannot decode, increase CurrentLevel and use
 // the addition only after Map.Level has reached the new level.
 const (
-	// MinLevel is the lowest cluster feature level that this binary supports. Only pre-release builds
-	// used lower levels.
-	MinLevel = 13
 	// CurrentLevel is the highest feature level that this binary supports.
-	CurrentLevel = deleteGatewayLevel
-	// MaxLevel is the largest level that can be encoded.
+	CurrentLevel = 1
+	// MaxLevel is the largest valid level.
 	MaxLevel = 1<<31 - 1
-
-	// recordBackupLevel adds RecordBackup and Map.LastBackup.
-	recordBackupLevel = 14
-	// deleteGatewayLevel adds DeleteGateway and Map.DeletionVersion.
-	deleteGatewayLevel = 15
 )
 
 // RequiredLevel returns the feature level that the cluster must reach before an edit may be
-// proposed.
-func RequiredLevel(e Edit) uint32 {
-	switch e.kind() {
-	case kindRecordBackup:
-		return recordBackupLevel
-	case kindDeleteGateway:
-		return deleteGatewayLevel
-	}
-	return MinLevel
-}
+// proposed. An edit that is added in a later level must return that level here.
+func RequiredLevel(Edit) uint32 { return 1 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // group is a running replica of the catalog's Raft group.
@@ -49,18 +50,18 @@ func (g group) propose(t *testing.T, expected uint64, e Edit) Result {
 func TestTheCatalogRunsAsAGroup(t *testing.T) {
 	state, log, stable := kv.NewMem(nil), kv.NewMem(nil), filepath.Join(t.TempDir(), "raft.db")
 	g := startGroup(t, state, log, stable)
-	if r := g.propose(t, 0, SetReplication{Replicas: 2}); !errors.Is(r.Err, ErrUninitialized) {
+	if r := g.propose(t, 0, &catalogv1.SetReplication{Replicas: 2}); !errors.Is(r.Err, ErrUninitialized) {
 		t.Errorf("%+v", r)
 	}
-	if r := g.propose(t, 0, Initialize{Map: initialMapOf(sample())}); r.Err != nil || !r.Changed || r.Version != 1 {
+	if r := g.propose(t, 0, &catalogv1.Initialize{Map: initialMapOf(sample()).Proto()}); r.Err != nil || !r.Changed || r.Version != 1 {
 		t.Errorf("%+v", r)
 	}
 	newer := g.machine.MapCache().NewerThan(1)
-	if r := g.propose(t, 1, StartMove{Shard: 0, From: "a", To: "d"}); r.Err != nil || r.Version != 2 {
+	if r := g.propose(t, 1, &catalogv1.StartMove{Shard: 0, From: "a", To: "d"}); r.Err != nil || r.Version != 2 {
 		t.Errorf("%+v", r)
 	}
 	<-newer
-	if r := g.propose(t, 1, CancelMove{Shard: 0}); !errors.Is(r.Err, ErrStale) || r.Version != 2 {
+	if r := g.propose(t, 1, &catalogv1.CancelMove{Shard: 0}); !errors.Is(r.Err, ErrStale) || r.Version != 2 {
 		t.Errorf("%+v", r)
 	}
 	want := g.machine.MapCache().Map()
@@ -75,7 +76,7 @@ func TestTheCatalogRunsAsAGroup(t *testing.T) {
 		}
 	}
 	g = startGroup(t, state2, log2, stable)
-	if r := g.propose(t, AnyVersion, StartMove{Shard: 0, From: "a", To: "d"}); r.Changed || r.Version != 2 {
+	if r := g.propose(t, AnyVersion, &catalogv1.StartMove{Shard: 0, From: "a", To: "d"}); r.Changed || r.Version != 2 {
 		t.Errorf("%+v", r)
 	}
 	mustEqual(t, g.machine.MapCache().Map(), want)

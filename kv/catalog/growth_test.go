@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // bootstrapping returns a new three-node cluster whose shard has only one of its three desired replicas.
@@ -35,17 +36,17 @@ func applyEncoded(t *testing.T, w *state, e Edit) {
 func TestBootstrappingEndsWithTheLastReplica(t *testing.T) {
 	w := bootstrapping(t)
 	for _, s := range StartableSteps(&w.m, MakePlan(&w.m, ClusterStatus{}), ClusterStatus{}, Limits{}) {
-		applyEncoded(t, w, StartMove{Shard: s.Shard, To: s.To, Next: s.Next})
+		applyEncoded(t, w, &catalogv1.StartMove{Shard: s.Shard, To: s.To, Next: s.Next})
 		mustEqual(t, MakePlan(&w.m, ClusterStatus{}.withDead(s.Next)).Cancel, []uint32{s.Shard})
 		for _, node := range []string{s.To, s.Next} {
 			if !w.m.Bootstrapping {
 				t.Fatalf("bootstrapping ended before shard %d had a replica on %s", s.Shard, node)
 			}
-			applyEncoded(t, w, SetReplicaID{Shard: s.Shard, Node: node, ID: kv.ReplicaID(node, 1)})
-			applyEncoded(t, w, FinishMove{Shard: s.Shard})
+			applyEncoded(t, w, &catalogv1.SetReplicaID{Shard: s.Shard, Node: node, Id: kv.ReplicaID(node, 1)})
+			applyEncoded(t, w, &catalogv1.FinishMove{Shard: s.Shard})
 		}
 	}
-	applyEncoded(t, w, SetReplication{Replicas: 5})
+	applyEncoded(t, w, &catalogv1.SetReplication{Replicas: 5})
 	if w.m.Bootstrapping {
 		t.Error("a cluster that was fully replicated is bootstrapping")
 	}
@@ -53,15 +54,8 @@ func TestBootstrappingEndsWithTheLastReplica(t *testing.T) {
 
 func TestLoweringTheReplicationEndsBootstrapping(t *testing.T) {
 	w := bootstrapping(t)
-	applyEncoded(t, w, SetReplication{Replicas: 1})
+	applyEncoded(t, w, &catalogv1.SetReplication{Replicas: 1})
 	if w.m.Bootstrapping {
 		t.Error("the cluster is still bootstrapping")
 	}
-}
-
-func TestGoldenGrowthFormat(t *testing.T) {
-	m := sample()
-	m.Bootstrapping = true
-	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}
-	mustBeGolden(t, "growth.v2", append(m.Encode(), mustCommand(t, 5, StartMove{To: "b", Next: "d"})...))
 }

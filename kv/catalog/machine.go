@@ -1,15 +1,18 @@
 package catalog
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/kv"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // Row key prefixes. The package documentation describes the layout.
@@ -83,7 +86,7 @@ func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 
 // WriteBatch implements kv.StateMachine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
-	err := m.state.writeDirty(b)
+	err := m.state.writeChanges(b)
 	if err != nil {
 		m.failure = fmt.Errorf("catalog: write batch: %w", err)
 	}
@@ -110,157 +113,99 @@ func (m *Machine) Restore() error {
 	if err != nil {
 		return err
 	}
-	m.state, m.failure = newState(*loaded), nil
+	m.state, m.failure = &state{m: *loaded, written: loaded.Version}, nil
 	m.unpublished = loaded.Version > m.maps.Map().Version
 	return nil
 }
 
-func nodeKey(id string) []byte  { return []byte(rowNode + id) }
-func shardKey(id uint32) []byte { return binary.BigEndian.AppendUint32([]byte(rowShard), id) }
+// rowsOf splits a map, or a part of one, into the rows that store it.
+func rowsOf(d Delta) map[string]*catalogv1.Map {
+	p := d.Part.Proto()
+	rows := map[string]*catalogv1.Map{rowHeader: p}
+	if p.SettingsVersion > d.Base {
+		rows[rowSchema] = &catalogv1.Map{Schema: p.Schema}
+	}
+	if p.KeysVersion > d.Base {
+		rows[rowKeys] = &catalogv1.Map{KeysVersion: p.KeysVersion, Keys: p.Keys}
+	}
+	for i, n := range p.Nodes {
+		rows[rowNode+n.Id] = &catalogv1.Map{Nodes: p.Nodes[i : i+1]}
+	}
+	for i, s := range p.Shards {
+		rows[string(binary.BigEndian.AppendUint32([]byte(rowShard), s.Id))] = &catalogv1.Map{Shards: p.Shards[i : i+1]}
+	}
+	p.Schema, p.KeysVersion, p.Keys, p.Nodes, p.Shards = nil, 0, nil, nil, nil
+	return rows
+}
 
-// writeDirty writes the rows that changed since the last call.
-func (w *state) writeDirty(b kv.Batch) error {
-	if !w.headerDirty {
+// writeChanges writes the rows that changed since the last call.
+func (w *state) writeChanges(b kv.Batch) error {
+	if w.written == w.m.Version {
 		return nil
 	}
-	e := newEncoder(formatVersion)
-	e.header(&w.m)
-	if err := b.Set([]byte(rowHeader), e.b); err != nil {
-		return err
-	}
-	if w.schemaDirty {
-		if err := b.Set([]byte(rowSchema), append([]byte{formatVersion}, w.m.Schema...)); err != nil {
+	d := w.m.Since(w.written)
+	if d.Base == 0 { // The store may have rows of nodes that the map lacks.
+		if err := b.DeleteRange(Parts().Data); err != nil {
 			return err
 		}
 	}
-	if w.keysDirty {
-		e := newEncoder(formatVersion)
-		e.keys(&w.m)
-		if err := b.Set([]byte(rowKeys), e.b); err != nil {
+	rows := rowsOf(d)
+	for _, key := range slices.Sorted(maps.Keys(rows)) {
+		value, err := marshal(rows[key])
+		if err == nil {
+			err = b.Set([]byte(key), value)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(w.dirtyNodes)) {
-		if err := w.writeNode(b, id); err != nil {
-			return err
-		}
-	}
-	if err := w.writeDirtyShards(b); err != nil {
-		return err
-	}
-	w.headerDirty, w.schemaDirty, w.keysDirty = false, false, false
-	clear(w.dirtyNodes)
-	clear(w.dirtyShards)
+	w.written = w.m.Version
 	return nil
 }
 
-// writeNode writes the row of a node, or deletes it if the node is not in the map.
-func (w *state) writeNode(b kv.Batch, id string) error {
-	n := w.m.Node(id)
-	if n == nil {
-		return b.Delete(nodeKey(id))
-	}
-	e := newEncoder(formatVersion)
-	e.node(n)
-	return b.Set(nodeKey(id), e.b)
-}
-
-func (w *state) writeDirtyShards(b kv.Batch) error {
-	ids := make([]uint32, 0, len(w.dirtyShards))
-	for id := range w.dirtyShards {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	for _, id := range ids {
-		e := newEncoder(formatVersion)
-		e.shard(w.shard(id))
-		if err := b.Set(shardKey(id), e.b); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// load reads the cluster map from the store. It returns an uninitialized map if the store has no
-// header row.
+// load reads the cluster map from the store. It returns an uninitialized map if there are no rows.
 func load(r kv.Reader) (*Map, error) {
-	head, err := r.Get(nil, []byte(rowHeader))
-	if errors.Is(err, kv.ErrNotFound) {
-		return &Map{}, nil
+	rows, err := readRows(r)
+	if err != nil || len(rows) == 0 {
+		return &Map{}, err
 	}
-	if err != nil {
-		return nil, fmt.Errorf("catalog: %w", err)
+	merged := &catalogv1.Map{}
+	for _, key := range slices.Sorted(maps.Keys(rows)) {
+		proto.Merge(merged, rows[key])
 	}
-	d := newDecoder(head)
-	m := d.header()
-	if err := d.finish("header row"); err != nil {
-		return nil, err
-	}
-	if m.Schema, err = loadSchema(r); err != nil {
-		return nil, err
-	}
-	if err := m.loadRows(r); err != nil {
-		return nil, err
-	}
-	slices.SortFunc(m.Shards, func(a, b Shard) int { return int(a.First) - int(b.First) })
+	// The catalog's own group has no slots and must come first.
+	slices.SortFunc(merged.Shards, func(a, b *catalogv1.Shard) int {
+		return cmp.Or(cmp.Compare(a.Last, b.Last), cmp.Compare(b.Id, a.Id))
+	})
+	m := mapFromProto(merged)
 	if err := m.Validate(); err != nil {
 		return nil, corrupt(err)
+	}
+	if !maps.EqualFunc(rows, rowsOf(m.Since(0)), func(a, b *catalogv1.Map) bool { return proto.Equal(a, b) }) {
+		return nil, corruptf("a stored row is missing, has an unknown kind or does not match its key")
 	}
 	return &m, nil
 }
 
-func loadSchema(r kv.Reader) ([]byte, error) {
-	b, err := r.Get(nil, []byte(rowSchema))
+func readRows(r kv.Reader) (map[string]*catalogv1.Map, error) {
+	it, err := r.NewIter(Parts().Data)
 	if err != nil {
-		return nil, fmt.Errorf("catalog: schema: %w", err)
+		return nil, fmt.Errorf("catalog: %w", err)
 	}
-	if len(b) == 0 || b[0] != formatVersion {
-		return nil, corruptf("schema row of %d bytes has an unsupported format version", len(b))
-	}
-	return append([]byte(nil), b[1:]...), nil
-}
-
-// loadRows reads the rows of nodes and shards.
-func (m *Map) loadRows(r kv.Reader) error {
-	it, err := r.NewIter(kv.PrefixSpan([]byte(rowPrefix)))
-	if err != nil {
-		return fmt.Errorf("catalog: %w", err)
-	}
+	rows := map[string]*catalogv1.Map{}
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
-		err = m.loadRow(it)
+		row := &catalogv1.Map{}
+		rows[string(it.Key())] = row
+		var value []byte
+		if value, err = it.Value(); err == nil {
+			err = unmarshal(value, row)
+		}
+		if err != nil {
+			err = fmt.Errorf("row %x: %w", it.Key(), err)
+		}
 	}
 	if err := errors.Join(err, it.Error(), it.Close()); err != nil {
-		return fmt.Errorf("catalog: %w", err)
+		return nil, fmt.Errorf("catalog: %w", err)
 	}
-	return nil
-}
-
-func (m *Map) loadRow(it kv.Iterator) error {
-	b, err := it.Value()
-	if err != nil {
-		return err
-	}
-	key := string(it.Key())
-	d := newDecoder(b)
-	switch {
-	case strings.HasPrefix(key, rowNode):
-		n := d.node()
-		d.require(key == string(nodeKey(n.ID)), "node ID in the stored row does not match the row's key")
-		m.Nodes = append(m.Nodes, n)
-	case strings.HasPrefix(key, rowShard):
-		s := d.shard()
-		d.require(key == string(shardKey(s.ID)), "shard ID in the stored row does not match the row's key")
-		if s.ID == CatalogShard {
-			m.Catalog = s
-		} else {
-			m.Shards = append(m.Shards, s)
-		}
-	case key == rowKeys:
-		d.keys(m, 0)
-	case key == rowHeader, key == rowSchema:
-		return nil
-	default:
-		return corruptf("row %x: unknown kind", key)
-	}
-	return d.finish(fmt.Sprintf("row %x", key))
+	return rows, nil
 }

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"math/rand"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // history applies random edits to a Machine and records the resulting maps.
@@ -27,7 +27,7 @@ func newHistory(t *testing.T, rng *rand.Rand) *history {
 	h := &history{t: t, rng: rng, store: kv.NewMem(nil), rejected: map[string]int{}}
 	t.Cleanup(func() { h.store.Close() })
 	h.machine = mustMachine(t, h.store)
-	h.apply(mustCommand(t, 0, Initialize{Map: initialMapOf(sample())}))
+	h.apply(mustCommand(t, 0, &catalogv1.Initialize{Map: initialMapOf(sample()).Proto()}))
 	return h
 }
 
@@ -91,7 +91,7 @@ func (h *history) step() {
 		if r.Changed {
 			h.t.Fatalf("a rejected edit changed the map: %+v", r)
 		}
-		for _, reason := range []error{ErrStale, ErrUninitialized, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
+		for _, reason := range []error{ErrStale, ErrUninitialized, ErrNotFound, ErrRejected, ErrRemoved} {
 			if errors.Is(r.Err, reason) {
 				h.rejected[reason.Error()]++
 			}
@@ -114,24 +114,24 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 	held := s.Replicas[rng.Intn(len(s.Replicas))].Node
 	switch rng.Intn(13) {
 	case 12:
-		return RaiseLevel{Level: uint32(rng.Intn(3))}
+		return &catalogv1.RaiseLevel{Level: uint32(rng.Intn(3))}
 	case 0, 1:
-		return RegisterNode{
-			ID: node(), Incarnation: uint64(rng.Intn(3)), PeerAddr: fmt.Sprint(rng.Intn(9)), Storage: rng.Intn(9) > 0, Gateway: rng.Intn(2) > 0,
+		return NewRegisterNode(Node{
+			ID: node(), PeerAddr: fmt.Sprint(rng.Intn(9)), Storage: rng.Intn(9) > 0, Gateway: rng.Intn(2) > 0,
 			Level: uint32(2 + rng.Intn(9)),
-		}
+		})
 	case 2:
-		return SetNodeState{ID: node(), State: NodeState(rng.Intn(5))}
+		return NewSetNodeState(node(), NodeState(rng.Intn(5)))
 	case 3:
-		return SetReplicas{Shard: s.ID, Replicas: []Replica{{Node: node()}, {Node: node()}}}
+		return NewSetReplicas(s.ID, []Replica{{Node: node()}, {Node: node()}})
 	case 4, 5:
 		n := held
 		if s.Moving != nil && s.Moving.To != "" {
 			n = s.Moving.To
 		}
-		return SetReplicaID{Shard: s.ID, Node: n, ID: kv.ReplicaID(n, uint64(rng.Intn(2)))}
+		return &catalogv1.SetReplicaID{Shard: s.ID, Node: n, Id: kv.ReplicaID(n, uint64(rng.Intn(2)))}
 	case 6, 7:
-		move := StartMove{Shard: s.ID, From: held, To: node()}
+		move := &catalogv1.StartMove{Shard: s.ID, From: held, To: node()}
 		if rng.Intn(4) == 0 {
 			move.From = ""
 		} else if rng.Intn(4) == 0 {
@@ -139,19 +139,19 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 		}
 		return move
 	case 8:
-		return FinishMove{Shard: s.ID}
+		return &catalogv1.FinishMove{Shard: s.ID}
 	case 9:
-		return CancelMove{Shard: s.ID}
+		return &catalogv1.CancelMove{Shard: s.ID}
 	case 10:
 		if rng.Intn(2) == 0 {
-			return SetSchema{Text: []byte(fmt.Sprint(rng.Intn(3)))}
+			return &catalogv1.SetSchema{Text: []byte(fmt.Sprint(rng.Intn(3)))}
 		}
 		if rng.Intn(2) == 0 {
-			return SetKeys{Text: []byte(fmt.Sprint(rng.Intn(3)))}
+			return &catalogv1.SetKeys{Text: []byte(fmt.Sprint(rng.Intn(3)))}
 		}
-		return SetReplication{Replicas: rng.Intn(MaxReplication + 1)}
+		return &catalogv1.SetReplication{Replicas: int64(rng.Intn(MaxReplication + 1))}
 	}
-	return FinishSplit{Shard: s.ID, At: uint16(rng.Intn(kv.NumSlots)), New: uint32(rng.Intn(40))}
+	return &catalogv1.FinishSplit{Shard: s.ID, At: uint32(rng.Intn(kv.NumSlots)), New: uint32(rng.Intn(40))}
 }
 
 func TestRandomEditsKeepMapValidAndReplicasEqual(t *testing.T) {
@@ -175,7 +175,7 @@ func TestRandomEditsKeepMapValidAndReplicasEqual(t *testing.T) {
 		}
 	}
 	t.Log(rejected)
-	for _, reason := range []error{ErrStale, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
+	for _, reason := range []error{ErrStale, ErrNotFound, ErrRejected, ErrRemoved} {
 		if rejected[reason.Error()] == 0 {
 			t.Errorf("no edit was rejected with %v", reason)
 		}
@@ -204,11 +204,11 @@ func TestPublishedMapsAreImmutable(t *testing.T) {
 func TestWriteBatchWritesOnlyChangedRows(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
 	for e, want := range map[Edit]int{
-		SetNodeState{ID: "d", State: Draining}:    2,
-		SetReplication{Replicas: 2}:               2,
-		CancelMove{Shard: 1}:                      2,
-		FinishSplit{Shard: 9, At: 1500, New: 100}: 3,
-		SetReplication{Replicas: 0}:               0, // rejected
+		NewSetNodeState("d", Draining):                       2,
+		&catalogv1.SetReplication{Replicas: 2}:               2,
+		&catalogv1.CancelMove{Shard: 1}:                      2,
+		&catalogv1.FinishSplit{Shard: 9, At: 1500, New: 100}: 3,
+		&catalogv1.SetReplication{Replicas: 0}:               0, // rejected
 	} {
 		if _, err := h.machine.Apply(kv.LogEntry{Commands: [][]byte{mustCommand(t, AnyVersion, e)}}); err != nil {
 			t.Fatal(err)
@@ -225,7 +225,7 @@ func TestWriteBatchWritesOnlyChangedRows(t *testing.T) {
 
 func TestUnknownCommandsStopTheMachine(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
-	good := mustCommand(t, AnyVersion, SetReplication{Replicas: 1})
+	good := mustCommand(t, AnyVersion, &catalogv1.SetReplication{Replicas: 1})
 	for _, bad := range [][]byte{{}, {2}, {formatVersion, 12, 0}, append(slices.Clone(good), 0), good[:len(good)-1]} {
 		m := mustMachine(t, h.store)
 		if _, err := m.Apply(kv.LogEntry{Index: 5, Commands: [][]byte{good, bad}}); !errors.Is(err, kv.ErrCorruption) {
@@ -273,9 +273,6 @@ func TestMalformedRowsAreCorruption(t *testing.T) {
 	forEachRow(t, h.store, func(k, v []byte) { rows[string(k)] = slices.Clone(v) })
 	for key, value := range rows {
 		for _, bad := range [][]byte{{}, {9}, value[:max(0, len(value)-1)], append(slices.Clone(value), 1)} {
-			if strings.HasPrefix(key, rowSchema) && len(bad) > 1 {
-				continue // The catalog does not parse the schema, so any text is valid.
-			}
 			store := h.store.AfterKill()
 			b := store.NewBatch()
 			if err := errors.Join(b.Set([]byte(key), bad), b.Commit(kv.NoSync), b.Close()); err != nil {
@@ -292,8 +289,8 @@ func TestMalformedRowsAreCorruption(t *testing.T) {
 func TestALostRowIsCorruption(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
 	forEachRow(t, h.store.AfterKill(), func(k, _ []byte) {
-		if string(k) == rowHeader || string(k) == string(nodeKey("d")) || string(k) == string(nodeKey("e")) {
-			return // A missing header looks like a new catalog, and nodes d and e have no replicas.
+		if string(k) == rowNode+"d" || string(k) == rowNode+"e" {
+			return // Nodes d and e have no replicas.
 		}
 		store := h.store.AfterKill()
 		defer store.Close()

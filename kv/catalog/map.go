@@ -12,10 +12,10 @@ import (
 // CatalogShard is the shard ID of the catalog's Raft group.
 const CatalogShard = kv.CatalogShard
 
-// These limits are part of the format. The decoder rejects larger values.
+// These limits are part of the format. Map.Validate rejects larger values.
 const (
 	// MaxNodes limits the nodes in a map. Removed nodes count too, because they stay in the map to
-	// prevent reuse of their IDs. Gateways that have left do not count; see DeleteGateway.
+	// prevent reuse of their IDs. Gateways that have left do not count; see catalogv1.DeleteGateway.
 	MaxNodes = 4096
 	// MaxReplication limits the replicas per shard. More voters would slow writes for little
 	// benefit.
@@ -71,22 +71,19 @@ type Map struct {
 
 // Node describes a cluster member, which is one server process.
 type Node struct {
-	ID string
-	// Incarnation is a random number that identifies the data directory, or 0 if unknown. It is used
-	// to detect a node that has lost its data and rejoins under the same node ID.
-	Incarnation uint64
-	PeerAddr    string // for other nodes
-	GRPCAddr    string // for clients
-	Gateway     bool
-	Storage     bool
-	State       NodeState
-	Zone        string // optional failure domain, such as a rack
-	Level       uint32 // feature level of the node's binary
-	Changed     uint64 // map version of the last change
+	ID       string
+	PeerAddr string // for other nodes
+	GRPCAddr string // for clients
+	Gateway  bool
+	Storage  bool
+	State    NodeState
+	Zone     string // optional failure domain, such as a rack
+	Level    uint32 // feature level of the node's binary
+	Changed  uint64 // map version of the last change
 }
 
 // NodeState is the administrative state of a node. The map does not record liveness.
-type NodeState byte
+type NodeState uint32
 
 // These are the node states. Their values are persisted and must not change.
 const (
@@ -204,7 +201,7 @@ func InitialMap(m Map) (*Map, error) {
 		m.Shards[i].Changed = 1
 	}
 	slices.SortFunc(m.Nodes, func(a, b Node) int { return strings.Compare(a.ID, b.ID) })
-	slices.SortFunc(m.Shards, func(a, b Shard) int { return int(a.First) - int(b.First) })
+	m.Shards = mergeShards(nil, m.Shards)
 	if err := m.Validate(); err != nil {
 		return nil, fmt.Errorf("catalog: invalid initial cluster map: %w", err)
 	}

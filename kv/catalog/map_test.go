@@ -20,7 +20,7 @@ func sample() *Map {
 		PageKey: []byte("0123456789abcdef0123456789abcdef"), SettingsVersion: 7, Replication: 3, Schema: []byte("vertices: [user]\n"),
 		Level: 2,
 		Nodes: []Node{
-			{ID: "a", Incarnation: 0xfedcba9876543210, PeerAddr: "10.0.0.1:7403", GRPCAddr: "10.0.0.1:7400", Gateway: true, Storage: true, State: Active, Zone: "east", Level: 2, Changed: 5},
+			{ID: "a", PeerAddr: "10.0.0.1:7403", GRPCAddr: "10.0.0.1:7400", Gateway: true, Storage: true, State: Active, Zone: "east", Level: 2, Changed: 5},
 			{ID: "b", PeerAddr: "10.0.0.2:7403", GRPCAddr: "10.0.0.2:7400", Storage: true, State: Draining, Zone: "west", Level: 4, Changed: 900},
 			{ID: "c", PeerAddr: "10.0.0.3:7403", Storage: true, State: Active, Level: 2, Changed: 300},
 			{ID: "d", PeerAddr: "10.0.0.4:7403", Storage: true, State: Active, Level: 3, Changed: 2},
@@ -37,6 +37,9 @@ func sample() *Map {
 		},
 	}
 }
+
+// newState returns a state that does not share its slices with m.
+func newState(m Map) *state { return &state{m: *(&state{m: m}).snapshot()} }
 
 func initialMapOf(m *Map) *Map {
 	first, err := InitialMap(*m)

@@ -12,8 +12,8 @@ func placeShards(nodes []Node, shards, replication int) ([]Shard, []Replica, err
 	if shards < 1 || shards > kv.NumSlots {
 		return nil, nil, fmt.Errorf("catalog: %d shards, must be 1 to %d", shards, kv.NumSlots)
 	}
-	if err := validateReplication(replication); err != nil {
-		return nil, nil, fmt.Errorf("catalog: %w", err)
+	if replication < 1 || replication > MaxReplication {
+		return nil, nil, fmt.Errorf("catalog: replication factor is %d, must be 1 to %d", replication, MaxReplication)
 	}
 	m := &Map{Version: 1, Replication: replication, Nodes: nodes, Catalog: Shard{ID: CatalogShard, First: 1}}
 	for i := range shards {

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // randomPlacement places replicas at random, ignoring balance and zones.
@@ -147,7 +149,7 @@ func (s *simulation) disturb() {
 				continue
 			}
 			eligible--
-			s.edit(SetNodeState{ID: n.ID, State: Draining})
+			s.edit(NewSetNodeState(n.ID, Draining))
 		}
 	case 3:
 		n := s.w.m.Nodes[s.rng.Intn(len(s.w.m.Nodes))]
@@ -160,7 +162,7 @@ func (s *simulation) disturb() {
 			}
 		}
 	case 4:
-		s.edit(SetReplication{Replicas: 1 + s.rng.Intn(min(MaxReplication, eligible))})
+		s.edit(&catalogv1.SetReplication{Replicas: int64(1 + s.rng.Intn(min(MaxReplication, eligible)))})
 	}
 }
 

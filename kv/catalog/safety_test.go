@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 func set(nodes ...string) map[string]bool {
@@ -221,13 +223,13 @@ func TestTheMostEndangeredShardsComeFirst(t *testing.T) {
 		}
 	}
 	for _, step := range steps {
-		live := reachableReplicas(s.w.shard(step.Shard), status)
+		live := reachableReplicas(s.w.m.Shard(step.Shard), status)
 		if live < last {
 			t.Fatalf("a shard with %d replicas comes after one with %d", live, last)
 		}
 		last = live
 	}
-	if last != 4 || reachableReplicas(s.w.shard(steps[0].Shard), status) != 3 {
+	if last != 4 || reachableReplicas(s.w.m.Shard(steps[0].Shard), status) != 3 {
 		t.Error("the scenario needs shards with both 3 and 4 reachable replicas")
 	}
 }
@@ -235,7 +237,7 @@ func TestTheMostEndangeredShardsComeFirst(t *testing.T) {
 func TestMoveToLostNodeIsCanceled(t *testing.T) {
 	for name, lose := range map[string]func(s *simulation, node string){
 		"dead":     func(s *simulation, node string) { s.status.Dead[node] = true },
-		"draining": func(s *simulation, node string) { s.edit(SetNodeState{ID: node, State: Draining}) },
+		"draining": func(s *simulation, node string) { s.edit(NewSetNodeState(node, Draining)) },
 	} {
 		s := newSimulation(t, makeNodes(5, oneZone), 16, 3)
 		sh := s.w.m.Shards[3]
@@ -284,11 +286,11 @@ func TestUnreachableNodeCanBeDrained(t *testing.T) {
 		t.Error(err)
 	}
 	held := len(shardsOn(&s.w.m, "n0002"))
-	s.edit(SetNodeState{ID: "n0002", State: Draining})
+	s.edit(NewSetNodeState("n0002", Draining))
 	if n := s.converge(); n < held || len(shardsOn(&s.w.m, "n0002")) != 0 {
 		t.Errorf("%d moves of %d replicas, %d are left", n, held, len(shardsOn(&s.w.m, "n0002")))
 	}
-	s.edit(SetNodeState{ID: "n0002", State: Removed})
+	s.edit(NewSetNodeState("n0002", Removed))
 }
 
 func TestDrainDropsSurplusReplicas(t *testing.T) {
@@ -334,7 +336,7 @@ func TestStartableStepsRespectLimits(t *testing.T) {
 	// Moves in progress count toward the limits.
 	w := newState(*m)
 	for _, s := range StartableSteps(m, plan, status, Limits{PerNode: 1}) {
-		if _, err := w.apply(AnyVersion, StartMove{Shard: s.Shard, From: s.From, To: s.To}); err != nil {
+		if _, err := w.apply(AnyVersion, &catalogv1.StartMove{Shard: s.Shard, From: s.From, To: s.To}); err != nil {
 			t.Fatal(err)
 		}
 	}

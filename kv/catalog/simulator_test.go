@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // simulation models a cluster without data. It applies the planner's edits, completes each move
@@ -73,7 +74,7 @@ func (s *simulation) edit(e Edit) {
 
 func (s *simulation) add(nodes ...Node) {
 	for _, n := range nodes {
-		s.edit(RegisterNode{ID: n.ID, Storage: true, Zone: n.Zone, Level: 2})
+		s.edit(NewRegisterNode(Node{ID: n.ID, Storage: true, Zone: n.Zone, Level: 2}))
 	}
 }
 
@@ -100,7 +101,7 @@ func (s *simulation) converge() int {
 		s.slowestPlan = max(s.slowestPlan, time.Since(start))
 		for _, id := range plan.Cancel {
 			delete(s.since, id)
-			s.edit(CancelMove{Shard: id})
+			s.edit(&catalogv1.CancelMove{Shard: id})
 		}
 		if len(plan.Steps) == 0 && len(s.since) == 0 {
 			break
@@ -128,10 +129,10 @@ func (s *simulation) startMove(step Step) {
 	s.moves[step.Reason]++
 	s.reason[step.Shard] = step.Reason
 	s.since[step.Shard] = s.rounds
-	s.edit(StartMove{Shard: step.Shard, From: step.From, To: step.To, Next: step.Next})
+	s.edit(&catalogv1.StartMove{Shard: step.Shard, From: step.From, To: step.To, Next: step.Next})
 	if step.To != "" {
 		s.number++
-		s.edit(SetReplicaID{Shard: step.Shard, Node: step.To, ID: kv.ReplicaID(step.To, s.number)})
+		s.edit(&catalogv1.SetReplicaID{Shard: step.Shard, Node: step.To, Id: kv.ReplicaID(step.To, s.number)})
 	}
 }
 
@@ -144,15 +145,15 @@ func (s *simulation) finish() {
 	}
 	slices.Sort(done)
 	for _, id := range done {
-		gone := s.w.shard(id).Moving.From
-		s.edit(FinishMove{Shard: id})
+		gone := s.w.m.Shard(id).Moving.From
+		s.edit(&catalogv1.FinishMove{Shard: id})
 		delete(s.since, id)
-		if v := s.w.shard(id).Moving; v != nil { // the second replica of a growing shard
+		if v := s.w.m.Shard(id).Moving; v != nil { // the second replica of a growing shard
 			s.startMove(Step{Shard: id, To: v.To, Reason: ReasonUnderReplicated})
 		}
 		if s.status.Leaders[id] == gone && gone != "" {
 			delete(s.status.Leaders, id) // Simulate the election of a new leader.
-			s.status.Leaders[id] = s.w.shard(id).Replicas[0].Node
+			s.status.Leaders[id] = s.w.m.Shard(id).Replicas[0].Node
 		}
 	}
 }
@@ -311,11 +312,11 @@ func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {
 	for _, n := range all[200:250] {
 		leaving += before[n.ID]
 		delete(before, n.ID)
-		s.edit(SetNodeState{ID: n.ID, State: Draining})
+		s.edit(NewSetNodeState(n.ID, Draining))
 	}
 	s.mustConverge("50 nodes drained", before, leaving)
 	for _, n := range all[200:250] {
-		s.edit(SetNodeState{ID: n.ID, State: Removed})
+		s.edit(NewSetNodeState(n.ID, Removed))
 	}
 
 	before, leaving = s.counts(), 0
@@ -390,7 +391,7 @@ func TestAHundredNodesStayWithinFivePercent(t *testing.T) {
 	for _, n := range all[:30] {
 		leaving += before[n.ID]
 		delete(before, n.ID)
-		s.edit(SetNodeState{ID: n.ID, State: Draining})
+		s.edit(NewSetNodeState(n.ID, Draining))
 	}
 	s.mustConverge("30 nodes drained", before, leaving)
 	for _, f := range []countStats{statsOf(s.counts()), s.leaders()} {
@@ -443,7 +444,7 @@ func TestZonesHoldOneReplicaOfEachShard(t *testing.T) {
 			s.add(all[1000:]...)
 			check("100 nodes added", s.converge())
 			for _, n := range all[300:350] {
-				s.edit(SetNodeState{ID: n.ID, State: Draining})
+				s.edit(NewSetNodeState(n.ID, Draining))
 			}
 			check("50 nodes drained", s.converge())
 		})
@@ -505,7 +506,7 @@ func TestZoneLossAndReturn(t *testing.T) {
 func TestReplicationIsRaisedAndLowered(t *testing.T) {
 	s := newSimulation(t, makeNodes(50, zonesOf(5)), 256, 3)
 	for _, c := range []struct{ replicas, moves int }{{5, 2 * 257}, {1, 4 * 257}, {3, 2 * 257}} {
-		s.edit(SetReplication{Replicas: c.replicas})
+		s.edit(&catalogv1.SetReplication{Replicas: int64(c.replicas)})
 		moves := s.converge()
 		s.report(fmt.Sprint(c.replicas, " replicas"), moves, c.moves)
 		if moves > c.moves+c.moves/20 {

@@ -3,15 +3,23 @@ package catalog
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/lianadb/liana/kv"
 )
 
+// maxVersion limits map versions, so that incrementing one cannot overflow.
+const maxVersion = 1<<62 - 1
+
 // Validate returns an error if the map violates an invariant. The zero Map is valid.
 func (m *Map) Validate() error {
 	if m.Version == 0 {
-		return m.validateUninitialized()
+		if !reflect.ValueOf(*m).IsZero() {
+			return errors.New("cluster map has version 0 (uninitialized) but is not empty")
+		}
+		return nil
 	}
 	if err := m.validateHeader(); err != nil {
 		return err
@@ -34,17 +42,10 @@ func (m *Map) Validate() error {
 	return m.validateShards()
 }
 
-func (m *Map) validateUninitialized() error {
-	if m.ClusterID != "" || m.Timeline != 0 || len(m.PageKey) != 0 || m.Level != 0 || m.SettingsVersion != 0 || m.Replication != 0 || m.Bootstrapping ||
-		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || m.LastBackup != 0 || m.DeletionVersion != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
-		m.Catalog.ID != 0 || m.Catalog.Changed != 0 || m.Catalog.Replicas != nil || m.Catalog.Moving != nil {
-		return errors.New("cluster map has version 0 (uninitialized) but is not empty")
-	}
-	return nil
-}
-
 func (m *Map) validateHeader() error {
 	switch {
+	case m.Version > maxVersion || m.LastBackup < 0 || !utf8.ValidString(m.ClusterID):
+		return fmt.Errorf("invalid version %d, backup time %d or cluster ID %q", m.Version, m.LastBackup, m.ClusterID)
 	case m.ClusterID == "" || len(m.ClusterID) > MaxClusterID:
 		return fmt.Errorf("cluster ID has %d bytes, must be 1 to %d", len(m.ClusterID), MaxClusterID)
 	case len(m.PageKey) > MaxPageKey:
@@ -63,13 +64,8 @@ func (m *Map) validateHeader() error {
 		return fmt.Errorf("cluster feature level %d must be between 1 and %d, the highest level that all nodes support", m.Level, m.LowestLevel())
 	case m.SettingsVersion == 0 || m.SettingsVersion > m.Version:
 		return fmt.Errorf("invalid settings version %d in map version %d", m.SettingsVersion, m.Version)
-	}
-	return validateReplication(m.Replication)
-}
-
-func validateReplication(n int) error {
-	if n < 1 || n > MaxReplication {
-		return fmt.Errorf("replication factor is %d, must be 1 to %d", n, MaxReplication)
+	case m.Replication < 1 || m.Replication > MaxReplication:
+		return fmt.Errorf("replication factor is %d, must be 1 to %d", m.Replication, MaxReplication)
 	}
 	return nil
 }
@@ -83,6 +79,8 @@ func (n *Node) validate(version uint64) error {
 			n.ID, max(len(n.PeerAddr), len(n.GRPCAddr)), MaxAddress)
 	case len(n.Zone) > MaxZone:
 		return fmt.Errorf("node %s: zone name has %d bytes, must be at most %d", n.ID, len(n.Zone), MaxZone)
+	case !utf8.ValidString(n.PeerAddr + " " + n.GRPCAddr + " " + n.Zone):
+		return fmt.Errorf("node %s: the addresses and the zone name must be valid UTF-8", n.ID)
 	case !n.Gateway && !n.Storage:
 		return fmt.Errorf("node %s is neither a gateway nor a storage node", n.ID)
 	case n.State < Active || n.State > Leaving:
@@ -112,6 +110,8 @@ func (m *Map) validateShards() error {
 			return fmt.Errorf("%s is listed twice", ShardName(s.ID))
 		case s.First > s.Last || s.Last >= kv.NumSlots:
 			return fmt.Errorf("%s has invalid slots %d to %d (there are %d slots)", ShardName(s.ID), s.First, s.Last, kv.NumSlots)
+		case s.Gen > kv.NumSlots: // Each split takes at least one slot from the shard.
+			return fmt.Errorf("%s records %d splits, which is more than there are slots", ShardName(s.ID), s.Gen)
 		case int(s.First) != next:
 			return fmt.Errorf("%s begins at slot %d, but the previous shard ends at %d; slot ranges must have no gaps or overlaps",
 				ShardName(s.ID), s.First, next-1)

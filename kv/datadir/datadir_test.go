@@ -135,14 +135,14 @@ func TestOpenErrors(t *testing.T) {
 		wantErr  error
 		wantText string
 	}{
-		{"newer format", edit(`"format": 4`, `"format": 5`), Options{}, ErrFormat, "format 5, written by a newer"},
+		{"newer format", edit(`"format": 5`, `"format": 6`), Options{}, ErrFormat, "format 6, written by a newer"},
 		{"newer format with unknown fields", content(identityFile, `{"format": 7, "nodes": []}`), Options{}, ErrFormat, "format 7"},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
 		{"shard count mismatch", valid, Options{Shards: 3}, ErrShardCount, "has 2, but 3 were requested"},
 		{"unrelated directory", content("photo.jpg", "x"), Options{}, ErrNotDataDir, `"photo.jpg"`},
 		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
-		{"truncated identity", content(identityFile, `{"format": 4, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
+		{"truncated identity", content(identityFile, `{"format": 5, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
 		{"bad cluster id", edit(`"cluster_id": "`, `"cluster_id": "x`), Options{}, kv.ErrCorruption, "cluster_id"},
 		{"bad timeline", edit(`"timeline": "`, `"timeline": "x`), Options{}, kv.ErrCorruption, "timeline"},
@@ -214,7 +214,7 @@ func TestOpenRejectsRegularFile(t *testing.T) {
 func TestOpenAfterInterruptedCreation(t *testing.T) {
 	path := t.TempDir()
 	writeFile(t, filepath.Join(path, lockFile), "")
-	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 4, "clus`)
+	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 5, "clus`)
 	mustClose(t, mustOpen(t, path, Options{}))
 	mustClose(t, mustOpen(t, path, Options{ReadOnly: true}))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/health"
@@ -27,7 +28,7 @@ func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 
 // RecordBackup implements backend.Cluster.
 func (a *admin) RecordBackup(ctx context.Context) error {
-	return a.catalog.editForOperator(ctx, catalog.AnyVersion, catalog.RecordBackup{Time: time.Now().Unix()})
+	return a.catalog.editForOperator(ctx, catalog.AnyVersion, &catalogv1.RecordBackup{Time: time.Now().Unix()})
 }
 
 // LastBackup implements backend.Cluster.
@@ -115,7 +116,7 @@ func (a *admin) Drain(ctx context.Context, node string) error {
 		if err := catalog.CheckDrain(mp, node, status); err != nil {
 			return rejectOperation(err)
 		}
-		return a.catalog.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: catalog.Draining})
+		return a.catalog.editForOperator(ctx, mp.Version, catalog.NewSetNodeState(node, catalog.Draining))
 	})
 }
 
@@ -136,7 +137,7 @@ func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.Cluste
 // Activate lets a draining node receive replicas again.
 func (a *admin) Activate(ctx context.Context, node string) error {
 	return a.catalog.retryIfStale(ctx, func() error {
-		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, catalog.SetNodeState{ID: node, State: catalog.Active})
+		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, catalog.NewSetNodeState(node, catalog.Active))
 	})
 }
 
@@ -152,14 +153,14 @@ func (a *admin) Remove(ctx context.Context, node string) error {
 		if hasReplicas(mp, node) {
 			state = catalog.Leaving
 		}
-		return a.catalog.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: state})
+		return a.catalog.editForOperator(ctx, mp.Version, catalog.NewSetNodeState(node, state))
 	})
 }
 
 // SetReplication sets the desired number of replicas per shard.
 func (a *admin) SetReplication(ctx context.Context, replicas int) error {
 	return a.catalog.retryIfStale(ctx, func() error {
-		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, catalog.SetReplication{Replicas: replicas})
+		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, &catalogv1.SetReplication{Replicas: int64(replicas)})
 	})
 }
 

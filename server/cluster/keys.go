@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/lianadb/liana/kv/catalog"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/auth"
 )
 
@@ -33,7 +34,7 @@ func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth
 		if err != nil {
 			return err
 		}
-		if err := k.catalog.editForOperator(ctx, mp.Version, catalog.SetKeys{Text: text}); err != nil {
+		if err := k.catalog.editForOperator(ctx, mp.Version, &catalogv1.SetKeys{Text: text}); err != nil {
 			return err
 		}
 		// Apply the keys now, so that the caller can use a new key on this node immediately.

@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster/internal/clusterbackup"
@@ -24,7 +25,7 @@ import (
 // Config configures a Member.
 type Config struct {
 	// Self is the entry that this node registers in the cluster map.
-	Self  catalog.RegisterNode
+	Self  catalog.Node
 	Node  *shard.Node
 	State kv.Store
 	// Disk, if non-nil, provides the free space that this node reports to others.
@@ -215,7 +216,7 @@ func (m *Member) Leave(ctx context.Context) {
 		return
 	}
 	m.stopRegistering()
-	if err := m.catalog.edit(ctx, catalog.AnyVersion, catalog.DeleteGateway{ID: m.cfg.Self.ID}); err != nil {
+	if err := m.catalog.edit(ctx, catalog.AnyVersion, &catalogv1.DeleteGateway{Id: m.cfg.Self.ID}); err != nil {
 		m.cfg.Log.Warn("failed to leave the cluster; this gateway stays listed until cluster.gateway_timeout", "error", err)
 	}
 }

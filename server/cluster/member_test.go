@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -34,7 +35,7 @@ func memberWithPeers(t *testing.T, mp *catalog.Map, others ...peer.Services) *Me
 	}
 	pool := peer.NewPool(peer.PoolConfig{Address: func(node string) string { return addrs[node] }})
 	t.Cleanup(pool.Close)
-	return New(Config{Self: catalog.RegisterNode{ID: "self"}, Pool: pool, Maps: catalog.NewMapCache(mp)})
+	return New(Config{Self: catalog.Node{ID: "self"}, Pool: pool, Maps: catalog.NewMapCache(mp)})
 }
 
 // deliveryStub accepts deliveries, or blocks if it is stalled.
@@ -96,7 +97,7 @@ func TestEditIsVisibleLocallyOnReturn(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if err := m.catalog.edit(t.Context(), catalog.AnyVersion, catalog.SetReplication{Replicas: 3}); err != nil || m.cfg.Maps.Map().Version != e.version {
+	if err := m.catalog.edit(t.Context(), catalog.AnyVersion, &catalogv1.SetReplication{Replicas: 3}); err != nil || m.cfg.Maps.Map().Version != e.version {
 		t.Errorf("edit returned %v with map version %d, want success and the new version", err, m.cfg.Maps.Map().Version)
 	}
 }
@@ -155,7 +156,6 @@ func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 
 func TestCheckMembershipComparesFeatureLevels(t *testing.T) {
 	for level, want := range map[uint32]string{
-		catalog.MinLevel - 1:     "incompatible earlier version",
 		catalog.CurrentLevel:     "<nil>",
 		catalog.CurrentLevel + 1: "upgrade the node",
 	} {

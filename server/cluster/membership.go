@@ -14,23 +14,26 @@ import (
 // keepRegistered updates this node's entry in the cluster map whenever the entry differs from the self
 // argument. One comparison at startup is not enough, because the map loaded from disk may be out of date.
 // A gateway also registers again here if the cluster deleted its entry during a network partition.
-func keepRegistered(ctx context.Context, client *catalogClient, self catalog.RegisterNode, log *slog.Logger) {
+func keepRegistered(ctx context.Context, client *catalogClient, self catalog.Node, log *slog.Logger) {
 	outdated := func(mp *catalog.Map) bool { return mp.Version > 0 && !isRegistered(mp, self) }
 	for ctx.Err() == nil {
 		if _, err := client.waitFor(ctx, outdated); err != nil {
 			return
 		}
-		if err := client.edit(ctx, catalog.AnyVersion, self); err != nil && ctx.Err() == nil {
+		if err := client.edit(ctx, catalog.AnyVersion, catalog.NewRegisterNode(self)); err != nil && ctx.Err() == nil {
 			log.Info("failed to register this node in the cluster map; will retry", "error", err)
 		}
 		_ = wait.Sleep(ctx, registerRetryDelay)
 	}
 }
 
-func isRegistered(mp *catalog.Map, s catalog.RegisterNode) bool {
+func isRegistered(mp *catalog.Map, s catalog.Node) bool {
 	n := mp.Node(s.ID)
-	return n != nil && n.PeerAddr == s.PeerAddr && n.GRPCAddr == s.GRPCAddr && n.Gateway == s.Gateway &&
-		n.Storage == s.Storage && n.Zone == s.Zone && n.Level == s.Level
+	if n == nil {
+		return false
+	}
+	s.State, s.Changed = n.State, n.Changed
+	return *n == s
 }
 
 // HasHostName reports whether addr has the form name:port, as opposed to IP:port.
@@ -43,7 +46,7 @@ func HasHostName(addr string) bool {
 // replacedNodes returns the storage nodes that a new, empty storage node replaces. These are the
 // nodes with the same host name and port. An IP address does not identify a node, because it can be
 // assigned to another machine while the node is restarting.
-func replacedNodes(mp *catalog.Map, joining catalog.RegisterNode) (ids []string) {
+func replacedNodes(mp *catalog.Map, joining catalog.Node) (ids []string) {
 	if !joining.Storage || !HasHostName(joining.PeerAddr) {
 		return nil
 	}
@@ -57,7 +60,7 @@ func replacedNodes(mp *catalog.Map, joining catalog.RegisterNode) (ids []string)
 
 // watchForExpulsion calls onExpelled once if the cluster map shows that this node was removed or
 // that its binary is incompatible with the cluster.
-func watchForExpulsion(ctx context.Context, client *catalogClient, self catalog.RegisterNode, onExpelled func(error)) {
+func watchForExpulsion(ctx context.Context, client *catalogClient, self catalog.Node, onExpelled func(error)) {
 	_, _ = client.waitFor(ctx, func(mp *catalog.Map) bool {
 		err := CheckMembership(mp, self.ID, self.Level)
 		if err != nil {
@@ -74,10 +77,6 @@ func CheckMembership(mp *catalog.Map, node string, level uint32) error {
 	if n := mp.Node(node); n != nil && n.State == catalog.Removed {
 		return fmt.Errorf("%w from cluster %s: node ID %s cannot be reused; start with an empty data directory and --join "+
 			"to add a new node", catalog.ErrRemoved, mp.ClusterID, node)
-	}
-	if mp.Version > 0 && mp.Level < catalog.MinLevel {
-		return fmt.Errorf("cluster %s runs an incompatible earlier version (feature level %d, minimum %d): "+
-			"export its data with that version and import it into a new cluster", mp.ClusterID, mp.Level, catalog.MinLevel)
 	}
 	if level < mp.Level {
 		return fmt.Errorf("this binary has feature level %d, but cluster %s requires level %d: upgrade the node",

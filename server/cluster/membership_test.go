@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 func TestUnreachableGatewayIsDeletedAfterItsOwnTimeout(t *testing.T) {
@@ -37,10 +38,10 @@ func TestUnreachableGatewayIsDeletedAfterItsOwnTimeout(t *testing.T) {
 		}
 		var want []catalog.Edit
 		if round.deleted {
-			want = append(want, catalog.DeleteGateway{ID: "web"})
+			want = append(want, &catalogv1.DeleteGateway{Id: "web"})
 		}
 		l.observeNodes(round.mp, reports, now)
-		if got := l.gatewayEdits(round.mp, now); !slices.Equal(got, want) {
+		if got := l.gatewayEdits(round.mp, now); !sameEdits(got, want...) {
 			t.Errorf("second %d: got %v, want %v", round.second, got, want)
 		}
 	}
@@ -56,11 +57,11 @@ func TestNewNodeReplacesOnlyTheStorageNodeWithItsHostName(t *testing.T) {
 		{ID: "older", PeerAddr: "db1:7403", Storage: true, State: catalog.Removed},
 	}}
 	for addr, want := range map[string][]string{"db1:7403": {"old"}, "db1:7413": nil, "10.0.0.1:7403": nil, "[fe80::1%eth0]:7403": nil} {
-		if got := replacedNodes(mp, catalog.RegisterNode{ID: "new", PeerAddr: addr, Storage: true}); !slices.Equal(got, want) {
+		if got := replacedNodes(mp, catalog.Node{ID: "new", PeerAddr: addr, Storage: true}); !slices.Equal(got, want) {
 			t.Errorf("%s replaces %v, want %v", addr, got, want)
 		}
 	}
-	if got := replacedNodes(mp, catalog.RegisterNode{ID: "new", PeerAddr: "db1:7403", Gateway: true}); got != nil {
+	if got := replacedNodes(mp, catalog.Node{ID: "new", PeerAddr: "db1:7403", Gateway: true}); got != nil {
 		t.Errorf("a gateway replaces %v", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // moveLimits returns the limits on concurrent replica moves, which bound the load of copying data.
@@ -58,7 +59,7 @@ func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
 func (l *reconciler) gatewayEdits(mp *catalog.Map, now time.Time) (edits []catalog.Edit) {
 	for _, n := range mp.Nodes {
 		if !n.Storage && n.State != catalog.Removed && l.unreachableFor(n.ID, now) > l.gatewayTimeout {
-			edits = append(edits, catalog.DeleteGateway{ID: n.ID})
+			edits = append(edits, &catalogv1.DeleteGateway{Id: n.ID})
 		}
 	}
 	return edits
@@ -107,11 +108,11 @@ func hasReplicas(mp *catalog.Map, node string) bool {
 func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	var edits []catalog.Edit
 	if lowest := mp.LowestLevel(); lowest > mp.Level {
-		edits = append(edits, catalog.RaiseLevel{Level: lowest})
+		edits = append(edits, &catalogv1.RaiseLevel{Level: lowest})
 	}
 	for i := range mp.Nodes {
 		if n := &mp.Nodes[i]; n.State == catalog.Leaving && !hasReplicas(mp, n.ID) {
-			edits = append(edits, catalog.SetNodeState{ID: n.ID, State: catalog.Removed})
+			edits = append(edits, catalog.NewSetNodeState(n.ID, catalog.Removed))
 		}
 	}
 	return edits
@@ -129,9 +130,9 @@ func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 		return nil
 	}
 	if to, ok := group.memberOn(v.To); ok && v.ID == "" {
-		return catalog.SetReplicaID{Shard: s.ID, Node: to.node, ID: to.replica}
+		return &catalogv1.SetReplicaID{Shard: s.ID, Node: to.node, Id: to.replica}
 	}
-	return catalog.FinishMove{Shard: s.ID}
+	return &catalogv1.FinishMove{Shard: s.ID}
 }
 
 // plannedEdits returns the result of maintenanceEdits and the map edits that cancel or start replica moves.
@@ -139,10 +140,10 @@ func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit 
 	plan := catalog.MakePlan(mp, status)
 	edits := maintenanceEdits(mp)
 	for _, id := range plan.Cancel {
-		edits = append(edits, catalog.CancelMove{Shard: id})
+		edits = append(edits, &catalogv1.CancelMove{Shard: id})
 	}
 	for _, s := range catalog.StartableSteps(mp, plan, status, moveLimits()) {
-		edits = append(edits, catalog.StartMove{Shard: s.Shard, From: s.From, To: s.To, Next: s.Next})
+		edits = append(edits, &catalogv1.StartMove{Shard: s.Shard, From: s.From, To: s.To, Next: s.Next})
 	}
 	return edits
 }
@@ -157,9 +158,9 @@ func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalo
 		case !ok:
 		case !waitsForLostNode(&s, group, mp, status) && !wasRecovered(&s, group, status):
 		case s.Moving != nil:
-			edits = append(edits, catalog.CancelMove{Shard: s.ID})
+			edits = append(edits, &catalogv1.CancelMove{Shard: s.ID})
 		default:
-			edits = append(edits, catalog.SetReplicas{Shard: s.ID, Replicas: actualReplicas(&s, group)})
+			edits = append(edits, catalog.NewSetReplicas(s.ID, actualReplicas(&s, group)))
 		}
 	}
 	return edits

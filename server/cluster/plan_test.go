@@ -4,14 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -158,6 +162,10 @@ func TestWarningsPromiseOnlyPossibleRebuilds(t *testing.T) {
 
 // The cluster map must be updated to match a Raft group that was recovered offline. It must also
 // drop a replica that is on a dead node and not in the group, so that the replica can be replaced.
+func sameEdits(got []catalog.Edit, want ...catalog.Edit) bool {
+	return slices.EqualFunc(got, want, proto.Equal)
+}
+
 func TestCorrectiveEdits(t *testing.T) {
 	unreachable := func(nodes ...string) catalog.ClusterStatus {
 		status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}}
@@ -169,23 +177,31 @@ func TestCorrectiveEdits(t *testing.T) {
 	dead := unreachable("n03")
 	dead.Dead["n03"] = true
 	moving := &catalog.Move{From: "n04", To: "n01"}
+	cancel := []catalog.Edit{&catalogv1.CancelMove{Shard: 2}}
+	setReplicas := func(nodes ...string) []catalog.Edit {
+		var replicas []catalog.Replica
+		for _, n := range nodes {
+			replicas = append(replicas, catalog.Replica{Node: n, ID: n + "-1"})
+		}
+		return []catalog.Edit{catalog.NewSetReplicas(2, replicas)}
+	}
 	for _, c := range []struct {
 		name   string
 		voters []string // actual voters of shard 2, which the map places on n02, n03 and n04
 		moving *catalog.Move
 		sit    catalog.ClusterStatus
-		want   string
+		want   []catalog.Edit
 	}{
-		{"healthy", []string{"n02", "n03", "n04"}, nil, unreachable(), "[]"},
-		{"stale leader with two unreachable members", []string{"n02", "n03", "n04"}, nil, unreachable("n03", "n04"), "[]"},
-		{"rebuild on an unreachable node", []string{"n02", "n04"}, nil, unreachable("n03"), "[]"},
-		{"recovered", []string{"n02"}, nil, unreachable("n03", "n04"), "[{2 [{n02 n02-1}]}]"},
-		{"recovered during a move", []string{"n02"}, moving, unreachable("n03", "n04"), "[{2}]"},
-		{"a move", []string{"n02", "n03", "n04"}, moving, dead, "[]"},
-		{"move and rebuild on an unreachable node", []string{"n02", "n04", "n01"}, moving, unreachable("n03"), "[]"},
-		{"move and rebuild on a dead node", []string{"n02", "n04", "n01"}, moving, dead, "[{2}]"},
-		{"rebuild on a dead node after the move is canceled", []string{"n02", "n04", "n01"}, nil, dead, "[{2 [{n02 n02-1} {n04 n04-1} {n01 n01-1}]}]"},
-		{"a dead voter is replaced by a move", []string{"n02", "n03", "n04"}, nil, dead, "[]"},
+		{"healthy", []string{"n02", "n03", "n04"}, nil, unreachable(), nil},
+		{"stale leader with two unreachable members", []string{"n02", "n03", "n04"}, nil, unreachable("n03", "n04"), nil},
+		{"rebuild on an unreachable node", []string{"n02", "n04"}, nil, unreachable("n03"), nil},
+		{"recovered", []string{"n02"}, nil, unreachable("n03", "n04"), setReplicas("n02")},
+		{"recovered during a move", []string{"n02"}, moving, unreachable("n03", "n04"), cancel},
+		{"a move", []string{"n02", "n03", "n04"}, moving, dead, nil},
+		{"move and rebuild on an unreachable node", []string{"n02", "n04", "n01"}, moving, unreachable("n03"), nil},
+		{"move and rebuild on a dead node", []string{"n02", "n04", "n01"}, moving, dead, cancel},
+		{"rebuild on a dead node after the move is canceled", []string{"n02", "n04", "n01"}, nil, dead, setReplicas("n02", "n04", "n01")},
+		{"a dead voter is replaced by a move", []string{"n02", "n03", "n04"}, nil, dead, nil},
 	} {
 		m := testMap(t, 5)
 		m.Shards[2].Moving = c.moving
@@ -193,8 +209,8 @@ func TestCorrectiveEdits(t *testing.T) {
 		for _, n := range c.voters {
 			group.members = append(group.members, voter(n))
 		}
-		if got := fmt.Sprint(correctiveEdits(m, map[uint32]raftGroup{2: group}, c.sit)); got != c.want {
-			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+		if got := correctiveEdits(m, map[uint32]raftGroup{2: group}, c.sit); !sameEdits(got, c.want...) {
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }
@@ -204,24 +220,25 @@ func TestMaintenanceEdits(t *testing.T) {
 	if got := maintenanceEdits(m); len(got) != 0 {
 		t.Errorf("%v", got)
 	}
-	m.Level = 1
+	m.Level = catalog.CurrentLevel - 1
 	m.Nodes[3].State = catalog.Leaving
-	if got := fmt.Sprint(maintenanceEdits(m)); got != fmt.Sprintf("[{%d}]", catalog.CurrentLevel) {
+	raise := &catalogv1.RaiseLevel{Level: catalog.CurrentLevel}
+	if got := maintenanceEdits(m); !sameEdits(got, raise) {
 		t.Errorf("leaving node with replicas: got edits %v, want only a level increase", got)
 	}
 	for i := range m.Shards {
 		m.Shards[i].Replicas = m.Catalog.Replicas // Place every shard on nodes n00, n01 and n02.
 	}
-	if got := fmt.Sprintf("%+v", maintenanceEdits(m)); got != fmt.Sprintf("[{Level:%d} {ID:n03 State:removed}]", catalog.CurrentLevel) {
+	if got := maintenanceEdits(m); !sameEdits(got, raise, catalog.NewSetNodeState("n03", catalog.Removed)) {
 		t.Errorf("%v", got)
 	}
 }
 
 func TestEditRequiresFeatureLevel(t *testing.T) {
 	m := testMap(t, 3)
-	m.Level = catalog.MinLevel - 1
+	m.Level = catalog.CurrentLevel - 1
 	client := &catalogClient{maps: catalog.NewMapCache(m)}
-	err := client.edit(t.Context(), catalog.AnyVersion, catalog.FinishSplit{Shard: 0, At: 5, New: 9})
+	err := client.edit(t.Context(), catalog.AnyVersion, &catalogv1.FinishSplit{Shard: 0, At: 5, New: 9})
 	if err == nil || !strings.Contains(err.Error(), "upgrade all nodes first") {
 		t.Errorf("%v", err)
 	}
@@ -326,7 +343,7 @@ func TestMoveFinishesAfterTargetIsRebuilt(t *testing.T) {
 			t.Fatalf("%T: %v", e, res.Err)
 		}
 	}
-	edit(catalog.StartMove{Shard: 0, From: "n00", To: "n03"})
+	edit(&catalogv1.StartMove{Shard: 0, From: "n00", To: "n03"})
 	for number := uint64(1); machine.MapCache().Map().Shard(0).Moving != nil; number++ {
 		if number > 2 {
 			t.Fatal("the move did not finish after two edits")

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -163,7 +164,7 @@ func (l *reconciler) initializeCluster(ctx context.Context) {
 	if l.initialMap == nil {
 		return
 	}
-	cmd, err := catalog.EncodeCommand(0, catalog.Initialize{Map: l.initialMap})
+	cmd, err := catalog.EncodeCommand(0, &catalogv1.Initialize{Map: l.initialMap.Proto()})
 	if err == nil {
 		_, err = l.catalog.replica.propose(ctx, cmd)
 	}
@@ -191,7 +192,7 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 	}
 	l.tasks.start(ctx, task{c.shard, c.String(), c.kind == changeAddLearner}, func(ctx context.Context) error {
 		err := l.execute(ctx, mp.Version, c, group.leader)
-		if _, moved := c.edit.(catalog.FinishMove); moved && err == nil && s.ID != catalogShard {
+		if _, moved := c.edit.(*catalogv1.FinishMove); moved && err == nil && s.ID != catalogShard {
 			l.reportFinished(graph.JobMoveReplica, s.ID, describeFinishedMove(s))
 		}
 		return err

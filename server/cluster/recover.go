@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // Survivor describes the on-disk state of a node that remains after the cluster has lost quorum.
@@ -86,11 +87,11 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 		if mp.Shard(s.ID) == nil {
 			continue // A shard created by an unfinished split is not in the map yet.
 		}
-		r.Edits = append(r.Edits, catalog.CancelMove{Shard: s.ID},
-			catalog.SetReplicas{Shard: s.ID, Replicas: []catalog.Replica{{Node: s.Node, ID: s.Newest.Replica}}})
+		r.Edits = append(r.Edits, &catalogv1.CancelMove{Shard: s.ID},
+			catalog.NewSetReplicas(s.ID, []catalog.Replica{{Node: s.Node, ID: s.Newest.Replica}}))
 	}
 	for _, id := range r.LostNodes {
-		r.Edits = append(r.Edits, catalog.SetNodeState{ID: id, State: catalog.Leaving})
+		r.Edits = append(r.Edits, catalog.NewSetNodeState(id, catalog.Leaving))
 	}
 	return r, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // survivorsOf builds the survivors for the given nodes. lastEntry returns the end of each replica's
@@ -107,7 +108,7 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, e := range r.Edits {
-			if e, ok := e.(catalog.SetReplicas); ok && e.Shard == 99 {
+			if e, ok := e.(*catalogv1.SetReplicas); ok && e.Shard == 99 {
 				t.Error("the plan edits a shard that is not in the map")
 			}
 		}
@@ -156,7 +157,8 @@ func TestRecoveryUpdatesCatalog(t *testing.T) {
 			t.Errorf("shard %d: %+v", s.ID, s.Replicas)
 		}
 	}
-	if got := fmt.Sprintf("%+v", maintenanceEdits(after)); got != "[{ID:n00 State:removed} {ID:n02 State:removed}]" {
+	want := []catalog.Edit{catalog.NewSetNodeState("n00", catalog.Removed), catalog.NewSetNodeState("n02", catalog.Removed)}
+	if got := maintenanceEdits(after); !sameEdits(got, want...) {
 		t.Errorf("maintenance edits = %s, want the removal of n00 and n02", got)
 	}
 }
@@ -204,7 +206,7 @@ func newTestCatalog(t *testing.T, m *catalog.Map) testCatalog {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd, err := catalog.EncodeCommand(0, catalog.Initialize{Map: m})
+	cmd, err := catalog.EncodeCommand(0, &catalogv1.Initialize{Map: m.Proto()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
 // schemaManager edits the schema stored in the cluster map and passes each new version to this
@@ -50,7 +51,7 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 			return fmt.Errorf("%w: the schema takes %d bytes, including its history of renamed and dropped types (allowed: at most %d)",
 				graph.ErrSchema, len(text), catalog.MaxSchema)
 		}
-		if err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: text}); err != nil {
+		if err := m.catalog.edit(ctx, mp.Version, &catalogv1.SetSchema{Text: text}); err != nil {
 			return err
 		}
 		m.shards.ObserveSchema(next)
@@ -87,7 +88,7 @@ func (m *schemaManager) run(ctx context.Context) {
 		}
 		delay := schemaPollInterval
 		if local := m.shards.Schema(); inMap != nil && local.Revision() > inMap.Revision() {
-			err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: local.Encode()})
+			err := m.catalog.edit(ctx, mp.Version, &catalogv1.SetSchema{Text: local.Encode()})
 			if err != nil && !errors.Is(err, catalog.ErrStale) && ctx.Err() == nil {
 				m.log.Warn("the shards have a newer schema than the cluster map, and updating the map failed; will retry", "error", err)
 				delay = schemaRetryDelay

@@ -39,17 +39,14 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 // register adds the node to the cluster map and starts the removal of any node that it replaces. If
 // the second step fails, the node repeats its request.
 func (s *service) register(ctx context.Context, req *peerv1.JoinRequest) error {
-	node := catalog.RegisterNode{
-		ID: req.GetNodeId(), PeerAddr: req.GetPeerAddr(), GRPCAddr: req.GetGrpcAddr(),
-		Gateway: req.GetGateway(), Storage: req.GetStorage(), Zone: req.GetZone(), Level: req.GetLevel(),
-	}
-	if err := s.catalog.edit(ctx, catalog.AnyVersion, node); err != nil || req.GetClusterId() != "" {
+	node := catalog.NodeFromProto(req.GetNode())
+	if err := s.catalog.edit(ctx, catalog.AnyVersion, catalog.NewRegisterNode(node)); err != nil || req.GetClusterId() != "" {
 		return err
 	}
 	return s.catalog.retryIfStale(ctx, func() error {
 		mp := s.catalog.maps.Map()
 		for _, id := range replacedNodes(mp, node) {
-			if err := s.catalog.edit(ctx, mp.Version, catalog.SetNodeState{ID: id, State: catalog.Leaving}); err != nil {
+			if err := s.catalog.edit(ctx, mp.Version, catalog.NewSetNodeState(id, catalog.Leaving)); err != nil {
 				return err
 			}
 			s.catalog.log.Info("removing a node that lost its data", "node", id, "replacement", node.ID, "addr", node.PeerAddr)

@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -67,7 +68,7 @@ func (a *admin) startSplit(ctx context.Context, id uint32, at uint16) (catalog.S
 		}
 	}
 	v := catalog.Split{At: at, New: mp.NextShardID()}
-	return v, a.catalog.editForOperator(ctx, mp.Version, catalog.StartSplit{Shard: id, At: v.At, New: v.New})
+	return v, a.catalog.editForOperator(ctx, mp.Version, &catalogv1.StartSplit{Shard: id, At: uint32(v.At), New: v.New})
 }
 
 // findSplitPoint returns the slot that divides a shard's data in half.
@@ -93,7 +94,7 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 	id, childHasLeader := s.ID, groups[v.New].leader != ""
 	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
 		if childHasLeader {
-			err := l.catalog.edit(ctx, catalog.AnyVersion, catalog.FinishSplit{Shard: id, At: v.At, New: v.New})
+			err := l.catalog.edit(ctx, catalog.AnyVersion, &catalogv1.FinishSplit{Shard: id, At: uint32(v.At), New: v.New})
 			if err == nil {
 				l.reportFinished(graph.JobSplitShard, id, fmt.Sprintf("shard %d: slots from %d became shard %d", id, v.At, v.New))
 			}

@@ -34,7 +34,10 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	// bootstrapping creates the catalog first.
 	switch {
 	case !id.Joined && !d.mapCorrupt && !hasMap() && (hasCatalog || len(stored) == 0):
-		first := initialMap(id, d.self, cfg.Replication, firstSchema(id, schema))
+		first, err := initialMap(id, d.self, cfg.Replication, firstSchema(id, schema))
+		if err != nil {
+			return nil, err
+		}
 		if err := n.member.StartCatalog(first); err != nil || hasMap() {
 			// If the catalog already held a cluster map, do not create shards. Any that this node lacks
 			// have moved to other nodes.
@@ -59,22 +62,18 @@ func firstSchema(id datadir.Identity, file *graph.Schema) *graph.Schema {
 }
 
 // initialMap returns the first cluster map of a new cluster, which contains only the local node.
-func initialMap(id datadir.Identity, self catalog.RegisterNode, replication int, schema *graph.Schema) *catalog.Map {
-	localReplica := func() []catalog.Replica { return []catalog.Replica{{Node: self.ID}} }
-	m := &catalog.Map{
-		Version: 1, ClusterID: id.ClusterID, Timeline: id.Timeline, PageKey: id.TokenKey,
-		Level: self.Level, SettingsVersion: 1, Replication: max(1, replication), Schema: schema.Encode(),
-		Bootstrapping: replication > 1,
-		Nodes: []catalog.Node{{
-			ID: self.ID, PeerAddr: self.PeerAddr, GRPCAddr: self.GRPCAddr, Gateway: self.Gateway, Storage: self.Storage,
-			Zone: self.Zone, State: catalog.Active, Level: self.Level, Changed: 1,
-		}},
-		Catalog: catalog.Shard{ID: catalog.CatalogShard, First: 1, Replicas: localReplica(), Changed: 1},
+func initialMap(id datadir.Identity, self catalog.Node, replication int, schema *graph.Schema) (*catalog.Map, error) {
+	self.State = catalog.Active
+	local := []catalog.Replica{{Node: self.ID}}
+	m := catalog.Map{
+		ClusterID: id.ClusterID, Timeline: id.Timeline, PageKey: id.TokenKey, Schema: schema.Encode(),
+		Replication: max(1, replication), Bootstrapping: replication > 1,
+		Nodes: []catalog.Node{self}, Catalog: catalog.Shard{Replicas: local},
 	}
 	for i := range id.Shards {
-		s := catalog.Shard{ID: uint32(i), Replicas: localReplica(), Changed: 1}
+		s := catalog.Shard{ID: uint32(i), Replicas: local}
 		s.First, s.Last = catalog.SlotRange(i, id.Shards)
 		m.Shards = append(m.Shards, s)
 	}
-	return m
+	return catalog.InitialMap(m)
 }

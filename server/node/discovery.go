@@ -27,8 +27,8 @@ const (
 
 // discovery obtains the cluster map at startup and resolves node IDs to peer connections.
 type discovery struct {
-	self    catalog.RegisterNode // this node; its ID is set once the data directory is open
-	seeds   []string             // cluster.join without this node's own address
+	self    catalog.Node // this node; its ID is set once the data directory is open
+	seeds   []string     // cluster.join without this node's own address
 	version string
 	dial    func(addr string) (*peer.Client, error)
 	log     *slog.Logger
@@ -47,7 +47,7 @@ type discovery struct {
 // stale address, connections use the actual address, at which a probe found the node.
 type addrOverride struct{ actual, stale string }
 
-func newDiscovery(self catalog.RegisterNode, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
+func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
 	d := &discovery{
 		self: self, version: host.Version, log: log, maps: catalog.NewMapCache(nil), overrides: map[string]addrOverride{},
 		seeds: slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),

@@ -90,10 +90,9 @@ func (v *bootstrapVote) check(waiting map[string]*peerv1.WaitingNode) error {
 
 // joinRequest returns a request to register this node. clusterID is empty if the node is new.
 func (d *discovery) joinRequest(nodeID, clusterID string) *peerv1.JoinRequest {
-	return &peerv1.JoinRequest{
-		ClusterId: clusterID, NodeId: nodeID, PeerAddr: d.self.PeerAddr, GrpcAddr: d.self.GRPCAddr, Zone: d.self.Zone,
-		Gateway: d.self.Gateway, Storage: d.self.Storage, Version: d.version, Level: d.self.Level,
-	}
+	self := d.self
+	self.ID = nodeID
+	return &peerv1.JoinRequest{ClusterId: clusterID, Version: d.version, Node: self.Proto()}
 }
 
 // register repeats an idempotent join request until a seed accepts or rejects it. The error wraps

@@ -77,7 +77,7 @@ func (n *Node) listenForPeers() error {
 		return err
 	}
 	n.peerCerts = certs
-	self := catalog.RegisterNode{
+	self := catalog.Node{
 		GRPCAddr: n.server.GRPCAddr(), Zone: n.cfg.Cluster.Zone, Level: cmp.Or(n.cfg.Host.FeatureLevel, catalog.CurrentLevel),
 		Gateway: n.cfg.Cluster.HasRole(RoleGateway), Storage: n.cfg.Cluster.HasRole(RoleStorage),
 	}

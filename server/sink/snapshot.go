@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/graph/snapshot"
 )
 
-// publishSnapshot starts a generation with all edges and counters of the shard. It holds one page of
-// the snapshot in memory at a time.
+// publishSnapshot publishes a RESET event followed by all edges and counters of the shard, so that
+// consumers can rebuild their copy. It holds one page of the snapshot in memory at a time.
 func (a *attempt) publishSnapshot(ctx context.Context, id snapshot.ID, info *snapshot.Info) (err error) {
 	slots := graph.Owners(info.Owners).OfShard(a.shard)
 	if err := a.publish(ctx, a.control(Reset, info.Position, slots), a.at); err != nil {

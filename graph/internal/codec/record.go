@@ -18,7 +18,6 @@ import (
 //	         | ±(old time - time)                  if RecUpdate
 //	         | "old properties"                    if RecUpdate, in a change log
 //	         | bits                                if RecHide or RecSync
-//	         | position - previous list version    if flagPrev
 //	         | "properties"                        if flagProps
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //	         | ±change of the value                if RecCounter
@@ -74,12 +73,11 @@ const (
 	recKindMask = 0x0f
 	flagIn      = 0x10
 	flagProps   = 0x20
-	flagPrev    = 0x40
 	flagKey     = 0x80
 
-	// Counter records reuse two flag bits that have a different meaning in edge records.
+	// Only counter records have these flags. They have no properties, so flagExpires reuses that bit.
 	flagExpires = flagProps
-	flagDeleted = flagPrev
+	flagDeleted = 0x40
 )
 
 // Record describes one change of an edge or counter. In a change log, List is the list that
@@ -88,13 +86,12 @@ type Record struct {
 	Pos  uint64
 	Kind RecordKind
 
-	List        graph.ListKey
-	Peer        uint64
-	Time        int64 // the edge's new time, or its former time for a delete
-	OldTime     int64 // for RecUpdate
-	PrevVersion uint64
-	Props       []byte
-	OldProps    []byte // for RecUpdate in a change log
+	List     graph.ListKey
+	Peer     uint64
+	Time     int64 // the edge's new time, or its former time for a delete
+	OldTime  int64 // for RecUpdate
+	Props    []byte
+	OldProps []byte // for RecUpdate in a change log
 
 	Metric   graph.Metric
 	Key      string // free-form counter
@@ -125,7 +122,7 @@ type RowWriter struct {
 	Pos  uint64
 	time int64
 	// ChangeLog selects a change log row instead of an outbox row. Only a change log row holds
-	// CommitTime, Record.PrevVersion and Record.OldProps.
+	// CommitTime and Record.OldProps.
 	ChangeLog  bool
 	CommitTime int64 // Unix microseconds; must be set before the row's first record is added
 }
@@ -147,9 +144,6 @@ func (w *RowWriter) Add(r *Record) {
 	}
 	if len(r.Props) > 0 {
 		head |= flagProps
-	}
-	if w.ChangeLog && r.PrevVersion > 0 && r.Kind <= RecUpdate {
-		head |= flagPrev
 	}
 	if r.Key != "" {
 		head |= flagKey
@@ -205,9 +199,6 @@ func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
 	}
 	if r.Kind.hasBits() {
 		b = binary.AppendUvarint(b, uint64(r.Bits))
-	}
-	if head&flagPrev != 0 {
-		b = binary.AppendUvarint(b, r.Pos-r.PrevVersion)
 	}
 	if head&flagProps != 0 {
 		b = wire.AppendBytes(b, r.Props)
@@ -265,9 +256,6 @@ func (r *RowReader) Next() bool {
 		}
 		if rec.Kind.hasBits() {
 			rec.Bits = byte(in.Uint16())
-		}
-		if head&flagPrev != 0 {
-			rec.PrevVersion = rec.Pos - in.Uvarint()
 		}
 		if head&flagProps != 0 {
 			rec.Props = in.Bytes()

@@ -96,11 +96,6 @@ func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) e
 
 // logChange logs a change to l and returns the change's sequence number, which becomes the list's version.
 func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
-	// Omit PrevVersion when an edge is added. All replicas must log the same record, and a
-	// replica that adds the edge without reading the list does not know the previous version.
-	if rec.Kind != codec.RecAdd {
-		rec.PrevVersion = l.w.Version()
-	}
 	rec.List = l.key
 	pos := ew.logRecord(&rec)
 	l.w.SetVersion(pos)

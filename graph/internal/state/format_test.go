@@ -130,8 +130,8 @@ func sampleRecords() []codec.Record {
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
 	return []codec.Record{
 		{Pos: 1000, Kind: codec.RecAdd, List: l, Peer: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
-		{Pos: 1001, Kind: codec.RecDelete, List: l, Peer: 1 << 63, Time: 1_700_000_000_000_005, PrevVersion: 1000},
-		{Pos: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Peer: 3, Time: 5, OldTime: -9, OldProps: []byte("o"), PrevVersion: 2},
+		{Pos: 1001, Kind: codec.RecDelete, List: l, Peer: 1 << 63, Time: 1_700_000_000_000_005},
+		{Pos: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Peer: 3, Time: 5, OldTime: -9, OldProps: []byte("o")},
 		{Pos: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17, Delta: -20},
 		{Pos: 1007, Kind: codec.RecCounter, Key: "free", Value: 1 << 62},
 		{Pos: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},

@@ -205,7 +205,7 @@ type ResumeSinkRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Continues with new changes and accepts the gap, instead of publishing a snapshot first.
 	SkipSnapshot bool `protobuf:"varint,1,opt,name=skip_snapshot,json=skipSnapshot,proto3" json:"skip_snapshot,omitempty"`
-	// Also restarts the shards that have not stopped.
+	// Restarts publishing for every shard, not only where it has stopped.
 	All           bool `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

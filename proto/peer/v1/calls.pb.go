@@ -4178,7 +4178,7 @@ func (x *FillRequest) GetEdges() uint32 {
 	return 0
 }
 
-// Fill is the data for one cache entry. A timeline of 0 means that it was omitted.
+// Fill is the data for one cache entry. If timeline is 0, the node omitted the entry's data.
 type Fill struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Timeline uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`

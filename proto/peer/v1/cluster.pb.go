@@ -7,7 +7,8 @@
 package peerv1
 
 import (
-	v1 "github.com/lianadb/liana/proto/liana/v1"
+	v1 "github.com/lianadb/liana/proto/catalog/v1"
+	v11 "github.com/lianadb/liana/proto/liana/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -80,16 +81,9 @@ func (ChangeMembersRequest_Change) EnumDescriptor() ([]byte, []int) {
 type JoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for a new node.
-	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	NodeId    string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	PeerAddr  string `protobuf:"bytes,3,opt,name=peer_addr,json=peerAddr,proto3" json:"peer_addr,omitempty"`
-	GrpcAddr  string `protobuf:"bytes,4,opt,name=grpc_addr,json=grpcAddr,proto3" json:"grpc_addr,omitempty"`
-	Gateway   bool   `protobuf:"varint,5,opt,name=gateway,proto3" json:"gateway,omitempty"`
-	Storage   bool   `protobuf:"varint,6,opt,name=storage,proto3" json:"storage,omitempty"`
-	Zone      string `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`
-	Version   string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
-	// The feature level of the caller's binary. See kv/catalog.
-	Level         uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
+	ClusterId     string   `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Version       string   `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	Node          *v1.Node `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,48 +125,6 @@ func (x *JoinRequest) GetClusterId() string {
 	return ""
 }
 
-func (x *JoinRequest) GetNodeId() string {
-	if x != nil {
-		return x.NodeId
-	}
-	return ""
-}
-
-func (x *JoinRequest) GetPeerAddr() string {
-	if x != nil {
-		return x.PeerAddr
-	}
-	return ""
-}
-
-func (x *JoinRequest) GetGrpcAddr() string {
-	if x != nil {
-		return x.GrpcAddr
-	}
-	return ""
-}
-
-func (x *JoinRequest) GetGateway() bool {
-	if x != nil {
-		return x.Gateway
-	}
-	return false
-}
-
-func (x *JoinRequest) GetStorage() bool {
-	if x != nil {
-		return x.Storage
-	}
-	return false
-}
-
-func (x *JoinRequest) GetZone() string {
-	if x != nil {
-		return x.Zone
-	}
-	return ""
-}
-
 func (x *JoinRequest) GetVersion() string {
 	if x != nil {
 		return x.Version
@@ -180,11 +132,11 @@ func (x *JoinRequest) GetVersion() string {
 	return ""
 }
 
-func (x *JoinRequest) GetLevel() uint32 {
+func (x *JoinRequest) GetNode() *v1.Node {
 	if x != nil {
-		return x.Level
+		return x.Node
 	}
-	return 0
+	return nil
 }
 
 type JoinResponse struct {
@@ -925,7 +877,7 @@ type GetReplicasResponse struct {
 	// Warnings for operators. The catalog leader also includes cluster-wide warnings.
 	Warnings []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The health problems of this node.
-	Problems []*v1.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
+	Problems []*v11.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The node is configured to publish the changes of the shards that it leads.
 	HasSink       bool `protobuf:"varint,9,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1011,7 +963,7 @@ func (x *GetReplicasResponse) GetWarnings() []string {
 	return nil
 }
 
-func (x *GetReplicasResponse) GetProblems() []*v1.HealthProblem {
+func (x *GetReplicasResponse) GetProblems() []*v11.HealthProblem {
 	if x != nil {
 		return x.Problems
 	}
@@ -1217,18 +1169,14 @@ var File_peer_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x15peer/v1/cluster.proto\x12\apeer.v1\x1a\x15liana/v1/health.proto\"\xf7\x01\n" +
+	"\x15peer/v1/cluster.proto\x12\apeer.v1\x1a\x18catalog/v1/catalog.proto\x1a\x15liana/v1/health.proto\"x\n" +
 	"\vJoinRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1b\n" +
-	"\tpeer_addr\x18\x03 \x01(\tR\bpeerAddr\x12\x1b\n" +
-	"\tgrpc_addr\x18\x04 \x01(\tR\bgrpcAddr\x12\x18\n" +
-	"\agateway\x18\x05 \x01(\bR\agateway\x12\x18\n" +
-	"\astorage\x18\x06 \x01(\bR\astorage\x12\x12\n" +
-	"\x04zone\x18\a \x01(\tR\x04zone\x12\x18\n" +
-	"\aversion\x18\b \x01(\tR\aversion\x12\x14\n" +
-	"\x05level\x18\t \x01(\rR\x05level\"P\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
+	"\aversion\x18\b \x01(\tR\aversion\x12$\n" +
+	"\x04node\x18\n" +
+	" \x01(\v2\x10.catalog.v1.NodeR\x04nodeJ\x04\b\x02\x10\bJ\x04\b\t\x10\n" +
+	"\"P\n" +
 	"\fJoinResponse\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12.\n" +
 	"\awaiting\x18\x02 \x01(\v2\x14.peer.v1.WaitingNodeR\awaiting\"E\n" +
@@ -1351,35 +1299,37 @@ var file_peer_v1_cluster_proto_goTypes = []any{
 	(*GetReplicasResponse)(nil),      // 17: peer.v1.GetReplicasResponse
 	(*Replica)(nil),                  // 18: peer.v1.Replica
 	(*Member)(nil),                   // 19: peer.v1.Member
-	(*v1.HealthProblem)(nil),         // 20: liana.v1.HealthProblem
+	(*v1.Node)(nil),                  // 20: catalog.v1.Node
+	(*v11.HealthProblem)(nil),        // 21: liana.v1.HealthProblem
 }
 var file_peer_v1_cluster_proto_depIdxs = []int32{
-	3,  // 0: peer.v1.JoinResponse.waiting:type_name -> peer.v1.WaitingNode
-	0,  // 1: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
-	18, // 2: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
-	20, // 3: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
-	19, // 4: peer.v1.Replica.members:type_name -> peer.v1.Member
-	1,  // 5: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
-	4,  // 6: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
-	6,  // 7: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
-	8,  // 8: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
-	10, // 9: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
-	12, // 10: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
-	14, // 11: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
-	16, // 12: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
-	2,  // 13: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
-	5,  // 14: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
-	7,  // 15: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
-	9,  // 16: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
-	11, // 17: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
-	13, // 18: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
-	15, // 19: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
-	17, // 20: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
-	13, // [13:21] is the sub-list for method output_type
-	5,  // [5:13] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	20, // 0: peer.v1.JoinRequest.node:type_name -> catalog.v1.Node
+	3,  // 1: peer.v1.JoinResponse.waiting:type_name -> peer.v1.WaitingNode
+	0,  // 2: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
+	18, // 3: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
+	21, // 4: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
+	19, // 5: peer.v1.Replica.members:type_name -> peer.v1.Member
+	1,  // 6: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
+	4,  // 7: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
+	6,  // 8: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
+	8,  // 9: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
+	10, // 10: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
+	12, // 11: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
+	14, // 12: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
+	16, // 13: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
+	2,  // 14: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
+	5,  // 15: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
+	7,  // 16: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
+	9,  // 17: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
+	11, // 18: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
+	13, // 19: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
+	15, // 20: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
+	17, // 21: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
+	14, // [14:22] is the sub-list for method output_type
+	6,  // [6:14] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_cluster_proto_init() }

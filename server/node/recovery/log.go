@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node/internal/storage"
 )
@@ -94,10 +95,11 @@ func (d *Dir) recoverReplicaLogs() error {
 	}
 	for _, sh := range append([]catalog.Shard{d.lastMap.Catalog}, d.lastMap.Shards...) {
 		if sh.ReplicaIndex(d.stores.Shards.ID()) >= 0 && !slices.Contains(stored, sh.ID) {
-			return fmt.Errorf("the cluster map lists a replica of shard %d on this node, but the record of its creation was lost", sh.ID)
+			return fmt.Errorf("%s cannot be repaired, so you must restore a backup: the cluster map lists a "+
+"replica on this node, but the record of its creation was lost", catalog.ShardName(sh.ID))
 		}
 	}
-	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, catalog.FastForward{Map: d.lastMap})
+	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, &catalogv1.FastForward{Map: d.lastMap.Proto()})
 	if err != nil {
 		return err
 	}

@@ -115,7 +115,7 @@ the progress. If a shard could not be resumed, the exit code is 1 and you can ru
 		},
 	}
 	cmd.Flags().StringVar(&from, "from", "snapshot", "snapshot (publish the existing data first) or now (skip the missed changes)")
-	cmd.Flags().BoolVar(&all, "all", false, "also restart the shards that have not stopped")
+	cmd.Flags().BoolVar(&all, "all", false, "restart publishing for every shard, not only where it has stopped")
 	return cmd
 }
 

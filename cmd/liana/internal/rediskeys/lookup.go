@@ -24,8 +24,8 @@ func (i *Items) Next(context.Context) (*Item, error) {
 	return item, nil
 }
 
-// Lookup returns the queries whose Member exists in the Redis collection at Key, with Value and ID
-// filled in.
+// Lookup checks whether the Member of each item in queries exists in the Redis collection at its Key.
+// It returns the items that exist, with Value and ID filled in.
 func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item) (Items, error) {
 	replies := make([]redis.Cmder, len(queries))
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {

@@ -30,10 +30,6 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	if err := c.admin.Bootstrapped(); err != nil {
 		return nil, err
 	}
-	if level := req.GetLevel(); level != 0 && level < catalog.MinLevel {
-		return nil, fmt.Errorf("%w: the backup was created by an incompatible earlier version (feature level %d, minimum %d)",
-			graph.ErrRestore, level, catalog.MinLevel)
-	}
 	if have, need := c.cluster.Map().Level, req.GetLevel(); have < need {
 		return nil, fmt.Errorf("%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			graph.ErrRestore, need, have)
