@@ -38,7 +38,7 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 			t.Fatalf("edge %d: %+v, %v, %v", e.Peer, got, ok, err)
 		}
 	}
-	w, err := OpenWriter(kv, &opt)
+	w, err := new(Scratch).OpenWriter(kv, &opt)
 	if err != nil {
 		t.Fatal(err)
 	}

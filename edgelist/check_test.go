@@ -14,7 +14,7 @@ func TestCheckDetectsCorruption(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 1, MaxChildren: 4}
 	build := func() (*pageMap, *Page) {
 		m := newPageMap()
-		w, err := OpenWriter(m, &opt)
+		w, err := new(Scratch).OpenWriter(m, &opt)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +113,7 @@ func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 			}
 			errs["list"] = it.Err()
 		}
-		w, err := OpenWriter(src, &opt)
+		w, err := new(Scratch).OpenWriter(src, &opt)
 		if err != nil {
 			t.Fatal(err)
 		}

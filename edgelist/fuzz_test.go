@@ -13,7 +13,7 @@ func seedPages(tb testing.TB) (pages, operands [][]byte) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 20, MaxChildren: 8}
 	rng := rand.New(rand.NewPCG(5, 6))
 	for i := range 60 {
-		w, err := OpenWriter(store, &opt)
+		w, err := new(Scratch).OpenWriter(store, &opt)
 		if err != nil {
 			tb.Fatal(err)
 		}
@@ -92,7 +92,7 @@ func FuzzDecodePage(f *testing.F) {
 		source := mapSource{PageID{}: p}
 		if l, err := Open(source); err == nil {
 			readAll(t, l)
-			if w, err := OpenWriter(source, nil); err == nil {
+			if w, err := new(Scratch).OpenWriter(source, nil); err == nil {
 				fuzzWrites(t, w)
 			}
 			_, _ = Check(source, nil)

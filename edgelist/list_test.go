@@ -125,7 +125,7 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 		opt := Options{SplitEntries: 16, MaxPageBytes: 5 << 10, MaxDeltas: 8, MaxChildren: 4}
 		stableEdges := map[uint64]int{}
 		change := func(n int, stable bool) {
-			w, err := OpenWriter(store, &opt)
+			w, err := new(Scratch).OpenWriter(store, &opt)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -168,7 +168,7 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 			q.From = &Key{Time: last.Time, ID: last.Peer}
 			if rng.IntN(2) == 0 { // sometimes delete the edge that the cursor points to
 				if _, ok := stableEdges[last.Peer]; !ok {
-					w, _ := OpenWriter(store, &opt)
+					w, _ := new(Scratch).OpenWriter(store, &opt)
 					_, _, _ = w.Delete(last.Peer)
 					if err := w.Flush(store); err != nil {
 						t.Fatal(err)
@@ -190,7 +190,7 @@ func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 	store := newPageMap()
 	const group = 500
 	change := func(i int, do func(w *Writer, e Edge) (bool, error)) {
-		w, err := OpenWriter(store, nil)
+		w, err := new(Scratch).OpenWriter(store, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -306,7 +306,7 @@ func TestCostIsLogarithmic(t *testing.T) {
 		}
 	}
 	src.loads = 0
-	w, err := OpenWriter(src, &opt)
+	w, err := new(Scratch).OpenWriter(src, &opt)
 	if err == nil {
 		_, err = w.Insert(Edge{Peer: scatteredID(n + 1), Time: arrivalTime(n / 3)})
 	}
@@ -353,7 +353,7 @@ func TestConcurrentReadersAndWriter(t *testing.T) {
 			}
 		})
 	}
-	w, err := OpenWriter(mapSource{}, &opt)
+	w, err := new(Scratch).OpenWriter(mapSource{}, &opt)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -387,7 +387,7 @@ func TestFoldBlindInsert(t *testing.T) {
 	op := appendOperand(nil, kindPacked, 1, 77, &puts, &drops)
 	for _, before := range []model{{}, {3: {Peer: 3, Time: 1}}, {9: {Peer: 9, Time: 1}}} {
 		store := newStore(1, 0)
-		w, _ := OpenWriter(store, nil)
+		w, _ := new(Scratch).OpenWriter(store, nil)
 		for _, e := range before {
 			if _, err := w.Insert(e); err != nil {
 				t.Fatal(err)
@@ -448,7 +448,7 @@ func (f *failingStore) Put(id PageID, p *Page, value []byte) error {
 func TestWriterErrorsAreSticky(t *testing.T) {
 	opt := Options{SplitEntries: 8, MaxPageBytes: 16 << 10, MaxDeltas: 2, MaxChildren: 4}
 	work := func(src *failingStore) (*Writer, error) {
-		w, err := OpenWriter(src, &opt)
+		w, err := new(Scratch).OpenWriter(src, &opt)
 		if err != nil {
 			return nil, err
 		}
@@ -490,7 +490,7 @@ func TestWriterErrorsAreSticky(t *testing.T) {
 }
 
 func TestPropsLimit(t *testing.T) {
-	w, err := OpenWriter(mapSource{}, nil)
+	w, err := new(Scratch).OpenWriter(mapSource{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -535,7 +535,7 @@ func TestOptionsValidate(t *testing.T) {
 // An empty list has no head, even if it has a version.
 func TestEmptyHeads(t *testing.T) {
 	store := newStore(1, 0)
-	w, err := OpenWriter(store, nil)
+	w, err := new(Scratch).OpenWriter(store, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,7 +42,7 @@ func TestMemSize(t *testing.T) {
 
 func TestPageReleasesReplacedProperties(t *testing.T) {
 	s := newStore(1, 100)
-	w, err := OpenWriter(s, nil)
+	w, err := new(Scratch).OpenWriter(s, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

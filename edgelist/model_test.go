@@ -164,7 +164,7 @@ func newModelRun(t testing.TB, seed uint64) *modelRun {
 }
 
 func (r *modelRun) reopen() {
-	w, err := OpenWriter(r.store, &r.opt)
+	w, err := new(Scratch).OpenWriter(r.store, &r.opt)
 	if err != nil {
 		r.t.Fatal(err)
 	}

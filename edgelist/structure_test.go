@@ -39,7 +39,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		if err := opt.Validate(); err != nil {
 			return err.Error()
 		}
-		w, err := OpenWriter(s.store, &opt)
+		w, err := new(Scratch).OpenWriter(s.store, &opt)
 		if err != nil {
 			return err.Error()
 		}

@@ -47,11 +47,7 @@ type pageState struct {
 }
 
 // OpenWriter opens a list for modification. opt must be valid, or nil for the defaults.
-func OpenWriter(src Source, opt *Options) (*Writer, error) {
-	return new(Scratch).OpenWriter(src, opt)
-}
-
-// OpenWriter is like the OpenWriter function, but the writer uses the buffers in s.
+// The writer uses the buffers in s.
 func (s *Scratch) OpenWriter(src Source, opt *Options) (*Writer, error) {
 	w := &Writer{base: src, Scratch: s}
 	if opt != nil {

@@ -4,8 +4,8 @@
 //
 // Keys have 1 to MaxKeySize bytes and are compared bytewise. A node has one [Store] for the state
 // of all its shards and another for their Raft logs. Package pebblekv is the production
-// implementation, and [Mem] is an in-memory one for tests. Both pass the conformance suite in
-// package kvtest.
+// implementation. Package kvtest has an in-memory one for tests, and the conformance suite that
+// both pass.
 //
 // A batch committed with [NoSync] can be lost even if only the process crashes. The caller must be
 // able to replay it, and must record where replay should resume (such as the applied Raft index) in

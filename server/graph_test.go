@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
-	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -23,7 +23,7 @@ import (
 // openGraph opens a real graph with in-memory storage.
 func openGraph(t *testing.T) routedStore {
 	t.Helper()
-	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
+	state, log := kvtest.NewMem(graph.Merger()), kvtest.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
 	if err != nil {
 		t.Fatal(err)

@@ -41,6 +41,7 @@ var layers = []layer{
 	{"kv/backup", []string{"kv", "kv/datadir", "kv/extsort", "kv/wire"}},
 	{"proto/catalog/v1", nil},
 	{"kv/catalog", []string{"kv", "proto/catalog/v1"}},
+	{"kv/pebblekv/pebbletest", nil},
 	{"kv/pebblekv", []string{"kv", "kv/wire"}},
 	{"kv/shard/internal/diskmon", []string{"kv"}},
 	{"kv/shard/internal/raftlog", []string{"kv", "kv/wire"}},
@@ -86,6 +87,7 @@ var layers = []layer{
 		"kv/counter", "kv/shard",
 	}},
 	{"graph/internal/graphtest", []string{
+		"kv/kvtest",
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
 		"graph/internal/state", "graph/internal/view", "kv",
 	}},
@@ -107,6 +109,7 @@ var layers = []layer{
 		"kv/shard",
 	}},
 	{"graph/storetest", []string{
+		"kv/kvtest", "kv/pebblekv/pebbletest",
 		"edgelist", "graph", "graph/check", "graph/internal/graphtest", "graph/router", "graph/store", "kv",
 		"kv/pebblekv", "kv/shard",
 	}},
@@ -200,7 +203,7 @@ type owner struct {
 
 // owners lists every third-party module that may be imported directly.
 var owners = []owner{
-	{"github.com/cockroachdb/pebble/v2", []string{"kv/pebblekv"}, nil},
+	{"github.com/cockroachdb/pebble/v2", []string{"kv/pebblekv/..."}, nil},
 	{"github.com/hashicorp/raft", []string{"kv/shard/..."}, nil},
 	{"github.com/hashicorp/raft-boltdb/v2", []string{"kv/shard/..."}, nil},
 	{"github.com/hashicorp/go-hclog", []string{"kv/shard/..."}, nil},

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 func mustCheck(t *testing.T, host fakeHost) Report {
@@ -26,7 +27,7 @@ func mustCheck(t *testing.T, host fakeHost) Report {
 // Follower replicas of different shards apply their logs independently. A mismatch is not a fault
 // while a delivery is in flight or the sender's replica lags.
 func TestCheckToleratesLaggingReplicas(t *testing.T) {
-	rows := kv.NewMem(graph.Merger())
+	rows := kvtest.NewMem(graph.Merger())
 	sender, lagging, receiver := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 0, 2), graphtest.OpenInitialized(t, rows, 1, 2)
 	for _, m := range []*state.Machine{sender, lagging, receiver} {
 		defer m.Close()

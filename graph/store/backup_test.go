@@ -25,6 +25,7 @@ import (
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // savedShard is one shard of an in-memory backup.
@@ -103,7 +104,7 @@ func takeBackup(node *storetest.Node, name uint64) []savedShard {
 // loadArchive loads a backup without draining its outboxes.
 func loadArchive(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
-	db := kv.NewMem(graph.Merger())
+	db := kvtest.NewMem(graph.Merger())
 	a := &testArchive{archive.New(db), db}
 	for _, s := range shards {
 		graphtest.Must(t, a.Load(s.Shard, func(add func(key, value []byte) error) error {

@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
-	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 // writeHistory records the last acknowledged state of each edge and the operations in flight.
@@ -114,7 +114,7 @@ func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	if isLongRun() {
 		images = 200
 	}
-	fs := pebblekv.NewCrashFS()
+	fs := pebbletest.NewCrashFS()
 	node := &storetest.Node{T: t, Dir: t.TempDir(), FS: fs, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey}}
 	node.Open()
 	j := newWriteHistory()

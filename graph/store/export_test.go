@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -53,7 +53,7 @@ func (w *Writer) StartMutate(ctx context.Context, mutations []graph.Mutation) fu
 
 // OpenWithoutRaft returns a store whose only replica, shard 0, is initialized but has no Raft group.
 func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *Store {
-	db := kv.NewMem(graph.Merger())
+	db := kvtest.NewMem(graph.Merger())
 	graphtest.OpenInitialized(t, db, 0, shards).Close()
 	cfg, err := Config{Node: &shard.Node{}, Store: db, Shards: int(shards), Timeline: 77, PageKey: graphtest.PageKey}.withDefaults()
 	graphtest.Must(t, err)
@@ -66,7 +66,7 @@ func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *S
 
 // OpenUninitialized returns a store whose only replica has neither a schema nor a Raft group.
 func OpenUninitialized(t *testing.T) *Store {
-	cfg, err := Config{Node: &shard.Node{}, Store: kv.NewMem(graph.Merger()), Shards: 1, Timeline: 77, PageKey: graphtest.PageKey}.withDefaults()
+	cfg, err := Config{Node: &shard.Node{}, Store: kvtest.NewMem(graph.Merger()), Shards: 1, Timeline: 77, PageKey: graphtest.PageKey}.withDefaults()
 	graphtest.Must(t, err)
 	s := assemble(&cfg)
 	t.Cleanup(s.Close)

@@ -20,7 +20,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -224,7 +224,7 @@ func TestBulkLoadRejectsMalformedLists(t *testing.T) {
 
 func TestBulkLoadSurvivesPowerLoss(t *testing.T) {
 	t.Parallel()
-	node := &storetest.Node{T: t, Dir: t.TempDir(), StoreDir: "/", FS: pebblekv.NewCrashFS(),
+	node := &storetest.Node{T: t, Dir: t.TempDir(), StoreDir: "/", FS: pebbletest.NewCrashFS(),
 		Config: store.Config{Shards: 2, Timeline: storetest.Timeline, PageKey: graphtest.PageKey}}
 	node.Open()
 	t.Cleanup(node.Close)

@@ -23,7 +23,9 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -37,9 +39,9 @@ type Node struct {
 	StoreDir string // directory of the storage engines; the default is Dir
 	InMemory bool
 	Config   store.Config
-	Clock    shard.Clock       // the default is the system clock
-	Limits   shard.Limits      // zero fields select the defaults
-	FS       *pebblekv.CrashFS // the default is the real file system
+	Clock    shard.Clock         // the default is the system clock
+	Limits   shard.Limits        // zero fields select the defaults
+	FS       *pebbletest.CrashFS // the default is the real file system
 
 	// Open sets the following fields.
 	State, Log kv.Store
@@ -94,7 +96,7 @@ func (n *Node) OpenStores() {
 	var err error
 	if n.InMemory {
 		if n.State == nil {
-			n.State, n.Log = kv.NewMem(graph.Merger()), kv.NewMem(nil)
+			n.State, n.Log = kvtest.NewMem(graph.Merger()), kvtest.NewMem(nil)
 		}
 	} else {
 		n.State, err = pebblekv.Open(filepath.Join(n.storeDir(), "state"), pebblekv.Options{
@@ -122,7 +124,7 @@ func (n *Node) memTableBytes() uint64 {
 
 func (n *Node) files() pebblekv.FS {
 	if n.FS == nil {
-		return pebblekv.FS{}
+		return nil
 	}
 	return n.FS.FS()
 }

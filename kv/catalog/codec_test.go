@@ -6,14 +6,15 @@ import (
 	"math/rand"
 	"reflect"
 	"slices"
-
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -147,7 +148,7 @@ func mustCommand(t testing.TB, expected uint64, e Edit) []byte {
 }
 
 func goldenRows(t *testing.T) []byte {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	defer store.Close()
 	w := newState(*fullSample())
 	b := store.NewBatch()

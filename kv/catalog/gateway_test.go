@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -39,7 +40,7 @@ func TestGatewayChurnDoesNotFillTheMap(t *testing.T) {
 
 // A deletion must reach the stored rows and every older copy of the map.
 func TestGatewayDeletionIsStoredAndReplicated(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	defer store.Close()
 	withoutGateways := sample()
 	withoutGateways.Version = 1000

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
@@ -48,7 +49,7 @@ func (g group) propose(t *testing.T, expected uint64, e Edit) Result {
 }
 
 func TestTheCatalogRunsAsAGroup(t *testing.T) {
-	state, log, stable := kv.NewMem(nil), kv.NewMem(nil), filepath.Join(t.TempDir(), "raft.db")
+	state, log, stable := kvtest.NewMem(nil), kvtest.NewMem(nil), filepath.Join(t.TempDir(), "raft.db")
 	g := startGroup(t, state, log, stable)
 	if r := g.propose(t, 0, &catalogv1.SetReplication{Replicas: 2}); !errors.Is(r.Err, ErrUninitialized) {
 		t.Errorf("%+v", r)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -15,7 +16,7 @@ import (
 type history struct {
 	t        *testing.T
 	rng      *rand.Rand
-	store    *kv.Mem
+	store    *kvtest.Mem
 	machine  *Machine
 	entry    kv.LogEntry // the last one applied
 	maps     []*Map      // all published maps
@@ -24,7 +25,7 @@ type history struct {
 }
 
 func newHistory(t *testing.T, rng *rand.Rand) *history {
-	h := &history{t: t, rng: rng, store: kv.NewMem(nil), rejected: map[string]int{}}
+	h := &history{t: t, rng: rng, store: kvtest.NewMem(nil), rejected: map[string]int{}}
 	t.Cleanup(func() { h.store.Close() })
 	h.machine = mustMachine(t, h.store)
 	h.apply(mustCommand(t, 0, &catalogv1.Initialize{Map: initialMapOf(sample()).Proto()}))
@@ -158,7 +159,7 @@ func TestRandomEditsKeepMapValidAndReplicasEqual(t *testing.T) {
 	rejected := map[string]int{}
 	for seed := range int64(20) {
 		h := newHistory(t, rand.New(rand.NewSource(seed)))
-		twinStore := kv.NewMem(nil)
+		twinStore := kvtest.NewMem(nil)
 		twin := mustMachine(t, twinStore)
 		applyTo(t, twin, twinStore, h.entry)
 		for i := range 150 {
@@ -244,7 +245,7 @@ func TestUnknownCommandsStopTheMachine(t *testing.T) {
 
 func TestAMachineRestoresFromItsStore(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
-	own := kv.NewMem(nil)
+	own := kvtest.NewMem(nil)
 	defer own.Close()
 	behind := mustMachine(t, own)
 	if behind.MapCache().Map().Version != 0 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 const sec = int64(1_000_000) // microseconds
@@ -39,7 +40,7 @@ type harness struct {
 
 func newHarness(t testing.TB, cfg Config) *harness {
 	t.Helper()
-	r := &harness{t: t, cfg: cfg, store: kv.NewMem(nil)}
+	r := &harness{t: t, cfg: cfg, store: kvtest.NewMem(nil)}
 	r.reopen()
 	return r
 }

@@ -1,4 +1,5 @@
-// Package kvtest is the conformance suite for implementations of kv.Store:
+// Package kvtest provides [Mem], an in-memory kv.Store for tests, and the conformance suite for
+// implementations of kv.Store:
 //
 //	func TestConformance(t *testing.T) {
 //		kvtest.Run(t, func(t *testing.T, m *kv.Merger) kv.Store { … })

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 // script generates a deterministic sequence of batches. Batch n also sets lastKey to n, which
@@ -111,7 +112,7 @@ type crashRun struct {
 	script
 	rng    *rand.Rand
 	opts   Options
-	fs     *CrashFS
+	fs     *pebbletest.CrashFS
 	s      *Store
 	n      uint64 // newest committed batch
 	synced uint64 // newest batch committed with Sync or covered by a Flush
@@ -188,7 +189,7 @@ func TestCrashKeepsSyncedBatchesAndAPrefix(t *testing.T) {
 }
 
 func runCrashes(t *testing.T, seed uint64) {
-	r := &crashRun{T: t, script: script{seed}, rng: rand.New(rand.NewPCG(seed, 0)), fs: NewCrashFS()}
+	r := &crashRun{T: t, script: script{seed}, rng: rand.New(rand.NewPCG(seed, 0)), fs: pebbletest.NewCrashFS()}
 	r.opts = Options{Profile: Profile(seed % 2), Merger: kvtest.Merger(), MemTableBytes: minMemTable}
 	r.open()
 	for range 6 {
@@ -222,7 +223,7 @@ func runCrashes(t *testing.T, seed uint64) {
 // verifies each resulting disk image.
 func TestCrashUnderLoad(t *testing.T) {
 	sc := script{uint64(time.Now().UnixNano())}
-	fs := NewCrashFS()
+	fs := pebbletest.NewCrashFS()
 	opts := Options{Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: fs.FS()}
 	s, err := Open("store", opts)
 	if err != nil {
@@ -252,7 +253,7 @@ func TestCrashUnderLoad(t *testing.T) {
 		}
 	}()
 	type image struct {
-		fs                 *CrashFS
+		fs                 *pebbletest.CrashFS
 		minBatch, maxBatch uint64
 	}
 	var images []image

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 // faultRecorder records the errors passed to OnFault.
@@ -63,13 +64,13 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 }
 
 // failingFS returns a file system that fails matching operations while on is set.
-func failingFS(base *CrashFS, on *atomic.Bool, match func(errorfs.Op) bool) FS {
-	return FS{fs: errorfs.Wrap(base.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+func failingFS(base *pebbletest.CrashFS, on *atomic.Bool, match func(errorfs.Op) bool) FS {
+	return errorfs.Wrap(base.FS(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if on.Load() && match(op) {
 			return errorfs.ErrInjected
 		}
 		return nil
-	}))}
+	}))
 }
 
 func writesTo(suffix string) func(errorfs.Op) bool {
@@ -96,7 +97,7 @@ func mustOpen(t *testing.T, opts Options) *Store {
 func TestFailedFlushIsReportedAndRetried(t *testing.T) {
 	var on atomic.Bool
 	var f faultRecorder
-	s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".sst")), OnFault: f.add})
+	s := mustOpen(t, Options{FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".sst")), OnFault: f.add})
 	if err := setOne(s, "a", kv.NoSync); err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +121,7 @@ func TestFailedFlushIsReportedAndRetried(t *testing.T) {
 
 func TestFailedReadIsNotErrNotFound(t *testing.T) {
 	var on atomic.Bool
-	fs := NewCrashFS()
+	fs := pebbletest.NewCrashFS()
 	s := mustOpen(t, Options{FS: fs.FS()})
 	if err := errors.Join(setOne(s, "a", kv.NoSync), s.Flush(), s.Close()); err != nil {
 		t.Fatal(err)
@@ -163,7 +164,7 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 	}
 	var on atomic.Bool
 	var f faultRecorder
-	s := mustOpen(t, Options{Profile: Log, FS: failingFS(NewCrashFS(), &on, writesTo(".log")), OnFault: f.add})
+	s := mustOpen(t, Options{Profile: Log, FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".log")), OnFault: f.add})
 	on.Store(true)
 	func() {
 		defer func() {
@@ -196,17 +197,17 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 		first, step = 0, 1
 	}
 	for i := first; i < 120; i += step {
-		fs := NewCrashFS()
+		fs := pebbletest.NewCrashFS()
 		f := faultRecorder{fatal: make(chan struct{})}
 		var writes atomic.Int64
-		injected := errorfs.Wrap(fs.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		injected := errorfs.Wrap(fs.FS(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && writes.Add(1) == i+1 {
 				return errorfs.ErrInjected
 			}
 			return nil
 		}))
 		l := &faultRun{script: script{uint64(i)}, opts: Options{
-			Profile: Profile((i/4 + first) % 2), Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: FS{injected}, OnFault: f.add,
+			Profile: Profile((i/4 + first) % 2), Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: injected, OnFault: f.add,
 		}}
 		done := make(chan struct{})
 		go func() {
@@ -279,7 +280,7 @@ func (l *faultRun) run(t *testing.T) {
 	l.fail(errors.Join(err, s.Close()))
 }
 
-func (l *faultRun) check(t *testing.T, i int64, fs *CrashFS, f *faultRecorder) {
+func (l *faultRun) check(t *testing.T, i int64, fs *pebbletest.CrashFS, f *faultRecorder) {
 	before := l.update(func(*progress) {})
 	image := fs.PowerLoss(0, 0)
 	after := l.update(func(*progress) {})
@@ -308,7 +309,7 @@ func TestFailedSyncWithoutWALIsFatal(t *testing.T) {
 		return
 	}
 	var on atomic.Bool
-	s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".sst"))})
+	s := mustOpen(t, Options{FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".sst"))})
 	on.Store(true)
 	commitErr := setOne(s, "a", kv.Sync)
 	if _, err := s.Get(nil, []byte("a")); !errors.Is(commitErr, ErrFatal) || !errors.Is(err, ErrFatal) {
@@ -319,7 +320,7 @@ func TestFailedSyncWithoutWALIsFatal(t *testing.T) {
 func TestCloseReportsUnsavedBatches(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		var on atomic.Bool
-		s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".sst")), MemTableBytes: minMemTable})
+		s := mustOpen(t, Options{FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".sst")), MemTableBytes: minMemTable})
 		on.Store(true)
 		for i := 0; i == 0 || full && !s.isFull(); i++ {
 			if err := setOne(s, fmt.Sprintf("%1000d", i), kv.NoSync); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 func testMergeAdapter() *mergeAdapter {
@@ -155,7 +156,7 @@ func TestChainLayout(t *testing.T) {
 }
 
 func TestValuesWithMagicPrefixRoundTrip(t *testing.T) {
-	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
+	s := mustOpen(t, Options{FS: pebbletest.NewCrashFS().FS()})
 	defer s.Close()
 	values := []string{chainMagic, chainMagic + "\x05abc", escapeMagic, escapeMagic + escapeMagic, chainMagic[:15]}
 	b := s.NewBatch()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 func TestSecondOpenIsErrLocked(t *testing.T) {
@@ -49,7 +50,7 @@ func TestSecondOpenIsErrLocked(t *testing.T) {
 }
 
 func TestReadOnlyChangesNothing(t *testing.T) {
-	fs := NewCrashFS()
+	fs := pebbletest.NewCrashFS()
 	if _, err := Open("store", Options{FS: fs.FS(), ReadOnly: true}); err == nil {
 		t.Error("opened a store that does not exist")
 	}
@@ -76,7 +77,7 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 func TestOpenRejectsInvalidOptions(t *testing.T) {
 	other := kvtest.Merger()
 	other.Name = "other"
-	fs := NewCrashFS()
+	fs := pebbletest.NewCrashFS()
 	s := mustOpen(t, Options{FS: fs.FS(), Merger: kvtest.Merger()})
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -102,7 +103,7 @@ func TestOpenRejectsInvalidOptions(t *testing.T) {
 
 // TestFormat pins Pebble's format version. Raising it prevents downgrades.
 func TestFormat(t *testing.T) {
-	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
+	s := mustOpen(t, Options{FS: pebbletest.NewCrashFS().FS()})
 	if v := s.db.FormatMajorVersion(); v != pebble.FormatTableFormatV6 || uint64(v) != 21 || v < pebble.FormatVirtualSSTables {
 		t.Errorf("format version = %d, want 21", v)
 	}
@@ -115,7 +116,7 @@ func TestOnFlushFollowsTheDurableState(t *testing.T) {
 	var s *Store
 	var seen, calls, inside atomic.Int64
 	ready := make(chan struct{})
-	opts := Options{FS: NewCrashFS().FS(), MemTableBytes: minMemTable, OnFlush: func() {
+	opts := Options{FS: pebbletest.NewCrashFS().FS(), MemTableBytes: minMemTable, OnFlush: func() {
 		<-ready
 		if inside.Add(1) != 1 {
 			t.Error("OnFlush was called concurrently")
@@ -152,7 +153,7 @@ func TestOnFlushFollowsTheDurableState(t *testing.T) {
 }
 
 func TestCloseReportsALeakedIterator(t *testing.T) {
-	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
+	s := mustOpen(t, Options{FS: pebbletest.NewCrashFS().FS()})
 	s.closeWait = 10 * time.Millisecond
 	it, err := s.NewIter(kv.Span{})
 	if err != nil {
@@ -239,7 +240,7 @@ func TestOpenOnFullDisk(t *testing.T) {
 			if err := errors.Join(b.Set([]byte("k"), []byte("v")), b.Commit(kv.Sync), b.Close(), s.Close()); err != nil {
 				t.Fatal(err)
 			}
-			full := HookedFS(func(path string) error {
+			full := pebbletest.HookedFS(func(path string) error {
 				if strings.Contains(filepath.Base(path), file) {
 					return syscall.ENOSPC
 				}

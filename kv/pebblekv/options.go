@@ -57,15 +57,15 @@ type Options struct {
 	// store and should exit the process. If it returns, all calls on the store fail and Pebble
 	// panics.
 	OnFault func(error)
-	// FS overrides the operating system's file system. See MemFS, CrashFS and HookedFS.
+	// FS overrides the operating system's file system. See MemFS and package pebbletest.
 	FS FS
 }
 
-// FS is an opaque file system. The zero value is the operating system's.
-type FS struct{ fs vfs.FS }
+// FS is a file system. A nil FS stands for the operating system's.
+type FS = vfs.FS
 
 // MemFS returns an empty file system in memory.
-func MemFS() FS { return FS{fs: vfs.NewMem()} }
+func MemFS() FS { return vfs.NewMem() }
 
 const (
 	// maxMemTables limits the number of memtables, including the mutable one.

@@ -37,7 +37,7 @@ func (smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 }
 
 func TestReclaimOnASmallDisk(t *testing.T) {
-	s, err := Open("store", Options{FS: FS{smallDisk{vfs.NewMem()}}})
+	s, err := Open("store", Options{FS: smallDisk{vfs.NewMem()}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestReclaimOnASmallDisk(t *testing.T) {
 
 func TestShrinkWALFreesRecycledLogs(t *testing.T) {
 	dir := t.TempDir()
-	s, err := Open(dir, Options{Profile: Log, MemTableBytes: 1 << 20, FS: FS{vfs.Default}}) // Setting FS disables zero filling.
+	s, err := Open(dir, Options{Profile: Log, MemTableBytes: 1 << 20, FS: vfs.Default}) // Setting FS disables zero filling.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestShrinkWALFreesRecycledLogs(t *testing.T) {
 // never triggers a compaction.
 func TestTruncatedLogIsFreed(t *testing.T) {
 	const entries, entryBytes = 64, 64 << 10
-	s, err := Open("store", Options{Profile: Log, FS: FS{vfs.NewMem()}})
+	s, err := Open("store", Options{Profile: Log, FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
 	}

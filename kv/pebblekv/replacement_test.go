@@ -17,6 +17,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 // The replacement that these tests perform, and the store's content before and after it.
@@ -113,10 +114,10 @@ func (f stepFile) SyncTo(length int64) (full bool, err error) {
 func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 	for name, tables := range map[string]string{"InMemory": "", "InTables": "z", "InBoth": "k2"} {
 		t.Run(name, func(t *testing.T) {
-			fs := NewCrashFS()
+			fs := pebbletest.NewCrashFS()
 			var mu sync.Mutex
 			type image struct {
-				fs        *CrashFS
+				fs        *pebbletest.CrashFS
 				committed bool
 			}
 			var images []image
@@ -135,7 +136,7 @@ func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 				defer mu.Unlock()
 				*flag = to
 			}
-			s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: FS{stepFS{fs.FS().fs, take}}})
+			s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: stepFS{fs.FS(), take}})
 			fillOld(t, s, "", tables, kv.NoSync)
 			if err := s.Flush(); err != nil {
 				t.Fatal(err)
@@ -163,7 +164,7 @@ func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 				case img.committed || !maps.Equal(got, oldContent):
 					t.Errorf("image %d, committed %v: %q", i, img.committed, got)
 				}
-				if left, err := img.fs.mem.List("store.incoming"); err == nil {
+				if left, err := img.fs.FS().List("store.incoming"); err == nil {
 					t.Errorf("image %d: Open left %q", i, left)
 				}
 				if err := s.Close(); err != nil {
@@ -179,7 +180,7 @@ func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 
 // An Open that fails to get the lock must not delete the lock holder's staged tables.
 func TestFailedOpenKeepsPendingReplacement(t *testing.T) {
-	fs := NewCrashFS()
+	fs := pebbletest.NewCrashFS()
 	s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: fs.FS()})
 	fillOld(t, s, "", "z", kv.NoSync)
 	r := startReplacement(t, s)
@@ -200,7 +201,7 @@ func TestFailedOpenKeepsPendingReplacement(t *testing.T) {
 // The test fails each write to the staging directory in turn, until a replacement succeeds.
 func TestFailedReplacementChangesNothing(t *testing.T) {
 	for i := int64(0); i < 100; i++ {
-		fs := NewCrashFS()
+		fs := pebbletest.NewCrashFS()
 		var on atomic.Bool
 		var n atomic.Int64
 		s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: failingFS(fs, &on, func(op errorfs.Op) bool {
@@ -230,7 +231,7 @@ func TestFailedReplacementChangesNothing(t *testing.T) {
 		if r != nil {
 			_ = r.Close() // may return the injected error again
 		}
-		if left, err := fs.mem.List("store.incoming"); err == nil && len(left) > 0 {
+		if left, err := fs.FS().List("store.incoming"); err == nil && len(left) > 0 {
 			t.Errorf("write %d: staged files remain: %q", i, left)
 		}
 		if err := s.Close(); err != nil {
@@ -318,7 +319,7 @@ func flipBit(t *testing.T, dir string, pattern []byte) {
 }
 
 func TestReplacementEscapesMagicPrefix(t *testing.T) {
-	s := mustOpen(t, Options{FS: NewCrashFS().FS()})
+	s := mustOpen(t, Options{FS: pebbletest.NewCrashFS().FS()})
 	defer s.Close()
 	r, err := s.Replace(testSpans)
 	noError(t, err)
@@ -330,7 +331,7 @@ func TestReplacementEscapesMagicPrefix(t *testing.T) {
 }
 
 func TestReplacementMakesEarlierBatchesDurable(t *testing.T) {
-	fs := NewCrashFS()
+	fs := pebbletest.NewCrashFS()
 	s := mustOpen(t, Options{FS: fs.FS()})
 	r := startReplacement(t, s)
 	if err := errors.Join(setOne(s, "unrelated", kv.NoSync), r.Commit(testRows), r.Close()); err != nil {

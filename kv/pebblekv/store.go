@@ -68,7 +68,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		s.log.Error("cannot apply merge operands; reads of this key will fail", "key", fmt.Sprintf("%x", key), "err", err)
 	})
 	s.events = newEvents(s.log, s.gate, opts)
-	s.fs, s.fsCloser = newFS(opts.FS.fs, opts.Profile == Log && opts.FS.fs == nil, s.events)
+	s.fs, s.fsCloser = newFS(opts.FS, opts.Profile == Log && opts.FS == nil, s.events)
 	p := opts.pebble()
 	marks, err := verify(s.fs, dir, opts.ReadOnly, s.log)
 	s.marks = newMarkingFS(s.fs, dir, marks, s.log)

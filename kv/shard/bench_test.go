@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
@@ -100,7 +101,7 @@ func BenchmarkGather(b *testing.B) {
 		for _, groups := range []int{1, 4} {
 			for _, inflight := range []int{1, 2, 3} {
 				b.Run(fmt.Sprintf("callers=%d/groups=%d/flying=%d", callers, groups, inflight), func(b *testing.B) {
-					r := newTestNode(b, kv.NewMem(nil), slowSync{kv.NewMem(nil)}, func(c *NodeConfig) { c.Limits.MaxInflight = inflight })
+					r := newTestNode(b, kvtest.NewMem(nil), slowSync{kvtest.NewMem(nil)}, func(c *NodeConfig) { c.Limits.MaxInflight = inflight })
 					benchPropose(b, r.start(1), groups, callers)
 				})
 			}

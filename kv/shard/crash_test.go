@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 // crashDisk is the disk of a node: two crashable file systems and a stable store.
 type crashDisk struct {
-	state, log *pebblekv.CrashFS
+	state, log *pebbletest.CrashFS
 	stable     string
 }
 
@@ -96,7 +97,7 @@ func TestAcknowledgedCommandsSurvivePowerLoss(t *testing.T) {
 	}
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
-	d := crashDisk{pebblekv.NewCrashFS(), pebblekv.NewCrashFS(), filepath.Join(t.TempDir(), "raft.db")}
+	d := crashDisk{pebbletest.NewCrashFS(), pebbletest.NewCrashFS(), filepath.Join(t.TempDir(), "raft.db")}
 	at := int64(0)
 	for round := range rounds {
 		c := d.open(t)

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
@@ -24,7 +25,7 @@ func writtenIndex(t testing.TB, store kv.Reader) uint64 {
 }
 
 func TestDeferredEntriesAreWrittenLater(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	s, m := testFSM(t, store)
 	m.deferWrite = func() bool { return true }
 	s.policy.maxDeferred = 3
@@ -62,7 +63,7 @@ func TestDeferredEntriesAreWrittenLater(t *testing.T) {
 
 // After a restore at the applied index, Raft assumes that the state is stored up to that index.
 func TestRestoreFlushesDeferredEntries(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	s, m := testFSM(t, store)
 	m.deferWrite = func() bool { return true }
 	s.ApplyBatch([]*raft.Log{commandLog(1, 1, "a")})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
@@ -183,7 +184,7 @@ func TestFullStateDiskTransfersLeadership(t *testing.T) {
 	var full atomic.Bool
 	store, err := pebblekv.Open(filepath.Join(t.TempDir(), "state"), pebblekv.Options{
 		MemTableBytes: 64 << 10,
-		FS: pebblekv.HookedFS(func(path string) error {
+		FS: pebbletest.HookedFS(func(path string) error {
 			if full.Load() && strings.HasSuffix(path, ".sst") {
 				return syscall.ENOSPC
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
@@ -64,9 +65,9 @@ func TestCorruptUnappliedEntryFailsStart(t *testing.T) {
 // newFaultyNode starts a node with two shards whose log store can fail for shard 2.
 func newFaultyNode(t *testing.T, cfg func(*NodeConfig)) (*testNode, *faultyStore, chan error) {
 	t.Helper()
-	log := &faultyStore{Store: kv.NewMem(nil), prefix: raftlog.ShardPrefix(2)}
+	log := &faultyStore{Store: kvtest.NewMem(nil), prefix: raftlog.ShardPrefix(2)}
 	faults := make(chan error, 4)
-	r := newTestNode(t, kv.NewMem(nil), log, func(c *NodeConfig) {
+	r := newTestNode(t, kvtest.NewMem(nil), log, func(c *NodeConfig) {
 		c.OnFault = func(shard uint32, err error) {
 			if shard == 2 {
 				faults <- err
@@ -172,8 +173,8 @@ func TestMismatchedStoresAreRejected(t *testing.T) {
 		"foreign state":  {func(c *NodeConfig) { c.State = b.state }, "the state store belongs to node"},
 		"foreign log":    {func(c *NodeConfig) { c.Log = b.log }, "the log store belongs to node"},
 		"foreign stable": {func(c *NodeConfig) { c.StablePath = b.stable }, "the state store belongs to node"},
-		"lost state":     {func(c *NodeConfig) { c.State = kv.NewMem(nil) }, "the state store has no node identity"},
-		"lost log":       {func(c *NodeConfig) { c.Log = kv.NewMem(nil) }, "the log store has no node identity"},
+		"lost state":     {func(c *NodeConfig) { c.State = kvtest.NewMem(nil) }, "the state store has no node identity"},
+		"lost log":       {func(c *NodeConfig) { c.Log = kvtest.NewMem(nil) }, "the log store has no node identity"},
 		"lost stable":    {func(c *NodeConfig) { c.StablePath += ".new" }, "the state store holds data"},
 		"other identity": {func(c *NodeConfig) { c.NodeID = "n2" }, "configured as"},
 	} {

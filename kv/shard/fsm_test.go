@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
@@ -47,7 +48,7 @@ func openLog(index, term uint64, wall int64) *raft.Log {
 }
 
 func TestFSMWritesPositionWithBatch(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	s, m := testFSM(t, store)
 	got := s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), openLog(3, 2, 500), commandLog(4, 2, "a", "b", "a")})
 	if r := got[2].(applyResult); !reflect.DeepEqual(r.results, []any{int64(1), int64(1), int64(2)}) || r.err != nil {
@@ -65,7 +66,7 @@ func TestFSMWritesPositionWithBatch(t *testing.T) {
 // Raft does not call ConfigurationStore on a batching FSM, so the FSM must store the configuration
 // itself.
 func TestFSMPersistsConfiguration(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	s, _ := testFSM(t, store)
 	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})
 	s.ApplyBatch([]*raft.Log{configLog(3, 2, "x", "y"), commandLog(4, 2, "a")})
@@ -78,7 +79,7 @@ func TestFSMPersistsConfiguration(t *testing.T) {
 }
 
 func TestFSMSkipsAppliedEntries(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	s, _ := testFSM(t, store)
 	logs := []*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a"), commandLog(5, 1, "a")}
 	s.ApplyBatch(logs)
@@ -99,7 +100,7 @@ func TestFSMStopsAfterFailure(t *testing.T) {
 		"corrupt configuration": {Index: 3, Term: 1, Type: raft.LogConfiguration, Data: []byte{0xc1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			store := kv.NewMem(nil)
+			store := kvtest.NewMem(nil)
 			s, m := testFSM(t, store)
 			s.ApplyBatch([]*raft.Log{commandLog(1, 1, "a")})
 			got := s.ApplyBatch([]*raft.Log{commandLog(2, 1, "a"), bad, commandLog(4, 1, "a")})
@@ -124,7 +125,7 @@ func TestFSMStopsAfterFailure(t *testing.T) {
 }
 
 func TestFailedCommitPublishesNothing(t *testing.T) {
-	store := &faultyStore{Store: kv.NewMem(nil), prefix: []byte{statePrefix}}
+	store := &faultyStore{Store: kvtest.NewMem(nil), prefix: []byte{statePrefix}}
 	s, m := testFSM(t, store)
 	store.set(func(f *faultyStore) { f.setErr = errors.New("disk") })
 	r := s.ApplyBatch([]*raft.Log{commandLog(1, 1, "a")})[0].(applyResult)
@@ -134,7 +135,7 @@ func TestFailedCommitPublishesNothing(t *testing.T) {
 }
 
 func TestLogClocksAreMonotonicAcrossTerms(t *testing.T) {
-	s, m := testFSM(t, kv.NewMem(nil))
+	s, m := testFSM(t, kvtest.NewMem(nil))
 	entry := func(index, term, stampTerm uint64, wall, inTerm int64) *raft.Log {
 		e := logEntry{kind: kindTick, term: stampTerm, wall: wall, inTerm: inTerm}
 		return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: e.encode()}
@@ -171,7 +172,7 @@ func TestStateDependsOnlyOnLog(t *testing.T) {
 		}
 	}
 	logs = append(logs, commandLog(401, 9, "end"))
-	plain := kv.NewMem(nil)
+	plain := kvtest.NewMem(nil)
 	s, want := testFSM(t, plain)
 	for _, l := range logs {
 		s.ApplyBatch([]*raft.Log{l})
@@ -179,7 +180,7 @@ func TestStateDependsOnlyOnLog(t *testing.T) {
 	row, _ := plain.Get(nil, stateRowKey(stateApplied, 1))
 
 	for round := range 60 {
-		store := kv.NewMem(nil)
+		store := kvtest.NewMem(nil)
 		s, m := testFSM(t, store)
 		s.policy = writePolicy{minEntries: 1 + rng.IntN(40), maxDeferred: rng.IntN(100)}
 		m.deferWrite = func() bool { return rng.IntN(4) > 0 }

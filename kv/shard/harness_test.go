@@ -20,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 func TestMain(m *testing.M) {
@@ -177,7 +178,7 @@ func newTestNode(t testing.TB, state, log kv.Store, cfg func(*NodeConfig)) *test
 
 func newMemNode(t testing.TB, cfg func(*NodeConfig)) *testNode {
 	t.Helper()
-	return newTestNode(t, kv.NewMem(nil), kv.NewMem(nil), cfg)
+	return newTestNode(t, kvtest.NewMem(nil), kvtest.NewMem(nil), cfg)
 }
 
 func (r *testNode) config() NodeConfig {
@@ -259,7 +260,7 @@ func (r *testNode) crash(after func(kv.Store) kv.Store) {
 	r.state, r.log = state, log
 }
 
-func powerLoss(s kv.Store) kv.Store { return s.(*kv.Mem).AfterPowerLoss() }
+func powerLoss(s kv.Store) kv.Store { return s.(*kvtest.Mem).AfterPowerLoss() }
 
 func (r *testNode) add(shard uint32, name string) int64 {
 	r.t.Helper()
@@ -388,4 +389,26 @@ func newPipe(t *testing.T) (a, b net.Conn) {
 	x, y := net.Pipe()
 	t.Cleanup(func() { x.Close(); y.Close() })
 	return x, y
+}
+
+// WaitForLeadership waits until this replica is the leader and accepts proposals.
+func (s *Shard) WaitForLeadership(ctx context.Context) error {
+	t := time.NewTicker(time.Millisecond)
+	defer t.Stop()
+	for s.proposer.openTerm.Load() == 0 {
+		select {
+		case <-t.C:
+		case <-s.fault.ch:
+		case <-s.done:
+			if s.fault.get() == nil { // A failed replica also stops.
+				return fmt.Errorf("shard %v: %w", kv.ShardName(s.id), kv.ErrStopped)
+			}
+		case <-ctx.Done():
+			return fmt.Errorf("shard %v: wait for leadership: %w", kv.ShardName(s.id), ctx.Err())
+		}
+		if err := s.fault.get(); err != nil {
+			return fmt.Errorf("shard %v: %w: %w", kv.ShardName(s.id), kv.ErrReplicaFailed, err)
+		}
+	}
+	return nil
 }

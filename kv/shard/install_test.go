@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
@@ -103,7 +104,7 @@ func (c *tamperingConn) Write(b []byte) (int, error) {
 }
 
 func newFilledFSM(t *testing.T, entries uint64) (*fsm, *counterMachine) {
-	s, m := testFSM(t, kv.NewMem(nil))
+	s, m := testFSM(t, kvtest.NewMem(nil))
 	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x", "y")})
 	for i := uint64(2); i <= entries; i++ {
 		s.ApplyBatch([]*raft.Log{commandLog(i, 1, names(7)[i%7])})

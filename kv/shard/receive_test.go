@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
@@ -19,9 +20,9 @@ type receiveFixture struct {
 }
 
 func newReceiveFixture(t *testing.T) receiveFixture {
-	from, _ := testFSM(t, kv.NewMem(nil))
+	from, _ := testFSM(t, kvtest.NewMem(nil))
 	from.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(300, 2, "z")})
-	to, m := testFSM(t, kv.NewMem(nil))
+	to, m := testFSM(t, kvtest.NewMem(nil))
 	to.onInstall = func(installedRow) error { return nil }
 	to.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})
 	return receiveFixture{t, from, to, m}

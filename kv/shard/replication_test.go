@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
@@ -218,7 +219,7 @@ func TestConnectionsForOtherReplicasAreRejected(t *testing.T) {
 	// After n3 loses its data, its new replica must not be mistaken for the old member.
 	old := r.shards[1].replica
 	tc.close(r)
-	r.state, r.log, r.stable = kv.NewMem(nil), kv.NewMem(nil), t.TempDir()+"/raft.db"
+	r.state, r.log, r.stable = kvtest.NewMem(nil), kvtest.NewMem(nil), t.TempDir()+"/raft.db"
 	tc.open(r)
 	id, err := r.node.NewReplica(1)
 	tc.must(err)

@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -214,26 +213,4 @@ func (s *Shard) Flush(do func()) error {
 		return <-done
 	}
 	return fmt.Errorf("shard %v: %w: a store call has not returned for %v", kv.ShardName(s.id), kv.ErrStopped, s.storeTimeout())
-}
-
-// WaitForLeadership waits until this replica is the leader and accepts proposals.
-func (s *Shard) WaitForLeadership(ctx context.Context) error {
-	t := time.NewTicker(time.Millisecond)
-	defer t.Stop()
-	for s.proposer.openTerm.Load() == 0 {
-		select {
-		case <-t.C:
-		case <-s.fault.ch:
-		case <-s.done:
-			if s.fault.get() == nil { // A failed replica also stops.
-				return fmt.Errorf("shard %v: %w", kv.ShardName(s.id), kv.ErrStopped)
-			}
-		case <-ctx.Done():
-			return fmt.Errorf("shard %v: wait for leadership: %w", kv.ShardName(s.id), ctx.Err())
-		}
-		if err := s.fault.get(); err != nil {
-			return fmt.Errorf("shard %v: %w: %w", kv.ShardName(s.id), kv.ErrReplicaFailed, err)
-		}
-	}
-	return nil
 }

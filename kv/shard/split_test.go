@@ -18,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
@@ -71,7 +72,7 @@ type splitCluster struct {
 }
 
 type nodeDisk struct {
-	state, log *pebblekv.CrashFS
+	state, log *pebbletest.CrashFS
 	open       [2]*pebblekv.Store
 	node       atomic.Pointer[Node]
 }
@@ -84,7 +85,7 @@ func newSplitCluster(t *testing.T, seed uint64, members int, change ...func(*Nod
 		}
 	}), rng: rand.New(rand.NewPCG(seed, 0))}
 	for _, r := range tc.nodes {
-		d := &nodeDisk{state: pebblekv.NewCrashFS(), log: pebblekv.NewCrashFS()}
+		d := &nodeDisk{state: pebbletest.NewCrashFS(), log: pebbletest.NewCrashFS()}
 		tc.disks = append(tc.disks, d)
 		tc.mount(r, d)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
@@ -200,7 +201,7 @@ type testCatalog struct {
 
 func newTestCatalog(t *testing.T, m *catalog.Map) testCatalog {
 	t.Helper()
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	t.Cleanup(func() { _ = store.Close() })
 	c, err := catalog.NewMachine(store)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
-	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -31,7 +31,7 @@ func must(t *testing.T, err error) {
 // open returns an in-memory store with one shard and a router for it.
 func open(t *testing.T) (*store.Store, *router.Router) {
 	t.Helper()
-	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
+	state, log := kvtest.NewMem(graph.Merger()), kvtest.NewMem(nil)
 	node, err := shard.OpenNode(shard.NodeConfig{
 		State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db"), Heartbeat: 20 * time.Millisecond,
 	})

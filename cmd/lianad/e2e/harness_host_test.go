@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/node"
 )
@@ -34,7 +34,7 @@ func faultyHost() node.Host {
 		fmt.Fprintf(os.Stderr, "faults: %v\n", err)
 		os.Exit(exitFailed)
 	}
-	return node.Host{Clock: f.clock(), FS: pebblekv.HookedFS(f.write), Dial: f.dial}
+	return node.Host{Clock: f.clock(), FS: pebbletest.HookedFS(f.write), Dial: f.dial}
 }
 
 // faultInjector applies faults inside a process under test.

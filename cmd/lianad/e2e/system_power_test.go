@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
 // powerCutsEnv makes a process under test track its unsynced data, and simulate a power cut on SIGUSR2.
@@ -43,7 +44,7 @@ func withPowerCuts(disk pebblekv.FS) pebblekv.FS {
 		}
 	}
 	dir, cut := os.Args[flag+1], make(chan os.Signal, 1)
-	files, err := pebblekv.NewPowerCutFS(disk, storeDirs(dir)...)
+	files, err := pebbletest.NewPowerCutFS(disk, storeDirs(dir)...)
 	exitOn(err)
 	signal.Notify(cut, syscall.SIGUSR2)
 	go func() {

@@ -9,13 +9,14 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // NewMachine returns an initialized state machine for shard id of an n-shard cluster. The machine
 // uses a new in-memory store.
 func NewMachine(t testing.TB, id, n uint32) *state.Machine {
 	t.Helper()
-	return OpenInitialized(t, kv.NewMem(graph.Merger()), id, n)
+	return OpenInitialized(t, kvtest.NewMem(graph.Merger()), id, n)
 }
 
 // OpenInitialized opens shard id of an n-shard cluster on store, and initializes it if it is new.

@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // A cluster connects real state machines through one Sender. The test decides when each command is
@@ -42,7 +43,7 @@ type call struct {
 }
 
 func newCluster(t *testing.T, shards uint32) *cluster {
-	c := &cluster{t: t, store: kv.NewMem(graph.Merger()), sent: map[uint64]int{}}
+	c := &cluster{t: t, store: kvtest.NewMem(graph.Merger()), sent: map[uint64]int{}}
 	c.sender = outbox.NewSender(c)
 	t.Cleanup(func() {
 		c.sender.Close()

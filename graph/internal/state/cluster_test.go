@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // testCluster is a set of state machines that share one store. The test controls all deliveries
@@ -33,7 +34,7 @@ type testCluster struct {
 }
 
 func newTestCluster(t *testing.T, numShards int) *testCluster {
-	s := &testCluster{t: t, store: kv.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{}, acked: map[[2]uint32]uint64{}, model: graphtest.Model{}}
+	s := &testCluster{t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{}, acked: map[[2]uint32]uint64{}, model: graphtest.Model{}}
 	for i := range numShards {
 		s.machines[uint32(i)] = graphtest.OpenInitialized(t, s.store, uint32(i), uint32(numShards))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -59,7 +60,7 @@ func dumpState(t testing.TB, m *state.Machine) string {
 // A shard can stop after the first entry of its first term but before its init command. It must
 // reopen empty and then accept the init command.
 func TestRestartBeforeInit(t *testing.T) {
-	store := kv.NewMem(graph.Merger())
+	store := kvtest.NewMem(graph.Merger())
 	cfg := state.Config{Store: store, Lists: edgelist.DefaultOptions()}
 	m, err := state.Open(cfg, pagecache.New(1<<20))
 	graphtest.Must(t, err)

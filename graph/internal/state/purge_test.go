@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // onlyFollows returns the default schema after everything but users and follows has been dropped.
@@ -59,7 +60,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 		}
 	}
 	replay := func(log ...[]byte) []string { // applies all entries in one batch
-		store := kv.NewMem(graph.Merger())
+		store := kvtest.NewMem(graph.Merger())
 		m := graphtest.OpenInitialized(t, store, 0, 1)
 		defer m.Close()
 		for _, cmd := range log {
@@ -73,7 +74,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 	note := graph.Vertex{Type: 2, ID: 8}
 	views := codec.Increments{Items: []graph.Increment{{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Delta: 1, ExpireAt: 1e9}}, Ordinals: []uint32{0}}
 	for _, split := range []bool{false, true} {
-		store := kv.NewMem(graph.Merger())
+		store := kvtest.NewMem(graph.Merger())
 		m := graphtest.OpenInitialized(t, store, 0, 1)
 		var log [][]byte
 		apply := func(cmds ...[]byte) {
@@ -123,7 +124,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 }
 
 func TestDeliveryOfDroppedTypeIsAcknowledgedAndIgnored(t *testing.T) {
-	store := kv.NewMem(graph.Merger())
+	store := kvtest.NewMem(graph.Merger())
 	sender, receiver := graphtest.NewMachine(t, 0, 2), graphtest.OpenInitialized(t, store, 1, 2)
 	defer sender.Close()
 	defer receiver.Close()

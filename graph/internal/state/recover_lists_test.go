@@ -15,13 +15,14 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // laggingShard simulates a shard whose last entries are in its Raft log but not in its stored
 // state.
 type laggingShard struct {
 	id       uint32
-	snapshot *kv.Mem
+	snapshot *kvtest.Mem
 	tail     []kv.LogEntry
 }
 
@@ -44,7 +45,7 @@ func (*laggingShard) TruncateApplied(uint32) error { return nil }
 func (s *testCluster) startLagging(m *state.Machine) *laggingShard {
 	s.t.Helper()
 	graphtest.Commit(s.t, m)
-	l := &laggingShard{id: m.Config().ID, snapshot: s.store.(*kv.Mem).AfterKill()}
+	l := &laggingShard{id: m.Config().ID, snapshot: s.store.(*kvtest.Mem).AfterKill()}
 	s.onApply = func(id uint32, e kv.LogEntry, _ []any) {
 		if id == l.id {
 			l.tail = append(l.tail, e)

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // A skip command takes effect only in a recovered shard. It must start at the current cursor and
@@ -53,7 +53,7 @@ func TestJobsFinishAfterRecovery(t *testing.T) {
 
 // The log of the surviving replica may end before the init command.
 func TestRecoverUninitializedShard(t *testing.T) {
-	m, err := state.Open(state.Config{Store: kv.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
+	m, err := state.Open(state.Config{Store: kvtest.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer m.Close()
 	_, err = graphtest.ApplyCommands(m, 1, []byte{codec.CmdRecover}, codec.EncodeSetOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // A replica that installs a snapshot discards its own jobs and resumes the jobs and backfills in
@@ -33,7 +34,7 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 	s.stepJob(m, 0, 4, true)
 	s.markVertex(graph.VertexDelete, graph.Vertex{Type: 2, ID: 5}, true)
 
-	to, err := state.Open(state.Config{Store: kv.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
+	to, err := state.Open(state.Config{Store: kvtest.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer to.Close()
 	_, err = graphtest.ApplyCommands(to, 0, codec.EncodeInit(77, graph.DefaultSchema(), 1))
@@ -91,7 +92,7 @@ func replaceStore(t *testing.T, to, from kv.Store) {
 func TestNewReplicaAcceptsWholeSnapshot(t *testing.T) {
 	full := graphtest.NewMachine(t, 1, 2)
 	defer full.Close()
-	fresh, err := state.Open(state.Config{ID: 1, Store: kv.NewMem(graph.Merger())}, pagecache.New(1<<20))
+	fresh, err := state.Open(state.Config{ID: 1, Store: kvtest.NewMem(graph.Merger())}, pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer fresh.Close()
 	if got, err := fresh.PartsToReplace(full.Parts()); err != nil || !reflect.DeepEqual(got, full.Parts()) {

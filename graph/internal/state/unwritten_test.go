@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
-	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 const modelVertices = 40
@@ -66,7 +66,7 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 	seed := rand.Int63()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
-	eager, store := graphtest.NewMachine(t, 0, 1), kv.NewMem(graph.Merger())
+	eager, store := graphtest.NewMachine(t, 0, 1), kvtest.NewMem(graph.Merger())
 	defer eager.Close()
 	graphtest.OpenInitialized(t, store, 0, 1).Close()
 	open := func() *state.Machine {

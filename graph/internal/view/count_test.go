@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // countFixture writes lists in the way that the state machine does. All its lists are in one slot,
@@ -26,7 +27,7 @@ type countFixture struct {
 }
 
 func newCountFixture(t *testing.T, cacheBytes int) *countFixture {
-	f := &countFixture{t: t, store: kv.NewMem(graph.Merger()), cache: pagecache.New(cacheBytes), model: map[graph.ListKey]uint64{}}
+	f := &countFixture{t: t, store: kvtest.NewMem(graph.Merger()), cache: pagecache.New(cacheBytes), model: map[graph.ListKey]uint64{}}
 	f.views = NewPublisher(0, f.cache, rowcache.New(0), new(Activity), nil)
 	t.Cleanup(f.views.Close)
 	for x := (graph.Vertex{Type: 1}); len(f.lists) < 600; x.ID++ {
@@ -73,7 +74,7 @@ func (s countSink) Remove(id edgelist.PageID) error { return s.Delete(s.key(id, 
 func (f *countFixture) resize(l graph.ListKey, n uint64, drop bool) {
 	opts := edgelist.DefaultOptions()
 	opts.SplitEntries = 8
-	w, err := edgelist.OpenWriter(&codec.UncachedSource{Key: l, Rows: f.store}, &opts)
+	w, err := new(edgelist.Scratch).OpenWriter(&codec.UncachedSource{Key: l, Rows: f.store}, &opts)
 	for err == nil && w.Count() < n {
 		_, err = w.Insert(edgelist.Edge{Peer: w.Count()})
 	}

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/server/auth"
 )
 
@@ -42,7 +42,7 @@ func newFakeBackend(t testing.TB) *fakeBackend {
 	prefix := func(dst []byte, slot uint16) []byte {
 		return append(binary.BigEndian.AppendUint16(dst, slot), 0xff, 0xfe)
 	}
-	state, err := counter.Open(counter.Config{Prefix: prefix, EndSlot: graph.NumSlots}, kv.NewMem(nil))
+	state, err := counter.Open(counter.Config{Prefix: prefix, EndSlot: graph.NumSlots}, kvtest.NewMem(nil))
 	if err != nil {
 		t.Fatal(err)
 	}

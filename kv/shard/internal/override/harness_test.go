@@ -16,6 +16,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
@@ -75,7 +76,7 @@ func testMembers() raft.Configuration {
 func newFixture(t *testing.T) *fixture {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // Let the remaining timeouts expire.
 	f := &fixture{
-		t: t, store: &failingStore{Store: kv.NewMem(nil)},
+		t: t, store: &failingStore{Store: kvtest.NewMem(nil)},
 		stable: &hookedStable{StableStore: raft.NewInmemStore()}, snapshots: raft.NewInmemSnapshotStore(),
 	}
 	f.a, f.b, f.c, f.d = f.newPeer(idA), f.newPeer(idB), f.newPeer(idC), f.newPeer(idD)
@@ -182,7 +183,7 @@ type peer struct {
 }
 
 func (f *fixture) newPeer(id string) *peer {
-	p := &peer{id: id, state: &fakeState{store: kv.NewMem(nil)}}
+	p := &peer{id: id, state: &fakeState{store: kvtest.NewMem(nil)}}
 	p.state.written.Store(&snapshot.Position{})
 	p.host = transport.NewHost(transport.Config{
 		NodeID: kv.NodeOf(id), HeartbeatTimeout: testTimeout, Logger: slog.New(slog.DiscardHandler), Dial: f.dial,

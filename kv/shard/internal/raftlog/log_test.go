@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 func openTestLog(t *testing.T, store kv.Store) (*Log, *atomic.Int64) {
@@ -40,7 +41,7 @@ func wantBounds(t *testing.T, l *Log, first, last uint64) {
 }
 
 func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	l, _ := openTestLog(t, store)
 	wantBounds(t, l, 0, 0)
 	other, err := Open(NewCommitter(store), 2, 42, new(atomic.Int64), func() {})
@@ -79,7 +80,7 @@ func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
 
 // GetLog must return raft.ErrLogNotFound unwrapped, because Raft compares errors with ==.
 func TestGetLogDistinguishesMissingFromCorrupt(t *testing.T) {
-	store := kv.NewMem(nil)
+	store := kvtest.NewMem(nil)
 	l, _ := openTestLog(t, store)
 	fill(t, l, 5, 9, 1)
 	var out raft.Log
@@ -118,7 +119,7 @@ func (b afterCommitBatch) Commit(d kv.Durability) error {
 }
 
 func TestConcurrentTruncationIsNotCorruption(t *testing.T) {
-	l, _ := openTestLog(t, kv.NewMem(nil))
+	l, _ := openTestLog(t, kvtest.NewMem(nil))
 	fill(t, l, 1, 9, 1)
 	read := 0
 	l.store = afterCommit{l.store, func() {
@@ -162,7 +163,7 @@ func TestTruncate(t *testing.T) {
 		{"nothing durable", 0, 1, 0, 1, 100},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l, total := openTestLog(t, kv.NewMem(nil))
+			l, total := openTestLog(t, kvtest.NewMem(nil))
 			fill(t, l, 1, c.entries, 100<<10)
 			deleted, err := l.Truncate(c.durable, c.keep, c.keepBytes)
 			if err != nil {
@@ -203,7 +204,7 @@ func TestDiscardStale(t *testing.T) {
 		{"conflicts with the snapshot", 30, 45, 1, true},
 		{"ends before the snapshot", 30, 35, 2, true},
 	} {
-		l, _ := openTestLog(t, kv.NewMem(nil))
+		l, _ := openTestLog(t, kvtest.NewMem(nil))
 		for i := c.first; i > 0 && i <= c.last; i++ {
 			if err := l.StoreLog(&raft.Log{Index: i, Term: c.term, Type: raft.LogCommand}); err != nil {
 				t.Fatal(err)
@@ -220,7 +221,7 @@ func TestDiscardStale(t *testing.T) {
 }
 
 func TestStorageFormat(t *testing.T) {
-	l, err := Open(NewCommitter(kv.NewMem(nil)), 7, 0x0102030405060708, nil, nil)
+	l, err := Open(NewCommitter(kvtest.NewMem(nil)), 7, 0x0102030405060708, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

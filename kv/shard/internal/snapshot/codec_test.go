@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest"
 )
 
 // scriptedConn returns fixed input and records its output.
@@ -117,7 +118,7 @@ func FuzzReceive(f *testing.F) {
 	f.Add(encodeTransfer(f, h, rows[1], rows[0]))
 	f.Add(encodeTransfer(f, h, kv.Row{Key: []byte("\x00outside")}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		store := kv.NewMem(nil)
+		store := kvtest.NewMem(nil)
 		batch := store.NewBatch()
 		if err := errors.Join(batch.Set([]byte{1}, nil), batch.Commit(kv.Sync), batch.Close()); err != nil {
 			t.Fatal(err)

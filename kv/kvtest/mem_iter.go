@@ -1,4 +1,4 @@
-package kv
+package kvtest
 
 import (
 	"bytes"
@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/google/btree"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // memSnapshot reads an immutable clone of the tree.
@@ -18,7 +20,7 @@ type memSnapshot struct {
 
 func (s *memSnapshot) checkOpen() error {
 	if s.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	return s.m.checkOpen()
 }
@@ -32,13 +34,13 @@ func (s *memSnapshot) Get(dst, key []byte) ([]byte, error) {
 	return s.m.find(s.tree, dst, key)
 }
 
-func (s *memSnapshot) NewIter(span Span) (Iterator, error) {
+func (s *memSnapshot) NewIter(span kv.Span) (kv.Iterator, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	if s.closed || s.m.closed {
-		return nil, ErrClosed
+		return nil, kv.ErrClosed
 	}
 	return s.m.newIter(s.tree.Clone(), span), nil
 }
@@ -47,7 +49,7 @@ func (s *memSnapshot) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	s.closed = true
 	s.m.mu.Lock()
@@ -60,7 +62,7 @@ func (s *memSnapshot) Close() error {
 type memIter struct {
 	m      *Mem
 	tree   *btree.BTreeG[memRow]
-	span   Span
+	span   kv.Span
 	row    memRow
 	valid  bool
 	err    error
@@ -68,15 +70,15 @@ type memIter struct {
 }
 
 // newIter returns an iterator that takes ownership of tree. m.mu must be held.
-func (m *Mem) newIter(tree *btree.BTreeG[memRow], span Span) *memIter {
+func (m *Mem) newIter(tree *btree.BTreeG[memRow], span kv.Span) *memIter {
 	m.iters++
-	return &memIter{m: m, tree: tree, span: Span{Lower: slices.Clone(span.Lower), Upper: slices.Clone(span.Upper)}}
+	return &memIter{m: m, tree: tree, span: kv.Span{Lower: slices.Clone(span.Lower), Upper: slices.Clone(span.Upper)}}
 }
 
 // ready clears the position and reports whether the iterator is usable. If not, it sets it.err.
 func (it *memIter) ready() bool {
 	if it.closed {
-		it.err = ErrClosed
+		it.err = kv.ErrClosed
 	} else {
 		it.err = it.m.checkOpen()
 	}
@@ -168,7 +170,7 @@ func (it *memIter) Error() error { return it.err }
 
 func (it *memIter) Close() error {
 	if it.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	it.closed, it.valid = true, false
 	it.m.mu.Lock()

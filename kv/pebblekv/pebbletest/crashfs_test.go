@@ -1,4 +1,4 @@
-package pebblekv
+package pebbletest
 
 import (
 	"sync"
@@ -9,7 +9,7 @@ import (
 
 func TestPowerLossDuringFileReuseDoesNotDeadlock(t *testing.T) {
 	c := NewCrashFS()
-	fs := c.FS().fs
+	fs := c.FS()
 	f, err := fs.Create("a", vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)

@@ -1,20 +1,22 @@
-package kv
+package kvtest
 
-// memReplacement implements Replacement with a single batch.
+import "github.com/lianadb/liana/kv"
+
+// memReplacement implements kv.Replacement with a single batch.
 type memReplacement struct {
 	m         *Mem
-	b         Batch
-	validator *ReplacementValidator
+	b         kv.Batch
+	validator *kv.ReplacementValidator
 }
 
-// Replace implements Store.
-func (m *Mem) Replace(spans SpanSet) (Replacement, error) {
+// Replace implements kv.Store.
+func (m *Mem) Replace(spans kv.SpanSet) (kv.Replacement, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {
-		return nil, ErrClosed
+		return nil, kv.ErrClosed
 	}
-	r := &memReplacement{m: m, b: m.NewBatch(), validator: NewReplacementValidator(spans)}
+	r := &memReplacement{m: m, b: m.NewBatch(), validator: kv.NewReplacementValidator(spans)}
 	for _, s := range spans.Spans() {
 		if err := r.b.DeleteRange(s); err != nil {
 			return nil, err
@@ -30,7 +32,7 @@ func (r *memReplacement) Set(key, value []byte) error {
 	return r.b.Set(key, value)
 }
 
-func (r *memReplacement) Commit(rows []Row) error {
+func (r *memReplacement) Commit(rows []kv.Row) error {
 	if err := r.validator.CheckRows(rows); err != nil {
 		return err
 	}
@@ -39,7 +41,7 @@ func (r *memReplacement) Commit(rows []Row) error {
 			return err
 		}
 	}
-	if err := r.b.Commit(Sync); err != nil {
+	if err := r.b.Commit(kv.Sync); err != nil {
 		return err
 	}
 	// Flush so that GetDurable sees the new content. This mimics Pebble, which replaces data by
@@ -49,9 +51,9 @@ func (r *memReplacement) Commit(rows []Row) error {
 
 func (r *memReplacement) Close() error { return r.b.Close() }
 
-// Ingest implements Store.
-func (m *Mem) Ingest(rows []Row) error {
-	if err := CheckAscending(rows); err != nil {
+// Ingest implements kv.Store.
+func (m *Mem) Ingest(rows []kv.Row) error {
+	if err := kv.CheckAscending(rows); err != nil {
 		return err
 	}
 	b := m.NewBatch()
@@ -61,5 +63,5 @@ func (m *Mem) Ingest(rows []Row) error {
 			return err
 		}
 	}
-	return b.Commit(NoSync)
+	return b.Commit(kv.NoSync)
 }

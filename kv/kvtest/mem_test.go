@@ -1,4 +1,4 @@
-package kv_test
+package kvtest_test
 
 import (
 	"testing"
@@ -8,5 +8,5 @@ import (
 )
 
 func TestMemConformance(t *testing.T) {
-	kvtest.Run(t, func(_ *testing.T, m *kv.Merger) kv.Store { return kv.NewMem(m) })
+	kvtest.Run(t, func(_ *testing.T, m *kv.Merger) kv.Store { return kvtest.NewMem(m) })
 }

@@ -1,10 +1,12 @@
-package kv
+package kvtest
 
 import (
 	"fmt"
 	"slices"
 
 	"github.com/google/btree"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // memBatch is a list of writes, applied in order at Commit.
@@ -34,15 +36,15 @@ type memOp struct {
 func (b *memBatch) add(kind memOpKind, key, value []byte) error {
 	switch {
 	case b.closed:
-		return ErrClosed
+		return kv.ErrClosed
 	case b.committed:
-		return ErrCommitted
+		return kv.ErrCommitted
 	case len(key) == 0 && kind != opDeleteRange:
-		return ErrEmptyKey
-	case len(key) > MaxKeySize:
-		return fmt.Errorf("%w: key has %d bytes, limit is %d", ErrTooLarge, len(key), MaxKeySize)
-	case len(value) > MaxBatchSize-b.size-len(key):
-		return fmt.Errorf("%w: batch would exceed %d bytes", ErrTooLarge, MaxBatchSize)
+		return kv.ErrEmptyKey
+	case len(key) > kv.MaxKeySize:
+		return fmt.Errorf("%w: key has %d bytes, limit is %d", kv.ErrTooLarge, len(key), kv.MaxKeySize)
+	case len(value) > kv.MaxBatchSize-b.size-len(key):
+		return fmt.Errorf("%w: batch would exceed %d bytes", kv.ErrTooLarge, kv.MaxBatchSize)
 	}
 	b.size += len(key) + len(value)
 	b.ops = append(b.ops, memOp{kind, slices.Clone(key), slices.Clone(value)})
@@ -58,35 +60,35 @@ func (b *memBatch) Set(key, value []byte) error {
 
 func (b *memBatch) Merge(key, operand []byte) error {
 	if b.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	if b.m.merger == nil || !b.m.merger.IsOperand(operand) {
-		return fmt.Errorf("%w: merge %x", ErrNotOperand, key)
+		return fmt.Errorf("%w: merge %x", kv.ErrNotOperand, key)
 	}
 	return b.add(opMerge, key, operand)
 }
 
 func (b *memBatch) Delete(key []byte) error { return b.add(opDelete, key, nil) }
 
-func (b *memBatch) DeleteRange(span Span) error {
+func (b *memBatch) DeleteRange(span kv.Span) error {
 	return b.add(opDeleteRange, span.Lower, span.Upper)
 }
 
 func (b *memBatch) Len() int   { return b.size }
 func (b *memBatch) Count() int { return len(b.ops) }
 
-func (b *memBatch) Commit(sync Durability) error {
+func (b *memBatch) Commit(sync kv.Durability) error {
 	switch {
 	case b.closed:
-		return ErrClosed
+		return kv.ErrClosed
 	case b.committed:
-		return ErrCommitted
+		return kv.ErrCommitted
 	}
 	m := b.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	b.committed = true
 	for _, op := range b.ops {
@@ -101,7 +103,7 @@ func (b *memBatch) Commit(sync Durability) error {
 
 func (b *memBatch) Close() error {
 	if b.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	b.closed = true
 	b.ops = nil
@@ -119,7 +121,7 @@ func (m *Mem) apply(op memOp) {
 	case opDelete:
 		m.live.Delete(memRow{key: op.key})
 	case opDeleteRange:
-		deleteSpan(m.live, Span{Lower: op.key, Upper: op.value})
+		deleteSpan(m.live, kv.Span{Lower: op.key, Upper: op.value})
 	}
 }
 
@@ -135,7 +137,7 @@ func (m *Mem) push(row memRow, op memOp) memRow {
 	return memRow{key: op.key, base: row.base, operands: operands}
 }
 
-func deleteSpan(tree *btree.BTreeG[memRow], span Span) {
+func deleteSpan(tree *btree.BTreeG[memRow], span kv.Span) {
 	var rows []memRow
 	ascendSpan(tree, span, func(row memRow) bool {
 		rows = append(rows, row)

@@ -1,4 +1,6 @@
-package pebblekv
+// Package pebbletest provides file systems that simulate crashes, power cuts and faulty disks in
+// tests of stores that use package pebblekv.
+package pebbletest
 
 import (
 	"math/rand/v2"
@@ -32,8 +34,8 @@ func (c crashable) ReuseForWrite(old, name string, category vfs.DiskWriteCategor
 // NewCrashFS returns an empty file system.
 func NewCrashFS() *CrashFS { return &CrashFS{mem: vfs.NewCrashableMem()} }
 
-// FS returns c as a value for Options.FS.
-func (c *CrashFS) FS() FS { return FS{fs: crashable{c.mem, c}} }
+// FS returns c as a value for pebblekv.Options.FS.
+func (c *CrashFS) FS() vfs.FS { return crashable{c.mem, c} }
 
 // PowerLoss returns a copy of c as a power loss could leave it. The copy has all synced data. Each
 // unsynced block and directory entry survives with a probability of keepPercent (0 to 100). c is

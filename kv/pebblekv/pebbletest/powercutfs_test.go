@@ -1,4 +1,4 @@
-package pebblekv
+package pebbletest
 
 import (
 	"errors"
@@ -18,9 +18,9 @@ func TestPowerCutKeepsOnlySyncedData(t *testing.T) {
 	}
 	dir, image := t.TempDir(), filepath.Join(t.TempDir(), "image")
 	check(os.WriteFile(filepath.Join(dir, "old"), []byte("old"), 0o600))
-	p, err := NewPowerCutFS(FS{}, dir)
+	p, err := NewPowerCutFS(nil, dir)
 	check(err)
-	fs := p.FS().fs
+	fs := p.FS()
 	create := func(name, synced, unsynced string) {
 		f, err := fs.Create(filepath.Join(dir, name), vfs.WriteCategoryUnspecified)
 		check(err)

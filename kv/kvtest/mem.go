@@ -1,4 +1,4 @@
-package kv
+package kvtest
 
 import (
 	"bytes"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/google/btree"
+
+	"github.com/lianadb/liana/kv"
 )
 
 const (
@@ -21,12 +23,12 @@ const (
 // and iterators. It stores merge operands separately from values and applies them on read.
 // AfterPowerLoss and AfterKill simulate crashes.
 type Mem struct {
-	merger *Merger
+	merger *kv.Merger
 
 	mu      sync.RWMutex
 	closed  bool
 	live    *btree.BTreeG[memRow]
-	synced  *btree.BTreeG[memRow] // as of the last Sync commit or Flush
+	synced  *btree.BTreeG[memRow] // as of the last kv.Sync commit or Flush
 	flushed *btree.BTreeG[memRow] // as of the last Flush
 	snaps   map[*memSnapshot]time.Time
 	iters   int64
@@ -34,7 +36,7 @@ type Mem struct {
 	bytesIn uint64
 }
 
-var _ Store = (*Mem)(nil)
+var _ kv.Store = (*Mem)(nil)
 
 // memRow holds the data of one key. Rows are immutable, so clones of a tree can share them.
 type memRow struct {
@@ -46,11 +48,11 @@ type memRow struct {
 func memLess(a, b memRow) bool { return bytes.Compare(a.key, b.key) < 0 }
 
 // NewMem returns an empty store. A nil merger makes every Merge an error.
-func NewMem(merger *Merger) *Mem {
+func NewMem(merger *kv.Merger) *Mem {
 	return newMem(merger, btree.NewG(memDegree, memLess))
 }
 
-func newMem(merger *Merger, tree *btree.BTreeG[memRow]) *Mem {
+func newMem(merger *kv.Merger, tree *btree.BTreeG[memRow]) *Mem {
 	return &Mem{
 		merger:  merger,
 		live:    tree,
@@ -92,7 +94,7 @@ func (m *Mem) value(row memRow) ([]byte, error) {
 func (m *Mem) find(tree *btree.BTreeG[memRow], dst, key []byte) ([]byte, error) {
 	row, ok := tree.Get(memRow{key: key})
 	if !ok {
-		return dst, ErrNotFound
+		return dst, kv.ErrNotFound
 	}
 	v, err := m.value(row)
 	if err != nil {
@@ -101,57 +103,57 @@ func (m *Mem) find(tree *btree.BTreeG[memRow], dst, key []byte) ([]byte, error) 
 	return append(dst, v...), nil
 }
 
-// Get implements Reader.
+// Get implements kv.Reader.
 func (m *Mem) Get(dst, key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {
-		return dst, ErrClosed
+		return dst, kv.ErrClosed
 	}
 	return m.find(m.live, dst, key)
 }
 
-// GetDurable implements Store. It reads the state as of the last Flush.
+// GetDurable implements kv.Store. It reads the state as of the last Flush.
 func (m *Mem) GetDurable(dst, key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {
-		return dst, ErrClosed
+		return dst, kv.ErrClosed
 	}
 	return m.find(m.flushed, dst, key)
 }
 
-// NewIter implements Reader.
-func (m *Mem) NewIter(span Span) (Iterator, error) {
+// NewIter implements kv.Reader.
+func (m *Mem) NewIter(span kv.Span) (kv.Iterator, error) {
 	m.mu.Lock() // Clone writes to the tree it clones
 	defer m.mu.Unlock()
 	if m.closed {
-		return nil, ErrClosed
+		return nil, kv.ErrClosed
 	}
 	return m.newIter(m.live.Clone(), span), nil
 }
 
-// NewSnapshot implements Store.
-func (m *Mem) NewSnapshot() (Snapshot, error) {
+// NewSnapshot implements kv.Store.
+func (m *Mem) NewSnapshot() (kv.Snapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
-		return nil, ErrClosed
+		return nil, kv.ErrClosed
 	}
 	s := &memSnapshot{m: m, tree: m.live.Clone()}
 	m.snaps[s] = time.Now()
 	return s, nil
 }
 
-// NewBatch implements Store.
-func (m *Mem) NewBatch() Batch { return &memBatch{m: m} }
+// NewBatch implements kv.Store.
+func (m *Mem) NewBatch() kv.Batch { return &memBatch{m: m} }
 
-// Flush implements Store.
+// Flush implements kv.Store.
 func (m *Mem) Flush() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	m.flushed = m.live.Clone()
 	m.synced = m.live.Clone()
@@ -159,13 +161,13 @@ func (m *Mem) Flush() error {
 	return nil
 }
 
-// Compact implements Store. It applies the pending merge operands of the keys in span, as a real
+// Compact implements kv.Store. It applies the pending merge operands of the keys in span, as a real
 // engine would.
-func (m *Mem) Compact(span Span) error {
+func (m *Mem) Compact(span kv.Span) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	var folded []memRow
 	ascendSpan(m.live, span, func(row memRow) bool {
@@ -182,25 +184,25 @@ func (m *Mem) Compact(span Span) error {
 	return nil
 }
 
-// EstimateDiskUsage implements Store. It returns the total size of keys and values.
-func (m *Mem) EstimateDiskUsage(span Span) (uint64, error) {
+// EstimateDiskUsage implements kv.Store. It returns the total size of keys and values.
+func (m *Mem) EstimateDiskUsage(span kv.Span) (uint64, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {
-		return 0, ErrClosed
+		return 0, kv.ErrClosed
 	}
 	return treeBytes(m.live, span), nil
 }
 
-// Stats implements Store. Disk statistics are zero.
-func (m *Mem) Stats() Stats {
+// Stats implements kv.Store. Disk statistics are zero.
+func (m *Mem) Stats() kv.Stats {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {
-		return Stats{}
+		return kv.Stats{}
 	}
-	st := Stats{
-		MemTableBytes: treeBytes(m.live, Span{}),
+	st := kv.Stats{
+		MemTableBytes: treeBytes(m.live, kv.Span{}),
 		Flushes:       m.flushes,
 		BytesIn:       m.bytesIn,
 		OpenSnapshots: len(m.snaps),
@@ -212,12 +214,12 @@ func (m *Mem) Stats() Stats {
 	return st
 }
 
-// Close implements Store.
+// Close implements kv.Store.
 func (m *Mem) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	m.closed = true
 	return nil
@@ -228,13 +230,13 @@ func (m *Mem) checkOpen() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.closed {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	return nil
 }
 
 // ascendSpan calls fn for each row of span in order until fn returns false.
-func ascendSpan(tree *btree.BTreeG[memRow], span Span, fn func(memRow) bool) {
+func ascendSpan(tree *btree.BTreeG[memRow], span kv.Span, fn func(memRow) bool) {
 	tree.AscendGreaterOrEqual(memRow{key: span.Lower}, func(row memRow) bool {
 		if span.Upper != nil && bytes.Compare(row.key, span.Upper) >= 0 {
 			return false
@@ -243,7 +245,7 @@ func ascendSpan(tree *btree.BTreeG[memRow], span Span, fn func(memRow) bool) {
 	})
 }
 
-func treeBytes(tree *btree.BTreeG[memRow], span Span) (n uint64) {
+func treeBytes(tree *btree.BTreeG[memRow], span kv.Span) (n uint64) {
 	ascendSpan(tree, span, func(row memRow) bool {
 		n += uint64(len(row.key) + len(row.base))
 		for _, op := range row.operands {

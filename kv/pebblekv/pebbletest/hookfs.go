@@ -1,4 +1,4 @@
-package pebblekv
+package pebbletest
 
 import (
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -8,11 +8,11 @@ import (
 // HookedFS wraps the operating system's file system to simulate slow or failing disks in tests.
 // Every write or sync first calls the hook function, before, with the file's path. If the hook
 // returns an error, the operation fails with that error.
-func HookedFS(before func(path string) error) FS {
-	return FS{fs: errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
+func HookedFS(before func(path string) error) vfs.FS {
+	return errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() != errorfs.OpIsWrite {
 			return nil
 		}
 		return before(op.Path)
-	}))}
+	}))
 }

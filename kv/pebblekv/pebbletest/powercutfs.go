@@ -1,4 +1,4 @@
-package pebblekv
+package pebbletest
 
 import (
 	"bytes"
@@ -23,8 +23,8 @@ type PowerCutFS struct {
 
 // NewPowerCutFS wraps disk, which must store its files in the operating system's file system. Stores
 // may be opened only in dirs, which are absolute paths. Files that exist already count as synced.
-func NewPowerCutFS(disk FS, dirs ...string) (*PowerCutFS, error) {
-	p := &PowerCutFS{disk: disk.fs, mirror: NewCrashFS()}
+func NewPowerCutFS(disk vfs.FS, dirs ...string) (*PowerCutFS, error) {
+	p := &PowerCutFS{disk: disk, mirror: NewCrashFS()}
 	if p.disk == nil {
 		p.disk = vfs.Default
 	}
@@ -37,8 +37,8 @@ func NewPowerCutFS(disk FS, dirs ...string) (*PowerCutFS, error) {
 	return p, nil
 }
 
-// FS returns p as a value for Options.FS.
-func (p *PowerCutFS) FS() FS { return FS{fs: &mirroredFS{p.disk, p.mirror.mem, &p.power}} }
+// FS returns p as a value for pebblekv.Options.FS.
+func (p *PowerCutFS) FS() vfs.FS { return &mirroredFS{p.disk, p.mirror.mem, &p.power} }
 
 // Cut blocks all further writes and syncs. It then copies what remains of the directory dir to image. See
 // CrashFS.PowerLoss for the other arguments. The caller must end the process and replace dir with image.
