@@ -65,14 +65,11 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	if !isLianaMethod(method) {
 		return nil, nil
 	}
-	if !c.serving.Load() {
-		return nil, rpcerr.ErrNotReady // The API keys are not loaded yet.
-	}
-	secret := ""
+	var authorization string
 	if v := header["authorization"]; len(v) > 0 {
-		secret = auth.SecretFromHeader(v[0])
+		authorization = v[0]
 	}
-	caller, err := c.authenticator.Authenticate(secret, func() bool {
+	caller, err := c.authenticate(authorization, func() bool {
 		p, ok := peer.FromContext(ctx)
 		return ok && auth.IsLocal(p.Addr, p.LocalAddr) && !isForwarded(header)
 	})
@@ -80,6 +77,14 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 		return nil, err
 	}
 	return caller, caller.CheckRole(c.methods.requiredRole(method))
+}
+
+// authenticate returns the caller of a gRPC or HTTP request with the given Authorization header.
+func (c *interceptor) authenticate(authorization string, isLocal func() bool) (*auth.Caller, error) {
+	if !c.serving.Load() {
+		return nil, rpcerr.ErrNotReady // The API keys are not loaded yet.
+	}
+	return c.authenticator.Authenticate(auth.SecretFromHeader(authorization), isLocal)
 }
 
 // isForwarded reports whether a request came through a proxy. Such a request is treated as remote,
@@ -129,7 +134,7 @@ func (c *interceptor) invoke(ctx context.Context, method string, caller *auth.Ca
 			return resp, err
 		}
 		// A read can always be repeated. Any other call can be repeated only if it had no effect.
-		if _, invalid := errors.AsType[*graph.InvalidError](err); !invalid && c.methods.requiredRole(method) != auth.Read {
+		if !errors.Is(err, graph.ErrInvalid) && c.methods.requiredRole(method) != auth.Read {
 			return resp, err
 		}
 	}

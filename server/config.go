@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -181,8 +182,8 @@ func Defaults() Config {
 
 // Validate returns an error that lists every invalid field by its YAML name.
 func (c Config) Validate() error {
-	return errors.Join(c.validateAddrs(), c.validateDurations(), c.Tracing.Validate(), c.TLS.validate(),
-		c.HTTP.validate(), c.Limits.validate(), c.RESP.Validate())
+	return errors.Join(c.validateAddrs(), c.validateRanges(), c.Tracing.Validate(), c.TLS.validate(),
+		c.HTTP.validate(), c.RESP.Validate())
 }
 
 func (c Config) validateAddrs() error {
@@ -237,38 +238,35 @@ const (
 	maxStopTimeout  = 10 * time.Minute
 )
 
-func (c Config) validateDurations() error {
-	var errs []error
-	if c.StopTimeout < 100*time.Millisecond || c.StopTimeout > maxStopTimeout {
-		errs = append(errs, fmt.Errorf("stop_timeout: %v is out of range (allowed: 100ms to %v)", c.StopTimeout, maxStopTimeout))
+func (c Config) validateRanges() error {
+	l := c.Limits
+	var callBytesErr error
+	if l.MaxCallBytes < l.MaxMessageBytes {
+		callBytesErr = fmt.Errorf("limits.max_call_bytes: %d is less than limits.max_message_bytes (allowed: %d or more)",
+			l.MaxCallBytes, l.MaxMessageBytes)
 	}
-	if c.SlowCallThreshold < 0 {
-		errs = append(errs, fmt.Errorf("slow_call_threshold: %v is out of range (allowed: 0 or more)", c.SlowCallThreshold))
-	}
-	return errors.Join(errs...)
+	return errors.Join(
+		checkRange("stop_timeout", c.StopTimeout, 100*time.Millisecond, maxStopTimeout),
+		checkMin("slow_call_threshold", c.SlowCallThreshold, 0),
+		checkRange("limits.max_message_bytes", l.MaxMessageBytes, minMessageBytes, maxMessageBytes),
+		checkMin("limits.max_connections", l.MaxConnections, 1),
+		checkMin("limits.max_calls", l.MaxCalls, 1),
+		callBytesErr,
+		checkMin("limits.max_streams", l.MaxStreams, 1),
+		checkMin("limits.request_timeout", l.RequestTimeout, time.Millisecond),
+	)
 }
 
-func (l Limits) validate() error {
-	var errs []error
-	if l.MaxMessageBytes < minMessageBytes || l.MaxMessageBytes > maxMessageBytes {
-		errs = append(errs, fmt.Errorf("limits.max_message_bytes: %d is out of range (allowed: %d to %d)",
-			l.MaxMessageBytes, minMessageBytes, maxMessageBytes))
+func checkMin[T cmp.Ordered](field string, value, lowest T) error {
+	if value < lowest {
+		return fmt.Errorf("%s: %v is out of range (allowed: %v or more)", field, value, lowest)
 	}
-	if l.MaxConnections < 1 {
-		errs = append(errs, fmt.Errorf("limits.max_connections: %d is out of range (allowed: 1 or more)", l.MaxConnections))
+	return nil
+}
+
+func checkRange[T cmp.Ordered](field string, value, lowest, highest T) error {
+	if value < lowest || value > highest {
+		return fmt.Errorf("%s: %v is out of range (allowed: %v to %v)", field, value, lowest, highest)
 	}
-	if l.MaxCalls < 1 {
-		errs = append(errs, fmt.Errorf("limits.max_calls: %d is out of range (allowed: 1 or more)", l.MaxCalls))
-	}
-	if l.MaxCallBytes < l.MaxMessageBytes {
-		errs = append(errs, fmt.Errorf("limits.max_call_bytes: %d is less than limits.max_message_bytes (allowed: %d or more)",
-			l.MaxCallBytes, l.MaxMessageBytes))
-	}
-	if l.MaxStreams < 1 {
-		errs = append(errs, fmt.Errorf("limits.max_streams: %d is out of range (allowed: 1 or more)", l.MaxStreams))
-	}
-	if l.RequestTimeout < time.Millisecond {
-		errs = append(errs, fmt.Errorf("limits.request_timeout: %v is out of range (allowed: 1ms or more)", l.RequestTimeout))
-	}
-	return errors.Join(errs...)
+	return nil
 }

@@ -70,10 +70,7 @@ func withBodyDeadline(d time.Duration, next http.Handler) http.Handler {
 }
 
 func (s *Server) authenticate(r *http.Request) (*auth.Caller, error) {
-	if s.attached.Load() == nil {
-		return nil, rpcerr.ErrNotReady // The API keys are not loaded yet.
-	}
-	return s.interceptor.authenticator.Authenticate(auth.SecretFromHeader(r.Header.Get("Authorization")), func() bool {
+	return s.interceptor.authenticate(r.Header.Get("Authorization"), func() bool {
 		localAddr, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		remoteAddr, err := netip.ParseAddrPort(r.RemoteAddr)
 		return err == nil && auth.IsLocal(net.TCPAddrFromAddrPort(remoteAddr), localAddr) && !isForwarded(r.Header)
@@ -123,10 +120,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 			err = caller.AdmitRequest()
 		}
 		if err == nil && caller.HasTypeRestriction() {
-			err = rpcerr.ErrNotReady
-			if s.interceptor.serving.Load() {
-				err = checkEdgeTypes(caller, s.interceptor.schema(), nil)
-			}
+			err = checkEdgeTypes(caller, s.interceptor.schema(), nil)
 		}
 		if err == nil {
 			next.ServeHTTP(w, r)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,12 +87,9 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 // reflection services. Those two services need no API key and are available during startup.
 func isLianaMethod(method string) bool { return strings.HasPrefix(method, "/liana.") }
 
-// checkCapacity rejects a call if the server is still starting or n exceeds limit. n is the number
-// of calls in flight and must already include this one.
-func (c *interceptor) checkCapacity(method string, n *atomic.Int64, limit int) error {
-	if isLianaMethod(method) && !c.serving.Load() {
-		return rpcerr.ErrNotReady
-	}
+// checkCapacity rejects a call if n exceeds limit. n is the number of calls in flight and must already
+// include this one.
+func checkCapacity(n *atomic.Int64, limit int) error {
 	if n.Load() > int64(limit) {
 		return fmt.Errorf("%w (allowed: %d)", rpcerr.ErrTooManyCalls, limit)
 	}
@@ -131,11 +129,8 @@ func (c *interceptor) serveCall(
 		c.auditCall(ctx, info.FullMethod, caller, req, start, err)
 	}()
 	if isLianaMethod(info.FullMethod) { // Health checks are exempt from the limits.
-		if err := c.checkCapacity(info.FullMethod, &c.inFlight, c.maxCalls(info.FullMethod)); err != nil {
+		if err := cmp.Or(checkCapacity(&c.inFlight, c.maxCalls(info.FullMethod)), overBudget); err != nil {
 			return nil, err
-		}
-		if overBudget != nil {
-			return nil, overBudget
 		}
 	}
 	caller, err = c.authorize(ctx, info.FullMethod)
@@ -208,7 +203,7 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
 		c.auditCall(ctx, info.FullMethod, in.caller, in.firstRequest, start, err)
 	}()
-	if err := c.checkCapacity(info.FullMethod, open, limit); err != nil {
+	if err := checkCapacity(open, limit); err != nil {
 		return err
 	}
 	if in.caller, err = c.authorize(ctx, info.FullMethod); err != nil {

@@ -43,7 +43,7 @@ func (c *interceptor) multiplexedStream(srv any, ss grpc.ServerStream, handle gr
 	defer c.muxStreams.Add(-1)
 	caller, err := c.authorize(ctx, method)
 	if err == nil {
-		err = c.checkCapacity(method, &c.muxStreams, c.limits.MaxConnections)
+		err = checkCapacity(&c.muxStreams, c.limits.MaxConnections)
 	}
 	if err != nil {
 		err = c.finishCall(ctx, method, start, err)

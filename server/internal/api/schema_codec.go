@@ -160,7 +160,7 @@ func unknownNameError(field, name, kind string, known []string) error {
 type fieldMap []string
 
 func (p fieldMap) rename(err error) error {
-	invalidErr, ok := asInvalid(err)
+	invalidErr, ok := errors.AsType[*graph.InvalidError](err)
 	if !ok {
 		return err
 	}
@@ -175,16 +175,11 @@ func (p fieldMap) rename(err error) error {
 
 // prefixField prepends path to the field of a validation error.
 func prefixField(path string, err error) error {
-	invalidErr, ok := asInvalid(err)
+	invalidErr, ok := errors.AsType[*graph.InvalidError](err)
 	if !ok {
 		return err
 	}
 	return &graph.InvalidError{Field: path + "." + invalidErr.Field, Limit: invalidErr.Limit, Msg: invalidErr.Msg}
-}
-
-func asInvalid(err error) (*graph.InvalidError, bool) {
-	var invalidErr *graph.InvalidError
-	return invalidErr, errors.As(err, &invalidErr)
 }
 
 // batchSizeError reports an empty or oversized batch.
