@@ -26,7 +26,7 @@ RACE_PKGS  = $$(go list $(LAYERS:%=./%/...) | grep -v -e /cmd/arch$$ -e /cmd/lia
 # The black-box tests take many minutes with the race detector, so only test-long enables it for them.
 # They are the tests in cmd/lianad/e2e and these tests of liana and lianabench.
 CLI_SYSTEM_TESTS := ^Test(RatingsSurviveRestoreAndCrashes|MigrationGuideEndToEnd|FeedMixWithUUIDs|LianadConforms
-CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Kafka|Overload|Watch)Command|(Cache|Suite)RunsAllSteps)$$
+CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Overload|Size)Command|CacheRunsAllSteps)$$
 
 # These simulations use one goroutine, so the race detector only slows them down. `make test` runs
 # them in full, and test-long also runs them with the race detector.
@@ -133,9 +133,12 @@ tour: build ## Run the commands in the README and the guides
 ##@ Speed
 
 .PHONY: bench
-bench: build ## Compare Liana with Redis and PostgreSQL (BENCH_FLAGS=--quick)
+bench: build ## Compare Liana with Redis and PostgreSQL (BENCH_FLAGS)
 	@.ci/deps
-	bin/lianabench suite $(BENCH_FLAGS)
+	for args in 'write --callers 64' 'write --batch 1000 --callers 16' 'feed --callers 32' 'linkbench --callers 32' \
+	  'has --callers 16 --targets liana,redis' 'count --callers 16 --targets liana,redis'; do \
+	  bin/lianabench run --mix $$args --rounds 5 $(BENCH_FLAGS) || exit; \
+	done
 
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)

@@ -10,48 +10,48 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// Caller is a measure.Worker that takes operations from a generated workload and sends them to the
+// caller is a measure.Worker that takes operations from a generated workload and sends them to the
 // system under test.
-type Caller struct {
+type caller struct {
 	session target.Session
 	stream  *workload.Stream
 	op      workload.Op
-	Batch   []workload.Edge // edges to add in the next call; nil if calls are not batched
+	batch   []workload.Edge // edges to add in the next call; nil if calls are not batched
 
 	exists   []bool
 	counts   []uint64
 	page     []target.Peer
-	Positive int64 // lookups that found an edge, plus writes that changed one
+	positive int64 // lookups that found an edge, plus writes that changed one
 	total    int64 // all lookups and writes
 }
 
 // Prepare implements measure.Worker.
-func (c *Caller) Prepare() {
+func (c *caller) Prepare() {
 	c.stream.Next(&c.op)
-	for i := range c.Batch {
-		c.Batch[i] = c.op.Edge
-		if i < len(c.Batch)-1 {
+	for i := range c.batch {
+		c.batch[i] = c.op.Edge
+		if i < len(c.batch)-1 {
 			c.stream.Next(&c.op)
 		}
 	}
 }
 
 // Run implements measure.Worker.
-func (c *Caller) Run(ctx context.Context) (measure.Outcome, error) {
-	if c.Batch != nil {
-		n, err := c.session.AddEdges(ctx, c.Batch)
-		c.recordResults(n, len(c.Batch))
-		return measure.Outcome{Kind: int(workload.Add), Units: len(c.Batch)}, err
+func (c *caller) Run(ctx context.Context) (measure.Outcome, error) {
+	if c.batch != nil {
+		n, err := c.session.AddEdges(ctx, c.batch)
+		c.recordResults(n, len(c.batch))
+		return measure.Outcome{Kind: int(workload.Add), Units: len(c.batch)}, err
 	}
 	return measure.Outcome{Kind: int(c.op.Kind), Units: c.op.Units()}, c.execute(ctx)
 }
 
-func (c *Caller) recordResults(positive, total int) {
-	c.Positive += int64(positive)
+func (c *caller) recordResults(positive, total int) {
+	c.positive += int64(positive)
 	c.total += int64(total)
 }
 
-func (c *Caller) execute(ctx context.Context) error {
+func (c *caller) execute(ctx context.Context) error {
 	op := &c.op
 	switch op.Kind {
 	case workload.Add:
@@ -83,7 +83,7 @@ func (c *Caller) execute(ctx context.Context) error {
 	}
 }
 
-func (c *Caller) recordWrite(changed bool, err error) error {
+func (c *caller) recordWrite(changed bool, err error) error {
 	n := 0
 	if changed {
 		n = 1
@@ -103,9 +103,9 @@ func resize[T any](s []T, n int) []T {
 // Pool is a set of workers that send requests to one system. In each benchmark round, a worker
 // continues its sequence of operations, so that it does not repeat the writes of earlier rounds.
 type Pool struct {
-	Callers     []*Caller
+	callers     []*caller
 	Workers     []measure.Worker
-	RESPClients []*target.RESPClient // connections of custom workers; closed with the pool
+	respClients []*target.RESPClient
 }
 
 // NewPool opens one session per caller. If batch is greater than 1, each call adds that many edges.
@@ -117,12 +117,28 @@ func NewPool(ctx context.Context, s target.Server, mix *workload.Mix, callers, b
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("%s: session %d: %w", s.Name(), i, err), c.Close())
 		}
-		caller := &Caller{session: session, stream: mix.Stream(i, callers, salt)}
+		worker := &caller{session: session, stream: mix.Stream(i, callers, salt)}
 		if batch > 1 {
-			caller.Batch = make([]workload.Edge, batch)
+			worker.batch = make([]workload.Edge, batch)
 		}
-		c.Callers = append(c.Callers, caller)
-		c.Workers = append(c.Workers, caller)
+		c.callers = append(c.callers, worker)
+		c.Workers = append(c.Workers, worker)
+	}
+	return c, nil
+}
+
+// NewRESPPool opens n connections to the Redis protocol port of s, and creates a worker for each. The
+// pool must be closed.
+func NewRESPPool(
+	ctx context.Context, s *System, n int, newWorker func(i int, client *target.RESPClient) measure.Worker,
+) (*Pool, error) {
+	c := &Pool{}
+	for i := range n {
+		client, err := target.NewRESPClient(ctx, s.Server)
+		if err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+		c.respClients, c.Workers = append(c.respClients, client), append(c.Workers, newWorker(i, client))
 	}
 	return c, nil
 }
@@ -130,10 +146,10 @@ func NewPool(ctx context.Context, s target.Server, mix *workload.Mix, callers, b
 // Close closes all sessions and connections.
 func (c *Pool) Close() error {
 	var errs []error
-	for _, caller := range c.Callers {
+	for _, caller := range c.callers {
 		errs = append(errs, caller.session.Close())
 	}
-	for _, p := range c.RESPClients {
+	for _, p := range c.respClients {
 		errs = append(errs, p.Close())
 	}
 	return errors.Join(errs...)
@@ -142,8 +158,8 @@ func (c *Pool) Close() error {
 // positiveShare returns the fraction of lookups and writes that found or changed an edge.
 func (c *Pool) positiveShare() float64 {
 	positive, total := int64(0), int64(0)
-	for _, caller := range c.Callers {
-		positive += caller.Positive
+	for _, caller := range c.callers {
+		positive += caller.positive
 		total += caller.total
 	}
 	return float64(positive) / float64(max(total, 1))

@@ -150,37 +150,3 @@ func (h *Harness) addWarnings(c *report.Comparison) {
 		}
 	}
 }
-
-// MeasureDuring applies and measures an open-loop load until the callback returns. The rate is in
-// calls per second.
-func (h *Harness) MeasureDuring(
-	ctx context.Context, rate float64, callers *Pool, label string, do func(context.Context) error) (*measure.Result, error,
-) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var live atomic.Int64
-	defer h.Progress.Track(label, &live, 0)()
-	return runLoadDuring(ctx, measure.Load{Duration: 2 * time.Second, Rate: rate, Progress: &live}, callers, do)
-}
-
-// runLoadDuring repeats the load until the callback returns, and merges the results.
-func runLoadDuring(
-	ctx context.Context, load measure.Load, callers *Pool, do func(context.Context) error) (*measure.Result, error,
-) {
-	total := &measure.Result{}
-	done := make(chan error, 1)
-	go func() { done <- do(ctx) }()
-	for {
-		part, err := measure.Run(ctx, load, callers.Workers)
-		if err != nil {
-			return nil, err
-		}
-		total.Merge(part)
-		load.Seed++
-		select {
-		case err := <-done:
-			return total, err
-		default:
-		}
-	}
-}

@@ -16,18 +16,16 @@ import (
 // Concurrency and batch size of Fill.
 const (
 	fillWorkers   = 8
-	FillBatchSize = 1000
+	fillBatchSize = 1000
 )
 
-// Fill loads system s with the edges produced by the next function. It returns the number of new
-// edges and the elapsed time. The label and total are used only to display progress.
-func (h *Harness) Fill(
-	ctx context.Context, s *System, label string, total int, next func(emit func(workload.Edge) error) error) (int, time.Duration, error,
-) {
+// Fill writes likes to s. It returns the number of new edges and the elapsed time. total is used only
+// to display progress.
+func (h *Harness) Fill(ctx context.Context, s *System, total int, likes workload.Source) (int, time.Duration, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var live, created atomic.Int64
-	defer h.Progress.Track(fmt.Sprintf("%s · %s", label, s.Name()), &live, int64(total))()
+	defer h.Progress.Track("filling "+s.Name(), &live, int64(total))()
 	batches := make(chan []workload.Edge, fillWorkers)
 	errs := make([]error, fillWorkers)
 	start := time.Now()
@@ -39,7 +37,7 @@ func (h *Harness) Fill(
 			}
 		})
 	}
-	sendErr := sendBatches(ctx, batches, next)
+	sendErr := sendBatches(ctx, batches, likes)
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return 0, 0, fmt.Errorf("load edges into %s: %w", s.Name(), err)
@@ -47,22 +45,21 @@ func (h *Harness) Fill(
 	return int(created.Load()), time.Since(start), sendErr
 }
 
-// sendBatches groups the edges produced by the next function into batches, sends them on the
-// channel and then closes the channel.
-func sendBatches(ctx context.Context, batches chan<- []workload.Edge, next func(emit func(workload.Edge) error) error) error {
+// sendBatches groups likes into batches, sends them on the channel and then closes the channel.
+func sendBatches(ctx context.Context, batches chan<- []workload.Edge, likes workload.Source) error {
 	defer close(batches)
-	batch := make([]workload.Edge, 0, FillBatchSize)
+	batch := make([]workload.Edge, 0, fillBatchSize)
 	send := func() error {
 		select {
 		case batches <- batch:
-			batch = make([]workload.Edge, 0, FillBatchSize)
+			batch = make([]workload.Edge, 0, fillBatchSize)
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	err := next(func(e workload.Edge) error {
-		if batch = append(batch, e); len(batch) == FillBatchSize {
+	err := likes(func(e workload.Edge) error {
+		if batch = append(batch, e); len(batch) == fillBatchSize {
 			return send()
 		}
 		return nil
@@ -96,7 +93,7 @@ func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error
 	if m.Graph == nil {
 		return nil
 	}
-	n, elapsed, err := h.Fill(ctx, s, "filling", m.Graph.Edges(), func(emit func(workload.Edge) error) error {
+	n, elapsed, err := h.Fill(ctx, s, m.Graph.Edges(), func(emit func(workload.Edge) error) error {
 		return m.Graph.Load(m.IDs, emit)
 	})
 	if err != nil {

@@ -160,12 +160,10 @@ func (s *System) PeakMemory() uint64 {
 	return s.sampler.Peak()
 }
 
-// RecordPeakMemory stops sampling s, adds its peak memory to the report and returns it in bytes.
-func (h *Harness) RecordPeakMemory(s *System) uint64 {
-	peak := s.stopSampling()
+// RecordPeakMemory stops sampling s and adds its peak memory to the report.
+func (h *Harness) RecordPeakMemory(s *System) {
 	system := h.systems[s.Name()]
-	system.PeakResident = max(system.PeakResident, peak)
-	return peak
+	system.PeakResident = max(system.PeakResident, s.stopSampling())
 }
 
 // Stop stops a system and removes its data.

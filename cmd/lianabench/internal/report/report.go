@@ -12,18 +12,14 @@ import (
 // Report holds the results of one run. Unless a unit is given, rates are per second, latencies are
 // in microseconds and sizes are in bytes.
 type Report struct {
-	Title   string          `json:"title"`
-	Command string          `json:"command"`
-	Started time.Time       `json:"started"`
-	Seconds float64         `json:"seconds"`
-	Machine measure.Machine `json:"machine"`
-	// Scale describes how the run was scaled down. It is empty for a full run.
-	Scale    string          `json:"scale,omitempty"`
+	Title    string          `json:"title"`
+	Command  string          `json:"command"`
+	Started  time.Time       `json:"started"`
+	Seconds  float64         `json:"seconds"`
+	Machine  measure.Machine `json:"machine"`
 	Metrics  []Metric        `json:"metrics,omitempty"`
 	Loads    []Comparison    `json:"loads,omitempty"`
-	Curves   []Curve         `json:"curves,omitempty"`
-	Sizes    []Size          `json:"sizes,omitempty"`
-	Restarts []Restart       `json:"restarts,omitempty"`
+	Lists    []ListCosts     `json:"lists,omitempty"`
 	Overload []OverloadPhase `json:"overload,omitempty"`
 	Systems  []System        `json:"systems,omitempty"`
 	Notes    []string        `json:"notes,omitempty"`
@@ -106,17 +102,9 @@ func (c *Cell) Quantile(percent float64) float64 {
 	return 0
 }
 
-// Curve holds the cost of list operations at several list lengths.
-type Curve struct {
-	Name        string  `json:"name"`
-	Target      string  `json:"target"`
-	Description string  `json:"description"`
-	Points      []Point `json:"points"`
-}
-
-// Point holds the cost of each operation on an edge list of a given length, compared with its cost
+// ListCosts holds the cost of each operation on an edge list of a given length, compared with its cost
 // on a small reference list.
-type Point struct {
+type ListCosts struct {
 	Edges int      `json:"edges"`
 	Small int      `json:"small_list_edges"`
 	Ops   []OpCost `json:"ops"`
@@ -141,46 +129,9 @@ type OpCost struct {
 	Read      float64 `json:"disk_read_bytes"`
 }
 
-// Size is the disk usage of a system after compaction.
-type Size struct {
-	Name     string  `json:"name"`
-	Target   string  `json:"target"`
-	Likes    int     `json:"likes"`
-	LoadRate float64 `json:"load_rate"`
-	Parts    []Part  `json:"parts"`
-	// PerLike is the disk usage in bytes per like. It omits the parts that are marked Excluded.
-	PerLike      float64 `json:"bytes_per_like"`
-	PeakResident uint64  `json:"peak_resident_bytes"`
-}
-
-// Part is one component of disk usage.
-type Part struct {
-	Name     string `json:"name"`
-	Bytes    uint64 `json:"bytes"`
-	Excluded bool   `json:"excluded,omitempty"`
-}
-
-// Restart is the result of a restart after kill -9.
-type Restart struct {
-	Target string `json:"target"`
-	Likes  int    `json:"likes"`
-	// Seconds is the time from process start to the first correct read.
-	Seconds  float64 `json:"seconds"`
-	Resident uint64  `json:"resident_bytes"`
-}
-
 // WriteJSON writes the report as one indented document.
 func (r *Report) WriteJSON(w io.Writer) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	return enc.Encode(r)
-}
-
-// WorstRatio returns the highest Ratio of any operation.
-func (p *Point) WorstRatio() float64 {
-	worst := 0.0
-	for _, o := range p.Ops {
-		worst = max(worst, o.Ratio)
-	}
-	return worst
 }

@@ -24,7 +24,6 @@ func sampleReport() *Report {
 		Title: "A <report> & more", Command: `lianabench run --mix "write"`, Started: time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC), Seconds: 125.5,
 		Machine: measure.Machine{Cores: 2, CPU: "test", MemoryMiB: 4096, Kernel: "6.1", Go: "go1.26", FileSystem: "ext4",
 			FsyncP50us: 500, FsyncP99us: 900},
-		Scale:   "A quick run.",
 		Metrics: []Metric{{Name: "failover time", Unit: "s", Value: measure.Spread{Median: 4, Min: 3, Max: 5}}},
 		Loads: []Comparison{{Name: "write", Description: "64 callers", Unit: "likes", Rounds: 3, Cells: []Cell{
 			{Label: "liana", Target: "liana", PerRound: []float64{20_000, 21_000, 22_000},
@@ -36,15 +35,12 @@ func sampleReport() *Report {
 				Ratio:   measure.Spread{Median: 3, Min: 2.9, Max: 3.1},
 				Latency: quantiles(3), Errors: 2, FirstError: "boom <b>", Missed: 7},
 		}}},
-		Curves: []Curve{{Name: "One list grows", Target: "liana", Description: "one caller", Points: []Point{
+		Lists: []ListCosts{
 			{Edges: 100, Small: 100, Ops: []OpCost{op("add", 100), op("count", 80)}},
 			{Edges: 2_000_000, Small: 100, Ops: []OpCost{op("add", 140), op("count", 90)}},
-		}}},
-		Sizes: []Size{{Name: "dense", Target: "liana", Likes: 1000, LoadRate: 50_000, PerLike: 30,
-			Parts: []Part{{Name: "state", Bytes: 30_000}, {Name: "change log", Bytes: 9000, Excluded: true}}}},
-		Restarts: []Restart{{Target: "liana", Likes: 1000, Seconds: 0.82, Resident: 1 << 30}},
-		Systems:  []System{{Name: "liana", Settings: []string{"4 shards"}, PeakResident: 400 << 20}},
-		Notes:    []string{"a note"},
+		},
+		Systems: []System{{Name: "liana", Settings: []string{"4 shards"}, PeakResident: 400 << 20}},
+		Notes:   []string{"a note"},
 	}
 }
 
@@ -55,7 +51,7 @@ func TestWriteTable(t *testing.T) {
 	}
 	for _, want := range []string{"21,000 (20,000–22,000)", "3.00 (2.90–3.10)",
 		"2 errors: boom <b>; 7 scheduled calls missed", "2,000,000",
-		"state 30.0, change log 9.00 (excluded)", "0.82 s", "4.00 (3.00–5.00)", "Note: a note", "fsync of 4 KiB 500 µs"} {
+		"4.00 (3.00–5.00)", "Note: a note", "fsync of 4 KiB 500 µs"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
 		}
@@ -81,7 +77,7 @@ func TestJSONRoundTrip(t *testing.T) {
 	if err := json.Unmarshal(b.Bytes(), &decoded); err != nil {
 		t.Fatal(err)
 	}
-	if decoded.Loads[0].Cells[0].Rate.Median != 21_000 || decoded.Curves[0].Points[1].Edges != 2_000_000 ||
+	if decoded.Loads[0].Cells[0].Rate.Median != 21_000 || decoded.Lists[1].Edges != 2_000_000 ||
 		decoded.Metrics[0].Value.Median != 4 {
 		t.Errorf("%+v", decoded)
 	}

@@ -14,17 +14,10 @@ func (r *Report) WriteTable(w io.Writer) error {
 	t := &tableWriter{out: w}
 	t.writeLine("%s", r.Title)
 	t.writeLine("%s", r.machineSummary())
-	if r.Scale != "" {
-		t.writeLine("%s", r.Scale)
-	}
 	for i := range r.Loads {
 		t.writeComparison(&r.Loads[i])
 	}
-	for i := range r.Curves {
-		t.writeCurve(&r.Curves[i])
-	}
-	t.writeSizes(r.Sizes)
-	t.writeRestarts(r.Restarts)
+	t.writeLists(r.Lists)
 	t.writeOverload(r.Overload)
 	t.writeMetrics(r.Metrics)
 	t.writeSystems(r.Systems)
@@ -127,43 +120,17 @@ func (c *Cell) errorSummary() string {
 	return strings.Join(s, "; ")
 }
 
-func (t *tableWriter) writeCurve(c *Curve) {
+func (t *tableWriter) writeLists(lists []ListCosts) {
 	var rows []string
-	for _, p := range c.Points {
+	for _, p := range lists {
 		for _, o := range p.Ops {
 			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f µs\t%s", Number(float64(p.Edges)), o.Op,
 				Micros(o.P50), Micros(o.P99),
 				Micros(o.SmallP50), Micros(o.SmallP99), Number(o.Ratio), o.ServerCPU, Number(o.Written)))
 		}
 	}
-	t.writeTable(fmt.Sprintf("%s, %s: %s", c.Name, c.Target, c.Description),
+	t.writeTable("Latency on the largest list and on a small list, with one caller",
 		"edges\toperation\tp50\tp99\tsmall list p50\tp99\tp50 ratio\tserver CPU/call\tbytes written/call", rows)
-}
-
-func (t *tableWriter) writeSizes(sizes []Size) {
-	var rows []string
-	for _, s := range sizes {
-		var parts []string
-		for _, p := range s.Parts {
-			text := fmt.Sprintf("%s %s", p.Name, Number(float64(p.Bytes)/float64(s.Likes)))
-			if p.Excluded {
-				text += " (excluded)"
-			}
-			parts = append(parts, text)
-		}
-		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", s.Target, s.Name, Number(float64(s.Likes)), Number(s.PerLike),
-			strings.Join(parts, ", "), Number(s.LoadRate), Bytes(s.PeakResident)))
-	}
-	t.writeTable("Disk usage after compaction",
-		"system\tIDs\tlikes\tbytes/like\tbreakdown\tload rate (likes/s)\tpeak memory", rows)
-}
-
-func (t *tableWriter) writeRestarts(restarts []Restart) {
-	var rows []string
-	for _, r := range restarts {
-		rows = append(rows, fmt.Sprintf("%s\t%s\t%.2f s\t%s", r.Target, Number(float64(r.Likes)), r.Seconds, Bytes(r.Resident)))
-	}
-	t.writeTable("Restart after kill -9", "system\tlikes\ttime to first read\tmemory", rows)
 }
 
 func (t *tableWriter) writeSystems(systems []System) {

@@ -48,27 +48,15 @@ of one hot note, latency during a Redis outage, and the feed mix through a
 gateway with and without Redis. The run takes about four minutes.`,
 		Example: `  lianabench cache
   lianabench cache --feed-only --rounds 5 --seconds 5s -o json`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c.IDs = "dense" // Redis bitmaps require dense IDs.
-			ids, err := c.Validate()
-			if err != nil {
-				return err
-			}
-			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: this command starts its own gateways and Redis; remove the flag")
-			}
-			// Collect garbage less often. This process has a tiny live heap, so gRPC allocations would
-			// trigger constant collections. The Redis client that serves as the baseline does not
-			// allocate and is unaffected.
-			debug.SetGCPercent(1000)
-			return harness.Run(&c, "Liana benchmark: cache", cmd.OutOrStdout(), func(h *harness.Harness) error {
-				run.h, run.ids = h, ids
-				return run.run(cmd.Context())
-			})
-		},
 	}
-	c.AddFlags(cmd, nil)
+	cmd.PreRun = func(*cobra.Command, []string) {
+		c.IDs = "dense" // Redis bitmaps require dense IDs.
+		// Collect garbage less often. This process has a tiny live heap, so gRPC allocations would
+		// trigger constant collections. The Redis client that serves as the baseline does not
+		// allocate and is unaffected.
+		debug.SetGCPercent(1000)
+	}
+	bind(cmd, &c, nil, nil, run.run)
 	f := cmd.Flags()
 	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
 	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
@@ -80,7 +68,8 @@ gateway with and without Redis. The run takes about four minutes.`,
 	return cmd
 }
 
-func (r *cacheScenario) run(ctx context.Context) error {
+func (r *cacheScenario) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+	r.h, r.ids = h, ids
 	steps := []harness.Step{{Name: "reads through gateways", Run: r.measureGateways}, {Name: "feed mix", Run: r.measureFeed}}
 	if r.feedOnly {
 		steps = steps[1:]
@@ -243,7 +232,9 @@ func (r *cacheScenario) measureHits(
 	if err != nil {
 		return err
 	}
-	direct, err := newRedisCountReaders(ctx, redis, count)
+	direct, err := harness.NewRESPPool(ctx, redis, cacheCallers, func(i int, c *target.RESPClient) measure.Worker {
+		return &redisCountReader{client: c, stream: count.Stream(i, cacheCallers, 0)}
+	})
 	if err != nil {
 		return err
 	}
@@ -262,19 +253,6 @@ func (c *redisCountReader) Prepare() { c.stream.Next(&c.op) }
 
 func (c *redisCountReader) Run(ctx context.Context) (measure.Outcome, error) {
 	return measure.Outcome{Kind: int(c.op.Kind), Units: c.op.Units()}, c.client.ReadLikeCounts(ctx, c.op.IDs)
-}
-
-func newRedisCountReaders(ctx context.Context, s *harness.System, mix *workload.Mix) (*harness.Pool, error) {
-	c := &harness.Pool{}
-	for i := range cacheCallers {
-		p, err := target.NewRESPClient(ctx, s.Server)
-		if err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-		c.RESPClients = append(c.RESPClients, p)
-		c.Workers = append(c.Workers, &redisCountReader{client: p, stream: mix.Stream(i, cacheCallers, 0)})
-	}
-	return c, nil
 }
 
 // noteReader is a measure.Worker that reads the like count of one note.
@@ -360,17 +338,23 @@ func (r *cacheScenario) measureRedisOutage(
 		defer func() { _ = c.Close() }()
 		pools[i] = c
 	}
+	// readDuring reads through a pool at a fixed rate while the given processes are suspended.
+	readDuring := func(pool *harness.Pool, pids ...int) (*measure.Result, error) {
+		for _, pid := range pids {
+			if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+				return nil, fmt.Errorf("suspend Redis: %w", err)
+			}
+			defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
+		}
+		return measure.Run(ctx, measure.Load{Duration: r.outageTime, Rate: r.rate}, pool.Workers)
+	}
 	var ratios []float64
 	for i := range r.rounds {
-		baseline, err := r.h.MeasureDuring(ctx, r.rate, pools[1], "without Redis", func(ctx context.Context) error {
-			return wait.Sleep(ctx, r.outageTime)
-		})
+		baseline, err := readDuring(pools[1])
 		if err != nil {
 			return err
 		}
-		outage, err := r.h.MeasureDuring(ctx, r.rate, pools[0], "with Redis suspended", func(ctx context.Context) error {
-			return suspend(ctx, redis, r.outageTime)
-		})
+		outage, err := readDuring(pools[0], redis.PIDs()...)
 		if err != nil {
 			return err
 		}
@@ -388,17 +372,6 @@ func (r *cacheScenario) measureRedisOutage(
 	}
 	r.h.Record("read p99 with Redis suspended / without Redis", "ratio", ratios...)
 	return nil
-}
-
-// suspend pauses the processes of s with SIGSTOP for the given duration.
-func suspend(ctx context.Context, s *harness.System, duration time.Duration) error {
-	for _, pid := range s.PIDs() {
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-			return fmt.Errorf("suspend %s: %w", s.Name(), err)
-		}
-		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
-	}
-	return wait.Sleep(ctx, duration)
 }
 
 // feedCallers is the number of concurrent callers in the feed mix.

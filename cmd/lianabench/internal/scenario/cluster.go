@@ -13,7 +13,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
-	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/kv/wait"
@@ -24,9 +23,6 @@ type clusterPlan struct {
 	rounds     int
 	load       measure.Load
 	failovers  int
-	readRate   float64 // read calls per second during replica moves
-	graphUsers int     // preloaded users, with 128 likes each
-	moves      int     // number of times that a node is drained and reactivated
 	idleShards int
 	idleTime   time.Duration
 }
@@ -41,51 +37,33 @@ type clusterScenario struct {
 
 func newClusterCommand() *cobra.Command {
 	var c harness.Config
-	run := clusterScenario{plan: clusterPlan{rounds: 5, failovers: 5, readRate: 500, graphUsers: 4000, moves: 3,
-		idleShards: 64, idleTime: 20 * time.Second}}
+	run := &clusterScenario{plan: clusterPlan{
+		rounds: 5, load: measure.Load{Warmup: time.Second, Duration: 5 * time.Second},
+		failovers: 5, idleShards: 64, idleTime: 20 * time.Second,
+	}}
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Measure replicated writes, failover, reads during replica moves and idle CPU",
+		Short: "Measure replicated writes, failover and idle CPU",
 		Long: `Start clusters on this machine and measure write throughput with one and three
-voters, failover time after kill -9, read latency while a node is drained and
-reactivated, and the CPU usage of 64 idle shards. The run takes about six
-minutes. Use --only to select steps.`,
+voters, failover time after kill -9, and the CPU usage of 64 idle shards. The
+run takes a few minutes. Use --only to select steps.`,
 		Example: `  lianabench cluster
-  lianabench cluster --only moves --moves 6
+  lianabench cluster --only failover
   lianabench cluster --rounds 3 --failovers 3 -o json`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.Validate()
-			if err != nil {
-				return err
-			}
-			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: this command kills and drains nodes, so it cannot use an existing server; remove the flag")
-			}
-			if err := run.validate(); err != nil {
-				return err
-			}
-			return harness.Run(&c, "Liana benchmark: three nodes", cmd.OutOrStdout(), func(h *harness.Harness) error {
-				run.h, run.ids = h, ids
-				run.plan.load = measure.Load{Warmup: time.Second, Duration: 5 * time.Second}
-				return run.run(cmd.Context())
-			})
-		},
 	}
-	c.AddFlags(cmd, nil)
+	bind(cmd, &c, nil, run.check, run.run)
 	f := cmd.Flags()
 	f.StringSliceVar(&run.only, "only", nil, "steps to run: "+strings.Join(clusterStepNames(), ", ")+" (default all)")
 	f.IntVar(&run.plan.rounds, "rounds", run.plan.rounds, "number of write rounds per cluster")
 	f.IntVar(&run.plan.failovers, "failovers", run.plan.failovers, "number of times to kill a leader")
-	f.IntVar(&run.plan.moves, "moves", run.plan.moves, "number of times to drain and reactivate a node")
 	f.DurationVar(&run.plan.idleTime, "idle-time", run.plan.idleTime, "how long to measure idle CPU usage")
 	return cmd
 }
 
 // clusterStepNames returns the valid values of --only, in execution order.
-func clusterStepNames() []string { return []string{"writes", "failover", "moves", "idle"} }
+func clusterStepNames() []string { return []string{"writes", "failover", "idle"} }
 
-func (r *clusterScenario) validate() error {
+func (r *clusterScenario) check() error {
 	for _, name := range r.only {
 		if !slices.Contains(clusterStepNames(), name) {
 			return fmt.Errorf("--only: unknown step %q (allowed: %v)", name, clusterStepNames())
@@ -94,15 +72,19 @@ func (r *clusterScenario) validate() error {
 	return nil
 }
 
-func (r *clusterScenario) run(ctx context.Context) error {
+func (r *clusterScenario) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+	r.h, r.ids = h, ids
 	var selected []harness.Step
-	for i, do := range []func(context.Context) error{r.measureWrites, r.measureFailover, r.measureMoves, r.measureIdleCPU} {
+	for i, do := range []func(context.Context) error{r.measureWrites, r.measureFailover, r.measureIdleCPU} {
 		if name := clusterStepNames()[i]; len(r.only) == 0 || slices.Contains(r.only, name) {
 			selected = append(selected, harness.Step{Name: name, Run: do})
 		}
 	}
 	return r.h.RunSteps(ctx, selected)
 }
+
+// writeCallers is the number of concurrent writers.
+const writeCallers = 64
 
 // measureWrites compares durable writes with one and three voters per shard. It also measures three
 // nodes without replication, to separate the cost of replication from the cost of running three
@@ -192,79 +174,6 @@ func (r *clusterScenario) writeToAllShards(
 	}
 	wg.Wait()
 	return time.Since(start), errors.Join(errs...)
-}
-
-// measureMoves measures read latency at a fixed request rate in a four-node cluster. It compares
-// normal operation with a period in which one node is drained and reactivated.
-func (r *clusterScenario) measureMoves(ctx context.Context) error {
-	mix, err := workload.NewMix("has", r.h.Config.Seed, r.plan.graphUsers, 1_000_000, r.ids)
-	if err != nil {
-		return err
-	}
-	s, c, err := r.h.StartCluster(ctx, "moves", 4, 3, 16)
-	if err != nil {
-		return err
-	}
-	if err := r.h.Preload(ctx, s, mix); err != nil {
-		return err
-	}
-	id, err := c.NodeID(ctx, 3)
-	if err != nil {
-		return err
-	}
-	readers, err := harness.NewPool(ctx, s, mix, 32, 0, 0)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = readers.Close() }()
-	var ratios []float64
-	for i := range r.plan.moves {
-		start := cpuTime(s)
-		baseline, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "baseline reads", func(ctx context.Context) error {
-			return wait.Sleep(ctx, 10*time.Second)
-		})
-		if err != nil {
-			return err
-		}
-		moved := cpuTime(s)
-		moving, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "reads during moves", func(ctx context.Context) error {
-			return drainAndActivate(ctx, c, id)
-		})
-		if err != nil {
-			return err
-		}
-		ratio := measure.Micros(moving.All(), 99) / measure.Micros(baseline.All(), 99)
-		r.h.Progress.Logf("round %d: read p99 is %s before and %s during moves, ratio %s (%d and %d calls; moves took %.0f s)", i+1, report.Micros(measure.Micros(baseline.All(), 99)),
-			report.Micros(measure.Micros(moving.All(), 99)), report.Number(ratio), baseline.Calls, moving.Calls,
-			moving.Elapsed.Seconds())
-		r.h.Progress.Logf("round %d: the nodes used %.2f cores before and %.2f during moves", i+1,
-			(moved-start).Seconds()/baseline.Elapsed.Seconds(), (cpuTime(s)-moved).Seconds()/moving.Elapsed.Seconds())
-		if moving.Errors > 0 {
-			r.h.Notef("%d reads failed during replica moves: %v", moving.Errors, moving.FirstError)
-		}
-		ratios = append(ratios, ratio)
-	}
-	r.h.Record("read p99 during replica moves / baseline", "ratio", ratios...)
-	return nil
-}
-
-func cpuTime(s *harness.System) time.Duration { return measure.UsageOf(s.PIDs()...).CPU }
-
-// drainAndActivate moves all replicas off a node and back.
-func drainAndActivate(ctx context.Context, c *target.Cluster, id string) error {
-	for _, step := range []func(context.Context, string) error{c.Drain, c.Activate} {
-		if err := step(ctx, id); err != nil {
-			return err
-		}
-		// Wait for the moves to start. The catalog leader plans them twice per second.
-		if err := wait.Sleep(ctx, 2*time.Second); err != nil {
-			return err
-		}
-		if err := c.WaitStable(ctx, 5*time.Minute); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // measureIdleCPU measures the CPU usage of each node without client load.

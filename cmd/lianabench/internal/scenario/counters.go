@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // countersScenario measures counters over the Redis protocol.
@@ -28,8 +28,7 @@ type countersScenario struct {
 func newCountersCommand() *cobra.Command {
 	var c harness.Config
 	var commands []string
-	run := countersScenario{}
-	load := measure.Load{Warmup: 500 * time.Millisecond}
+	run := countersScenario{load: measure.Load{Warmup: 500 * time.Millisecond}}
 	cmd := &cobra.Command{
 		Use:   "counters",
 		Short: "Compare GET, HGET and durable INCRBY on Liana and Redis",
@@ -39,30 +38,20 @@ INCRBY runs with and without pipelining, and on Liana also with all clients on
 one key. The run takes about two minutes.`,
 		Example: `  lianabench counters
   lianabench counters --commands get --rounds 5 --seconds 5s -o json`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := c.Validate(); err != nil {
-				return err
-			}
-			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: this command needs the RESP port, so it starts its own server; remove the flag")
-			}
-			steps, err := run.steps(commands)
-			if err != nil {
-				return err
-			}
-			return harness.Run(&c, "Liana benchmark: counters over the Redis protocol", cmd.OutOrStdout(),
-				func(h *harness.Harness) error {
-					run.h, run.load = h, load
-					return h.RunSteps(cmd.Context(), steps)
-				})
-		},
 	}
-	c.AddFlags(cmd, nil)
+	var steps []harness.Step
+	check := func() (err error) {
+		steps, err = run.steps(commands)
+		return err
+	}
+	bind(cmd, &c, nil, check, func(ctx context.Context, h *harness.Harness, _ workload.IDs) error {
+		run.h = h
+		return h.RunSteps(ctx, steps)
+	})
 	f := cmd.Flags()
 	f.StringSliceVar(&commands, "commands", []string{"get", "hget", "incrby"}, "Redis commands to measure")
 	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
-	f.DurationVar(&load.Duration, "seconds", 3*time.Second, "duration of each round")
+	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
 	f.IntVar(&run.clients, "clients", 50, "number of connections")
 	f.IntVar(&run.depth, "depth", 50, "commands per pipeline")
 	f.Uint64Var(&run.keys, "keys", 100_000, "number of distinct counter keys")
@@ -115,17 +104,10 @@ func (w *counterWorker) Run(ctx context.Context) (measure.Outcome, error) {
 func (r *countersScenario) newPool(
 	ctx context.Context, s *harness.System, cmd *target.CounterCommand, depth int, keys uint64,
 ) (*harness.Pool, error) {
-	c := &harness.Pool{}
-	for i := range r.clients {
-		p, err := target.NewRESPClient(ctx, s.Server)
-		if err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-		c.RESPClients = append(c.RESPClients, p)
-		c.Workers = append(c.Workers, &counterWorker{client: p, cmd: cmd, keys: keys, next: make([]uint64, depth),
-			rng: rand.New(rand.NewPCG(r.h.Config.Seed, uint64(i)))})
-	}
-	return c, nil
+	return harness.NewRESPPool(ctx, s, r.clients, func(i int, client *target.RESPClient) measure.Worker {
+		rng := rand.New(rand.NewPCG(r.h.Config.Seed, uint64(i)))
+		return &counterWorker{client: client, cmd: cmd, keys: keys, next: make([]uint64, depth), rng: rng}
+	})
 }
 
 // readStep returns a step that creates all counters with the command write, and then measures the

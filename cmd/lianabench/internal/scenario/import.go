@@ -34,36 +34,23 @@ table, and verify a sample of the result. Liana uses "liana import edges".
 PostgreSQL uses COPY, and then builds three indexes and a table of counts.`,
 		Example: `  lianabench import
   lianabench import --likes 1000000 --rounds 1 --targets liana`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.Validate()
-			if err != nil {
-				return err
-			}
-			if c.likes < 1000 || c.likes > 100_000_000 || c.rounds < 1 {
-				return errors.New("--likes must be between 1000 and 100000000, and --rounds must be positive")
-			}
-			if err := checkBulkLoad(&c.Config, c.likes); err != nil {
-				return err
-			}
-			title := fmt.Sprintf("Liana benchmark: importing %s likes", report.Number(float64(c.likes)))
-			return harness.Run(&c.Config, title, cmd.OutOrStdout(), func(h *harness.Harness) error {
-				return c.run(cmd.Context(), h, ids)
-			})
-		},
 	}
-	c.AddFlags(cmd, []string{"liana", "postgres"})
+	bind(cmd, &c.Config, []string{"liana", "postgres"}, c.check, c.run)
 	cmd.Flags().IntVar(&c.likes, "likes", 10_000_000, "number of likes to import")
 	cmd.Flags().IntVar(&c.rounds, "rounds", 5, "number of imports into each system")
 	return cmd
 }
 
+func (c *importConfig) check() error {
+	if c.likes < 1000 || c.likes > 100_000_000 || c.rounds < 1 {
+		return errors.New("--likes must be between 1000 and 100000000, and --rounds must be positive")
+	}
+	return checkBulkLoad(&c.Config, c.likes)
+}
+
 // checkBulkLoad returns an error unless all selected systems support bulk loading and the work
 // directory has room for the given number of likes.
 func checkBulkLoad(c *harness.Config, likes int) error {
-	if c.Liana.Addr != "" {
-		return errors.New("--liana-addr: this command needs an empty server, so it starts its own; remove the flag")
-	}
 	// These estimates include logs and temporary files for sorting.
 	bytesPerLike := map[string]uint64{"liana": 150, "postgres": 350}
 	need := uint64(0)
@@ -110,7 +97,7 @@ func (c *importConfig) run(ctx context.Context, h *harness.Harness, ids workload
 		}
 	}
 	for i, name := range c.Targets {
-		h.Record(name+": import time", "seconds", seconds[i]...)
+		h.Record(name+": time to import "+report.Number(float64(c.likes))+" likes", "seconds", seconds[i]...)
 		if i > 0 {
 			h.Report.Metrics = append(h.Report.Metrics, report.Metric{
 				Name: "import rate, " + c.Targets[0] + " / " + name, Unit: "ratio", Value: measure.RatioOf(seconds[i], seconds[0]),

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
@@ -15,14 +14,14 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// probedList is an edge list whose operations are timed.
+// probedList is a list of the likers of a note, whose operations are timed.
 type probedList struct {
 	star  workload.Star
 	edges int
 	added int
 }
 
-func (p *probedList) list() target.List { return target.List{Vertex: p.star.Center, In: p.star.In} }
+func (p *probedList) list() target.List { return target.List{Vertex: p.star.Center, In: true} }
 
 // prober times operations on a large and a small list alternately, and verifies the results.
 type prober struct {
@@ -47,7 +46,7 @@ const (
 )
 
 // probeFunc makes one call and returns an error if the result is incorrect.
-type probeFunc func(list *probedList, rng *rand.Rand) error
+type probeFunc func(list *probedList) error
 
 // probeOp is an operation to time. Its optional before and after hooks are not timed. Write
 // operations use the hooks to keep the length of the list constant.
@@ -60,8 +59,7 @@ type probeOp struct {
 }
 
 func (p *prober) operations() []probeOp {
-	all := []probeOp{
-		{name: "has edge", call: p.has},
+	return []probeOp{
 		{name: "count", call: p.count},
 		{name: "first page", call: p.firstPage},
 		{name: "page at rank n/2", call: p.middlePage},
@@ -69,47 +67,39 @@ func (p *prober) operations() []probeOp {
 		{name: "add", call: p.add, after: p.del, isWrite: true},
 		{name: "delete", before: p.add, call: p.del, isWrite: true},
 	}
-	if p.large.star.In {
-		// Skip the "has edge" operation. It reads the list of notes that a user likes, but the list
-		// being measured holds the users who like a note.
-		return all[1:]
-	}
-	return all
 }
 
 // run measures every operation on both lists.
-func (p *prober) run() (report.Point, error) {
-	point := report.Point{Edges: p.large.edges, Small: p.small.edges}
+func (p *prober) run() (costs []report.OpCost, err error) {
 	for _, op := range p.operations() {
 		cost, err := p.measure(&op)
 		if err != nil {
-			return point, fmt.Errorf("%s: %w", op.name, err)
+			return nil, fmt.Errorf("%s: %w", op.name, err)
 		}
-		point.Ops = append(point.Ops, cost)
+		costs = append(costs, cost)
 	}
-	return point, nil
+	return costs, nil
 }
 
 // measure times one operation, alternating between series of calls on the large and the small list.
 func (p *prober) measure(op *probeOp) (report.OpCost, error) {
-	rng := rand.New(rand.NewPCG(uint64(p.large.edges), 0x70726f62))
 	large, small := measure.NewHistogram(), measure.NewHistogram()
 	var used measure.Usage
 	for block := range probeBlocks {
 		if block == 0 { // Warm up both lists.
 			for range 20 {
 				for _, list := range []*probedList{p.small, p.large} {
-					if _, err := op.runOnce(list, rng); err != nil {
+					if _, err := op.runOnce(list); err != nil {
 						return report.OpCost{}, err
 					}
 				}
 			}
 		}
-		if err := p.runBlock(op, p.small, rng, small); err != nil {
+		if err := p.runBlock(op, p.small, small); err != nil {
 			return report.OpCost{}, err
 		}
 		before := measure.UsageOf(p.pids...)
-		if err := p.runBlock(op, p.large, rng, large); err != nil {
+		if err := p.runBlock(op, p.large, large); err != nil {
 			return report.OpCost{}, err
 		}
 		after := measure.UsageOf(p.pids...)
@@ -130,10 +120,10 @@ func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 	return cost, nil
 }
 
-func (p *prober) runBlock(op *probeOp, list *probedList, rng *rand.Rand, h *hdrhistogram.Histogram) error {
+func (p *prober) runBlock(op *probeOp, list *probedList, h *hdrhistogram.Histogram) error {
 	end := time.Now().Add(blockTime)
 	for i := 0; i < p.probes/probeBlocks && (i == 0 || time.Now().Before(end)); i++ {
-		elapsed, err := op.runOnce(list, rng)
+		elapsed, err := op.runOnce(list)
 		if err != nil {
 			return err
 		}
@@ -143,41 +133,24 @@ func (p *prober) runBlock(op *probeOp, list *probedList, rng *rand.Rand, h *hdrh
 }
 
 // runOnce executes the operation and returns the latency of the timed call.
-func (op *probeOp) runOnce(list *probedList, rng *rand.Rand) (time.Duration, error) {
+func (op *probeOp) runOnce(list *probedList) (time.Duration, error) {
 	if op.before != nil {
-		if err := op.before(list, rng); err != nil {
+		if err := op.before(list); err != nil {
 			return 0, err
 		}
 	}
 	start := time.Now()
-	err := op.call(list, rng)
+	err := op.call(list)
 	elapsed := time.Since(start)
 	if err == nil && op.after != nil {
-		err = op.after(list, rng)
+		err = op.after(list)
 	}
 	return elapsed, err
 }
 
-// has looks up a random edge. Half of the lookups are for edges that do not exist.
-func (p *prober) has(list *probedList, rng *rand.Rand) error {
-	found := rng.IntN(2) == 0
-	e := list.star.Edge(rng.IntN(list.edges))
-	if !found {
-		e = list.star.Edge(firstExtraEdge + firstExtraEdge/2 + rng.IntN(firstExtraEdge/2))
-	}
-	var exists [1]bool
-	if err := p.session.HasEdges(p.ctx, e.Src, []uint64{e.Dst}, exists[:]); err != nil {
-		return err
-	}
-	if exists[0] != found {
-		return fmt.Errorf("the lookup returned exists = %v, want %v", exists[0], found)
-	}
-	return nil
-}
-
-func (p *prober) count(list *probedList, _ *rand.Rand) error {
+func (p *prober) count(list *probedList) error {
 	var n [1]uint64
-	if err := p.session.CountEdges(p.ctx, list.star.In, []uint64{list.star.Center}, n[:]); err != nil {
+	if err := p.session.CountEdges(p.ctx, true, []uint64{list.star.Center}, n[:]); err != nil {
 		return err
 	}
 	return checkCount(n[0], list.edges)
@@ -190,9 +163,9 @@ func checkCount(got uint64, want int) error {
 	return nil
 }
 
-func (p *prober) firstPage(list *probedList, _ *rand.Rand) error { return p.pageAt(list, 0) }
+func (p *prober) firstPage(list *probedList) error { return p.pageAt(list, 0) }
 
-func (p *prober) middlePage(list *probedList, _ *rand.Rand) error {
+func (p *prober) middlePage(list *probedList) error {
 	return p.pageAt(list, list.edges/2)
 }
 
@@ -210,9 +183,9 @@ func (p *prober) pageAt(list *probedList, rank int) error {
 }
 
 // window counts the edges in a time range that covers the middle half of the list.
-func (p *prober) window(list *probedList, _ *rand.Rand) error {
+func (p *prober) window(list *probedList) error {
 	from, to := list.edges/4, list.edges-list.edges/4
-	n, err := p.session.CountWindow(p.ctx, list.list(), list.star.Time(from), list.star.Time(to))
+	n, err := p.session.(target.WindowCounter).CountWindow(p.ctx, list.list(), list.star.Time(from), list.star.Time(to))
 	if err != nil {
 		return err
 	}
@@ -221,7 +194,7 @@ func (p *prober) window(list *probedList, _ *rand.Rand) error {
 
 // add inserts a temporary edge, which the del method removes later. Each temporary edge connects to
 // a different vertex.
-func (p *prober) add(list *probedList, _ *rand.Rand) error {
+func (p *prober) add(list *probedList) error {
 	changed, err := p.session.AddEdge(p.ctx, list.extraEdge(list.added))
 	if err == nil && !changed {
 		return errors.New("the server reported that a new test edge already exists")
@@ -229,7 +202,7 @@ func (p *prober) add(list *probedList, _ *rand.Rand) error {
 	return err
 }
 
-func (p *prober) del(list *probedList, _ *rand.Rand) error {
+func (p *prober) del(list *probedList) error {
 	changed, err := p.session.DeleteEdge(p.ctx, list.extraEdge(list.added))
 	if err == nil && !changed {
 		return errors.New("the server did not find the test edge that was just added")

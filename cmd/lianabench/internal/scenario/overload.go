@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,6 +29,7 @@ const (
 
 // overloadPlan holds the flags of the overload command.
 type overloadPlan struct {
+	harness.Config
 	writers                    []int
 	retries                    []string
 	batch, traversers          int
@@ -36,7 +38,6 @@ type overloadPlan struct {
 }
 
 func newOverloadCommand() *cobra.Command {
-	var c harness.Config
 	var plan overloadPlan
 	cmd := &cobra.Command{
 		Use:   "overload",
@@ -44,24 +45,13 @@ func newOverloadCommand() *cobra.Command {
 		Long: `Load three nodes with a growing number of batch writers, and then with expensive
 traversals. Each phase gets a new cluster. Goodput counts only calls that succeed
 completely within their deadline. Each phase also runs 100 point reads per second
-with a deadline of one second. The default run takes about four minutes.`,
+with a deadline of one second, on separate connections. The default run takes
+about four minutes.`,
 		Example: `  lianabench overload
   lianabench overload --writers 8,1500 --retry immediate --traversers 0
   lianabench overload --duration 1m -o json`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.Validate()
-			if err := errors.Join(err, plan.validate(&c)); err != nil {
-				return err
-			}
-			return harness.Run(&c, "Liana benchmark: overload", cmd.OutOrStdout(), func(h *harness.Harness) error {
-				err := h.RunSteps(cmd.Context(), plan.steps(h, ids))
-				setSharesOfPeak(h.Report.Overload)
-				return err
-			})
-		},
 	}
-	c.AddFlags(cmd, nil)
+	bind(cmd, &plan.Config, nil, plan.check, plan.run)
 	f := cmd.Flags()
 	f.IntSliceVar(&plan.writers, "writers", []int{8, 400, 1500},
 		"comma-separated numbers of concurrent writers to test; the first is the baseline")
@@ -77,13 +67,11 @@ with a deadline of one second. The default run takes about four minutes.`,
 	return cmd
 }
 
-func (p *overloadPlan) validate(c *harness.Config) error {
+func (p *overloadPlan) check() error {
 	const maxCallers, maxBatch, maxLikes = 100_000, 10_000, 10_000_000
 	unknownRetry := func(r string) bool { return r != retryBackoff && r != retryImmediate }
 	switch {
-	case c.Liana.Addr != "":
-		return errors.New("--liana-addr: this command starts its own clusters; remove the flag")
-	case c.Liana.API != target.APIMutate:
+	case p.Liana.API != target.APIMutate:
 		return errors.New("--api: this command needs a deadline per call, which a stream cannot provide (allowed: mutate)")
 	case len(p.writers) == 0 || slices.Min(p.writers) < 1 || slices.Max(p.writers) > maxCallers:
 		return fmt.Errorf("--writers: %v is invalid (allowed: 1 to %d each)", p.writers, maxCallers)
@@ -101,8 +89,8 @@ func (p *overloadPlan) validate(c *harness.Config) error {
 	return nil
 }
 
-// steps returns one step per phase. Each adds its result to the report.
-func (p *overloadPlan) steps(h *harness.Harness, ids workload.IDs) []harness.Step {
+// run runs one step per phase. Each adds its result to the report.
+func (p *overloadPlan) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	var steps []harness.Step
 	add := func(name string, phase overloadPhase) {
 		phase.name, phase.plan, phase.h, phase.ids = name, p, h, ids.Space(overloadVertices)
@@ -117,7 +105,9 @@ func (p *overloadPlan) steps(h *harness.Harness, ids workload.IDs) []harness.Ste
 	if p.traversers > 0 {
 		add(fmt.Sprintf("%d traversers", p.traversers), overloadPhase{traversers: p.traversers, retry: retryBackoff})
 	}
-	return steps
+	err := h.RunSteps(ctx, steps)
+	setSharesOfPeak(h.Report.Overload)
+	return err
 }
 
 func setSharesOfPeak(phases []report.OverloadPhase) {

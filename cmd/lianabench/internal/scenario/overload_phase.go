@@ -42,6 +42,8 @@ type overloadPhase struct {
 	h       *harness.Harness
 	ids     workload.Space
 	cluster *target.Cluster
+	// readers has its own connections, so point reads do not queue behind the load in the client.
+	readers *target.Cluster
 }
 
 func (p *overloadPhase) run(ctx context.Context) (err error) {
@@ -55,6 +57,10 @@ func (p *overloadPhase) run(ctx context.Context) (err error) {
 	if err := p.seed(ctx); err != nil {
 		return fmt.Errorf("store the initial likes: %w", err)
 	}
+	if p.readers, err = p.cluster.Connect(); err != nil {
+		return err
+	}
+	defer func() { _ = p.readers.Stop() }()
 	before, beforeErr := p.cluster.Terms(ctx)
 	result, err := p.measure(ctx)
 	if err != nil {
@@ -182,7 +188,7 @@ func (p *overloadPhase) readPoints(ctx context.Context, rec *callRecorder) {
 }
 
 func (p *overloadPhase) readPoint(ctx context.Context, i int) error {
-	session, err := p.cluster.SessionAt(ctx, i%3)
+	session, err := p.readers.SessionAt(ctx, i%3)
 	if err != nil {
 		return err
 	}

@@ -31,9 +31,10 @@ func TestOverloadCommand(t *testing.T) {
 	binary := lianadBinary(t)
 	args := []string{"overload", "--lianad", binary}
 	if os.Getenv("LIANA_LONG") == "" {
-		r := runCommand(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "0", "--warmup", "0s",
-			"--duration", "2s")...)
-		if len(r.Overload) != 1 || r.Overload[0].LeaderChanges == nil {
+		r := runCommand(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "2", "--warmup", "0s",
+			"--duration", "2s", "--users", "100", "--degree", "5")...)
+		if len(r.Overload) != 2 || r.Overload[0].LeaderChanges == nil ||
+			r.Overload[1].Calls.Succeeded == 0 || r.Overload[1].Reads.Succeeded == 0 {
 			t.Errorf("phases %+v, notes %q", r.Overload, r.Notes)
 		}
 		return

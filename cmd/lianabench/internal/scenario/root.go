@@ -1,11 +1,19 @@
 // Package scenario defines the benchmarks, each as a subcommand of lianabench.
 //
-// A scenario validates its flags and calls [harness.Run] with a function that starts servers, applies
-// load and records results. To add one, write its command in a new file and list it in
-// [NewRootCommand].
+// A scenario has a function that validates its flags, and one that starts servers, applies load and
+// records results. To add one, write its command in a new file, pass both functions to bind, and list
+// the command in [NewRootCommand]. Every scenario has its results in docs/benchmarks.md.
 package scenario
 
-import "github.com/spf13/cobra"
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+)
 
 // NewRootCommand returns the lianabench command with all scenarios.
 func NewRootCommand() *cobra.Command {
@@ -20,23 +28,41 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 		Example: `  lianabench run --mix write --targets liana,redis-fsync,postgres --callers 64
   lianabench run --mix write --batch 1000 --targets liana,liana-stream,redis-fsync
   lianabench run --mix feed --rate 5000
-  lianabench celebrity --edges 2000000
-  lianabench suite --quick
+  lianabench size
   lianabench import
   lianabench scale
   lianabench cluster
   lianabench overload
   lianabench cache
-  lianabench vertex
-  lianabench friends
-  lianabench watch
-  lianabench kafka`,
+  lianabench counters`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newRunCommand(), newCelebrityCommand(), newCurveCommand(), newSizeCommand(), newRawCommand(),
-		newSuiteCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
-		newVertexCommand(), newFriendsCommand(), newCountersCommand(), newCacheCommand(), newWatchCommand(), newOverloadCommand(),
-		newKafkaCommand())
+	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
+		newCountersCommand(), newCacheCommand(), newOverloadCommand())
 	return root
+}
+
+// bind adds the shared flags to cmd and makes it run a scenario. targets is the default of --targets,
+// or nil to omit that flag. check validates the scenario's own flags, and may be nil.
+func bind(cmd *cobra.Command, c *harness.Config, targets []string,
+	check func() error, run func(context.Context, *harness.Harness, workload.IDs) error,
+) {
+	c.AddFlags(cmd, targets)
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ids, err := c.Validate()
+		if err == nil && c.Liana.Addr != "" && cmd.Name() != "run" {
+			err = errors.New(`--liana-addr: only "lianabench run" can use an existing server; remove the flag`)
+		}
+		if err == nil && check != nil {
+			err = check()
+		}
+		if err != nil {
+			return err
+		}
+		return harness.Run(c, "Liana benchmark: "+cmd.Name(), cmd.OutOrStdout(), func(h *harness.Harness) error {
+			return run(cmd.Context(), h, ids)
+		})
+	}
 }

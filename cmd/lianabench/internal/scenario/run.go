@@ -45,7 +45,6 @@ Mixes:
   count      like counts of 100 notes per call
   feed       a synthetic feed workload with 97% reads and 3% writes
   linkbench  the link operations and degree distribution of LinkBench
-  celebrity  see "lianabench celebrity --help"
 
 Targets:
   liana            Liana through the Go client
@@ -68,17 +67,10 @@ from the scheduled time (open loop).`,
   lianabench run --mix write --batch 1000 --callers 16 --targets liana,liana-stream
   lianabench run --mix feed --targets liana,liana-uuid --callers 32
   lianabench run --mix linkbench --rate 2000 --arrivals poisson -o json`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if c.mix == "celebrity" {
-				return runListScenario(cmd, c.celebrityConfig())
-			}
-			return c.run(cmd)
-		},
 	}
-	c.AddFlags(cmd, []string{"liana", "redis-fsync", "postgres"})
+	bind(cmd, &c.Config, []string{"liana", "redis-fsync", "postgres"}, c.check, c.run)
 	f := cmd.Flags()
-	f.StringVar(&c.mix, "mix", "write", "workload mix: "+strings.Join(append(workload.Names(), "celebrity"), ", "))
+	f.StringVar(&c.mix, "mix", "write", "workload mix: "+strings.Join(workload.Names(), ", "))
 	f.IntVar(&c.users, "users", 0, "number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed and linkbench)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
 	f.IntVar(&c.callers, "callers", 64, "concurrent callers")
@@ -90,11 +82,6 @@ from the scheduled time (open loop).`,
 	f.Float64Var(&c.rate, "rate", 0, "fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
 	f.StringVar(&c.arrivals, "arrivals", "even", "with --rate, how calls are spaced in time: even or poisson")
 	return cmd
-}
-
-// celebrityConfig returns the settings of "run --mix celebrity".
-func (c *runConfig) celebrityConfig() *listConfig {
-	return &listConfig{Config: c.Config, edges: []int{1_000_000}, side: "both", small: 100, probes: 500, budget: defaultListBudget}
 }
 
 func (c *runConfig) check() error {
@@ -130,26 +117,13 @@ func (c *runConfig) setDefaultSizes() {
 	}
 }
 
-func (c *runConfig) run(cmd *cobra.Command) error {
-	ids, err := c.Validate()
-	if err == nil {
-		err = c.check()
-	}
-	if err != nil {
-		return err
-	}
+// run starts and preloads the systems, and compares them under the selected workload.
+func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	c.setDefaultSizes()
 	mix, err := workload.NewMix(c.mix, c.Seed, c.users, c.notes, ids)
 	if err != nil {
 		return err
 	}
-	return harness.Run(&c.Config, "Liana benchmark: "+c.mix, cmd.OutOrStdout(), func(h *harness.Harness) error {
-		return compareMix(cmd.Context(), h, mix, c)
-	})
-}
-
-// compareMix starts and preloads the systems, and compares them under the given workload.
-func compareMix(ctx context.Context, h *harness.Harness, mix *workload.Mix, c *runConfig) error {
 	comparison := &harness.Comparison{
 		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
 		Load: measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson"},

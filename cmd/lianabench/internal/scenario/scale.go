@@ -45,26 +45,8 @@ All data is removed at the end.`,
 		Example: `  lianabench scale
   lianabench scale --likes 1000000,10000000 --duration 1m
   lianabench scale --likes 50000000 --celebrity-share 0 --targets liana,postgres --duration 1m`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.Validate()
-			if err == nil {
-				err = c.check()
-			}
-			if err != nil {
-				return err
-			}
-			return harness.Run(&c.Config, "Liana benchmark: large data sets", cmd.OutOrStdout(), func(h *harness.Harness) error {
-				var steps []harness.Step
-				for _, n := range c.likes {
-					r := &scaleRun{h: h, c: &c, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}
-					steps = append(steps, harness.Step{Name: r.name, Run: r.run})
-				}
-				return h.RunSteps(cmd.Context(), steps)
-			})
-		},
 	}
-	c.AddFlags(cmd, []string{"liana"})
+	bind(cmd, &c.Config, []string{"liana"}, c.check, c.run)
 	f := cmd.Flags()
 	f.IntSliceVar(&c.likes, "likes", []int{200_000_000}, "sizes of the data sets to measure, in likes")
 	f.Float64Var(&c.celebrityShare, "celebrity-share", 0.5, "fraction of the likes to put on a single note (0: no such note)")
@@ -89,6 +71,15 @@ func (c *scaleConfig) check() error {
 		return fmt.Errorf("--probes must be at least %d", probeBlocks)
 	}
 	return checkBulkLoad(&c.Config, slices.Max(c.likes))
+}
+
+func (c *scaleConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+	var steps []harness.Step
+	for _, n := range c.likes {
+		r := &scaleRun{h: h, c: c, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}
+		steps = append(steps, harness.Step{Name: r.name, Run: r.run})
+	}
+	return h.RunSteps(ctx, steps)
 }
 
 // scaleRun measures all systems on a data set of one size.
@@ -137,7 +128,7 @@ func (r *scaleRun) run(ctx context.Context) error {
 			return err
 		}
 		if e.Label == "liana" {
-			if err := measureRestart(ctx, r.h, e.System, lastLikes(mix), r.likes); err != nil {
+			if err := r.measureRestart(ctx, e.System, mix); err != nil {
 				return err
 			}
 		}
@@ -149,14 +140,41 @@ func (r *scaleRun) run(ctx context.Context) error {
 	return nil
 }
 
-// lastLikes returns a generator of likes of the most popular note, for the write that immediately
-// precedes the crash.
-func lastLikes(mix *workload.Mix) func() workload.Edge {
-	user := mix.Users
-	return func() workload.Edge {
-		user++
-		return workload.Edge{Src: mix.IDs.Space(mix.Users).ID(user), Dst: mix.IDs.Space(mix.Notes).ID(0)}
+// restartTimeout limits the wait for crash recovery.
+const restartTimeout = 10 * time.Minute
+
+// measureRestart kills s after an acknowledged write, and measures the time until that write is
+// readable again.
+func (r *scaleRun) measureRestart(ctx context.Context, s *harness.System, mix *workload.Mix) error {
+	session, err := s.Session(ctx)
+	if err != nil {
+		return err
 	}
+	var last workload.Edge // a new like of the most popular note
+	for user, changed := mix.Users+1, false; err == nil && !changed; user++ {
+		last = workload.Edge{Src: mix.IDs.Space(mix.Users).ID(user), Dst: mix.IDs.Space(mix.Notes).ID(0)}
+		changed, err = session.AddEdge(ctx, last)
+	}
+	r.h.RecordPeakMemory(s)
+	if err := errors.Join(err, session.Close(), s.Crash()); err != nil {
+		return err
+	}
+	start := time.Now()
+	if err := s.Restart(ctx); err != nil {
+		return err
+	}
+	s.StartSampling()
+	err = target.WaitReady(ctx, s, restartTimeout, func(ctx context.Context, c target.Session) error {
+		var found [1]bool
+		if err := c.HasEdges(ctx, last.Src, []uint64{last.Dst}, found[:]); err != nil || found[0] {
+			return err
+		}
+		return errors.New("an acknowledged like was lost: it is missing after the crash and restart")
+	})
+	if err == nil {
+		r.record(s, "restart after kill -9", "seconds", time.Since(start).Seconds())
+	}
+	return err
 }
 
 func (r *scaleRun) record(s *harness.System, metric, unit string, value float64) {
@@ -200,9 +218,9 @@ func (r *scaleRun) load(ctx context.Context, name string, likes workload.Source)
 // probeCelebrity compares the latency of operations on the largest list and on a new list of 100
 // edges.
 func (r *scaleRun) probeCelebrity(ctx context.Context, s *harness.System, large *probedList, mix *workload.Mix) error {
-	small := &probedList{star: workload.NewStar(true, 1, r.ids)}
+	small := &probedList{star: workload.NewStar(1, r.ids), edges: 100}
 	small.star.Center = r.ids.Space(mix.Notes).ID(mix.Notes) // The workload does not use this note.
-	if err := growList(ctx, r.h, s, small, 100, time.Now().Add(time.Minute)); err != nil {
+	if _, _, err := r.h.Fill(ctx, s, small.edges, workload.Repeat(small.edges, small.star.Edge)); err != nil {
 		return err
 	}
 	session, err := s.Session(ctx)
@@ -211,11 +229,10 @@ func (r *scaleRun) probeCelebrity(ctx context.Context, s *harness.System, large 
 	}
 	defer func() { _ = session.Close() }()
 	p := &prober{ctx: ctx, session: session, pids: s.PIDs(), probes: r.c.probes, large: large, small: small}
-	point, err := p.run()
+	ops, err := p.run()
 	if err != nil {
 		return fmt.Errorf("%s, list of %d edges: %w", s.Name(), large.edges, err)
 	}
-	r.h.Report.Curves = append(r.h.Report.Curves, report.Curve{Name: "Latency on the largest list", Target: s.Name(),
-		Description: "one caller, compared with a list of 100 edges", Points: []report.Point{point}})
+	r.h.Report.Lists = append(r.h.Report.Lists, report.ListCosts{Edges: large.edges, Small: small.edges, Ops: ops})
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
@@ -12,13 +13,33 @@ import (
 func TestBulkLoadScenarios(t *testing.T) {
 	lianad := lianadBinary(t) // The scenarios find liana in the same directory.
 	r := runCommand(t, "scale", "--lianad", lianad, "--likes", "10000", "--duration", "1s", "--rounds", "2", "--probes", "10")
-	if len(r.Loads[0].Cells[0].Timeline) != 2 || len(r.Restarts) != 1 || r.Curves[0].Points[0].Edges != 5000 {
+	if len(r.Loads[0].Cells[0].Timeline) != 2 || metric(t, r, "restart after kill -9") <= 0 ||
+		r.Lists[0].Edges != 5000 || len(r.Lists[0].Ops) != 6 {
 		t.Errorf("incomplete scale report: %+v", r)
 	}
 	r = runCommand(t, "import", "--lianad", lianad, "--likes", "1000", "--rounds", "1", "--targets", "liana")
 	if len(r.Metrics) != 1 || r.Metrics[0].Value.Median <= 0 {
 		t.Errorf("incomplete import report: %+v", r)
 	}
+}
+
+func TestSizeCommand(t *testing.T) {
+	r := runCommand(t, "size", "--lianad", lianadBinary(t), "--likes", "3000")
+	if metric(t, r, "total disk usage after compaction") < 5 || r.Systems[0].PeakResident == 0 {
+		t.Errorf("want Liana's disk usage and peak memory, got %+v", r)
+	}
+}
+
+// metric returns the median of the metric whose name ends with suffix.
+func metric(t *testing.T, r *report.Report, suffix string) float64 {
+	t.Helper()
+	for _, m := range r.Metrics {
+		if strings.HasSuffix(m.Name, suffix) {
+			return m.Value.Median
+		}
+	}
+	t.Fatalf("no metric %q in %+v", suffix, r.Metrics)
+	return 0
 }
 
 func TestBulkLoadChecksFreeDisk(t *testing.T) {

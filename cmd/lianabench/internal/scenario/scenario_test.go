@@ -107,44 +107,6 @@ func TestBatchesAndOpenLoop(t *testing.T) {
 	}
 }
 
-func TestCelebrityChecksAndCompares(t *testing.T) {
-	requireRedis(t)
-	r := runCommand(t, "celebrity", "--edges", "100,3000", "--targets", "redis", "--probes", "20")
-	if len(r.Curves) != 2 || len(r.Curves[0].Points) != 2 {
-		t.Fatalf("%+v", r.Curves)
-	}
-	for i, ops := range []int{7, 6} {
-		for _, p := range r.Curves[i].Points {
-			if len(p.Ops) != ops || p.WorstRatio() <= 0 {
-				t.Errorf("side %d: %+v", i, p)
-			}
-		}
-	}
-}
-
-// Without a time budget the list stays empty, and there is nothing to probe.
-func TestCelebrityMixHasTimeToGrowList(t *testing.T) {
-	if got := new(runConfig).celebrityConfig().budget; got <= 0 {
-		t.Errorf("budget = %v, want > 0", got)
-	}
-}
-
-func TestSizeAndRestart(t *testing.T) {
-	requireRedis(t)
-	r := runCommand(t, "size", "--likes", "3000", "--restart", "4000", "--targets", "redis-fsync")
-	if len(r.Sizes) != 1 || r.Sizes[0].PerLike < 5 || len(r.Restarts) != 1 || r.Restarts[0].Likes < 3500 ||
-		r.Restarts[0].Seconds <= 0 {
-		t.Errorf("%+v %+v", r.Sizes, r.Restarts)
-	}
-}
-
-func TestRawEngine(t *testing.T) {
-	r := runCommand(t, "raw", "--rounds", "1", "--duration", "1s")
-	if r.Loads[0].Cells[0].Rate.Median < 1000 {
-		t.Errorf("%+v", r.Loads[0])
-	}
-}
-
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{
 		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "mysql"},
@@ -152,9 +114,9 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"},
 		{"run", "--batch", "0"},
 		{"run", "--mix", "feed", "--batch", "10"}, {"run", "--arrivals", "late"}, {"run", "extra"},
-		{"celebrity", "--edges", "5"}, {"curve", "--edges", "1000,100"}, {"celebrity", "--side", "up"},
-		{"celebrity", "--probes", "1"}, {"curve", "--small", "3"},
-		{"size", "--likes", "0"}, {"raw", "--rounds", "0"}, {"suite", "--liana-addr", "127.0.0.1:1"},
+		{"size", "--likes", "0"}, {"scale", "--probes", "1"}, {"cluster", "--only", "x"},
+		{"counters", "--commands", "x"},
+		{"import", "--rounds", "0"}, {"overload", "--batch", "0"}, {"cache", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()
 		root.SetOut(&bytes.Buffer{})
@@ -214,7 +176,6 @@ func TestCleanupAfterCancellation(t *testing.T) {
 // incorrectSession returns a wrong result for every call.
 type incorrectSession struct{ target.Session }
 
-func (incorrectSession) HasEdges(context.Context, uint64, []uint64, []bool) error { return nil }
 func (incorrectSession) CountEdges(_ context.Context, _ bool, _ []uint64, n []uint64) error {
 	n[0] = 7
 	return nil
@@ -231,8 +192,8 @@ func (incorrectSession) DeleteEdge(context.Context, workload.Edge) (bool, error)
 func TestProbesRejectIncorrectResults(t *testing.T) {
 	ids, _ := workload.ParseIDs("dense")
 	p := &prober{ctx: t.Context(), session: incorrectSession{}, probes: 10,
-		large: &probedList{star: workload.NewStar(false, 0, ids), edges: 1000},
-		small: &probedList{star: workload.NewStar(false, 1, ids), edges: 100}}
+		large: &probedList{star: workload.NewStar(0, ids), edges: 1000},
+		small: &probedList{star: workload.NewStar(1, ids), edges: 100}}
 	for _, q := range p.operations() {
 		if _, err := p.measure(&q); err == nil {
 			t.Errorf("%s: an incorrect result was accepted", q.name)
@@ -250,9 +211,9 @@ func TestCacheRunsAllSteps(t *testing.T) {
 	}
 	var out bytes.Buffer
 	err = harness.Run(cfg, "tiny caches", &out, func(h *harness.Harness) error {
-		r := &cacheScenario{h: h, ids: ids, load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
+		r := &cacheScenario{load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
 			outageTime: time.Second, feedWarmup: time.Second}
-		return r.run(t.Context())
+		return r.run(t.Context(), h, ids)
 	})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &out)
@@ -269,39 +230,6 @@ func TestCacheRunsAllSteps(t *testing.T) {
 	// The gateway keeps the note in memory for longer than this run, so it may read nothing from the backends.
 	if backendReads < 0 || backendReads >= clientReads {
 		t.Errorf("the hot note caused %v backend reads for %v client reads, want fewer", backendReads, clientReads)
-	}
-}
-
-func TestSuiteRunsAllSteps(t *testing.T) {
-	binary := lianadBinary(t)
-	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "scattered", Seed: 1,
-		Liana: target.LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: target.APIMutate}}
-	ids, err := cfg.Validate()
-	if err != nil {
-		t.Fatal(err)
-	}
-	tiny := suitePlan{scale: "tiny", rounds: 1, load: measure.Load{Duration: time.Minute, Count: 16},
-		hasUsers: 20, graphUsers: 200, openRate: 100, curve: []int{100, 500, 1000}, celebrity: 1000,
-		likes: 2000, restartLikes: 3000, baselineLikes: 1000, budget: 20 * time.Second}
-	var out bytes.Buffer
-	err = harness.Run(cfg, "tiny suite", &out, func(h *harness.Harness) error {
-		s := &suite{h: h, plan: tiny, ids: ids}
-		return s.run(t.Context())
-	})
-	if err != nil {
-		t.Fatalf("%v\n%s", err, &out)
-	}
-	r := decodeCompleteReport(t, out.Bytes())
-	if len(r.Loads) != 7 || len(r.Curves) != 2 || len(r.Sizes) != 4 || len(r.Restarts) != 3 {
-		t.Fatalf("want 7 comparisons, 2 curves, 4 sizes and 3 restarts, got:\n%s", &out)
-	}
-	for _, c := range r.Curves {
-		if last := c.Points[len(c.Points)-1]; last.Edges != 1000 || last.WorstRatio() <= 0 {
-			t.Errorf("%s: last point = %+v, want latencies at 1000 edges", c.Name, last)
-		}
-	}
-	if r.Sizes[0].PerLike <= 0 || r.Sizes[1].PerLike <= 0 || r.Restarts[0].Seconds <= 0 || r.Systems[0].PeakResident == 0 {
-		t.Errorf("want Liana's disk usage, restart time and peak memory, got:\n%s", &out)
 	}
 }
 

@@ -210,9 +210,10 @@ func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.
 	page, err = c.ListNewest(ctx, List{Vertex: 777}, 0, 10, nil)
 	checkPage(t, "empty list", page, err)
 
-	n, err := c.CountWindow(ctx, likers, at(10), at(20))
-	if err != nil || n != 10 {
-		t.Errorf("count in a window = %d, want 10 (error %v)", n, err)
+	if liana, ok := c.(WindowCounter); ok {
+		if n, err := liana.CountWindow(ctx, likers, at(10), at(20)); err != nil || n != 10 {
+			t.Errorf("count in a window = %d, want 10 (error %v)", n, err)
+		}
 	}
 	changed, err := c.UpdateEdge(ctx, edge(5, 10, 300))
 	checkChanged(t, "update", changed, true, err)
@@ -237,8 +238,7 @@ func checkPage(t *testing.T, label string, got []Peer, err error, want ...Peer) 
 	}
 }
 
-// testCrashRecovery checks that an acknowledged write survives kill -9, and that DiskUsage works
-// afterward.
+// testCrashRecovery checks that an acknowledged write survives kill -9.
 func testCrashRecovery(t *testing.T, s Server) {
 	t.Helper()
 	ctx := t.Context()
@@ -253,7 +253,7 @@ func testCrashRecovery(t *testing.T, s Server) {
 	if err := s.Restart(ctx); err != nil {
 		t.Fatal(err)
 	}
-	elapsed, err := WaitReady(ctx, s, 2*time.Minute, func(ctx context.Context, c Session) error {
+	err = WaitReady(ctx, s, 2*time.Minute, func(ctx context.Context, c Session) error {
 		exists := make([]bool, 1)
 		if err := c.HasEdges(ctx, e.Src, []uint64{e.Dst}, exists); err != nil {
 			return err
@@ -266,11 +266,6 @@ func testCrashRecovery(t *testing.T, s Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	parts, err := s.DiskUsage(ctx)
-	if err != nil || len(parts) == 0 {
-		t.Fatalf("disk usage %v (error %v)", parts, err)
-	}
-	t.Logf("recovered after %v; disk usage %v", elapsed, parts)
 }
 
 func TestProcessesAreStopped(t *testing.T) {

@@ -67,16 +67,15 @@ type lianaServer struct {
 // startTimeout limits the startup of a server, including recovery.
 const startTimeout = 60 * time.Second
 
-func startLiana(ctx context.Context, name, dir string, o LianaOptions) (Server, error) {
-	s := &lianaServer{name: name, dir: dir, opts: o}
-	if o.Addr != "" {
-		s.addr = o.Addr
+// startLiana starts s and waits until it serves reads, or connects to the external server.
+func startLiana(ctx context.Context, s *lianaServer) (Server, error) {
+	if s.addr = s.opts.Addr; s.addr != "" {
 		return s, s.connect()
 	}
 	if err := s.Restart(ctx); err != nil {
 		return nil, err
 	}
-	if _, err := WaitReady(ctx, s, startTimeout, checkReady); err != nil {
+	if err := WaitReady(ctx, s, startTimeout, checkReady); err != nil {
 		return nil, errors.Join(err, s.Stop())
 	}
 	return s, nil

@@ -2,7 +2,6 @@ package target
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -15,12 +14,9 @@ func StartGateway(ctx context.Context, name, dir string, storage Server, o Liana
 		return nil, fmt.Errorf("cannot join %s: it is not a Liana node started by this benchmark", storage.Name())
 	}
 	o.Args = append([]string{"--roles", "gateway"}, o.Args...)
-	s := &lianaServer{name: name, dir: dir, opts: o, join: node.peer}
-	if err := s.Restart(ctx); err != nil {
+	s, err := startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o, join: node.peer})
+	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
-	}
-	if _, err := WaitReady(ctx, s, startTimeout, checkReady); err != nil {
-		return nil, errors.Join(fmt.Errorf("start %s: %w", name, err), s.Stop())
 	}
 	return s, nil
 }

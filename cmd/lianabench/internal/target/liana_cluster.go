@@ -82,32 +82,36 @@ func (c *Cluster) addNode(ctx context.Context) error {
 	return nil
 }
 
-// overview returns the cluster status as seen by a node.
-func (c *Cluster) overview(ctx context.Context, node int) (*lianav1.GetClusterResponse, error) {
-	var out *lianav1.GetClusterResponse
-	err := c.withClient(ctx, node, func(ctx context.Context, cluster lianav1.ClusterClient) (err error) {
-		out, err = cluster.GetCluster(ctx, &lianav1.GetClusterRequest{})
-		return err
-	})
-	return out, err
-}
-
-func (c *Cluster) withClient(ctx context.Context, node int, do func(context.Context, lianav1.ClusterClient) error) error {
+// overview returns the cluster status as seen by the first node.
+func (c *Cluster) overview(ctx context.Context) (*lianav1.GetClusterResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	conn, err := client.Dial(client.Config{Addrs: []string{c.nodes[node].addr}, FailFast: true})
+	conn, err := client.Dial(client.Config{Addrs: []string{c.nodes[0].addr}, FailFast: true})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
-	return do(ctx, lianav1.NewClusterClient(conn))
+	return lianav1.NewClusterClient(conn).GetCluster(ctx, &lianav1.GetClusterRequest{})
+}
+
+// Connect returns a Cluster whose sessions reach the nodes of c through new clients, so that they
+// share no connection with the sessions of c. Stopping the result only closes those clients.
+func (c *Cluster) Connect() (*Cluster, error) {
+	clients := &Cluster{name: c.name}
+	for _, n := range c.nodes {
+		clients.nodes = append(clients.nodes, &lianaServer{name: n.name, opts: n.opts, addr: n.addr})
+	}
+	if err := clients.forEachNode((*lianaServer).connect); err != nil {
+		return nil, errors.Join(err, clients.Stop())
+	}
+	return clients, nil
 }
 
 // WaitStable waits until every shard has a leader and a full set of healthy voters, and no replica
 // is moving.
 func (c *Cluster) WaitStable(ctx context.Context, timeout time.Duration) error {
 	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
-		overview, err := c.overview(ctx, 0)
+		overview, err := c.overview(ctx)
 		if err == nil && !c.isStable(overview) {
 			return fmt.Errorf("cluster is not stable: %v", overview)
 		}
@@ -116,11 +120,6 @@ func (c *Cluster) WaitStable(ctx context.Context, timeout time.Duration) error {
 }
 
 func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
-	for _, n := range o.GetNodes() {
-		if n.GetState() == "draining" && n.GetReplicas() > 0 {
-			return false
-		}
-	}
 	shards := 0
 	for _, s := range o.GetShards() {
 		if s.GetLeader() == "" || s.GetMovingFrom()+s.GetMovingTo() != "" {
@@ -141,40 +140,10 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 	return shards > 0
 }
 
-// NodeID returns the cluster-assigned ID of a node.
-func (c *Cluster) NodeID(ctx context.Context, node int) (string, error) {
-	o, err := c.overview(ctx, 0)
-	if err != nil {
-		return "", err
-	}
-	for _, n := range o.GetNodes() {
-		if n.GetPeerAddr() == c.nodes[node].peer {
-			return n.GetId(), nil
-		}
-	}
-	return "", fmt.Errorf("no node of the cluster has the peer address %s", c.nodes[node].peer)
-}
-
-// Drain starts moving all replicas off a node.
-func (c *Cluster) Drain(ctx context.Context, id string) error {
-	return c.withClient(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
-		_, err := cluster.DrainNode(ctx, &lianav1.DrainNodeRequest{Node: id})
-		return err
-	})
-}
-
-// Activate cancels a drain, so that the node receives replicas again.
-func (c *Cluster) Activate(ctx context.Context, id string) error {
-	return c.withClient(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
-		_, err := cluster.ActivateNode(ctx, &lianav1.ActivateNodeRequest{Node: id})
-		return err
-	})
-}
-
 // NodeWithMostLeaders returns the index of the node that leads the most shards.
 func (c *Cluster) NodeWithMostLeaders(ctx context.Context) (int, error) {
 	best, leaders := 0, -1
-	o, err := c.overview(ctx, 0)
+	o, err := c.overview(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -224,11 +193,6 @@ func (c *Cluster) Crash() error {
 
 func (c *Cluster) Restart(ctx context.Context) error {
 	return c.forEachNode(func(n *lianaServer) error { return n.Restart(ctx) })
-}
-
-// DiskUsage is not supported for clusters.
-func (c *Cluster) DiskUsage(context.Context) ([]DiskPart, error) {
-	return nil, errors.New("disk usage can be measured only on a single node")
 }
 
 func (c *Cluster) Stop() error {

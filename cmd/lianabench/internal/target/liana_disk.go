@@ -1,7 +1,6 @@
 package target
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -20,38 +19,34 @@ const (
 	changeLog = 'c'
 )
 
-// WriteMeter is implemented by servers that can report how much they wrote to the storage device.
-type WriteMeter interface {
-	// StopAndCountWrites stops the server and returns the number of bytes that it wrote since it
-	// started. Stopping it first ensures that data buffered in memory is counted too.
-	StopAndCountWrites() (uint64, error)
+// DiskPart is one component of disk usage.
+type DiskPart struct {
+	Name  string
+	Bytes uint64
+	// Excluded is true if this component is left out of the reported bytes per like, because its size
+	// is capped by configuration.
+	Excluded bool
 }
 
-// StopAndCountWrites implements WriteMeter.
-func (s *lianaServer) StopAndCountWrites() (uint64, error) {
+// DiskMeter is implemented by a single Liana node.
+type DiskMeter interface {
+	// StopAndMeasureDisk stops the server, so that data buffered in memory is counted too. It returns
+	// the number of bytes that the server wrote to the device since it started, and its disk usage
+	// after compaction.
+	StopAndMeasureDisk() (written uint64, parts []DiskPart, err error)
+}
+
+// StopAndMeasureDisk implements DiskMeter.
+func (s *lianaServer) StopAndMeasureDisk() (written uint64, parts []DiskPart, err error) {
 	if s.proc == nil {
-		return 0, errors.New("cannot measure the disk writes of an external server")
+		return 0, nil, errors.New("cannot measure the disk usage of an external server")
 	}
 	if err := s.Stop(); err != nil {
-		return 0, err
+		return 0, nil, err
 	}
 	const blockBytes = 512
-	return uint64(s.proc.cmd.ProcessState.SysUsage().(*syscall.Rusage).Oublock) * blockBytes, nil
-}
-
-// DiskUsage stops the server, compacts and measures its state store, and restarts the server.
-func (s *lianaServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
-	if s.proc == nil {
-		return nil, errors.New("cannot measure the disk usage of an external server")
-	}
-	if err := s.Stop(); err != nil {
-		return nil, err
-	}
-	parts, err := s.measureDisk()
-	if err != nil {
-		return nil, err
-	}
-	return parts, s.Restart(ctx)
+	parts, err = s.measureDisk()
+	return uint64(s.proc.cmd.ProcessState.SysUsage().(*syscall.Rusage).Oublock) * blockBytes, parts, err
 }
 
 func (s *lianaServer) measureDisk() (parts []DiskPart, err error) {

@@ -9,7 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
+
 	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/graph/protocodec"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -21,6 +25,12 @@ func RetryDelay(err error) (time.Duration, bool) {
 	return 0, false
 }
 
+// discardingCodec receives responses without decoding them. Decoding large responses would take CPU
+// time from the servers, and delay the other calls of the benchmark.
+type discardingCodec struct{ protocodec.GRPC }
+
+func (discardingCodec) Unmarshal(mem.BufferSlice, any) error { return nil }
+
 // Traverse runs a four-hop traversal from a user, alternating between liked notes and their likers.
 // It requests the largest result that the API allows, and picks the cluster node round-robin.
 func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
@@ -29,7 +39,7 @@ func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
 	out, in := &lianav1.Step{Type: likeType, PeerType: noteType}, &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
 	stream, err := lianav1.NewGraphClient(conn).Traverse(ctx, &lianav1.TraverseRequest{
 		Start: idFormat{}.user(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
-	})
+	}, grpc.ForceCodecV2(discardingCodec{}))
 	for err == nil {
 		_, err = stream.Recv()
 	}
@@ -89,7 +99,7 @@ func (s *lianaServer) metrics(ctx context.Context) (string, error) {
 // then, a new cluster transfers leaderships on its own.
 func (c *Cluster) WaitBalanced(ctx context.Context) error {
 	return Poll(ctx, 200*time.Millisecond, bootstrapTimeout, func(ctx context.Context) error {
-		o, err := c.overview(ctx, 0)
+		o, err := c.overview(ctx)
 		if err == nil && (!c.isStable(o) || !isBalanced(o)) {
 			return errors.New("shard leaders are not balanced")
 		}

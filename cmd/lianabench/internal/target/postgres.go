@@ -191,31 +191,3 @@ func (p *postgresServer) Session(ctx context.Context) (Session, error) {
 	}
 	return newPostgresSession(ctx, conn, p.lists)
 }
-
-// DiskUsage runs VACUUM FULL and returns the sizes of the tables and indexes.
-func (p *postgresServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
-	conn, err := p.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = conn.Close(ctx) }()
-	if _, err := conn.Exec(ctx, "VACUUM (FULL, ANALYZE) likes"); err != nil {
-		return nil, err
-	}
-	if _, err := conn.Exec(ctx, "VACUUM (FULL, ANALYZE) note_counts"); err != nil {
-		return nil, err
-	}
-	var parts []DiskPart
-	for _, q := range []struct{ name, sql string }{
-		{"likes", "SELECT pg_table_size('likes')"},
-		{"likes, indexes", "SELECT pg_indexes_size('likes')"},
-		{"counts", "SELECT pg_total_relation_size('note_counts')"},
-	} {
-		var bytes int64
-		if err := conn.QueryRow(ctx, q.sql).Scan(&bytes); err != nil {
-			return nil, err
-		}
-		parts = append(parts, DiskPart{Name: q.name, Bytes: uint64(bytes)})
-	}
-	return parts, nil
-}

@@ -25,14 +25,12 @@ func postgresStatements() map[string]string {
 			SELECT count(*) FROM new`,
 		"delete": `WITH old AS (DELETE FROM likes WHERE user_id = $1 AND note_id = $2 RETURNING note_id)
 			UPDATE note_counts SET n = n - 1 FROM old WHERE note_counts.note_id = old.note_id`,
-		"update":    `UPDATE likes SET created_at = $3 WHERE user_id = $1 AND note_id = $2`,
-		"has":       `SELECT note_id FROM likes WHERE user_id = $1 AND note_id = ANY($2)`,
-		"countIn":   `SELECT note_id, n FROM note_counts WHERE note_id = ANY($1)`,
-		"countOut":  `SELECT user_id, count(*) FROM likes WHERE user_id = ANY($1) GROUP BY user_id`,
-		"listIn":    `SELECT user_id, created_at FROM likes WHERE note_id = $1 ORDER BY created_at DESC, user_id OFFSET $2 LIMIT $3`,
-		"listOut":   `SELECT note_id, created_at FROM likes WHERE user_id = $1 ORDER BY created_at DESC, note_id OFFSET $2 LIMIT $3`,
-		"windowIn":  `SELECT count(*) FROM likes WHERE note_id = $1 AND created_at >= $2 AND created_at < $3`,
-		"windowOut": `SELECT count(*) FROM likes WHERE user_id = $1 AND created_at >= $2 AND created_at < $3`,
+		"update":   `UPDATE likes SET created_at = $3 WHERE user_id = $1 AND note_id = $2`,
+		"has":      `SELECT note_id FROM likes WHERE user_id = $1 AND note_id = ANY($2)`,
+		"countIn":  `SELECT note_id, n FROM note_counts WHERE note_id = ANY($1)`,
+		"countOut": `SELECT user_id, count(*) FROM likes WHERE user_id = ANY($1) GROUP BY user_id`,
+		"listIn":   `SELECT user_id, created_at FROM likes WHERE note_id = $1 ORDER BY created_at DESC, user_id OFFSET $2 LIMIT $3`,
+		"listOut":  `SELECT note_id, created_at FROM likes WHERE user_id = $1 ORDER BY created_at DESC, note_id OFFSET $2 LIMIT $3`,
 	}
 }
 
@@ -165,17 +163,4 @@ func (s *postgresSession) ListNewest(ctx context.Context, l List, skip, limit in
 		page = append(page, Peer{ID: uint64(id), Time: at.UnixMicro()})
 	}
 	return page, rows.Err()
-}
-
-func (s *postgresSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
-	if !s.lists {
-		return 0, errNoLists
-	}
-	statement := "windowOut"
-	if l.In {
-		statement = "windowIn"
-	}
-	var n int64
-	err := s.conn.QueryRow(ctx, statement, int64(l.Vertex), time.UnixMicro(since), time.UnixMicro(until)).Scan(&n)
-	return uint64(n), err
 }

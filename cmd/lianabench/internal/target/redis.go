@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,7 +14,6 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"github.com/redis/rueidis"
 
-	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/freeport"
 )
 
@@ -196,48 +194,6 @@ func (r *redisServer) Session(ctx context.Context) (Session, error) {
 		return nil, err
 	}
 	return &redisSession{conn: c, mode: r.mode, script: r.script}, nil
-}
-
-// DiskUsage rewrites the append-only file and returns its size, or 0 if persistence is disabled.
-// For Kvrocks, it returns the size of the database directory.
-func (r *redisServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
-	if r.mode.kvrocks {
-		size, err := DirBytes(filepath.Join(r.dir, "db"))
-		return []DiskPart{{Name: "RocksDB files, not compacted", Bytes: size}}, err
-	}
-	c, err := dialRESP(ctx, r.addr)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = c.Close() }()
-	if r.mode.fsync {
-		if err := rewriteAOF(ctx, c); err != nil {
-			return nil, err
-		}
-	}
-	size, err := DirBytes(filepath.Join(r.dir, "appendonlydir"))
-	if err != nil {
-		return nil, err
-	}
-	return []DiskPart{{Name: "append-only file, rewritten", Bytes: size}}, nil
-}
-
-func rewriteAOF(ctx context.Context, c *respConn) error {
-	if _, err := c.call(ctx, "BGREWRITEAOF"); err != nil {
-		return fmt.Errorf("rewrite the append-only file: %w", err)
-	}
-	for {
-		info, err := c.call(ctx, "INFO", "persistence")
-		if err != nil {
-			return err
-		}
-		if strings.Contains(info, "aof_rewrite_in_progress:0") && strings.Contains(info, "aof_rewrite_scheduled:0") {
-			return nil
-		}
-		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
-			return err
-		}
-	}
 }
 
 // firstWords returns the first n words of s.

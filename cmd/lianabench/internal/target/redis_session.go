@@ -200,26 +200,18 @@ func (s *redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	return nil
 }
 
-// startListCommand begins a command by buffering its name and the key of the sorted set that stores l.
-func (s *redisSession) startListCommand(args int, command string, l List) error {
-	if !s.mode.lists {
-		return errNoLists
-	}
-	s.conn.startCommand(args)
-	s.conn.appendString(command)
-	if l.In {
-		s.conn.appendKey("n:", l.Vertex)
-	} else {
-		s.conn.appendKey("u:", l.Vertex)
-	}
-	return nil
-}
-
 func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
-	if err := s.startListCommand(5, "ZREVRANGE", l); err != nil {
-		return page, err
+	if !s.mode.lists {
+		return page, errNoLists
 	}
 	c := s.conn
+	c.startCommand(5)
+	c.appendString("ZREVRANGE")
+	if l.In {
+		c.appendKey("n:", l.Vertex)
+	} else {
+		c.appendKey("u:", l.Vertex)
+	}
 	c.appendUint(uint64(skip))
 	c.appendUint(uint64(skip + limit - 1))
 	c.appendString("WITHSCORES")
@@ -242,17 +234,4 @@ func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 		page = append(page, Peer{ID: uint64(id), Time: at})
 	}
 	return page, nil
-}
-
-func (s *redisSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
-	if err := s.startListCommand(4, "ZCOUNT", l); err != nil {
-		return 0, err
-	}
-	s.conn.appendUint(uint64(since))
-	s.conn.appendUint(uint64(until - 1))
-	if err := s.conn.send(ctx); err != nil {
-		return 0, err
-	}
-	n, err := s.conn.readInt()
-	return uint64(n), err
 }

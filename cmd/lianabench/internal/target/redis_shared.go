@@ -129,11 +129,3 @@ func (s *sharedRedisSession) ListNewest(ctx context.Context, l List, skip, limit
 	}
 	return page, err
 }
-
-func (s *sharedRedisSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
-	if !s.lists {
-		return 0, errNoLists
-	}
-	cmd := s.client.B().Zcount().Key(sortedSetKey(l)).Min(strconv.FormatInt(since, 10)).Max(strconv.FormatInt(until-1, 10))
-	return s.client.Do(ctx, cmd.Build()).AsUint64()
-}

@@ -34,19 +34,8 @@ type Server interface {
 	// Restart starts the server on its existing data after Crash or Stop. It may return before the
 	// server is ready; see WaitReady.
 	Restart(ctx context.Context) error
-	// DiskUsage compacts the data and returns its size by component. It may restart the server.
-	DiskUsage(ctx context.Context) ([]DiskPart, error)
 	// Stop shuts down the server and waits for it to exit. It is idempotent.
 	Stop() error
-}
-
-// DiskPart is one component of disk usage.
-type DiskPart struct {
-	Name  string `json:"name"`
-	Bytes uint64 `json:"bytes"`
-	// Excluded is true if this component is left out of the reported bytes per like, because its size
-	// is capped by configuration.
-	Excluded bool `json:"excluded,omitempty"`
 }
 
 // Session is a client of a Server. It is not safe for concurrent use.
@@ -67,9 +56,13 @@ type Session interface {
 	CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error
 	// ListNewest appends up to limit edges to page, newest first, starting at offset skip.
 	ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error)
+	Close() error
+}
+
+// WindowCounter is implemented by Liana's sessions.
+type WindowCounter interface {
 	// CountWindow counts the edges of a list with since <= time < until.
 	CountWindow(ctx context.Context, l List, since, until int64) (uint64, error)
-	Close() error
 }
 
 // List identifies the likers of a note if In is true, and the likes of a user otherwise.
@@ -86,8 +79,7 @@ type Peer struct {
 
 // Options configures Start.
 type Options struct {
-	// Lists makes Redis and PostgreSQL maintain the time-ordered lists that ListNewest and
-	// CountWindow require.
+	// Lists makes Redis and PostgreSQL maintain the time-ordered lists that ListNewest requires.
 	Lists bool
 	Liana LianaOptions
 }
@@ -102,23 +94,21 @@ func Names() []string {
 
 // Start starts the named system with its data in dir, which must exist.
 func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
+	switch name {
+	case "liana-stream":
+		o.Liana.API = APIStream
+	case "liana-uuid":
+		o.Liana.UUIDs = true
+	case "liana-unary":
+		o.Liana.Unary, o.Liana.Conns = true, cmp.Or(o.Liana.Conns, 4)
+	case "liana-64-shards":
+		o.Liana.Shards = 64
+	}
 	var s Server
 	var err error
 	switch name {
-	case "liana":
-		s, err = startLiana(ctx, name, dir, o.Liana)
-	case "liana-stream":
-		o.Liana.API = APIStream
-		s, err = startLiana(ctx, name, dir, o.Liana)
-	case "liana-uuid":
-		o.Liana.UUIDs = true
-		s, err = startLiana(ctx, name, dir, o.Liana)
-	case "liana-unary":
-		o.Liana.Unary, o.Liana.Conns = true, cmp.Or(o.Liana.Conns, 4)
-		s, err = startLiana(ctx, name, dir, o.Liana)
-	case "liana-64-shards":
-		o.Liana.Shards = 64
-		s, err = startLiana(ctx, name, dir, o.Liana)
+	case "liana", "liana-stream", "liana-uuid", "liana-unary", "liana-64-shards":
+		s, err = startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o.Liana})
 	case "redis-pipelined":
 		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists, sharedClient: true})
 	case "kvrocks":
@@ -140,16 +130,13 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 	return s, nil
 }
 
-// WaitReady retries check on new sessions until it succeeds, and returns the elapsed time.
-func WaitReady(
-	ctx context.Context, s Server, timeout time.Duration, check func(context.Context, Session) error) (time.Duration, error,
-) {
-	start := time.Now()
+// WaitReady retries check on new sessions until it succeeds.
+func WaitReady(ctx context.Context, s Server, timeout time.Duration, check func(context.Context, Session) error) error {
 	err := Poll(ctx, 5*time.Millisecond, timeout, func(ctx context.Context) error { return tryOnce(ctx, s, check) })
 	if err != nil {
-		return 0, fmt.Errorf("wait up to %v for %s to become ready: %w", timeout, s.Name(), err)
+		return fmt.Errorf("wait up to %v for %s to become ready: %w", timeout, s.Name(), err)
 	}
-	return time.Since(start), nil
+	return nil
 }
 
 // Poll calls check until it returns nil or a backoff.Permanent error. On timeout or cancellation,

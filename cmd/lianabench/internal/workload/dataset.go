@@ -11,6 +11,18 @@ import (
 // Source generates likes by calling emit for each one. It stops at the first error of emit.
 type Source func(emit func(Edge) error) error
 
+// Repeat returns a Source that generates like(0) to like(n-1).
+func Repeat(n int, like func(i int) Edge) Source {
+	return func(emit func(Edge) error) error {
+		for i := range n {
+			if err := emit(like(i)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
 // WriteCSV writes one line per like with the user ID, the note ID and the time in RFC 3339 format.
 func (s Source) WriteCSV(w io.Writer) error {
 	out := bufio.NewWriterSize(w, 1<<16)
@@ -73,17 +85,15 @@ func NewScaledFeed(seed uint64, likes, celebrityLikes int, ids IDs) *ScaledFeed 
 	}
 	m := newMix("feed", seed, g.Users(), g.notes, ids)
 	m.setFeed(g)
-	star := NewStar(true, 0, ids)
+	star := NewStar(0, ids)
 	star.Center = m.noteIDs.ID(0)
 	return &ScaledFeed{Mix: m, Celebrity: star, CelebrityLikes: celebrityLikes}
 }
 
 // Likes calls emit for every like of the data set.
 func (f *ScaledFeed) Likes(emit func(Edge) error) error {
-	for i := range f.CelebrityLikes {
-		if err := emit(f.Celebrity.Edge(i)); err != nil {
-			return err
-		}
+	if err := Repeat(f.CelebrityLikes, f.Celebrity.Edge)(emit); err != nil {
+		return err
 	}
 	return f.Mix.Graph.Load(f.Mix.IDs, emit)
 }

@@ -33,10 +33,8 @@ func (l *Likes) Next() Edge {
 	}
 }
 
-// Star generates the edges of one vertex, oldest first.
+// Star generates the likes of one note, oldest first.
 type Star struct {
-	// In is true if Center is a note, and false if it is a user.
-	In     bool
 	Center uint64
 	peers  Space
 	base   int
@@ -48,19 +46,15 @@ const starStep = 200_000
 
 // NewStar returns a generator for the edges of one vertex. center is that vertex's zero-based
 // index. Generators for different vertices share no neighbors in their first 2^28 edges.
-func NewStar(in bool, center int, ids IDs) Star {
+func NewStar(center int, ids IDs) Star {
 	// Space.ID does not shuffle indexes beyond the size of the Space. A Space of size 1 therefore
 	// gives the neighbors sequential IDs, unless IDs are scattered.
-	return Star{In: in, Center: ids.Space(1).ID(center + 1), peers: ids.Space(1), base: (center + 1) << 28}
+	return Star{Center: ids.Space(1).ID(center + 1), peers: ids.Space(1), base: (center + 1) << 28}
 }
 
 // Edge returns edge i.
 func (s Star) Edge(i int) Edge {
-	e := Edge{Src: s.Center, Dst: s.peers.ID(s.base + i), Time: s.Time(i)}
-	if s.In {
-		e.Src, e.Dst = e.Dst, e.Src
-	}
-	return e
+	return Edge{Src: s.peers.ID(s.base + i), Dst: s.Center, Time: s.Time(i)}
 }
 
 // Time returns the time of edge i in Unix microseconds. Times increase with i. They include jitter,

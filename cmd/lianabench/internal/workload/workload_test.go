@@ -300,7 +300,7 @@ func TestLikesAndStars(t *testing.T) {
 		t.Errorf("only %d of 30,000 likes are distinct", len(seen))
 	}
 	for _, kind := range []string{"dense", "scattered"} {
-		a, b := NewStar(true, 0, mustIDs(t, kind)), NewStar(true, 1, mustIDs(t, kind))
+		a, b := NewStar(0, mustIDs(t, kind)), NewStar(1, mustIDs(t, kind))
 		peers := map[uint64]bool{a.Center: true, b.Center: true}
 		for i := range 1000 {
 			for _, s := range []Star{a, b} {
@@ -310,10 +310,6 @@ func TestLikesAndStars(t *testing.T) {
 				}
 				peers[e.Src] = true
 			}
-		}
-		out := NewStar(false, 0, mustIDs(t, kind))
-		if out.Edge(5).Src != out.Center || out.Edge(5).Dst != a.Edge(5).Src {
-			t.Errorf("%s: the outgoing star is not the reverse of the incoming star", kind)
 		}
 	}
 }
