@@ -26,12 +26,3 @@ func IntID(id string) uint64 {
 	}
 	return n
 }
-
-// IntIDs applies IntID to each element of ids.
-func IntIDs(ids []string) []uint64 {
-	numbers := make([]uint64, len(ids))
-	for i, id := range ids {
-		numbers[i] = IntID(id)
-	}
-	return numbers
-}

@@ -23,11 +23,7 @@ func newAuthCommand(env *cli.Env) *cobra.Command {
 		Use: "list", Short: "List the API keys, without their secrets",
 		Example: "  liana auth list", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Auth().ListKeys(cmd.Context(), new(lianav1.ListKeysRequest))
-			if err != nil {
-				return err
-			}
-			return env.Out.Message(resp, func(w io.Writer) { printKeys(w, resp.GetKeys()) })
+			return printCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
 		},
 	}
 	revoke := &cobra.Command{
@@ -111,9 +107,9 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 	return err
 }
 
-func printKeys(w io.Writer, keys []*lianav1.ApiKey) {
+func printKeys(w io.Writer, resp *lianav1.ListKeysResponse) {
 	fmt.Fprintln(w, "ID\tNAME\tROLE\tEDGE TYPES\tRATE\tCREATED")
-	for _, k := range keys {
+	for _, k := range resp.GetKeys() {
 		types, rate := "all", "unlimited"
 		if len(k.GetEdgeTypes()) > 0 {
 			types = strings.Join(k.GetEdgeTypes(), ",")

@@ -31,11 +31,8 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
 		Example: "  liana cache hot\n  liana cache hot --top 100 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Cache().ListHotKeys(cmd.Context(), &lianav1.ListHotKeysRequest{Limit: top})
-			if err != nil {
-				return err
-			}
-			return env.Out.Message(resp, func(w io.Writer) { printHotKeys(w, resp) })
+			req := &lianav1.ListHotKeysRequest{Limit: top}
+			return printCall(cmd.Context(), env, env.Cache().ListHotKeys, req, printHotKeys)
 		},
 	}
 	cmd.Flags().Uint32Var(&top, "top", 20, "number of most frequently read cache entries to include, up to 4096")
@@ -114,11 +111,8 @@ liana_cache_* metrics.`,
 		Example: "  liana cache stats\n  liana cache stats -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Cache().GetCacheStats(cmd.Context(), new(lianav1.GetCacheStatsRequest))
-			if err != nil {
-				return err
-			}
-			return env.Out.Message(resp, func(w io.Writer) { printCacheStats(w, resp) })
+			req := new(lianav1.GetCacheStatsRequest)
+			return printCall(cmd.Context(), env, env.Cache().GetCacheStats, req, printCacheStats)
 		},
 	}
 }

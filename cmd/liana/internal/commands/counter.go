@@ -45,13 +45,12 @@ func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRe
 // counterWriteFlags are the flags of every command that changes a counter.
 type counterWriteFlags struct {
 	keyFlag
-	token, requestID string
+	writeFlags
 }
 
 func (f *counterWriteFlags) register(cmd *cobra.Command) {
 	f.keyFlag.register(cmd)
-	cmd.Flags().StringVar(&f.token, "token", "", "consistency token of an earlier write; reads that use the returned token see both writes")
-	addRequestIDFlag(cmd, &f.requestID)
+	f.writeFlags.register(cmd)
 }
 
 type incrFlags struct {
@@ -153,7 +152,7 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
   liana counter get note:7 views shares
   liana counter get --key daily:user:42`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request := new(lianav1.GetCounterRequest)
+			request := &lianav1.GetCounterRequest{Consistency: flags.consistency}
 			var err error
 			if cmd.Flags().Changed("key") || len(args) == 0 {
 				var rest []string
@@ -170,14 +169,7 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 				}
 				request.Counter, request.Metrics = &lianav1.CounterRef{Vertex: vertex}, args[1:]
 			}
-			if request.Consistency, err = flags.consistency(); err != nil {
-				return err
-			}
-			resp, err := env.Counters().Get(cmd.Context(), request)
-			if err != nil {
-				return err
-			}
-			return printCounters(env, resp)
+			return printCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
 		},
 	}
 	flags.keyFlag.register(cmd)
@@ -185,18 +177,16 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func printCounters(env *cli.Env, resp *lianav1.GetCounterResponse) error {
-	return env.Out.Message(resp, func(w io.Writer) {
-		fmt.Fprintln(w, "COUNTER\tVALUE\tEXISTS\tEXPIRES")
-		for _, counter := range resp.GetCounters() {
-			expires := "never"
-			if counter.GetExpireAt() != 0 {
-				expires = cli.FormatTime(counter.GetExpireAt())
-			}
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", cli.FormatCounter(counter.GetCounter()), counter.GetValue(),
-				yesNo(counter.GetExists()), expires)
+func printCounters(w io.Writer, resp *lianav1.GetCounterResponse) {
+	fmt.Fprintln(w, "COUNTER\tVALUE\tEXISTS\tEXPIRES")
+	for _, counter := range resp.GetCounters() {
+		expires := "never"
+		if counter.GetExpireAt() != 0 {
+			expires = cli.FormatTime(counter.GetExpireAt())
 		}
-	})
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", cli.FormatCounter(counter.GetCounter()), counter.GetValue(),
+			yesNo(counter.GetExists()), expires)
+	}
 }
 
 func newCounterSetCommand(env *cli.Env) *cobra.Command {
@@ -253,7 +243,12 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 				return cli.Usagef("unexpected arguments %q; want either VERTEX METRIC or --key KEY", rest)
 			}
 			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter, Token: flags.token, RequestId: flags.requestID})
-			return printWrite(env, resp, err)
+			if err != nil {
+				return err
+			}
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintf(w, "CHANGED\tTOKEN\n%s\t%s\n", yesNo(resp.GetChanged()), resp.GetToken())
+			})
 		},
 	}
 	flags.register(cmd)

@@ -3,10 +3,10 @@ package commands
 import (
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -29,22 +29,6 @@ func parseEndpoints(args []string) (src, dst *lianav1.Vertex, err error) {
 	return src, dst, nil
 }
 
-type writeResponse interface {
-	proto.Message
-	GetChanged() bool
-	GetToken() string
-}
-
-// printWrite prints the response to a write, or returns err if the write failed.
-func printWrite(env *cli.Env, resp writeResponse, err error) error {
-	if err != nil {
-		return err
-	}
-	return env.Out.Message(resp, func(w io.Writer) {
-		fmt.Fprintf(w, "CHANGED\tTOKEN\n%s\t%s\n", yesNo(resp.GetChanged()), resp.GetToken())
-	})
-}
-
 func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
@@ -57,12 +41,8 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			consistency, err := flags.consistency()
-			if err != nil {
-				return err
-			}
 			resp, err := env.Graph().GetEdge(cmd.Context(),
-				&lianav1.GetEdgeRequest{Src: src, Type: args[1], Dst: dst, Consistency: consistency})
+				&lianav1.GetEdgeRequest{Src: src, Type: args[1], Dst: dst, Consistency: flags.consistency})
 			if err != nil {
 				return err
 			}
@@ -92,11 +72,11 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			request := &lianav1.CountEdgesRequest{Vertex: vertex, Type: args[1], Direction: direction(in), PeerType: peerType}
-			if request.Window, err = window.Window(time.Now()); err != nil {
-				return err
+			request := &lianav1.CountEdgesRequest{
+				Vertex: vertex, Type: args[1], Direction: direction(in), PeerType: peerType,
+				Consistency: flags.consistency,
 			}
-			if request.Consistency, err = flags.consistency(); err != nil {
+			if request.Window, err = window.Window(time.Now()); err != nil {
 				return err
 			}
 			resp, err := env.Graph().CountEdges(cmd.Context(), request)
@@ -111,6 +91,25 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	addPeerTypeFlag(cmd, &peerType)
 	addWindowFlags(cmd, &window)
 	return cmd
+}
+
+// parseVertices parses each element of args. name identifies the arguments in error messages.
+func parseVertices(name string, args []string) (vertices []*lianav1.Vertex, err error) {
+	vertices = make([]*lianav1.Vertex, len(args))
+	for i := 0; i < len(args) && err == nil; i++ {
+		vertices[i], err = cli.ParseVertex(name, args[i])
+	}
+	return vertices, err
+}
+
+// cutDirection parses TYPE[:in|:out] at the start of text, and returns the remaining colon-separated
+// parts. The direction is unspecified if text has none.
+func cutDirection(text string) (edgeType string, dir lianav1.Direction, rest []string) {
+	parts := strings.Split(text, ":")
+	if len(parts) > 1 && (parts[1] == "in" || parts[1] == "out") {
+		return parts[0], direction(parts[1] == "in"), parts[2:]
+	}
+	return parts[0], 0, parts[1:]
 }
 
 func direction(in bool) lianav1.Direction {

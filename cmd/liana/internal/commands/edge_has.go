@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -20,22 +21,6 @@ type hasQuery struct {
 	consistency *lianav1.Consistency
 }
 
-func parseHasQuery(args []string) (*hasQuery, error) {
-	src, err := cli.ParseVertex("SRC", args[0])
-	if err != nil {
-		return nil, err
-	}
-	m := &hasQuery{src: src, edgeType: args[1]}
-	for _, arg := range args[2:] {
-		dst, err := cli.ParseVertex("DST", arg)
-		if err != nil {
-			return nil, err
-		}
-		m.dsts = append(m.dsts, dst)
-	}
-	return m, nil
-}
-
 func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
@@ -45,14 +30,12 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
   liana edge has user:42 like note:7 note:8 comment:9 -o json`,
 		Args: cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			query, err := parseHasQuery(args)
-			if err != nil {
+			src, errSrc := cli.ParseVertex("SRC", args[0])
+			dsts, err := parseVertices("DST", args[2:])
+			if err := cmp.Or(errSrc, err); err != nil {
 				return err
 			}
-			if query.consistency, err = flags.consistency(); err != nil {
-				return err
-			}
-			return printHasEdges(cmd.Context(), env, query)
+			return printHasEdges(cmd.Context(), env, &hasQuery{src, args[1], dsts, flags.consistency})
 		},
 	}
 	flags.register(cmd)
@@ -62,12 +45,12 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 // printHasEdges prints whether each edge exists.
 func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	if len(m.dsts) == 1 {
-		one, err := env.Graph().HasEdge(ctx, &lianav1.HasEdgeRequest{
+		resp, err := env.Graph().HasEdge(ctx, &lianav1.HasEdgeRequest{
 			Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
 		if err != nil {
 			return err
 		}
-		return env.Out.Message(one, func(w io.Writer) { fmt.Fprintln(w, yesNo(one.GetExists())) })
+		return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, yesNo(resp.GetExists())) })
 	}
 	many := &lianav1.HasEdgesResponse{Exists: make([]bool, len(m.dsts))}
 	var types []string
@@ -103,11 +86,8 @@ func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, o
 		}
 	}
 	resp, err := env.Graph().HasEdges(ctx, request)
-	if err != nil {
+	if err := cmp.Or(err, checkResults(len(resp.GetExists()), len(indexes))); err != nil {
 		return err
-	}
-	if len(resp.GetExists()) != len(indexes) {
-		return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetExists()), len(indexes))
 	}
 	for j, i := range indexes {
 		out.Exists[i] = resp.GetExists()[j]

@@ -62,12 +62,9 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 	}
 	request := &lianav1.ListEdgesRequest{
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
-		Skip: f.skip, PageToken: f.pageToken, PeerType: f.peerType,
+		Skip: f.skip, PageToken: f.pageToken, PeerType: f.peerType, Consistency: f.consistency,
 	}
-	if request.Window, err = f.window.Window(time.Now()); err != nil {
-		return nil, err
-	}
-	request.Consistency, err = f.consistency()
+	request.Window, err = f.window.Window(time.Now())
 	return request, err
 }
 

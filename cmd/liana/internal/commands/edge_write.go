@@ -15,8 +15,8 @@ import (
 
 // edgeWrite holds the arguments of a command that writes one edge.
 type edgeWrite struct {
+	writeFlags
 	waitFlag         waitFlag
-	token, requestID string
 	count, allow1970 bool
 	time             string
 	properties       []string
@@ -31,8 +31,7 @@ type edgeWrite struct {
 func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Args, cmd.PreRunE = cobra.ExactArgs(3), w.parse
 	w.waitFlag.register(cmd)
-	addRequestIDFlag(cmd, &w.requestID)
-	cmd.Flags().StringVar(&w.token, "token", "", "consistency token of an earlier write; reads that use the returned token see both writes")
+	w.writeFlags.register(cmd)
 	cmd.Flags().BoolVar(&w.count, "count", false, "also print the number of edges of this type that point to DST")
 }
 

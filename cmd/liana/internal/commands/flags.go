@@ -11,26 +11,36 @@ import (
 
 // readFlags select the consistency level of a read.
 type readFlags struct {
-	token        string
-	linearizable bool
+	// consistency is set before the command runs. It is nil if neither flag is given.
+	consistency *lianav1.Consistency
 }
 
 func (f *readFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.token, "token", "", "read data at least as fresh as this consistency token from an earlier response")
-	cmd.Flags().BoolVar(&f.linearizable, "linearizable", false, "see every write that was acknowledged before the read started")
+	token := cmd.Flags().String("token", "",
+		"read data at least as fresh as this consistency token from an earlier response")
+	linearizable := cmd.Flags().Bool("linearizable", false,
+		"see every write that was acknowledged before the read started")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		switch {
+		case *token != "" && *linearizable:
+			return cli.Usagef("--token and --linearizable cannot be used together")
+		case *token != "":
+			f.consistency = &lianav1.Consistency{Level: lianav1.ReadLevel_AT_LEAST_AS_FRESH, Token: *token}
+		case *linearizable:
+			f.consistency = &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}
+		}
+		return nil
+	}
 }
 
-func (f *readFlags) consistency() (*lianav1.Consistency, error) {
-	switch {
-	case f.token != "" && f.linearizable:
-		return nil, cli.Usagef("--token and --linearizable cannot be used together")
-	case f.token != "":
-		return &lianav1.Consistency{Level: lianav1.ReadLevel_AT_LEAST_AS_FRESH, Token: f.token}, nil
-	case f.linearizable:
-		return &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}, nil
-	default:
-		return nil, nil
-	}
+// writeFlags are the flags of every command that writes one edge or counter.
+type writeFlags struct{ token, requestID string }
+
+func (f *writeFlags) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.token, "token", "",
+		"consistency token of an earlier write; reads that use the returned token see both writes")
+	cmd.Flags().StringVar(&f.requestID, "request-id", "",
+		"idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
 }
 
 // waitFlag is the --wait flag of commands that write edges.
@@ -49,10 +59,6 @@ func (f *waitFlag) wait() (lianav1.Wait, error) {
 	default:
 		return 0, cli.Usagef("--wait: want both or forward, got %q", f.text)
 	}
-}
-
-func addRequestIDFlag(cmd *cobra.Command, id *string) {
-	cmd.Flags().StringVar(id, "request-id", "", "idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
 }
 
 func addDirectionFlag(cmd *cobra.Command, in *bool) {

@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"regexp"
@@ -17,6 +18,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
@@ -153,6 +156,25 @@ func newGroup(use, short string, children ...*cobra.Command) *cobra.Command {
 	}
 	cmd.AddCommand(children...)
 	return cmd
+}
+
+// printCall calls a unary method and prints its response as JSON, or with the table function.
+func printCall[Req, Resp proto.Message](ctx context.Context, env *cli.Env,
+	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req, table func(io.Writer, Resp),
+) error {
+	resp, err := method(ctx, req)
+	if err != nil {
+		return err
+	}
+	return env.Out.Message(resp, func(w io.Writer) { table(w, resp) })
+}
+
+// checkResults returns an error unless a batch read has one result per vertex.
+func checkResults(results, vertices int) error {
+	if results != vertices {
+		return fmt.Errorf("the server returned %d results for %d vertices", results, vertices)
+	}
+	return nil
 }
 
 // takesNegatives marks commands whose last argument is a number that may be negative.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -96,45 +95,34 @@ func newUnionCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// parseListKind parses TYPE[:in|:out].
-func parseListKind(text string) (typeName string, dir lianav1.Direction, err error) {
-	typeName, suffix, found := strings.Cut(text, ":")
-	if typeName == "" || found && suffix != "in" && suffix != "out" {
-		return "", 0, cli.Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", text)
+// parseList parses the arguments VERTEX TYPE[:in|:out].
+func (f *setFlags) parseList(vertex, kind string) (*lianav1.EdgeList, error) {
+	v, err := cli.ParseVertex("VERTEX", vertex)
+	edgeType, dir, rest := cutDirection(kind)
+	if err == nil && (edgeType == "" || len(rest) > 0) {
+		err = cli.Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", kind)
 	}
-	return typeName, direction(suffix == "in"), nil
+	dir = cmp.Or(dir, lianav1.Direction_OUT)
+	return &lianav1.EdgeList{Vertex: v, Type: edgeType, Direction: dir, PeerType: f.peerType}, err
 }
 
-func parseEdgeList(vertex, typeName string) (*lianav1.EdgeList, error) {
-	l := new(lianav1.EdgeList)
-	var err error
-	if l.Vertex, err = cli.ParseVertex("VERTEX", vertex); err != nil {
-		return nil, err
-	}
-	l.Type, l.Direction, err = parseListKind(typeName)
-	return l, err
-}
-
-// parseLists parses the arguments VERTEX TYPE VERTEX TYPE, and the flags that apply to them.
-func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, consistency *lianav1.Consistency, err error) {
-	a, errA := parseEdgeList(args[0], args[1])
-	b, errB := parseEdgeList(args[2], args[3])
-	consistency, err = f.consistency()
-	if err = cmp.Or(errA, errB, err); err == nil {
-		a.PeerType, b.PeerType = f.peerType, f.peerType
-		b.Window, err = f.window.Window(time.Now())
-	}
-	return a, b, consistency, err
+// parseLists parses the arguments VERTEX TYPE VERTEX [VERTEX...] TYPE, and the flags that apply to
+// them. List b belongs to the first vertex after list a.
+func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, err error) {
+	a, errA := f.parseList(args[0], args[1])
+	b, errB := f.parseList(args[2], args[len(args)-1])
+	b.Window, err = f.window.Window(time.Now())
+	return a, b, cmp.Or(errA, errB, err)
 }
 
 // combine requests one page of a set operation and prints it.
 func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, args []string) error {
-	a, b, consistency, err := f.parseLists(args)
+	a, b, err := f.parseLists(args)
 	if err != nil {
 		return err
 	}
 	page, err := env.Graph().CombineLists(ctx, &lianav1.CombineListsRequest{
-		Op: op, A: a, B: b, PageSize: f.limit, PageToken: f.pageToken, MaxEdges: f.maxEdges, Consistency: consistency,
+		Op: op, A: a, B: b, PageSize: f.limit, PageToken: f.pageToken, MaxEdges: f.maxEdges, Consistency: f.consistency,
 	})
 	if err != nil {
 		return err
@@ -165,33 +153,26 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	if flags.pageToken != "" {
 		return cli.Usagef("--page-token cannot be used with more than two lists")
 	}
-	last := len(args) - 1
-	a, b, consistency, err := flags.parseLists([]string{args[0], args[1], args[2], args[last]})
-	if err != nil {
+	a, b, errLists := flags.parseLists(args)
+	vertices, err := parseVertices("VERTEX", args[2:len(args)-1])
+	if err := cmp.Or(errLists, err); err != nil {
 		return err
 	}
-	req := &lianav1.IntersectManyRequest{
-		A: a, Type: b.Type, Direction: b.Direction, Window: b.Window,
-		Limit: flags.limit, MaxEdges: flags.maxEdges, Consistency: consistency,
-	}
-	if req.Vertices, err = parseVertexBatch(args[2:last]); err != nil {
+	resp, err := env.Graph().IntersectMany(ctx, &lianav1.IntersectManyRequest{
+		A: a, Vertices: lianav1.NewVertexBatch(vertices...), Type: b.Type, Direction: b.Direction, Window: b.Window,
+		Limit: flags.limit, MaxEdges: flags.maxEdges, Consistency: flags.consistency,
+	})
+	if err := cmp.Or(err, checkResults(len(resp.GetResults()), len(vertices))); err != nil {
 		return err
-	}
-	resp, err := env.Graph().IntersectMany(ctx, req)
-	if err != nil {
-		return err
-	}
-	if len(resp.GetResults()) != req.Vertices.Len() {
-		return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetResults()), req.Vertices.Len())
 	}
 	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintln(w, "LIST\tVERTEX\tTIME A\tTIME B")
 		for i, r := range resp.GetResults() {
 			for _, m := range r.GetMembers() {
-				fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(req.Vertices.At(i)), formatMemberRow(m))
+				fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(vertices[i]), formatMemberRow(m))
 			}
 			if r.GetMore() {
-				fmt.Fprintf(w, "%s\tmore\t\t\n", cli.FormatVertex(req.Vertices.At(i)))
+				fmt.Fprintf(w, "%s\tmore\t\t\n", cli.FormatVertex(vertices[i]))
 			}
 		}
 	})

@@ -1,11 +1,11 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -62,7 +62,9 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 	if err != nil {
 		return nil, err
 	}
-	r := &lianav1.TraverseRequest{Start: start, Depth: f.depth, Limit: f.limit, MaxEdges: f.maxEdges}
+	r := &lianav1.TraverseRequest{
+		Start: start, Depth: f.depth, Limit: f.limit, MaxEdges: f.maxEdges, Consistency: f.consistency,
+	}
 	window, err := f.window.Window(time.Now())
 	if err != nil {
 		return nil, err
@@ -84,29 +86,18 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 		}
 		r.Steps = append(r.Steps, step)
 	}
-	r.Consistency, err = f.consistency()
-	return r, err
+	return r, nil
 }
 
 // parseStep parses TYPE[:in|:out][:LIMIT].
 func parseStep(text string) (*lianav1.Step, error) {
-	parts := strings.Split(text, ":")
-	edgeType, dir := parts[0], lianav1.Direction_OUT
-	parts = parts[1:]
-	if len(parts) > 0 && (parts[0] == "in" || parts[0] == "out") {
-		dir = direction(parts[0] == "in")
-		parts = parts[1:]
+	edgeType, dir, rest := cutDirection(text)
+	step, valid := &lianav1.Step{Type: edgeType, Direction: cmp.Or(dir, lianav1.Direction_OUT)}, len(rest) == 0
+	if len(rest) == 1 {
+		limit, err := strconv.ParseInt(rest[0], 10, 32)
+		step.Limit, valid = int32(limit), err == nil && limit > 0
 	}
-	step := &lianav1.Step{Type: edgeType, Direction: dir}
-	if len(parts) > 0 {
-		limit, err := strconv.ParseInt(parts[0], 10, 32)
-		if err != nil || limit < 1 {
-			return nil, cli.Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
-		}
-		step.Limit = int32(limit)
-		parts = parts[1:]
-	}
-	if edgeType == "" || len(parts) > 0 {
+	if edgeType == "" || !valid {
 		return nil, cli.Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)
 	}
 	return step, nil

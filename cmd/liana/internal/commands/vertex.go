@@ -49,11 +49,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			"derived counters that are being backfilled.",
 		Example: "  liana vertex jobs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Graph().ListJobs(cmd.Context(), new(lianav1.ListJobsRequest))
-			if err != nil {
-				return err
-			}
-			return env.Out.Message(resp, func(w io.Writer) { printJobs(w, resp) })
+			return printCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
 		},
 	}
 	return newGroup("vertex", "Read, delete, hide and restore (unhide) vertices",

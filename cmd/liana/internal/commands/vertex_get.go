@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -38,11 +39,8 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			resp, err := env.Graph().GetVertices(cmd.Context(), req)
-			if err != nil {
+			if err := cmp.Or(err, checkResults(len(resp.GetResults()), len(args))); err != nil {
 				return err
-			}
-			if len(resp.GetResults()) != len(args) {
-				return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetResults()), len(args))
 			}
 			return env.Out.Message(resp, func(w io.Writer) { f.print(w, req.GetVertices(), resp.GetResults()) })
 		},
@@ -65,50 +63,25 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 	case f.details && len(f.has) == 0:
 		return nil, cli.Usagef("--details requires --has")
 	}
-	req = &lianav1.GetVerticesRequest{Metrics: f.metrics, ViewerEdges: f.has, EdgeDetails: f.details}
-	if req.Vertices, err = parseVertexBatch(args); err != nil {
+	vertices, err := parseVertices("VERTEX", args)
+	if err != nil {
 		return nil, err
 	}
+	req = &lianav1.GetVerticesRequest{
+		Vertices: lianav1.NewVertexBatch(vertices...), Metrics: f.metrics, ViewerEdges: f.has, EdgeDetails: f.details,
+		Consistency: f.consistency,
+	}
 	for _, text := range f.counts {
-		kind, err := parseCountFlag(text)
-		if err != nil {
-			return nil, err
+		name, dir, rest := cutDirection(text)
+		if dir == 0 && name != text {
+			return nil, cli.Usagef("--count: want TYPE[:in|out[:PEER_TYPE]], such as like:in, got %q", text)
 		}
-		req.Counts = append(req.Counts, kind)
+		req.Counts = append(req.Counts, &lianav1.ListKind{Type: name, Direction: dir, PeerType: strings.Join(rest, ":")})
 	}
 	if f.viewer != "" {
-		if req.Viewer, err = cli.ParseVertex("--viewer", f.viewer); err != nil {
-			return nil, err
-		}
+		req.Viewer, err = cli.ParseVertex("--viewer", f.viewer)
 	}
-	req.Consistency, err = f.consistency()
 	return req, err
-}
-
-func parseVertexBatch(args []string) (batch *lianav1.VertexBatch, err error) {
-	for _, arg := range args {
-		v, err := cli.ParseVertex("VERTEX", arg)
-		if err != nil {
-			return nil, err
-		}
-		batch = batch.Append(v)
-	}
-	return batch, nil
-}
-
-func parseCountFlag(text string) (*lianav1.ListKind, error) {
-	name, rest, hasDirection := strings.Cut(text, ":")
-	direction, peerType, _ := strings.Cut(rest, ":")
-	kind := &lianav1.ListKind{Type: name, PeerType: peerType}
-	switch {
-	case direction == "in":
-		kind.Direction = lianav1.Direction_IN
-	case direction == "out":
-		kind.Direction = lianav1.Direction_OUT
-	case hasDirection:
-		return nil, cli.Usagef("--count: want TYPE[:in|out[:PEER_TYPE]], such as like:in, got %q", text)
-	}
-	return kind, nil
 }
 
 func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, results []*lianav1.VertexResult) {

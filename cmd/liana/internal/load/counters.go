@@ -25,6 +25,10 @@ type CounterRow struct {
 	Err             error // non-nil if the value is not an integer
 }
 
+func (r *CounterRow) rejected(reason string) RejectedRow {
+	return RejectedRow{Number: r.Number, Reason: reason, Text: []byte(r.Key)}
+}
+
 // CounterSync copies counters from a source database to Liana while the application increments them
 // in both systems.
 //
@@ -59,9 +63,9 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 			current := stored[i]
 			switch {
 			case row.Err != nil:
-				t.Rejected = append(t.Rejected, RejectedRow{Number: row.Number, Reason: row.Err.Error(), Text: []byte(row.Key)})
+				t.Rejected = append(t.Rejected, row.rejected(row.Err.Error()))
 			case row.Vanished:
-				t.Vanished = append(t.Vanished, RejectedRow{Number: row.Number, Reason: ReasonVanished, Text: []byte(row.Key)})
+				t.Vanished = append(t.Vanished, row.rejected(ReasonVanished))
 			case row.Value != before[i] && attempt < maxStableReadAttempts,
 				changing[cli.FormatCounter(row.Ref)]: // This counter already has a pending increment, so reread it later.
 				unstable = append(unstable, row)
@@ -99,7 +103,7 @@ func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) e
 	case err == nil:
 		t.Created++
 	case IsRejected(err):
-		t.Rejected = append(t.Rejected, RejectedRow{Number: row.Number, Reason: status.Convert(err).Message(), Text: []byte(row.Key)})
+		t.Rejected = append(t.Rejected, row.rejected(status.Convert(err).Message()))
 	default:
 		return err
 	}
@@ -145,10 +149,10 @@ func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*Coun
 	for i, result := range resp.GetResults() {
 		switch {
 		case result.GetErrorReason() != "":
-			t.Rejected = append(t.Rejected, RejectedRow{Number: rows[i].Number, Reason: result.GetErrorMessage(), Text: []byte(rows[i].Key)})
+			t.Rejected = append(t.Rejected, rows[i].rejected(result.GetErrorMessage()))
 		case !result.GetChanged():
 			t.Rejected = append(t.Rejected,
-				RejectedRow{Number: rows[i].Number, Reason: "the value is outside the metric's min and max in the schema", Text: []byte(rows[i].Key)})
+				rows[i].rejected("the value is outside the metric's min and max in the schema"))
 		default:
 			t.Created++
 		}

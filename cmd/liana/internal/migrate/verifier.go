@@ -351,35 +351,42 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 // recheck rereads the edges in v.suspects from the source and Liana, up to maxRechecks times. It
 // returns those that still differ, and the number that now match.
 func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, matched uint64, err error) {
-	for attempt := 1; attempt <= maxRechecks && len(v.suspects) > 0; attempt++ {
-		if attempt > 1 {
-			if err := wait.Sleep(ctx, recheckDelay); err != nil {
-				return nil, 0, err
-			}
-		}
+	err = compareRepeatedly(ctx, v.suspects, func(ids []edgeID, attempt int) (_ []edgeID, err error) {
 		mismatches = nil
-		for part := range slices.Chunk(v.suspects, lookupBatch) {
+		for part := range slices.Chunk(ids, lookupBatch) {
 			differing, err := v.compareEdges(ctx, part)
 			if err != nil {
-				return nil, 0, err
+				return nil, err
 			}
 			matched += uint64(len(part) - len(differing))
 			mismatches = append(mismatches, differing...)
 		}
-		if attempt == maxRechecks {
-			all := len(mismatches)
-			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, func(d mismatch) []vertexID { return v.endpoints(d.id) })
-			if err != nil {
-				return nil, 0, err
-			}
+		if all := len(mismatches); attempt == maxRechecks {
+			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
+			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)
 			v.report.Skipped += uint64(all - len(mismatches))
 		}
 		v.suspects = nil
 		for _, d := range mismatches {
 			v.suspects = append(v.suspects, d.id)
 		}
+		return v.suspects, err
+	})
+	return mismatches, matched, err
+}
+
+// compareRepeatedly calls compare with items, and after recheckDelay again with the items that it
+// reports as differing, up to maxRechecks times in all. The first attempt is number 1.
+func compareRepeatedly[T any](ctx context.Context, items []T, compare func([]T, int) ([]T, error)) (err error) {
+	for attempt := 1; err == nil && attempt <= maxRechecks && len(items) > 0; attempt++ {
+		if attempt > 1 {
+			err = wait.Sleep(ctx, recheckDelay)
+		}
+		if err == nil {
+			items, err = compare(items, attempt)
+		}
 	}
-	return mismatches, matched, nil
+	return err
 }
 
 func (v *verifier) addDifference(d Difference) {

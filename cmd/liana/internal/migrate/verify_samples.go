@@ -9,7 +9,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -84,12 +83,11 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 	if err != nil {
 		return err
 	}
-	for attempt := 1; len(lists) > 0; attempt++ {
-		var left []countedList
+	return compareRepeatedly(ctx, lists, func(lists []countedList, attempt int) (left []countedList, _ error) {
 		for _, l := range lists {
 			d, err := v.compareCount(ctx, l, attempt == 1)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if d != nil {
 				left = append(left, l)
@@ -98,14 +96,8 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 				v.addDifference(*d)
 			}
 		}
-		if lists = left; attempt == maxRechecks || len(left) == 0 {
-			return nil
-		}
-		if err := wait.Sleep(ctx, recheckDelay); err != nil {
-			return err
-		}
-	}
-	return nil
+		return left, nil
+	})
 }
 
 // compareCount compares the length of an edge list in the source and Liana. It returns any difference found.
@@ -226,12 +218,11 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 // compareCounters compares counter values in the source with those in Liana, and rechecks differences.
 func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow) error {
 	v.report.Counters += uint64(len(rows))
-	for attempt := 1; len(rows) > 0; attempt++ {
+	return compareRepeatedly(ctx, rows, func(rows []*load.CounterRow, attempt int) (left []*load.CounterRow, _ error) {
 		_, stored, err := v.counters.ReadBoth(ctx, rows)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		var left []*load.CounterRow
 		for i, row := range rows {
 			if row.Err != nil {
 				v.report.Counters--
@@ -246,14 +237,6 @@ func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow)
 					strconv.FormatInt(stored[i].GetValue(), 10)})
 			}
 		}
-		if rows = left; attempt == maxRechecks {
-			return nil
-		}
-		if len(rows) > 0 {
-			if err := wait.Sleep(ctx, recheckDelay); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+		return left, nil
+	})
 }

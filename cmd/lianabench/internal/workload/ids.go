@@ -20,9 +20,6 @@ func ParseIDs(s string) (IDs, error) {
 	return IDs{}, fmt.Errorf("unknown vertex ID distribution %q (allowed: dense, scattered)", s)
 }
 
-// Scattered reports whether IDs are spread over a 62-bit range instead of being consecutive.
-func (d IDs) Scattered() bool { return d.scattered }
-
 func (d IDs) String() string {
 	if d.scattered {
 		return "scattered"
