@@ -1,6 +1,11 @@
 package graph
 
-import "github.com/lianadb/liana/kv/counter"
+import (
+	"fmt"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
 
 // CounterRef identifies a counter, by Key if it is set, and otherwise by Vertex and Metric.
 type CounterRef struct {
@@ -26,33 +31,24 @@ type CounterValue struct {
 	ExpireAt int64
 }
 
-// Increment adds Delta to a counter, unless the new value would be outside [Min, Max].
-type Increment struct {
-	Counter        CounterRef
-	Delta          int64
-	Min, Max       int64 // Min applies only if HasMin is set, and Max only if HasMax is set
-	HasMin, HasMax bool
-	ExpireAt       int64  // Unix microseconds; 0 keeps the current expiry time
-	Quota          *Quota // if non-nil, charged Delta when the increment is applied
-}
-
-// IncrResult is the result of one increment. If the increment would have crossed the counter's
-// minimum or maximum, Changed is false and Value is the current value.
-type IncrResult struct {
-	Value   int64
-	Changed bool
-	Err     error
-}
-
-// CounterEdit is a conditional operation on a counter. Package counter defines the kinds and
-// conditions.
+// CounterEdit is a write of one counter, or a read that is ordered with the writes around it. Its
+// first fields are described at counter.Edit.
 type CounterEdit struct {
-	Counter    CounterRef
-	Kind       counter.EditKind
-	If         counter.Condition
-	Value      int64
-	ExpireAt   int64 // for Put and Expire; Unix µs or 0 for never; a past time deletes the counter
-	KeepExpiry bool  // for Put, retains the current expiry time
+	Counter          CounterRef
+	Value            int64
+	ExpireAt         int64
+	Bounds           counter.Bounds // enforced in addition to the bounds of the metric
+	Kind             counter.EditKind
+	If               counter.Condition
+	KeepExpiry       bool
+	RejectPastExpiry bool
+
+	// RequestID, if not empty, makes a retry return the original result. All edits of a call have the
+	// same ID. Ordinal is the index of the edit in the client's request.
+	Ordinal   uint32
+	RequestID string
+	// Quota, if non-nil, is charged Value when the edit is applied. It requires the kind Add.
+	Quota *Quota
 }
 
 // EditResult is the result of a CounterEdit. If Err is nil, the embedded result says whether the
@@ -66,4 +62,24 @@ type EditResult struct {
 	// backup starts a new history.
 	Timeline uint64
 	Err      error
+}
+
+// EditsToken returns a consistency token that covers the results of es, or nil if no shard applied
+// or rejected any of them.
+func EditsToken(es []CounterEdit, results []EditResult) (*Token, error) {
+	var t *Token
+	for i := range results {
+		r := &results[i]
+		if r.Timeline == 0 {
+			continue
+		}
+		if t == nil {
+			t = &Token{Timeline: r.Timeline}
+		}
+		if r.Timeline != t.Timeline {
+			return nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", kv.ErrOutcomeUnknown)
+		}
+		t.Observe(es[i].Counter.Slot(), r.Pos)
+	}
+	return t, nil
 }

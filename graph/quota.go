@@ -3,13 +3,27 @@ package graph
 import (
 	"fmt"
 	"time"
-
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // Quota limits how many edges one source vertex may add, or how much one counter may be
 // incremented, per time period.
-type Quota = counter.Quota
+// Usage is keyed by Name, PeriodSeconds and that vertex or counter. Changing the limit or the time
+// zone therefore does not reset the usage.
+type Quota struct {
+	Name          string
+	Limit         int64
+	PeriodSeconds int64
+	// UTCOffsetSeconds selects the time zone for period boundaries, in seconds east of UTC. Periods
+	// are counted from midnight on January 1, 1970 in that zone.
+	UTCOffsetSeconds int64
+}
+
+// Limits on the fields of a Quota.
+const (
+	MaxQuotaName          = 320 // bytes; enough for a string vertex ID and a prefix
+	MaxQuotaPeriodSeconds = 366 * 24 * 60 * 60
+	maxUTCOffsetSeconds   = 18 * 60 * 60
+)
 
 // LimitError reports that a quota or the max_out_degree of an edge type rejected a write.
 type LimitError struct {
@@ -41,15 +55,15 @@ func (e *LimitError) Unwrap() error {
 // request, for error messages.
 func validateQuota(field func(string) string, q *Quota) error {
 	switch {
-	case q.Name == "" || len(q.Name) > counter.MaxQuotaName:
-		return Invalidf(field("quota.name"), fmt.Sprintf("1 to %d bytes", counter.MaxQuotaName), "got %d bytes", len(q.Name))
+	case q.Name == "" || len(q.Name) > MaxQuotaName:
+		return Invalidf(field("quota.name"), fmt.Sprintf("1 to %d bytes", MaxQuotaName), "got %d bytes", len(q.Name))
 	case q.Limit < 1:
 		return Invalidf(field("quota.limit"), "at least 1", "got %d", q.Limit)
-	case q.PeriodSeconds < 1 || q.PeriodSeconds > counter.MaxQuotaPeriodSeconds:
-		return Invalidf(field("quota.period_seconds"), fmt.Sprintf("1 to %d, which is 366 days", counter.MaxQuotaPeriodSeconds),
+	case q.PeriodSeconds < 1 || q.PeriodSeconds > MaxQuotaPeriodSeconds:
+		return Invalidf(field("quota.period_seconds"), fmt.Sprintf("1 to %d, which is 366 days", MaxQuotaPeriodSeconds),
 			"got %d", q.PeriodSeconds)
-	case q.UTCOffsetSeconds < -counter.MaxUTCOffsetSeconds || q.UTCOffsetSeconds > counter.MaxUTCOffsetSeconds:
-		return Invalidf(field("quota.utc_offset_seconds"), fmt.Sprintf("-%[1]d to %[1]d", counter.MaxUTCOffsetSeconds),
+	case q.UTCOffsetSeconds < -maxUTCOffsetSeconds || q.UTCOffsetSeconds > maxUTCOffsetSeconds:
+		return Invalidf(field("quota.utc_offset_seconds"), fmt.Sprintf("-%[1]d to %[1]d", maxUTCOffsetSeconds),
 			"got %d", q.UTCOffsetSeconds)
 	}
 	return nil
@@ -66,14 +80,4 @@ func validateEdgeQuota(field func(string) string, def *EdgeTypeDef, m *Mutation)
 			"a quota belongs to the source vertex, but symmetric edge type %q has no source", def.Name)
 	}
 	return validateQuota(field, m.Quota)
-}
-
-func validateIncrementQuota(field func(string) string, in *Increment) error {
-	switch {
-	case in.Quota == nil:
-		return nil
-	case in.Delta < 1:
-		return Invalidf(field("delta"), "at least 1 if a quota is set", "got %d", in.Delta)
-	}
-	return validateQuota(field, in.Quota)
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/kv/dedupe"
 )
 
 // VertexType, EdgeType and Metric are IDs that the schema assigns. A Metric is unique within its
@@ -133,7 +134,7 @@ const (
 	MaxPageBytes      = 1 << 20              // bytes of edges in a page, well under gRPC's 4 MiB
 	MaxProps          = 1 << 10              // bytes of an edge's encoded properties
 	MaxCounterKey     = 512                  // bytes
-	MaxRequestID      = 64                   // bytes
+	MaxRequestID      = dedupe.MaxID         // bytes
 	maxClockAhead     = 5 * 60e6             // microseconds by which an edge's time may be in the future
 	DefaultPageSize   = 100                  // edges
 	MaxTokenSlots     = consistency.MaxSlots // positions in a token

@@ -64,28 +64,38 @@ func validateExpiry(field string, at, now int64, requestID string) error {
 // NormalizeMutations validates mutations in place. It orders the endpoints of symmetric edges so
 // that Src is the smaller ID, and clears the fields that a delete ignores.
 func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
-	if err := ValidateBatchSize("mutations", len(ms)); err != nil {
-		return err
-	}
-	if err := validateRequestID(ms[0].RequestID); err != nil {
-		return err
-	}
 	now := md.NowMicros()
-	for i := range ms {
-		if ms[i].RequestID != ms[0].RequestID {
-			return Invalidf("request_id", "the same request_id for all mutations in a batch", "mutation %d has a different request_id than the first mutation", i)
+	return validateWrites("mutations", len(ms), func(i int) string { return ms[i].RequestID },
+		func(i int, field func(string) string) error { return normalizeMutation(s, field, &ms[i], now) })
+}
+
+// validateWrites validates a batch of n writes. The field function that it passes to validate returns
+// a field's full path in the request, for error messages.
+func validateWrites(
+	name string, n int, requestID func(i int) string, validate func(i int, field func(string) string) error,
+) error {
+	if err := ValidateBatchSize(name, n); err != nil {
+		return err
+	}
+	id := requestID(0)
+	if len(id) > MaxRequestID {
+		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "got %d bytes", len(id))
+	}
+	for i := range n {
+		if requestID(i) != id {
+			return Invalidf("request_id", "the same request_id for all "+name+" in a batch",
+				"%s[%d] has a different request_id than the first item", name, i)
 		}
 		// Formatting a field path such as "mutations[3].time" costs far more than validation. Validate
 		// without paths first, and repeat with paths only on failure.
-		if normalizeMutation(s, func(name string) string { return name }, &ms[i], now) != nil {
-			return normalizeMutation(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
+		if validate(i, func(string) string { return "" }) != nil {
+			return validate(i, func(field string) string { return fmt.Sprintf("%s[%d].%s", name, i, field) })
 		}
 	}
 	return nil
 }
 
-// normalizeMutation validates and normalizes one mutation. The field function returns a field's
-// full path in the request, for error messages.
+// normalizeMutation validates and normalizes one mutation.
 func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now int64) error {
 	def, ok := s.EdgeTypeByID(m.Type)
 	if !ok {
@@ -117,13 +127,6 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", len(m.Props))
 	}
 	return validateEdgeQuota(field, def, m)
-}
-
-func validateRequestID(id string) error {
-	if len(id) > MaxRequestID {
-		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "got %d bytes", len(id))
-	}
-	return nil
 }
 
 // ValidateBatchSize checks that a request has 1 to MaxBatch items.
@@ -192,65 +195,35 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	return nil
 }
 
-// ValidateIncrements validates the arguments of IncrBy.
-func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error {
-	if err := ValidateBatchSize("increments", len(ins)); err != nil {
-		return err
-	}
-	if err := validateRequestID(requestID); err != nil {
-		return err
-	}
+// ValidateEdits validates a batch of counter edits.
+func (md *Metadata) ValidateEdits(es []CounterEdit) error {
 	s, now := md.Schema(), md.NowMicros()
-	for i := range ins {
-		in := &ins[i]
-		field := func(name string) string { return fmt.Sprintf("increments[%d].%s", i, name) }
-		if ValidateCounter(s, "", &in.Counter, true) != nil { // Format the field path only if validation fails.
-			return ValidateCounter(s, field("counter"), &in.Counter, true)
-		}
-		if in.HasMin && in.HasMax && in.Min > in.Max {
-			return Invalidf(field("max"), "a value greater than or equal to min", "%d is less than %d", in.Max, in.Min)
-		}
-		if err := validateIncrementQuota(field, in); err != nil {
+	return validateWrites("edits", len(es), func(i int) string { return es[i].RequestID },
+		func(i int, field func(string) string) error { return validateEdit(s, field, &es[i], now) })
+}
+
+func validateEdit(s *Schema, field func(string) string, e *CounterEdit, now int64) error {
+	if err := ValidateCounter(s, field("counter"), &e.Counter, e.Kind != counter.Read); err != nil {
+		return err
+	}
+	switch b := e.Bounds; {
+	case e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0:
+		return Invalidf(field("kind"), "the edit kinds and condition flags defined in package kv/counter",
+			"unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
+	case b.HasMin && b.HasMax && b.Min > b.Max:
+		return Invalidf(field("max"), "a value greater than or equal to min", "%d is less than %d", b.Max, b.Min)
+	case e.Quota == nil:
+	case e.Kind != counter.Add || e.Value < 1:
+		return Invalidf(field("delta"), "at least 1 if a quota is set", "got %d", e.Value)
+	default:
+		if err := validateQuota(field, e.Quota); err != nil {
 			return err
 		}
-		if validateExpiry("", in.ExpireAt, now, requestID) != nil {
-			return validateExpiry(field("expire_at"), in.ExpireAt, now, requestID)
-		}
+	}
+	if e.ExpireAt < 0 || e.Kind == counter.Add || e.RejectPastExpiry {
+		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.RequestID)
 	}
 	return nil
-}
-
-// ValidateOverwrite checks the arguments for setting or deleting a counter.
-func (md *Metadata) ValidateOverwrite(expireAt int64, requestID string) error {
-	if err := validateRequestID(requestID); err != nil {
-		return err
-	}
-	return validateExpiry("expire_at", expireAt, md.NowMicros(), requestID)
-}
-
-// ValidateEdits validates a batch of counter edits. needsNoSpace is true if the batch consists only
-// of reads and removals, which need no free disk space.
-func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err error) {
-	if err := ValidateBatchSize("edits", len(es)); err != nil {
-		return false, err
-	}
-	s := md.Schema()
-	needsNoSpace = true
-	for i := range es {
-		e := &es[i]
-		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // Format the field path only if validation fails.
-			return false, ValidateCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
-		}
-		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
-			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "the edit kinds and condition flags defined in package kv/counter",
-				"unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
-		}
-		if e.ExpireAt < 0 {
-			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "microseconds since 1970, or 0 for never", "got %d", e.ExpireAt)
-		}
-		needsNoSpace = needsNoSpace && (e.Kind == counter.Read || e.Kind == counter.Remove)
-	}
-	return needsNoSpace, nil
 }
 
 // ValidateListReads checks the limits, orders and windows of a ReadLists request.

@@ -267,3 +267,23 @@ type Merger struct {
 	// Combine merges operands, oldest first, into a single equivalent operand.
 	Combine func(key []byte, operands [][]byte) ([]byte, error)
 }
+
+// ForEach calls fn for each row in span, in key order, until fn returns an error. fn must not retain
+// its arguments.
+func ForEach(r Reader, span Span, fn func(key, value []byte) error) (err error) {
+	it, err := r.NewIter(span)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }()
+	for ok := it.First(); ok; ok = it.Next() {
+		value, err := it.Value()
+		if err == nil {
+			err = fn(it.Key(), value)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return it.Error()
+}

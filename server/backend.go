@@ -1,8 +1,6 @@
 package server
 
 import (
-	"context"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/lianadb/liana/graph"
@@ -24,12 +22,7 @@ type Backend interface {
 }
 
 // DataBackend reads and writes data on any shard of the cluster.
-type DataBackend interface {
-	api.DataBackend
-	// EditCounters applies the counter operations of Redis commands. Edits on the same shard are
-	// applied together, in order.
-	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
-}
+type DataBackend = api.DataBackend
 
 // LocalBackend reports on the replicas of this node.
 type LocalBackend interface {

@@ -198,63 +198,31 @@ func (f *fakeBackend) ListEdges(ctx context.Context, opts graph.ReadOptions, q g
 	return page, nil
 }
 
-func (f *fakeBackend) IncrBy(_ context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error) {
-	if len(requestID) > graph.MaxRequestID {
-		return nil, nil, &graph.InvalidError{Field: "request_id", Limit: "1 to 64 bytes", Msg: "too long"}
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	res := make([]graph.IncrResult, len(incs))
-	for i, inc := range incs {
-		c := f.counters[inc.Counter]
-		sum := c.Value + inc.Delta
-		switch {
-		case (inc.Delta > 0) != (sum > c.Value) && inc.Delta != 0:
-			res[i] = graph.IncrResult{Value: c.Value, Err: graph.ErrOverflow}
-			continue
-		case inc.HasMax && sum > inc.Max, inc.HasMin && sum < inc.Min:
-			res[i] = graph.IncrResult{Value: c.Value}
-			continue
-		}
-		f.counters[inc.Counter] = graph.CounterValue{Counter: inc.Counter, Value: sum, Exists: true, ExpireAt: inc.ExpireAt}
-		res[i] = graph.IncrResult{Value: sum, Changed: true}
-	}
-	return res, f.token(), nil
-}
-
-func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value, expireAt int64, _ string) (*graph.Token, error) {
-	if len(ref.Key) > graph.MaxCounterKey {
-		return nil, &graph.InvalidError{Field: "counter.key", Limit: "1 to 512 bytes", Msg: "too long"}
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.counters[ref] = graph.CounterValue{Counter: ref, Value: value, Exists: true, ExpireAt: expireAt}
-	return f.token(), nil
-}
-
-func (f *fakeBackend) DeleteCounter(_ context.Context, ref graph.CounterRef, _ string) (bool, *graph.Token, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	_, exists := f.counters[ref]
-	delete(f.counters, ref)
-	return exists, f.token(), nil
-}
-
 func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.onEdit != nil {
 		return f.onEdit(es)
 	}
-	out := make([]graph.EditResult, len(es))
+	if len(es[0].RequestID) > graph.MaxRequestID {
+		return nil, &graph.InvalidError{Field: "request_id", Limit: "1 to 64 bytes", Msg: "too long"}
+	}
+	if len(es[0].Counter.Key) > graph.MaxCounterKey {
+		return nil, &graph.InvalidError{Field: "edits[0].counter.key", Limit: "1 to 512 bytes", Msg: "too long"}
+	}
+	out, token := make([]graph.EditResult, len(es)), f.token()
 	for i, e := range es {
 		v := f.counters[e.Counter]
-		out[i].Before = counter.Counter{Value: v.Value, Exists: v.Exists}
-		if e.Kind == counter.Add {
-			v = graph.CounterValue{Counter: e.Counter, Value: v.Value + e.Value, Exists: true}
-			f.counters[e.Counter] = v
+		edit := counter.Edit{Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds, ExpireAt: e.ExpireAt}
+		res, next := edit.Evaluate(counter.Counter{Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}, 0)
+		out[i] = graph.EditResult{EditResult: res, Pos: token.Seen[0].Pos, Timeline: token.Timeline}
+		if res.Outcome == counter.Overflow {
+			out[i].Err = graph.ErrOverflow
 		}
-		out[i].Value, out[i].Outcome, out[i].Changed = v.Value, counter.Applied, e.Kind == counter.Add
+		f.counters[e.Counter] = graph.CounterValue{Counter: e.Counter, Value: next.Value, Exists: true, ExpireAt: next.ExpireAt}
+		if !next.Exists {
+			delete(f.counters, e.Counter)
+		}
 	}
 	return out, nil
 }

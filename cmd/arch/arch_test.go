@@ -35,7 +35,9 @@ var layers = []layer{
 	{"kv/wait", nil},
 	{"kv/extsort", nil},
 	{"kv/goldentest", nil},
-	{"kv/counter", []string{"kv", "kv/wire"}},
+	{"kv/expiry", []string{"kv"}},
+	{"kv/counter", []string{"kv", "kv/expiry"}},
+	{"kv/dedupe", []string{"kv", "kv/expiry"}},
 	{"kv/datadir", []string{"kv"}},
 	{"kv/kvtest", []string{"kv"}},
 	{"kv/backup", []string{"kv", "kv/datadir", "kv/extsort", "kv/wire"}},
@@ -60,8 +62,8 @@ var layers = []layer{
 	{"graph/admission", nil},
 	{"graph/calltrace", nil},
 	{"graph/consistency", []string{"kv/wire"}},
-	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire"}},
-	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire"}},
+	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe"}},
+	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire", "kv/dedupe", "kv/expiry"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph", "kv/invariants"}},
 	{"graph/bulk", []string{"edgelist", "graph", "graph/internal/codec", "kv/extsort", "kv/wire"}},
 	{"graph/internal/rowcache", []string{"graph/internal/pagecache", "kv/invariants"}},
@@ -76,6 +78,7 @@ var layers = []layer{
 	{"graph/internal/state", []string{
 		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/rowcache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/wire",
+		"kv/dedupe",
 	}},
 	{"graph/router", []string{
 		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/query",
@@ -85,6 +88,7 @@ var layers = []layer{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox",
 		"graph/internal/pagecache", "graph/internal/state", "graph/internal/view", "kv",
 		"kv/counter", "kv/shard",
+		"kv/dedupe",
 	}},
 	{"graph/internal/graphtest", []string{
 		"kv/kvtest",
@@ -112,6 +116,7 @@ var layers = []layer{
 		"kv/kvtest", "kv/pebblekv/pebbletest",
 		"edgelist", "graph", "graph/check", "graph/internal/graphtest", "graph/router", "graph/store", "kv",
 		"kv/pebblekv", "kv/shard",
+		"kv/counter",
 	}},
 	{"cache/redislimit", nil},
 	{"cache", []string{"graph", "kv/invariants"}},
@@ -176,6 +181,7 @@ var layers = []layer{
 		"edgelist", "graph", "graph/consistency", "graph/dictionary", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
 		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
 		"server/internal/backend", "server/internal/rpcerr", "server/sink",
+		"kv/counter",
 	}},
 	{"server", []string{
 		"graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard", "proto/liana/v1",

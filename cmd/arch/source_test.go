@@ -155,7 +155,7 @@ var panics = map[string]string{
 
 // isDeterministic reports whether a file must produce the same state on every replica.
 func isDeterministic(file string) bool {
-	return matches([]string{"edgelist", "kv/counter", "graph/internal/codec", "graph/internal/state"}, path.Dir(file))
+	return matches([]string{"edgelist", "kv/counter", "kv/dedupe", "kv/expiry", "graph/internal/codec", "graph/internal/state"}, path.Dir(file))
 }
 
 func TestSourceRules(t *testing.T) {

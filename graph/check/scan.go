@@ -14,7 +14,9 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/dedupe"
 )
 
 const (
@@ -174,16 +176,15 @@ func (s *scan) verifyCounterSlots(v *view.View) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
-	cfg := codec.CounterConfig(v.Descriptor)
 	for slot := uint16(v.Descriptor.First); slot <= uint16(v.Descriptor.Last); slot++ {
-		prefix := cfg.Prefix(nil, slot)
+		prefix := codec.AppendSlotRowPrefix(nil, slot)
 		if !it.SeekGE(prefix) {
 			break
 		}
 		if next := binary.BigEndian.Uint16(it.Key()); next > slot {
 			slot = next - 1
 		} else if bytes.HasPrefix(it.Key(), prefix) {
-			if err := counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault); err != nil {
+			if err := s.verifyCounterSlot(v, slot); err != nil {
 				return err
 			}
 		}
@@ -269,4 +270,14 @@ func (s *scan) reportProgress(listsTotal uint64) {
 	}
 	s.lastProgress = time.Now()
 	s.progress(Progress{Lists: s.report.Lists, Edges: s.report.Edges, ListsTotal: listsTotal})
+}
+
+func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
+	cfg := codec.CounterConfig(v.Descriptor)
+	return errors.Join(
+		counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault),
+		dedupe.CheckSlot(codec.DedupeConfig(v.Descriptor), v.Snapshot, slot, s.reportFault),
+		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotQuotaPrefix(slot)), func(key, value []byte) error {
+			return counter.CheckRow(cfg, v.Snapshot, slot, key, value, s.reportFault)
+		}))
 }

@@ -48,9 +48,6 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 
 		saturateLimiter(t, r.SmallLimiter())
 		_, _, errs["Mutate"] = r.Mutate(ctx, edgesFromOneSource(like.ID, 2), graph.WaitBoth)
-		_, _, errs["IncrBy"] = r.IncrBy(ctx, []graph.Increment{{Counter: key, Delta: 1}}, "")
-		_, errs["SetCounter"] = r.SetCounter(ctx, key, 1, 0, "")
-		_, _, errs["DeleteCounter"] = r.DeleteCounter(ctx, key, "")
 		_, errs["EditCounters"] = r.EditCounters(ctx, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 1}})
 		_, errs["VertexJob"] = r.VertexJob(ctx, graph.VertexDelete, graph.Vertex{Type: like.From, ID: 1})
 		for name, err := range errs {
@@ -150,13 +147,13 @@ func TestLargeTraversalResultsNeedASlot(t *testing.T) {
 func TestValidationDoesNotAllocatePerItem(t *testing.T) {
 	g := graph.NewMetadata(0, nil, nil, time.Now)
 	g.ObserveSchema(graph.DefaultSchema())
-	ms, ins := edgesFromOneSource(1, 1000), make([]graph.Increment, 1000)
+	ms, ins := edgesFromOneSource(1, 1000), make([]graph.CounterEdit, 1000)
 	for i := range ins {
-		ins[i].Counter.Key = "k"
+		ins[i].Counter.Key, ins[i].Kind = "k", counter.Add
 	}
 	allocs := testing.AllocsPerRun(10, func() {
 		graphtest.Must(t, g.NormalizeMutations(g.Schema(), ms))
-		graphtest.Must(t, g.ValidateIncrements(ins, ""))
+		graphtest.Must(t, g.ValidateEdits(ins))
 	})
 	if allocs > 500 {
 		t.Errorf("%v allocations for 2,000 items", allocs)

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -36,11 +37,23 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 		return nil, nil, err
 	}
 	defer permit.Release()
-	remaining = make([]int, n)
-	for i := range remaining {
-		remaining[i] = i
+	return r.routeItems(ctx, permit, allIndexes(n), nil, kind, shardOf, call)
+}
+
+func allIndexes(n int) []int {
+	indexes := make([]int, n)
+	for i := range indexes {
+		indexes[i] = i
 	}
-	var tokens []*graph.Token
+	return indexes
+}
+
+// routeItems is routeBatch for the remaining items of a batch that has been admitted. tokens holds
+// the consistency tokens of the items that are already finished.
+func (r *Router) routeItems(
+	ctx context.Context, permit *admission.Permit, remaining []int, tokens []*graph.Token, kind requestKind,
+	shardOf func(i int) uint32, call batchFunc,
+) (_ *graph.Token, _ []int, err error) {
 	retries := newRetrier(r.cfg.Timeout)
 	for {
 		batches := r.groupByNode(remaining, retries.attempt, kind, shardOf)

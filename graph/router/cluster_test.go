@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -103,9 +104,9 @@ func TestAmbiguousWriteIsNotRetried(t *testing.T) {
 func TestRetriedIncrementsApplyOnce(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx := context.Background()
-	var ins []graph.Increment
+	var ins []graph.CounterEdit
 	for i := range 40 {
-		ins = append(ins, graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint("k", i)}, Delta: 1})
+		ins = append(ins, graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprint("k", i)}, Kind: counter.Add, Value: 1})
 	}
 	var calls atomic.Int64
 	flaky := func() error {
@@ -115,9 +116,9 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 		return nil
 	}
 	pair.Fail.Store(&flaky)
-	res, _, err := pair.Routers[0].IncrBy(ctx, ins, "id-1")
+	res, _, err := storetest.IncrBy(ctx, pair.Routers[0], ins, "id-1")
 	graphtest.Must(t, err)
-	again, _, err := pair.Routers[1].IncrBy(ctx, ins, "id-1")
+	again, _, err := storetest.IncrBy(ctx, pair.Routers[1], ins, "id-1")
 	graphtest.Must(t, err)
 	for i := range ins {
 		if res[i].Err != nil || res[i].Value != 1 || again[i].Value != 1 || again[i].Err != nil {
@@ -143,7 +144,7 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 				some = some[:1]
 			}
 		}
-		res, _, err := pair.Routers[0].IncrBy(ctx, some, fmt.Sprint("id-2", n))
+		res, _, err := storetest.IncrBy(ctx, pair.Routers[0], some, fmt.Sprint("id-2", n))
 		for i := range res {
 			if e := res[i].Err; e != nil && !graph.IsOutcomeUnknown(e) {
 				t.Errorf("%d of %d: %v, want an unknown outcome", i, len(some), e)

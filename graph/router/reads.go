@@ -15,11 +15,6 @@ type Service interface {
 	// ReadLists and FindPeers read many lists per request, for traversals and set queries.
 	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error)
 	FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (*graph.Token, error)
-	// IncrPart applies a subset of the increments of an IncrBy request. ordinals[i] is the index of
-	// ins[i] in the original request, and is used to detect retried increments.
-	IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, *graph.Token, error)
-	SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error)
-	DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (bool, *graph.Token, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)

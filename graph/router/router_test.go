@@ -35,7 +35,7 @@ func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 		})
 		for name, call := range map[string]func(context.Context) error{
 			"write": func(ctx context.Context) error {
-				_, err := r.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
+				_, err := storetest.SetCounter(ctx, r, graph.CounterRef{Key: "k"}, 1, 0)
 				return err
 			},
 			"batch read": func(ctx context.Context) error {

@@ -37,7 +37,7 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 	routers := newRoutersAfterRestore(t)
 	r, key := routers[0], keyLedBy(routers, 1)
 	r.AssumeLocalLeader(r.Meta().ShardOf(key.Slot()))
-	results, token, err := r.IncrBy(t.Context(), []graph.Increment{{Counter: key, Delta: 1}}, "")
+	results, token, err := storetest.IncrBy(t.Context(), r, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 1}}, "")
 	if err != nil || results[0].Value != 1 {
 		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
 	}
@@ -52,7 +52,7 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 	routers := newRoutersAfterRestore(t)
 	r, keys := routers[0], []graph.CounterRef{keyLedBy(routers, 0), keyLedBy(routers, 1)}
-	_, _, err := r.IncrBy(t.Context(), []graph.Increment{{Counter: keys[0], Delta: 1}, {Counter: keys[1], Delta: 1}}, "")
+	_, _, err := storetest.IncrBy(t.Context(), r, []graph.CounterEdit{{Counter: keys[0], Kind: counter.Add, Value: 1}, {Counter: keys[1], Kind: counter.Add, Value: 1}}, "")
 	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("write: got %v, want an unknown outcome", err)
 	}

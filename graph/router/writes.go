@@ -3,9 +3,13 @@ package router
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/kv"
 )
 
 // Mutate applies ms and returns one result per mutation, along with a consistency token. A
@@ -25,98 +29,179 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(ms) == 1 && r.cfg.Local.IsLeader(r.sourceShard(s, &ms[0])) {
-		return r.mutateOneLocally(ctx, s, ms, wait)
+	return routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].RequestID != "")
+}
+
+// EditCounters applies edits and returns one result for each. Edits of the same counter are applied
+// in order. It retries as Mutate does.
+func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	if err := r.meta.ValidateEdits(es); err != nil {
+		return nil, err
 	}
-	return r.mutate(ctx, s, ms, wait)
+	results, _, err := routeWrites(ctx, r, counterWrites{}, es, es[0].RequestID != "")
+	return results, err
 }
 
-func (r *Router) sourceShard(s *graph.Schema, m *graph.Mutation) uint32 {
-	def, _ := s.EdgeTypeByID(m.Type)
-	return r.meta.ShardOf(graph.SlotOf(def.ForwardList(m.Src).Vertex))
+// writeKind adapts writes of type I, which have results of type R, to routeWrites.
+type writeKind[I, R any] interface {
+	// slot returns the slot whose shard applies the write.
+	slot(*I) graph.Slot
+	send(context.Context, Service, []I) ([]R, *graph.Token, error)
+	// failure returns nil if the write is known to have been applied. failed is its inverse.
+	failure(*R) error
+	failed(error) R
 }
 
-// mutateOneLocally is like mutate for a single mutation whose shard this node leads. It avoids the
-// cost of routing a batch unless the mutation must be retried.
-func (r *Router) mutateOneLocally(
-	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
-) ([]graph.MutationResult, *graph.Token, error) {
-	permit, err := r.admit(ctx, kindWrite, 1)
+type edgeWrites struct {
+	schema *graph.Schema
+	wait   graph.Wait
+}
+
+func (w edgeWrites) slot(m *graph.Mutation) graph.Slot {
+	def, _ := w.schema.EdgeTypeByID(m.Type)
+	return graph.SlotOf(def.ForwardList(m.Src).Vertex)
+}
+
+func (w edgeWrites) send(ctx context.Context, s Service, ms []graph.Mutation) ([]graph.MutationResult, *graph.Token, error) {
+	return s.Mutate(ctx, ms, w.wait)
+}
+
+func (edgeWrites) failure(res *graph.MutationResult) error {
+	switch res.Outcome {
+	case graph.Unknown:
+		return kv.ErrOutcomeUnknown
+	case graph.Failed:
+		return res.Err
+	}
+	return nil
+}
+
+func (edgeWrites) failed(err error) graph.MutationResult {
+	if graph.IsOutcomeUnknown(err) {
+		return graph.MutationResult{Outcome: graph.Unknown, Err: err}
+	}
+	return graph.MutationResult{Outcome: graph.Failed, Err: err}
+}
+
+type counterWrites struct{}
+
+func (counterWrites) slot(e *graph.CounterEdit) graph.Slot { return e.Counter.Slot() }
+func (counterWrites) failure(res *graph.EditResult) error  { return res.Err }
+func (counterWrites) failed(err error) graph.EditResult    { return graph.EditResult{Err: err} }
+
+func (counterWrites) send(ctx context.Context, s Service, es []graph.CounterEdit) ([]graph.EditResult, *graph.Token, error) {
+	results, err := s.EditCounters(ctx, es)
+	return results, nil, err // Each result has its own sequence number.
+}
+
+// routeWrites sends each write to the leader of its shard, and returns one result for each. It retries
+// a write that certainly had no effect. If the writes have a request ID, it also retries those whose
+// outcome is unknown. An error means that nothing was changed, unless graph.IsOutcomeUnknown reports it.
+func routeWrites[I, R any, W writeKind[I, R]](
+	ctx context.Context, r *Router, w W, items []I, hasID bool,
+) (results []R, token *graph.Token, err error) {
+	permit, err := r.admit(ctx, kindWrite, len(items))
 	if err != nil {
 		return nil, nil, err
 	}
 	defer permit.Release()
-	inner, step := r.startSpan(ctx, r.cfg.Self)
-	first, token, err := r.cfg.Local.Mutate(inner, ms, wait)
-	step.End()
-	permit.Release() // A retry acquires its own permit.
-	switch {
-	case err != nil && !canRetry(err, kindWrite):
-		r.refreshTimeline(ctx, err)
-		return nil, nil, err
-	case err != nil:
-		return r.mutate(ctx, s, ms, wait)
-	case !needsRetry(&ms[0], first[0]) || ctx.Err() != nil:
-		return first, token, nil
-	}
-	retried, retriedToken, err := r.mutate(ctx, s, ms, wait)
-	if first[0].Outcome == graph.Unknown && (err != nil || !resolvesUnknown(retried[0])) {
-		return first, token, nil
-	}
-	return retried, retriedToken, err
-}
-
-// needsRetry reports whether it is safe and useful to send m again after the given result.
-func needsRetry(m *graph.Mutation, res graph.MutationResult) bool {
-	return res.Outcome == graph.Failed && canRetry(res.Err, kindWrite) || res.Outcome == graph.Unknown && m.RequestID != ""
-}
-
-// resolvesUnknown reports whether res, the result of a retry, can be returned for a mutation whose
-// earlier attempt had an unknown outcome.
-func resolvesUnknown(res graph.MutationResult) bool {
-	return res.Outcome != graph.Failed || isFinalRejection(res.Err)
-}
-
-// mutate sends each mutation to the leader of the shard that stores its source vertex.
-func (r *Router) mutate(
-	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
-) ([]graph.MutationResult, *graph.Token, error) {
-	results := make([]graph.MutationResult, len(ms))
-	anyUnknown := func() bool {
-		return slices.ContainsFunc(results, func(r graph.MutationResult) bool { return r.Outcome == graph.Unknown })
-	}
-	shardOf := func(i int) uint32 { return r.sourceShard(s, &ms[i]) }
-	token, remaining, err := r.routeBatch(ctx, len(ms), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (*graph.Token, []int, error) {
-		res, token, err := svc.Mutate(ctx, selectItems(ms, indexes), wait)
-		switch {
-		case err == nil:
-		case graph.IsOutcomeUnknown(err):
-			res = slices.Repeat([]graph.MutationResult{{Outcome: graph.Unknown, Err: err}}, len(indexes))
-		case canRetry(err, kindWrite), len(indexes) == len(ms) && !anyUnknown():
+	// Avoid the cost of routing if this node leads the shards and no write must be retried.
+	if len(items) == 1 && r.cfg.Local.IsLeader(r.meta.ShardOf(w.slot(&items[0]))) || len(items) > 1 && r.leadsAllShards() {
+		inner, step := r.startSpan(ctx, r.cfg.Self)
+		results, token, err = w.send(inner, r.cfg.Local, items)
+		step.End()
+		if err != nil && !canRetry(err, kindWrite) {
+			r.refreshTimeline(ctx, err)
 			return nil, nil, err
-		default:
-			res = slices.Repeat([]graph.MutationResult{{Outcome: graph.Failed, Err: err}}, len(indexes))
 		}
-		var retry []int
-		for j, i := range indexes {
-			if results[i].Outcome != graph.Unknown || resolvesUnknown(res[j]) {
-				results[i] = res[j]
-			}
-			if needsRetry(&ms[i], res[j]) {
-				retry = append(retry, i)
-			}
+		done := err == nil
+		for i := range results {
+			done = done && !needsRetry(w.failure(&results[i]), hasID)
 		}
-		return token, retry, nil
-	})
-	if err != nil && (len(remaining) == 0 || len(remaining) == len(ms) && !anyUnknown()) {
+		if done || ctx.Err() != nil {
+			return results, token, err
+		}
+		permit.Release() // Retries that wait for a leader must not block writes to healthy shards.
+	}
+	b := &writeBatch[I, R]{kind: w, items: items, hasID: hasID, results: make([]R, len(items))}
+	return b.route(ctx, r, permit, results, token)
+}
+
+// needsRetry reports whether it is safe and useful to send a write again after it failed with err.
+func needsRetry(err error, hasID bool) bool {
+	if graph.IsOutcomeUnknown(err) {
+		return hasID
+	}
+	return graph.CanRetryWrite(err)
+}
+
+// writeBatch collects the results of a batch of writes from several nodes and attempts.
+type writeBatch[I, R any] struct {
+	kind         writeKind[I, R]
+	items        []I
+	hasID        bool
+	results      []R
+	mayBeApplied atomic.Bool // some write was applied or had an unknown outcome
+}
+
+// route finishes the batch. first and firstToken are the results of an earlier attempt, if there was one.
+func (b *writeBatch[I, R]) route(
+	ctx context.Context, r *Router, permit *admission.Permit, first []R, firstToken *graph.Token,
+) ([]R, *graph.Token, error) {
+	pending := allIndexes(len(b.items))
+	var tokens []*graph.Token
+	if first != nil {
+		pending, tokens = b.record(pending, first), append(tokens, firstToken)
+	}
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(b.kind.slot(&b.items[i])) }
+	token, remaining, err := r.routeItems(ctx, permit, pending, tokens, kindWrite, shardOf, b.send)
+	switch {
+	case err == nil:
+	case !b.mayBeApplied.Load() && (len(remaining) == 0 || len(remaining) == len(b.items)):
 		return nil, nil, err
+	case len(remaining) > 0:
+		b.record(remaining, b.failed(err, len(remaining)))
+	case graph.IsOutcomeUnknown(err):
+		return nil, nil, err
+	default:
+		return nil, nil, fmt.Errorf("%w: part of the batch failed: %v", kv.ErrOutcomeUnknown, err)
 	}
-	for _, i := range remaining {
-		if results[i].Outcome == 0 {
-			results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
+	return b.results, token, nil
+}
+
+// send is the batchFunc. Concurrent calls have disjoint indexes.
+func (b *writeBatch[I, R]) send(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+	results, token, err := b.kind.send(ctx, s, selectItems(b.items, indexes))
+	if err != nil {
+		wholeBatch := len(indexes) == len(b.items) && !b.mayBeApplied.Load()
+		if !graph.IsOutcomeUnknown(err) && (graph.CanRetryWrite(err) || wholeBatch) {
+			return nil, nil, err
+		}
+		results = b.failed(err, len(indexes))
+	}
+	return token, b.record(indexes, results), nil
+}
+
+func (b *writeBatch[I, R]) failed(err error, n int) []R {
+	return slices.Repeat([]R{b.kind.failed(err)}, n)
+}
+
+// record stores the results of one attempt at the given items, and returns the indexes to retry.
+func (b *writeBatch[I, R]) record(indexes []int, results []R) (retry []int) {
+	for j, i := range indexes {
+		err := b.kind.failure(&results[j])
+		if err == nil || graph.IsOutcomeUnknown(err) {
+			b.mayBeApplied.Store(true)
+		}
+		// A failed retry does not rule out that an earlier attempt was applied.
+		if err == nil || isFinalRejection(err) || !graph.IsOutcomeUnknown(b.kind.failure(&b.results[i])) {
+			b.results[i] = results[j]
+		}
+		if needsRetry(err, b.hasID) {
+			retry = append(retry, i)
 		}
 	}
-	return results, token, nil
+	return retry
 }
 
 // isFinalRejection reports whether err proves that a write was never applied, because the shard
@@ -127,148 +212,4 @@ func isFinalRejection(err error) bool {
 		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow, graph.ErrRequestIDReused,
 	}
 	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
-}
-
-// IncrBy applies counter increments. If requestID is set, IncrBy also retries increments whose
-// outcome is unknown, because the shard detects duplicates.
-func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error) {
-	if err := r.meta.ValidateIncrements(ins, requestID); err != nil {
-		return nil, nil, err
-	}
-	shouldRetry := func(err error) bool {
-		return canRetry(err, kindWrite) || requestID != "" && graph.IsOutcomeUnknown(err)
-	}
-	results, ambiguous := make([]graph.IncrResult, len(ins)), make([]error, len(ins))
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(ins[i].Counter.Slot()) }
-	token, remaining, err := r.routeBatch(ctx, len(ins), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (*graph.Token, []int, error) {
-		ordinals := make([]uint32, len(indexes))
-		for j, i := range indexes {
-			ordinals[j] = uint32(i)
-		}
-		res, token, err := svc.IncrPart(ctx, selectItems(ins, indexes), ordinals, requestID)
-		if err != nil && !shouldRetry(err) && len(indexes) == len(ins) {
-			for _, earlier := range ambiguous {
-				if earlier != nil {
-					return nil, nil, earlier
-				}
-			}
-			return nil, nil, err
-		}
-		var retry []int
-		for j, i := range indexes {
-			results[i] = graph.IncrResult{Err: err}
-			if err == nil {
-				results[i] = res[j]
-			}
-			if graph.IsOutcomeUnknown(results[i].Err) {
-				ambiguous[i] = results[i].Err
-			}
-			if shouldRetry(results[i].Err) {
-				retry = append(retry, i)
-			}
-		}
-		return token, retry, nil
-	})
-	if len(remaining) == 0 && err != nil {
-		return nil, nil, err
-	}
-	for _, i := range remaining {
-		if results[i].Err == nil {
-			results[i].Err = err // No node was reachable.
-		}
-	}
-	for i := range results {
-		if results[i].Err != nil && ambiguous[i] != nil && !isFinalRejection(results[i].Err) {
-			results[i].Err = ambiguous[i] // A rejected retry does not rule out that an earlier attempt was applied.
-		}
-	}
-	return results, token, nil
-}
-
-// SetCounter sets a counter and its expiry time, which is in Unix microseconds or 0 for never.
-func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (token *graph.Token, err error) {
-	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
-		token, err = s.SetCounter(ctx, c, value, expireAt, requestID)
-		return err
-	})
-	return token, err
-}
-
-// DeleteCounter deletes a counter and reports whether it existed.
-func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (existed bool, token *graph.Token, err error) {
-	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
-		existed, token, err = s.DeleteCounter(ctx, c, requestID)
-		return err
-	})
-	return existed, token, err
-}
-
-// EditCounters applies edits and returns one result for each. Edits of the same counter are applied
-// in order.
-func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
-	if _, err := r.meta.ValidateEdits(es); err != nil {
-		return nil, err
-	}
-	if !r.leadsAllShards() {
-		return r.routeEdits(ctx, es)
-	}
-	permit, err := r.admit(ctx, kindWrite, len(es))
-	if err != nil {
-		return nil, err
-	}
-	defer permit.Release()
-	results, err := r.cfg.Local.EditCounters(ctx, es)
-	permit.Release() // The retries below acquire their own admission permits.
-	if canRetry(err, kindWrite) {
-		return r.routeEdits(ctx, es)
-	}
-	var remaining []int // edits whose shard this node no longer leads
-	for i := range results {
-		if canRetry(results[i].Err, kindWrite) {
-			remaining = append(remaining, i)
-		}
-	}
-	if err != nil || len(remaining) == 0 {
-		return results, err
-	}
-	retried, err := r.routeEdits(ctx, selectItems(es, remaining))
-	for j, i := range remaining {
-		results[i] = graph.EditResult{Err: err}
-		if err == nil {
-			results[i] = retried[j]
-		}
-	}
-	return results, nil
-}
-
-// routeEdits sends each edit to the leader of its shard.
-func (r *Router) routeEdits(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
-	results := make([]graph.EditResult, len(es))
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(es[i].Counter.Slot()) }
-	_, remaining, err := r.routeBatch(ctx, len(es), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (*graph.Token, []int, error) {
-		res, err := svc.EditCounters(ctx, selectItems(es, indexes))
-		if err != nil && !canRetry(err, kindWrite) && len(indexes) == len(es) {
-			return nil, nil, err
-		}
-		var retry []int
-		for j, i := range indexes {
-			results[i] = graph.EditResult{Err: err}
-			if err == nil {
-				results[i] = res[j]
-			}
-			if canRetry(results[i].Err, kindWrite) {
-				retry = append(retry, i)
-			}
-		}
-		return nil, retry, nil
-	})
-	if len(remaining) == 0 && err != nil {
-		return nil, err
-	}
-	for _, i := range remaining {
-		if results[i].Err == nil {
-			results[i].Err = err // No node was reachable.
-		}
-	}
-	return results, nil
 }

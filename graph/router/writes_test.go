@@ -3,12 +3,15 @@ package router_test
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // scriptedLeader leads every shard and returns the given results in order. A result without an
@@ -54,6 +57,77 @@ func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {
 		res, _, err := router.New(router.Config{Local: l}).Mutate(t.Context(), ms, graph.WaitBoth)
 		if err != nil || !errors.Is(res[0].Err, tc.want) || len(l.script) > 0 {
 			t.Errorf("%s: got %v, %v with %d attempts left; want %v", name, res, err, len(l.script), tc.want)
+		}
+	}
+}
+
+// scriptedEditor leads every shard. Each call takes the next step, which has one error for each edit
+// that the call must carry, or fails as a whole.
+type scriptedEditor struct {
+	scriptedLeader
+	steps []editStep
+	sent  []string // keys of each call
+}
+
+type editStep struct {
+	call  error
+	items []error
+}
+
+func (l *scriptedEditor) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	step, keys := l.steps[0], ""
+	for _, e := range es {
+		keys += e.Counter.Key
+	}
+	if l.steps, l.sent = l.steps[1:], append(l.sent, keys); step.call != nil {
+		return nil, step.call
+	}
+	results := make([]graph.EditResult, len(es))
+	for i := range results {
+		results[i].Err = step.items[i]
+	}
+	return results, nil
+}
+
+func TestOnlyUnfinishedWritesOfBatchAreRetried(t *testing.T) {
+	unknown, moved, refused := kv.ErrOutcomeUnknown, kv.ErrNotLeader, graph.ErrBacklogged
+	items := func(errs ...error) editStep { return editStep{items: errs} }
+	for name, tc := range map[string]struct {
+		requestID string
+		steps     []editStep
+		sent      string
+		want      editStep
+	}{
+		"rejected call": {"id", []editStep{{call: refused}}, "abc", editStep{call: refused}},
+		"rejected after a referral": {
+			"id", []editStep{items(moved, moved, moved), {call: refused}}, "abc abc", editStep{call: refused},
+		},
+		"without an ID": {"", []editStep{items(nil, unknown, moved), items(nil)}, "abc c", items(nil, unknown, nil)},
+		"with an ID": {
+			"id", []editStep{items(nil, unknown, moved), {call: moved}, items(nil, nil)}, "abc bc bc", items(nil, nil, nil),
+		},
+		"rejected retry": {
+			"id", []editStep{items(nil, unknown, moved), {call: refused}}, "abc bc", items(nil, unknown, refused),
+		},
+		"lost response, then rejected": {
+			"id", []editStep{{call: moved}, {call: unknown}, {call: refused}}, "abc abc abc", items(unknown, unknown, unknown),
+		},
+		"final rejection": {
+			"id", []editStep{items(unknown, unknown, unknown), items(nil, graph.ErrOverflow, graph.ErrIDTooOld)}, "abc abc",
+			items(nil, graph.ErrOverflow, unknown),
+		},
+	} {
+		l := &scriptedEditor{steps: tc.steps}
+		l.meta = graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)
+		l.meta.ObserveSchema(graph.DefaultSchema())
+		var es []graph.CounterEdit
+		for _, key := range []string{"a", "b", "c"} {
+			es = append(es, graph.CounterEdit{Counter: graph.CounterRef{Key: key}, Kind: counter.Add, RequestID: tc.requestID})
+		}
+		res, err := router.New(router.Config{Local: l}).EditCounters(t.Context(), es)
+		same := slices.EqualFunc(res, tc.want.items, func(r graph.EditResult, want error) bool { return errors.Is(r.Err, want) })
+		if sent := strings.Join(l.sent, " "); !same || !errors.Is(err, tc.want.call) || sent != tc.sent {
+			t.Errorf("%s: got %+v, %v after sending %q; want %v after %q", name, res, err, sent, tc.want, tc.sent)
 		}
 	}
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
@@ -243,9 +244,9 @@ func TestBackupMatchesIdleStore(t *testing.T) {
 	}
 	ms[1].Props = mustProps(t)
 	node.Mutate(ms...)
-	_, _, err := incrBy(context.Background(), node, []graph.Increment{
-		{Counter: graph.CounterRef{Key: "a key"}, Delta: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
+	_, _, err := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "a key"}, Kind: counter.Add, Value: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Kind: counter.Add, Value: 3},
 	}, "a request")
 	graphtest.Must(t, err)
 	a := verifiedArchive(t, takeBackup(node, 1))

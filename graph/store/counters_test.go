@@ -88,7 +88,7 @@ func TestBufferedCountersAreVisible(t *testing.T) {
 	bufferUpdate := func() {
 		t.Helper()
 		for end := time.Now().Add(time.Minute); ; {
-			_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: c, Delta: 1}}, "")
+			_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 1}}, "")
 			graphtest.Must(t, err)
 			count++
 			v, err := node.Store.Replicas.Get(0).Views.Acquire()
@@ -165,7 +165,7 @@ func TestCounterValueEqualToEngineMarker(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	magic := []byte("\xfdliana.unfolded\x01")
 	for i := range 2 {
-		_, err := node.Store.SetCounter(t.Context(), graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: graph.Metric(i + 1)}, int64(binary.BigEndian.Uint64(magic[8*i:])), 0, "")
+		_, err := storetest.SetCounter(t.Context(), node.Store, graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: graph.Metric(i + 1)}, int64(binary.BigEndian.Uint64(magic[8*i:])), 0)
 		graphtest.Must(t, err)
 	}
 	node.Add(node.EdgeType("like"), 1, 7, 1) // An edge write flushes the counters.
@@ -182,9 +182,9 @@ func TestCounterOverflow(t *testing.T) {
 	views := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}
 	free := graph.CounterRef{Key: "any key {x}\x00\xff"}
 	for _, c := range []graph.CounterRef{views, free} {
-		incr := func(delta int64) graph.IncrResult {
+		incr := func(delta int64) graph.EditResult {
 			t.Helper()
-			res, _, err := incrBy(ctx, node, []graph.Increment{{Counter: c, Delta: delta}}, "")
+			res, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: delta}}, "")
 			graphtest.Must(t, err)
 			return res[0]
 		}
@@ -200,7 +200,7 @@ func TestCounterOverflow(t *testing.T) {
 		if v := node.Counter(c); v != 9_223_372_036_854_775_800 {
 			t.Errorf("a rejected increment changed the value to %d", v)
 		}
-		_, err := node.Store.SetCounter(ctx, c, math.MinInt64, 0, "")
+		_, err := storetest.SetCounter(ctx, node.Store, c, math.MinInt64, 0)
 		graphtest.Must(t, err)
 		if r := incr(-1); !errors.Is(r.Err, graph.ErrOverflow) {
 			t.Errorf("below the minimum: got %+v, want ErrOverflow", r)
@@ -230,7 +230,7 @@ func TestDailyLikeLimit(t *testing.T) {
 	c := graph.CounterRef{Key: "likes today of user 42"}
 	end := start.Add(24 * time.Hour).UnixMicro()
 	for i := range 8 {
-		res, _, err := incrBy(ctx, node, []graph.Increment{{Counter: c, Delta: 1, Max: 5, HasMax: true, ExpireAt: end}}, "")
+		res, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 1, Bounds: counter.Bounds{Max: 5, HasMax: true}, ExpireAt: end}}, "")
 		graphtest.Must(t, err)
 		want := min(int64(i+1), 5)
 		if res[0].Value != want || res[0].Changed != (i < 5) {
@@ -249,15 +249,15 @@ func TestRequestIDsApplyOnce(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, false, nil)
 	ctx := context.Background()
-	ins := []graph.Increment{
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 5},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 8}, Metric: 1}, Delta: 6},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 5},
+	ins := []graph.CounterEdit{
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Kind: counter.Add, Value: 5},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 8}, Metric: 1}, Kind: counter.Add, Value: 6},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Kind: counter.Add, Value: 5},
 	}
-	first, _, err := incrBy(ctx, node, ins, "req-1")
+	first, _, err := storetest.IncrBy(ctx, node.Store, ins, "req-1")
 	graphtest.Must(t, err)
 	for i := range 3 {
-		again, _, err := incrBy(ctx, node, ins, "req-1")
+		again, _, err := storetest.IncrBy(ctx, node.Store, ins, "req-1")
 		graphtest.Must(t, err)
 		if fmt.Sprint(again) != fmt.Sprint(first) {
 			t.Errorf("retry %d: %v, want %v", i, again, first)
@@ -267,8 +267,8 @@ func TestRequestIDsApplyOnce(t *testing.T) {
 	if v := node.Counter(ins[0].Counter); v != 10 {
 		t.Errorf("value %d, want 10", v)
 	}
-	ins[0].Delta = 99
-	other, _, err := incrBy(ctx, node, ins[:1], "req-1")
+	ins[0].Value = 99
+	other, _, err := storetest.IncrBy(ctx, node.Store, ins[:1], "req-1")
 	graphtest.Must(t, err)
 	if !errors.Is(other[0].Err, graph.ErrRequestIDReused) {
 		t.Errorf("different arguments: got %+v, want ErrRequestIDReused", other[0])
@@ -280,18 +280,18 @@ func TestRetryAfterRequestedExpiry(t *testing.T) {
 	var ahead atomic.Int64
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	ctx, c, soon := context.Background(), graph.CounterRef{Key: "k"}, time.Now().Add(time.Hour).UnixMicro()
-	_, err := node.Store.SetCounter(ctx, c, 10, 2*soon, "")
+	_, err := storetest.SetCounter(ctx, node.Store, c, 10, 2*soon)
 	graphtest.Must(t, err)
-	ins := []graph.Increment{{Counter: c, Delta: 1, ExpireAt: soon}}
+	ins := []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 1, ExpireAt: soon}}
 	for range 2 {
-		got, _, err := node.Router().IncrBy(ctx, ins, "once")
+		got, _, err := storetest.IncrBy(ctx, node.Router(), ins, "once")
 		graphtest.Must(t, err)
-		if got[0] != (graph.IncrResult{Value: 11, Changed: true}) {
+		if got[0].Err != nil || got[0].Value != 11 || !got[0].Changed {
 			t.Errorf("unexpected result %+v", got[0])
 		}
 		ahead.Store(int64(2 * time.Hour))
 	}
-	if _, _, err := incrBy(ctx, node, ins, ""); !errors.As(err, new(*graph.InvalidError)) {
+	if _, _, err := storetest.IncrBy(ctx, node.Store, ins, ""); !errors.As(err, new(*graph.InvalidError)) {
 		t.Errorf("without a request ID: got %v, want an InvalidError", err)
 	}
 }
@@ -300,14 +300,14 @@ func TestDerivedMetricsCannotBeWritten(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	ctx := context.Background()
 	c := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 7}, Metric: 1}
-	_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: c, Delta: 1}}, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 1}}, "")
 	if !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("incr: %v", err)
 	}
-	if _, err := node.Store.SetCounter(ctx, c, 1, 0, ""); !errors.Is(err, graph.ErrDerived) {
+	if _, err := storetest.SetCounter(ctx, node.Store, c, 1, 0); !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("set: %v", err)
 	}
-	if _, _, err := node.Store.DeleteCounter(ctx, c, ""); !errors.Is(err, graph.ErrDerived) {
+	if _, err := storetest.DeleteCounter(ctx, node.Store, c); !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("delete: %v", err)
 	}
 }
@@ -322,12 +322,12 @@ func TestSweepRemovesRequestIDBacklog(t *testing.T) {
 		return start.Add(elapsed), elapsed
 	}
 	node.Reopen()
-	ins := make([]graph.Increment, 1000)
+	ins := make([]graph.CounterEdit, 1000)
 	for i := range ins {
-		ins[i] = graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint(i % 10)}, Delta: 1}
+		ins[i] = graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprint(i % 10)}, Kind: counter.Add, Value: 1}
 	}
 	for i := range 30 {
-		_, _, err := incrBy(t.Context(), node, ins, fmt.Sprint("r", i))
+		_, _, err := storetest.IncrBy(t.Context(), node.Store, ins, fmt.Sprint("r", i))
 		graphtest.Must(t, err)
 	}
 	empty := func() bool { return node.Store.Replicas.Get(0).Views.Peek().NextRequestIDExpiry == math.MaxInt64 }
@@ -335,7 +335,7 @@ func TestSweepRemovesRequestIDBacklog(t *testing.T) {
 		t.Fatal("no request IDs were stored")
 	}
 	ahead.Store(int64(time.Hour))
-	_, _, err := incrBy(t.Context(), node, ins[:1], "") // Only a log entry advances the shard's clock.
+	_, _, err := storetest.IncrBy(t.Context(), node.Store, ins[:1], "") // Only a log entry advances the shard's clock.
 	graphtest.Must(t, err)
 	storetest.Eventually(t, "the request IDs are removed", empty)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 )
 
@@ -63,7 +64,7 @@ func (j *writeHistory) write(ctx context.Context, node *storetest.Node, writer u
 		j.attemptedIncrements++
 		j.mu.Unlock()
 		res, _, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: k[0], Dst: k[1]}}, graph.WaitBoth)
-		inc, _, err2 := incrBy(context.Background(), node, []graph.Increment{{Counter: graph.CounterRef{Key: "n"}, Delta: 1}}, "")
+		inc, _, err2 := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "n"}, Kind: counter.Add, Value: 1}}, "")
 		j.mu.Lock()
 		if err == nil && res[0].Err == nil {
 			j.acked[k] = add

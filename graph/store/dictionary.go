@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -67,26 +66,17 @@ func (w *Writer) InternIDs(ctx context.Context, ids []graph.StringID, internal [
 	if err := graph.ValidateBatchSize("ids", len(ids)); err != nil {
 		return 0, err
 	}
-	var batches []shardBatch
-	for i, id := range ids {
+	for _, id := range ids {
 		if err := graph.ValidateStringID("id", id.Text); err != nil {
 			return 0, err
 		}
-		shard := w.meta.ShardOf(id.Slot())
-		at := slices.IndexFunc(batches, func(b shardBatch) bool { return b.shard == shard })
-		if at < 0 {
-			at, batches = len(batches), append(batches, shardBatch{shard: shard})
-		}
-		batches[at].indexes = append(batches[at].indexes, i)
 	}
 	if err := w.admit(ctx, false); err != nil {
 		return 0, err
 	}
 	timeline = w.meta.Timeline()
-	for i := range batches {
-		b := &batches[i]
-		b.propose(ctx, w.replicas, func() []byte { return codec.EncodeIntern(ids, b.indexes) })
-	}
+	batches := w.proposeByShard(ctx, len(ids), func(i int) graph.Slot { return ids[i].Slot() },
+		func(indexes []int) []byte { return codec.EncodeIntern(ids, indexes) })
 	for _, b := range batches {
 		res, err := b.wait(ctx, w.replicas)
 		if err != nil {

@@ -14,7 +14,6 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/backup"
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // A backup that starts as soon as a deletion is done has neither the vertex's ID nor its properties.
@@ -25,7 +24,7 @@ func TestBackupHasNoTraceOfDeletedVertex(t *testing.T) {
 	const secret = "private property"
 	props, err := graph.EncodeProps(map[string]string{"k": secret})
 	graphtest.Must(t, err)
-	quota := &counter.Quota{Name: "daily", Limit: 1000, PeriodSeconds: 86400}
+	quota := &graph.Quota{Name: "daily", Limit: 1000, PeriodSeconds: 86400}
 	// The first user has only outgoing edges, so its deletion sends no requests to other shards.
 	for round, types := range [][]graph.EdgeType{{like, published}, {like, follow}} {
 		user := graph.Vertex{Type: 1, ID: 0x1122334455 + uint64(round)}

@@ -21,15 +21,6 @@ func lastChange(node *storetest.Node, slot graph.Slot) uint64 {
 	return node.Store.Replicas.LastChange(node.Store.Meta().ShardOf(slot), slot)
 }
 
-// incrBy applies a whole IncrBy request to one store.
-func incrBy(ctx context.Context, node *storetest.Node, increments []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error) {
-	ordinals := make([]uint32, len(increments))
-	for i := range ordinals {
-		ordinals[i] = uint32(i)
-	}
-	return node.Store.IncrPart(ctx, increments, ordinals, requestID)
-}
-
 // setDelivering stops or resumes the delivery of inverse edges. No write may be in progress.
 func setDelivering(node *storetest.Node, on bool) {
 	for _, r := range node.Store.Replicas.All() {

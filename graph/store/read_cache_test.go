@@ -81,10 +81,10 @@ func TestCountsFillHasAllMetricsAndLists(t *testing.T) {
 	note := graph.Vertex{Type: 2, ID: 5}
 	views, replies := graph.CounterRef{Vertex: note, Metric: 1}, graph.CounterRef{Vertex: note, Metric: 2}
 	ctx := context.Background()
-	_, err := node.Store.SetCounter(ctx, views, -3, 0, "")
+	_, err := storetest.SetCounter(ctx, node.Store, views, -3, 0)
 	graphtest.Must(t, err)
 	later := time.Now().Add(time.Hour).UnixMicro()
-	_, err = node.Store.SetCounter(ctx, replies, 8, later, "")
+	_, err = storetest.SetCounter(ctx, node.Store, replies, 8, later)
 	graphtest.Must(t, err)
 	node.Add(node.EdgeType("like"), 1, note.ID, 10)
 	node.Add(node.EdgeType("like"), 2, note.ID, 10)

@@ -138,13 +138,13 @@ func TestChangeLogReproducesState(t *testing.T) {
 					})
 					graphtest.Must(t, err)
 				case 0:
-					_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: key, Delta: 3}, {Counter: key, Delta: -1}}, "")
+					_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 3}, {Counter: key, Kind: counter.Add, Value: -1}}, "")
 					graphtest.Must(t, err)
 				case 1:
-					_, err := node.Store.SetCounter(ctx, key, int64(step), 0, "")
+					_, err := storetest.SetCounter(ctx, node.Store, key, int64(step), 0)
 					graphtest.Must(t, err)
 				default:
-					_, _, err := node.Store.DeleteCounter(ctx, key, "")
+					_, err := storetest.DeleteCounter(ctx, node.Store, key)
 					graphtest.Must(t, err)
 				}
 				if step%20 == 19 {
@@ -165,7 +165,7 @@ func TestChangeLogReproducesState(t *testing.T) {
 func TestChangeLogResumesAtAnyPosition(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
-	_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: graph.CounterRef{Key: "a"}, Delta: 1}, {Counter: graph.CounterRef{Key: "b"}, Delta: 1}, {Counter: graph.CounterRef{Key: "c"}, Delta: 1}}, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "a"}, Kind: counter.Add, Value: 1}, {Counter: graph.CounterRef{Key: "b"}, Kind: counter.Add, Value: 1}, {Counter: graph.CounterRef{Key: "c"}, Kind: counter.Add, Value: 1}}, "")
 	graphtest.Must(t, err)
 	node.Add(node.EdgeType("like"), 1, 2, 3)
 	var all []uint64
@@ -191,13 +191,13 @@ func TestChangeLogHasExpirationTimes(t *testing.T) {
 	ctx := context.Background()
 	a, b := graph.CounterRef{Key: "a"}, graph.CounterRef{Key: "b"}
 	expireAt := node.Store.Meta().NowMicros() + 3_600_000_000
-	_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: a, Delta: 1, ExpireAt: expireAt}, {Counter: b, Delta: 1}}, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: a, Kind: counter.Add, Value: 1, ExpireAt: expireAt}, {Counter: b, Kind: counter.Add, Value: 1}}, "")
 	graphtest.Must(t, err)
-	_, _, err = incrBy(ctx, node, []graph.Increment{{Counter: a, Delta: 1}}, "") // This keeps the expiry.
+	_, _, err = storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: a, Kind: counter.Add, Value: 1}}, "") // This keeps the expiry.
 	graphtest.Must(t, err)
-	_, err = node.Store.SetCounter(ctx, a, 9, 0, "") // This clears the expiry.
+	_, err = storetest.SetCounter(ctx, node.Store, a, 9, 0) // This clears the expiry.
 	graphtest.Must(t, err)
-	_, _, err = node.Store.DeleteCounter(ctx, b, "")
+	_, err = storetest.DeleteCounter(ctx, node.Store, b)
 	graphtest.Must(t, err)
 	var got []string
 	_, err = node.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
@@ -222,11 +222,11 @@ func TestTrimmedChangeLog(t *testing.T) {
 		return v.Retention.Marks != nil
 	})
 	for range 4 {
-		var batch []graph.Increment
+		var batch []graph.CounterEdit
 		for j := range 1000 {
-			batch = append(batch, graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint(j)}, Delta: 1})
+			batch = append(batch, graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprint(j)}, Kind: counter.Add, Value: 1})
 		}
-		_, _, err := incrBy(context.Background(), node, batch, "")
+		_, _, err := storetest.IncrBy(context.Background(), node.Store, batch, "")
 		graphtest.Must(t, err)
 	}
 	bounds, err := node.Store.ChangeBounds(0)

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // restoredSchema returns the schema to install with a backup that has the given schema.
@@ -84,10 +85,10 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 	}
 	ms[0].Props = mustProps(t)
 	node.Mutate(append(ms, graph.Mutation{Op: graph.OpAdd, Type: published, Src: 3, Dst: 7})...)
-	_, _, err := incrBy(context.Background(), node, []graph.Increment{
-		{Counter: graph.CounterRef{Key: "a key"}, Delta: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
-		{Counter: graph.CounterRef{Key: "a debt"}, Delta: -3},
+	_, _, err := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "a key"}, Kind: counter.Add, Value: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Kind: counter.Add, Value: 3},
+		{Counter: graph.CounterRef{Key: "a debt"}, Kind: counter.Add, Value: -3},
 	}, "a request")
 	graphtest.Must(t, err)
 	hide := func(v graph.Vertex) {
@@ -330,7 +331,7 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 		for part := range slices.Chunk(ms, 5000) {
 			from.Mutate(part...)
 		}
-		_, _, err := incrBy(context.Background(), from, []graph.Increment{{Counter: graph.CounterRef{Key: fmt.Sprint("key ", r.Intn(500))}, Delta: 1}}, "")
+		_, _, err := storetest.IncrBy(context.Background(), from.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: fmt.Sprint("key ", r.Intn(500))}, Kind: counter.Add, Value: 1}}, "")
 		graphtest.Must(t, err)
 		id := uint64(round + 1)
 		a := verifiedArchive(t, files.roundTrip(id, takeBackup(from, id)))

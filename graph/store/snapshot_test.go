@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // An export contains each edge and counter once, even if a list spans several pages.
@@ -31,13 +32,13 @@ func TestExportContainsEverythingOnce(t *testing.T) {
 	node.Mutate(ms...)
 	ctx := context.Background()
 	soon := time.Now().Add(time.Hour).UnixMicro()
-	counters := []graph.Increment{
-		{Counter: graph.CounterRef{Key: "views"}, Delta: 5, ExpireAt: soon},
-		{Counter: graph.CounterRef{Key: "no\xfftext"}, Delta: -1},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 3}, Delta: 4},
+	counters := []graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "views"}, Kind: counter.Add, Value: 5, ExpireAt: soon},
+		{Counter: graph.CounterRef{Key: "no\xfftext"}, Kind: counter.Add, Value: -1},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Kind: counter.Add, Value: 3},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 3}, Kind: counter.Add, Value: 4},
 	}
-	_, _, err := incrBy(ctx, node, counters, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store, counters, "")
 	graphtest.Must(t, err)
 
 	all := exportAll(node, 1, snapshot.ExportQuery{})
@@ -58,7 +59,7 @@ func TestExportContainsEverythingOnce(t *testing.T) {
 	}
 	got := exportAll(node, 3, snapshot.ExportQuery{Counters: true}).Counters
 	for _, in := range counters {
-		want := graph.CounterValue{Counter: in.Counter, Value: in.Delta, Exists: true, ExpireAt: in.ExpireAt}
+		want := graph.CounterValue{Counter: in.Counter, Value: in.Value, Exists: true, ExpireAt: in.ExpireAt}
 		if !slices.Contains(got, want) {
 			t.Errorf("%+v is not in %+v", want, got)
 		}
@@ -74,15 +75,15 @@ func TestExportContainsEverythingOnce(t *testing.T) {
 // The row key of a counter can have the same length and marker byte as the key of a list page.
 func TestExportOfCounterKeysThatResemblePages(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
-	ins := make([]graph.Increment, 200)
+	ins := make([]graph.CounterEdit, 200)
 	for i := range ins {
-		ins[i] = graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprintf("%08d\x10and more", i)}, Delta: 1}
+		ins[i] = graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprintf("%08d\x10and more", i)}, Kind: counter.Add, Value: 1}
 	}
-	_, _, err := incrBy(context.Background(), node, ins, "")
+	_, _, err := storetest.IncrBy(context.Background(), node.Store, ins, "")
 	graphtest.Must(t, err)
 	got := exportAll(node, 1, snapshot.ExportQuery{Counters: true}).Counters
 	slices.SortFunc(got, func(a, b graph.CounterValue) int { return strings.Compare(a.Counter.Key, b.Counter.Key) })
-	if !slices.EqualFunc(got, ins, func(c graph.CounterValue, in graph.Increment) bool { return c.Counter == in.Counter }) {
+	if !slices.EqualFunc(got, ins, func(c graph.CounterValue, in graph.CounterEdit) bool { return c.Counter == in.Counter }) {
 		t.Errorf("%d counters, want %d", len(got), len(ins))
 	}
 }
@@ -125,11 +126,11 @@ func TestWriteBarrierIsHeldPerBackup(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
-	if _, _, err := incrBy(short, node, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, ""); !errors.Is(err, context.DeadlineExceeded) {
+	if _, _, err := storetest.IncrBy(short, node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}}, ""); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("write behind the barrier: got %v, want DeadlineExceeded", err)
 	}
 	graphtest.Must(t, node.Store.Snapshots.PauseWrites(ctx, 1, 0))
-	_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}}, "")
 	graphtest.Must(t, err)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // crossShardPair returns a user and a note in different shards.
@@ -205,7 +206,7 @@ edges: [{name: like, id: 1, from: user, to: note}]
 	}
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Schema = parse(base) })
 	node.Add(1, 1, 2, 5)
-	res, _, err := incrBy(context.Background(), node, []graph.Increment{{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 1}, Delta: 11}}, "")
+	res, _, err := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 1}, Kind: counter.Add, Value: 11}}, "")
 	graphtest.Must(t, err)
 	if res[0].Changed || res[0].Err != nil {
 		t.Errorf("increment above the metric's max: got %+v, want no change", res[0])
@@ -408,7 +409,7 @@ func TestFloorAcrossSplit(t *testing.T) {
 	refs[0] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: 1}
 	refs[1] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)}, Metric: 1}
 	for i := range int64(10) {
-		_, err := node.Store.SetCounter(t.Context(), refs[0], i, 0, "")
+		_, err := storetest.SetCounter(t.Context(), node.Store, refs[0], i, 0)
 		graphtest.Must(t, err)
 	}
 	token := graph.Token{Timeline: node.Store.Meta().Timeline()}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // After a crash, a replica has no schema until it has replayed the start of its log. The test calls
@@ -19,7 +20,7 @@ func TestReplicaWithoutSchemaDoesNotPanic(t *testing.T) {
 	valid := map[reflect.Type]reflect.Value{}
 	for _, arg := range []any{
 		user, list, views, graph.EdgeType(1), graph.VertexHide, graph.DefaultSchema(), graph.AllTime(), graph.InitialOwners(1)[0],
-		graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2}, graph.Increment{Counter: views, Delta: 1},
+		graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2}, graph.CounterEdit{Counter: views, Kind: counter.Add, Value: 1},
 		graph.ListQuery{List: list, Window: graph.AllTime()}, graph.Lookup{Kind: graph.LookupCount, List: list},
 		graph.FillRequest{Kind: graph.FillCounts, List: list}, graph.StringID{Type: 1, Text: "a"},
 		graph.ReadOptions{Level: graph.AtLeastAsFresh}, graph.AtLeastAsFresh, graph.ChangesRequest{},

@@ -29,13 +29,18 @@ func (w *Writer) startVertexJob(ctx context.Context, op graph.VertexOp, vertex g
 		return graph.VertexJob{}, err
 	}
 	slot := graph.SlotOf(vertex)
-	id, res, err := w.execute(ctx, slot, op == graph.VertexDelete, codec.MarkCommand{Op: op, Vertex: vertex}.Encode())
+	if err := w.admit(ctx, op == graph.VertexDelete); err != nil {
+		return graph.VertexJob{}, err
+	}
+	b := shardBatch{shard: w.meta.ShardOf(slot)}
+	b.propose(ctx, w.replicas, codec.MarkCommand{Op: op, Vertex: vertex}.Encode)
+	res, err := b.wait(ctx, w.replicas)
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
 	result := res.(codec.MarkResult)
 	if result.NotOwned {
-		return graph.VertexJob{}, w.errNotOwned(id, slot)
+		return graph.VertexJob{}, w.errNotOwned(b.shard, slot)
 	}
 	return result.Job, result.Rejected
 }

@@ -32,16 +32,25 @@ func (w *Writer) admit(ctx context.Context, deleting bool) error {
 	return w.checkDisk(deleting)
 }
 
-// execute checks that writes are allowed (see admit) and applies one command. It returns the shard
-// that owns slot and the command's result.
-func (w *Writer) execute(ctx context.Context, slot graph.Slot, deleting bool, cmd []byte) (id uint32, res any, err error) {
-	if err := w.admit(ctx, deleting); err != nil {
-		return 0, nil, err
+// proposeByShard groups n items by the shard that owns their slot, and proposes one command for each group.
+func (w *Writer) proposeByShard(
+	ctx context.Context, n int, slotOf func(i int) graph.Slot, encode func(indexes []int) []byte,
+) (batches []shardBatch) {
+	byShard := map[uint32]int{} // index in batches
+	for i := range n {
+		id := w.meta.ShardOf(slotOf(i))
+		at, ok := byShard[id]
+		if !ok {
+			at, byShard[id] = len(batches), len(batches)
+			batches = append(batches, shardBatch{shard: id, indexes: make([]int, 0, min(n-i, 64))})
+		}
+		batches[at].indexes = append(batches[at].indexes, i)
 	}
-	b := shardBatch{shard: w.meta.ShardOf(slot)}
-	b.propose(ctx, w.replicas, func() []byte { return cmd })
-	res, err = b.wait(ctx, w.replicas)
-	return b.shard, res, err
+	for i := range batches {
+		b := &batches[i]
+		b.propose(ctx, w.replicas, func() []byte { return encode(b.indexes) })
+	}
+	return batches
 }
 
 // errNotOwned returns the retryable error for a command that a shard rejected because it does not

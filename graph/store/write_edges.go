@@ -173,7 +173,7 @@ func (p *pendingWrite) collectResults(ctx context.Context) {
 		b := &p.batches[i]
 		res, err := b.wait(ctx, p.writer.replicas)
 		if err == nil {
-			p.recordResult(b, res.(*codec.MutateResult))
+			p.recordResult(b, res.([]codec.MutationEffect))
 			continue
 		}
 		outcome := graph.Failed
@@ -186,15 +186,15 @@ func (p *pendingWrite) collectResults(ctx context.Context) {
 	}
 }
 
-func (p *pendingWrite) recordResult(b *shardBatch, res *codec.MutateResult) {
+func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffect) {
 	for j, i := range b.indexes {
-		effect := res.Effects[j]
+		effect := effects[j]
 		if err := p.rejection(b.shard, i, effect); err != nil {
 			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
 			continue
 		}
 		p.results[i] = graph.MutationResult{Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created}
-		p.inverses[i].to, p.inverses[i].pos = res.Inverses[j].Shard, res.Inverses[j].Pos
+		p.inverses[i].to, p.inverses[i].pos = effect.Inverse.Shard, effect.Inverse.Pos
 	}
 }
 

@@ -364,7 +364,7 @@ func TestWriteBeforeInitializationIsRetryable(t *testing.T) {
 		graphtest.Must(t, node.TryOpen())
 		t.Cleanup(node.Close)
 		storetest.Eventually(t, "a write succeeds", func() bool {
-			_, err := node.Store.SetCounter(t.Context(), graph.CounterRef{Key: "k"}, 1, 0, "")
+			_, err := storetest.SetCounter(t.Context(), node.Store, graph.CounterRef{Key: "k"}, 1, 0)
 			if err != nil && !errors.Is(err, kv.ErrNotLeader) {
 				t.Fatal(err)
 			}

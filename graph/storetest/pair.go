@@ -18,7 +18,7 @@ type Pair struct {
 	Nodes   [2]*Node
 	Routers [2]*router.Router
 	Configs [2]router.Config
-	// Fail, if set, injects errors into Mutate, IncrPart, LastChanges and Deliver between the nodes.
+	// Fail, if set, injects errors into Mutate, EditCounters, LastChanges and Deliver between the nodes.
 	Fail atomic.Pointer[func() error]
 
 	// open holds each node's store. The pointers are atomic, because one node may send updates while
@@ -91,12 +91,12 @@ func (l link) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) 
 	return res, token, callErr
 }
 
-func (l link) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, *graph.Token, error) {
-	res, token, callErr := l.Service.IncrPart(ctx, ins, ordinals, id)
+func (l link) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	res, callErr := l.Service.EditCounters(ctx, es)
 	if err := l.pair.failure(); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	return res, token, callErr
+	return res, callErr
 }
 
 func (l link) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {

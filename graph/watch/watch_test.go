@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/graph/watch"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // replay rebuilds the graph from a watch. It fails on duplicate or reordered changes.
@@ -146,7 +147,7 @@ func TestReplayedWatchMatchesModel(t *testing.T) {
 		_, _, err := g.Routers[step%2].Mutate(ctx, ms, graph.WaitForward)
 		graphtest.Must(t, err)
 		c := graph.CounterRef{Vertex: g.Vertex("note", 1+uint64(g.Rand.Intn(9))), Metric: views.ID}
-		_, _, err = g.Routers[step%2].IncrBy(ctx, []graph.Increment{{Counter: c, Delta: 3}}, "")
+		_, _, err = storetest.IncrBy(ctx, g.Routers[step%2], []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 3}}, "")
 		graphtest.Must(t, err)
 		want[c] += 3
 	}

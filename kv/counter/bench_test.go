@@ -1,7 +1,6 @@
 package counter
 
 import (
-	"strconv"
 	"testing"
 
 	"github.com/lianadb/liana/kv"
@@ -16,23 +15,17 @@ func (discardBatch) Delete(_ []byte) error { return nil }
 // BenchmarkIncr measures increments without a storage engine. It writes and discards a batch after
 // every 1,000 increments.
 func BenchmarkIncr(b *testing.B) {
-	plain := func(c Ref, _ int) Increment { return Increment{Ref: c, Delta: 1} }
+	plain := func(c Ref, _ int) Edit { return Edit{Ref: c, Value: 1} }
 	for _, bench := range []struct {
 		name     string
 		counters int
-		make     func(Ref, int) Increment
+		make     func(Ref, int) Edit
 	}{
 		{"hot", 1, plain},
 		{"spread over 10k", 10_000, plain},
 		{"spread over 1M", 1_000_000, plain},
-		{"hot with ids", 1, func(c Ref, i int) Increment {
-			return Increment{Ref: c, Delta: 1, RequestID: strconv.Itoa(i)}
-		}},
-		{"spread over 10k with ids", 10_000, func(c Ref, i int) Increment {
-			return Increment{Ref: c, Delta: 1, RequestID: strconv.Itoa(i)}
-		}},
-		{"spread over 10k that expire", 10_000, func(c Ref, i int) Increment {
-			return Increment{Ref: c, Delta: 1, ExpireAt: int64(i + 20_000)}
+		{"spread over 10k that expire", 10_000, func(c Ref, i int) Edit {
+			return Edit{Ref: c, Value: 1, ExpireAt: int64(i + 20_000)}
 		}},
 	} {
 		b.Run(bench.name, func(b *testing.B) {
@@ -46,7 +39,7 @@ func BenchmarkIncr(b *testing.B) {
 			b.ResetTimer()
 			for i := range b.N {
 				in := bench.make(refs[i*7919%len(refs)], i)
-				if _, err := r.Incr(in, at(int64(i))); err != nil {
+				if _, err := add(r.State, in, int64(i)); err != nil {
 					b.Fatal(err)
 				}
 				if i%1000 == 999 {

@@ -100,15 +100,12 @@ func (c *rowCache) keysWithPrefix(prefix []byte) (keys []string, err error) {
 			keys = append(keys, r.key)
 		}
 	}
-	it, err := c.view.NewIter(kv.PrefixSpan(prefix))
-	if err != nil {
-		return nil, err
-	}
-	for ok := it.First(); ok; ok = it.Next() {
-		keys = append(keys, string(it.Key()))
-	}
+	err = kv.ForEach(c.view, kv.PrefixSpan(prefix), func(key, _ []byte) error {
+		keys = append(keys, string(key))
+		return nil
+	})
 	slices.Sort(keys)
-	return slices.Compact(keys), errors.Join(it.Error(), it.Close())
+	return slices.Compact(keys), err
 }
 
 func (c *rowCache) markDirty(r *cachedRow) {

@@ -1,12 +1,12 @@
-// Package counter implements the counters of a shard's state machine: 64-bit integers with bounds,
-// expiry, quotas, and deduplication of retries by request ID.
+// Package counter implements the counters of a shard's state machine: 64-bit integers with bounds
+// and expiry. Every write by a client is an [Edit].
 //
 // The package is deterministic and takes the time as an argument. The shard's apply goroutine owns
 // a [State], which buffers changes until [State.WriteBatch], so many increments of one counter cost
 // a single write. Other goroutines read rows with [ParseRow], and see buffered changes through an
 // [Overlay].
 //
-// Expired counters and dedupe records are never visible, whether or not they have been removed.
+// Expired counters are never visible, whether or not they have been removed.
 // [State.Sweep] frees their space. If it falls behind, each write also removes a few of them.
 //
 // # Counter rows
@@ -24,16 +24,8 @@
 // Fields from n on are absent, so adding a metric rewrites no rows. Empty rows are deleted. The
 // encoding is canonical, so rows can be compared bytewise across replicas.
 //
-// # Per-slot rows
+// # Expiry
 //
-// These keys start with Config.Prefix(slot), so splitting a shard rewrites none of them.
-//
-//	counter expiry queue  1 | expiry time [8] | field [1] | row key       → empty
-//	dedupe expiry queue   2 | elapsed [8] | length [1] | ID | ordinal [4] → empty
-//	dedupe record         3 | length [1] | ID | ordinal [4]               → record
-//	quota usage           4 | owner | period [4] | name                   → counter row
-//
-// A record is: version 1 [1] | outcome [1] | value [8] | argument hash [8] | elapsed [8].
-// A quota's owner is: field [1] | length (uvarint) | row key. Its row has one field, which expires
-// at the end of the period.
+// Each counter with an expiry time has an entry in its slot's expiry queue (see package expiry). The
+// name of the entry is: field [1] | row key.
 package counter

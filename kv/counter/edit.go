@@ -1,6 +1,9 @@
 package counter
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // EditKind is the operation that an Edit performs.
 type EditKind uint8
@@ -9,7 +12,8 @@ type EditKind uint8
 const (
 	// Read returns the counter without modifying it.
 	Read EditKind = iota + 1
-	// Add adds Edit.Value to the counter and keeps its expiry. An absent counter starts at 0.
+	// Add adds Edit.Value to the counter. An absent counter starts at 0. Add sets the expiry only
+	// if the counter has none.
 	Add
 	// Put overwrites the value and the expiry.
 	Put
@@ -35,25 +39,27 @@ const (
 	AllConditions = IfAbsent | IfPresent | IfPersistent | IfExpiring | IfLater | IfEarlier
 )
 
-// Edit is a conditional read-modify-write of one counter. Edits are not deduplicated.
+// Edit is a conditional read-modify-write of one counter.
 type Edit struct {
 	Ref
 	Kind   EditKind
 	If     Condition
 	Value  int64  // for Add and Put
-	Schema Bounds // the metric's bounds, enforced for Add and Put
-	// ExpireAt is the new expiry time for Put and Expire in Unix microseconds, or 0 for none. A time
-	// at or before Clock.Now deletes the counter.
+	Bounds Bounds // limits the new value of Add and Put
+	// ExpireAt is the new expiry time in Unix microseconds, or 0 for none. If it is not in the future,
+	// Add is rejected with ExpiryInPast, whereas Put and Expire delete the counter.
 	ExpireAt int64
 	// KeepExpiry makes Put ignore ExpireAt and keep the current expiry.
 	KeepExpiry bool
+	// RejectPastExpiry makes Put and Expire treat a past ExpireAt as Add does.
+	RejectPastExpiry bool
 }
 
 // EditResult is the result of an Edit.
 type EditResult struct {
 	Before  Counter // the counter before the edit
 	Value   int64   // the value after the edit
-	Outcome Outcome // Applied, ConditionFailed, Capped or Overflow
+	Outcome Outcome
 	// Changed is set if the counter was deleted or written, even with the same value.
 	Changed bool
 }
@@ -72,60 +78,53 @@ func (i Condition) holds(c Counter, expireAt int64) bool {
 	return true
 }
 
-// Edit performs the read-modify-write that e describes on one counter.
-func (s *State) Edit(e Edit, clk Clock) (EditResult, error) {
-	if err := s.prepareWrite(e.Ref, clk); err != nil {
-		return EditResult{}, err
+// Evaluate returns the result that e has at the given time if the counter is old, and the counter
+// after the edit. It changes nothing.
+func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
+	next, outcome := old, Applied
+	switch {
+	case e.ExpireAt != 0 && e.ExpireAt <= now && (e.Kind == Add || e.RejectPastExpiry):
+		outcome = ExpiryInPast
+	case !e.If.holds(old, e.ExpireAt), e.Kind == Expire && !old.Exists:
+		outcome = ConditionFailed
+	case e.Kind == Add:
+		next.Value, outcome = e.Bounds.add(old.Value, e.Value)
+		next.Exists, next.ExpireAt = true, cmp.Or(old.ExpireAt, e.ExpireAt)
+	case e.Kind == Put && !e.Bounds.Contains(e.Value):
+		outcome = Capped
+	case e.Kind == Put:
+		if next.Value, next.Exists = e.Value, true; !e.KeepExpiry {
+			next.ExpireAt = e.ExpireAt
+		}
+	case e.Kind == Expire:
+		next.ExpireAt = e.ExpireAt
 	}
-	row, err := s.loadLive(e.Ref, clk.Now)
+	if outcome != Applied || e.Kind == Read {
+		return EditResult{Before: old, Value: old.Value, Outcome: outcome}, old
+	}
+	if e.Kind == Remove || next.ExpireAt != 0 && next.ExpireAt <= now {
+		next = Counter{}
+	}
+	return EditResult{Before: old, Value: next.Value, Outcome: Applied, Changed: old.Exists || next.Exists}, next
+}
+
+// Edit applies e at the given time in Unix microseconds.
+func (s *State) Edit(e Edit, now int64) (EditResult, error) {
+	if e.Kind < Read || e.Kind > Expire {
+		return EditResult{}, fmt.Errorf("%v: unknown edit kind %d", e.Ref, e.Kind)
+	}
+	row, err := s.load(e.Ref)
+	if err == nil {
+		err = s.expiry.CleanUp(e.Slot, now, cleanUpLimit)
+	}
 	if err != nil {
 		return EditResult{}, err
 	}
-	old := row.get(e.Field)
-	out := EditResult{Before: old, Value: old.Value, Outcome: ConditionFailed}
-	if !e.If.holds(old, e.ExpireAt) {
-		return out, nil
+	res, next := e.Evaluate(row.at(e.Field, now), now)
+	if !next.Exists {
+		s.remove(row, e.Ref) // This also removes a counter that has expired.
+	} else if res.Changed {
+		s.put(row, e.Ref, next.Value, next.ExpireAt)
 	}
-	out.Outcome = Applied
-	switch e.Kind {
-	case Read:
-	case Add:
-		out.Value, out.Outcome = e.Schema.add(old.Value, e.Value)
-		if out.Changed = out.Outcome == Applied; out.Changed {
-			s.put(row, e.Ref, out.Value, old.ExpireAt)
-		}
-	case Put:
-		if !e.Schema.Contains(e.Value) {
-			out.Outcome = Capped
-			break
-		}
-		at := e.ExpireAt
-		if e.KeepExpiry {
-			at = old.ExpireAt
-		}
-		s.putOrExpire(row, e.Ref, &out, e.Value, at, clk.Now)
-	case Remove:
-		out.Value, out.Changed = 0, old.Exists
-		s.remove(row, e.Ref)
-	case Expire:
-		if !old.Exists {
-			out.Outcome = ConditionFailed
-			break
-		}
-		s.putOrExpire(row, e.Ref, &out, old.Value, e.ExpireAt, clk.Now)
-	default:
-		return EditResult{}, fmt.Errorf("%v: unknown edit kind %d", e.Ref, e.Kind)
-	}
-	return out, nil
-}
-
-// putOrExpire sets a counter, or deletes it if expireAt has already passed.
-func (s *State) putOrExpire(row *cachedRow, ref Ref, out *EditResult, value, expireAt, now int64) {
-	if expireAt != 0 && expireAt <= now {
-		out.Value, out.Changed = 0, out.Before.Exists
-		s.remove(row, ref)
-		return
-	}
-	out.Value, out.Changed = value, true
-	s.put(row, ref, value, expireAt)
+	return res, nil
 }

@@ -9,7 +9,7 @@ import (
 
 func (r *harness) edit(e Edit, now int64) EditResult {
 	r.t.Helper()
-	out, err := r.Edit(e, at(now))
+	out, err := r.Edit(e, now)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -27,9 +27,9 @@ func TestEditReturnsPreviousValue(t *testing.T) {
 		{Edit{Kind: Read}, EditResult{Outcome: Applied}},
 		{Edit{Kind: Remove}, EditResult{Outcome: Applied}},
 		{Edit{Kind: Add, Value: 2}, EditResult{Value: 2, Outcome: Applied, Changed: true}},
-		{Edit{Kind: Add, Value: 4, Schema: atMost(5)}, EditResult{Before: two, Value: 2, Outcome: Capped}},
+		{Edit{Kind: Add, Value: 4, Bounds: atMost(5)}, EditResult{Before: two, Value: 2, Outcome: Capped}},
 		{Edit{Kind: Add, Value: math.MaxInt64}, EditResult{Before: two, Value: 2, Outcome: Overflow}},
-		{Edit{Kind: Put, Value: 6, Schema: atMost(5)}, EditResult{Before: two, Value: 2, Outcome: Capped}},
+		{Edit{Kind: Put, Value: 6, Bounds: atMost(5)}, EditResult{Before: two, Value: 2, Outcome: Capped}},
 		{Edit{Kind: Read}, EditResult{Before: two, Value: 2, Outcome: Applied}},
 		{Edit{Kind: Put, Value: 2}, EditResult{Before: two, Value: 2, Outcome: Applied, Changed: true}},
 		{Edit{Kind: Remove}, EditResult{Before: two, Outcome: Applied, Changed: true}},
@@ -130,7 +130,8 @@ func TestEditsMatchModel(t *testing.T) {
 	for now := sec; now < 3000*sec; now += rnd.Int63n(sec) {
 		e := Edit{
 			Ref: ref(rnd.Intn(6), uint16(rnd.Intn(2))), Kind: kinds[rnd.Intn(len(kinds))], If: conds[rnd.Intn(len(conds))],
-			Value: rnd.Int63n(9) - 4, KeepExpiry: rnd.Intn(3) == 0, Schema: Bounds{Min: -9, HasMin: true},
+			Value: rnd.Int63n(9) - 4, KeepExpiry: rnd.Intn(3) == 0, Bounds: Bounds{Min: -9, HasMin: true},
+			RejectPastExpiry: rnd.Intn(3) == 0,
 		}
 		if rnd.Intn(2) == 0 {
 			e.ExpireAt = now + rnd.Int63n(8*sec) - 2*sec
@@ -166,10 +167,16 @@ func modelEdit(c Counter, e Edit, now int64) Counter {
 		e.If&IfEarlier != 0 && c.ExpireAt != 0 && e.ExpireAt >= c.ExpireAt:
 		return c
 	}
+	if e.ExpireAt != 0 && e.ExpireAt <= now && (e.Kind == Add || e.RejectPastExpiry) {
+		return c
+	}
 	switch e.Kind {
 	case Add:
 		if c.Value+e.Value >= -9 {
 			c.Value, c.Exists = c.Value+e.Value, true
+			if c.ExpireAt == 0 {
+				c.ExpireAt = e.ExpireAt
+			}
 		}
 	case Put:
 		c.Value, c.Exists = e.Value, true

@@ -2,11 +2,11 @@ package counter
 
 import (
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/expiry"
 )
 
 var errDisk = errors.New("injected disk error")
@@ -42,10 +42,10 @@ func (f *failingReader) NewIter(span kv.Span) (kv.Iterator, error) {
 func TestReadErrorsArePropagated(t *testing.T) {
 	cfg := testConfig()
 	r := newHarness(t, cfg)
-	r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 5, RequestID: "a"}, at(1))
-	r.incr(Increment{Ref: ref(9, 0), Delta: 1, ExpireAt: 5, RequestID: "b"}, at(1))
+	r.incr(Edit{Ref: ref(1, 0), Value: 1, ExpireAt: 5}, 1)
+	r.incr(Edit{Ref: ref(9, 0), Value: 1, ExpireAt: 5}, 1)
 	r.commit()
-	late := at(700 * sec)
+	late := 700 * sec
 	surfaced := 0
 	for n := range 100 {
 		f := &failingReader{Reader: r.store, left: n}
@@ -54,16 +54,16 @@ func TestReadErrorsArePropagated(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if _, err := s.Incr(Increment{Ref: ref(1, 0), Delta: 1, RequestID: "c"}, at(2)); err != nil {
+			if _, err := add(s, Edit{Ref: ref(1, 0), Value: 1}, 2); err != nil {
 				return err
 			}
-			if _, err := s.Incr(Increment{Ref: ref(1, 0), Delta: 1, Quota: &Quota{Name: "q", Limit: 1, PeriodSeconds: 1}}, at(2)); err != nil {
+			if err := s.DeleteRows(1, ref(33, 0).Row); err != nil {
 				return err
 			}
-			if _, err := s.Set(Assignment{Ref: ref(17, 0)}, late); err != nil {
+			if _, err := set(s, Edit{Ref: ref(17, 0)}, late); err != nil {
 				return err
 			}
-			if _, err := s.Delete(ref(25, 0), late); err != nil {
+			if _, err := remove(s, ref(25, 0), late); err != nil {
 				return err
 			}
 			if _, err := s.ApplyDerived(ref(2, 0), 1); err != nil {
@@ -88,8 +88,8 @@ func TestReadErrorsArePropagated(t *testing.T) {
 		}
 		surfaced++
 	}
-	if surfaced < 20 || surfaced == 100 {
-		t.Fatalf("injected errors into %d reads, want 20 to 99", surfaced)
+	if surfaced < 15 || surfaced == 100 {
+		t.Fatalf("injected errors into %d reads, want 15 to 99", surfaced)
 	}
 }
 
@@ -97,7 +97,11 @@ func (r *harness) write(key, value []byte) {
 	r.t.Helper()
 	b := r.store.NewBatch()
 	defer b.Close()
-	if err := setOrDelete(b, key, value); err != nil {
+	err := b.Delete(key)
+	if value != nil {
+		err = b.Set(key, value)
+	}
+	if err != nil {
 		r.t.Fatal(err)
 	}
 	if err := b.Commit(kv.NoSync); err != nil {
@@ -108,10 +112,7 @@ func (r *harness) write(key, value []byte) {
 // CheckSlot and CheckRow must detect every inconsistency. State must return ErrCorruption for those
 // that it encounters.
 func TestCorruptionIsDetected(t *testing.T) {
-	local := func(kind byte, suffix string) []byte {
-		return append(append(testPrefix(nil, 1), kind), suffix...)
-	}
-	request := "\x01a\x00\x00\x00\x00"
+	local := func(suffix string) []byte { return append(testPrefix(nil, 1), suffix...) }
 	second := "\x00\x00\x00\x00\x00\x00\x00\x01"
 	for _, d := range []struct {
 		name       string
@@ -119,20 +120,15 @@ func TestCorruptionIsDetected(t *testing.T) {
 		report     string // text that a reported inconsistency must contain
 		stops      bool   // whether later increments return ErrCorruption
 	}{
-		{"expiry row missing", local(kindExpiry, "\x00\x00\x00\x00\x00\x00\x00\x05\x00"+string(ref(1, 0).Row)), nil, "no matching expiry queue entry or dedupe record (row kind 1)", false},
+		{"expiry row missing", local("\x00\x00\x00\x00\x00\x00\x00\x05\x00" + string(ref(1, 0).Row)), nil, "has no expiry queue entry with time 5", false},
 		{"counter row missing", ref(1, 0).Row, nil, "expires at 0, but its expiry queue entry has time 5", true},
 		{"counter row truncated", ref(1, 0).Row, []byte{1, 2, 3}, "corruption", true},
-		{"expiry row with invalid field", local(kindExpiry, second+"\x40x"), []byte{}, "counter expiry entry 40", true},
-		{"expiry row truncated", local(kindExpiry, "\x00"), []byte{}, "too short", false},
-		{"dedupe record missing", local(kindDedupe, request), nil, "is queued for expiry", false},
-		{"dedupe record truncated", local(kindDedupe, request), []byte{1}, "invalid dedupe record", true},
-		{"dedupe expiry row missing", local(kindDedupeExpiry, second+request), nil, "no matching expiry queue entry or dedupe record (row kind 2)", false},
-		{"dedupe expiry row truncated", local(kindDedupeExpiry, "\x01"), []byte{}, "too short", true},
-		{"quota row truncated", local(kindQuota, ""), []byte{7}, "too short", false},
+		{"expiry row with invalid field", local(second + "\x40x"), []byte{}, "counter expiry entry 40", true},
+		{"expiry row truncated", local("\x00"), []byte{}, "too short", false},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			r := newHarness(t, testConfig())
-			r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 5, RequestID: "a"}, at(1))
+			r.incr(Edit{Ref: ref(1, 0), Value: 1, ExpireAt: 5}, 1)
 			r.commit()
 			if problems := r.problems(); len(problems) > 0 {
 				t.Fatal(problems)
@@ -144,10 +140,10 @@ func TestCorruptionIsDetected(t *testing.T) {
 			}
 			s, err := Open(r.cfg, r.store)
 			if err == nil {
-				_, err = s.Incr(Increment{Ref: ref(1, 0), Delta: 1, RequestID: "a"}, Clock{Now: 9})
+				_, err = add(s, Edit{Ref: ref(1, 0), Value: 1}, 9)
 			}
 			if err == nil {
-				_, err = s.Incr(Increment{Ref: ref(1, 0), Delta: 1, RequestID: "b"}, at(700*sec))
+				_, err = add(s, Edit{Ref: ref(1, 0), Value: 1}, 700*sec)
 			}
 			if d.stops != errors.Is(err, kv.ErrCorruption) {
 				t.Errorf("unexpected result of Incr: error is %v", err)
@@ -158,20 +154,19 @@ func TestCorruptionIsDetected(t *testing.T) {
 
 func TestInvalidArgumentsAreErrors(t *testing.T) {
 	r := newHarness(t, testConfig())
-	for _, in := range []Increment{
+	for _, in := range []Edit{
 		{Ref: Ref{Slot: 8, Row: []byte("x")}},
 		{Ref: Ref{Slot: 1}},
 		{Ref: Ref{Slot: 1, Row: make([]byte, MaxRowKey+1)}},
 		{Ref: Ref{Slot: 1, Row: []byte("x"), Field: MaxFields}},
-		{Ref: ref(1, 0), RequestID: strings.Repeat("x", MaxRequestID+1)},
 	} {
-		if _, err := r.Incr(in, at(1)); err == nil || errors.Is(err, kv.ErrCorruption) {
+		if _, err := add(r.State, in, 1); err == nil || errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("slot %d, row of %d bytes, field %d: %v", in.Slot, len(in.Row), in.Field, err)
 		}
 	}
-	for _, cfg := range []Config{{}, {Prefix: testPrefix}, {Prefix: testPrefix, FirstSlot: 4, EndSlot: 4}, {Prefix: testPrefix, FirstSlot: 5, EndSlot: 4}} {
-		if _, err := Open(cfg, r.store); err == nil {
-			t.Errorf("Open accepted slots [%d, %d)", cfg.FirstSlot, cfg.EndSlot)
+	for _, keys := range []expiry.Keys{{}, {Prefix: testPrefix}, {Prefix: testPrefix, FirstSlot: 4, EndSlot: 4}, {Prefix: testPrefix, FirstSlot: 5, EndSlot: 4}} {
+		if _, err := Open(Config{Expiry: keys}, r.store); err == nil {
+			t.Errorf("Open accepted slots [%d, %d)", keys.FirstSlot, keys.EndSlot)
 		}
 	}
 }
@@ -187,11 +182,11 @@ func (o *iterCountingReader) NewIter(span kv.Span) (kv.Iterator, error) {
 }
 
 // A shard has thousands of slots, so creating an iterator for each would slow down startup.
-func TestOpenUsesOneIteratorPerQueue(t *testing.T) {
+func TestOpenUsesOneIterator(t *testing.T) {
 	cfg := testConfig()
 	r := newHarness(t, cfg)
 	for _, slot := range []int{0, 3, 7} {
-		r.incr(Increment{Ref: ref(slot, 0), Delta: 1, ExpireAt: 5 + int64(slot)}, at(1))
+		r.incr(Edit{Ref: ref(slot, 0), Value: 1, ExpireAt: 5 + int64(slot)}, 1)
 	}
 	r.commit()
 	o := &iterCountingReader{Reader: r.store}
@@ -199,10 +194,16 @@ func TestOpenUsesOneIteratorPerQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o.n != 2 {
-		t.Errorf("got %d iterators for %d slots, want 2", o.n, s.keys.slots())
+	if o.n != 1 {
+		t.Errorf("got %d iterators for 8 slots, want 1", o.n)
 	}
-	if want := []int64{5, Never, Never, 8, Never, Never, Never, 12}; !slices.Equal(s.expiry.bounds, want) {
-		t.Errorf("expiry bounds = %v, want %v", s.expiry.bounds, want)
+	for _, want := range []int64{5, 8, 12} {
+		next := s.NextExpiry()
+		if n, err := s.Sweep(next, 10); next != want || n != 1 || err != nil {
+			t.Errorf("NextExpiry = %d and Sweep = %d, %v; want %d and one counter", next, n, err, want)
+		}
+	}
+	if s.NextExpiry() != Never {
+		t.Errorf("NextExpiry = %d, want Never", s.NextExpiry())
 	}
 }

@@ -15,9 +15,9 @@ import (
 func TestGoldenRows(t *testing.T) {
 	cfg := testConfig()
 	r := newHarness(t, cfg)
-	r.incr(Increment{Ref: ref(1, 0), Delta: 258, RequestID: "req", Ordinal: 2}, at(0x0102))
-	r.incr(Increment{Ref: ref(1, 9), Delta: -1, ExpireAt: 0x0a0b0c}, at(0x0102))
-	r.incr(Increment{Ref: Ref{Slot: 2, Row: []byte("\x00\x02key")}, Delta: 7}, at(0x0102))
+	r.incr(Edit{Ref: ref(1, 0), Value: 258}, 0x0102)
+	r.incr(Edit{Ref: ref(1, 9), Value: -1, ExpireAt: 0x0a0b0c}, 0x0102)
+	r.incr(Edit{Ref: Ref{Slot: 2, Row: []byte("\x00\x02key")}, Value: 7}, 0x0102)
 	r.commit()
 	z := func(n int) string { return strings.Repeat("00", n) }
 	want := []string{
@@ -25,9 +25,6 @@ func TestGoldenRows(t *testing.T) {
 		"00010007" + "0000000000000001" + "01 = " +
 			"0000000000000102" + z(64) + "ffffffffffffffff" + "00000000000a0b0c" + "0102" + "0002" + "0a" + "02",
 		"0001fffe" + "01" + "00000000000a0b0c" + "09" + "00010007" + "0000000000000001" + "01 = ",
-		"0001fffe" + "02" + "0000000000000102" + "03" + "726571" + "00000002 = ",
-		"0001fffe" + "03" + "03" + "726571" + "00000002 = " +
-			"01" + "01" + "0000000000000102" + "63993034dd54eee8" + "0000000000000102",
 		// a free-form key
 		"00026b6579 = " + "0000000000000007" + "01" + "01" + "01",
 	}
@@ -37,7 +34,7 @@ func TestGoldenRows(t *testing.T) {
 }
 
 func TestOutcomesAreStoredByNumber(t *testing.T) {
-	if Applied != 1 || Capped != 2 || Overflow != 3 || QuotaExceeded != 5 {
+	if Applied != 1 || Capped != 2 || Overflow != 3 || ConditionFailed != 5 {
 		t.Fatal("the value of a stored Outcome has changed")
 	}
 }
@@ -144,51 +141,4 @@ func FuzzParseRow(f *testing.F) {
 			}
 		}
 	})
-}
-
-func FuzzParseDedupeRecord(f *testing.F) {
-	f.Add(dedupeRecord{outcome: Capped, value: -3, hash: 4, elapsed: 5}.append(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		a, err := parseDedupeRecord(b)
-		if err != nil {
-			if !errors.Is(err, kv.ErrCorruption) {
-				t.Fatal(err)
-			}
-			return
-		}
-		if again := a.append(nil); !bytes.Equal(again, b) {
-			t.Fatalf("round trip of %x = %x", b, again)
-		}
-	})
-}
-
-func FuzzUUIDV7Time(f *testing.F) {
-	f.Add(uuidAt(1_700_000_000 * sec))
-	f.Fuzz(func(t *testing.T, id string) {
-		if micros, ok := uuidV7Time(id); ok && uuidAt(micros)[:15] != strings.ToLower(id[:15]) {
-			t.Fatalf("%q has time %d, which is %q", id, micros, uuidAt(micros))
-		}
-	})
-}
-
-func TestUUIDV7Time(t *testing.T) {
-	const id = "018bcfe5-6800-7abc-8def-0123456789ab"
-	if micros, ok := uuidV7Time(id); !ok || micros != 1_700_000_000*sec {
-		t.Errorf("%s: %d %v", id, micros, ok)
-	}
-	if _, ok := uuidV7Time(strings.ToUpper(id)); !ok {
-		t.Error("an uppercase UUID was not recognized")
-	}
-	for _, other := range []string{
-		"", "a", id + "0", id[:35], strings.ReplaceAll(id, "-", ""),
-		"018bcfe5-6800-4abc-8def-0123456789ab", // version 4
-		"018bcfe5-6800-7abc-cdef-0123456789ab", // wrong variant
-		"018bcfe5-6800-7abc-8def-0123456789ag",
-		"018bcfe5-6800-7abc-8def-012345678-ab",
-		"018bcfe5x6800-7abc-8def-0123456789ab",
-	} {
-		if _, ok := uuidV7Time(other); ok {
-			t.Errorf("%q was accepted as a UUIDv7", other)
-		}
-	}
 }

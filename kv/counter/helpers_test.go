@@ -7,17 +7,18 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/expiry"
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
 const sec = int64(1_000_000) // microseconds
 
-// testPrefix imitates the production prefix: the slot followed by a reserved vertex type.
+// testPrefix imitates the production prefix: the slot, a reserved vertex type and a kind of row.
 func testPrefix(dst []byte, slot uint16) []byte {
-	return append(binary.BigEndian.AppendUint16(dst, slot), 0xff, 0xfe)
+	return append(binary.BigEndian.AppendUint16(dst, slot), 0xff, 0xfe, 1)
 }
 
-func testConfig() Config { return Config{Prefix: testPrefix, FirstSlot: 0, EndSlot: 8} }
+func testConfig() Config { return Config{Expiry: expiry.Keys{Prefix: testPrefix, EndSlot: 8}} }
 
 // ref returns a Ref for a field of vertex id, in slot id%8.
 func ref(id int, field uint16) Ref {
@@ -28,7 +29,26 @@ func ref(id int, field uint16) Ref {
 	return Ref{Slot: slot, Row: append(row, 1), Field: field}
 }
 
-func at(now int64) Clock { return Clock{Now: now, Elapsed: now} }
+var outcomeNames = map[Outcome]string{
+	Applied: "applied", Capped: "capped", Overflow: "overflow", ExpiryInPast: "expire_at is in the past",
+}
+
+// add, set and remove make the edits of the IncrBy, Set and Delete calls.
+func add(s *State, e Edit, now int64) (EditResult, error) {
+	e.Kind = Add
+	return s.Edit(e, now)
+}
+
+func set(s *State, e Edit, now int64) (Outcome, error) {
+	e.Kind, e.RejectPastExpiry = Put, true
+	res, err := s.Edit(e, now)
+	return res.Outcome, err
+}
+
+func remove(s *State, ref Ref, now int64) (existed bool, err error) {
+	res, err := s.Edit(Edit{Ref: ref, Kind: Remove}, now)
+	return res.Changed, err
+}
 
 // harness drives a State on an in-memory store, as a shard would.
 type harness struct {
@@ -73,9 +93,9 @@ func (r *harness) restart() {
 	r.reopen()
 }
 
-func (r *harness) incr(in Increment, clk Clock) Result {
+func (r *harness) incr(in Edit, clk int64) EditResult {
 	r.t.Helper()
-	res, err := r.Incr(in, clk)
+	res, err := add(r.State, in, clk)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -83,15 +103,12 @@ func (r *harness) incr(in Increment, clk Clock) Result {
 }
 
 // wantIncr applies an increment and checks its result, formatted as "value outcome".
-func (r *harness) wantIncr(in Increment, clk Clock, want string) {
+func (r *harness) wantIncr(in Edit, clk int64, want string) {
 	r.t.Helper()
 	res := r.incr(in, clk)
-	got := fmt.Sprintf("%d %v", res.Value, res.Outcome)
-	if res.Repeated {
-		got += " again"
-	}
+	got := fmt.Sprintf("%d %v", res.Value, outcomeNames[res.Outcome])
 	if got != want {
-		r.t.Fatalf("%v %+d: got %q, want %q", in.Ref, in.Delta, got, want)
+		r.t.Fatalf("%v %+d: got %q, want %q", in.Ref, in.Value, got, want)
 	}
 }
 
@@ -136,7 +153,7 @@ func (r *harness) check() {
 func (r *harness) problems() (problems []error) {
 	r.t.Helper()
 	report := func(err error) { problems = append(problems, err) }
-	for slot := r.cfg.FirstSlot; slot < r.cfg.EndSlot; slot++ {
+	for slot := r.cfg.Expiry.FirstSlot; slot < r.cfg.Expiry.EndSlot; slot++ {
 		if err := CheckSlot(r.cfg, r.store, slot, report); err != nil {
 			r.t.Fatal(err)
 		}

@@ -6,7 +6,7 @@ import "testing"
 func TestGetAndMarkReportsFirstOncePerEpoch(t *testing.T) {
 	r := newHarness(t, testConfig())
 	for field := range uint16(3) {
-		if _, err := r.Incr(Increment{Ref: ref(1, field), Delta: int64(field) + 5}, at(1)); err != nil {
+		if _, err := add(r.State, Edit{Ref: ref(1, field), Value: int64(field) + 5}, 1); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -6,35 +6,14 @@ import (
 	"math/big"
 	"math/rand/v2"
 	"os"
-	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv/expiry"
 )
 
 // model is a reference implementation of State without storage, batches or indexes.
-type model struct {
-	window   int64
-	grace    int64
-	counters map[string]*Counter
-	records  map[uint16][]modelRecord // per slot, in expiry order
-}
-
-type modelRecord struct {
-	id      string
-	ordinal uint32
-	args    string
-	elapsed int64
-	res     Result
-}
-
-func newModel(cfg Config) *model {
-	return &model{
-		window: cfg.Window.Microseconds(), grace: cfg.SweepGrace.Microseconds(),
-		counters: map[string]*Counter{}, records: map[uint16][]modelRecord{},
-	}
-}
+type model struct{ counters map[string]*Counter }
 
 func (m *model) at(r Ref, now int64) *Counter {
 	c := m.counters[r.String()]
@@ -45,90 +24,39 @@ func (m *model) at(r Ref, now int64) *Counter {
 	return c
 }
 
-// cleanUpInline removes a few records from slot if the oldest is past the grace period.
-func (m *model) cleanUpInline(slot uint16, elapsed, grace int64) {
-	until := elapsed - m.window
-	if l := m.records[slot]; len(l) > 0 && l[0].elapsed <= until-grace {
-		m.expireRecords(slot, until, inlineDedupeCleanup)
-	}
-}
-
-func (m *model) expireRecords(slot uint16, until int64, limit int) (n int) {
-	list := m.records[slot]
-	for n < len(list) && n < limit && list[n].elapsed <= until {
-		n++
-	}
-	m.records[slot] = list[n:]
-	return n
-}
-
-func (m *model) incr(in Increment, clk Clock) Result {
-	m.cleanUpInline(in.Slot, clk.Elapsed, m.grace)
-	if in.RequestID == "" {
-		return m.add(in, clk.Now)
-	}
-	args := fmt.Sprint(in.Ref, in.Delta, in.Caps, in.ExpireAt)
-	list := m.records[in.Slot]
-	if i := slices.IndexFunc(list, func(a modelRecord) bool { return a.id == in.RequestID && a.ordinal == in.Ordinal }); i >= 0 {
-		if a := list[i]; a.elapsed+m.window > clk.Elapsed {
-			if a.args != args {
-				return Result{Outcome: IDReused}
-			}
-			a.res.Repeated = true
-			return a.res
-		}
-		list = slices.Delete(slices.Clone(list), i, i+1)
-		m.records[in.Slot] = list
-	}
-	res := m.add(in, clk.Now)
-	if res.Outcome == Applied || res.Outcome == Capped || res.Outcome == Overflow {
-		list = append(slices.Clone(list), modelRecord{in.RequestID, in.Ordinal, args, clk.Elapsed, res})
-		slices.SortStableFunc(list, func(a, b modelRecord) int {
-			ka := fmt.Sprintf("%020d %03d %s %010d", a.elapsed, len(a.id), a.id, a.ordinal)
-			kb := fmt.Sprintf("%020d %03d %s %010d", b.elapsed, len(b.id), b.id, b.ordinal)
-			return strings.Compare(ka, kb)
-		})
-		m.records[in.Slot] = list
-	}
-	return res
-}
-
-func (m *model) add(in Increment, now int64) Result {
+func (m *model) add(in Edit, now int64) EditResult {
 	c := m.at(in.Ref, now)
+	before := *c
 	if in.ExpireAt != 0 && in.ExpireAt <= now {
-		return Result{Value: c.Value, Outcome: ExpiryInPast}
+		return EditResult{Before: before, Value: c.Value, Outcome: ExpiryInPast}
 	}
-	sum := new(big.Int).Add(big.NewInt(c.Value), big.NewInt(in.Delta))
-	for _, b := range []Bounds{in.Caps, in.Schema} {
-		if b.HasMin && sum.Cmp(big.NewInt(b.Min)) < 0 || b.HasMax && sum.Cmp(big.NewInt(b.Max)) > 0 {
-			return Result{Value: c.Value, Outcome: Capped}
-		}
+	sum := new(big.Int).Add(big.NewInt(c.Value), big.NewInt(in.Value))
+	if b := in.Bounds; b.HasMin && sum.Cmp(big.NewInt(b.Min)) < 0 || b.HasMax && sum.Cmp(big.NewInt(b.Max)) > 0 {
+		return EditResult{Before: before, Value: c.Value, Outcome: Capped}
 	}
 	if !sum.IsInt64() {
-		return Result{Value: c.Value, Outcome: Overflow}
+		return EditResult{Before: before, Value: c.Value, Outcome: Overflow}
 	}
 	c.Value, c.Exists = sum.Int64(), true
 	if c.ExpireAt == 0 {
 		c.ExpireAt = in.ExpireAt
 	}
-	return Result{Value: c.Value, Outcome: Applied}
+	return EditResult{Before: before, Value: c.Value, Outcome: Applied, Changed: true}
 }
 
-func (m *model) set(a Assignment, clk Clock) Outcome {
-	m.cleanUpInline(a.Slot, clk.Elapsed, m.grace)
+func (m *model) set(a Edit, clk int64) Outcome {
 	switch {
-	case a.ExpireAt != 0 && a.ExpireAt <= clk.Now:
+	case a.ExpireAt != 0 && a.ExpireAt <= clk:
 		return ExpiryInPast
-	case a.Schema.HasMin && a.Value < a.Schema.Min, a.Schema.HasMax && a.Value > a.Schema.Max:
+	case a.Bounds.HasMin && a.Value < a.Bounds.Min, a.Bounds.HasMax && a.Value > a.Bounds.Max:
 		return Capped
 	}
-	*m.at(a.Ref, clk.Now) = Counter{Value: a.Value, Exists: true, ExpireAt: a.ExpireAt}
+	*m.at(a.Ref, clk) = Counter{Value: a.Value, Exists: true, ExpireAt: a.ExpireAt}
 	return Applied
 }
 
-func (m *model) delete(r Ref, clk Clock) bool {
-	m.cleanUpInline(r.Slot, clk.Elapsed, m.grace)
-	c := m.at(r, clk.Now)
+func (m *model) delete(r Ref, clk int64) bool {
+	c := m.at(r, clk)
 	existed := c.Exists
 	*c = Counter{}
 	return existed
@@ -144,8 +72,8 @@ func (m *model) derive(r Ref, delta int64) int64 {
 // op is an operation that is applied to both State and the model.
 type op struct {
 	kind  int
-	clk   Clock
-	in    Increment
+	clk   int64
+	in    Edit
 	value int64
 }
 
@@ -160,36 +88,28 @@ const (
 )
 
 func randomOps(rng *rand.Rand, n int) []op {
-	var clk Clock
+	const tick = expiry.Grace / 200
+	var clk int64
 	ops := make([]op, n)
 	deltas := []int64{1, 1, 1, -1, 2, 5, 0, math.MaxInt64, math.MinInt64, math.MaxInt64 - 3}
 	for i := range ops {
-		step := rng.Int64N(40)
-		clk.Elapsed += step
-		clk.Now += step
+		clk += rng.Int64N(40) * tick
 		if rng.IntN(50) == 0 {
-			clk.Now += 2000 // log time jumps, but elapsed time does not
+			clk += 2000 * tick
 		}
 		o := op{kind: rng.IntN(opKinds), clk: clk, value: rng.Int64N(20) - 5}
 		if rng.IntN(2) == 0 {
 			o.kind = opIncr
 		}
-		o.in = Increment{Ref: ref(rng.IntN(16), uint16(rng.IntN(3)*5)), Delta: deltas[rng.IntN(len(deltas))]}
+		o.in = Edit{Ref: ref(rng.IntN(16), uint16(rng.IntN(3)*5)), Value: deltas[rng.IntN(len(deltas))]}
 		if rng.IntN(3) == 0 {
-			o.in.Caps = Bounds{Max: rng.Int64N(12), HasMax: true, Min: -2, HasMin: rng.IntN(2) == 0}
+			o.in.Bounds = Bounds{Max: rng.Int64N(12), HasMax: true, Min: -2, HasMin: rng.IntN(2) == 0}
 		}
 		if rng.IntN(4) == 0 {
-			o.in.Schema = Bounds{Max: 8, HasMax: true}
+			o.in.Bounds = o.in.Bounds.Intersect(atMost(8))
 		}
 		if rng.IntN(3) == 0 {
-			o.in.ExpireAt = max(0, clk.Now+rng.Int64N(500)-40)
-		}
-		if rng.IntN(2) == 0 {
-			o.in.RequestID = "r" + strconv.Itoa(rng.IntN(40))
-			o.in.Ordinal = uint32(rng.IntN(2))
-			if rng.IntN(3) == 0 { // make exact retries likely
-				o.in = Increment{Ref: ref(len(o.in.RequestID), 0), Delta: 1, RequestID: o.in.RequestID}
-			}
+			o.in.ExpireAt = max(0, clk+(rng.Int64N(500)-40)*tick)
 		}
 		if o.kind == opDerive {
 			o.in.Field = 9
@@ -201,21 +121,21 @@ func randomOps(rng *rand.Rand, n int) []op {
 
 func (o op) String() string {
 	in := o.in
-	return fmt.Sprintf("kind %d at %+v: %v delta %d caps %+v schema %+v expire %d id %q/%d value %d",
-		o.kind, o.clk, in.Ref, in.Delta, in.Caps, in.Schema, in.ExpireAt, in.RequestID, in.Ordinal, o.value)
+	return fmt.Sprintf("kind %d at %d: %v delta %d bounds %+v expire %d value %d",
+		o.kind, o.clk, in.Ref, in.Value, in.Bounds, in.ExpireAt, o.value)
 }
 
 // apply runs o and returns its formatted result.
 func (o op) apply(s *State) (string, error) {
 	switch o.kind {
 	case opSet:
-		got, err := s.Set(Assignment{Ref: o.in.Ref, Value: o.value, Schema: o.in.Schema, ExpireAt: o.in.ExpireAt}, o.clk)
-		return got.String(), err
+		got, err := set(s, Edit{Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, ExpireAt: o.in.ExpireAt}, o.clk)
+		return fmt.Sprint(got), err
 	case opDelete:
-		got, err := s.Delete(o.in.Ref, o.clk)
+		got, err := remove(s, o.in.Ref, o.clk)
 		return fmt.Sprint(got), err
 	case opGet:
-		got, err := s.Get(o.in.Ref, o.clk.Now)
+		got, err := s.Get(o.in.Ref, o.clk)
 		return fmt.Sprintf("%+v", got), err
 	case opDerive:
 		got, err := s.ApplyDerived(o.in.Ref, o.value)
@@ -224,42 +144,24 @@ func (o op) apply(s *State) (string, error) {
 		_, err := s.Sweep(o.clk, int(o.value+6))
 		return "", err
 	}
-	got, err := s.Incr(o.in, o.clk)
+	got, err := add(s, o.in, o.clk)
 	return fmt.Sprintf("%+v", got), err
 }
 
 func (o op) expect(m *model) string {
 	switch o.kind {
 	case opSet:
-		return m.set(Assignment{Ref: o.in.Ref, Value: o.value, Schema: o.in.Schema, ExpireAt: o.in.ExpireAt}, o.clk).String()
+		return fmt.Sprint(m.set(Edit{Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, ExpireAt: o.in.ExpireAt}, o.clk))
 	case opDelete:
 		return fmt.Sprint(m.delete(o.in.Ref, o.clk))
 	case opGet:
-		return fmt.Sprintf("%+v", *m.at(o.in.Ref, o.clk.Now))
+		return fmt.Sprintf("%+v", *m.at(o.in.Ref, o.clk))
 	case opDerive:
 		return fmt.Sprint(m.derive(o.in.Ref, o.value))
 	case opSweep:
-		m.sweep(o.clk.Elapsed-m.window, int(o.value+6))
 		return ""
 	}
-	return fmt.Sprintf("%+v", m.incr(o.in, o.clk))
-}
-
-// sweep removes expired records, starting with the slot that has the oldest.
-func (m *model) sweep(until int64, limit int) {
-	for limit > 0 {
-		oldest, found := uint16(0), false
-		for slot := range uint16(8) {
-			if l := m.records[slot]; len(l) > 0 && l[0].elapsed <= until &&
-				(!found || l[0].elapsed < m.records[oldest][0].elapsed) {
-				oldest, found = slot, true
-			}
-		}
-		if !found {
-			return
-		}
-		limit -= m.expireRecords(oldest, until, limit)
-	}
+	return fmt.Sprintf("%+v", m.add(o.in, o.clk))
 }
 
 // commitPolicy determines when a run commits, restarts and crashes.
@@ -322,14 +224,12 @@ func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 		runs = 4000
 	}
 	cfg := testConfig()
-	cfg.Window = 700 * time.Microsecond
-	cfg.SweepGrace = 200 * time.Microsecond
 	for i := range runs {
 		seed := seed + uint64(i)
 		// Rows are compared only at the end of a run, so vary its length.
 		rng := rand.New(rand.NewPCG(seed, 1))
 		ops := randomOps(rng, 1+rng.IntN(400))
-		m := newModel(cfg)
+		m := &model{counters: map[string]*Counter{}}
 		want := make([]string, len(ops))
 		for j, o := range ops {
 			want[j] = o.expect(m)
@@ -350,26 +250,18 @@ func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 // The model test is useful only if the random operations reach every outcome.
 func TestRandomOpsCoverEveryOutcome(t *testing.T) {
 	cfg := testConfig()
-	cfg.Window = 700 * time.Microsecond
-	cfg.SweepGrace = 200 * time.Microsecond
 	r := newHarness(t, cfg)
-	seen := map[string]int{}
+	seen := map[Outcome]int{}
 	for _, o := range randomOps(rand.New(rand.NewPCG(1, 1)), 3000) {
 		if o.kind != opIncr {
 			continue
 		}
 		res := r.incr(o.in, o.clk)
-		if res.Repeated {
-			seen["repeated"]++
-		}
-		seen[res.Outcome.String()]++
+		seen[res.Outcome]++
 	}
-	for _, o := range []Outcome{Applied, Capped, Overflow, ExpiryInPast, IDReused} {
-		if seen[o.String()] < 5 {
-			t.Errorf("outcome %v occurred %d times, want at least 5", o, seen[o.String()])
+	for _, o := range []Outcome{Applied, Capped, Overflow, ExpiryInPast} {
+		if seen[o] < 5 {
+			t.Errorf("outcome %v occurred %d times, want at least 5", o, seen[o])
 		}
-	}
-	if seen["repeated"] < 5 {
-		t.Errorf("got %d repeated results, want at least 5", seen["repeated"])
 	}
 }

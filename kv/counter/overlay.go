@@ -51,11 +51,8 @@ func (s *State) PublishOverlay(version uint64) *Overlay {
 // batch, because rows are evicted only after a commit.
 func (s *State) CacheFull() bool { return len(s.rows.young) >= s.rows.limit }
 
-// PendingRows returns the number of counter rows, dedupe records and queue entries that the next
-// batch will write.
-func (s *State) PendingRows() int {
-	return len(s.rows.dirty) + len(s.dedupe.pending) + s.dedupe.expiry.pending.Len() + s.expiry.pending.Len()
-}
+// PendingRows returns the number of counter rows and queue entries that the next batch will write.
+func (s *State) PendingRows() int { return len(s.rows.dirty) + s.expiry.PendingRows() }
 
 // arenaChunkBytes is the allocation size of rowCache.arena.
 const arenaChunkBytes = 16 << 10

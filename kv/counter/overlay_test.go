@@ -23,8 +23,8 @@ func TestOverlayVersionsAreImmutable(t *testing.T) {
 		for range rng.IntN(4) {
 			id := rng.IntN(6)
 			if rng.IntN(4) > 0 {
-				now[id] = r.incr(Increment{Ref: ref(id, 0), Delta: 1}, at(1)).Value
-			} else if existed, err := r.Delete(ref(id, 0), at(1)); err != nil {
+				now[id] = r.incr(Edit{Ref: ref(id, 0), Value: 1}, 1).Value
+			} else if existed, err := remove(r.State, ref(id, 0), 1); err != nil {
 				t.Fatal(err)
 			} else if existed {
 				now[id] = 0

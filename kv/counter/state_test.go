@@ -2,7 +2,6 @@ package counter
 
 import (
 	"bytes"
-	"fmt"
 	"math"
 	"slices"
 	"testing"
@@ -15,7 +14,7 @@ func atMost(n int64) Bounds { return Bounds{Max: n, HasMax: true} }
 func TestIncrementsInOneBatchWriteOneRow(t *testing.T) {
 	r := newHarness(t, testConfig())
 	for i := range 10 {
-		res := r.incr(Increment{Ref: ref(1, 0), Delta: int64(i)}, at(1))
+		res := r.incr(Edit{Ref: ref(1, 0), Value: int64(i)}, 1)
 		if want := int64(i * (i + 1) / 2); res.Value != want {
 			t.Fatalf("increment %d returned %d, want %d", i, res.Value, want)
 		}
@@ -33,26 +32,26 @@ func TestIncrementsInOneBatchWriteOneRow(t *testing.T) {
 func TestCapsRejectIncrement(t *testing.T) {
 	r := newHarness(t, testConfig())
 	c := ref(1, 0)
-	r.wantIncr(Increment{Ref: c, Delta: 6, Caps: atMost(5)}, at(1), "0 capped")
+	r.wantIncr(Edit{Ref: c, Value: 6, Bounds: atMost(5)}, 1, "0 capped")
 	r.wantValue(c, 1, Counter{})
-	r.wantIncr(Increment{Ref: c, Delta: 5, Caps: atMost(5)}, at(1), "5 applied")
-	r.wantIncr(Increment{Ref: c, Delta: 1, Caps: atMost(5)}, at(1), "5 capped")
-	r.wantIncr(Increment{Ref: c, Delta: 1, Caps: atMost(9), Schema: atMost(5)}, at(1), "5 capped")
-	r.wantIncr(Increment{Ref: c, Delta: -6, Caps: Bounds{HasMin: true}}, at(1), "5 capped")
-	r.wantIncr(Increment{Ref: c, Delta: -5, Caps: Bounds{HasMin: true}}, at(1), "0 applied")
+	r.wantIncr(Edit{Ref: c, Value: 5, Bounds: atMost(5)}, 1, "5 applied")
+	r.wantIncr(Edit{Ref: c, Value: 1, Bounds: atMost(5)}, 1, "5 capped")
+	r.wantIncr(Edit{Ref: c, Value: 1, Bounds: atMost(9).Intersect(atMost(5))}, 1, "5 capped")
+	r.wantIncr(Edit{Ref: c, Value: -6, Bounds: Bounds{HasMin: true}}, 1, "5 capped")
+	r.wantIncr(Edit{Ref: c, Value: -5, Bounds: Bounds{HasMin: true}}, 1, "0 applied")
 	r.wantValue(c, 1, Counter{Exists: true})
 }
 
 func TestOverflowChangesNothing(t *testing.T) {
 	r := newHarness(t, testConfig())
 	up, down := ref(1, 0), ref(2, 0)
-	r.wantIncr(Increment{Ref: up, Delta: 9223372036854775800}, at(1), "9223372036854775800 applied")
-	r.wantIncr(Increment{Ref: up, Delta: 100}, at(1), "9223372036854775800 overflow")
-	r.wantIncr(Increment{Ref: up, Delta: 100, Caps: atMost(math.MaxInt64)}, at(1), "9223372036854775800 capped")
-	r.wantIncr(Increment{Ref: up, Delta: 7}, at(1), "9223372036854775807 applied")
-	r.wantIncr(Increment{Ref: down, Delta: math.MinInt64}, at(1), "-9223372036854775808 applied")
-	r.wantIncr(Increment{Ref: down, Delta: -1}, at(1), "-9223372036854775808 overflow")
-	r.wantIncr(Increment{Ref: down, Delta: 17179869184}, at(1), "-9223372019674906624 applied")
+	r.wantIncr(Edit{Ref: up, Value: 9223372036854775800}, 1, "9223372036854775800 applied")
+	r.wantIncr(Edit{Ref: up, Value: 100}, 1, "9223372036854775800 overflow")
+	r.wantIncr(Edit{Ref: up, Value: 100, Bounds: atMost(math.MaxInt64)}, 1, "9223372036854775800 capped")
+	r.wantIncr(Edit{Ref: up, Value: 7}, 1, "9223372036854775807 applied")
+	r.wantIncr(Edit{Ref: down, Value: math.MinInt64}, 1, "-9223372036854775808 applied")
+	r.wantIncr(Edit{Ref: down, Value: -1}, 1, "-9223372036854775808 overflow")
+	r.wantIncr(Edit{Ref: down, Value: 17179869184}, 1, "-9223372019674906624 applied")
 }
 
 func TestBoundsIntersect(t *testing.T) {
@@ -67,23 +66,23 @@ func TestBoundsIntersect(t *testing.T) {
 func TestSetAndDelete(t *testing.T) {
 	r := newHarness(t, testConfig())
 	c := ref(1, 2)
-	set := func(a Assignment, now int64, want Outcome) {
+	wantSet := func(a Edit, now int64, want Outcome) {
 		t.Helper()
 		a.Ref = c
-		if got, err := r.Set(a, at(now)); got != want || err != nil {
+		if got, err := set(r.State, a, now); got != want || err != nil {
 			t.Fatalf("%+v: %v (%v), want %v", a, got, err, want)
 		}
 	}
-	set(Assignment{Value: 6, Schema: atMost(5)}, 1, Capped)
-	set(Assignment{Value: 6, ExpireAt: 1}, 1, ExpiryInPast)
+	wantSet(Edit{Value: 6, Bounds: atMost(5)}, 1, Capped)
+	wantSet(Edit{Value: 6, ExpireAt: 1}, 1, ExpiryInPast)
 	r.wantValue(c, 1, Counter{})
-	set(Assignment{Value: 6, ExpireAt: 9}, 1, Applied)
+	wantSet(Edit{Value: 6, ExpireAt: 9}, 1, Applied)
 	r.wantValue(c, 1, Counter{Value: 6, Exists: true, ExpireAt: 9})
-	set(Assignment{Value: 0}, 2, Applied) // clears the expiry
+	wantSet(Edit{Value: 0}, 2, Applied) // clears the expiry
 	r.restart()
 	r.wantValue(c, 99, Counter{Exists: true})
 	for _, want := range []bool{true, false} {
-		if existed, err := r.Delete(c, at(3)); existed != want || err != nil {
+		if existed, err := remove(r.State, c, 3); existed != want || err != nil {
 			t.Fatalf("Delete = %v, %v; want %v", existed, err, want)
 		}
 	}
@@ -111,7 +110,7 @@ func TestWriteBatchOrderIsDeterministic(t *testing.T) {
 		r := newHarness(t, testConfig())
 		for i := range 50 {
 			i = (i*7 + run*13) % 50
-			r.incr(Increment{Ref: ref(i, 0), Delta: 1, ExpireAt: 9, RequestID: fmt.Sprint(i)}, at(1))
+			r.incr(Edit{Ref: ref(i, 0), Value: 1, ExpireAt: 9}, 1)
 		}
 		var b recordingBatch
 		if err := r.WriteBatch(&b); err != nil {
@@ -128,7 +127,7 @@ func TestWriteBatchOrderIsDeterministic(t *testing.T) {
 
 func TestWriteBatchWritesEachChangeOnce(t *testing.T) {
 	r := newHarness(t, testConfig())
-	r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 9, RequestID: "a"}, at(1))
+	r.incr(Edit{Ref: ref(1, 0), Value: 1, ExpireAt: 9}, 1)
 	r.commit()
 	r.wantValue(ref(1, 0), 1, Counter{Value: 1, Exists: true, ExpireAt: 9})
 	var b recordingBatch
@@ -142,8 +141,8 @@ func TestRowCacheIsBounded(t *testing.T) {
 	cfg.CacheRows = 100
 	r := newHarness(t, cfg)
 	for i := range 5000 {
-		r.incr(Increment{Ref: ref(i, 0), Delta: 1}, at(1))
-		r.incr(Increment{Ref: ref(1, 0), Delta: 1}, at(1))
+		r.incr(Edit{Ref: ref(i, 0), Value: 1}, 1)
+		r.incr(Edit{Ref: ref(1, 0), Value: 1}, 1)
 		if i%10 == 9 {
 			r.commit()
 		}

@@ -1,7 +1,6 @@
 package counter
 
 import (
-	"strconv"
 	"testing"
 
 	"github.com/lianadb/liana/kv"
@@ -32,13 +31,13 @@ func (c stepCounter) Next() bool {
 func TestSweepReadsOnlyExpiredEntries(t *testing.T) {
 	r := newHarness(t, testConfig())
 	for i := range 800 {
-		r.incr(Increment{Ref: ref(i, 0), Delta: 1, RequestID: strconv.Itoa(i)}, at(int64(i+1)))
+		r.incr(Edit{Ref: ref(i, 0), Value: 1, ExpireAt: int64(i + 1)}, 0)
 	}
 	r.commit()
 	view := &scanCounter{Reader: r.store}
 	r.BatchCommitted(view)
-	removed, err := r.Sweep(at(r.window+16), 256)
+	removed, err := r.Sweep(16, 256)
 	if err != nil || removed != 16 || view.iterators != 8 || view.steps != 16 {
-		t.Errorf("removed %d IDs with %d iterators and %d steps (error: %v), want 16, 8 and 16", removed, view.iterators, view.steps, err)
+		t.Errorf("removed %d counters with %d iterators and %d steps (error: %v), want 16, 8 and 16", removed, view.iterators, view.steps, err)
 	}
 }

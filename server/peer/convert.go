@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -106,31 +108,6 @@ func counterRefToProto(c graph.CounterRef) *peerv1.Counter {
 	}
 }
 
-func incrementFromProto(in *peerv1.Increment) graph.Increment {
-	return graph.Increment{
-		Counter: counterRefFromProto(in.GetCounter()), Delta: in.GetDelta(),
-		Min: in.GetMin(), HasMin: in.Min != nil, Max: in.GetMax(), HasMax: in.Max != nil,
-		ExpireAt: in.GetExpireAt(), Quota: quotaFromProto(in.GetQuota()),
-	}
-}
-
-func incrementToProto(in graph.Increment, ordinal uint32) *peerv1.Increment {
-	out := &peerv1.Increment{
-		Counter: counterRefToProto(in.Counter), Delta: in.Delta, ExpireAt: in.ExpireAt, Ordinal: ordinal, Quota: quotaToProto(in.Quota),
-	}
-	if in.HasMin {
-		out.Min = &in.Min
-	}
-	if in.HasMax {
-		out.Max = &in.Max
-	}
-	return out
-}
-
-func incrResultToProto(r graph.IncrResult) *peerv1.IncrementResult {
-	return &peerv1.IncrementResult{Value: r.Value, Changed: r.Changed, Error: encodeError(r.Err)}
-}
-
 func counterValueFromProto(v *peerv1.CounterValue) counter.Counter {
 	return counter.Counter{Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
 }
@@ -142,15 +119,24 @@ func counterValueToProto(v graph.CounterValue) *peerv1.CounterValue {
 func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 	return graph.CounterEdit{
 		Counter: counterRefFromProto(e.GetCounter()), Kind: counter.EditKind(e.GetKind()), If: counter.Condition(e.GetConditions()),
-		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(),
+		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(), RejectPastExpiry: e.GetRejectPastExpiry(),
+		Bounds: counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), Ordinal: e.GetOrdinal(),
 	}
 }
 
 func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
-	return &peerv1.CounterEdit{
+	out := &peerv1.CounterEdit{
 		Counter: counterRefToProto(e.Counter), Kind: uint32(e.Kind), Conditions: uint32(e.If),
-		Value: e.Value, ExpireAt: e.ExpireAt, Keep: e.KeepExpiry,
+		Value: e.Value, ExpireAt: e.ExpireAt, Keep: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
+		Quota: quotaToProto(e.Quota), Ordinal: e.Ordinal,
 	}
+	if e.Bounds.HasMin {
+		out.Min = proto.Int64(e.Bounds.Min)
+	}
+	if e.Bounds.HasMax {
+		out.Max = proto.Int64(e.Bounds.Max)
+	}
+	return out
 }
 
 func editResultToProto(r graph.EditResult) *peerv1.EditResult {

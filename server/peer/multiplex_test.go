@@ -71,7 +71,7 @@ func TestBatchedCallsRunConcurrently(t *testing.T) {
 	var wg sync.WaitGroup
 	for range calls {
 		wg.Go(func() {
-			if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); err != nil {
+			if err := writeCounter(ctx, c); err != nil {
 				t.Error(err)
 			}
 		})
@@ -87,16 +87,16 @@ func TestBatchedCallsRunConcurrently(t *testing.T) {
 	wg.Wait()
 }
 
-// blockingWrites blocks SetCounter until open is closed.
+// blockingWrites blocks EditCounters until open is closed.
 type blockingWrites struct {
 	fakeNode
 	arrived, open chan struct{}
 }
 
-func (g *blockingWrites) SetCounter(context.Context, graph.CounterRef, int64, int64, string) (*graph.Token, error) {
+func (g *blockingWrites) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	g.arrived <- struct{}{}
 	<-g.open
-	return nil, nil
+	return make([]graph.EditResult, len(es)), nil
 }
 
 // A request that is too large to batch uses a unary RPC.
@@ -210,7 +210,7 @@ func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
 	p.stopTimeout = time.Minute
 	ctx := testCtx(t)
 	set := func() error {
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
+		err := writeCounter(ctx, c)
 		return err
 	}
 	inFlight := make(chan error, 1)
@@ -252,7 +252,7 @@ func TestClientSurvivesBadMessages(t *testing.T) {
 	if _, err := c.write(ctx, &peerv1.Request{}); !strings.Contains(fmt.Sprint(err), errUnsupportedRequest.Error()) {
 		t.Errorf("unknown request type: got %v, want %v", err, errUnsupportedRequest)
 	}
-	if _, _, err := c.IncrPart(ctx, nil, nil, "\xff"); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
+	if _, err := c.EditCounters(ctx, []graph.CounterEdit{{RequestID: "\xff"}}); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("request that cannot be encoded: got %v, want an error for an unsent request", err)
 	}
 	page := &peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ListEdges{ListEdges: &peerv1.ListEdgesRequest{}}}

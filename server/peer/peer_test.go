@@ -95,12 +95,10 @@ func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (g
 	}, e.record(ctx, []any{want})
 }
 
-func (e *fakeNode) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, *graph.Token, error) {
-	return []graph.IncrResult{{Value: 4, Changed: true}, {Err: graph.ErrOverflow}}, testToken(1), e.record(ctx, []any{ins, ordinals, id})
-}
-
-func (e *fakeNode) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error) {
-	return testToken(1), e.record(ctx, []any{c, value, expireAt, requestID})
+// writeCounter sends a small write.
+func writeCounter(ctx context.Context, c *Client) error {
+	_, err := c.EditCounters(ctx, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, Value: 1}})
+	return err
 }
 
 func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
@@ -113,10 +111,6 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 	}
 	res[0].Err = &graph.MovedError{Shard: 3, Leader: "b"}
 	return res, e.record(ctx, []any{es})
-}
-
-func (e *fakeNode) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (bool, *graph.Token, error) {
-	return true, testToken(1), e.record(ctx, []any{c, requestID})
 }
 
 func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
@@ -203,7 +197,7 @@ func TestCallsForAnotherNodeAreRejected(t *testing.T) {
 	p, _ := serve(t, e, nil)
 	wrongTarget := clientOf(t, p, "a")
 	ctx := testCtx(t)
-	_, err := wrongTarget.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
+	err := writeCounter(ctx, wrongTarget)
 	if !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) || e.got != nil {
 		t.Errorf("write: got error %v and server arguments %v, want ErrUnreachable and none", err, e.got)
 	}
@@ -217,7 +211,7 @@ func TestCallsForAnotherNodeAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer untargeted.Close()
-	if _, err := untargeted.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); err != nil {
+	if err := writeCounter(ctx, untargeted); err != nil {
 		t.Errorf("call without a node ID failed: %v", err)
 	}
 }
@@ -275,14 +269,15 @@ func TestCallsRoundTrip(t *testing.T) {
 	edits := []graph.CounterEdit{
 		{Counter: graph.CounterRef{Key: "\xff\x00"}, Kind: counter.Put, If: counter.IfAbsent, Value: -3, ExpireAt: 8, KeepExpiry: true},
 		{Counter: metric, Kind: counter.Read},
+		{Counter: key, Kind: counter.Add, Value: -3, Bounds: counter.Bounds{Min: -9, HasMin: true}, ExpireAt: 6, Ordinal: 4},
+		{Counter: metric, Kind: counter.Put, Bounds: counter.Bounds{HasMax: true}, RejectPastExpiry: true, Ordinal: 9},
 	}
-	ins := []graph.Increment{
-		{Counter: key, Delta: -3, Min: -9, HasMin: true, ExpireAt: 6},
-		{Counter: metric, Delta: 1, Max: 0, HasMax: true},
+	for i := range edits {
+		edits[i].RequestID = "id"
 	}
 	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -3600}
 	ms[0].RequestID, ms[1].RequestID, ms[1].Ordinal, ms[1].DstState = "id", "id", 9, graph.VertexHidden
-	ms[0].Quota, ins[0].Quota = quota, quota
+	ms[0].Quota, edits[2].Quota = quota, quota
 	wants := []graph.FillRequest{
 		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, MinPosition: 4},
 		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillPeers, List: list, First: 1 << 63, Span: 16, MinPeers: 2},
@@ -336,21 +331,6 @@ func TestCallsRoundTrip(t *testing.T) {
 			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
 			Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
 		}}},
-		{"IncrPart", func() ([]any, error) {
-			res, token, err := c.IncrPart(ctx, ins, []uint32{4, 9}, "id")
-			if !errors.Is(res[1].Err, graph.ErrOverflow) {
-				t.Errorf("IncrPart: %v", res[1].Err)
-			}
-			return []any{res[0], token}, err
-		}, []any{ins, []uint32{4, 9}, "id"}, []any{graph.IncrResult{Value: 4, Changed: true}, testToken(1)}},
-		{"SetCounter", func() ([]any, error) {
-			token, err := c.SetCounter(ctx, key, -5, 6, "r")
-			return []any{token}, err
-		}, []any{key, int64(-5), int64(6), "r"}, []any{testToken(1)}},
-		{"DeleteCounter", func() ([]any, error) {
-			ok, token, err := c.DeleteCounter(ctx, key, "r")
-			return []any{ok, token}, err
-		}, []any{key, "r"}, []any{true, testToken(1)}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
 			timeline, err := c.LookupIDs(ctx, graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
@@ -428,25 +408,25 @@ func TestErrorsRoundTrip(t *testing.T) {
 		graph.ErrRestore, graph.ErrUnconfirmed, rpcerr.ErrNotReady, context.DeadlineExceeded,
 	} {
 		e.err = fmt.Errorf("shard 7: %w", want)
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
+		err := writeCounter(ctx, c)
 		if !errors.Is(err, want) {
 			t.Errorf("server returned %v, but client got %v", e.err, err)
 		}
 	}
 	e.err = &graph.InvalidError{Field: "f", Limit: "l", Msg: "m"}
-	_, _, got := c.DeleteCounter(ctx, graph.CounterRef{Key: "k"}, "")
+	got := writeCounter(ctx, c)
 	var bad *graph.InvalidError
 	if !errors.As(got, &bad) || *bad != *e.err.(*graph.InvalidError) {
 		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 	e.err = fmt.Errorf("%w: %w", &graph.MovedError{Shard: 9, Leader: "c"}, kv.ErrNotLeader)
-	_, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
+	got = writeCounter(ctx, c)
 	var moved *graph.MovedError
 	if !errors.As(got, &moved) || moved.Shard != 9 || moved.Leader != "c" {
 		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 	e.err = errors.New("something else")
-	if _, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); got == nil || errors.Is(got, graph.ErrConnectionLost) {
+	if got = writeCounter(ctx, c); got == nil || errors.Is(got, graph.ErrConnectionLost) {
 		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 }
@@ -467,7 +447,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		_, err := c.Lookup(ctx, graph.ReadOptions{}, many, graph.AllTime(), make([]graph.LookupResult, len(many)))
 		return err
 	}
-	write := func() error { _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); return err }
+	write := func() error { err := writeCounter(ctx, c); return err }
 	done := make(chan error, 3)
 	for _, call := range []func() error{small, large, write} {
 		go func() { done <- call() }()
@@ -498,7 +478,7 @@ func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
 
 	done := make(chan error, 1)
 	go func() {
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
+		err := writeCounter(ctx, c)
 		done <- err
 	}()
 	<-e.arrived
@@ -507,7 +487,7 @@ func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
 		t.Errorf("interrupted write: got %v, want only ErrOutcomeUnknown", err)
 	}
 	p.Stop()
-	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
+	if err := writeCounter(ctx, c); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("unsent write: got %v, want only ErrUnreachable", err)
 	}
 	if _, err := lookupOne(ctx, c); !errors.Is(err, graph.ErrUnreachable) {
@@ -521,7 +501,7 @@ func TestADeadlineLeavesAWriteUnknown(t *testing.T) {
 	openStream(t, c)
 	for timeout := 50 * time.Millisecond; ; timeout *= 2 {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
+		err := writeCounter(ctx, c)
 		cancel()
 		if errors.Is(err, graph.ErrUnreachable) && timeout < time.Minute {
 			continue // The deadline expired before the request was sent.
@@ -550,7 +530,7 @@ func TestStreamsAndCallsShareThePort(t *testing.T) {
 	if _, err := io.ReadFull(got, b); err != nil || string(b) != shard.HandshakeMagic+"rest" {
 		t.Errorf("the stream begins with %q, %v", b, err)
 	}
-	if _, _, err := c.DeleteCounter(testCtx(t), graph.CounterRef{Key: "k"}, ""); err != nil {
+	if err := writeCounter(testCtx(t), c); err != nil {
 		t.Errorf("call with an open Raft stream: %v", err)
 	}
 }

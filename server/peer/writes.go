@@ -20,22 +20,13 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		}
 		results, token, err := local.Mutate(ctx, ms, graph.Wait(r.GetWait()))
 		return &peerv1.Response{Token: token.Encode(), Mutations: mapSlice(results, mutationResultToProto)}, err
-	case *peerv1.Request_Increment:
-		r := body.Increment
-		ordinals := mapSlice(r.GetIncrements(), (*peerv1.Increment).GetOrdinal)
-		results, token, err := local.IncrPart(ctx, mapSlice(r.GetIncrements(), incrementFromProto), ordinals, r.GetRequestId())
-		return &peerv1.Response{Token: token.Encode(), Increments: mapSlice(results, incrResultToProto)}, err
 	case *peerv1.Request_EditCounters:
-		results, err := local.EditCounters(ctx, mapSlice(body.EditCounters.GetEdits(), counterEditFromProto))
+		es := mapSlice(body.EditCounters.GetEdits(), counterEditFromProto)
+		for i := range es {
+			es[i].RequestID = body.EditCounters.GetRequestId()
+		}
+		results, err := local.EditCounters(ctx, es)
 		return &peerv1.Response{Edits: mapSlice(results, editResultToProto)}, err
-	case *peerv1.Request_SetCounter:
-		r := body.SetCounter
-		token, err := local.SetCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetValue(), r.GetExpireAt(), r.GetRequestId())
-		return &peerv1.Response{Token: token.Encode()}, err
-	case *peerv1.Request_DeleteCounter:
-		r := body.DeleteCounter
-		existed, token, err := local.DeleteCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetRequestId())
-		return &peerv1.Response{Token: token.Encode(), Existed: existed}, err
 	case *peerv1.Request_InternIds:
 		return serveInternIDs(ctx, local, body.InternIds)
 	case *peerv1.Request_Deliver:
@@ -76,28 +67,12 @@ func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	}), token, nil
 }
 
-// IncrPart implements router.Service.
-func (c *Client) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, *graph.Token, error) {
-	req := &peerv1.IncrementRequest{RequestId: requestID}
-	for i := range ins {
-		req.Increments = append(req.Increments, incrementToProto(ins[i], ordinals[i]))
-	}
-	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Increment{Increment: req}})
-	if err != nil {
-		return nil, nil, err
-	}
-	token, err := c.token(res)
-	if err := cmp.Or(err, c.checkLen(len(res.GetIncrements()), len(ins))); err != nil {
-		return nil, nil, err
-	}
-	return mapSlice(res.GetIncrements(), func(r *peerv1.IncrementResult) graph.IncrResult {
-		return graph.IncrResult{Value: r.GetValue(), Changed: r.GetChanged(), Err: decodeError(c.node, r.GetError())}
-	}), token, nil
-}
-
 // EditCounters implements router.Service.
 func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	req := &peerv1.EditCountersRequest{Edits: mapSlice(es, counterEditToProto)}
+	if len(es) > 0 {
+		req.RequestId = es[0].RequestID
+	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_EditCounters{EditCounters: req}})
 	if err != nil {
 		return nil, err
@@ -114,29 +89,6 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 			Pos: r.GetPosition(), Timeline: r.GetTimeline(), Err: decodeError(c.node, r.GetError()),
 		}
 	}), nil
-}
-
-// SetCounter implements router.Service.
-func (c *Client) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error) {
-	req := &peerv1.SetCounterRequest{
-		Counter: counterRefToProto(ref), Value: value, ExpireAt: expireAt, RequestId: requestID,
-	}
-	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_SetCounter{SetCounter: req}})
-	if err != nil {
-		return nil, err
-	}
-	return c.token(res)
-}
-
-// DeleteCounter implements router.Service.
-func (c *Client) DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (bool, *graph.Token, error) {
-	req := &peerv1.DeleteCounterRequest{Counter: counterRefToProto(ref), RequestId: requestID}
-	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_DeleteCounter{DeleteCounter: req}})
-	if err != nil {
-		return false, nil, err
-	}
-	token, err := c.token(res)
-	return res.GetExisted(), token, err
 }
 
 // Deliver applies an encoded batch of cross-shard updates to a shard that the remote node leads,

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/sinktest"
 )
@@ -24,11 +26,11 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 		// increment adds delta to a counter and expects the value want, in the store and in the copy.
 		increment := func(key string, delta int64, expiresAfter time.Duration, want int64) {
 			t.Helper()
-			in := graph.Increment{Counter: graph.CounterRef{Key: key}, Delta: delta}
+			in := graph.CounterEdit{Counter: graph.CounterRef{Key: key}, Kind: counter.Add, Value: delta}
 			if expiresAfter != never {
 				in.ExpireAt = start.Add(expiresAfter).UnixMicro()
 			}
-			_, _, err := m.Store.IncrPart(t.Context(), []graph.Increment{in}, []uint32{0}, "")
+			_, _, err := storetest.IncrBy(t.Context(), m.Store, []graph.CounterEdit{in}, "")
 			must(t, err)
 			if got := m.Counter(in.Counter); got != want {
 				t.Fatalf("counter %q is %d, want %d", key, got, want)

@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/kafkasink"
@@ -237,13 +238,13 @@ func (m *model) writeCounter() {
 		ref = graph.CounterRef{Vertex: graph.Vertex{Type: like.To, ID: 13}, Metric: views.ID}
 	}
 	if m.rng.Intn(4) == 0 {
-		_, _, err := m.Store.DeleteCounter(m.t.Context(), ref, "")
+		_, err := storetest.DeleteCounter(m.t.Context(), m.Store, ref)
 		must(m.t, err)
 		delete(m.data.Counters, name)
 		return
 	}
 	delta := 1 + m.rng.Int63n(9)
-	_, _, err := m.Store.IncrPart(m.t.Context(), []graph.Increment{{Counter: ref, Delta: delta}}, []uint32{0}, "")
+	_, _, err := storetest.IncrBy(m.t.Context(), m.Store, []graph.CounterEdit{{Counter: ref, Kind: counter.Add, Value: delta}}, "")
 	must(m.t, err)
 	m.data.Counters[name] += delta
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/graph/watch"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/redissink"
@@ -67,11 +68,11 @@ func write(t *testing.T, g *store.Store, rng *rand.Rand, calls int) {
 		if _, _, err := g.Mutate(t.Context(), ms, graph.WaitBoth); err != nil {
 			t.Fatal(err)
 		}
-		var ins []graph.Increment
+		var ins []graph.CounterEdit
 		for range 1 + rng.Intn(5) {
-			ins = append(ins, graph.Increment{Counter: graph.CounterRef{Key: "\xff\x00k" + strconv.Itoa(rng.Intn(50))}, Delta: 1})
+			ins = append(ins, graph.CounterEdit{Counter: graph.CounterRef{Key: "\xff\x00k" + strconv.Itoa(rng.Intn(50))}, Kind: counter.Add, Value: 1})
 		}
-		if _, _, err := g.IncrPart(t.Context(), ins, make([]uint32, len(ins)), ""); err != nil {
+		if _, _, err := storetest.IncrBy(t.Context(), g, ins, ""); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // stalestTier is a cache tier that serves an entry for as long as the protocol allows.
@@ -98,7 +99,7 @@ func (s *cachedSession) toggle(wait graph.Wait, notes ...int) {
 func (s *cachedSession) view(note int) {
 	s.views[note]++
 	s.call(true, func(r *Reader, _ graph.ReadOptions) (*graph.Token, error) {
-		_, token, err := r.IncrBy(s.Context(), []graph.Increment{{Counter: viewsOf(note), Delta: 1}}, "")
+		_, token, err := storetest.IncrBy(s.Context(), r, []graph.CounterEdit{{Counter: viewsOf(note), Kind: counter.Add, Value: 1}}, "")
 		return token, err
 	})
 }

@@ -70,13 +70,13 @@ func TestLogConvertsChanges(t *testing.T) {
 		must(t, err)
 	}
 	views := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 2}, Metric: 1}
-	_, err := g.SetCounter(ctx, views, 5, 0, "")
+	_, err := storetest.SetCounter(ctx, g, views, 5, 0)
 	must(t, err)
-	_, err = g.SetCounter(ctx, views, 6, time.Now().Add(time.Hour).UnixMicro(), "")
+	_, err = storetest.SetCounter(ctx, g, views, 6, time.Now().Add(time.Hour).UnixMicro())
 	must(t, err)
-	_, _, err = g.DeleteCounter(ctx, views, "")
+	_, err = storetest.DeleteCounter(ctx, g, views)
 	must(t, err)
-	_, err = g.SetCounter(ctx, graph.CounterRef{Key: "free"}, 5, 0, "") // Counters with string keys are not cached.
+	_, err = storetest.SetCounter(ctx, g, graph.CounterRef{Key: "free"}, 5, 0) // Counters with string keys are not cached.
 	must(t, err)
 
 	l := NewLog(g)
@@ -152,9 +152,9 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 	g, router := open(t)
 	ctx := context.Background()
 	note := graph.Vertex{Type: 2, ID: 2}
-	_, err := g.SetCounter(ctx, graph.CounterRef{Vertex: note, Metric: 1}, 5, 0, "")
+	_, err := storetest.SetCounter(ctx, g, graph.CounterRef{Vertex: note, Metric: 1}, 5, 0)
 	must(t, err)
-	_, err = g.SetCounter(ctx, graph.CounterRef{Vertex: note, Metric: 2}, 6, time.Now().Add(time.Hour).UnixMicro(), "")
+	_, err = storetest.SetCounter(ctx, g, graph.CounterRef{Vertex: note, Metric: 2}, 6, time.Now().Add(time.Hour).UnixMicro())
 	must(t, err)
 	got := make([]cache.Entry, 1)
 	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.RowKey(graph.SlotOf(note), note)}}, got))

@@ -20,15 +20,12 @@ const (
 	CmdMutate        byte = 0x02 // "request ID" | n | n × mutation (see EncodeMutate)
 	CmdDeliver       byte = 0x03 // repeated (schema version | from | epoch | after | up to | predecessor | base | n | n × "row")
 	CmdTrim          byte = 0x04 // epoch | up to | n | n × (destination | position)
-	CmdIncrement     byte = 0x05 // "request ID" | n | n × item (see Increments)
-	CmdSetCounter    byte = 0x06 // "request ID" | counter | ±value | ±expiry
-	CmdRemoveCounter byte = 0x07 // "request ID" | counter
+	CmdEdit          byte = 0x05 // "request ID" | n | n × edit (see EncodeEdits)
 	CmdExpire        byte = 0x08 // empty
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // child | first slot of the child
 	CmdRecover       byte = 0x20 // empty, or RecoverLogIntact [1]
 	CmdSkip          byte = 0x21 // from | epoch | cursor | to
-	CmdEdit          byte = 0x28 // n | n × (counter | kind [1] | condition [1] | flags [1] | ±value | ±expiry)
 	CmdSetRetention  byte = 0x29 // entries | bytes | age in µs
 	CmdBackfill      byte = 0x30 // vertex type | metric | edge type | from [12] | to [12]
 	CmdMark          byte = 0x31 // operation [1] | vertex

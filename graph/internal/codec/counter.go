@@ -5,6 +5,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/dedupe"
+	"github.com/lianadb/liana/kv/expiry"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -31,23 +33,77 @@ func AppendCounterKey(b []byte, c *graph.CounterRef) []byte {
 	return append(b, c.Key...)
 }
 
-// CounterConfig returns the key layout and slot range for a shard's counter state.
-func CounterConfig(own *graph.ShardDescriptor) counter.Config {
-	return counter.Config{
-		Prefix: func(dst []byte, slot uint16) []byte {
-			return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(dst, slot), TypeDedupe)
-		},
-		FirstSlot: uint16(own.First), EndSlot: uint16(own.Last) + 1,
-	}
+// These are the kinds of rows that each slot has under the reserved type TypeDedupe. The kind is the
+// byte that follows the type.
+const (
+	slotCounterExpiry = 1 // see package counter
+	slotRequestExpiry = 2 // see package dedupe
+	slotRequest       = 3 // see package dedupe
+	slotQuota         = 4 // see QuotaKey
+)
+
+// AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs and quota usage.
+func AppendSlotRowPrefix(b []byte, slot uint16) []byte {
+	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, slot), TypeDedupe)
 }
 
-const (
-	counterIsKey  = 1
-	incrHasMin    = 1
-	incrHasMax    = 2
-	incrHasExpire = 4
-	incrHasQuota  = 8
-)
+func slotRowPrefix(kind byte) func([]byte, uint16) []byte {
+	return func(b []byte, slot uint16) []byte { return append(AppendSlotRowPrefix(b, slot), kind) }
+}
+
+func expiryKeys(own *graph.ShardDescriptor, kind byte) expiry.Keys {
+	return expiry.Keys{Prefix: slotRowPrefix(kind), FirstSlot: uint16(own.First), EndSlot: uint16(own.Last) + 1}
+}
+
+// CounterConfig returns the key layout and slot range of a shard's counters.
+func CounterConfig(own *graph.ShardDescriptor) counter.Config {
+	return counter.Config{Expiry: expiryKeys(own, slotCounterExpiry)}
+}
+
+// DedupeConfig returns the key layout and slot range of a shard's request IDs.
+func DedupeConfig(own *graph.ShardDescriptor) dedupe.Config {
+	return dedupe.Config{Expiry: expiryKeys(own, slotRequestExpiry), RecordPrefix: slotRowPrefix(slotRequest)}
+}
+
+// SlotQuotaPrefix returns the key prefix of all quota usage in a slot.
+func SlotQuotaPrefix(slot uint16) []byte {
+	return append(AppendSlotRowPrefix(make([]byte, 0, 64), slot), slotQuota)
+}
+
+// QuotaPrefix returns the key prefix of an owner's quota usage.
+func QuotaPrefix(owner counter.Ref) []byte {
+	return wire.AppendBytes(append(SlotQuotaPrefix(owner.Slot), byte(owner.Field)), owner.Row)
+}
+
+// QuotaKey returns the key of the counter row that holds an owner's usage of q.
+//
+//	slot [2] | TypeDedupe [2] | slotQuota [1] | owner's field [1] | "owner's row" | period [4] | name
+func QuotaKey(owner counter.Ref, q *graph.Quota) []byte {
+	return append(binary.BigEndian.AppendUint32(QuotaPrefix(owner), uint32(q.PeriodSeconds)), q.Name...)
+}
+
+// appendQuota appends: "name" | ±limit | ±period | ±UTC offset.
+func appendQuota(b []byte, q *graph.Quota) []byte {
+	return appendVarints(wire.AppendBytes(b, q.Name), q.Limit, q.PeriodSeconds, q.UTCOffsetSeconds)
+}
+
+func decodeQuota(d *wire.Decoder) *graph.Quota {
+	q := &graph.Quota{Name: string(d.Bytes()), Limit: d.Varint(), PeriodSeconds: d.Varint(), UTCOffsetSeconds: d.Varint()}
+	if len(q.Name) > graph.MaxQuotaName || q.Limit < 1 || q.PeriodSeconds < 1 ||
+		q.PeriodSeconds > graph.MaxQuotaPeriodSeconds {
+		d.Failf("invalid quota %+v", *q)
+	}
+	return q
+}
+
+func appendVarints(b []byte, values ...int64) []byte {
+	for _, v := range values {
+		b = binary.AppendVarint(b, v)
+	}
+	return b
+}
+
+const counterIsKey = 1
 
 func appendCounter(b []byte, c *graph.CounterRef) []byte {
 	if c.Key != "" {
@@ -69,121 +125,108 @@ func DecodeCounterRef(d *wire.Decoder) graph.CounterRef {
 	}
 }
 
-// Increments is the command that applies increments. Ordinals holds their indexes in the client's
-// request, which may span shards.
-//
-//	item = counter | flags [1] | ±delta | ordinal | ±min | ±max | ±expiry | quota
-//
-// Each of the last four fields is present only if its flag is set.
-type Increments struct {
-	RequestID string
-	Items     []graph.Increment
-	Ordinals  []uint32
-}
+// These flags of an edit announce its optional fields and hold its Boolean fields.
+const (
+	editHasMin = 1 << iota
+	editHasMax
+	editHasExpiry
+	editHasQuota
+	editHasCondition
+	editKeepExpiry
+	editRejectPastExpiry
+	editFlagsEnd
+)
 
-// Encode returns the command encoded for the Raft log.
-func (v *Increments) Encode() []byte {
-	b := wire.AppendBytes([]byte{CmdIncrement}, v.RequestID)
-	b = binary.AppendUvarint(b, uint64(len(v.Items)))
-	for i := range v.Items {
-		in := &v.Items[i]
-		b = appendCounter(b, &in.Counter)
-		var flags byte
-		if in.HasMin {
-			flags |= incrHasMin
-		}
-		if in.HasMax {
-			flags |= incrHasMax
-		}
-		if in.ExpireAt != 0 {
-			flags |= incrHasExpire
-		}
-		if in.Quota != nil {
-			flags |= incrHasQuota
-		}
-		b = binary.AppendVarint(append(b, flags), in.Delta)
-		b = binary.AppendUvarint(b, uint64(v.Ordinals[i]))
-		if in.HasMin {
-			b = binary.AppendVarint(b, in.Min)
-		}
-		if in.HasMax {
-			b = binary.AppendVarint(b, in.Max)
-		}
-		if in.ExpireAt != 0 {
-			b = binary.AppendVarint(b, in.ExpireAt)
-		}
-		if in.Quota != nil {
-			b = in.Quota.Append(b)
-		}
+func flagIf(set bool, flag byte) byte {
+	if set {
+		return flag
 	}
-	return b
+	return 0
 }
 
-// DecodeIncrements decodes the body of a CmdIncrement.
-func DecodeIncrements(b []byte) (*Increments, error) {
-	d := wire.Decoder{Rest: b}
-	v := &Increments{RequestID: string(d.Bytes())}
-	n := d.Count()
-	for i := 0; i < n && d.Err == nil; i++ {
-		in := graph.Increment{Counter: DecodeCounterRef(&d)}
-		flags := d.Byte()
-		in.HasMin, in.HasMax = flags&incrHasMin != 0, flags&incrHasMax != 0
-		in.Delta = d.Varint()
-		v.Ordinals = append(v.Ordinals, d.Uint32())
-		if in.HasMin {
-			in.Min = d.Varint()
-		}
-		if in.HasMax {
-			in.Max = d.Varint()
-		}
-		if flags&incrHasExpire != 0 {
-			in.ExpireAt = d.Varint()
-		}
-		if flags&incrHasQuota != 0 {
-			in.Quota = counter.DecodeQuota(&d)
-		}
-		v.Items = append(v.Items, in)
-	}
-	return v, d.Finish()
-}
-
-// EncodeSetCounter returns a CmdSetCounter. Its result is a counter.Result.
-func EncodeSetCounter(c *graph.CounterRef, value, expireAt int64, requestID string) []byte {
-	b := appendCounter(wire.AppendBytes([]byte{CmdSetCounter}, requestID), c)
-	return binary.AppendVarint(binary.AppendVarint(b, value), expireAt)
-}
-
-// EncodeRemoveCounter returns a CmdRemoveCounter. Its result is a counter.Result whose Value is 1 if
-// the counter existed.
-func EncodeRemoveCounter(c *graph.CounterRef, requestID string) []byte {
-	return appendCounter(wire.AppendBytes([]byte{CmdRemoveCounter}, requestID), c)
-}
-
-const editKeepExpiry = 1
-
-// EncodeEdits returns a command with the edits at the given indexes, in that order.
+// EncodeEdits returns a command with the edits at the given indexes, in that order. They must have
+// the same request ID. The result of the command is a []graph.EditResult.
+//
+//	edit = counter | kind [1] | flags [1] | ±value | ±min | ±max | ±expiry | quota | condition [1] | ordinal
+//
+// The ordinal is present only if there is a request ID. The other fields after the value are present
+// only if their flags are set.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
-	b := binary.AppendUvarint(append(make([]byte, 0, 8+32*len(indexes)), CmdEdit), uint64(len(indexes)))
+	requestID := es[0].RequestID
+	b := append(make([]byte, 0, 8+len(requestID)+32*len(indexes)), CmdEdit)
+	b = binary.AppendUvarint(wire.AppendBytes(b, requestID), uint64(len(indexes)))
 	for _, i := range indexes {
 		e := &es[i]
-		var flags byte
-		if e.KeepExpiry {
-			flags |= editKeepExpiry
+		flags := flagIf(e.Bounds.HasMin, editHasMin) | flagIf(e.Bounds.HasMax, editHasMax) |
+			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
+			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
+			flagIf(e.RejectPastExpiry, editRejectPastExpiry)
+		b = binary.AppendVarint(append(appendCounter(b, &e.Counter), byte(e.Kind), flags), e.Value)
+		for bit, v := range [...]int64{e.Bounds.Min, e.Bounds.Max, e.ExpireAt} { // in the order of their flags
+			if flags&(1<<bit) != 0 {
+				b = binary.AppendVarint(b, v)
+			}
 		}
-		b = append(appendCounter(b, &e.Counter), byte(e.Kind), byte(e.If), flags)
-		b = binary.AppendVarint(binary.AppendVarint(b, e.Value), e.ExpireAt)
+		if e.Quota != nil {
+			b = appendQuota(b, e.Quota)
+		}
+		if e.If != 0 {
+			b = append(b, byte(e.If))
+		}
+		if requestID != "" {
+			b = binary.AppendUvarint(b, uint64(e.Ordinal))
+		}
 	}
 	return b
 }
 
-// DecodeEdit reads one edit of a CmdEdit.
-func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
-	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte()), If: counter.Condition(d.Byte())}
+// DecodeEdit reads one edit of a CmdEdit that has the given request ID.
+func DecodeEdit(d *wire.Decoder, requestID string) graph.CounterEdit {
+	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte()), RequestID: requestID}
 	flags := d.Byte()
-	e.KeepExpiry = flags&editKeepExpiry != 0
-	e.Value, e.ExpireAt = d.Varint(), d.Varint()
-	if d.Err == nil && (e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeepExpiry) {
+	optional := func(flag byte) int64 {
+		if flags&flag == 0 {
+			return 0
+		}
+		return d.Varint()
+	}
+	e.Value, e.Bounds.Min, e.Bounds.Max = d.Varint(), optional(editHasMin), optional(editHasMax)
+	e.ExpireAt = optional(editHasExpiry)
+	e.Bounds.HasMin, e.Bounds.HasMax = flags&editHasMin != 0, flags&editHasMax != 0
+	e.KeepExpiry, e.RejectPastExpiry = flags&editKeepExpiry != 0, flags&editRejectPastExpiry != 0
+	if flags&editHasQuota != 0 {
+		e.Quota = decodeQuota(d)
+	}
+	if flags&editHasCondition != 0 {
+		e.If = counter.Condition(d.Byte())
+	}
+	if requestID != "" {
+		e.Ordinal = d.Uint32()
+	}
+	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags >= editFlagsEnd {
 		d.Failf("counter edit has unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
 	}
 	return e
+}
+
+// EditEffect is the result of an edit as it is saved for retries.
+type EditEffect struct {
+	counter.EditResult
+	// QuotaResetAt is nonzero if the edit's quota rejected it. It is when the quota resets, in Unix
+	// microseconds.
+	QuotaResetAt int64
+}
+
+// Append appends: outcome [1] | changed [1] | existed [1] | ±value | ±old value | ±old expiry | ±reset time.
+func (e *EditEffect) Append(b []byte) []byte {
+	b = append(b, byte(e.Outcome), flagIf(e.Changed, 1), flagIf(e.Before.Exists, 1))
+	return appendVarints(b, e.Value, e.Before.Value, e.Before.ExpireAt, e.QuotaResetAt)
+}
+
+// DecodeEditEffect is the inverse of EditEffect.Append.
+func DecodeEditEffect(b []byte) (e EditEffect, err error) {
+	d := wire.Decoder{Rest: b}
+	e.Outcome, e.Changed, e.Before.Exists = counter.Outcome(d.Byte()), d.Byte() != 0, d.Byte() != 0
+	e.Value, e.Before.Value, e.Before.ExpireAt, e.QuotaResetAt = d.Varint(), d.Varint(), d.Varint(), d.Varint()
+	return e, d.Finish()
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // Key components. See the package comment for the layouts.
@@ -207,7 +206,7 @@ func InBackup(key []byte) bool {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
 		return key[6] != LocalChange && key[6] != LocalStaged && key[6] != LocalLoad
 	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe:
-		return !counter.IsDedupeKey(key[4:])
+		return len(key) == 4 || key[4] == slotCounterExpiry || key[4] == slotQuota
 	}
 	return true
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -17,7 +16,7 @@ const (
 )
 
 // EncodeMutate returns a command with the mutations at the given indexes, in that order. They must
-// have the same request ID.
+// have the same request ID. The result of the command is a []MutationEffect.
 //
 //	mutation = operation and flags [1] | edge type | src | dst | ±time | "properties"
 //	           | quota | destination state [1] | ordinal
@@ -25,10 +24,7 @@ const (
 // The quota and the state are present only if their flags are set. The ordinal is present only if
 // there is a request ID.
 func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
-	requestID := ""
-	if len(ms) > 0 {
-		requestID = ms[0].RequestID
-	}
+	requestID := ms[0].RequestID
 	b := append(make([]byte, 0, 16+len(requestID)+40*len(indexes)), CmdMutate)
 	b = binary.AppendUvarint(wire.AppendBytes(b, requestID), uint64(len(indexes)))
 	for _, i := range indexes {
@@ -48,7 +44,7 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 	}
 	if m.Quota != nil {
 		b[start] |= mutationHasQuota
-		b = m.Quota.Append(b)
+		b = appendQuota(b, m.Quota)
 	}
 	if m.DstState != graph.VertexActive {
 		b[start] |= mutationHasDstState
@@ -77,7 +73,7 @@ func DecodeMutation(d *wire.Decoder, requestID string) graph.Mutation {
 	m.Type, m.Src, m.Dst = graph.EdgeType(d.Uint16()), d.Uvarint(), d.Uvarint()
 	m.Time, m.Props = d.Varint(), d.Bytes()
 	if first&mutationHasQuota != 0 {
-		m.Quota = counter.DecodeQuota(d)
+		m.Quota = decodeQuota(d)
 	}
 	if first&mutationHasDstState != 0 {
 		m.DstState = graph.VertexState(d.Byte())
@@ -95,21 +91,21 @@ type MutationEffect struct {
 	// Detail depends on Outcome. For RejectedQuota, it is when the quota resets, in Unix
 	// microseconds. For RejectedDegree, it is the maximum number of edges.
 	Detail int64
+	// Inverse holds the shard that stores the inverse edge, and the sequence number of the last outbox
+	// record for that shard, or 0 if there is none. In WaitBoth mode, even a write that changed nothing
+	// waits for that record, because an earlier, identical write may not have delivered its inverse
+	// edge yet. Inverse is not saved for retries.
+	Inverse StreamPosition
 }
 
-const effectCreated = 0x80
-
-// Pack encodes e as an integer, which is stored so that a retried request gets the same result. From the
-// highest bit to the lowest, it holds Detail (56 bits), Created (1 bit) and Outcome (7 bits).
-func (e MutationEffect) Pack() int64 {
-	v := e.Detail<<8 | int64(e.Outcome)
-	if e.Created {
-		v |= effectCreated
-	}
-	return v
+// Append appends the form in which e is saved for retries: outcome [1] | created [1] | ±detail.
+func (e *MutationEffect) Append(b []byte) []byte {
+	return binary.AppendVarint(append(b, byte(e.Outcome), flagIf(e.Created, 1)), e.Detail)
 }
 
-// UnpackMutationEffect is the inverse of MutationEffect.Pack.
-func UnpackMutationEffect(v int64) MutationEffect {
-	return MutationEffect{Outcome: graph.Outcome(v) &^ effectCreated, Created: v&effectCreated != 0, Detail: v >> 8}
+// DecodeMutationEffect is the inverse of MutationEffect.Append.
+func DecodeMutationEffect(b []byte) (MutationEffect, error) {
+	d := wire.Decoder{Rest: b}
+	e := MutationEffect{Outcome: graph.Outcome(d.Byte()), Created: d.Byte() != 0, Detail: d.Varint()}
+	return e, d.Finish()
 }

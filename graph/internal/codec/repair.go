@@ -5,7 +5,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -76,8 +75,8 @@ func DecodeAdjustment(b []byte) (*Adjustment, error) {
 	for i := range a.TotalDeltas {
 		a.TotalDeltas[i] = d.Varint()
 	}
-	if d.Err == nil && (a.Counter.Key != "" || len(a.ID) > counter.MaxRequestID) {
-		d.Failf("invalid counter repair command: it must name a vertex counter and have an ID of at most %d bytes (ID has %d)", counter.MaxRequestID, len(a.ID))
+	if d.Err == nil && (a.Counter.Key != "" || len(a.ID) > graph.MaxRequestID) {
+		d.Failf("invalid counter repair command: it must name a vertex counter and have an ID of at most %d bytes (ID has %d)", graph.MaxRequestID, len(a.ID))
 	}
 	return a, d.Finish()
 }

@@ -5,27 +5,11 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// IncrementResult is the result of CmdIncrement.
-type IncrementResult struct {
-	Items []counter.Result
-}
-
 // ExpireResult is the result of CmdExpire. More is set if the command reached its work limit.
 type ExpireResult struct{ More bool }
-
-// MutateResult is the result of CmdMutate. Both slices have one element per mutation.
-type MutateResult struct {
-	Effects []MutationEffect
-	// Inverses holds, for each mutation, the shard that stores the inverse edge and the position of
-	// the last outbox record for that shard. The position is 0 if there is no such record. In
-	// WaitBoth mode, even a write that changed nothing waits for that record, because an earlier,
-	// identical write may not have delivered its inverse edge yet.
-	Inverses []StreamPosition
-}
 
 // StreamPosition is a sequence number in the stream of outbox records that is sent to or received
 // from Shard.
@@ -87,10 +71,6 @@ func DecodeDeliverResults(b []byte) (results []DeliverResult, err error) {
 	}
 	return results, nil
 }
-
-// EditsResult is the result of CmdEdit. An item's outcome is 0 if the shard does not own the
-// counter or the schema forbids the edit.
-type EditsResult struct{ Items []counter.EditResult }
 
 // MarkResult is the result of CmdMark, which deletes, hides or unhides a vertex. Rejected is nil if
 // the requested change is complete or in progress.

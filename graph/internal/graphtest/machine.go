@@ -1,6 +1,7 @@
 package graphtest
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
@@ -61,4 +62,14 @@ func MustApply(t testing.TB, m *state.Machine, at int64, cmds ...[]byte) []any {
 	Must(t, err)
 	Commit(t, m)
 	return res
+}
+
+// EditCommand encodes the edits as one command, in which their ordinals are their indexes.
+func EditCommand(requestID string, es ...graph.CounterEdit) []byte {
+	es = slices.Clone(es)
+	indexes := make([]int, len(es))
+	for i := range indexes {
+		indexes[i], es[i].RequestID, es[i].Ordinal = i, requestID, uint32(i)
+	}
+	return codec.EncodeEdits(es, indexes)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // stepBackfill applies the next backfill step of m and reports whether there was one.
@@ -148,7 +149,7 @@ func TestBackfillSkipsNonVertexKeys(t *testing.T) {
 	for note := uint64(1); note <= 6; note++ {
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: note, Time: 1}, false)
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 9, Dst: note, Time: 1}, true)
-		s.apply(m, true, codec.EncodeSetCounter(&graph.CounterRef{Key: string(rune('a' + note))}, 1, 0, ""))
+		s.apply(m, true, graphtest.EditCommand("", graph.CounterEdit{Counter: graph.CounterRef{Key: string(rune('a' + note))}, Kind: counter.Put, Value: 1}))
 	}
 	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
 	for s.stepBackfill(m, true, 2, 100) {

@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // computeChecksum returns the checksum of m's current view.
@@ -48,9 +49,9 @@ func TestChecksumChangesWithContent(t *testing.T) {
 	expectNewChecksum("setting properties")
 	graphtest.MustApply(t, m, 4, edge(graph.OpDelete, 0, nil))
 	expectNewChecksum("deleting the edge")
-	graphtest.MustApply(t, m, 5, (&codec.Increments{RequestID: "a", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}}).Encode())
+	graphtest.MustApply(t, m, 5, graphtest.EditCommand("a", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}))
 	expectNewChecksum("incrementing a counter")
-	graphtest.MustApply(t, m, 6, (&codec.Increments{RequestID: "b", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 0}}}).Encode())
+	graphtest.MustApply(t, m, 6, graphtest.EditCommand("b", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 0}))
 	expectNewChecksum("recording another request ID")
 }
 

@@ -110,7 +110,7 @@ func (s *testCluster) mutate(mu graph.Mutation, commit bool) {
 	owners := 0
 	for _, id := range slices.Sorted(maps.Keys(s.machines)) {
 		m := s.machines[id]
-		got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].(*codec.MutateResult).Effects[0].Outcome
+		got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
 		switch {
 		case m.Owns(slot):
 			owners++

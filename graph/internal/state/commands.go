@@ -61,18 +61,6 @@ var commands = [256]command{
 		apply: func(m *Machine, b []byte) (any, error) { return m.ids.applyIntern(b) },
 		flags: deferrable,
 	},
-	codec.CmdIncrement: {
-		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyIncrement(b) },
-		flags: deferrable,
-	},
-	codec.CmdSetCounter: {
-		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applySet(b) },
-		flags: deferrable,
-	},
-	codec.CmdRemoveCounter: {
-		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyRemove(b) },
-		flags: deferrable,
-	},
 	codec.CmdEdit: {
 		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyEdits(b) },
 		flags: deferrable,

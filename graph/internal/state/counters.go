@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/lianadb/liana/graph"
@@ -8,14 +9,15 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/dedupe"
 	"github.com/lianadb/liana/kv/wire"
 )
 
 // maxExpiredRows limits the work of one expire command.
 const maxExpiredRows = 256
 
-// counterSet applies counter commands and logs their changes. A command's outcome is 0 if the shard
-// does not serve the counter's slot or the schema does not define the counter.
+// counterSet applies counter commands and logs their changes. It also holds the request IDs and quota
+// usage of all writes.
 type counterSet struct {
 	store     kv.Store
 	cacheRows int
@@ -23,10 +25,12 @@ type counterSet struct {
 	meta      *metadata
 	log       *changeLog
 
-	state   *counter.State   // nil until the shard owns slots
-	changed []changedCounter // counters that the current entry has changed; may contain duplicates
-	entries uint64           // number of entries applied; lets finishEntry skip duplicates in changed
-	keyBuf  []byte
+	state     *counter.State   // nil until the shard owns slots
+	requests  *dedupe.Table    // nil if state is nil
+	changed   []changedCounter // counters that the current entry has changed; may contain duplicates
+	entries   uint64           // number of entries applied; lets finishEntry skip duplicates in changed
+	keyBuf    []byte
+	resultBuf []byte
 }
 
 // changedCounter is a counter that a command changed, with its value before that command.
@@ -42,6 +46,9 @@ func (cs *counterSet) open() (err error) {
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}
+	if cs.requests, err = dedupe.Open(codec.DedupeConfig(cs.meta.own), cs.store); err != nil {
+		return fmt.Errorf("open request IDs: %w", err)
+	}
 	return nil
 }
 
@@ -49,12 +56,21 @@ func (cs *counterSet) write(b kv.Batch) error {
 	if cs.state == nil {
 		return nil
 	}
-	return cs.state.WriteBatch(b)
+	return errors.Join(cs.state.WriteBatch(b), cs.requests.WriteBatch(b))
+}
+
+// pendingRows returns the number of rows that the next batch will write.
+func (cs *counterSet) pendingRows() int {
+	if cs.state == nil {
+		return 0
+	}
+	return cs.state.PendingRows() + cs.requests.PendingRows()
 }
 
 func (cs *counterSet) committed() {
 	if cs.state != nil {
 		cs.state.BatchCommitted(cs.store)
+		cs.requests.BatchCommitted(cs.store)
 	}
 }
 
@@ -72,114 +88,6 @@ func (cs *counterSet) markChanged(c graph.CounterRef, before int64) {
 	}
 }
 
-// bounds returns the schema's limits for a counter, and whether clients may write it.
-func (cs *counterSet) bounds(c *graph.CounterRef) (b counter.Bounds, writable bool) {
-	if c.Key != "" {
-		return b, true
-	}
-	def, ok := cs.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
-	if !ok || def.Derived {
-		return b, false
-	}
-	return counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.HasMin(), HasMax: def.HasMax()}, true
-}
-
-func (cs *counterSet) applyIncrement(body []byte) (*codec.IncrementResult, error) {
-	cmd, err := codec.DecodeIncrements(body)
-	if err != nil {
-		return nil, err
-	}
-	res := &codec.IncrementResult{Items: make([]counter.Result, len(cmd.Items))}
-	for i := range cmd.Items {
-		in := &cmd.Items[i]
-		bounds, writable := cs.bounds(&in.Counter)
-		if !writable || !cs.meta.serves(in.Counter.Slot()) {
-			continue
-		}
-		r, err := cs.state.Incr(counter.Increment{
-			Ref: cs.ref(&in.Counter), Delta: in.Delta, Schema: bounds,
-			Caps:     counter.Bounds{Min: in.Min, Max: in.Max, HasMin: in.HasMin, HasMax: in.HasMax},
-			ExpireAt: in.ExpireAt, RequestID: cmd.RequestID, Ordinal: cmd.Ordinals[i], Quota: in.Quota,
-		}, cs.meta.clock)
-		if err != nil {
-			return nil, fmt.Errorf("increment %d: %w", i, err)
-		}
-		if r.Outcome == counter.Applied && !r.Repeated {
-			cs.markChanged(in.Counter, r.Value-in.Delta)
-		}
-		res.Items[i] = r
-	}
-	return res, nil
-}
-
-func (cs *counterSet) applySet(body []byte) (counter.Result, error) {
-	d := wire.Decoder{Rest: body}
-	requestID, c, value, expireAt := string(d.Bytes()), codec.DecodeCounterRef(&d), d.Varint(), d.Varint()
-	if err := d.Finish(); err != nil {
-		return counter.Result{}, err
-	}
-	return cs.writeOnce(&c, requestID, body, func(bounds counter.Bounds) (res counter.Result, err error) {
-		assignment := counter.Assignment{Ref: codec.CounterRowRef(&c), Value: value, Schema: bounds, ExpireAt: expireAt}
-		before, err := cs.state.Get(assignment.Ref, cs.meta.clock.Now)
-		if err != nil {
-			return res, err
-		}
-		if res.Outcome, err = cs.state.Set(assignment, cs.meta.clock); res.Outcome == counter.Applied {
-			cs.markChanged(c, before.Value)
-		}
-		return res, err
-	})
-}
-
-func (cs *counterSet) applyRemove(body []byte) (counter.Result, error) {
-	d := wire.Decoder{Rest: body}
-	requestID, c := string(d.Bytes()), codec.DecodeCounterRef(&d)
-	if err := d.Finish(); err != nil {
-		return counter.Result{}, err
-	}
-	return cs.writeOnce(&c, requestID, body, func(counter.Bounds) (counter.Result, error) {
-		res := counter.Result{Outcome: counter.Applied}
-		existed, err := cs.remove(c)
-		if existed {
-			res.Value = 1
-		}
-		return res, err
-	})
-}
-
-// writeOnce calls apply if c is writable on this shard. For a retry, which must have the same
-// requestID and args, it returns the original result instead.
-func (cs *counterSet) writeOnce(
-	c *graph.CounterRef, requestID string, args []byte, apply func(counter.Bounds) (counter.Result, error),
-) (counter.Result, error) {
-	bounds, writable := cs.bounds(c)
-	if !writable || !cs.meta.serves(c.Slot()) {
-		return counter.Result{}, nil
-	}
-	if requestID == "" {
-		return apply(bounds)
-	}
-	req := counter.Request{Slot: uint16(c.Slot()), ID: requestID, Args: args}
-	return cs.state.Deduplicate(req, cs.meta.clock, func() (counter.Result, error) { return apply(bounds) })
-}
-
-func (cs *counterSet) remove(c graph.CounterRef) (existed bool, err error) {
-	ref := codec.CounterRowRef(&c)
-	before, err := cs.state.Get(ref, cs.meta.clock.Now)
-	if err != nil {
-		return false, err
-	}
-	if existed, err = cs.state.Delete(ref, cs.meta.clock); existed {
-		cs.markChanged(c, before.Value)
-	}
-	return existed, err
-}
-
-// edgeQuotaOwner returns the owner of the quotas that are charged for the edges from v.
-func edgeQuotaOwner(v graph.Vertex) counter.Ref {
-	return counter.Ref{Slot: uint16(graph.SlotOf(v)), Row: codec.AppendVertexKey(nil, v)}
-}
-
 // removeVertex removes a vertex's client-writable counters, and the quota usage of those counters
 // and of its edges. It skips derived counters, which decrease as the vertex's edges are deleted.
 func (cs *counterSet) removeVertex(v graph.Vertex) error {
@@ -188,56 +96,119 @@ func (cs *counterSet) removeVertex(v graph.Vertex) error {
 			continue
 		}
 		c := graph.CounterRef{Vertex: v, Metric: def.ID}
-		_, err := cs.remove(c)
+		_, err := cs.edit(&graph.CounterEdit{Counter: c, Kind: counter.Remove}, counter.Bounds{})
 		if err == nil {
-			err = cs.state.DeleteQuotas(codec.CounterRowRef(&c))
+			err = cs.deleteQuotas(codec.CounterRowRef(&c))
 		}
 		if err != nil {
 			return fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
 		}
 	}
-	return cs.state.DeleteQuotas(edgeQuotaOwner(v))
+	return cs.deleteQuotas(edgeQuotaOwner(v))
 }
 
-func (cs *counterSet) applyEdits(body []byte) (*codec.EditsResult, error) {
+// applyEdits applies a CmdEdit. An edit's result is zero if the shard does not serve the counter's
+// slot, or if the schema does not allow the edit.
+func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 	d := wire.Decoder{Rest: body}
-	n := d.Count()
-	res := &codec.EditsResult{Items: make([]counter.EditResult, 0, min(n, graph.MaxBatch))}
-	for i := range n {
-		e := codec.DecodeEdit(&d)
+	requestID, n := string(d.Bytes()), d.Count()
+	results := make([]graph.EditResult, n)
+	for i := range results {
+		rest := d.Rest
+		e := codec.DecodeEdit(&d, requestID)
 		if d.Err != nil {
 			break
 		}
-		item, err := cs.edit(&e)
-		if err != nil {
+		bounds, allowed := cs.schemaBounds(&e)
+		if !allowed || !cs.meta.serves(e.Counter.Slot()) {
+			continue
+		}
+		var err error
+		if results[i], err = cs.editOnce(&e, bounds, rest[:len(rest)-len(d.Rest)]); err != nil {
 			return nil, fmt.Errorf("edit %d: %w", i, err)
 		}
-		res.Items = append(res.Items, item)
 	}
-	return res, d.Finish()
+	return results, d.Finish()
 }
 
-func (cs *counterSet) edit(e *graph.CounterEdit) (counter.EditResult, error) {
-	bounds, allowed := cs.bounds(&e.Counter)
-	if e.Kind == counter.Read && e.Counter.Key == "" { // Derived counters may be read.
-		_, allowed = cs.meta.schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
+// schemaBounds returns the schema's limits for the counter of e, and whether the schema allows e.
+func (cs *counterSet) schemaBounds(e *graph.CounterEdit) (b counter.Bounds, allowed bool) {
+	if e.Counter.Key != "" {
+		return b, true
 	}
-	ref := cs.ref(&e.Counter)
-	if !allowed || !cs.meta.serves(graph.Slot(ref.Slot)) {
-		return counter.EditResult{}, nil
+	def, ok := cs.meta.schema.MetricByID(e.Counter.Vertex.Type, e.Counter.Metric)
+	if !ok || def.Derived {
+		return b, ok && e.Kind == counter.Read
 	}
-	res, err := cs.state.Edit(counter.Edit{
-		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry,
-	}, cs.meta.clock)
-	if res.Changed {
-		cs.markChanged(e.Counter, res.Before.Value)
+	return counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.HasMin(), HasMax: def.HasMax()}, true
+}
+
+// editOnce applies an edit, or returns the saved result if the edit is a retry. args is the encoded
+// edit. It excludes the schema's bounds, so a retry still matches after a schema change.
+func (cs *counterSet) editOnce(e *graph.CounterEdit, bounds counter.Bounds, args []byte) (graph.EditResult, error) {
+	if e.RequestID == "" {
+		effect, err := cs.edit(e, bounds)
+		return editResult(e, effect), err
 	}
-	return res, err
+	req := dedupe.NewRequest(uint16(e.Counter.Slot()), e.RequestID, e.Ordinal, args)
+	var effect codec.EditEffect
+	status, saved, err := cs.requests.Find(req, cs.meta.clock)
+	switch status {
+	case dedupe.Reused:
+		return graph.EditResult{Err: graph.ErrRequestIDReused}, nil
+	case dedupe.TooOld:
+		return graph.EditResult{Err: graph.ErrIDTooOld}, nil
+	case dedupe.Retry:
+		effect, err = codec.DecodeEditEffect(saved)
+	case dedupe.New:
+		// An invalid expiry time does not use up the request ID.
+		if effect, err = cs.edit(e, bounds); effect.Outcome != counter.ExpiryInPast {
+			cs.resultBuf = effect.Append(cs.resultBuf[:0])
+			cs.requests.Save(req, cs.meta.clock, cs.resultBuf)
+		}
+	}
+	return editResult(e, effect), err
+}
+
+func editResult(e *graph.CounterEdit, effect codec.EditEffect) graph.EditResult {
+	res := graph.EditResult{EditResult: effect.EditResult}
+	switch {
+	case effect.QuotaResetAt != 0:
+		res.Err = &graph.LimitError{Name: e.Quota.Name, Limit: e.Quota.Limit, ResetAt: effect.QuotaResetAt}
+	case res.Outcome == counter.Overflow:
+		res.Err = graph.ErrOverflow
+	case res.Outcome == counter.ExpiryInPast:
+		res.Err = graph.Invalidf("expire_at", "a future time in microseconds",
+			"the time is in the past; multiply milliseconds by 1000 and seconds by 1000000")
+	}
+	return res
+}
+
+func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect codec.EditEffect, err error) {
+	now := cs.meta.clock.Now
+	edit := counter.Edit{
+		Ref: cs.ref(&e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds.Intersect(bounds),
+		ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
+	}
+	if e.Quota != nil { // The quota is the last check, so that a rejected edit does not consume it.
+		old, err := cs.state.Get(edit.Ref, now)
+		if res, _ := edit.Evaluate(old, now); res.Changed && err == nil {
+			effect.QuotaResetAt, err = cs.consumeQuota(edit.Ref, e.Quota, e.Value)
+		}
+		if effect.QuotaResetAt != 0 || err != nil {
+			return effect, err
+		}
+	}
+	if effect.EditResult, err = cs.state.Edit(edit, now); effect.Changed {
+		cs.markChanged(e.Counter, effect.Before.Value)
+	}
+	return effect, err
 }
 
 func (cs *counterSet) applyExpire() (codec.ExpireResult, error) {
-	removed, err := cs.state.Sweep(cs.meta.clock, maxExpiredRows)
-	return codec.ExpireResult{More: removed >= maxExpiredRows}, err
+	counters, err := cs.state.Sweep(cs.meta.clock.Now, maxExpiredRows)
+	requests, requestsErr := cs.requests.Sweep(cs.meta.clock, maxExpiredRows)
+	return codec.ExpireResult{More: counters+requests >= maxExpiredRows}, errors.Join(err, requestsErr)
 }
 
 // addDerived adds to a derived counter of this shard.
@@ -253,10 +224,15 @@ func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
 	return nil
 }
 
-// firstUse records a request ID. It returns false if the ID was already used within the
-// deduplication window.
+// firstUse records the ID of an internal operation. It returns false if the ID was already used
+// within the deduplication window.
 func (cs *counterSet) firstUse(slot graph.Slot, id string) (bool, error) {
-	return cs.state.Once(uint16(slot), id, cs.meta.clock)
+	req := dedupe.NewRequest(uint16(slot), id, 0, nil)
+	status, _, err := cs.requests.Find(req, cs.meta.clock)
+	if status == dedupe.New {
+		cs.requests.Save(req, cs.meta.clock, nil)
+	}
+	return status == dedupe.New, err
 }
 
 // finishEntry adds to the change log the final value of each counter that the current Raft entry changed.

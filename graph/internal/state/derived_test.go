@@ -1,10 +1,10 @@
 package state_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv/counter"
 )
@@ -62,9 +62,9 @@ func TestDerivedCounterRejectsClientWrites(t *testing.T) {
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), note), true)
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}, true)
 	s.drain()
-	incr := codec.Increments{Items: []graph.Increment{{Counter: ref, Delta: 5, HasMax: true, Max: 100, ExpireAt: 1 << 60}}, Ordinals: []uint32{0}}
-	res := s.apply(s.machines[0], true, incr.Encode(), codec.EncodeSetCounter(&ref, 77, 0, ""), codec.EncodeRemoveCounter(&ref, ""))
-	if res[0].(*codec.IncrementResult).Items[0].Outcome != 0 || res[1].(counter.Result).Outcome != 0 || res[2].(counter.Result).Outcome != 0 {
+	incr := graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 5, Bounds: counter.Bounds{HasMax: true, Max: 100}, ExpireAt: 1 << 60})
+	res := s.apply(s.machines[0], true, incr, graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Put, Value: 77}), graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Remove}))
+	if slices.ContainsFunc(res, func(r any) bool { return r.([]graph.EditResult)[0] != graph.EditResult{} }) {
 		t.Errorf("results = %+v, want all three writes rejected", res)
 	}
 	if got := s.counterValue(ref); got != 1 {

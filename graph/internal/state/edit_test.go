@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"bytes"
+	"reflect"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -12,26 +13,35 @@ import (
 )
 
 func TestEditsRoundTrip(t *testing.T) {
-	want := sampleEdits()
-	cmd := codec.EncodeEdits(want, []int{2, 0, 1})
-	d := wire.Decoder{Rest: cmd[1:]}
-	if n := d.Count(); n != 3 {
-		t.Fatalf("got %d edits, want 3", n)
-	}
-	for _, i := range []int{2, 0, 1} {
-		if got := codec.DecodeEdit(&d); got != want[i] {
-			t.Errorf("decoded edit = %+v, want %+v", got, want[i])
+	want := append(sampleEdits(), graph.CounterEdit{
+		Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, If: counter.IfPresent, Value: 3, ExpireAt: 4,
+		Bounds: counter.Bounds{Min: -10, HasMin: true, Max: 9, HasMax: true}, RejectPastExpiry: true,
+		Quota: &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -1},
+	})
+	for _, id := range []string{"", "id"} {
+		for i := range want {
+			want[i].RequestID, want[i].Ordinal = id, uint32(len(id)*i)
 		}
+		order := []int{2, 0, 3, 1}
+		d := wire.Decoder{Rest: codec.EncodeEdits(want, order)[1:]}
+		if gotID, n := string(d.Bytes()), d.Count(); gotID != id || n != 4 {
+			t.Fatalf("got request %q with %d edits, want %q with 4", gotID, n, id)
+		}
+		for _, i := range order {
+			if got := codec.DecodeEdit(&d, id); !reflect.DeepEqual(got, want[i]) {
+				t.Errorf("decoded edit = %+v, want %+v", got, want[i])
+			}
+		}
+		graphtest.Must(t, d.Finish())
 	}
-	graphtest.Must(t, d.Finish())
 }
 
 // An unknown edit must stop the shard, because a replica with a newer binary might apply it.
 func TestUnknownEditsAreCorruption(t *testing.T) {
-	good := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}
+	good := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, If: counter.IfAbsent, Value: 1}
 	for name, change := range map[string]func([]byte){
-		"kind": func(b []byte) { b[5] = byte(counter.Expire) + 1 }, "zero kind": func(b []byte) { b[5] = 0 },
-		"condition": func(b []byte) { b[6] = 0x80 }, "flag": func(b []byte) { b[7] = 2 },
+		"kind": func(b []byte) { b[6] = byte(counter.Expire) + 1 }, "zero kind": func(b []byte) { b[6] = 0 },
+		"condition": func(b []byte) { b[9] = 0x80 }, "flag": func(b []byte) { b[7] |= 0x80 },
 	} {
 		m := graphtest.NewMachine(t, 0, 1)
 		cmd := codec.EncodeEdits([]graph.CounterEdit{good}, []int{0})
@@ -44,20 +54,23 @@ func TestUnknownEditsAreCorruption(t *testing.T) {
 
 func FuzzEdits(f *testing.F) {
 	f.Add(codec.EncodeEdits(sampleEdits(), []int{0, 1, 2})[1:])
+	f.Add(sampleIncrements()[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		d := wire.Decoder{Rest: b}
 		var es []graph.CounterEdit
 		var pick []int
+		id := string(d.Bytes())
 		for n := d.Count(); n > 0 && d.Err == nil; n-- {
-			pick, es = append(pick, len(es)), append(es, codec.DecodeEdit(&d))
+			pick, es = append(pick, len(es)), append(es, codec.DecodeEdit(&d, id))
 		}
-		if d.Finish() != nil {
+		if d.Finish() != nil || len(es) == 0 {
 			return
 		}
 		decoded := wire.Decoder{Rest: codec.EncodeEdits(es, pick)[1:]}
+		decoded.Bytes()
 		decoded.Count()
 		for i := range es {
-			if got := codec.DecodeEdit(&decoded); got != es[i] {
+			if got := codec.DecodeEdit(&decoded, id); !reflect.DeepEqual(got, es[i]) {
 				t.Fatalf("decoded edit = %+v, want %+v", got, es[i])
 			}
 		}
@@ -74,7 +87,7 @@ func TestEditsAppearInChangeLog(t *testing.T) {
 		{Counter: graph.CounterRef{Key: "b"}, Kind: counter.Read},
 		{Counter: graph.CounterRef{Key: "c"}, Kind: counter.Remove},
 	}, []int{0, 1, 2, 3}))
-	items := res[0].(*codec.EditsResult).Items
+	items := res[0].([]graph.EditResult)
 	if len(items) != 4 || items[1].Before.Value != 1 || items[1].Value != 2 || items[3].Changed {
 		t.Errorf("results = %+v, want four, with a going from 1 to 2 and c unchanged", items)
 	}

@@ -59,9 +59,11 @@ func TestFormatsMatchGolden(t *testing.T) {
 	}
 	line("cmd mutate with options", graphtest.MutateCommand(toggle))
 	line("mutation arguments", codec.AppendMutationArgs(nil, toggle))
-	line("mutation effect", fmt.Appendf(nil, "%x", codec.MutationEffect{Outcome: graph.RejectedDegree, Created: true, Detail: 3}.Pack()))
-	clap := graph.Increment{Counter: graph.CounterRef{Key: "k"}, Delta: 1, Quota: quota}
-	line("cmd increment with quota", (&codec.Increments{Items: []graph.Increment{clap}, Ordinals: []uint32{0}}).Encode())
+	line("mutation effect", (&codec.MutationEffect{Outcome: graph.RejectedDegree, Created: true, Detail: 3}).Append(nil))
+	edited := counter.EditResult{Before: counter.Counter{Value: 1, Exists: true, ExpireAt: 2}, Value: 3, Outcome: counter.Capped}
+	line("edit effect", (&codec.EditEffect{EditResult: edited, QuotaResetAt: 4}).Append(nil))
+	clap := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1, Quota: quota}
+	line("cmd increment with quota", graphtest.EditCommand("", clap))
 	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4, Rows: [][]byte{{1, 2}}}
@@ -73,9 +75,9 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("stream out", codec.EncodeStreams(&codec.Stream{Peer: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}))
 	line("cmd trim", trimCommand(2, 1, 3))
 	inc := sampleIncrements()
-	line("cmd increment", inc.Encode())
-	line("cmd set", codec.EncodeSetCounter(&graph.CounterRef{Key: "k"}, -5, 7, "r"))
-	line("cmd remove", codec.EncodeRemoveCounter(&graph.CounterRef{Vertex: user, Metric: 2}, "r"))
+	line("cmd increment", inc)
+	line("cmd set", graphtest.EditCommand("r", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, Value: -5, ExpireAt: 7, RejectPastExpiry: true}))
+	line("cmd remove", graphtest.EditCommand("r", graph.CounterEdit{Counter: graph.CounterRef{Vertex: user, Metric: 2}, Kind: counter.Remove}))
 	line("cmd edit", codec.EncodeEdits(sampleEdits(), []int{0, 1, 2}))
 	line("cmd init", codec.EncodeInit(99, graph.DefaultSchema(), 4))
 	line("cmd purge", codec.PurgeStep{Job: 300, From: []byte{1}, To: []byte{2, 3}, Keys: [][]byte{codec.MarkKey(nil, note)}}.Encode())
@@ -177,11 +179,12 @@ func sampleMutations() []graph.Mutation {
 	}
 }
 
-func sampleIncrements() codec.Increments {
-	return codec.Increments{RequestID: "id", Ordinals: []uint32{0, 7}, Items: []graph.Increment{
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}, Delta: -3, Min: -10, HasMin: true, Max: 9, HasMax: true, ExpireAt: 77},
-		{Counter: graph.CounterRef{Key: "free"}, Delta: 1},
-	}}
+func sampleIncrements() []byte {
+	views := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}
+	bounds := counter.Bounds{Min: -10, HasMin: true, Max: 9, HasMax: true}
+	return graphtest.EditCommand("id",
+		graph.CounterEdit{Counter: views, Kind: counter.Add, Value: -3, Bounds: bounds, ExpireAt: 77},
+		graph.CounterEdit{Counter: graph.CounterRef{Key: "free"}, Kind: counter.Add, Value: 1})
 }
 
 func sampleEdits() []graph.CounterEdit {
@@ -226,12 +229,6 @@ func TestRowsAndCommandsRoundTrip(t *testing.T) {
 	}
 	if r.Next() || r.Err() != nil {
 		t.Errorf("row does not end cleanly after the last record (error: %v)", r.Err())
-	}
-	inc := sampleIncrements()
-	decoded, err := codec.DecodeIncrements(inc.Encode()[1:])
-	graphtest.Must(t, err)
-	if got, want := fmt.Sprintf("%+v", *decoded), fmt.Sprintf("%+v", inc); got != want {
-		t.Errorf("decoded increments = %s, want %s", got, want)
 	}
 	tok := sampleToken()
 	tb, err := graph.ParseToken(tok.Encode())
@@ -300,7 +297,7 @@ func FuzzDecoders(f *testing.F) {
 	}
 	inc := sampleIncrements()
 	d := codec.Delivery{From: 1, Rows: [][]byte{w.Buf}}
-	for _, seed := range [][]byte{w.Buf, inc.Encode(), d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5))} {
+	for _, seed := range [][]byte{w.Buf, inc, d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5))} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -314,11 +311,8 @@ func FuzzDecoders(f *testing.F) {
 		for n := mu.Count(); n > 0 && mu.Err == nil; n-- {
 			codec.DecodeMutation(&mu, "id")
 		}
-		if v, err := codec.DecodeIncrements(b); err == nil {
-			if again, err := codec.DecodeIncrements(v.Encode()[1:]); err != nil || len(again.Items) != len(v.Items) {
-				t.Fatalf("increments do not round-trip (error: %v)", err)
-			}
-		}
+		_, _ = codec.DecodeEditEffect(b)
+		_, _ = codec.DecodeMutationEffect(b)
 		_ = codec.ForEachDelivery(b, func(v *codec.Delivery) error {
 			same := false
 			err := codec.ForEachDelivery(v.Encode()[1:], func(again *codec.Delivery) error {
@@ -379,7 +373,7 @@ func FuzzSchema(f *testing.F) {
 // command that is accepted.
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
-	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeDrain(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
+	for _, seed := range [][]byte{inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeDrain(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, cmd []byte) {

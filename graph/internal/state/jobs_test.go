@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // jobCluster extends testCluster with a model of the jobs that delete, hide and restore vertices.
@@ -84,7 +85,7 @@ func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 	k := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
 	src, dst := k.Ends()
 	m := s.owner(def.ForwardList(mu.Src).Vertex)
-	got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].(*codec.MutateResult).Effects[0].Outcome
+	got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
 	_, exists := s.model[k]
 	uncertain := s.uncertain[k] || s.states[src] == graph.VertexDeleting || s.states[dst] == graph.VertexDeleting
 	marked := s.states[src] != graph.VertexActive || s.states[dst] != graph.VertexActive
@@ -530,11 +531,11 @@ func TestDerivedCounterOfDeletedAuthor(t *testing.T) {
 func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 	s := newJobCluster(t, 1)
 	note := graph.Vertex{Type: 2, ID: 7}
-	inc := codec.Increments{Items: []graph.Increment{{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Delta: 7}}, Ordinals: []uint32{0}}
+	inc := graphtest.EditCommand("", graph.CounterEdit{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Kind: counter.Add, Value: 7})
 	m := s.machines[0]
-	s.apply(m, true, inc.Encode())
+	s.apply(m, true, inc)
 	s.markVertex(graph.VertexDelete, note, true)
-	s.apply(m, true, inc.Encode())
+	s.apply(m, true, inc)
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexRestore} {
 		if res := s.markVertex(op, note, true); res.Rejected == nil {
 			t.Errorf("vertex operation %d was accepted during a deletion", op)

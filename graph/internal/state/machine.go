@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/dedupe"
 )
 
 // Config configures a Machine. The callbacks may be nil. They must not block.
@@ -109,14 +109,14 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	}
 	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}}
 	m.views = view.NewPublisher(cfg.ID, cache, cfg.CounterCache, cfg.Activity, cfg.OnCorrupt)
-	if err := m.load(counter.Clock{}); err != nil {
+	if err := m.load(dedupe.Clock{}); err != nil {
 		return nil, fmt.Errorf("shard %d: %w", cfg.ID, codec.MarkCorruption(err))
 	}
 	return m, m.RenewView()
 }
 
 // load creates the state machine's components and loads their state from the store.
-func (m *Machine) load(clock counter.Clock) error {
+func (m *Machine) load(clock dedupe.Clock) error {
 	rows := shardRows{store: m.cfg.Store, shard: m.cfg.ID}
 	m.batch = batchState{checkpoint: m.batch.checkpoint}
 	m.restore = &restoreState{rows: rows}
@@ -184,7 +184,7 @@ func (m *Machine) SetLeader(leader bool) {
 
 // Apply implements kv.StateMachine.
 func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
-	m.meta.clock, m.entry = counter.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
+	m.meta.clock, m.entry = dedupe.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
 	m.log.startEntry(e.Now)
 	results := make([]any, len(e.Commands))
 	for i, cmd := range e.Commands {

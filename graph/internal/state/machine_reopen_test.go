@@ -175,12 +175,12 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	expiry := rng.Int63n(2) * (s.clockOffset + rng.Int63n(time.Minute.Microseconds()))
 	switch rng.Intn(28) {
 	case 0:
-		inc := codec.Increments{RequestID: fmt.Sprint(rng.Intn(5)), Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: ref, Delta: 1, ExpireAt: expiry}}}
-		return inc.Encode()
+		inc := graphtest.EditCommand(fmt.Sprint(rng.Intn(5)), graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 1, ExpireAt: expiry})
+		return inc
 	case 1:
-		return codec.EncodeSetCounter(&ref, rng.Int63n(9), expiry, "")
+		return graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Put, Value: rng.Int63n(9), ExpireAt: expiry, RejectPastExpiry: true})
 	case 2:
-		return codec.EncodeRemoveCounter(&ref, "")
+		return graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Remove})
 	case 3:
 		return codec.EncodeEdits([]graph.CounterEdit{{Counter: ref, Kind: counter.Add, Value: -2}}, []int{0})
 	case 4:

@@ -237,7 +237,7 @@ func TestApplyRejectsUnownedSlots(t *testing.T) {
 	defer m.Close()
 	src, dst := graphtest.CrossShardPair()
 	res := graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: userInSecondShard(), Dst: dst, Time: 1}))
-	if out := res[0].(*codec.MutateResult).Effects[0].Outcome; out != graph.Failed {
+	if out := res[0].([]codec.MutationEffect)[0].Outcome; out != graph.Failed {
 		t.Errorf("mutation in another shard's slot: outcome = %d, want Failed", out)
 	}
 	w := codec.RowWriter{}

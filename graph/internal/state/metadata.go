@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/dedupe"
 )
 
 // metadata is the part of the state that describes the shard. It rarely changes, so all of its rows
@@ -17,8 +17,8 @@ import (
 type metadata struct {
 	rows    shardRows
 	restore *restoreState
-	clock   counter.Clock // time of the last entry; the Raft layer stores it
-	bulk    *graph.Load   // bulk load in progress, or nil; set and persisted by bulkLoader
+	clock   dedupe.Clock // time of the last entry; the Raft layer stores it
+	bulk    *graph.Load  // bulk load in progress, or nil; set and persisted by bulkLoader
 
 	// These fields are nil before the first init command.
 	schema *graph.Schema

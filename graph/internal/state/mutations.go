@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/dedupe"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -14,10 +14,10 @@ import (
 // outgoing edge. They are therefore updated atomically with the edge, and a shard split never
 // separates them from it.
 
-func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
+func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 	d := wire.Decoder{Rest: body}
 	requestID, n := string(d.Bytes()), d.Count()
-	res := &codec.MutateResult{Effects: make([]codec.MutationEffect, n), Inverses: make([]codec.StreamPosition, n)}
+	res := make([]codec.MutationEffect, n)
 	for i := range n {
 		mu := codec.DecodeMutation(&d, requestID)
 		if d.Err != nil {
@@ -25,19 +25,19 @@ func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 		}
 		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
 		if !ok {
-			res.Effects[i].Outcome = graph.Failed
+			res[i].Outcome = graph.Failed
 			continue
 		}
 		var err error
-		if res.Effects[i], err = ew.mutateOnce(f, &mu); err != nil {
+		if res[i], err = ew.mutateOnce(f, &mu); err != nil {
 			return nil, err
 		}
 		// Even if the mutation changed nothing, the caller must wait for pending updates to reach the
 		// destination vertex's shard. The mutation may be a retry, and the first attempt's update may
 		// not have been delivered yet.
 		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
-		if res.Inverses[i].Shard = shard; !local {
-			res.Inverses[i].Pos = ew.streams.get(shard).Last
+		if res[i].Inverse.Shard = shard; !local {
+			res[i].Inverse.Pos = ew.streams.get(shard).Last
 		}
 	}
 	return res, d.Finish()
@@ -54,21 +54,22 @@ func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.Mutat
 	if mu.RequestID == "" {
 		return ew.mutate(f, mu)
 	}
-	req := counter.Request{
-		Slot: uint16(graph.SlotOf(f.list().Vertex)), ID: mu.RequestID, Ordinal: mu.Ordinal,
-		Args: codec.AppendMutationArgs(make([]byte, 0, 48), *mu),
+	var buf [64]byte
+	slot, requests := uint16(graph.SlotOf(f.list().Vertex)), ew.counters.requests
+	req := dedupe.NewRequest(slot, mu.RequestID, mu.Ordinal, codec.AppendMutationArgs(buf[:0], *mu))
+	switch status, saved, err := requests.Find(req, ew.meta.clock); {
+	case err != nil:
+		return codec.MutationEffect{}, err
+	case status == dedupe.Reused:
+		return effectOf(graph.RejectedIDReused, nil)
+	case status == dedupe.TooOld:
+		return effectOf(graph.RejectedIDTooOld, nil)
+	case status == dedupe.Retry:
+		return codec.DecodeMutationEffect(saved)
 	}
-	res, err := ew.counters.state.Deduplicate(req, ew.meta.clock, func() (counter.Result, error) {
-		effect, err := ew.mutate(f, mu)
-		return counter.Result{Outcome: counter.Applied, Value: effect.Pack()}, err
-	})
-	switch res.Outcome {
-	case counter.IDReused:
-		return effectOf(graph.RejectedIDReused, err)
-	case counter.IDTooOld:
-		return effectOf(graph.RejectedIDTooOld, err)
-	}
-	return codec.UnpackMutationEffect(res.Value), err
+	effect, err := ew.mutate(f, mu)
+	requests.Save(req, ew.meta.clock, effect.Append(buf[:0]))
+	return effect, err
 }
 
 func effectOf(outcome graph.Outcome, err error) (codec.MutationEffect, error) {
@@ -114,7 +115,7 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 	}
 	if quota != nil {
 		owner := edgeQuotaOwner(f.list().Vertex)
-		if resetAt, err := ew.counters.state.Consume(owner, quota, 1, ew.meta.clock); resetAt != 0 || err != nil {
+		if resetAt, err := ew.counters.consumeQuota(owner, quota, 1); resetAt != 0 || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, err
 		}
 	}

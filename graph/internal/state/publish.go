@@ -54,7 +54,7 @@ func (m *Machine) mustWrite() bool {
 		return true
 	}
 	return m.bufferFull() || counters.CacheFull() ||
-		max(m.log.pos-m.batch.startPos, uint64(counters.PendingRows())) >= maxUnwrittenChanges ||
+		max(m.log.pos-m.batch.startPos, uint64(m.counters.pendingRows())) >= maxUnwrittenChanges ||
 		m.meta.clock.Now-m.batch.startTime >= maxUnwrittenTime.Microseconds()
 }
 
@@ -62,10 +62,7 @@ func (m *Machine) mustWrite() bool {
 func (m *Machine) bufferFull() bool {
 	const counterRowBytes = 128
 	// The change log counts twice, because outbox rows repeat its records.
-	bytes := m.lists.unwrittenBytes() + 2*m.log.unwrittenBytes
-	if counters := m.counters.state; counters != nil {
-		bytes += counters.PendingRows() * counterRowBytes
-	}
+	bytes := m.lists.unwrittenBytes() + 2*m.log.unwrittenBytes + m.counters.pendingRows()*counterRowBytes
 	return bytes >= m.cfg.Memory.maxUnwrittenBytes()
 }
 
@@ -146,7 +143,7 @@ func (m *Machine) newView() *view.View {
 		NextExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}
 	if counters := m.counters.state; counters != nil {
-		v.NextExpiry, v.NextRequestIDExpiry = counters.NextExpiry(), counters.NextDedupeExpiry()
+		v.NextExpiry, v.NextRequestIDExpiry = counters.NextExpiry(), m.counters.requests.NextExpiry()
 	}
 	return v
 }

@@ -39,7 +39,7 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 		}
 		res, err := graphtest.ApplyCommands(m, int64(step), codec.EncodeEdits([]graph.CounterEdit{e}, []int{0}))
 		graphtest.Must(t, err)
-		values[e.Counter] = res[0].(*codec.EditsResult).Items[0].Value
+		values[e.Counter] = res[0].([]graph.EditResult)[0].Value
 		if rng.Intn(20) == 0 {
 			graphtest.Commit(t, m)
 		} else if !m.PublishUnwritten(uint64(step)) {
@@ -87,8 +87,8 @@ func TestHotCounterBoundsUnwrittenChanges(t *testing.T) {
 		var cmds [][]byte
 		for range 1000 {
 			unwritten++
-			inc := codec.Increments{RequestID: fmt.Sprint("request ", unwritten), Items: []graph.Increment{{Counter: graph.CounterRef{Key: "hot"}, Delta: 1}}, Ordinals: []uint32{0}}
-			cmds = append(cmds, inc.Encode())
+			inc := graphtest.EditCommand(fmt.Sprint("request ", unwritten), graph.CounterEdit{Counter: graph.CounterRef{Key: "hot"}, Kind: counter.Add, Value: 1})
+			cmds = append(cmds, inc)
 		}
 		_, err := graphtest.ApplyCommands(m, int64(entry), cmds...)
 		graphtest.Must(t, err)

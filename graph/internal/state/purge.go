@@ -92,7 +92,8 @@ func (p *purger) purgeRow(v graph.Vertex, key []byte) error {
 			if !schema.MetricDropped(v.Type, m) {
 				continue
 			}
-			if _, err := p.counters.state.Delete(codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m}), p.meta.clock); err != nil {
+			remove := counter.Edit{Ref: codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m}), Kind: counter.Remove}
+			if _, err := p.counters.state.Edit(remove, p.meta.clock.Now); err != nil {
 				return err
 			}
 		}

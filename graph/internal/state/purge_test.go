@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
@@ -72,7 +73,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 	}
 	want := replay(graphtest.MutateCommand(kept...))
 	note := graph.Vertex{Type: 2, ID: 8}
-	views := codec.Increments{Items: []graph.Increment{{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Delta: 1, ExpireAt: 1e9}}, Ordinals: []uint32{0}}
+	views := graphtest.EditCommand("", graph.CounterEdit{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Kind: counter.Add, Value: 1, ExpireAt: 1e9})
 	for _, split := range []bool{false, true} {
 		store := kvtest.NewMem(graph.Merger())
 		m := graphtest.OpenInitialized(t, store, 0, 1)
@@ -102,7 +103,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 				apply(step, step)
 			}
 		}
-		apply(graphtest.MutateCommand(kept...), graphtest.MutateCommand(dropped...), views.Encode(),
+		apply(graphtest.MutateCommand(kept...), graphtest.MutateCommand(dropped...), views,
 			codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
 		if list, err := edgelist.Open(&codec.UncachedSource{Key: graphtest.LikesOfNote(7), Rows: store}); err != nil || !list.IsTree() {
 			t.Fatalf("the test needs a list in tree form (error %v)", err)

@@ -232,9 +232,9 @@ func randomCounterCommand(rng *rand.Rand, now int64) []byte {
 	c, value := randomRef(), int64(rng.Intn(9)-3)
 	switch rng.Intn(8) {
 	case 0:
-		return codec.EncodeSetCounter(&c, value, expiry, "")
+		return graphtest.EditCommand("", graph.CounterEdit{Counter: c, Kind: counter.Put, Value: value, ExpireAt: expiry, RejectPastExpiry: true})
 	case 1:
-		return codec.EncodeRemoveCounter(&c, "")
+		return graphtest.EditCommand("", graph.CounterEdit{Counter: c, Kind: counter.Remove})
 	case 2:
 		return []byte{codec.CmdExpire}
 	case 3, 4:
@@ -244,9 +244,9 @@ func randomCounterCommand(rng *rand.Rand, now int64) []byte {
 		}}
 		return codec.EncodeEdits(es, []int{0, 1})
 	}
-	inc := codec.Increments{Ordinals: []uint32{0, 1}, Items: []graph.Increment{{Counter: c, Delta: value, ExpireAt: expiry}, {Counter: randomRef(), Delta: 5, HasMax: true, Max: 20}}}
+	id := ""
 	if rng.Intn(2) == 0 {
-		inc.RequestID = fmt.Sprint(rng.Intn(20))
+		id = fmt.Sprint(rng.Intn(20))
 	}
-	return inc.Encode()
+	return graphtest.EditCommand(id, graph.CounterEdit{Counter: c, Kind: counter.Add, Value: value, ExpireAt: expiry}, graph.CounterEdit{Counter: randomRef(), Kind: counter.Add, Value: 5, Bounds: counter.Bounds{HasMax: true, Max: 20}})
 }

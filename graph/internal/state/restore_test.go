@@ -46,7 +46,7 @@ func TestRestoreInstallsBackupSchema(t *testing.T) {
 	if res := mutate(raced); res != (codec.GuardRejected{}) {
 		t.Errorf("a write that was resolved before the restore returned %v", res)
 	}
-	if res, ok := mutate(restored).(*codec.MutateResult); !ok || res.Effects[0].Outcome != graph.Changed {
+	if res, ok := mutate(restored).([]codec.MutationEffect); !ok || res[0].Outcome != graph.Changed {
 		t.Errorf("a write that was resolved after the restore returned %v", res)
 	}
 }

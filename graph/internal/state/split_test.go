@@ -81,9 +81,9 @@ func TestSplitIncludesUnwrittenChanges(t *testing.T) {
 		s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1), uint64(i+1)), false)
 		s.mutate(s.like(graph.OpDelete, uint64(i+1), hot), false)
 	}
-	inc := graph.Increment{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: hot}, Metric: viewsMetric}, Delta: 7}
-	once := codec.Increments{RequestID: "once", Items: []graph.Increment{inc}, Ordinals: []uint32{0}}
-	s.apply(s.machines[0], false, once.Encode())
+	inc := graph.CounterEdit{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: hot}, Metric: viewsMetric}, Kind: counter.Add, Value: 7}
+	once := graphtest.EditCommand("once", inc)
+	s.apply(s.machines[0], false, once)
 	s.split(0, 1, graphtest.HalfSlot)
 	if !s.machines[1].Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: hot})) {
 		t.Fatal("child does not own the slot of the note")
@@ -103,10 +103,10 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	for i := range 1500 {
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), hot), i%100 == 0)
 	}
-	for i, c := range []graph.CounterRef{{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: viewsMetric}, {Key: "page"}, {Key: "\xff\x10"}} {
+	for _, c := range []graph.CounterRef{{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: viewsMetric}, {Key: "page"}, {Key: "\xff\x10"}} {
 		for _, m := range s.machines {
-			in := graph.Increment{Counter: c, Delta: 1, ExpireAt: 1 << 50}
-			s.apply(m, true, (&codec.Increments{RequestID: "r", Items: []graph.Increment{in}, Ordinals: []uint32{uint32(i)}}).Encode())
+			in := graph.CounterEdit{Counter: c, Kind: counter.Add, Value: 1, ExpireAt: 1 << 50}
+			s.apply(m, true, graphtest.EditCommand("r", in))
 		}
 	}
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
@@ -175,19 +175,19 @@ func TestRetryAfterSplitIsDeduplicated(t *testing.T) {
 	type request struct {
 		ref   graph.CounterRef
 		cmd   []byte
-		first counter.Result
+		first graph.EditResult
 	}
 	var requests []request
-	for i, note := range []uint64{stays, moves} {
+	for _, note := range []uint64{stays, moves} {
 		r := request{ref: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: note}, Metric: viewsMetric}}
-		r.cmd = (&codec.Increments{RequestID: "lost", Items: []graph.Increment{{Counter: r.ref, Delta: 5}}, Ordinals: []uint32{uint32(i)}}).Encode()
-		r.first = s.apply(s.machines[0], false, r.cmd)[0].(*codec.IncrementResult).Items[0]
+		r.cmd = graphtest.EditCommand("lost", graph.CounterEdit{Counter: r.ref, Kind: counter.Add, Value: 5})
+		r.first = s.apply(s.machines[0], false, r.cmd)[0].([]graph.EditResult)[0]
 		requests = append(requests, r)
 	}
 	s.split(0, 1, graphtest.HalfSlot)
 	for id, r := range requests {
-		again := s.apply(s.machines[uint32(id)], true, r.cmd)[0].(*codec.IncrementResult).Items[0]
-		if !again.Repeated || again.Value != r.first.Value {
+		again := s.apply(s.machines[uint32(id)], true, r.cmd)[0].([]graph.EditResult)[0]
+		if again != r.first {
 			t.Errorf("shard %d: retry result = %+v, want a repeat of %+v", id, again, r.first)
 		}
 		if got := s.counterValue(r.ref); got != 5 {
@@ -202,17 +202,17 @@ func TestChildDeduplicatesFromStoredRequestIDs(t *testing.T) {
 	s := newTestCluster(t, 1)
 	note := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
 	ref := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: note}, Metric: viewsMetric}
-	cmd := (&codec.Increments{RequestID: "lost", Items: []graph.Increment{{Counter: ref, Delta: 5}}, Ordinals: []uint32{0}}).Encode()
+	cmd := graphtest.EditCommand("lost", graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 5})
 	s.apply(s.machines[0], false, cmd)
 	s.split(0, 1, graphtest.HalfSlot)
 	s.restart(1)
-	prefix := codec.CounterConfig(s.machines[1].Applied().Descriptor).Prefix(nil, uint16(graph.SlotOf(ref.Vertex)))
+	prefix := codec.AppendSlotRowPrefix(nil, uint16(graph.SlotOf(ref.Vertex)))
 	b := s.store.NewBatch()
 	graphtest.Must(t, b.DeleteRange(kv.PrefixSpan(prefix)))
 	graphtest.Must(t, b.Commit(kv.Sync))
 	s.machines[1].Close()
 	s.open(1) // Reopen without the request IDs.
-	if again := s.apply(s.machines[1], true, cmd)[0].(*codec.IncrementResult).Items[0]; again.Repeated {
+	if again := s.apply(s.machines[1], true, cmd)[0].([]graph.EditResult)[0]; again.Value != 10 {
 		t.Errorf("retry was deduplicated without a stored request ID: %+v", again)
 	}
 	if got := s.counterValue(ref); got != 10 {

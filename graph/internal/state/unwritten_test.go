@@ -100,7 +100,7 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 		graphtest.MustApply(t, eager, 1, cmd)
 		res, err := graphtest.ApplyCommands(m, 1, cmd)
 		graphtest.Must(t, err)
-		if got, want := res[0].(*codec.MutateResult).Effects[0].Outcome == graph.Changed, model.apply(mu); got != want {
+		if got, want := res[0].([]codec.MutationEffect)[0].Outcome == graph.Changed, model.apply(mu); got != want {
 			t.Errorf("step %d: %+v: changed = %v, want %v", step, mu, got, want)
 		}
 		if m.HasBlindAdds(def.ForwardList(mu.Src)) {

@@ -94,9 +94,6 @@ type Request struct {
 	//	*Request_LookupStrings
 	//	*Request_Mutate
 	//	*Request_Deliver
-	//	*Request_Increment
-	//	*Request_SetCounter
-	//	*Request_DeleteCounter
 	//	*Request_EditCounters
 	//	*Request_ChangeVertex
 	//	*Request_InternIds
@@ -256,33 +253,6 @@ func (x *Request) GetDeliver() *DeliverRequest {
 	return nil
 }
 
-func (x *Request) GetIncrement() *IncrementRequest {
-	if x != nil {
-		if x, ok := x.Body.(*Request_Increment); ok {
-			return x.Increment
-		}
-	}
-	return nil
-}
-
-func (x *Request) GetSetCounter() *SetCounterRequest {
-	if x != nil {
-		if x, ok := x.Body.(*Request_SetCounter); ok {
-			return x.SetCounter
-		}
-	}
-	return nil
-}
-
-func (x *Request) GetDeleteCounter() *DeleteCounterRequest {
-	if x != nil {
-		if x, ok := x.Body.(*Request_DeleteCounter); ok {
-			return x.DeleteCounter
-		}
-	}
-	return nil
-}
-
 func (x *Request) GetEditCounters() *EditCountersRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_EditCounters); ok {
@@ -397,18 +367,6 @@ type Request_Deliver struct {
 	Deliver *DeliverRequest `protobuf:"bytes,15,opt,name=deliver,proto3,oneof"`
 }
 
-type Request_Increment struct {
-	Increment *IncrementRequest `protobuf:"bytes,16,opt,name=increment,proto3,oneof"`
-}
-
-type Request_SetCounter struct {
-	SetCounter *SetCounterRequest `protobuf:"bytes,17,opt,name=set_counter,json=setCounter,proto3,oneof"`
-}
-
-type Request_DeleteCounter struct {
-	DeleteCounter *DeleteCounterRequest `protobuf:"bytes,18,opt,name=delete_counter,json=deleteCounter,proto3,oneof"`
-}
-
 type Request_EditCounters struct {
 	EditCounters *EditCountersRequest `protobuf:"bytes,19,opt,name=edit_counters,json=editCounters,proto3,oneof"`
 }
@@ -460,12 +418,6 @@ func (*Request_Mutate) isRequest_Body() {}
 
 func (*Request_Deliver) isRequest_Body() {}
 
-func (*Request_Increment) isRequest_Body() {}
-
-func (*Request_SetCounter) isRequest_Body() {}
-
-func (*Request_DeleteCounter) isRequest_Body() {}
-
 func (*Request_EditCounters) isRequest_Body() {}
 
 func (*Request_ChangeVertex) isRequest_Body() {}
@@ -493,16 +445,14 @@ type Response struct {
 	// The error of a failed request. It is used only together with schema; otherwise the call fails.
 	Error         *Error                   `protobuf:"bytes,61,opt,name=error,proto3" json:"error,omitempty"`
 	Lookup        *LookupResponse          `protobuf:"bytes,5,opt,name=lookup,proto3" json:"lookup,omitempty"`
-	Page          *EdgePage                `protobuf:"bytes,7,opt,name=page,proto3" json:"page,omitempty"`              // ListEdges
-	Runs          []*ListRun               `protobuf:"bytes,8,rep,name=runs,proto3" json:"runs,omitempty"`              // ReadLists
-	Found         []*FoundPeers            `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`            // FindPeers
-	Fills         []*Fill                  `protobuf:"bytes,11,rep,name=fills,proto3" json:"fills,omitempty"`           // ReadFills
-	Mutations     []*MutationResult        `protobuf:"bytes,12,rep,name=mutations,proto3" json:"mutations,omitempty"`   // Mutate
-	Ack           []byte                   `protobuf:"bytes,13,opt,name=ack,proto3" json:"ack,omitempty"`               // Deliver
-	Increments    []*IncrementResult       `protobuf:"bytes,14,rep,name=increments,proto3" json:"increments,omitempty"` // Increment
-	Existed       bool                     `protobuf:"varint,15,opt,name=existed,proto3" json:"existed,omitempty"`      // DeleteCounter
-	Edits         []*EditResult            `protobuf:"bytes,16,rep,name=edits,proto3" json:"edits,omitempty"`           // EditCounters
-	Job           *VertexJob               `protobuf:"bytes,17,opt,name=job,proto3" json:"job,omitempty"`               // ChangeVertex
+	Page          *EdgePage                `protobuf:"bytes,7,opt,name=page,proto3" json:"page,omitempty"`            // ListEdges
+	Runs          []*ListRun               `protobuf:"bytes,8,rep,name=runs,proto3" json:"runs,omitempty"`            // ReadLists
+	Found         []*FoundPeers            `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`          // FindPeers
+	Fills         []*Fill                  `protobuf:"bytes,11,rep,name=fills,proto3" json:"fills,omitempty"`         // ReadFills
+	Mutations     []*MutationResult        `protobuf:"bytes,12,rep,name=mutations,proto3" json:"mutations,omitempty"` // Mutate
+	Ack           []byte                   `protobuf:"bytes,13,opt,name=ack,proto3" json:"ack,omitempty"`             // Deliver
+	Edits         []*EditResult            `protobuf:"bytes,16,rep,name=edits,proto3" json:"edits,omitempty"`         // EditCounters
+	Job           *VertexJob               `protobuf:"bytes,17,opt,name=job,proto3" json:"job,omitempty"`             // ChangeVertex
 	ChangeRows    *ChangeRowsResponse      `protobuf:"bytes,18,opt,name=change_rows,json=changeRows,proto3" json:"change_rows,omitempty"`
 	LastChanges   *LastChangesResponse     `protobuf:"bytes,19,opt,name=last_changes,json=lastChanges,proto3" json:"last_changes,omitempty"`
 	VertexStates  *GetVertexStatesResponse `protobuf:"bytes,20,opt,name=vertex_states,json=vertexStates,proto3" json:"vertex_states,omitempty"`
@@ -611,20 +561,6 @@ func (x *Response) GetAck() []byte {
 		return x.Ack
 	}
 	return nil
-}
-
-func (x *Response) GetIncrements() []*IncrementResult {
-	if x != nil {
-		return x.Increments
-	}
-	return nil
-}
-
-func (x *Response) GetExisted() bool {
-	if x != nil {
-		return x.Existed
-	}
-	return false
 }
 
 func (x *Response) GetEdits() []*EditResult {
@@ -2758,211 +2694,6 @@ func (x *Counter) GetKey() []byte {
 	return nil
 }
 
-type Increment struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Counter  *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
-	Delta    int64                  `protobuf:"varint,2,opt,name=delta,proto3" json:"delta,omitempty"`
-	Min      *int64                 `protobuf:"varint,3,opt,name=min,proto3,oneof" json:"min,omitempty"`
-	Max      *int64                 `protobuf:"varint,4,opt,name=max,proto3,oneof" json:"max,omitempty"`
-	ExpireAt int64                  `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
-	// The index of this increment in the client's original request.
-	Ordinal       uint32 `protobuf:"varint,6,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
-	Quota         *Quota `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Increment) Reset() {
-	*x = Increment{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Increment) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Increment) ProtoMessage() {}
-
-func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Increment.ProtoReflect.Descriptor instead.
-func (*Increment) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
-}
-
-func (x *Increment) GetCounter() *Counter {
-	if x != nil {
-		return x.Counter
-	}
-	return nil
-}
-
-func (x *Increment) GetDelta() int64 {
-	if x != nil {
-		return x.Delta
-	}
-	return 0
-}
-
-func (x *Increment) GetMin() int64 {
-	if x != nil && x.Min != nil {
-		return *x.Min
-	}
-	return 0
-}
-
-func (x *Increment) GetMax() int64 {
-	if x != nil && x.Max != nil {
-		return *x.Max
-	}
-	return 0
-}
-
-func (x *Increment) GetExpireAt() int64 {
-	if x != nil {
-		return x.ExpireAt
-	}
-	return 0
-}
-
-func (x *Increment) GetOrdinal() uint32 {
-	if x != nil {
-		return x.Ordinal
-	}
-	return 0
-}
-
-func (x *Increment) GetQuota() *Quota {
-	if x != nil {
-		return x.Quota
-	}
-	return nil
-}
-
-type IncrementRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Increments    []*Increment           `protobuf:"bytes,1,rep,name=increments,proto3" json:"increments,omitempty"`
-	RequestId     string                 `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IncrementRequest) Reset() {
-	*x = IncrementRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IncrementRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IncrementRequest) ProtoMessage() {}
-
-func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
-func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
-}
-
-func (x *IncrementRequest) GetIncrements() []*Increment {
-	if x != nil {
-		return x.Increments
-	}
-	return nil
-}
-
-func (x *IncrementRequest) GetRequestId() string {
-	if x != nil {
-		return x.RequestId
-	}
-	return ""
-}
-
-type IncrementResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Value         int64                  `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
-	Changed       bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	Error         *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IncrementResult) Reset() {
-	*x = IncrementResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IncrementResult) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IncrementResult) ProtoMessage() {}
-
-func (x *IncrementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IncrementResult.ProtoReflect.Descriptor instead.
-func (*IncrementResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
-}
-
-func (x *IncrementResult) GetValue() int64 {
-	if x != nil {
-		return x.Value
-	}
-	return 0
-}
-
-func (x *IncrementResult) GetChanged() bool {
-	if x != nil {
-		return x.Changed
-	}
-	return false
-}
-
-func (x *IncrementResult) GetError() *Error {
-	if x != nil {
-		return x.Error
-	}
-	return nil
-}
-
 type CounterValue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Value         int64                  `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
@@ -2974,7 +2705,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +2717,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +2730,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -3023,136 +2754,17 @@ func (x *CounterValue) GetExpireAt() int64 {
 	return 0
 }
 
-type SetCounterRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counter       *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
-	Value         int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
-	ExpireAt      int64                  `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
-	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetCounterRequest) Reset() {
-	*x = SetCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetCounterRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetCounterRequest) ProtoMessage() {}
-
-func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetCounterRequest.ProtoReflect.Descriptor instead.
-func (*SetCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
-}
-
-func (x *SetCounterRequest) GetCounter() *Counter {
-	if x != nil {
-		return x.Counter
-	}
-	return nil
-}
-
-func (x *SetCounterRequest) GetValue() int64 {
-	if x != nil {
-		return x.Value
-	}
-	return 0
-}
-
-func (x *SetCounterRequest) GetExpireAt() int64 {
-	if x != nil {
-		return x.ExpireAt
-	}
-	return 0
-}
-
-func (x *SetCounterRequest) GetRequestId() string {
-	if x != nil {
-		return x.RequestId
-	}
-	return ""
-}
-
-type DeleteCounterRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counter       *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
-	RequestId     string                 `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeleteCounterRequest) Reset() {
-	*x = DeleteCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeleteCounterRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeleteCounterRequest) ProtoMessage() {}
-
-func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeleteCounterRequest.ProtoReflect.Descriptor instead.
-func (*DeleteCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
-}
-
-func (x *DeleteCounterRequest) GetCounter() *Counter {
-	if x != nil {
-		return x.Counter
-	}
-	return nil
-}
-
-func (x *DeleteCounterRequest) GetRequestId() string {
-	if x != nil {
-		return x.RequestId
-	}
-	return ""
-}
-
 type EditCountersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Edits         []*CounterEdit         `protobuf:"bytes,1,rep,name=edits,proto3" json:"edits,omitempty"`
+	RequestId     string                 `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +2776,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3177,7 +2789,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -3187,21 +2799,34 @@ func (x *EditCountersRequest) GetEdits() []*CounterEdit {
 	return nil
 }
 
+func (x *EditCountersRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type CounterEdit struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counter       *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
-	Kind          uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Conditions    uint32                 `protobuf:"varint,3,opt,name=conditions,proto3" json:"conditions,omitempty"`
-	Value         int64                  `protobuf:"varint,4,opt,name=value,proto3" json:"value,omitempty"`
-	ExpireAt      int64                  `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
-	Keep          bool                   `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Counter          *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
+	Kind             uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Conditions       uint32                 `protobuf:"varint,3,opt,name=conditions,proto3" json:"conditions,omitempty"`
+	Value            int64                  `protobuf:"varint,4,opt,name=value,proto3" json:"value,omitempty"`
+	ExpireAt         int64                  `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	Keep             bool                   `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`
+	RejectPastExpiry bool                   `protobuf:"varint,7,opt,name=reject_past_expiry,json=rejectPastExpiry,proto3" json:"reject_past_expiry,omitempty"`
+	Min              *int64                 `protobuf:"varint,8,opt,name=min,proto3,oneof" json:"min,omitempty"`
+	Max              *int64                 `protobuf:"varint,9,opt,name=max,proto3,oneof" json:"max,omitempty"`
+	Quota            *Quota                 `protobuf:"bytes,10,opt,name=quota,proto3" json:"quota,omitempty"`
+	// The index of this edit in the client's original request.
+	Ordinal       uint32 `protobuf:"varint,11,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3213,7 +2838,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3226,7 +2851,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3271,6 +2896,41 @@ func (x *CounterEdit) GetKeep() bool {
 	return false
 }
 
+func (x *CounterEdit) GetRejectPastExpiry() bool {
+	if x != nil {
+		return x.RejectPastExpiry
+	}
+	return false
+}
+
+func (x *CounterEdit) GetMin() int64 {
+	if x != nil && x.Min != nil {
+		return *x.Min
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetMax() int64 {
+	if x != nil && x.Max != nil {
+		return *x.Max
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *CounterEdit) GetOrdinal() uint32 {
+	if x != nil {
+		return x.Ordinal
+	}
+	return 0
+}
+
 type EditResult struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Before   *CounterValue          `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
@@ -3287,7 +2947,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +2959,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +2972,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3375,7 +3035,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3047,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3060,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3428,7 +3088,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3100,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3113,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3491,7 +3151,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3503,7 +3163,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3516,7 +3176,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3572,7 +3232,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3244,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3257,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3626,7 +3286,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3638,7 +3298,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3651,7 +3311,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3677,7 +3337,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3689,7 +3349,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3702,7 +3362,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3725,7 +3385,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3737,7 +3397,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3750,7 +3410,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3792,7 +3452,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3804,7 +3464,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3817,7 +3477,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -3845,7 +3505,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3517,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +3530,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3905,7 +3565,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +3577,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +3590,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -3961,7 +3621,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3973,7 +3633,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3986,7 +3646,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -4026,7 +3686,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +3698,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +3711,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4080,7 +3740,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4092,7 +3752,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4105,7 +3765,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4199,7 +3859,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4211,7 +3871,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4224,7 +3884,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4302,7 +3962,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +3974,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +3987,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4369,7 +4029,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4381,7 +4041,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4394,7 +4054,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4422,7 +4082,8 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xe4\v\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xa2\n" +
+	"\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
@@ -4442,11 +4103,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"lookup_ids\x18( \x01(\v2\x19.peer.v1.StringIDsRequestH\x00R\tlookupIds\x12F\n" +
 	"\x0elookup_strings\x18) \x01(\v2\x1d.peer.v1.LookupStringsRequestH\x00R\rlookupStrings\x120\n" +
 	"\x06mutate\x18\x0e \x01(\v2\x16.peer.v1.MutateRequestH\x00R\x06mutate\x123\n" +
-	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x129\n" +
-	"\tincrement\x18\x10 \x01(\v2\x19.peer.v1.IncrementRequestH\x00R\tincrement\x12=\n" +
-	"\vset_counter\x18\x11 \x01(\v2\x1a.peer.v1.SetCounterRequestH\x00R\n" +
-	"setCounter\x12F\n" +
-	"\x0edelete_counter\x18\x12 \x01(\v2\x1d.peer.v1.DeleteCounterRequestH\x00R\rdeleteCounter\x12C\n" +
+	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x12C\n" +
 	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12C\n" +
 	"\rchange_vertex\x18\x14 \x01(\v2\x1c.peer.v1.ChangeVertexRequestH\x00R\fchangeVertex\x12:\n" +
 	"\n" +
@@ -4462,7 +4119,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xff\x06\n" +
+	"\x04body\"\xab\x06\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
@@ -4473,11 +4130,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05found\x18\t \x03(\v2\x13.peer.v1.FoundPeersR\x05found\x12#\n" +
 	"\x05fills\x18\v \x03(\v2\r.peer.v1.FillR\x05fills\x125\n" +
 	"\tmutations\x18\f \x03(\v2\x17.peer.v1.MutationResultR\tmutations\x12\x10\n" +
-	"\x03ack\x18\r \x01(\fR\x03ack\x128\n" +
-	"\n" +
-	"increments\x18\x0e \x03(\v2\x18.peer.v1.IncrementResultR\n" +
-	"increments\x12\x18\n" +
-	"\aexisted\x18\x0f \x01(\bR\aexisted\x12)\n" +
+	"\x03ack\x18\r \x01(\fR\x03ack\x12)\n" +
 	"\x05edits\x18\x10 \x03(\v2\x13.peer.v1.EditResultR\x05edits\x12$\n" +
 	"\x03job\x18\x11 \x01(\v2\x12.peer.v1.VertexJobR\x03job\x12<\n" +
 	"\vchange_rows\x18\x12 \x01(\v2\x1b.peer.v1.ChangeRowsResponseR\n" +
@@ -4660,43 +4313,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"vertexType\x12\x1b\n" +
 	"\tvertex_id\x18\x02 \x01(\x04R\bvertexId\x12\x16\n" +
 	"\x06metric\x18\x03 \x01(\rR\x06metric\x12\x10\n" +
-	"\x03key\x18\x04 \x01(\fR\x03key\"\xe8\x01\n" +
-	"\tIncrement\x12*\n" +
-	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x14\n" +
-	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
-	"\x03min\x18\x03 \x01(\x03H\x00R\x03min\x88\x01\x01\x12\x15\n" +
-	"\x03max\x18\x04 \x01(\x03H\x01R\x03max\x88\x01\x01\x12\x1b\n" +
-	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12\x18\n" +
-	"\aordinal\x18\x06 \x01(\rR\aordinal\x12$\n" +
-	"\x05quota\x18\a \x01(\v2\x0e.peer.v1.QuotaR\x05quotaB\x06\n" +
-	"\x04_minB\x06\n" +
-	"\x04_max\"e\n" +
-	"\x10IncrementRequest\x122\n" +
-	"\n" +
-	"increments\x18\x01 \x03(\v2\x12.peer.v1.IncrementR\n" +
-	"increments\x12\x1d\n" +
-	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"g\n" +
-	"\x0fIncrementResult\x12\x14\n" +
-	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
-	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
-	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"Y\n" +
+	"\x03key\x18\x04 \x01(\fR\x03key\"Y\n" +
 	"\fCounterValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x16\n" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
-	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"\x91\x01\n" +
-	"\x11SetCounterRequest\x12*\n" +
-	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x1b\n" +
-	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\x12\x1d\n" +
-	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"a\n" +
-	"\x14DeleteCounterRequest\x12*\n" +
-	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x1d\n" +
-	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"A\n" +
+	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"`\n" +
 	"\x13EditCountersRequest\x12*\n" +
-	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xb4\x01\n" +
+	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\"\xe0\x02\n" +
 	"\vCounterEdit\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x1e\n" +
@@ -4705,7 +4330,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"conditions\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\x03R\x05value\x12\x1b\n" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12\x12\n" +
-	"\x04keep\x18\x06 \x01(\bR\x04keep\"\xe3\x01\n" +
+	"\x04keep\x18\x06 \x01(\bR\x04keep\x12,\n" +
+	"\x12reject_past_expiry\x18\a \x01(\bR\x10rejectPastExpiry\x12\x15\n" +
+	"\x03min\x18\b \x01(\x03H\x00R\x03min\x88\x01\x01\x12\x15\n" +
+	"\x03max\x18\t \x01(\x03H\x01R\x03max\x88\x01\x01\x12$\n" +
+	"\x05quota\x18\n" +
+	" \x01(\v2\x0e.peer.v1.QuotaR\x05quota\x12\x18\n" +
+	"\aordinal\x18\v \x01(\rR\aordinalB\x06\n" +
+	"\x04_minB\x06\n" +
+	"\x04_max\"\xe3\x01\n" +
 	"\n" +
 	"EditResult\x12-\n" +
 	"\x06before\x18\x01 \x01(\v2\x15.peer.v1.CounterValueR\x06before\x12\x14\n" +
@@ -4815,7 +4448,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -4852,33 +4485,28 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*ChangeRowsResponse)(nil),      // 32: peer.v1.ChangeRowsResponse
 	(*SplitOrigin)(nil),             // 33: peer.v1.SplitOrigin
 	(*Counter)(nil),                 // 34: peer.v1.Counter
-	(*Increment)(nil),               // 35: peer.v1.Increment
-	(*IncrementRequest)(nil),        // 36: peer.v1.IncrementRequest
-	(*IncrementResult)(nil),         // 37: peer.v1.IncrementResult
-	(*CounterValue)(nil),            // 38: peer.v1.CounterValue
-	(*SetCounterRequest)(nil),       // 39: peer.v1.SetCounterRequest
-	(*DeleteCounterRequest)(nil),    // 40: peer.v1.DeleteCounterRequest
-	(*EditCountersRequest)(nil),     // 41: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 42: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 43: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 44: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 45: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 46: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 47: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 48: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 49: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 50: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 51: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 52: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 53: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 54: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 55: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 56: peer.v1.FillRequest
-	(*Fill)(nil),                    // 57: peer.v1.Fill
-	(*Metric)(nil),                  // 58: peer.v1.Metric
-	(*Length)(nil),                  // 59: peer.v1.Length
-	nil,                             // 60: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 61: peer.v1.LookupResponse.PropertiesEntry
+	(*CounterValue)(nil),            // 35: peer.v1.CounterValue
+	(*EditCountersRequest)(nil),     // 36: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 37: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 38: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 39: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 40: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 41: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 42: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 43: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 44: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 45: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 46: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 47: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 48: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 49: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 50: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 51: peer.v1.FillRequest
+	(*Fill)(nil),                    // 52: peer.v1.Fill
+	(*Metric)(nil),                  // 53: peer.v1.Metric
+	(*Length)(nil),                  // 54: peer.v1.Length
+	nil,                             // 55: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 56: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -4887,82 +4515,73 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	23, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
 	27, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
 	29, // 5: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
-	55, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	50, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	11, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	12, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
 	16, // 9: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	44, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	36, // 11: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
-	39, // 12: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
-	40, // 13: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
-	41, // 14: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	45, // 15: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	11, // 16: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	31, // 17: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	53, // 18: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	47, // 19: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	49, // 20: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	51, // 21: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	3,  // 22: peer.v1.Response.error:type_name -> peer.v1.Error
-	22, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	24, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	28, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	30, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	57, // 27: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	17, // 28: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	37, // 29: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	43, // 30: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	46, // 31: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	32, // 32: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	54, // 33: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	48, // 34: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	50, // 35: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	13, // 36: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	4,  // 37: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
-	6,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	5,  // 39: peer.v1.Error.moved:type_name -> peer.v1.Redirect
-	8,  // 40: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
-	9,  // 41: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	10, // 42: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	7,  // 43: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	15, // 44: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 45: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	20, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	60, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	61, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	19, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	20, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	18, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	19, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
-	20, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	25, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	26, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	19, // 56: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	8,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	33, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	34, // 59: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	7,  // 60: peer.v1.Increment.quota:type_name -> peer.v1.Quota
-	35, // 61: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	3,  // 62: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	34, // 63: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	34, // 64: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	42, // 65: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	34, // 66: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	38, // 67: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 68: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	46, // 69: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	52, // 70: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	8,  // 71: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	56, // 72: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	58, // 73: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	59, // 74: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 75: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 76: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	76, // [76:77] is the sub-list for method output_type
-	75, // [75:76] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	39, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	36, // 11: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	40, // 12: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	11, // 13: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	31, // 14: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	48, // 15: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	42, // 16: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	44, // 17: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	46, // 18: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	3,  // 19: peer.v1.Response.error:type_name -> peer.v1.Error
+	22, // 20: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	24, // 21: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	28, // 22: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	30, // 23: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	52, // 24: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	17, // 25: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	38, // 26: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	41, // 27: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	32, // 28: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	49, // 29: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	43, // 30: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	45, // 31: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	13, // 32: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	4,  // 33: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
+	6,  // 34: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	5,  // 35: peer.v1.Error.moved:type_name -> peer.v1.Redirect
+	8,  // 36: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
+	9,  // 37: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	10, // 38: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	7,  // 39: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	15, // 40: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 41: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	20, // 42: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	55, // 43: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	56, // 44: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	19, // 45: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	20, // 46: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	18, // 47: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	19, // 48: peer.v1.ListRead.list:type_name -> peer.v1.List
+	20, // 49: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	25, // 50: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	26, // 51: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	19, // 52: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	8,  // 53: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	33, // 54: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	37, // 55: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	34, // 56: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	7,  // 57: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
+	35, // 58: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 59: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	41, // 60: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	47, // 61: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	8,  // 62: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	51, // 63: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	53, // 64: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	54, // 65: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 66: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 67: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	67, // [67:68] is the sub-list for method output_type
+	66, // [66:67] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4980,9 +4599,6 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_LookupStrings)(nil),
 		(*Request_Mutate)(nil),
 		(*Request_Deliver)(nil),
-		(*Request_Increment)(nil),
-		(*Request_SetCounter)(nil),
-		(*Request_DeleteCounter)(nil),
 		(*Request_EditCounters)(nil),
 		(*Request_ChangeVertex)(nil),
 		(*Request_InternIds)(nil),
@@ -4992,14 +4608,14 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[34].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   61,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -8,14 +8,14 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/counter"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 type counterStore interface {
-	IncrBy(ctx context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, *graph.Token, error)
-	SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (*graph.Token, error)
-	DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (changed bool, token *graph.Token, err error)
+	// EditCounters returns one result per edit. Edits on the same shard are applied together, in order.
+	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 }
 
 // counterService implements liana.v1.Counters.
@@ -28,73 +28,97 @@ type counterService struct {
 	log      *slog.Logger
 }
 
-// The backend validates a single-counter request as a batch of one. These maps convert the field
-// paths in its errors to those of the client's request.
+// These maps convert the field paths in the backend's errors to those of the client's request.
 var (
-	incrementFields = fieldMap{"increments[0]", "increment", "expire_at", "increment.expire_at"}
-	counterFields   = fieldMap{"counters[0]", "counter"}
+	incrementFields  = fieldMap{"edits[0]", "increment", "expire_at", "increment.expire_at"}
+	incrementsFields = fieldMap{"edits", "increments"}
+	overwriteFields  = fieldMap{"edits[0].counter", "counter", "edits[0].expire_at", "expire_at"}
 )
 
-func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
+// writeRequest provides the fields that are common to all requests that write counters.
+type writeRequest interface {
+	GetToken() string
+	GetRequestId() string
+}
+
+// edit applies es after decode has filled them in, and returns the token for the response. An error
+// means that no edit was applied, unless its outcome is unknown.
+func (s *counterService) edit(
+	ctx context.Context, req writeRequest, es []graph.CounterEdit, fields fieldMap, decode func(schemaCodec) error,
+) ([]graph.EditResult, string, error) {
 	session, err := s.sessions.write(req.GetToken())
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
-	var inc graph.Increment
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		inc, err = decodeIncrement(sc, "increment", req.GetIncrement())
+	ctx, err = s.ids.write(ctx, decode, func(md *graph.Metadata) error { return fields.rename(md.ValidateEdits(es)) })
+	if err != nil {
+		return nil, "", err
+	}
+	results, err := s.backend.EditCounters(ctx, es)
+	if err != nil {
+		return nil, "", fields.rename(err)
+	}
+	token, err := graph.EditsToken(es, results)
+	return results, session.extend(ctx, token), err
+}
+
+// editOne applies e to the counter ref, which has the given field path in the request.
+func (s *counterService) editOne(
+	ctx context.Context, req writeRequest, e graph.CounterEdit, field string, ref *pb.CounterRef, fields fieldMap,
+) (graph.EditResult, string, error) {
+	e.RequestID = req.GetRequestId()
+	es := []graph.CounterEdit{e}
+	results, token, err := s.edit(ctx, req, es, fields, func(sc schemaCodec) (err error) {
+		// A removal with a request ID assigns an internal ID even to an unknown string ID. A retry then
+		// refers to the same internal ID and is recognized as a duplicate.
+		creating := es[0].Kind != counter.Remove || es[0].RequestID != ""
+		es[0].Counter, err = sc.creating(creating).decodeWritableCounter(field, ref)
 		return err
-	}, func(md *graph.Metadata) error {
-		return incrementFields.rename(md.ValidateIncrements([]graph.Increment{inc}, req.GetRequestId()))
 	})
 	if err != nil {
-		return nil, err
+		return graph.EditResult{}, "", err
 	}
-	results, token, err := s.backend.IncrBy(ctx, []graph.Increment{inc}, req.GetRequestId())
-	if err == nil {
-		err = results[0].Err
-	}
+	return results[0], token, fields.rename(results[0].Err)
+}
+
+func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
+	inc := req.GetIncrement()
+	res, token, err := s.editOne(ctx, req, decodeIncrement(inc), "increment.counter", inc.GetCounter(), incrementFields)
 	if errors.Is(err, graph.ErrOverflow) {
 		return nil, rpcerr.WithMetadata(err, "field", "increment.delta",
 			"limit", "a sum of -9223372036854775808 to 9223372036854775807")
 	}
 	if err != nil {
-		return nil, incrementFields.rename(err)
+		return nil, err
 	}
-	return &pb.IncrByResponse{Value: results[0].Value, Changed: results[0].Changed, Token: session.extend(ctx, token)}, nil
+	return &pb.IncrByResponse{Value: res.Value, Changed: res.Changed, Token: token}, nil
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
-	session, err := s.sessions.write(req.GetToken())
-	if err != nil {
-		return nil, err
-	}
 	if len(req.GetIncrements()) == 0 || len(req.GetIncrements()) > graph.MaxBatch {
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
-	incs := make([]graph.Increment, len(req.GetIncrements()))
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	es := make([]graph.CounterEdit, len(req.GetIncrements()))
+	results, token, err := s.edit(ctx, req, es, incrementsFields, func(sc schemaCodec) (err error) {
+		sc = sc.creating(true)
 		for i, p := range req.GetIncrements() {
-			if incs[i], err = decodeIncrement(sc, "increment", p); err != nil {
-				_, err = decodeIncrement(sc, elementPath("increments", i), p) // Format the field path only on failure.
+			es[i] = decodeIncrement(p)
+			es[i].RequestID, es[i].Ordinal = req.GetRequestId(), uint32(i)
+			if es[i].Counter, err = sc.decodeWritableCounter("counter", p.GetCounter()); err != nil {
+				// Format the field path only on failure.
+				_, err = sc.decodeWritableCounter(elementPath("increments", i)+".counter", p.GetCounter())
 				return err
 			}
 		}
 		return nil
-	}, func(md *graph.Metadata) error {
-		return md.ValidateIncrements(incs, req.GetRequestId())
 	})
-	if err != nil {
-		return nil, err
-	}
-	results, token, err := s.backend.IncrBy(ctx, incs, req.GetRequestId())
-	if err == nil && !slices.ContainsFunc(results, func(r graph.IncrResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
+	if err == nil && !slices.ContainsFunc(results, func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
 		err = graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
 	}
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.IncrByBatchResponse{Results: make([]*pb.IncrementResult, len(results)), Token: session.extend(ctx, token)}
+	resp := &pb.IncrByBatchResponse{Results: make([]*pb.IncrementResult, len(results)), Token: token}
 	for i, r := range results {
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
 		if r.Err != nil {
@@ -107,19 +131,15 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	return resp, nil
 }
 
-func decodeIncrement(sc schemaCodec, field string, p *pb.Increment) (graph.Increment, error) {
-	ref, err := sc.creating(true).decodeWritableCounter(field+".counter", p.GetCounter())
-	if err != nil {
-		return graph.Increment{}, err
+// decodeIncrement decodes all fields of p except its counter.
+func decodeIncrement(p *pb.Increment) graph.CounterEdit {
+	if p == nil {
+		p = &pb.Increment{}
 	}
-	inc := graph.Increment{Counter: ref, Delta: p.GetDelta(), ExpireAt: p.GetExpireAt(), Quota: decodeQuota(p.GetQuota())}
-	if p.Min != nil {
-		inc.Min, inc.HasMin = *p.Min, true
+	return graph.CounterEdit{
+		Kind: counter.Add, Value: p.Delta, Bounds: counter.BoundsOf(p.Min, p.Max), ExpireAt: p.ExpireAt,
+		Quota: decodeQuota(p.Quota),
 	}
-	if p.Max != nil {
-		inc.Max, inc.HasMax = *p.Max, true
-	}
-	return inc, nil
 }
 
 func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (_ *pb.GetCounterResponse, err error) {
@@ -231,47 +251,24 @@ func encodeCounters(requested []*pb.CounterRef, values []graph.LookupResult) []*
 }
 
 func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
-	session, err := s.sessions.write(req.GetToken())
+	e := graph.CounterEdit{
+		Kind: counter.Put, Value: req.GetValue(), ExpireAt: req.GetExpireAt(), RejectPastExpiry: true,
+	}
+	res, token, err := s.editOne(ctx, req, e, "counter", req.GetCounter(), overwriteFields)
 	if err != nil {
 		return nil, err
 	}
-	var ref graph.CounterRef
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ref, err = sc.creating(true).decodeWritableCounter("counter", req.GetCounter())
-		return err
-	}, func(md *graph.Metadata) error {
-		return md.ValidateOverwrite(req.GetExpireAt(), req.GetRequestId())
-	})
-	if err != nil {
-		return nil, err
+	if res.Outcome == counter.Capped {
+		return nil, graph.Invalidf("value", "a value between the metric's min and max", "%d is out of range", e.Value)
 	}
-	token, err := s.backend.SetCounter(ctx, ref, req.GetValue(), req.GetExpireAt(), req.GetRequestId())
-	if err != nil {
-		return nil, counterFields.rename(err)
-	}
-	return &pb.SetCounterResponse{Token: session.extend(ctx, token)}, nil
+	return &pb.SetCounterResponse{Token: token}, nil
 }
 
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
-	session, err := s.sessions.write(req.GetToken())
+	e := graph.CounterEdit{Kind: counter.Remove}
+	res, token, err := s.editOne(ctx, req, e, "counter", req.GetCounter(), overwriteFields)
 	if err != nil {
 		return nil, err
 	}
-	var ref graph.CounterRef
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		// If the request has a request ID, assign an internal ID even to an unknown string vertex ID. A
-		// retry then refers to the same internal ID and is recognized as a duplicate.
-		ref, err = sc.creating(req.GetRequestId() != "").decodeWritableCounter("counter", req.GetCounter())
-		return err
-	}, func(md *graph.Metadata) error {
-		return md.ValidateOverwrite(0, req.GetRequestId())
-	})
-	if err != nil {
-		return nil, err
-	}
-	changed, token, err := s.backend.DeleteCounter(ctx, ref, req.GetRequestId())
-	if err != nil {
-		return nil, counterFields.rename(err)
-	}
-	return &pb.DeleteCounterResponse{Changed: changed, Token: session.extend(ctx, token)}, nil
+	return &pb.DeleteCounterResponse{Changed: res.Changed, Token: token}, nil
 }

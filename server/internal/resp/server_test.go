@@ -19,6 +19,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/expiry"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -42,7 +43,7 @@ func newFakeBackend(t testing.TB) *fakeBackend {
 	prefix := func(dst []byte, slot uint16) []byte {
 		return append(binary.BigEndian.AppendUint16(dst, slot), 0xff, 0xfe)
 	}
-	state, err := counter.Open(counter.Config{Prefix: prefix, EndSlot: graph.NumSlots}, kvtest.NewMem(nil))
+	state, err := counter.Open(counter.Config{Expiry: expiry.Keys{Prefix: prefix, EndSlot: graph.NumSlots}}, kvtest.NewMem(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,8 +89,8 @@ func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 			bounds = counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.Min != math.MinInt64, HasMax: def.Max != math.MaxInt64}
 		}
 		r, err := s.state.Edit(counter.Edit{
-			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry,
-		}, counter.Clock{Now: now, Elapsed: now})
+			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry,
+		}, now)
 		if err != nil {
 			return nil, err
 		}

@@ -1,0 +1,39 @@
+package state
+
+import (
+	"cmp"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// The usage of a quota is an ordinary counter. Its maximum is the quota's limit, and it expires at
+// the end of the period. Its owner is the counter that is incremented, or the source vertex of edges.
+
+// edgeQuotaOwner returns the owner of the quotas that are charged for the edges from v.
+func edgeQuotaOwner(v graph.Vertex) counter.Ref {
+	return counter.Ref{Slot: uint16(graph.SlotOf(v)), Row: codec.AppendVertexKey(nil, v)}
+}
+
+// consumeQuota adds cost, which must be positive, to owner's usage of q and returns 0. If that would
+// exceed the limit, it adds nothing and returns the time at which the quota resets, in Unix microseconds.
+func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64) (resetAt int64, err error) {
+	const microsPerSecond = 1_000_000
+	now, period := cs.meta.clock.Now, q.PeriodSeconds*microsPerSecond
+	local := now + q.UTCOffsetSeconds*microsPerSecond
+	periodEnd := now + period - (local%period+period)%period
+	res, err := cs.state.Edit(counter.Edit{
+		Ref: counter.Ref{Slot: owner.Slot, Row: codec.QuotaKey(owner, q)}, Kind: counter.Add, Value: cost,
+		Bounds: counter.Bounds{Max: q.Limit, HasMax: true}, ExpireAt: periodEnd,
+	}, now)
+	if res.Changed {
+		return 0, err
+	}
+	return cmp.Or(res.Before.ExpireAt, periodEnd), err
+}
+
+// deleteQuotas deletes an owner's usage of all quotas.
+func (cs *counterSet) deleteQuotas(owner counter.Ref) error {
+	return cs.state.DeleteRows(owner.Slot, codec.QuotaPrefix(owner))
+}
