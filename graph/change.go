@@ -32,6 +32,7 @@ type Change struct {
 	// gaps.
 	Position uint64
 	Kind     ChangeKind
+	Slot     Slot // of List or Counter; for SlotsMoved, the first slot of the new shard
 	// CommitTime is the time that the shard's leader assigned to the change's Raft log entry, in
 	// Unix microseconds.
 	CommitTime int64
@@ -60,19 +61,7 @@ type Change struct {
 	// in before the change is sent to a watch or sink.
 	StringID, PeerStringID string
 
-	Child     uint32 // for SlotsMoved, the new shard
-	ChildSlot Slot   // for SlotsMoved, the first slot of the new shard
-}
-
-// Slot returns the slot that the change affects.
-func (c *Change) Slot() Slot {
-	switch c.Kind {
-	case CounterChanged:
-		return c.Counter.Slot()
-	case SlotsMoved:
-		return c.ChildSlot
-	}
-	return SlotOf(c.List.Vertex)
+	Child uint32 // for SlotsMoved, the new shard
 }
 
 // ChangeBounds is the range of sequence numbers (Floor, Last] that a shard's change log retains.
@@ -134,8 +123,8 @@ const MaxChangeBytes = 128 << 10
 // ChangeRows holds encoded change log rows and the shard's metadata, all read from one consistent view.
 type ChangeRows struct {
 	Timeline uint64
-	Owners   []ShardDescriptor // the owners of all slots, as known to the shard
-	Origin   *SplitOrigin      // nil unless a split created the shard
+	Owners   Owners       // the owners of all slots, as known to the shard
+	Origin   *SplitOrigin // nil unless a split created the shard
 	// Floor is the sequence number up to which the log has been trimmed. Rows is empty if the
 	// requested start position is less than Floor.
 	Floor uint64

@@ -8,11 +8,13 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // Bugs makes a Model violate the storage contract, to verify that tests detect the violation.
@@ -21,7 +23,7 @@ type Bugs struct {
 	RestoreKeepsTimeline bool // a restore does not start a new timeline
 }
 
-// Model is an in-memory cache.Storage and cache.Log. A vertex belongs to slot ID % Slots.
+// Model is an in-memory cache.Storage and rediscache.Log. A vertex belongs to slot ID % Slots.
 type Model struct {
 	Bugs          Bugs
 	Slots         int
@@ -51,9 +53,9 @@ type edgeValue struct {
 }
 
 type shard struct {
-	cache.Shard
+	graph.ShardDescriptor
 	counter uint64
-	log     []cache.Change
+	log     []graph.Change
 	floor   uint64 // changes up to this position have been trimmed
 }
 
@@ -78,7 +80,7 @@ func NewModel(slots int) *Model {
 		lists: map[graph.ListKey]map[uint64]edgeValue{}, metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
 		last: map[graph.Slot]uint64{}, history: map[graph.ListKey][]version{}, values: map[metricKey][]version{},
 	}
-	m.shards = []*shard{{Shard: cache.Shard{ID: 1, Timeline: 1, Last: graph.Slot(slots - 1)}}}
+	m.shards = []*shard{{ShardDescriptor: graph.ShardDescriptor{Shard: 1, Last: graph.Slot(slots - 1)}}}
 	return m
 }
 
@@ -96,10 +98,10 @@ func (m *Model) owner(s graph.Slot) *shard {
 
 // Apply applies changes as one log entry and returns those that had an effect. It sets each returned
 // change's slot and change log position and, for a deleted or updated edge, the edge's previous timestamp.
-func (m *Model) Apply(cs ...cache.Change) []cache.Change {
+func (m *Model) Apply(cs ...graph.Change) []graph.Change {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var applied []cache.Change
+	var applied []graph.Change
 	entry := map[uint32]uint64{}
 	for _, c := range cs {
 		c.Slot = m.SlotOf(c.List.Vertex)
@@ -107,11 +109,11 @@ func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 			continue
 		}
 		sh := m.owner(c.Slot)
-		if !m.SharedPositions || entry[sh.ID] == 0 {
+		if !m.SharedPositions || entry[sh.Shard] == 0 {
 			sh.counter++
-			entry[sh.ID] = sh.counter
+			entry[sh.Shard] = sh.counter
 		}
-		c.Number = sh.counter
+		c.Position = sh.counter
 		sh.log = append(sh.log, c)
 		m.record(&c)
 		applied = append(applied, c)
@@ -120,22 +122,22 @@ func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 }
 
 // mutate applies c and reports whether it had an effect.
-func (m *Model) mutate(c *cache.Change) bool {
-	if c.Kind == cache.UncachedChange {
+func (m *Model) mutate(c *graph.Change) bool {
+	if c.Counter.Key != "" {
 		return true
 	}
-	if c.Kind == cache.MetricSet || c.Kind == cache.MetricDeleted {
+	if c.Kind == graph.CounterChanged {
 		row := m.metrics[c.List.Vertex]
 		if row == nil {
 			row = map[graph.Metric]cache.Field{}
 			m.metrics[c.List.Vertex] = row
 		}
-		if c.Kind == cache.MetricDeleted {
-			_, existed := row[c.Metric]
-			delete(row, c.Metric)
+		if c.Deleted {
+			_, existed := row[c.Counter.Metric]
+			delete(row, c.Counter.Metric)
 			return existed
 		}
-		row[c.Metric] = c.Value
+		row[c.Counter.Metric] = fieldOf(c)
 		return true
 	}
 	l := m.lists[c.List]
@@ -144,38 +146,46 @@ func (m *Model) mutate(c *cache.Change) bool {
 		m.lists[c.List] = l
 	}
 	old, existed := l[c.Edge.Peer]
-	if existed != (c.Kind != cache.EdgeAdded) {
+	if existed != (c.Kind != graph.EdgeAdded) {
 		return false
 	}
 	switch c.Kind {
-	case cache.EdgeDeleted:
+	case graph.EdgeDeleted:
 		c.Edge.Time = old.time
 		delete(l, c.Edge.Peer)
-	case cache.EdgeUpdated:
-		c.Old = cache.Edge{Time: old.time, Peer: c.Edge.Peer}
-		l[c.Edge.Peer] = edgeValue{c.Edge.Time, c.HasProps}
+	case graph.EdgeUpdated:
+		c.OldTime = old.time
+		l[c.Edge.Peer] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
 	default:
-		l[c.Edge.Peer] = edgeValue{c.Edge.Time, c.HasProps}
+		l[c.Edge.Peer] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
 	}
 	return true
 }
 
+// fieldOf returns the cached form of the counter that c sets.
+func fieldOf(c *graph.Change) cache.Field {
+	if c.ExpireAt != 0 {
+		return cache.Unknown
+	}
+	return cache.FieldOf(c.Value)
+}
+
 // record notes c as the last change to its slot. If RecordHistory is set, it also saves the new state.
-func (m *Model) record(c *cache.Change) {
-	m.last[c.Slot] = c.Number
-	if c.Kind == cache.UncachedChange {
+func (m *Model) record(c *graph.Change) {
+	m.last[c.Slot] = c.Position
+	if c.Counter.Key != "" {
 		return
 	}
 	if !m.RecordHistory {
 		return
 	}
-	at := cache.Position{Timeline: m.timeline, Number: c.Number}
+	at := cache.Position{Timeline: m.timeline, Number: c.Position}
 	now := time.Now()
-	if c.Kind == cache.MetricSet || c.Kind == cache.MetricDeleted {
-		k := metricKey{c.List.Vertex, c.Metric}
+	if c.Kind == graph.CounterChanged {
+		k := metricKey{c.List.Vertex, c.Counter.Metric}
 		v := cache.Absent
-		if c.Kind == cache.MetricSet {
-			v = c.Value
+		if !c.Deleted {
+			v = fieldOf(c)
 		}
 		m.values[k] = append(m.values[k], version{at: at, since: now, value: v})
 		return
@@ -323,61 +333,53 @@ func (m *Model) value(q *Query) cache.Field {
 	return cache.Absent
 }
 
-// LeaderShards implements cache.Log.
-func (m *Model) LeaderShards() []cache.Shard {
+// LeaderShards implements rediscache.Log.
+func (m *Model) LeaderShards() (out []graph.ShardDescriptor) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var out []cache.Shard
 	for _, sh := range m.shards {
-		out = append(out, sh.Shard)
+		out = append(out, sh.ShardDescriptor)
 	}
 	return out
 }
 
 func (m *Model) shard(id uint32) (*shard, error) {
 	for _, sh := range m.shards {
-		if sh.ID == id {
+		if sh.Shard == id {
 			return sh, nil
 		}
 	}
 	return nil, fmt.Errorf("shard %d not found", id)
 }
 
-// Bounds implements cache.Log.
-func (m *Model) Bounds(id uint32) (cache.Bounds, error) {
+// ChangeBounds implements rediscache.Log.
+func (m *Model) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	sh, err := m.shard(id)
 	if err != nil {
-		return cache.Bounds{}, err
+		return graph.ChangeBounds{}, err
 	}
-	return cache.Bounds{First: sh.floor + 1, Last: sh.counter}, nil
+	return graph.ChangeBounds{
+		Timeline: m.timeline, Descriptor: new(sh.ShardDescriptor), Floor: sh.floor, Last: sh.counter,
+	}, nil
 }
 
-// Changes implements cache.Log.
-func (m *Model) Changes(_ context.Context, id uint32, after uint64, limit int, emit func(*cache.Change)) (uint64, error) {
+// ReadChanges implements rediscache.Log.
+func (m *Model) ReadChanges(_ context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	const batchChanges = 4096
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	sh, err := m.shard(id)
+	sh, err := m.shard(req.Shard)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	if after < sh.floor {
-		return 0, fmt.Errorf("cannot read changes after %d: log is trimmed through %d", after, sh.floor)
-	}
-	emitted, through := 0, after
-	for i := range sh.log {
-		c := sh.log[i]
-		if c.Number <= after {
-			continue
-		}
-		if emitted >= limit && c.Number > through {
-			return through, nil
-		}
-		emit(&c)
-		emitted, through = emitted+1, c.Number
-	}
-	return sh.counter, nil
+	b := &changelog.Batch{Shard: req.Shard, After: req.After}
+	b.Timeline, b.Owners, b.Floor = m.timeline, graph.Owners{sh.ShardDescriptor}, sh.floor
+	from := sort.Search(len(sh.log), func(i int) bool { return sh.log[i].Position > req.After })
+	b.Changes, b.Through = changelog.Cut(sh.log[from:], batchChanges, sh.counter)
+	b.Changes = slices.Clone(b.Changes)
+	return b, nil
 }
 
 // StaleLeader returns a copy of the current state. It acts like a deposed leader that keeps serving
@@ -398,7 +400,7 @@ func (m *Model) Trim(keep uint64) {
 		if sh.counter > keep {
 			sh.floor = max(sh.floor, sh.counter-keep)
 		}
-		sh.log = slices.DeleteFunc(sh.log, func(c cache.Change) bool { return c.Number <= sh.floor })
+		sh.log = slices.DeleteFunc(sh.log, func(c graph.Change) bool { return c.Position <= sh.floor })
 	}
 }
 
@@ -411,8 +413,8 @@ func (m *Model) Split(at graph.Slot) {
 	if at <= parent.First {
 		return
 	}
-	child := &shard{Shard: parent.Shard, counter: parent.counter, floor: parent.counter}
-	child.ID = uint32(len(m.shards) + 1)
+	child := &shard{ShardDescriptor: parent.ShardDescriptor, counter: parent.counter, floor: parent.counter}
+	child.Shard = uint32(len(m.shards) + 1)
 	child.First, parent.Last = at, at-1
 	if m.Bugs.SplitResetsPosition {
 		child.counter, child.floor = 0, 0
@@ -459,9 +461,6 @@ func (m *Model) Restore(b Backup, r *rand.Rand) {
 		m.timeline = r.Uint64() | 1
 	}
 	m.lists, m.metrics, m.last, m.shards = b.m.lists, b.m.metrics, b.m.last, b.m.shards
-	for _, sh := range m.shards {
-		sh.Timeline = m.timeline
-	}
 	now := time.Now()
 	for l := range m.history {
 		at := cache.Position{Timeline: m.timeline, Number: m.last[m.SlotOf(l.Vertex)]}

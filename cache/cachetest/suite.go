@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -62,14 +63,14 @@ type harness struct {
 }
 
 // write applies each change as a separate log entry and updates the session token.
-func (w *harness) write(cs ...cache.Change) {
+func (w *harness) write(cs ...graph.Change) {
 	for _, c := range cs {
 		w.m.Apply(c)
 	}
 	w.seeAll(cs)
 }
 
-func (w *harness) seeAll(cs []cache.Change) {
+func (w *harness) seeAll(cs []graph.Change) {
 	for _, c := range cs {
 		s := w.m.SlotOf(c.List.Vertex)
 		Observe(&w.token, s, w.m.Last(s))
@@ -128,13 +129,26 @@ func Like(id uint64) graph.ListKey {
 }
 
 // Add returns a change that adds an edge.
-func Add(l graph.ListKey, peer uint64, time int64) cache.Change {
-	return cache.Change{Kind: cache.EdgeAdded, List: l, Edge: cache.Edge{Peer: peer, Time: time}}
+func Add(l graph.ListKey, peer uint64, time int64) graph.Change {
+	return graph.Change{Kind: graph.EdgeAdded, List: l, Edge: edgelist.Edge{Peer: peer, Time: time}}
 }
 
 // Remove returns a change that deletes an edge.
-func Remove(l graph.ListKey, peer uint64) cache.Change {
-	return cache.Change{Kind: cache.EdgeDeleted, List: l, Edge: cache.Edge{Peer: peer}}
+func Remove(l graph.ListKey, peer uint64) graph.Change {
+	return graph.Change{Kind: graph.EdgeDeleted, List: l, Edge: edgelist.Edge{Peer: peer}}
+}
+
+// Update returns a change that sets the time of an edge.
+func Update(l graph.ListKey, neighbor uint64, time int64) graph.Change {
+	return graph.Change{Kind: graph.EdgeUpdated, List: l, Edge: edgelist.Edge{Peer: neighbor, Time: time}}
+}
+
+// Set returns a change that sets a metric, or deletes it if f is cache.Absent.
+func Set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
+	return graph.Change{
+		Kind: graph.CounterChanged, List: graph.ListKey{Vertex: v}, Counter: graph.CounterRef{Vertex: v, Metric: metric},
+		Value: int64(f), Deleted: f == cache.Absent,
+	}
 }
 
 func has(l graph.ListKey, peer uint64) Query {
@@ -169,7 +183,7 @@ func testOwnWrites(t *testing.T, w *harness) {
 		}
 		w.read(has(l, i+1), has(l, i+2), count(l), page(l, 5))
 		if i%5 == 4 {
-			w.write(Remove(l, i-1), cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: i, Time: 1000}})
+			w.write(Remove(l, i-1), Update(l, i, 1000))
 			w.read(has(l, i-1), has(l, i), count(l), page(l, 50))
 		}
 	}
@@ -177,7 +191,7 @@ func testOwnWrites(t *testing.T, w *harness) {
 
 func testWindowBoundary(t *testing.T, w *harness) {
 	l := Like(2)
-	var cs []cache.Change
+	var cs []graph.Change
 	for i := range int64(998) {
 		cs = append(cs, Add(l, uint64(i+1), 10*i))
 	}
@@ -198,7 +212,7 @@ func testWindowBoundary(t *testing.T, w *harness) {
 
 func testNewestRemoved(t *testing.T, w *harness) {
 	l := Like(5)
-	var cs []cache.Change
+	var cs []graph.Change
 	for i := range int64(1300) {
 		cs = append(cs, Add(l, uint64(i+1), i))
 	}
@@ -223,10 +237,10 @@ func testBackDated(t *testing.T, w *harness) {
 	}
 	w.read(page(l, 30), count(l))
 	w.sync()
-	for i, c := range []cache.Change{
+	for i, c := range []graph.Change{
 		Add(l, 5000, 0), Add(l, 5001, 1003), Add(l, 1<<63, 1003), Add(l, 5002, -5), Add(l, 5003, 1000), Remove(l, 5000),
-		{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: 5002, Time: 1004}},
-		{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: 5001, Time: -9}},
+		Update(l, 5002, 1004),
+		Update(l, 5001, -9),
 		Remove(l, 5001), Remove(l, 3), Add(l, 3, 1003),
 	} {
 		w.write(c)
@@ -253,14 +267,14 @@ func testLargeNumbers(t *testing.T, w *harness) {
 
 func testMetrics(t *testing.T, w *harness) {
 	v := graph.Vertex{Type: 2, ID: 9}
-	set := func(metric graph.Metric, f cache.Field) cache.Change {
-		return cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: v}, Metric: metric, Value: f}
+	set := func(metric graph.Metric, f cache.Field) graph.Change {
+		return Set(v, metric, f)
 	}
 	all := []Query{value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In})}
 	w.read(all...)
-	for i, c := range []cache.Change{
+	for i, c := range []graph.Change{
 		set(1, 5), set(2, -7), set(1, 6), set(0, 1<<62), set(3, cache.FieldOf(math.MaxInt64)), set(2, cache.FieldOf(math.MinInt64+2)),
-		{Kind: cache.MetricDeleted, List: graph.ListKey{Vertex: v}, Metric: 1}, set(2, -1), set(1, 0),
+		set(1, cache.Absent), set(2, -1), set(1, 0),
 		Add(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In}, 4, 4), set(1, -1<<53-1),
 	} {
 		w.write(c)
@@ -276,7 +290,7 @@ func testProperties(t *testing.T, w *harness) {
 	w.write(Add(l, 1, 1), Add(l, 2, 2))
 	w.read(page(l, 5), has(l, 1))
 	c := Add(l, 3, 3)
-	c.HasProps = true
+	c.Edge.Props = []byte("p")
 	w.write(c)
 	w.sync()
 	loads, _ := w.m.Calls()
@@ -325,7 +339,7 @@ func testPages(t *testing.T, w *harness) {
 func testBigBatch(t *testing.T, w *harness) {
 	var qs []Query
 	for i := range uint64(300) {
-		w.m.Apply(Add(Like(i), i+1, int64(i)), cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: Like(i).Vertex}, Metric: 1, Value: cache.Field(i)})
+		w.m.Apply(Add(Like(i), i+1, int64(i)), Set(Like(i).Vertex, 1, cache.Field(i)))
 		qs = append(qs, has(Like(i), i+1), count(Like(i)), value(Like(i).Vertex, 1), has(Like(i), 7))
 		Observe(&w.token, w.m.SlotOf(Like(i).Vertex), w.m.Last(w.m.SlotOf(Like(i).Vertex)))
 	}
@@ -350,9 +364,9 @@ func testRandom(t *testing.T, w *harness) {
 			case 3:
 				w.write(Remove(l, peer))
 			case 4:
-				w.write(cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: peer, Time: r.Int64N(9)}})
+				w.write(Update(l, peer, r.Int64N(9)))
 			case 5:
-				w.write(cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: l.Vertex}, Metric: graph.Metric(r.IntN(3)), Value: cache.Field(r.IntN(100))})
+				w.write(Set(l.Vertex, graph.Metric(r.IntN(3)), cache.Field(r.IntN(100))))
 			case 6:
 				w.sync()
 			}

@@ -12,7 +12,18 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
+
+// Log gives a Feeder access to the change logs of the shards that this node leads.
+type Log interface {
+	LeaderShards() []graph.ShardDescriptor
+	// ChangeBounds returns the range of committed changes in a shard's log.
+	ChangeBounds(shard uint32) (graph.ChangeBounds, error)
+	// ReadChanges returns a batch with the changes of all edge lists and counters.
+	ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error)
+}
 
 // FeederConfig configures a Feeder.
 type FeederConfig struct {
@@ -60,7 +71,7 @@ func (c *FeederConfig) setDefaults() {
 type Feeder struct {
 	cfg            FeederConfig
 	client         feederClient
-	log            cache.Log
+	log            Log
 	shards         map[uint32]*shardFeeder
 	reloadTopology func(context.Context)
 	stats          FeederStats
@@ -77,7 +88,7 @@ type FeederStats struct {
 }
 
 // NewFeeder returns a Feeder. The client must be configured with FeederOptions.
-func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *Feeder {
+func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log Log) *Feeder {
 	f := newFeeder(cfg, newRedisConn(client), log)
 	if c, ok := client.(*redis.ClusterClient); ok {
 		// go-redis refreshes the cluster topology on redirects, but FeederOptions disables those.
@@ -86,7 +97,7 @@ func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *F
 	return f
 }
 
-func newFeeder(cfg FeederConfig, c conn, log cache.Log) *Feeder {
+func newFeeder(cfg FeederConfig, c conn, log Log) *Feeder {
 	cfg.setDefaults()
 	return &Feeder{
 		cfg: cfg, log: log, shards: map[uint32]*shardFeeder{},
@@ -132,17 +143,25 @@ func (f *Feeder) Sync(ctx context.Context) error {
 	leading := map[uint32]bool{}
 	var errs []error
 	for _, sh := range f.log.LeaderShards() {
-		leading[sh.ID] = true
-		s := f.shards[sh.ID]
-		if s == nil || s.Shard != sh {
-			s = &shardFeeder{
-				Shard: sh, cfg: &f.cfg, log: f.log, client: &f.client, stats: &f.stats,
-				slots: make([]slotState, int(sh.Last)-int(sh.First)+1), syncedAt: time.Now(),
-			}
-			f.shards[sh.ID] = s
+		start := time.Now()
+		b, err := f.log.ChangeBounds(sh.Shard)
+		if err != nil || b.Descriptor == nil {
+			continue // The replica is being restored or removed.
 		}
-		if err := s.sync(ctx); err != nil {
-			errs = append(errs, fmt.Errorf("apply changes of shard %d to the Redis cache: %w", sh.ID, err))
+		leading[sh.Shard] = true
+		s := f.shards[sh.Shard]
+		// Start over after a split or a restore. The slot headers in Redis hold the progress.
+		first, last := b.Descriptor.First, b.Descriptor.Last
+		if s == nil || s.Timeline != b.Timeline || s.First != first || s.Last != last {
+			s = &shardFeeder{
+				Cursor: changelog.Cursor{Timeline: b.Timeline, First: first, Last: last}, shard: sh.Shard,
+				cfg: &f.cfg, log: f.log, client: &f.client, stats: &f.stats,
+				slots: make([]slotState, last-first+1), syncedAt: start,
+			}
+			f.shards[sh.Shard] = s
+		}
+		if err := s.sync(ctx, b, start); err != nil {
+			errs = append(errs, fmt.Errorf("apply changes of shard %d to the Redis cache: %w", sh.Shard, err))
 		}
 	}
 	for id := range f.shards { // any order: only deletes

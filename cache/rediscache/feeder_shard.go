@@ -4,20 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sony/gobreaker/v2"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 const (
 	// maxPushChanges limits the changes per call of push.lua so that the script does not block Redis. Changes
 	// with the same change log position are always sent in one call, even if they exceed the limit.
 	maxPushChanges = 64
-	// logBatchSize is the number of changes per read of the shard's change log.
-	logBatchSize = 4096
 	// headerCheckInterval is how often the feeder checks that Redis still has the header (the metadata key)
 	// of a slot with no recent writes. Without the header, gateways cannot cache entries for the slot.
 	headerCheckInterval = time.Second
@@ -29,9 +29,10 @@ const uncachedAdvanceInterval = time.Second
 
 // shardFeeder applies one shard's change log to the cache entries in Redis.
 type shardFeeder struct {
-	cache.Shard
+	changelog.Cursor
+	shard    uint32
 	cfg      *FeederConfig
-	log      cache.Log
+	log      Log
 	client   *feederClient
 	stats    *FeederStats
 	slots    []slotState
@@ -44,27 +45,23 @@ type slotState struct {
 	needsReset   bool
 	header       slotHeader
 	readThrough  uint64 // changes up to this position have been sent to Redis
-	lastUncached uint64 // position of the last cache.UncachedChange
+	lastUncached uint64 // position of the last change to a counter with a string key, which is never cached
 	advancedAt   time.Time
 	checkedAt    time.Time      // when the header field was last seen to match Redis
-	pending      []cache.Change // read from the log but not yet pushed
+	pending      []graph.Change // used only during push
 }
 
 func (s *shardFeeder) slot(i int) graph.Slot { return s.First + graph.Slot(i) }
 
 func (s *shardFeeder) headerKey(i int) string { return headerKey(s.Timeline, s.slot(i)) }
 
-func (s *shardFeeder) sync(ctx context.Context) error {
-	start := time.Now()
-	b, err := s.log.Bounds(s.ID)
-	if err != nil {
-		return err
-	}
+// sync pushes the changes within the bounds b, which were read after the time start.
+func (s *shardFeeder) sync(ctx context.Context, b graph.ChangeBounds, start time.Time) error {
 	if b.Last > cache.MaxNumber {
 		return fmt.Errorf("change log position %d exceeds 2^53-1, the largest that Redis scripts can handle", b.Last)
 	}
 	// Run every step even after an error, so that slots on healthy servers make progress.
-	err = errors.Join(s.refreshHeaders(ctx, b), s.pushLog(ctx, b.Last), s.advanceIdleSlots(ctx, b.Last))
+	err := errors.Join(s.refreshHeaders(ctx, b), s.pushLog(ctx, b.Last), s.advanceIdleSlots(ctx, b.Last))
 	if s.isSynced(b.Last) {
 		s.syncedAt = start
 	}
@@ -84,13 +81,13 @@ func (s *shardFeeder) isSynced(to uint64) bool {
 // refreshHeaders reads from Redis each slot header that the feeder does not know or has not checked
 // recently, and creates any that are missing. It invalidates a slot's entries if the change log no
 // longer holds the changes needed to update them.
-func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error {
+func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) error {
 	var keys []string
 	var indexes []int
 	now := time.Now()
 	for i := range s.slots {
 		sl := &s.slots[i]
-		sl.known = sl.known && sl.readThrough+1 >= b.First // Recheck the slot if unread changes were trimmed.
+		sl.known = sl.known && sl.readThrough >= b.Floor // Recheck the slot if unread changes were trimmed.
 		if !sl.known || now.Sub(sl.checkedAt) >= headerCheckInterval {
 			keys, indexes = append(keys, s.headerKey(i)), append(indexes, i)
 		}
@@ -128,7 +125,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 
 // checkHeader records value, which was read from Redis, as the header of slot i. If the header is
 // missing or unusable, checkHeader instead returns the script call that replaces it.
-func (s *shardFeeder) checkHeader(i int, value []byte, b cache.Bounds) (c call, needsRepair bool) {
+func (s *shardFeeder) checkHeader(i int, value []byte, b graph.ChangeBounds) (c call, needsRepair bool) {
 	sl := &s.slots[i]
 	if sl.known && string(value) == sl.header.encode() {
 		sl.checkedAt = time.Now()
@@ -140,7 +137,7 @@ func (s *shardFeeder) checkHeader(i int, value []byte, b cache.Bounds) (c call, 
 		return call{scriptInit, []string{s.headerKey(i)}, []string{fresh}}, true
 	}
 	header, err := decodeHeader(value)
-	if err != nil || sl.needsReset || header.applied+1 < b.First {
+	if err != nil || sl.needsReset || header.applied < b.Floor {
 		return call{scriptReset, []string{s.headerKey(i)}, []string{string(value), fresh}}, true
 	}
 	s.setHeader(i, header)
@@ -149,7 +146,7 @@ func (s *shardFeeder) checkHeader(i int, value []byte, b cache.Bounds) (c call, 
 
 func (s *shardFeeder) setHeader(i int, header slotHeader) {
 	sl := &s.slots[i]
-	sl.known, sl.header, sl.readThrough, sl.checkedAt, sl.pending = true, header, header.applied, time.Now(), nil
+	sl.known, sl.header, sl.readThrough, sl.checkedAt = true, header, header.applied, time.Now()
 }
 
 // recordFailure handles a failed call by marking the header of slot i to be reread from Redis. It
@@ -169,46 +166,44 @@ func (s *shardFeeder) recordFailure(i int, err, first error) error {
 // pushLog reads the shard's change log up to position last and applies the changes in Redis. It
 // starts at the position of the slot that is furthest behind.
 func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
-	from := last
+	s.After = last
 	for i := range s.slots {
 		if s.slots[i].known {
-			from = min(from, s.slots[i].readThrough)
+			s.After = min(s.After, s.slots[i].readThrough)
 		}
 	}
-	for from < last {
-		through, err := s.log.Changes(ctx, s.ID, from, logBatchSize, s.enqueue)
+	for s.After < last {
+		b, err := s.log.ReadChanges(ctx, graph.ChangesRequest{Shard: s.shard, After: s.After})
 		if err != nil {
-			for i := range s.slots { // The next sync reads these changes again.
-				s.slots[i].pending = nil
-			}
 			return err
 		}
-		if through <= from {
-			return fmt.Errorf("reading the change log stopped at position %d, before its reported end at position %d", through, last)
-		}
-		if err := s.pushPending(ctx, through); err != nil {
+		from, to, err := s.Advance(b, changelog.NoEnd)
+		if err != nil {
 			return err
 		}
-		from = through
+		if s.After == b.After {
+			return fmt.Errorf("reading the change log stopped at sequence number %d, before its end at %d", s.After, last)
+		}
+		if err := s.push(ctx, b.Changes[from:to]); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-func (s *shardFeeder) enqueue(c *cache.Change) {
-	if c.Slot < s.First || c.Slot > s.Last {
-		return
+// push sends the changes that the cursor has just passed to Redis.
+func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
+	for _, c := range changes {
+		if !s.Covers(c.Slot) {
+			continue
+		}
+		switch sl := &s.slots[c.Slot-s.First]; {
+		case c.Counter.Key != "":
+			sl.lastUncached = max(sl.lastUncached, c.Position)
+		case sl.known && c.Position > sl.readThrough:
+			sl.pending = append(sl.pending, c)
+		}
 	}
-	sl := &s.slots[c.Slot-s.First]
-	switch {
-	case c.Kind == cache.UncachedChange:
-		sl.lastUncached = max(sl.lastUncached, c.Number)
-	case sl.known && c.Number > sl.readThrough:
-		sl.pending = append(sl.pending, *c)
-	}
-}
-
-// pushPending sends the queued changes to Redis. through is the last change log position read.
-func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 	var calls []call
 	var indexes []int
 	for i := range s.slots {
@@ -216,15 +211,12 @@ func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 		if !sl.known {
 			continue
 		}
-		if through > sl.readThrough {
-			sl.readThrough = through
-		}
-		cs := sl.pending
-		sl.pending = nil
-		s.stats.Changes.Add(uint64(len(cs)))
-		for _, c := range s.buildPushes(i, cs, through) {
+		sl.readThrough = max(sl.readThrough, s.After)
+		s.stats.Changes.Add(uint64(len(sl.pending)))
+		for _, c := range s.buildPushes(i, sl.pending, s.After) {
 			calls, indexes = append(calls, c), append(indexes, i)
 		}
+		sl.pending = nil
 	}
 	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }
@@ -232,41 +224,35 @@ func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 // buildPushes returns the script calls that apply cs to slot i and set the slot's applied position
 // to the value of through. The calls must run in order, because each one checks for the slot header
 // that the previous one wrote.
-func (s *shardFeeder) buildPushes(i int, cs []cache.Change, through uint64) (calls []call) {
+func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through uint64) (calls []call) {
 	header := s.slots[i].header
 	for len(cs) > 0 {
-		n := min(maxPushChanges, len(cs))
-		for n < len(cs) && cs[n].Number == cs[n-1].Number {
-			n++
-		}
-		to := cs[n-1].Number
-		if n == len(cs) {
-			to = through
-		}
+		part, to := changelog.Cut(cs, maxPushChanges, through)
 		next := slotHeader{header.gen, to}
-		if invalidatesSlot(cs[:n]) {
+		if slices.ContainsFunc(part, invalidatesSlot) {
 			next.gen = newGeneration(s.cfg.Rand)
 			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.encode(), next.encode()}})
 		} else {
-			calls = append(calls, s.pushCall(i, header, to, cs[:n]))
+			calls = append(calls, s.pushCall(i, header, to, part))
 		}
-		header, cs = next, cs[n:]
+		header, cs = next, cs[len(part):]
 	}
 	return calls
 }
 
-func invalidatesSlot(cs []cache.Change) bool {
-	for i := range cs {
-		if cs[i].Kind == cache.SlotInvalidated {
-			return true
-		}
+// invalidatesSlot reports whether c cannot be applied to the slot's entries. After a repair, for
+// example, a cached list may or may not have the edge.
+func invalidatesSlot(c graph.Change) bool {
+	switch c.Kind {
+	case graph.EdgeAdded, graph.EdgeDeleted, graph.EdgeUpdated, graph.CounterChanged:
+		return c.Repair
 	}
-	return false
+	return true
 }
 
 // pushCall builds a call of push.lua that applies cs to slot i. The argument to is the new change
 // log position to store in the slot's header.
-func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []cache.Change) call {
+func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []graph.Change) call {
 	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxWindowEdges, s.cfg.MinWindowEdges)}
 	ops := groupOpsByEntry(cs)
 	for _, o := range ops {

@@ -10,6 +10,9 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // Lag grows while a server is down and returns to zero when it recovers.
@@ -46,7 +49,7 @@ func TestFeederReportsLag(t *testing.T) {
 		if f.Lag() != 0 {
 			t.Errorf("Lag() = %v after Sync, want 0", f.Lag())
 		}
-		m.Apply(cache.Change{Kind: cache.EdgeAdded, List: cachetest.Like(3), Edge: cache.Edge{Peer: 1}})
+		m.Apply(graph.Change{Kind: graph.EdgeAdded, List: cachetest.Like(3), Edge: edgelist.Edge{Peer: 1}})
 		delete(c.keys, headerKey(1, 3))
 		time.Sleep(headerCheckInterval)
 		must(t, f.Sync(t.Context()))
@@ -132,7 +135,7 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 			t.Fatal("setup failed: row is not cached")
 		}
 		for range 5 {
-			m.Apply(cache.Change{Kind: cache.UncachedChange, List: cachetest.Like(1)})
+			m.Apply(graph.Change{Kind: graph.CounterChanged, List: cachetest.Like(1), Counter: graph.CounterRef{Key: "k"}})
 			for range 12 {
 				must(t, f.Sync(t.Context()))
 				time.Sleep(100 * time.Millisecond)
@@ -144,24 +147,69 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 	})
 }
 
-// failingLog can fail a read after emitting its changes.
-type failingLog struct {
+// hookedLog calls beforeRead ahead of the next read. An error fails that read.
+type hookedLog struct {
 	*cachetest.Model
-	failNext bool
+	beforeRead func() error
 }
 
-func (l *failingLog) Changes(ctx context.Context, id uint32, after uint64, limit int, emit func(*cache.Change)) (uint64, error) {
-	through, err := l.Model.Changes(ctx, id, after, limit, emit)
-	if l.failNext {
-		l.failNext = false
-		return after, errors.New("log read failed")
+func (l *hookedLog) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	if hook := l.beforeRead; hook != nil {
+		l.beforeRead = nil
+		if err := hook(); err != nil {
+			return nil, err
+		}
 	}
-	return through, err
+	return l.Model.ReadChanges(ctx, req)
+}
+
+// A feeder that kept using the old slot range would skip the child shard's changes.
+func TestFeederStopsAtSplit(t *testing.T) {
+	m := cachetest.NewModel(4)
+	log := &hookedLog{Model: m}
+	f := newFeeder(FeederConfig{}, newModelRedis(), log)
+	must(t, f.Sync(t.Context()))
+	m.Apply(cachetest.Add(cachetest.Like(3), 1, 1))
+	log.beforeRead = func() error { m.Split(2); return nil }
+	if err := f.Sync(t.Context()); !errors.Is(err, changelog.ErrSplit) || f.shards[1].slots[3].header.applied != 0 {
+		t.Fatalf("got %v and header %+v, want ErrSplit and no progress", err, f.shards[1].slots[3].header)
+	}
+	must(t, f.Sync(t.Context()))
+	if f.shards[1].Last != 1 || f.shards[2].slots[1].header.applied < m.Last(3).Number {
+		t.Errorf("got the feeders %+v and %+v, want one for each half", f.shards[1].Cursor, f.shards[2].Cursor)
+	}
+}
+
+// Repairs invalidate a slot, and a counter that expires must be read from storage.
+func TestChangesThatCannotBeApplied(t *testing.T) {
+	m, c := cachetest.NewModel(4), newModelRedis()
+	tier, f, l := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, m), cachetest.Like(1)
+	must(t, f.Sync(t.Context()))
+	m.Apply(graph.Change{Kind: graph.EdgeAdded, List: l, Repair: true})
+	must(t, f.Sync(t.Context()))
+	m.Apply(graph.Change{Kind: graph.ListRepaired, List: l})
+	must(t, f.Sync(t.Context()))
+	if n := f.Stats().SlotResets.Load(); n != 2 {
+		t.Errorf("two repairs caused %d slot resets, want 2", n)
+	}
+	got := make([]cache.Entry, 1)
+	load := func() {
+		got[0] = cache.Entry{}
+		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
+	}
+	load()
+	expiring := cachetest.Set(l.Vertex, 1, 6)
+	expiring.ExpireAt = 1
+	m.Apply(expiring)
+	must(t, f.Sync(t.Context()))
+	if load(); tier.Stats().Hits.Load() != 1 || got[0].Row.Fields()[cache.MetricField(1)] != cache.Unknown {
+		t.Errorf("got %d hits and fields %v, want a hit with an unknown metric", tier.Stats().Hits.Load(), got[0].Row.Fields())
+	}
 }
 
 func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	m, c := cachetest.NewModel(4), newModelRedis()
-	log := &failingLog{Model: m}
+	log := &hookedLog{Model: m}
 	tier, f := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, log)
 	want := []cache.Request{{Key: cache.RowKey(1, cachetest.Like(1).Vertex)}}
 	got := make([]cache.Entry, 1)
@@ -173,7 +221,7 @@ func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	must(t, f.Sync(t.Context()))
 	load()
 	m.Apply(cachetest.Add(cachetest.Like(1), 2, 1))
-	log.failNext = true
+	log.beforeRead = func() error { return errors.New("log read failed") }
 	if err := f.Sync(t.Context()); err == nil {
 		t.Fatal("Sync succeeded although the log read failed")
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -198,7 +199,7 @@ func newFeedWorkload(b *testing.B, likes []like) *feedWorkload {
 	times := map[uint64]int{}
 	seen := map[uint64]bool{}
 	for _, l := range likes {
-		w.like(cache.EdgeAdded, l.user, l.note, l.time*1e6)
+		w.like(graph.EdgeAdded, l.user, l.note, l.time*1e6)
 		if times[l.note]++; times[l.note] == 1 {
 			w.notes = append(w.notes, l.note)
 		}
@@ -213,10 +214,10 @@ func newFeedWorkload(b *testing.B, likes []like) *feedWorkload {
 	return w
 }
 
-func (w *feedWorkload) like(kind cache.ChangeKind, user, note uint64, time int64) {
+func (w *feedWorkload) like(kind graph.ChangeKind, user, note uint64, time int64) {
 	w.m.Apply(
-		cache.Change{Kind: kind, List: benchUser(user), Edge: cache.Edge{Peer: note, Time: time}},
-		cache.Change{Kind: kind, List: benchNote(note), Edge: cache.Edge{Peer: user, Time: time}},
+		graph.Change{Kind: kind, List: benchUser(user), Edge: edgelist.Edge{Peer: note, Time: time}},
+		graph.Change{Kind: kind, List: benchNote(note), Edge: edgelist.Edge{Peer: user, Time: time}},
 	)
 }
 
@@ -274,10 +275,10 @@ func (w *feedWorkload) step(read func([]cachetest.Query)) {
 			add(q, benchUser(user))
 		}
 	case x < 99.6:
-		w.like(cache.EdgeAdded, user, w.note(), time.Now().UnixMicro())
+		w.like(graph.EdgeAdded, user, w.note(), time.Now().UnixMicro())
 		return
 	default:
-		w.like(cache.EdgeDeleted, user, w.note(), 0)
+		w.like(graph.EdgeDeleted, user, w.note(), 0)
 		return
 	}
 	w.reads += len(qs)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // corruptf returns the error for a Redis value that cannot be decoded.
@@ -192,42 +193,41 @@ const (
 	rowDec = 2
 )
 
-func appendWindowOp(b []byte, c *cache.Change) []byte {
-	b = binary.BigEndian.AppendUint64(b, c.Number)
-	kind := byte(opAdd)
+func appendWindowOp(b []byte, c *graph.Change) []byte {
+	b = binary.BigEndian.AppendUint64(b, c.Position)
+	kind, old := byte(opAdd), cache.Edge{}
 	switch c.Kind {
-	case cache.EdgeDeleted:
+	case graph.EdgeDeleted:
 		kind = opDelete
-	case cache.EdgeUpdated:
-		kind = opUpdate
+	case graph.EdgeUpdated:
+		kind, old = opUpdate, cache.Edge{Time: c.OldTime, Peer: c.Edge.Peer}
 	}
-	b = append(b, kind, 0)
-	if c.HasProps {
-		b[len(b)-1] = 1
-	}
-	return appendEdge(appendEdge(b, c.Edge), c.Old)
+	b = append(b, kind, byte(min(len(c.Edge.Props), 1)))
+	return appendEdge(appendEdge(b, cache.Edge{Time: c.Edge.Time, Peer: c.Edge.Peer}), old)
 }
 
-func appendRowOp(b []byte, c *cache.Change) []byte {
-	b = binary.BigEndian.AppendUint64(b, c.Number)
-	mode, field, value := byte(rowSet), cache.MetricField(c.Metric), c.Value
-	switch c.Kind {
-	case cache.EdgeAdded:
+func appendRowOp(b []byte, c *graph.Change) []byte {
+	b = binary.BigEndian.AppendUint64(b, c.Position)
+	mode, field, value := byte(rowSet), cache.MetricField(c.Counter.Metric), cache.FieldOf(c.Value)
+	switch {
+	case c.Kind == graph.EdgeAdded:
 		mode, field = rowInc, cache.CountField(c.List)
-	case cache.EdgeDeleted:
+	case c.Kind == graph.EdgeDeleted:
 		mode, field = rowDec, cache.CountField(c.List)
-	case cache.MetricDeleted:
+	case c.Deleted:
 		value = cache.Absent
+	case c.ExpireAt != 0:
+		value = cache.Unknown
 	}
 	b = append(b, mode)
 	b = binary.BigEndian.AppendUint16(b, uint16(field))
 	return binary.BigEndian.AppendUint64(b, uint64(value))
 }
 
-func appendChunkOp(b []byte, c *cache.Change) []byte {
-	b = binary.BigEndian.AppendUint64(b, c.Number)
+func appendChunkOp(b []byte, c *graph.Change) []byte {
+	b = binary.BigEndian.AppendUint64(b, c.Position)
 	b = binary.BigEndian.AppendUint16(b, uint16(c.Edge.Peer%cache.ChunkPeers))
-	if c.Kind == cache.EdgeAdded {
+	if c.Kind == graph.EdgeAdded {
 		return append(b, 1)
 	}
 	return append(b, 0)

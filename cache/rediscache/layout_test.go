@@ -11,7 +11,9 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 func goldenEntries() []struct {
@@ -83,12 +85,13 @@ func TestGoldenLayout(t *testing.T) {
 			}
 		case "push":
 			l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 1}
-			for _, o := range groupOpsByEntry([]cache.Change{
-				{Kind: cache.EdgeAdded, Number: 6, Slot: 1, List: l, Edge: cache.Edge{Time: 3, Peer: 70000}, HasProps: true},
-				{Kind: cache.EdgeUpdated, Number: 7, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}, Old: cache.Edge{Time: 3, Peer: 70000}},
-				{Kind: cache.MetricSet, Number: 8, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Metric: 2, Value: -5},
-				{Kind: cache.EdgeDeleted, Number: 9, Slot: 1, List: l, Edge: cache.Edge{Time: 4, Peer: 70000}},
-				{Kind: cache.MetricDeleted, Number: 10, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Metric: 2},
+			metric := graph.CounterRef{Vertex: l.Vertex, Metric: 2}
+			for _, o := range groupOpsByEntry([]graph.Change{
+				{Kind: graph.EdgeAdded, Position: 6, Slot: 1, List: l, Edge: edgelist.Edge{Time: 3, Peer: 70000, Props: []byte("p")}},
+				{Kind: graph.EdgeUpdated, Position: 7, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Peer: 70000}, OldTime: 3},
+				{Kind: graph.CounterChanged, Position: 8, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Counter: metric, Value: -5},
+				{Kind: graph.EdgeDeleted, Position: 9, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Peer: 70000}},
+				{Kind: graph.CounterChanged, Position: 10, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Counter: metric, Deleted: true},
 			}) {
 				fmt.Fprintf(&out, "%s\n  %c %x\n", entryKey(35, &o.key), o.ops[0], o.ops[1:])
 			}
@@ -146,8 +149,8 @@ func TestWindowMemoryUsage(t *testing.T) {
 		r := conn.do(ctx, []call{{scriptFill, []string{headerKey(1<<63, 5), key}, []string{encodeNumber(uint64(p.gen)), encodeEntry(&cache.Entry{At: cache.Position{Number: p.applied}, Window: w}), "3600000"}}})
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
-		sh := &shardFeeder{Shard: cache.Shard{Timeline: 1 << 63, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
-		push := sh.pushCall(0, p, p.applied+1, []cache.Change{{Kind: cache.EdgeAdded, Number: p.applied + 1, Slot: 5, List: l, Edge: cache.Edge{Time: 1e6, Peer: 1e6}}})
+		sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1 << 63, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
+		push := sh.pushCall(0, p, p.applied+1, []graph.Change{{Kind: graph.EdgeAdded, Position: p.applied + 1, Slot: 5, List: l, Edge: edgelist.Edge{Time: 1e6, Peer: 1e6}}})
 		must(t, conn.do(ctx, []call{push})[0].err)
 		p.applied++
 		pushed := c.MemoryUsage(ctx, key).Val()

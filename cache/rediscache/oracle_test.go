@@ -77,9 +77,9 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			l, peer = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)
 		}
 		if r.IntN(10) == 0 {
-			applied := o.m.Apply([]cache.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
+			applied := o.m.Apply([]graph.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
 			if len(applied) > 0 {
-				cachetest.Observe(&tok, applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Number})
+				cachetest.Observe(&tok, applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Position})
 			}
 		}
 		q := cachetest.Query{Kind: cachetest.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}

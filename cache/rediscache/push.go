@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // entryOps holds the operations to apply to one cache entry in a push. A push is one call of the
@@ -19,7 +20,7 @@ func pushArgs(header slotHeader, to uint64, maxEdges, minEdges int) []string {
 }
 
 // groupOpsByEntry converts changes to operations and groups them by entry.
-func groupOpsByEntry(cs []cache.Change) []entryOps {
+func groupOpsByEntry(cs []graph.Change) []entryOps {
 	var out []entryOps
 	index := map[cache.Key]int{}
 	entry := func(k cache.Key) *entryOps {
@@ -35,16 +36,16 @@ func groupOpsByEntry(cs []cache.Change) []entryOps {
 		c := &cs[i]
 		row := cache.RowKey(c.Slot, c.List.Vertex)
 		switch c.Kind {
-		case cache.MetricSet, cache.MetricDeleted:
+		case graph.CounterChanged:
 			e := entry(row)
 			e.ops = appendRowOp(e.ops, c)
-		case cache.EdgeAdded, cache.EdgeDeleted:
+		case graph.EdgeAdded, graph.EdgeDeleted:
 			e := entry(row)
 			e.ops = appendRowOp(e.ops, c)
 			e = entry(cache.ChunkKey(c.Slot, c.List, c.Edge.Peer))
 			e.ops = appendChunkOp(e.ops, c)
 			fallthrough
-		case cache.EdgeUpdated:
+		case graph.EdgeUpdated:
 			e := entry(cache.WindowKey(c.Slot, c.List))
 			e.ops = appendWindowOp(e.ops, c)
 		}

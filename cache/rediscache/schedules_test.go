@@ -112,8 +112,8 @@ func (w *scenario) hits(f func()) uint64 {
 	return w.tier.stats.Hits.Load() - before
 }
 
-func set(v graph.Vertex, metric graph.Metric, f cache.Field) cache.Change {
-	return cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: v}, Metric: metric, Value: f}
+func set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
+	return cachetest.Set(v, metric, f)
 }
 
 // Each scenario breaks a simpler cache design. It must pass with the real protocol, and fail when

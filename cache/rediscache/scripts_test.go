@@ -12,7 +12,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // callGenerator generates random script calls. It uses few keys so that calls interact.
@@ -37,14 +39,16 @@ func (s *callGenerator) list() graph.ListKey {
 	return graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: s.r.Uint64N(2) + 1}, Type: 1}
 }
 
-func (s *callGenerator) change() cache.Change {
+func (s *callGenerator) change() graph.Change {
 	s.at += s.r.Uint64N(3)
-	c := cache.Change{
-		Kind: cache.ChangeKind(1 + s.r.IntN(5)), Number: s.at, Slot: s.slot, List: s.list(), Edge: s.edge(), Old: s.edge(),
-		HasProps: s.r.IntN(20) == 0, Metric: graph.Metric(s.r.IntN(4)), Value: cache.Field(s.r.Uint64()),
+	e := s.edge()
+	c := graph.Change{
+		Kind: graph.ChangeKind(1 + s.r.IntN(4)), Position: s.at, Slot: s.slot, List: s.list(), OldTime: s.edge().Time,
+		Edge:    edgelist.Edge{Time: e.Time, Peer: e.Peer, Props: make([]byte, s.r.IntN(20)/19)},
+		Counter: graph.CounterRef{Metric: graph.Metric(s.r.IntN(4))}, Value: int64(s.r.Uint64()), Deleted: s.r.IntN(2) == 0,
 	}
 	if s.r.IntN(2) == 0 {
-		c.Kind = cache.EdgeAdded
+		c.Kind = graph.EdgeAdded
 	}
 	return c
 }
@@ -102,7 +106,7 @@ func (s *callGenerator) next(now []byte) call {
 		k := s.key()
 		return call{scriptFill, []string{hdrKey, entryKey(p.gen, &k)}, []string{encodeNumber(uint64(s.gen())), encodeEntry(ptr(s.entry(k.Kind))), "100000"}}
 	}
-	var cs []cache.Change
+	var cs []graph.Change
 	from := s.at
 	for range s.r.IntN(5) {
 		cs = append(cs, s.change())
@@ -110,7 +114,7 @@ func (s *callGenerator) next(now []byte) call {
 	if s.r.IntN(12) > 0 {
 		from = p.applied
 	}
-	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: s.slot, Last: s.slot}, cfg: &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg}
+	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot}, cfg: &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg}
 	return sh.pushCall(0, slotHeader{p.gen, from}, s.at+s.r.Uint64N(2), cs)
 }
 
@@ -188,10 +192,10 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p := slotHeader{3, 10}
 	must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
-	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
+	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
 	for _, foreign := range []string{"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)), "12345678\x04", "12345678\x01", "12345678\x08\x01", string(make([]byte, 33+7)), string(make([]byte, 5000))} {
-		c1 := cache.Change{Kind: cache.EdgeAdded, Number: 11, Slot: 5, List: l, Edge: cache.Edge{Peer: 1}}
-		call := sh.pushCall(0, p, 11, []cache.Change{c1})
+		c1 := graph.Change{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Peer: 1}}
+		call := sh.pushCall(0, p, 11, []graph.Change{c1})
 		for _, k := range call.keys[1:] {
 			must(t, c.Set(ctx, k, foreign, 0).Err())
 		}
@@ -231,8 +235,8 @@ func TestPushKeepsTTL(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := slotHeader{3, 10}, cache.WindowKey(5, l)
-	sh := &shardFeeder{Shard: cache.Shard{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
-	push := sh.pushCall(0, p, 11, []cache.Change{{Kind: cache.EdgeAdded, Number: 11, Slot: 5, List: l, Edge: cache.Edge{Peer: 1}}})
+	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
+	push := sh.pushCall(0, p, 11, []graph.Change{{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Peer: 1}}})
 	for _, call := range []call{
 		{scriptInit, []string{headerKey(1, 5)}, []string{p.encode()}},
 		{scriptFill, []string{headerKey(1, 5), entryKey(3, &k)}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Position{Number: 10}, Window: &cache.Window{}}), "60000"}},

@@ -358,7 +358,7 @@ func (s *sim) upperTiers(g *gateway) cache.Source {
 	return cache.NewMemoryTier(src, cache.NewTopK(16, 2), 2, 1<<16, 0)
 }
 
-func (s *sim) addFeeder(log cache.Log) {
+func (s *sim) addFeeder(log Log) {
 	name := fmt.Sprintf("f%d", len(s.feeders))
 	c := &simConn{s: s, name: name, usesOldMaster: make([]bool, len(s.nodes))}
 	gens := rand.New(rand.NewPCG(s.r.Uint64(), 7)).Uint64
@@ -457,7 +457,7 @@ func (s *sim) list() graph.ListKey {
 }
 
 func (s *sim) write(ctx context.Context) {
-	var cs []cache.Change
+	var cs []graph.Change
 	n := 1
 	if s.faults.groupCommit {
 		n += s.r.IntN(3)
@@ -471,9 +471,9 @@ func (s *sim) write(ctx context.Context) {
 		case 3:
 			cs = append(cs, cachetest.Remove(l, peer))
 		case 4:
-			cs = append(cs, cache.Change{Kind: cache.EdgeUpdated, List: l, Edge: cache.Edge{Peer: peer, Time: s.r.Int64N(4)}})
+			cs = append(cs, cachetest.Update(l, peer, s.r.Int64N(4)))
 		default:
-			cs = append(cs, cache.Change{Kind: cache.MetricSet, List: graph.ListKey{Vertex: l.Vertex}, Metric: graph.Metric(s.r.IntN(2)), Value: cache.Field(s.r.IntN(1000))})
+			cs = append(cs, cachetest.Set(l.Vertex, graph.Metric(s.r.IntN(2)), cache.Field(s.r.IntN(1000))))
 		}
 	}
 	applied := s.m.Apply(cs...)
@@ -489,8 +489,8 @@ func (s *sim) write(ctx context.Context) {
 
 // writeRow injects a bug: a writer updates its field and the row's position without going through
 // the feeder.
-func (s *sim) writeRow(ctx context.Context, c *cache.Change) {
-	if c.Kind != cache.MetricSet {
+func (s *sim) writeRow(ctx context.Context, c *graph.Change) {
+	if c.Kind != graph.CounterChanged {
 		return
 	}
 	g := s.gateways[0]

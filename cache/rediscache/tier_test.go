@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/graph"
 )
 
 // testTierConfig has a timeout that is long enough for a busy machine.
@@ -104,7 +105,7 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 		m, c := cachetest.NewModel(4), &headerCounter{modelRedis: newModelRedis()}
 		tier, f := stack(m, c, c.modelRedis)
 		l, neighbor := cachetest.Like(1), cachetest.Like(5) // This list is in the same slot as l.
-		change := func(cs ...cache.Change) func() {
+		change := func(cs ...graph.Change) func() {
 			return func() {
 				m.Apply(cs...)
 				feed(f)(t)

@@ -113,7 +113,7 @@ func TestBufferedCountersAreVisible(t *testing.T) {
 		t.Errorf("ReadFills: got %d, want %d", got, count)
 	}
 	emitted := int64(0)
-	_, err := node.Store.ReadChanges(ctx, 0, 0, 1<<20, func(ch *graph.Change) { emitted = ch.Value })
+	_, err := readChanges(node, 0, 0, func(ch *graph.Change) { emitted = ch.Value })
 	graphtest.Must(t, err)
 	if emitted != count {
 		t.Errorf("ReadChanges: got %d, want %d", emitted, count)
@@ -152,7 +152,7 @@ func TestBufferedCountersAreVisible(t *testing.T) {
 
 func decodeAll(rows [][]byte) (out []graph.Change, err error) {
 	for _, row := range rows {
-		if _, err = codec.ForEachChange(row, 0, func(c *graph.Change) { out = append(out, *c) }); err != nil {
+		if err = codec.ForEachChange(row, 0, func(c *graph.Change) { out = append(out, *c) }); err != nil {
 			return nil, err
 		}
 	}

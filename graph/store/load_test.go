@@ -158,7 +158,7 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	graphtest.Must(t, errors.Join(err, l.commit(), l.commit()))
 	wantLoadError(t, "late abort", node.Store.Loader.Abort(ctx, l.id), graph.ErrLoadRejected)
 	l.wait()
-	_, err = node.Store.ReadChanges(ctx, 0, bounds.Last, 1, func(*graph.Change) {})
+	_, err = readChanges(node, 0, bounds.Last, func(*graph.Change) {})
 	wantLoadError(t, "changes", err, graph.ErrTrimmed)
 	l.writeAndVerify()
 	storetest.Eventually(t, "the derived counter includes the loaded edges", func() bool {

@@ -211,7 +211,7 @@ func TestLastChangesAfterARecovery(t *testing.T) {
 			t.Errorf("slot %d is at position %d, want at least the recovery gap", slots[i], pos)
 		}
 	}
-	if _, err := node.Store.ReadChanges(context.Background(), 0, old+7, 1, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
+	if _, err := readChanges(node, 0, old+7, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
 		t.Errorf("reading from a lost position: got %v, want ErrTrimmed", err)
 	}
 }

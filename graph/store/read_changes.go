@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
@@ -22,31 +23,9 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	return graph.ChangeBounds{Timeline: v.Timeline, Descriptor: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position}, nil
 }
 
-// ReadChanges calls emit, in order, for each change of a shard whose sequence number exceeds the
-// after parameter. emit must not retain its argument. Once the limit is reached, ReadChanges
-// finishes the current log entry and returns the sequence number from which to resume. It fails
-// with graph.ErrTrimmed if the log no longer holds the first requested change.
-func (r *Reader) ReadChanges(ctx context.Context, id uint32, after uint64, limit int, emit func(*graph.Change)) (uint64, error) {
-	v, err := r.replicas.CurrentView(id)
-	if err != nil {
-		return after, err
-	}
-	defer v.Release()
-	if after < v.ChangeFloor {
-		return after, fmt.Errorf("shard %d: cannot read changes after sequence number %d: the log starts after %d: %w",
-			id, after, v.ChangeFloor, graph.ErrTrimmed)
-	}
-	through, err := v.ReadChanges(ctx, after, limit, emit)
-	if invalid := v.Validate(); invalid != nil { // A snapshot install may have removed rows during the read.
-		return after, invalid
-	}
-	if err != nil {
-		err = fmt.Errorf("shard %d: read changes after sequence number %d: %w", id, through, err)
-	}
-	if errors.Is(err, kv.ErrCorruption) {
-		err = v.Publisher().Fail(err)
-	}
-	return through, err
+// ReadChanges is like ChangeRows, but decodes the changes of all edge lists and counters.
+func (r *Reader) ReadChanges(ctx context.Context, req graph.ChangesRequest) (*changelog.Batch, error) {
+	return changelog.Read(ctx, r.ChangeRows, req, changelog.AllLists)
 }
 
 // ChangeRows returns encoded change log rows. The local replica must be the leader, or a follower
@@ -77,7 +56,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	if out.Rows, out.Through, err = v.ChangeRows(ctx, req.After); errors.Is(err, kv.ErrCorruption) {
 		err = v.Publisher().Fail(err)
 	}
-	return out, errors.Join(err, v.Validate())
+	return out, errors.Join(err, v.Validate()) // A snapshot install may have removed rows during the read.
 }
 
 // waitForChanges waits up to req.Wait for a change with a sequence number greater than req.After,

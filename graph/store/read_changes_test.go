@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/store"
@@ -20,6 +21,24 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
+// readChanges calls emit for all changes of a shard after a sequence number, and returns the last one read.
+func readChanges(node *storetest.Node, shard uint32, after uint64, emit func(*graph.Change)) (uint64, error) {
+	for {
+		b, err := node.Store.ReadChanges(context.Background(), graph.ChangesRequest{Shard: shard, After: after})
+		if err != nil {
+			return after, err
+		}
+		cursor := changelog.Cursor{Timeline: b.Timeline, After: after}
+		if _, _, err := cursor.Advance(b, b.Through); err != nil || cursor.After == after {
+			return after, err
+		}
+		for i := range b.Changes {
+			emit(&b.Changes[i])
+		}
+		after = cursor.After
+	}
+}
+
 // logReader rebuilds the state from the change log alone.
 type logReader struct {
 	lists    map[graph.ListKey]map[uint64]edgelist.Edge
@@ -27,19 +46,19 @@ type logReader struct {
 	through  map[uint32]uint64
 }
 
-// follow reads the log of each shard to its end, in steps of random size.
-func (f *logReader) follow(t *testing.T, node *storetest.Node, rng *rand.Rand) {
+// follow reads the log of each shard to its end.
+func (f *logReader) follow(t *testing.T, node *storetest.Node) {
 	t.Helper()
 	for id := range uint32(len(node.Store.Replicas.All())) {
 		for {
 			bounds, err := node.Store.ChangeBounds(id)
 			graphtest.Must(t, err)
 			last := f.through[id]
-			f.through[id], err = node.Store.ReadChanges(context.Background(), id, f.through[id], 1+rng.Intn(50), func(c *graph.Change) {
+			f.through[id], err = readChanges(node, id, f.through[id], func(c *graph.Change) {
 				if c.Position <= last || c.Position > bounds.Last {
 					t.Fatalf("shard %d: change %d after %d, the log ends at %d", id, c.Position, last, bounds.Last)
 				}
-				if got := node.Store.Meta().ShardOf(c.Slot()); got != id {
+				if got := node.Store.Meta().ShardOf(c.Slot); got != id {
 					t.Fatalf("shard %d returned a change for a slot of shard %d", id, got)
 				}
 				last = c.Position
@@ -152,7 +171,7 @@ func TestChangeLogReproducesState(t *testing.T) {
 					storetest.Eventually(t, "the outboxes are empty", func() bool {
 						return !slices.ContainsFunc(node.Store.Replicas.Status(), func(s replica.Status) bool { return s.OutboxPending > 0 })
 					})
-					f.follow(t, node, rng)
+					f.follow(t, node)
 					f.compare(t, node)
 					node.Reopen()
 				}
@@ -169,19 +188,52 @@ func TestChangeLogResumesAtAnyPosition(t *testing.T) {
 	graphtest.Must(t, err)
 	node.Add(node.EdgeType("like"), 1, 2, 3)
 	var all []uint64
-	end, err := node.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) { all = append(all, c.Position) })
+	end, err := readChanges(node, 0, 0, func(c *graph.Change) { all = append(all, c.Position) })
 	graphtest.Must(t, err)
 	if len(all) != 5 {
 		t.Fatalf("got changes at positions %d, want 5 changes", all)
 	}
 	for after := uint64(0); after <= end; after++ {
 		var got []uint64
-		_, err := node.Store.ReadChanges(ctx, 0, after, 100, func(c *graph.Change) { got = append(got, c.Position) })
+		_, err := readChanges(node, 0, after, func(c *graph.Change) { got = append(got, c.Position) })
 		graphtest.Must(t, err)
 		want := slices.DeleteFunc(slices.Clone(all), func(p uint64) bool { return p <= after })
 		if !slices.Equal(got, want) {
 			t.Errorf("after position %d: got %d, want %d", after, got, want)
 		}
+	}
+}
+
+// The Redis cache needs the changes of both lists of an edge, with their slots and former times.
+func TestChangeLogDescribesBothLists(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	like, _ := node.Store.Meta().Schema().EdgeType("like")
+	edge := graph.Mutation{Op: graph.OpAdd, Type: like.ID, Src: 1, Dst: 2, Time: 10}
+	node.Mutate(edge)
+	edge.Op, edge.Time, edge.Props = graph.OpUpdate, 20, []byte("p")
+	node.Mutate(edge)
+	node.Delete(like.ID, 1, 2)
+	free := graph.CounterEdit{Counter: graph.CounterRef{Key: "free"}, Kind: counter.Add, Value: 1}
+	_, _, err := storetest.IncrBy(t.Context(), node.Store, []graph.CounterEdit{free}, "")
+	graphtest.Must(t, err)
+	var got, want []string
+	_, err = readChanges(node, 0, 0, func(c *graph.Change) {
+		got = append(got, fmt.Sprint(c.Kind, c.Slot, c.List, c.Edge, c.OldTime))
+	})
+	graphtest.Must(t, err)
+	for _, c := range []graph.Change{
+		{Kind: graph.EdgeAdded, Edge: edgelist.Edge{Time: 10}},
+		{Kind: graph.EdgeUpdated, Edge: edgelist.Edge{Time: 20, Props: edge.Props}, OldTime: 10},
+		{Kind: graph.EdgeDeleted, Edge: edgelist.Edge{Time: 20}},
+	} {
+		for _, l := range []graph.ListKey{like.ForwardList(1), like.InverseList(2)} {
+			c.Edge.Peer = 3 - l.Vertex.ID
+			want = append(want, fmt.Sprint(c.Kind, graph.SlotOf(l.Vertex), l, c.Edge, c.OldTime))
+		}
+	}
+	want = append(want, fmt.Sprint(graph.CounterChanged, graph.SlotOfKey("free"), graph.ListKey{}, edgelist.Edge{}, 0))
+	if !slices.Equal(got, want) {
+		t.Errorf("got\n%q\nwant\n%q", got, want)
 	}
 }
 
@@ -200,7 +252,7 @@ func TestChangeLogHasExpirationTimes(t *testing.T) {
 	_, err = storetest.DeleteCounter(ctx, node.Store, b)
 	graphtest.Must(t, err)
 	var got []string
-	_, err = node.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
+	_, err = readChanges(node, 0, 0, func(c *graph.Change) {
 		if c.ExpireAt != 0 && c.ExpireAt != expireAt {
 			t.Errorf("got expiration time %d, want %d", c.ExpireAt, expireAt)
 		}
@@ -234,11 +286,11 @@ func TestTrimmedChangeLog(t *testing.T) {
 	if bounds.Floor == 0 || bounds.Last < bounds.Floor+10 {
 		t.Fatalf("bounds %+v", bounds)
 	}
-	if _, err := node.Store.ReadChanges(context.Background(), 0, bounds.Floor-1, 10, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
+	if _, err := readChanges(node, 0, bounds.Floor-1, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
 		t.Errorf("reading below the floor: got %v, want ErrTrimmed", err)
 	}
 	n := 0
-	through, err := node.Store.ReadChanges(context.Background(), 0, bounds.Floor, 1<<30, func(c *graph.Change) {
+	through, err := readChanges(node, 0, bounds.Floor, func(c *graph.Change) {
 		n++
 		if c.Position <= bounds.Floor {
 			t.Errorf("change %d is below the floor", c.Position)
@@ -248,7 +300,7 @@ func TestTrimmedChangeLog(t *testing.T) {
 	if through != bounds.Last || n == 0 {
 		t.Errorf("%d changes, through %d, want %d", n, through, bounds.Last)
 	}
-	if again, err := node.Store.ReadChanges(context.Background(), 0, through, 10, func(*graph.Change) { t.Error("unexpected change") }); err != nil || again != through {
+	if again, err := readChanges(node, 0, through, func(*graph.Change) { t.Error("unexpected change") }); err != nil || again != through {
 		t.Errorf("at the end of the log: got %d, %v, want the same position", again, err)
 	}
 }
@@ -258,7 +310,7 @@ func TestUnknownShardIsRejected(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := t.Context()
 	for _, id := range []uint32{1, graph.MaxShards - 1, graph.MaxShards, 1<<32 - 1} {
-		_, changes := node.Store.ReadChanges(ctx, id, 0, 1, func(*graph.Change) {})
+		_, changes := readChanges(node, id, 0, func(*graph.Change) {})
 		_, bounds := node.Store.ChangeBounds(id)
 		_, checksum := node.Store.Checker.Checksum(ctx, id, 1)
 		_, sums := node.Store.Checker.SumEdges(ctx, id, 1)

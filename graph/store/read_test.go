@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/rand"
+	"sync"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
@@ -91,14 +92,22 @@ func TestReadChangesDuringSnapshotInstallIsRetryable(t *testing.T) {
 	node.Add(1, 1, 2, 1)
 	b, err := node.Store.ChangeBounds(0)
 	graphtest.Must(t, err)
-	emitted := 0
-	through, err := node.Store.ReadChanges(t.Context(), 0, b.Floor, 100, func(*graph.Change) {
-		emitted++
-		node.Store.Replicas.Get(0).Machine.BeforeReplace()
-	})
-	if emitted == 0 || through != b.Floor || !graph.CanRetryRead(err) {
-		t.Errorf("got %d changes, position %d and error %v, want no progress and a retryable error", emitted, through, err)
+	ctx := hookedContext{t.Context(), sync.OnceFunc(node.Store.Replicas.Get(0).Machine.BeforeReplace)}
+	batch, err := node.Store.ReadChanges(ctx, graph.ChangesRequest{After: b.Floor})
+	if batch != nil || !graph.CanRetryRead(err) {
+		t.Errorf("got %+v and error %v, want no progress and a retryable error", batch, err)
 	}
+}
+
+// hookedContext calls onCheck whenever a read checks for cancellation, which it does after each row.
+type hookedContext struct {
+	context.Context
+	onCheck func()
+}
+
+func (c hookedContext) Err() error {
+	c.onCheck()
+	return c.Context.Err()
 }
 
 func TestLongReadsStopWhenCanceled(t *testing.T) {

@@ -85,7 +85,7 @@ func TestDeleteVertex(t *testing.T) {
 	}
 	removed := map[graphtest.EdgeKey]int{}
 	for id := range len(node.Store.Replicas.All()) {
-		_, err := node.Store.ReadChanges(context.Background(), uint32(id), 0, 1<<30, func(c *graph.Change) {
+		_, err := readChanges(node, uint32(id), 0, func(c *graph.Change) {
 			if c.Kind == graph.EdgeDeleted && c.List.Dir == graph.Out {
 				removed[graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}]++
 			}

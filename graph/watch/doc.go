@@ -4,8 +4,6 @@
 // watch that falls further behind reads the change log directly. Each watch holds at most one
 // unconsumed batch per slot range, so a slow consumer does not affect the others.
 //
-// Each shard numbers its changes in order, and that sequence number is called a position. A resume
-// token holds a position per slot range instead of per shard, so it stays valid when shards split.
-// If a range's position precedes a split, the watch reads the parent shard's log up to the split
-// and then continues in the child shard's log.
+// A watch has one changelog.Cursor per slot range, and a resume token holds these cursors. The token
+// therefore stays valid when shards split.
 package watch

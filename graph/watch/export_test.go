@@ -1,8 +1,4 @@
 package watch
 
-// These names are exported for the tests, which are in an external package because storetest imports this one.
-
-type (
-	ResumeToken   = resumeToken
-	RangePosition = rangePosition
-)
+// ResumeToken is exported for the tests, which are in an external package because storetest imports this one.
+type ResumeToken = resumeToken

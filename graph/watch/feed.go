@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
 )
@@ -26,16 +27,10 @@ const (
 	changeOverhead = 300
 )
 
-// changeBatch holds the changes of a shard with sequence numbers in (after, through]. Only its
-// converted field is mutable.
+// changeBatch is a buffered batch. Only its converted field is mutable.
 type changeBatch struct {
-	after, through uint64
-	floor          uint64
-	timeline       uint64
-	owners         graph.Owners
-	changes        []graph.Change
-	size           int
-	full           bool // the read reached its size limit
+	*changelog.Batch
+	size int // estimated bytes of memory
 
 	mu        sync.Mutex
 	converted []any // cached results of Query.Convert, or nil
@@ -49,13 +44,13 @@ func (b *changeBatch) convert(convert func(*graph.Change) (any, error)) ([]any, 
 	if b.converted != nil {
 		return b.converted, nil
 	}
-	converted := make([]any, len(b.changes))
-	for i := range b.changes {
-		if b.changes[i].Kind == graph.SlotsMoved {
+	converted := make([]any, len(b.Changes))
+	for i := range b.Changes {
+		if b.Changes[i].Kind == graph.SlotsMoved {
 			continue // Splits are never emitted.
 		}
 		var err error
-		if converted[i], err = convert(&b.changes[i]); err != nil {
+		if converted[i], err = convert(&b.Changes[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -93,7 +88,7 @@ func (f *feed) run(ctx context.Context) {
 		switch {
 		case err != nil:
 			_ = wait.Sleep(ctx, retryDelay)
-		case len(b.changes) > 0 && !b.full:
+		case len(b.Changes) > 0 && !b.More():
 			_ = wait.Sleep(ctx, feedReadInterval)
 		}
 	}
@@ -102,25 +97,22 @@ func (f *feed) run(ctx context.Context) {
 func (f *feed) update(b *changeBatch, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err == nil {
-		f.dropTrimmed(b.floor)
+	if f.err = err; err == nil {
+		f.dropTrimmed(b.Floor)
 	}
 	switch {
 	case err != nil:
-		f.err = err
 	case !f.started:
-		f.started, f.head, f.err = true, b.through, nil
-	case b.floor > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
-		f.head, f.batches, f.size, f.err = max(b.floor, b.through), nil, 0, nil
-	case b.through > f.head:
-		f.err = nil
-		f.head = b.through
+		f.started, f.head = true, b.Through
+	case b.Floor > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
+		f.head, f.batches, f.size = max(b.Floor, b.Through), nil, 0
+	case b.Through > f.head:
+		f.head = b.Through
 		f.batches = append(f.batches, b)
 		for f.size += b.size; f.size > feedBufferBytes && len(f.batches) > 1; {
 			f.dropOldest()
 		}
 	default:
-		f.err = nil
 		return // There is nothing new to wake subscribers for.
 	}
 	f.changed.Notify()
@@ -129,7 +121,7 @@ func (f *feed) update(b *changeBatch, err error) {
 // dropTrimmed removes the batches that the change log no longer holds. Otherwise an old resume
 // token could read deleted data from the buffer of a quiet shard long after the log's age limit.
 func (f *feed) dropTrimmed(floor uint64) {
-	for len(f.batches) > 0 && f.batches[0].through <= floor {
+	for len(f.batches) > 0 && f.batches[0].Through <= floor {
 		f.dropOldest()
 	}
 }
@@ -155,7 +147,7 @@ func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 			// This read may reach a lagging replica and return nothing. In that case, read again instead of
 			// waiting on f.changed: the feed has already passed these changes and may never signal again.
 			b, err := f.hub.readBatch(ctx, graph.ChangesRequest{Shard: f.shard, After: after, Wait: feedPollTimeout})
-			if err != nil || b.through > after || b.floor > after {
+			if err != nil || b.Through > after || b.Floor > after {
 				return b, err
 			}
 			continue
@@ -182,7 +174,7 @@ func (f *feed) lookup(after uint64) (b *changeBatch, behind bool, err error) {
 		return nil, false, nil
 	}
 	for _, b := range f.batches {
-		if b.after <= after && after < b.through {
+		if b.After <= after && after < b.Through {
 			return b, false, nil
 		}
 	}

@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // A conversion that failed because of an outdated schema must be retried, since a newer schema may have arrived.
 func TestConversionErrorIsNotCached(t *testing.T) {
-	b := &changeBatch{changes: []graph.Change{{Kind: graph.EdgeAdded}}}
+	b := &changeBatch{Batch: &changelog.Batch{Changes: []graph.Change{{Kind: graph.EdgeAdded}}}}
 	var err error
 	convert := func(*graph.Change) (any, error) { return "form", err }
 	err = graph.ErrNotFresh
@@ -25,9 +26,12 @@ func TestConversionErrorIsNotCached(t *testing.T) {
 // A quiet shard never fills the buffer, so only trimming removes its old changes.
 func TestFeedDropsTrimmedChanges(t *testing.T) {
 	f := &feed{started: true}
-	f.update(&changeBatch{after: 0, through: 5, size: 1}, nil)
-	f.update(&changeBatch{after: 5, through: 9, size: 1}, nil)
-	f.update(&changeBatch{after: 9, through: 9, floor: 5}, nil)
+	update := func(after uint64, rows graph.ChangeRows) {
+		f.update(&changeBatch{Batch: &changelog.Batch{ChangeRows: rows, After: after}, size: 1}, nil)
+	}
+	update(0, graph.ChangeRows{Through: 5})
+	update(5, graph.ChangeRows{Through: 9})
+	update(9, graph.ChangeRows{Through: 9, Floor: 5})
 	if b, behind, err := f.lookup(0); b != nil || !behind || err != nil {
 		t.Errorf("lookup of a trimmed change = %v, %t, %v; want no buffered batch", b, behind, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 )
 
 // Filter selects changes. A change must match every field that is not empty.
@@ -27,8 +26,8 @@ func (f *Filter) isVertex(v graph.Vertex, stringID string) bool {
 	return *f.Vertex == v
 }
 
-// matches reports whether c is a change of a forward edge or counter that passes the filter.
-func (f *Filter) matches(s *graph.Schema, c *graph.Change) bool {
+// Matches reports whether c is a change of a forward edge or counter that passes the filter.
+func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
 	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired || s.ChangeDropped(c) {
 		return false
 	}
@@ -63,17 +62,4 @@ func (f *Filter) matchesCounter(c *graph.Change) bool {
 		return false
 	}
 	return f.Vertex == nil || c.Counter.Key == "" && f.isVertex(c.Counter.Vertex, c.StringID)
-}
-
-// ForwardChanges decodes the changes in r with a sequence number > after. It keeps only shard
-// splits and changes to forward edges and counters.
-func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, after uint64) ([]graph.Change, error) {
-	all, err := codec.DecodeChanges(r.Rows, after)
-	out := all[:0]
-	for i := range all {
-		if c := &all[i]; c.Kind == graph.SlotsMoved || (&Filter{}).matches(s, c) {
-			out = append(out, *c)
-		}
-	}
-	return out, err
 }

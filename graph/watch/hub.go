@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -16,7 +16,7 @@ import (
 type Hub struct {
 	ctx  context.Context // canceled when the node shuts down
 	meta *graph.Metadata
-	read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
+	read changelog.Source
 	ids  Annotator
 
 	mu      sync.Mutex
@@ -32,19 +32,16 @@ type Annotator interface {
 
 // NewHub returns a Hub that calls the read function to fetch changes. Canceling ctx stops the Hub's
 // background readers.
-func NewHub(
-	ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error),
-	ids Annotator,
-) *Hub {
+func NewHub(ctx context.Context, meta *graph.Metadata, read changelog.Source, ids Annotator) *Hub {
 	return &Hub{ctx: ctx, meta: meta, read: read, ids: ids, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
 }
 
 // subscribe returns the shared reader of a shard's change log, starting it if needed. The reader
 // stops when its last subscriber unsubscribes.
-func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
+func (h *Hub) subscribe(id uint32) *feed {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	f = h.feeds[id]
+	f := h.feeds[id]
 	if f == nil {
 		ctx, cancel := context.WithCancel(h.ctx)
 		f = &feed{hub: h, shard: id, stop: cancel}
@@ -54,19 +51,25 @@ func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
 		}
 	}
 	f.subscribers++
-	return f, sync.OnceFunc(func() {
-		h.mu.Lock()
-		f.subscribers--
-		last := f.subscribers == 0
-		if last {
-			delete(h.feeds, id)
-		}
-		h.mu.Unlock()
-		if last {
-			f.stop()
-			f.done.Wait()
-		}
-	})
+	return f
+}
+
+// unsubscribe undoes a call to subscribe. It ignores a nil feed.
+func (h *Hub) unsubscribe(f *feed) {
+	if f == nil {
+		return
+	}
+	h.mu.Lock()
+	f.subscribers--
+	last := f.subscribers == 0
+	if last {
+		delete(h.feeds, f.shard)
+	}
+	h.mu.Unlock()
+	if last {
+		f.stop()
+		f.done.Wait()
+	}
 }
 
 // splitOrigin returns the split that created a shard, or nil for an initial shard. The result is cached.
@@ -77,62 +80,64 @@ func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, e
 	if known {
 		return b, nil
 	}
-	rows, err := h.read(ctx, graph.ChangesRequest{Shard: id, After: graph.ChangesNow})
+	head, err := h.head(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.origins[id] = rows.Origin
-	return rows.Origin, nil
+	h.origins[id] = head.Origin
+	return head.Origin, nil
 }
 
-// readBatch reads and decodes changes directly from a shard.
+// head returns the current bounds of a shard's change log.
+func (h *Hub) head(ctx context.Context, shard uint32) (*changeBatch, error) {
+	return h.readBatch(ctx, graph.ChangesRequest{Shard: shard, After: graph.ChangesNow})
+}
+
+// readBatch reads changes directly from a shard. It updates the node's timeline and slot owners.
 func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
-	rows, err := h.read(ctx, req)
+	b, err := changelog.Read(ctx, h.read, req, changelog.OutgoingLists)
 	if err != nil {
 		return nil, err
 	}
-	h.meta.ObserveTimeline(rows.Timeline)
-	b := &changeBatch{after: req.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
-	if b.changes, err = codec.DecodeChanges(rows.Rows, req.After); err != nil {
-		return nil, fmt.Errorf("shard %d: decoding changes after sequence number %d: %w", req.Shard, req.After, err)
-	}
-	b.size, b.full = len(b.changes)*changeOverhead+rows.Size(), rows.More()
-	if err := h.ids.AnnotateChanges(ctx, b.timeline, b.changes); err != nil {
+	h.meta.ObserveTimeline(b.Timeline)
+	h.meta.ObserveOwners(b.Owners)
+	if err := h.ids.AnnotateChanges(ctx, b.Timeline, b.Changes); err != nil {
 		return nil, err
 	}
-	for i := range b.changes {
-		b.size += 2 * (len(b.changes[i].StringID) + len(b.changes[i].PeerStringID)) // decoded and converted
+	size := b.Size()
+	for i := range b.Changes {
+		size += changeOverhead + 2*(len(b.Changes[i].StringID)+len(b.Changes[i].PeerStringID)) // decoded and converted
 	}
-	return b, nil
+	return &changeBatch{Batch: b, size: size}, nil
 }
 
-// startPositions returns the sequence number at which the watch starts in each slot range. The
-// ranges come from the resume token. Without a token, there is one range per shard.
-func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, error) {
+// startCursors returns the cursors at which a watch starts. They come from the resume token. Without
+// a token, there is one cursor per shard.
+func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 	t, err := parseResumeToken(q.Token)
 	if err != nil {
 		return nil, err
 	}
 	if t != nil {
-		if err := h.meta.CheckTimeline(t.Timeline); err != nil {
+		if err := h.meta.CheckTimeline(t[0].Timeline); err != nil {
 			return nil, err
 		}
 		// Each range costs a goroutine. A real token has one range per shard, so reject a token
 		// with many more. The margin allows for splits that this node has not seen yet.
-		if limit := 2*len(h.meta.Owners()) + 64; len(t.Ranges) > limit {
+		if limit := 2*len(h.meta.Owners()) + 64; len(t) > limit {
 			return nil, graph.Invalidf("resume_token", "an unmodified token from an earlier watch",
-				"the token has too many slot ranges (%d)", len(t.Ranges))
+				"the token has too many slot ranges (%d)", len(t))
 		}
-		return t.Ranges, nil
+		return t, nil
 	}
 	if q.Start > StartOldest {
 		return nil, graph.Invalidf("start", "NOW, OLDEST", "unknown start mode %d", q.Start)
 	}
 	for start := time.Now(); ; {
-		ranges, err := h.logPositions(ctx, q.Start)
-		if err == nil || !errors.Is(err, errOwnersMoved) || time.Since(start) > 10*time.Second {
+		ranges, err := h.logCursors(ctx, q.Start)
+		if !errors.Is(err, errShardsChanged) || time.Since(start) > 10*time.Second {
 			return ranges, err
 		}
 		if err := wait.Sleep(ctx, retryDelay); err != nil {
@@ -141,47 +146,41 @@ func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, er
 	}
 }
 
-// errOwnersMoved means that a shard was split while the start positions were being read.
-var errOwnersMoved = fmt.Errorf("a shard was split while the watch was starting: %w", graph.ErrUnreachable)
+var errShardsChanged = fmt.Errorf("a shard was split or restored while the watch was starting: %w",
+	graph.ErrUnreachable)
 
-// logPositions returns the newest or the oldest sequence number in each shard's change log,
-// depending on start.
-func (h *Hub) logPositions(ctx context.Context, start Start) ([]rangePosition, error) {
-	var ranges []rangePosition
-	for _, c := range h.meta.Owners() {
-		rows, err := h.read(ctx, graph.ChangesRequest{Shard: c.Shard, After: graph.ChangesNow})
+// logCursors returns a cursor at the newest or the oldest sequence number of each shard, depending on start.
+func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken, err error) {
+	timeline := h.meta.Timeline()
+	for _, owner := range h.meta.Owners() {
+		head, err := h.head(ctx, owner.Shard)
 		if err != nil {
 			return nil, err
 		}
-		h.meta.ObserveTimeline(rows.Timeline)
-		h.meta.ObserveOwners(rows.Owners)
-		if own := graph.Owners(rows.Owners).OfShard(c.Shard); own == nil || own.First != c.First || own.Last != c.Last {
-			return nil, errOwnersMoved
+		if now := head.Owners.OfShard(owner.Shard); now == nil || *now != owner || head.Timeline != timeline {
+			return nil, errShardsChanged
 		}
-		p := rangePosition{First: c.First, Last: c.Last, Pos: rows.Through}
+		c := changelog.Cursor{Timeline: timeline, First: owner.First, Last: owner.Last, After: head.Through}
 		if start == StartOldest {
-			if p.Pos, err = h.oldestPosition(ctx, rows); err != nil {
+			if c.After, err = h.oldestSeqNum(ctx, head); err != nil {
 				return nil, err
 			}
 		}
-		ranges = append(ranges, p)
+		cursors = append(cursors, c)
 	}
-	return ranges, nil
+	return cursors, nil
 }
 
-// oldestPosition returns the earliest sequence number from which a shard's slots can be watched. If
+// oldestSeqNum returns the earliest sequence number from which a shard's slots can be watched. If
 // the shard was created by a split and still has its entire change log, the search continues in the
 // parent shard's log.
-func (h *Hub) oldestPosition(ctx context.Context, rows graph.ChangeRows) (uint64, error) {
-	for rows.Origin != nil && rows.Floor == rows.Origin.Base {
-		parent, err := h.read(ctx, graph.ChangesRequest{Shard: rows.Origin.Parent, After: graph.ChangesNow})
-		if err != nil {
-			return 0, err
+func (h *Hub) oldestSeqNum(ctx context.Context, head *changeBatch) (uint64, error) {
+	for head.Origin != nil && head.Floor == head.Origin.Base {
+		parent, err := h.head(ctx, head.Origin.Parent)
+		if err != nil || parent.Floor >= head.Floor {
+			return head.Floor, err
 		}
-		if parent.Floor >= rows.Floor {
-			break
-		}
-		rows = parent
+		head = parent
 	}
-	return rows.Floor, nil
+	return head.Floor, nil
 }

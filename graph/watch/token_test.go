@@ -8,7 +8,7 @@ import (
 )
 
 func FuzzWatchToken(f *testing.F) {
-	t := resumeToken{Timeline: 3, Ranges: []rangePosition{{0, 7, 5}, {8, graph.NumSlots - 1, 1 << 40}}}
+	t := resumeToken{{Timeline: 3, Last: 7, After: 5}, {Timeline: 3, First: 8, Last: graph.NumSlots - 1, After: 1 << 40}}
 	f.Add(t.Encode())
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
@@ -17,7 +17,7 @@ func FuzzWatchToken(f *testing.F) {
 			return
 		}
 		again, err := parseResumeToken(got.Encode())
-		if err != nil || fmt.Sprint(*again) != fmt.Sprint(*got) {
+		if err != nil || fmt.Sprint(again) != fmt.Sprint(got) {
 			t.Fatalf("%q: %+v, %+v, %v", text, got, again, err)
 		}
 	})

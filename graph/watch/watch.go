@@ -3,10 +3,12 @@ package watch
 import (
 	"context"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // Start selects where a watch without a resume token starts.
@@ -39,7 +41,7 @@ func (q *Query) Timeline() (uint64, bool) {
 	if err != nil || t == nil {
 		return 0, false
 	}
-	return t.Timeline, true
+	return t[0].Timeline, true
 }
 
 // DefaultHeartbeat is the default interval between batches of an idle watch.
@@ -67,29 +69,25 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 	if q.Heartbeat < 100*time.Millisecond || q.Heartbeat > time.Minute {
 		return graph.Invalidf("heartbeat", "100 ms to 1 min", "got %v", q.Heartbeat)
 	}
-	ranges, err := h.startPositions(ctx, &q)
+	cursors, err := h.startCursors(ctx, &q)
 	if err != nil {
 		return err
 	}
-	timeline, ok := q.Timeline()
-	if !ok {
-		timeline = h.meta.Timeline()
+	w := &watch{
+		hub: h, query: &q, emit: emit, cursors: cursors, updates: make(chan rangeUpdate), failed: make(chan error, 1),
 	}
-	w := &watch{hub: h, query: &q, emit: emit, timeline: timeline, updates: make(chan rangeUpdate), failed: make(chan error, 1)}
 	if q.UntilCaughtUp {
-		if w.end, err = h.startPositions(ctx, &Query{Start: StartNow}); err != nil {
+		if w.end, err = h.startCursors(ctx, &Query{Start: StartNow}); err != nil {
 			return err
 		}
-		if timeline != h.meta.Timeline() {
-			return errRestored
+		if w.end[0].Timeline != cursors[0].Timeline {
+			return changelog.ErrRestored
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer w.readers.Wait()
 	defer cancel()
-	for _, p := range ranges {
-		w.startReader(ctx, p)
-	}
+	w.startReaders(ctx, cursors)
 	return w.run(ctx)
 }
 
@@ -98,38 +96,32 @@ type watch struct {
 	hub   *Hub
 	query *Query
 	emit  func(Batch) error
-	// timeline is the timeline in which the watch started. Its positions are valid in no other.
-	timeline uint64
-	// end holds the positions at which the watch ends, sorted by slot. It is nil for an endless watch.
-	end []rangePosition
+	end   resumeToken // where the watch ends, or nil for an endless watch
 
-	ranges  []*rangePosition // sorted by slot; only run's goroutine uses them
+	cursors resumeToken // only run's goroutine uses them
 	updates chan rangeUpdate
 	failed  chan error
 	readers sync.WaitGroup
 }
 
-// rangeUpdate carries changes and progress from a rangeReader to its watch.
+// rangeUpdate carries changes and progress from readRange to its watch.
 type rangeUpdate struct {
 	Batch
-	target *rangePosition
-	ranges []rangePosition // the new value of target, followed by any ranges split off it
+	cursors []changelog.Cursor // the reader's cursor, followed by any that were split off it
 }
 
-// startReader adds a range to the watch and starts a goroutine that reads it.
-func (w *watch) startReader(ctx context.Context, at rangePosition) {
-	p := &at
-	w.ranges = append(w.ranges, p)
-	slices.SortFunc(w.ranges, func(a, b *rangePosition) int { return int(a.First) - int(b.First) })
-	s := rangeReader{hub: w.hub, query: w.query, timeline: w.timeline, updates: w.updates, target: p, at: at}
-	w.readers.Go(func() {
-		if err := s.run(ctx); err != nil && ctx.Err() == nil {
-			select {
-			case w.failed <- err:
-			default:
+// startReaders starts a goroutine for each cursor.
+func (w *watch) startReaders(ctx context.Context, cursors []changelog.Cursor) {
+	for _, at := range cursors {
+		w.readers.Go(func() {
+			if err := w.readRange(ctx, at); ctx.Err() == nil {
+				select {
+				case w.failed <- err:
+				default:
+				}
 			}
-		}
-	})
+		})
+	}
 }
 
 // Sending a batch has a high fixed cost, so a busy watch coalesces changes for up to emitInterval,
@@ -140,7 +132,7 @@ const (
 )
 
 func (w *watch) run(ctx context.Context) error {
-	if err := w.emit(Batch{Token: w.token()}); err != nil {
+	if err := w.emit(Batch{Token: w.cursors.Encode()}); err != nil {
 		return err
 	}
 	heartbeat := time.NewTimer(w.query.Heartbeat)
@@ -161,7 +153,7 @@ func (w *watch) run(ctx context.Context) error {
 			w.coalesce(ctx, &next, time.Until(lastEmit.Add(emitInterval)))
 		case <-heartbeat.C:
 		}
-		next.Token = w.token()
+		next.Token = w.cursors.Encode()
 		if err := w.emit(next); err != nil {
 			return err
 		}
@@ -174,10 +166,10 @@ func (w *watch) run(ctx context.Context) error {
 // reachedEnd reports whether every slot has been read up to its end position. Splits can divide the
 // two sets of ranges differently, but the positions of a slot are comparable across splits.
 func (w *watch) reachedEnd() bool {
-	ranges, end := w.ranges, w.end
+	ranges, end := w.cursors, w.end
 	for len(ranges) > 0 && len(end) > 0 {
 		r, e := ranges[0], end[0]
-		if r.Pos < e.Pos {
+		if r.After < e.After {
 			return false
 		}
 		if r.Last <= e.Last {
@@ -213,16 +205,7 @@ func (w *watch) coalesce(ctx context.Context, to *Batch, d time.Duration) {
 // advance records a reader's progress and starts readers for slot ranges that were split off. Starting
 // the readers here ensures that their changes are emitted after the changes in this update.
 func (w *watch) advance(ctx context.Context, p rangeUpdate) {
-	*p.target = p.ranges[0]
-	for _, part := range p.ranges[1:] {
-		w.startReader(ctx, part)
-	}
-}
-
-func (w *watch) token() string {
-	t := resumeToken{Timeline: w.timeline}
-	for _, p := range w.ranges {
-		t.Ranges = append(t.Ranges, *p)
-	}
-	return t.Encode()
+	i := sort.Search(len(w.cursors), func(i int) bool { return w.cursors[i].First >= p.cursors[0].First })
+	w.cursors = slices.Replace(w.cursors, i, i+1, p.cursors...)
+	w.startReaders(ctx, p.cursors[1:])
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
@@ -54,7 +55,7 @@ func (f *replay) applyBatch(w watch.Batch) error {
 }
 
 func (f *replay) apply(c *graph.Change) error {
-	slot := c.Slot()
+	slot := c.Slot
 	if last := f.last[slot]; c.Position < last || c.Position == last && c.Kind != graph.CounterChanged {
 		return fmt.Errorf("slot %d: position %d after %d", slot, c.Position, last)
 	}
@@ -353,14 +354,14 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 		t.Errorf("got %v, want a TrimmedError with oldest position %d", err, b.Floor)
 	}
 	// Tokens of another timeline and malformed tokens are rejected too.
-	other := watch.ResumeToken{Timeline: 1, Ranges: []watch.RangePosition{{0, graph.NumSlots - 1, 0}}}
+	other := watch.ResumeToken{{Timeline: 1, Last: graph.NumSlots - 1}}
 	if err := w.Router().Watch(ctx, watch.Query{Token: other.Encode()}, nil); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Error(err)
 	}
 	var invalid *graph.InvalidError
-	slots := watch.ResumeToken{Timeline: w.Store.Meta().Timeline()}
+	var slots watch.ResumeToken
 	for s := range graph.Slot(graph.NumSlots) {
-		slots.Ranges = append(slots.Ranges, watch.RangePosition{First: s, Last: s, Pos: 1 << 40})
+		slots = append(slots, changelog.Cursor{Timeline: w.Store.Meta().Timeline(), First: s, Last: s, After: 1 << 40})
 	}
 	if err := w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil); !errors.As(err, &invalid) || invalid.Field != "resume_token" {
 		t.Errorf("token with one range per slot: got %v, want an invalid resume_token", err)

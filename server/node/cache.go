@@ -55,7 +55,8 @@ func (n *Node) openCache() error {
 	}
 	if n.cfg.Cluster.HasRole(RoleStorage) {
 		cfg := rediscache.FeederConfig{Tick: n.cfg.Cache.Staleness / feedsPerStaleness}
-		c.admin.Feeder = rediscache.NewFeeder(cfg, c.newClient(rediscache.FeederOptions(opts)), tiers.NewLog(n.graph))
+		log := storeSource{Reader: n.graph.Reader, Set: n.graph.Replicas}
+		c.admin.Feeder = rediscache.NewFeeder(cfg, c.newClient(rediscache.FeederOptions(opts)), log)
 		c.workers.Go(func() {
 			c.admin.Feeder.Run(ctx, warnFunc(n.log, "cannot push changes to Redis; affected reads fall back to storage"))
 		})

@@ -165,7 +165,7 @@ func (s *changeSink) close() error {
 	return s.redis.Close()
 }
 
-// storeSource implements sink.Source.
+// storeSource implements sink.Source and rediscache.Log.
 type storeSource struct {
 	*store.Reader
 	*graph.Metadata

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/health"
@@ -96,7 +97,7 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 		return err
 	}
 	a.timeline, a.origin = head.Timeline, head.Origin
-	a.at, err = plan(ctx, a.writer, a.shard, &head, a.cfg.Start, a.seen)
+	a.at, err = plan(ctx, a.writer, a.shard, head, a.cfg.Start, a.seen)
 	if a.at.Timeline != head.Timeline || a.at.Position <= head.Through {
 		return err
 	}
@@ -105,7 +106,7 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 	if head, err = a.head(ctx); err != nil {
 		return err
 	}
-	return checkContinues(a.at, &head)
+	return checkContinues(a.at, head)
 }
 
 // schema returns the node's schema. It fails if that is older than the generation, because events
@@ -122,46 +123,38 @@ func (a *attempt) schema() (*graph.Schema, error) {
 // position last.
 func (a *attempt) publishChanges(ctx context.Context, last uint64) error {
 	readAt := time.Now()
-	rows, err := a.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: a.shard, After: a.at.Position, Wait: changeWait})
-	switch {
-	case err != nil:
+	b, err := a.read(ctx, a.at.Position)
+	if err != nil {
 		return err
-	case rows.Timeline != a.timeline:
-		return errRestored
-	case rows.Floor > a.at.Position:
-		return errTrimmed
-	case rows.Through == a.at.Position:
+	}
+	cursor := a.at.cursor()
+	from, to, err := cursor.Advance(b, min(last, b.Through))
+	if err != nil {
+		return explain(err)
+	}
+	if b.Through == a.at.Position {
 		readAt = time.Now()
 	}
 	schema, err := a.schema()
 	if err != nil {
 		return err
 	}
-	changes, err := watch.ForwardChanges(&rows, schema, a.at.Position)
-	if err != nil {
-		return err
-	}
-	changes = slices.DeleteFunc(changes, func(c graph.Change) bool { return c.Position > last })
+	changes := slices.DeleteFunc(b.Changes[from:to], func(c graph.Change) bool {
+		return c.Kind != graph.SlotsMoved && !new(watch.Filter).Matches(schema, &c)
+	})
 	for more := true; more; more = len(changes) > 0 {
-		// A checkpoint cannot point between two changes with the same position.
-		n := min(len(changes), maxBatch)
-		for n < len(changes) && changes[n].Position == changes[n-1].Position {
-			n++
-		}
-		next := a.at
-		if next.Position = min(rows.Through, last); n < len(changes) {
-			next.Position = changes[n-1].Position
-		}
-		events, err := a.events(ctx, schema, changes[:n])
+		part, end := changelog.Cut(changes, maxBatch, cursor.After)
+		events, err := a.events(ctx, schema, part)
 		if err != nil {
 			return err
 		}
+		next := a.at
+		next.Position, changes = end, changes[len(part):]
 		if err := a.publish(ctx, events, next); err != nil {
 			return err
 		}
-		changes = changes[n:]
 	}
-	if rows.More() || rows.Through > last {
+	if b.More() || b.Through > last {
 		a.progress.published(a.at.Position, time.Time{})
 	} else {
 		a.progress.published(a.at.Position, readAt)
@@ -179,7 +172,7 @@ func (a *attempt) events(ctx context.Context, schema *graph.Schema, changes []gr
 	events := make([]Event, 0, len(changes))
 	for i := range changes {
 		c := &changes[i]
-		e := a.next(kindOf(c.Kind), c.Position, c.Slot())
+		e := a.next(kindOf(c.Kind), c.Position, c.Slot)
 		if latest.ChangeDropped(c) {
 			continue
 		}

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // A Destination is an external system that stores events and checkpoints.
@@ -65,6 +67,11 @@ type Checkpoint struct {
 	// Deleted is true if the shard has been published, but its events were deleted together with
 	// their container. All other fields are then zero.
 	Deleted bool `json:"-"`
+}
+
+// cursor returns a cursor at c. It has no slots, because a worker publishes its shard's whole log.
+func (c Checkpoint) cursor() *changelog.Cursor {
+	return &changelog.Cursor{Timeline: c.Timeline, After: c.Position}
 }
 
 // After reports whether c records more progress than other.

@@ -32,7 +32,10 @@ func TestFormats(t *testing.T) {
 	events := s.control(Reset, 0, &graph.ShardDescriptor{Last: 2047})
 	for i, c := range changes {
 		c.CommitTime = 1_700_000_000_000_000
-		e := s.next(kindOf(c.Kind), uint64(i+1), c.Slot())
+		if c.Slot = graph.SlotOf(c.List.Vertex); c.Kind == graph.CounterChanged {
+			c.Slot = c.Counter.Slot()
+		}
+		e := s.next(kindOf(c.Kind), uint64(i+1), c.Slot)
 		if err := e.describe(schema, &c); err != nil {
 			t.Fatal(err)
 		}

@@ -67,7 +67,7 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 	if err != nil {
 		return err
 	}
-	if start == StartOldest && !hasWholeHistory(a.shard, &head) { // The shard was split or trimmed in the meantime.
+	if start == StartOldest && !hasWholeHistory(a.shard, head) { // The shard was split or trimmed in the meantime.
 		start = a.cfg.Start
 	}
 	id := snapshot.ID{Backup: rand.Uint64(), Shard: a.shard}
@@ -135,7 +135,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 		a.progress.setState(health.SinkStarting, nil)
 	}
 	a.request.reply(true, nil)
-	if now := graph.Owners(head.Owners).OfShard(a.shard); now == nil || *now != *slots {
+	if now := head.Owners.OfShard(a.shard); now == nil || *now != *slots {
 		return ErrConflict // The new shard of a split may already have started a generation with a lower number.
 	}
 	return nil

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 )
 
 // errWaiting means that a shard must not publish yet, because its events would overtake earlier
@@ -19,7 +19,7 @@ type checkpointReader interface {
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
 // a new generation. seen is the last generation that the worker has published, or 0.
-func plan(ctx context.Context, r checkpointReader, shard uint32, head *graph.ChangeRows, start Start, seen uint64) (Checkpoint, error) {
+func plan(ctx context.Context, r checkpointReader, shard uint32, head *changelog.Batch, start Start, seen uint64) (Checkpoint, error) {
 	own, err := r.Checkpoint(ctx, shard)
 	switch {
 	case err != nil:
@@ -56,26 +56,24 @@ func isLost(own *Checkpoint, timeline, seen uint64) bool {
 }
 
 // hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.
-func hasWholeHistory(shard uint32, head *graph.ChangeRows) bool {
-	own := graph.Owners(head.Owners).OfShard(shard)
+func hasWholeHistory(shard uint32, head *changelog.Batch) bool {
+	own := head.Owners.OfShard(shard)
 	return head.Floor == 0 && own != nil && own.Gen == 0
 }
 
 // checkContinues returns an error unless the change log continues where c ends.
-func checkContinues(c Checkpoint, head *graph.ChangeRows) error {
+func checkContinues(c Checkpoint, head *changelog.Batch) error {
 	switch {
 	case c.Pending:
 		return nil
 	case c.Position > head.Through: // The data directory was replaced with an older copy.
 		return errRestored
-	case c.Position < head.Floor:
-		return errTrimmed
 	}
-	return nil
+	return explain(c.cursor().Check(head))
 }
 
 // planChild implements plan for a shard that a split created. own is nil or from another timeline.
-func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *graph.ChangeRows) (Checkpoint, error) {
+func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *changelog.Batch) (Checkpoint, error) {
 	parent, err := r.Checkpoint(ctx, head.Origin.Parent)
 	if err != nil {
 		return Checkpoint{}, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -58,7 +59,7 @@ func TestPlan(t *testing.T) {
 			at(other, 6, 0, 52), nil, errRestored},
 		{"child reuses the ID of another cluster's shard", child, at(current, 7, 9, 60), at(other, 6, 0, 52), at(current, 7, 9, 50), nil},
 	} {
-		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1, &test.head, StartSnapshot, 0)
+		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1, &changelog.Batch{ChangeRows: test.head}, StartSnapshot, 0)
 		if !errors.Is(err, test.err) || err == nil && got != *test.want {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)
 		}

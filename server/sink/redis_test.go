@@ -86,7 +86,7 @@ var kindNames = map[graph.ChangeKind]string{
 func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 	t.Helper()
 	for after := uint64(0); ; {
-		rows, err := g.ChangeRows(t.Context(), graph.ChangesRequest{Shard: id, After: after})
+		rows, err := g.ReadChanges(t.Context(), graph.ChangesRequest{Shard: id, After: after})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -97,12 +97,10 @@ func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 		if rows.Through <= after {
 			return out
 		}
-		changes, err := watch.ForwardChanges(&rows, g.Meta().Schema(), after)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i := range changes {
-			c := &changes[i]
+		for _, c := range rows.Changes {
+			if c.Kind != graph.SlotsMoved && !new(watch.Filter).Matches(g.Meta().Schema(), &c) {
+				continue
+			}
 			out = append(out, fmt.Sprintf("%d %s %d %q %d", c.Position, kindNames[c.Kind], c.Edge.Peer, c.Counter.Key, c.Value))
 		}
 		after = rows.Through

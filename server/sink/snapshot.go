@@ -77,11 +77,12 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 		}
 		def, _ := schema.EdgeTypeByID(e.Type)
 		c.List = def.ForwardList(e.Src)
+		c.Slot = graph.SlotOf(c.List.Vertex)
 		changes = append(changes, c)
 	}
 	for _, c := range page.Counters {
 		changes = append(changes, graph.Change{
-			Position: info.Position, CommitTime: info.Time, Kind: graph.CounterChanged,
+			Position: info.Position, CommitTime: info.Time, Kind: graph.CounterChanged, Slot: c.Counter.Slot(),
 			Counter: c.Counter, Value: c.Value, Delta: c.Value, ExpireAt: c.ExpireAt,
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/health"
 )
@@ -25,6 +26,17 @@ var (
 	errTrimmed  = errors.New("unpublished changes are not in the change log, because of its retention limits, a bulk load or a recovery")
 	errRestored = errors.New("the destination holds changes from before a restore or from another cluster")
 )
+
+// explain replaces an error of a changelog.Cursor with one that describes its effect on the destination.
+func explain(err error) error {
+	switch {
+	case errors.Is(err, graph.ErrTrimmed):
+		return errTrimmed
+	case errors.Is(err, changelog.ErrRestored):
+		return errRestored
+	}
+	return err
+}
 
 // errResumeUnconfirmed means that a resume request may or may not have taken effect.
 var errResumeUnconfirmed = errors.New("the destination did not confirm the request in time, or the shard's leader changed")
@@ -139,6 +151,12 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline uint64) {
 
 // head returns the current bounds of the change log. It fails unless a majority of the replicas
 // confirms that this node leads the shard.
-func (w *worker) head(ctx context.Context) (graph.ChangeRows, error) {
-	return w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: graph.ChangesNow})
+func (w *worker) head(ctx context.Context) (*changelog.Batch, error) {
+	return w.read(ctx, graph.ChangesNow)
+}
+
+// read returns the changes after a sequence number. It waits briefly if there are none.
+func (w *worker) read(ctx context.Context, after uint64) (*changelog.Batch, error) {
+	req := graph.ChangesRequest{Shard: w.shard, After: after, Wait: changeWait}
+	return changelog.Read(ctx, w.cfg.Source.ChangeRows, req, changelog.OutgoingLists)
 }

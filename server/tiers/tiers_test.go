@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
@@ -53,98 +52,6 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 		if time.Now().After(end) {
 			t.Fatalf("timed out waiting until %s", desc)
 		}
-	}
-}
-
-func TestLogConvertsChanges(t *testing.T) {
-	g, _ := open(t)
-	ctx := context.Background()
-	like, _ := g.Meta().Schema().EdgeType("like")
-	edge := graph.Mutation{Op: graph.OpAdd, Type: like.ID, Src: 1, Dst: 2, Time: 10}
-	updated := edge
-	updated.Op, updated.Time, updated.Props = graph.OpUpdate, 20, []byte("p")
-	deleted := edge
-	deleted.Op = graph.OpDelete
-	for _, m := range []graph.Mutation{edge, updated, deleted} {
-		_, _, err := g.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
-		must(t, err)
-	}
-	views := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 2}, Metric: 1}
-	_, err := storetest.SetCounter(ctx, g, views, 5, 0)
-	must(t, err)
-	_, err = storetest.SetCounter(ctx, g, views, 6, time.Now().Add(time.Hour).UnixMicro())
-	must(t, err)
-	_, err = storetest.DeleteCounter(ctx, g, views)
-	must(t, err)
-	_, err = storetest.SetCounter(ctx, g, graph.CounterRef{Key: "free"}, 5, 0) // Counters with string keys are not cached.
-	must(t, err)
-
-	l := NewLog(g)
-	leading := l.LeaderShards()
-	if len(leading) != 1 || leading[0] != (cache.Shard{Timeline: 77, Last: graph.NumSlots - 1}) {
-		t.Fatalf("LeaderShards() = %+v, want one shard with all slots", leading)
-	}
-	b, err := l.Bounds(0)
-	must(t, err)
-	var got []cache.Change
-	through, err := l.Changes(ctx, 0, b.First-1, 1000, func(c *cache.Change) { got = append(got, *c) })
-	must(t, err)
-	if through != b.Last {
-		t.Errorf("read through position %d, want %d", through, b.Last)
-	}
-	user, note := graph.Vertex{Type: 1, ID: 1}, graph.Vertex{Type: 2, ID: 2}
-	var want []cache.Change
-	for _, c := range []cache.Change{
-		{Kind: cache.EdgeAdded, Edge: cache.Edge{Time: 10}},
-		{Kind: cache.EdgeUpdated, Edge: cache.Edge{Time: 20}, Old: cache.Edge{Time: 10}, HasProps: true},
-		{Kind: cache.EdgeDeleted, Edge: cache.Edge{Time: 20}},
-	} {
-		for _, list := range []graph.ListKey{{Vertex: user, Type: 1}, {Vertex: note, Type: 1, Dir: graph.In}} {
-			c.List, c.Slot, c.Edge.Peer = list, graph.SlotOf(list.Vertex), 3-list.Vertex.ID
-			if c.Kind == cache.EdgeUpdated {
-				c.Old.Peer = c.Edge.Peer
-			}
-			want = append(want, c)
-		}
-	}
-	metric := cache.Change{Slot: graph.SlotOf(views.Vertex), List: graph.ListKey{Vertex: note}, Metric: 1}
-	for _, c := range []cache.Change{{Kind: cache.MetricSet, Value: 5}, {Kind: cache.MetricSet, Value: cache.Unknown}, {Kind: cache.MetricDeleted}} {
-		metric.Kind, metric.Value = c.Kind, c.Value
-		want = append(want, metric)
-	}
-	want = append(want, cache.Change{Kind: cache.UncachedChange, Slot: graph.SlotOfKey("free")})
-	for i := range got {
-		if i > 0 && got[i].Number <= got[i-1].Number {
-			t.Errorf("position %d follows %d, want increasing positions", got[i].Number, got[i-1].Number)
-		}
-	}
-	for i := range got {
-		got[i].Number = 0
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got\n%+v\nwant\n%+v", got, want)
-	}
-}
-
-// A feeder that kept using the old slot range would skip the child shard's changes.
-func TestLogFailsAfterSplitUntilRefreshed(t *testing.T) {
-	g, _ := open(t)
-	ctx := context.Background()
-	l := NewLog(g)
-	l.LeaderShards()
-	must(t, g.Replicas.Split(ctx, 0, 1, 2048))
-	if b, err := l.Bounds(0); err == nil {
-		t.Errorf("Bounds() = %+v after a split, want an error", b)
-	}
-	if through, err := l.Changes(ctx, 0, 0, 10, func(*cache.Change) {}); err == nil {
-		t.Errorf("Changes() = %d after a split, want an error", through)
-	}
-	eventually(t, "the child shard has a leader", func() bool { return len(l.LeaderShards()) == 2 })
-	for id := range uint32(2) {
-		b, err := l.Bounds(id)
-		must(t, err)
-		_, err = l.Changes(ctx, id, b.First-1, 10, func(*cache.Change) {})
-		must(t, err)
 	}
 }
 

@@ -283,43 +283,26 @@ func (r *RowReader) Next() bool {
 // Err returns the decoding error that stopped Next, if any.
 func (r *RowReader) Err() error { return r.in.Err }
 
-// DecodeChanges decodes the changes with a sequence number > after. It skips changes of incoming
-// edge lists. The results share memory with rows.
-func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
-	var out []graph.Change
-	for _, row := range rows {
-		if _, err := ForEachChange(row, after, func(c *graph.Change) {
-			if c.List.Dir == graph.Out {
-				out = append(out, *c)
-			}
-		}); err != nil {
-			return nil, err
-		}
-	}
-	return out, nil
-}
-
-// ForEachChange calls fn for each change in row with a sequence number > after. It returns the
-// number of calls.
-func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (n int, err error) {
+// ForEachChange calls fn for each change in row with a sequence number > after. The changes share
+// memory with row, and fn must not retain the pointer.
+func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (err error) {
 	r := ReadRow(row)
+	var c graph.Change
 	for r.Next() {
 		if r.Rec.Pos <= after {
 			continue
 		}
-		c, err := changeOf(&r.Rec)
-		if err != nil {
-			return n, err
+		if c, err = changeOf(&r.Rec); err != nil {
+			return err
 		}
 		c.CommitTime = r.CommitTime
 		fn(&c)
-		n++
 	}
-	return n, r.Err()
+	return r.Err()
 }
 
 func changeOf(r *Record) (graph.Change, error) {
-	c := graph.Change{Position: r.Pos, List: r.List}
+	c := graph.Change{Position: r.Pos, List: r.List, Slot: graph.SlotOf(r.List.Vertex)}
 	switch r.Kind {
 	case RecAdd, RecDelete, RecUpdate:
 		c.Kind = [...]graph.ChangeKind{RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated}[r.Kind]
@@ -334,9 +317,9 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Peer: r.Peer, Time: r.Time}
 	case RecCounter:
 		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
-		c.Value, c.Delta, c.Deleted, c.ExpireAt = r.Value, r.Delta, r.Deleted, r.ExpireAt
+		c.Slot, c.Value, c.Delta, c.Deleted, c.ExpireAt = c.Counter.Slot(), r.Value, r.Delta, r.Deleted, r.ExpireAt
 	case RecSplit:
-		c.Kind, c.Child, c.ChildSlot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
+		c.Kind, c.Child, c.Slot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
 	default:
 		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Pos, r.Kind)
 	}

@@ -2,7 +2,6 @@ package outbox_test
 
 import (
 	"context"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -159,11 +158,12 @@ func (c *cluster) verify() {
 	c.t.Helper()
 	for i, m := range c.machines {
 		got, note := 0, c.vertex(2, uint32(i))
-		_, err := m.Views().Peek().ReadChanges(c.t.Context(), 0, math.MaxInt, func(change *graph.Change) {
+		changes, err := m.Views().Peek().Changes(0)
+		for _, change := range changes {
 			if change.List.Dir == graph.In {
 				got++
 			}
-		})
+		}
 		if mismatches := m.Views().Mismatches.Load(); err != nil || got != c.sent[note] || mismatches > 0 {
 			c.t.Errorf("shard %d: got %d changes, %d mismatches and error %v, want %d changes", i, got, mismatches, err, c.sent[note])
 		}

@@ -2,7 +2,6 @@ package view
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -120,11 +119,7 @@ func (v *View) assertChanges(after uint64) {
 		peer    uint64
 		counter graph.CounterRef
 	}
-	var changes []graph.Change
-	_, err := v.ReadChanges(context.Background(), max(after, v.ChangeFloor), 1<<30, func(c *graph.Change) {
-		c.Edge.Props = bytes.Clone(c.Edge.Props)
-		changes = append(changes, *c)
-	})
+	changes, err := v.Changes(max(after, v.ChangeFloor))
 	if err != nil || v.publisher.Fault() != nil || v.publisher.Mismatches.Load() > 0 {
 		return // The log does not describe a list that was corrupt.
 	}
@@ -134,11 +129,11 @@ func (v *View) assertChanges(after uint64) {
 			return
 		}
 		s := subject{c.List, c.Edge.Peer, c.Counter}
-		if c.Kind == graph.SlotsMoved || superseded[s] || !v.Serves(c.Slot()) {
+		if c.Kind == graph.SlotsMoved || superseded[s] || !v.Serves(c.Slot) {
 			continue
 		}
 		superseded[s] = true
-		if last := v.publisher.LastChange(c.Slot()); c.Position > v.Position || c.Position > last {
+		if last := v.publisher.LastChange(c.Slot); c.Position > v.Position || c.Position > last {
 			v.failf("the log has change %d, and the last change of its slot is %d", c.Position, last)
 		}
 		if c.Kind == graph.CounterChanged {

@@ -39,56 +39,40 @@ type LogRow struct {
 	Value []byte
 }
 
-// scanChanges calls fn with the change log rows that follow the given sequence number. It returns
-// the sequence number up to which it has read.
-func (v *View) scanChanges(ctx context.Context, after uint64, fn func(row []byte) (more bool, err error)) (uint64, error) {
-	visit := func(row []byte, last uint64) (bool, error) {
-		if err := ctx.Err(); err != nil {
-			return false, err
-		}
-		more, err := fn(row)
-		if err == nil {
-			after = last
-		}
-		return more, err
-	}
-	rows := v.UnwrittenLog
-	if after < v.Snapshot.position {
-		lower, upper := codec.ChangeKey(nil, v.Shard, after+1), codec.ChangeKey(nil, v.Shard, v.Position+1)
-		if complete, err := v.scanRows(lower, upper, visit); !complete {
-			return after, err
-		}
-	}
-	for _, row := range rows[sort.Search(len(rows), func(i int) bool { return rows[i].Last > after }):] {
-		if more, err := visit(row.Value, row.Last); !more || err != nil {
-			return after, err
-		}
-	}
-	return v.Position, nil
-}
-
 // ChangeRows returns the change log rows for sequence numbers in (after, through]. It chooses
 // through so that the rows total at most about graph.MaxChangeBytes.
 func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
 	size := 0
-	through, err = v.scanChanges(ctx, after, func(row []byte) (bool, error) {
-		rows, size = append(rows, slices.Clone(row)), size+len(row)
-		return size < graph.MaxChangeBytes, nil
-	})
-	return rows, through, err
+	add := func(row []byte, last uint64) (more bool, err error) {
+		rows, size, after = append(rows, slices.Clone(row)), size+len(row), last
+		return size < graph.MaxChangeBytes, ctx.Err()
+	}
+	if after < v.Snapshot.position {
+		lower, upper := codec.ChangeKey(nil, v.Shard, after+1), codec.ChangeKey(nil, v.Shard, v.Position+1)
+		if complete, err := v.scanRows(lower, upper, add); !complete {
+			return rows, after, err
+		}
+	}
+	log := v.UnwrittenLog
+	for _, row := range log[sort.Search(len(log), func(i int) bool { return log[i].Last > after }):] {
+		if more, err := add(row.Value, row.Last); !more || err != nil {
+			return rows, after, err
+		}
+	}
+	return rows, v.Position, nil
 }
 
-// ReadChanges calls fn for each change with a sequence number in (after, through]. Once the number
-// of changes reaches the limit, it finishes the current change log row and stops.
-func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func(*graph.Change)) (through uint64, err error) {
-	if after >= v.Position {
-		return after, nil
+// Changes decodes all changes with a sequence number > after, for assertions and tests.
+func (v *View) Changes(after uint64) (changes []graph.Change, err error) {
+	for err == nil && after < v.Position {
+		var rows [][]byte
+		from := after
+		rows, after, err = v.ChangeRows(context.Background(), from)
+		for i := 0; err == nil && i < len(rows); i++ {
+			err = codec.ForEachChange(rows[i], from, func(c *graph.Change) { changes = append(changes, *c) })
+		}
 	}
-	return v.scanChanges(ctx, after, func(row []byte) (bool, error) {
-		n, err := codec.ForEachChange(row, after, fn)
-		limit -= n
-		return limit > 0, err
-	})
+	return changes, err
 }
 
 // ChangeLogSize returns the size of the retained change log.

@@ -237,7 +237,7 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	if err := sc.Covers(c); err != nil {
 		return nil, err
 	}
-	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot()), Position: c.Position, CommitTime: c.CommitTime}
+	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot), Position: c.Position, CommitTime: c.CommitTime}
 	if c.Kind == graph.CounterChanged {
 		out.Counter, out.Value, out.Delta = sc.encodeCounter(c.Counter, c.StringID), c.Value, c.Delta
 		out.Deleted, out.ExpireAt = c.Deleted, c.ExpireAt

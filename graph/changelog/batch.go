@@ -1,0 +1,65 @@
+package changelog
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// Source fetches encoded change log rows from a replica.
+type Source func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
+
+// Batch holds the changes of a shard with sequence numbers in (After, Through], and the shard's
+// metadata from the same view. Cursors do not modify a Batch, so they can share it.
+type Batch struct {
+	graph.ChangeRows
+	Shard   uint32
+	After   uint64
+	Changes []graph.Change // in order; they share memory with Rows
+}
+
+// Lists selects the edge lists whose changes a Batch includes. Changes of counters and splits are
+// always included.
+type Lists bool
+
+// Values of Lists.
+const (
+	AllLists      Lists = true
+	OutgoingLists Lists = false
+)
+
+// Read fetches and decodes one batch. Use a Cursor to check that the batch continues earlier ones.
+func Read(ctx context.Context, source Source, req graph.ChangesRequest, lists Lists) (*Batch, error) {
+	rows, err := source(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	b := &Batch{ChangeRows: rows, Shard: req.Shard, After: req.After}
+	if lists == AllLists { // Most sequence numbers have one change, but the log can have large gaps.
+		b.Changes = make([]graph.Change, 0, min(b.Through-b.After, uint64(b.Size())))
+	}
+	for _, row := range rows.Rows {
+		if err := codec.ForEachChange(row, req.After, func(c *graph.Change) {
+			if lists == AllLists || c.List.Dir == graph.Out {
+				b.Changes = append(b.Changes, *c)
+			}
+		}); err != nil {
+			return nil, fmt.Errorf("shard %d: decoding changes after sequence number %d: %w", req.Shard, req.After, err)
+		}
+	}
+	return b, nil
+}
+
+// Cut returns about limit changes from the start of changes, which end at the sequence number
+// through. It also returns the sequence number at which that part ends. It never separates changes
+// with the same sequence number, because a reader could not resume between them.
+func Cut(changes []graph.Change, limit int, through uint64) (part []graph.Change, end uint64) {
+	for n := limit; n < len(changes); n++ {
+		if end = changes[n-1].Position; end != changes[n].Position {
+			return changes[:n], end
+		}
+	}
+	return changes, through
+}

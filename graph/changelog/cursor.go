@@ -1,0 +1,102 @@
+// Package changelog reads the change logs of shards for watches, sinks and the Redis cache.
+//
+// A reader fetches a [Batch] with [Read] and passes it to its [Cursor], which returns each change
+// once and in order. The cursor never skips a change silently. Three events can interrupt a log:
+//
+//   - A restore reuses sequence numbers in a new timeline. The cursor returns [ErrRestored].
+//   - Retention limits, a bulk load or a recovery remove unread changes. The cursor returns a
+//     [graph.TrimmedError].
+//   - A split moves slots to a new shard, whose log continues the parent's sequence numbers. The
+//     cursor returns [ErrSplit]. A cursor refers to slots instead of a shard, so it remains valid:
+//     [Cursor.Divide] and [Cursor.Locate] find the logs in which it continues.
+//
+// Each reader stores its cursor in its own way, and decides how to recover from the first two.
+package changelog
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"sort"
+
+	"github.com/lianadb/liana/graph"
+)
+
+var (
+	// ErrRestored means that a cursor's sequence number belongs to another timeline.
+	ErrRestored = fmt.Errorf("the change log ended because a backup was restored: %w", graph.ErrOldTimeline)
+	// ErrSplit means that a shard no longer owns all slots of a cursor.
+	ErrSplit = errors.New("a split has moved slots to another shard")
+)
+
+// NoEnd is the end of a log that is still receiving the changes of a cursor's slots.
+const NoEnd = math.MaxUint64
+
+// Cursor records that the changes of the slots [First, Last] have been read up to the sequence
+// number After.
+type Cursor struct {
+	Timeline    uint64
+	First, Last graph.Slot
+	After       uint64
+}
+
+// Covers reports whether the slot is in the cursor's range.
+func (c *Cursor) Covers(s graph.Slot) bool { return s >= c.First && s <= c.Last }
+
+// Check returns ErrRestored or a *graph.TrimmedError unless the log that b comes from can continue
+// at the cursor.
+func (c *Cursor) Check(b *Batch) error {
+	switch {
+	case b.Timeline != c.Timeline:
+		return ErrRestored
+	case b.Floor > c.After:
+		return &graph.TrimmedError{Shard: b.Shard, Requested: c.After, Oldest: b.Floor}
+	}
+	return nil
+}
+
+// Advance moves the cursor to the end of b, but not beyond the sequence number end. It returns the
+// changes that the cursor has passed as the range b.Changes[from:to], which may include changes of
+// other slots. The batch must not start after the cursor.
+//
+// If end is NoEnd, the shard must still own all slots of the cursor. Otherwise the cursor would
+// pass sequence numbers that the new owner uses too. After an error, the cursor has not moved.
+func (c *Cursor) Advance(b *Batch, end uint64) (from, to int, err error) {
+	own := b.Owners.OfShard(b.Shard)
+	if end == NoEnd && b.Timeline == c.Timeline && !(own.Owns(c.First) && own.Owns(c.Last)) {
+		return 0, 0, ErrSplit
+	}
+	if err := c.Check(b); err != nil {
+		return 0, 0, err
+	}
+	next := func() int {
+		return sort.Search(len(b.Changes), func(i int) bool { return b.Changes[i].Position > c.After })
+	}
+	from = next()
+	c.After = max(c.After, min(b.Through, end))
+	return from, next(), nil
+}
+
+// Divide returns one cursor for each shard that owns some of c's slots, in slot order.
+func (c Cursor) Divide(owners graph.Owners) (parts []Cursor) {
+	for last := c.Last; c.First <= last; c.First = c.Last + 1 {
+		c.Last = min(last, owners.OfSlot(c.First).Last)
+		parts = append(parts, c)
+	}
+	return parts
+}
+
+// Locate returns the shard whose log holds the cursor's next changes, and the end to pass to
+// Advance. That shard is owner, which must own the cursor's slots, unless the cursor precedes the
+// split that created owner. originOf returns the split that created a shard, or nil.
+func (c *Cursor) Locate(
+	owner uint32, originOf func(shard uint32) (*graph.SplitOrigin, error),
+) (shard uint32, end uint64, err error) {
+	for shard, end = owner, NoEnd; ; {
+		origin, err := originOf(shard)
+		if err != nil || origin == nil || c.After >= origin.Base {
+			return shard, end, err
+		}
+		shard, end = origin.Parent, origin.Base
+	}
+}
