@@ -34,6 +34,7 @@ type attempt struct {
 	writer Writer
 	at     Checkpoint
 	origin *graph.SplitOrigin // nil unless a split created the shard
+	marked bool               // whether the attempt has called Writer.MarkStarted
 	sequencer
 	snapshotBatches uint64
 	checkedAt       time.Time // when check last read the destination
@@ -190,5 +191,9 @@ func (a *attempt) publish(ctx context.Context, events []Event, next Checkpoint) 
 	}
 	a.at, a.seen = next, next.Generation
 	a.written.Add(float64(len(events)))
+	if a.origin != nil && !a.marked { // The first call has no events, so the mark precedes all of them.
+		a.marked = true
+		return a.writer.MarkStarted(ctx, a.origin.Parent, a.timeline)
+	}
 	return nil
 }

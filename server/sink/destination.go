@@ -23,6 +23,12 @@ type Writer interface {
 	// Checkpoint returns the stored checkpoint of any shard, or nil if there is none. The caller
 	// must read the Writer's own checkpoint before it calls Publish.
 	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
+	// MarkStarted records that the Writer's shard, which was split off the given parent, has stored a
+	// checkpoint in the timeline. The record must exist as long as the parent's checkpoint does. A
+	// destination that cannot lose the events and checkpoint of only one shard need not store it.
+	MarkStarted(ctx context.Context, parent uint32, timeline uint64) error
+	// Started reports whether the destination has the record of MarkStarted.
+	Started(ctx context.Context, parent uint32, timeline uint64) (bool, error)
 	// LastGeneration returns the highest generation number of any shard, including the shards of
 	// earlier clusters, or 0 if there is none.
 	LastGeneration(ctx context.Context) (uint64, error)

@@ -42,4 +42,7 @@
 // parent's generation. If that generation started after the split, it does not cover the moved
 // slots, so the new shard starts its own in the same way as the parent did. It also starts its own
 // once the parent replaces the shared generation with a snapshot.
+//
+// Before a new shard publishes events, it leaves a mark beside its parent's checkpoint. A shard that
+// has lost its checkpoint therefore does not look new, and does not return to the parent's generation.
 package sink

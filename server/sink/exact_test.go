@@ -44,6 +44,7 @@ func TestDeletedStreamAfterSplit(t *testing.T) {
 		"child":                 {keys: []string{"s:1"}, restart: true},
 		"child and checkpoint":  {keys: []string{"s:1", "s:checkpoint:{s:1}"}},
 		"all, after being read": {keys: []string{"s:2", "s:1", "s:0"}, trim: true},
+		"child while stopped":   {keys: []string{"s:1", "s:checkpoint:{s:1}"}, restart: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -78,6 +79,28 @@ func TestDeletedStreamAfterSplit(t *testing.T) {
 			waitForStates(t, s, publishing, publishing, publishing)
 		})
 	}
+}
+
+// A child without a stream and a checkpoint looks like a new one. It must not return to its parent's
+// generation, because a consumer that has seen the child's own generation would drop those events.
+func TestChildLosesOwnGenerationWhileStopped(t *testing.T) {
+	t.Parallel()
+	m, c := newModel(t, 1, 1), startRedis(t)
+	s, stop := run(t, m.Store, sink.Config{Destination: streams(c)})
+	waitForStates(t, s, publishing)
+	check := evenIfNew(m, c)
+	m.split(0, 1)
+	m.write(15)
+	check()
+	must(t, c.Del(t.Context(), "s:1").Err()) // The child starts its own generation.
+	m.write(15)
+	check()
+	stop()
+	must(t, c.Del(t.Context(), "s:1", "s:checkpoint:{s:1}").Err())
+	s, _ = run(t, m.Store, sink.Config{Destination: streams(c)})
+	m.write(15)
+	waitForStates(t, s, publishing, publishing)
+	check()
 }
 
 // A consumer that has seen a RESET would drop all further events of the generation before it.

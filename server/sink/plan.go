@@ -15,6 +15,7 @@ var errWaiting = errors.New("the parent shard has not published its changes up t
 // checkpointReader is the part of a Writer that plan uses.
 type checkpointReader interface {
 	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
+	Started(ctx context.Context, parent uint32, timeline uint64) (bool, error)
 }
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
@@ -28,7 +29,12 @@ func plan(ctx context.Context, r checkpointReader, shard uint32, head *changelog
 	case own != nil && own.Timeline == head.Timeline:
 		return *own, checkContinues(*own, head)
 	case head.Origin != nil:
-		return planChild(ctx, r, own, head)
+		// Only a new shard may continue its parent's generation. Any other has lost its checkpoint.
+		if started, err := r.Started(ctx, head.Origin.Parent, head.Timeline); err != nil {
+			return Checkpoint{}, err
+		} else if !started {
+			return planChild(ctx, r, own, head)
+		}
 	case own != nil:
 		return Checkpoint{}, errRestored
 	}
@@ -72,7 +78,7 @@ func checkContinues(c Checkpoint, head *changelog.Batch) error {
 	return explain(c.cursor().Check(head))
 }
 
-// planChild implements plan for a shard that a split created. own is nil or from another timeline.
+// planChild implements plan for a new shard that a split created. own is nil or from another timeline.
 func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *changelog.Batch) (Checkpoint, error) {
 	parent, err := r.Checkpoint(ctx, head.Origin.Parent)
 	if err != nil {

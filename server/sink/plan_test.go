@@ -17,6 +17,8 @@ func (m checkpointMap) Checkpoint(_ context.Context, shard uint32) (*Checkpoint,
 	return m[shard], nil
 }
 
+func (checkpointMap) Started(context.Context, uint32, uint64) (bool, error) { return false, nil }
+
 func TestPlan(t *testing.T) {
 	const current, other = 1, 2
 	at := func(timeline, generation, since, position uint64) *Checkpoint {

@@ -130,6 +130,11 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 	return &c.Checkpoint, nil
 }
 
+// MarkStarted stores nothing, because all shards share the same two topics.
+func (w *writer) MarkStarted(context.Context, uint32, uint64) error { return nil }
+
+func (w *writer) Started(context.Context, uint32, uint64) (bool, error) { return false, nil }
+
 func (w *writer) LastGeneration(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

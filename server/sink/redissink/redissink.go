@@ -5,7 +5,12 @@
 //	PREFIX:SHARD                       the stream
 //	PREFIX:checkpoint:{PREFIX:SHARD}   the stream's last entry ID, a space and the checkpoint
 //
-// One script appends entries and replaces the checkpoint, provided that neither key has changed
+// A shard that a split created has a third key in its parent's Redis Cluster slot. That key survives
+// the loss of the other two, unless the parent loses its keys as well:
+//
+//	PREFIX:child:SHARD:{PREFIX:PARENT}   the timeline in which the shard has started to publish
+//
+// One script appends entries and replaces the checkpoint, provided that neither of the two has changed
 // since the writer last saw it. Another leader, a lost reply or a Redis failover therefore cannot
 // cause a duplicate or a gap. Consumers may delete entries that they have read.
 //
@@ -140,6 +145,25 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 		return &sink.Checkpoint{Deleted: true}, nil
 	}
 	return nil, nil
+}
+
+func (w *writer) childKey(parent uint32) string {
+	return fmt.Sprintf("%s:child:%d:{%s}", w.Prefix, w.shard, w.keys(parent)[0])
+}
+
+func (w *writer) MarkStarted(ctx context.Context, parent uint32, timeline uint64) error {
+	if err := w.Client.Set(ctx, w.childKey(parent), timeline, 0).Err(); err != nil {
+		return fmt.Errorf("write the Redis key %s: %w", w.childKey(parent), err)
+	}
+	return nil
+}
+
+func (w *writer) Started(ctx context.Context, parent uint32, timeline uint64) (bool, error) {
+	stored, err := w.Client.Get(ctx, w.childKey(parent)).Result()
+	if err != nil && !errors.Is(err, redis.Nil) {
+		return false, fmt.Errorf("read the Redis key %s: %w", w.childKey(parent), err)
+	}
+	return stored == strconv.FormatUint(timeline, 10), nil
 }
 
 func (w *writer) LastGeneration(ctx context.Context) (uint64, error) {
