@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/kv/extsort"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -151,45 +151,31 @@ func propertiesHash(properties map[string]string) uint64 {
 
 // compareAll compares every edge of the source with Liana, using an on-disk sort-merge join.
 func (v *verifier) compareAll(ctx context.Context) error {
-	dir, err := os.MkdirTemp("", "liana-verify-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	source, stored := &edgeSorter{dir: dir}, &edgeSorter{dir: dir}
-	defer source.close()
-	defer stored.close()
+	join := edgeJoin{extsort.New("", joinRunBytes)}
+	defer join.Reset()
 	rows, err := v.source.rows(ctx, nil, 1000)
 	if err != nil {
 		return err
 	}
 	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
 		v.tallies[f.typeIndex].addSource(f.edgeID)
-		return source.add(f)
+		return join.add(sourceSide, f)
 	})
 	if err != nil {
 		return err
 	}
-	a, err := source.sorted(v.opts.Duplicates == "last")
-	if err != nil {
+	if err := v.readStored(ctx, join); err != nil {
 		return err
 	}
-	if err := v.readStored(ctx, stored); err != nil {
-		return err
-	}
-	b, err := stored.sorted(true)
-	if err != nil {
-		return err
-	}
-	if err := v.merge(ctx, a, b); err != nil {
+	if err := v.findSuspects(ctx, join); err != nil {
 		return err
 	}
 	return v.resolveSuspects(ctx)
 }
 
-// readStored exports the edges of the types in v.types from Liana and adds them to the sorter. It
+// readStored exports the edges of the types in v.types from Liana and adds them to the join. It
 // fails if Liana has edges of a type of which the source has none, because a repair would delete them all.
-func (v *verifier) readStored(ctx context.Context, stored *edgeSorter) error {
+func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
 	exported := make(map[string]bool)
 	for _, t := range v.types {
@@ -205,7 +191,7 @@ func (v *verifier) readStored(ctx context.Context, stored *edgeSorter) error {
 				return fmt.Errorf("nothing was compared or repaired, because the source has no valid %s edges to a %s, but Liana does; "+
 					"check --to, --where and the key patterns", t.name, v.types[i].to.name)
 			default:
-				return stored.add(v.recordOf(i, e))
+				return join.add(storedSide, v.recordOf(i, e))
 			}
 		})
 		if err != nil {
@@ -220,48 +206,28 @@ func (v *verifier) recordOf(typeIndex int, e *lianav1.Edge) edgeRecord {
 		properties: propertiesHash(e.GetProperties())}
 }
 
-// merge joins the sorted edges of the source and of Liana, and queues those that differ for a recheck.
-func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
+// findSuspects queues the edges that differ between the source and Liana for a recheck.
+func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 	var missing []edgeID
-	a, errA := source.next()
-	b, errB := stored.next()
-	for errA == nil || errB == nil {
-		order := 0
-		switch {
-		case errA == nil && errB == nil:
-			order = a.edgeID.compare(b.edgeID)
-		case errA == nil:
-			order = -1
-		default:
-			order = 1
-		}
-		switch {
-		case order < 0:
-			if missing = append(missing, a.edgeID); len(missing) == lookupBatch {
-				if err := v.addMissing(ctx, missing); err != nil {
-					return err
-				}
-				missing = missing[:0]
-			}
-		case order > 0:
-			v.addSuspect(b.edgeID, false)
-		case v.differenceKind(a, b) != "":
-			v.addSuspect(a.edgeID, true)
-		}
-		if order <= 0 {
+	if err := join.each(v.opts.Duplicates == "last", func(p edgePair) (err error) {
+		source, stored := p.sides[sourceSide], p.sides[storedSide]
+		if source != nil {
 			v.report.SourceEdges++
-			a, errA = source.next()
 		}
-		if order >= 0 {
-			v.report.LianaEdges++
-			v.tallies[b.typeIndex].stored++
-			b, errB = stored.next()
-		}
-	}
-	for _, err := range []error{errA, errB} {
-		if !errors.Is(err, io.EOF) {
+		if stored == nil {
+			if missing = append(missing, p.edgeID); len(missing) == lookupBatch {
+				missing, err = missing[:0], v.addMissing(ctx, missing)
+			}
 			return err
 		}
+		v.report.LianaEdges++
+		v.tallies[p.typeIndex].stored++
+		if source == nil || v.differenceKind(*source, *stored) != "" {
+			v.addSuspect(p.edgeID, source != nil)
+		}
+		return nil
+	}); err != nil {
+		return err
 	}
 	return v.addMissing(ctx, missing)
 }

@@ -1,14 +1,15 @@
 package migrate
 
 import (
-	"bufio"
 	"cmp"
 	"encoding/binary"
-	"fmt"
-	"io"
-	"os"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/lianadb/liana/kv/extsort"
 )
 
 // edgeRecord is the form in which edges are sorted and compared.
@@ -18,8 +19,6 @@ type edgeRecord struct {
 	time int64
 	// properties is a hash of the properties, or 0 if they are not compared.
 	properties uint64
-	// order is the input sequence number. It breaks ties between duplicates.
-	order uint64
 }
 
 // edgeID identifies an edge. typeIndex is an index into verifier.types.
@@ -40,162 +39,68 @@ func compareIDs(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-func compareRecords(a, b edgeRecord) int {
-	return cmp.Or(a.edgeID.compare(b.edgeID), cmp.Compare(a.order, b.order))
-}
-
+// The two sides of a comparison.
 const (
-	// recordHeaderBytes is the size of a record's header in a temporary sort file. The fields and
-	// their sizes are time [8], properties [8], order [8], typeIndex [4], len(src) [2] and len(dst)
-	// [2]. The two IDs follow.
-	recordHeaderBytes = 32
-	// runBytes limits the total encoded size of the records that are sorted in memory at once.
-	runBytes = 24 << 20
+	sourceSide = iota
+	storedSide
 )
 
-func (f edgeRecord) appendTo(b []byte) []byte {
-	le := binary.LittleEndian
-	b = le.AppendUint64(b, uint64(f.time))
-	b = le.AppendUint64(b, f.properties)
-	b = le.AppendUint64(b, f.order)
-	b = le.AppendUint32(b, uint32(f.typeIndex))
-	b = le.AppendUint16(b, uint16(len(f.src)))
-	b = le.AppendUint16(b, uint16(len(f.dst)))
-	return append(append(b, f.src...), f.dst...)
+// edgePair holds the record of one edge on each side, or nil if that side does not have the edge.
+type edgePair struct {
+	edgeID
+	sides [2]*edgeRecord
 }
 
-// edgeSorter is an external merge sort. It writes sorted runs to files in dir.
-type edgeSorter struct {
-	dir     string
-	records []edgeRecord
-	bytes   int // encoded size of records
-	files   []*os.File
-	count   uint64
-}
+// edgeJoin matches the edges of the two sides by sorting them on disk.
+type edgeJoin struct{ *extsort.Sorter }
 
-func (s *edgeSorter) add(f edgeRecord) error {
-	f.order = s.count
-	s.count++
-	s.records = append(s.records, f)
-	if s.bytes += recordHeaderBytes + len(f.src) + len(f.dst); s.bytes < runBytes {
-		return nil
+// joinRunBytes is the size of the records that are sorted in memory at once.
+const joinRunBytes = 16 << 20
+
+// sortWord orders integer IDs numerically, and other IDs by their hashes.
+func sortWord(id string) uint64 {
+	if n, err := strconv.ParseUint(id, 10, 64); err == nil {
+		return n
 	}
-	return s.spill()
+	return xxhash.Sum64String(id)
 }
 
-// spill writes the buffered records to a file as a sorted run.
-func (s *edgeSorter) spill() error {
-	slices.SortFunc(s.records, compareRecords)
-	file, err := os.CreateTemp(s.dir, "run")
-	if err != nil {
-		return fmt.Errorf("sorting edges: %w", err)
-	}
-	s.files = append(s.files, file)
-	w := bufio.NewWriterSize(file, 1<<16)
-	for _, f := range s.records {
-		if _, err := w.Write(f.appendTo(w.AvailableBuffer())); err != nil {
-			return fmt.Errorf("sorting edges: %w", err)
+// add stores a record. Its data has the layout: side [1] | properties [8] | len(src) [2] | src | dst.
+func (j edgeJoin) add(side byte, r edgeRecord) error {
+	data := binary.LittleEndian.AppendUint64(append(make([]byte, 0, 128), side), r.properties)
+	data = append(append(binary.LittleEndian.AppendUint16(data, uint16(len(r.src))), r.src...), r.dst...)
+	key := extsort.Key{uint64(r.typeIndex), sortWord(r.src), sortWord(r.dst)}
+	return j.Add(extsort.Record{Key: key, Value: uint64(r.time), Data: data})
+}
+
+// each calls fn once for each edge. If the source has duplicates, keepLast selects the last one
+// instead of the first.
+func (j edgeJoin) each(keepLast bool, fn func(edgePair) error) error {
+	var key extsort.Key
+	var group []edgePair // the edges with that key; there are several only if hashes collide
+	flush := func() (err error) {
+		for i := 0; err == nil && i < len(group); i++ {
+			err = fn(group[i])
 		}
-	}
-	s.records, s.bytes = s.records[:0], 0
-	if err := w.Flush(); err != nil {
-		return fmt.Errorf("sorting edges: %w", err)
-	}
-	return nil
-}
-
-// close closes and removes the temporary files that hold the sorted runs.
-func (s *edgeSorter) close() {
-	for _, file := range s.files {
-		_ = file.Close()
-		_ = os.Remove(file.Name())
-	}
-}
-
-// runMerger merges sorted runs and returns one record per edge.
-type runMerger struct {
-	runs []sortedRun
-	// keepLast selects the last duplicate of an edge instead of the first.
-	keepLast bool
-}
-
-type sortedRun struct {
-	r    *bufio.Reader
-	next edgeRecord
-}
-
-// sorted returns the records in order. No more records may be added.
-func (s *edgeSorter) sorted(last bool) (*runMerger, error) {
-	if err := s.spill(); err != nil {
-		return nil, err
-	}
-	s.records = nil
-	m := &runMerger{keepLast: last}
-	for _, file := range s.files {
-		if _, err := file.Seek(0, io.SeekStart); err != nil {
-			return nil, fmt.Errorf("sorting edges: %w", err)
-		}
-		run := sortedRun{r: bufio.NewReaderSize(file, 1<<15)}
-		if err := run.read(); err == nil {
-			m.runs = append(m.runs, run)
-		} else if err != io.EOF {
-			return nil, err
-		}
-	}
-	return m, nil
-}
-
-func (r *sortedRun) read() error {
-	var buf [recordHeaderBytes]byte
-	if _, err := io.ReadFull(r.r, buf[:]); err == io.EOF {
+		group = group[:0]
 		return err
-	} else if err != nil {
-		return fmt.Errorf("sorting edges: %w", err)
 	}
-	le := binary.LittleEndian
-	srcLen, dstLen := int(le.Uint16(buf[28:])), int(le.Uint16(buf[30:]))
-	ids := make([]byte, srcLen+dstLen)
-	if _, err := io.ReadFull(r.r, ids); err != nil {
-		return fmt.Errorf("sorting edges: incomplete record in a temporary file: %v", err) // A wrapped io.EOF would end the merge.
-	}
-	r.next = edgeRecord{edgeID{int(le.Uint32(buf[24:])), string(ids[:srcLen]), string(ids[srcLen:])},
-		int64(le.Uint64(buf[0:])), le.Uint64(buf[8:]), le.Uint64(buf[16:])}
-	return nil
-}
-
-// next returns the record of the next edge, or io.EOF.
-func (m *runMerger) next() (edgeRecord, error) {
-	out, err := m.pop()
-	for err == nil && len(m.runs) > 0 && m.minRun().next.edgeID == out.edgeID {
-		var duplicate edgeRecord
-		if duplicate, err = m.pop(); m.keepLast {
-			out = duplicate
+	if err := j.Each(func(r *extsort.Record) (err error) {
+		if r.Key != key {
+			key, err = r.Key, flush()
 		}
-	}
-	return out, err
-}
-
-func (m *runMerger) minRun() *sortedRun {
-	smallest := &m.runs[0]
-	for i := range m.runs[1:] {
-		if run := &m.runs[i+1]; compareRecords(run.next, smallest.next) < 0 {
-			smallest = run
+		side, ids, n := r.Data[0], string(r.Data[11:]), binary.LittleEndian.Uint16(r.Data[9:])
+		id := edgeID{int(key[0]), ids[:n], ids[n:]}
+		i := slices.IndexFunc(group, func(p edgePair) bool { return p.edgeID == id })
+		if i < 0 {
+			i, group = len(group), append(group, edgePair{edgeID: id})
 		}
+		if p := &group[i]; p.sides[side] == nil || keepLast || side == storedSide {
+			p.sides[side] = &edgeRecord{id, int64(r.Value), binary.LittleEndian.Uint64(r.Data[1:])}
+		}
+		return err
+	}); err != nil {
+		return err
 	}
-	return smallest
-}
-
-func (m *runMerger) pop() (edgeRecord, error) {
-	if len(m.runs) == 0 {
-		return edgeRecord{}, io.EOF
-	}
-	run := m.minRun()
-	out := run.next
-	err := run.read()
-	if err == io.EOF {
-		*run = m.runs[len(m.runs)-1]
-		m.runs = m.runs[:len(m.runs)-1]
-		err = nil
-	}
-	return out, err
+	return flush()
 }

@@ -2,10 +2,14 @@ package migrate
 
 import (
 	"math/rand/v2"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+
+	"github.com/lianadb/liana/kv/extsort"
 )
 
 func TestRepairMutation(t *testing.T) {
@@ -29,41 +33,38 @@ func TestRepairMutation(t *testing.T) {
 	}
 }
 
-// The sorter returns one record per edge, in order, however the input is split into runs.
-func TestEdgeSorter(t *testing.T) {
+// The join returns each edge once, however the input is split into runs. IDs such as "7" and "07" have
+// the same sort key.
+func TestEdgeJoin(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for _, last := range []bool{false, true} {
-		s := &edgeSorter{dir: t.TempDir()}
-		defer s.close()
-		want := map[edgeID]int64{}
+		join := edgeJoin{extsort.New(t.TempDir(), 100_000)}
+		defer join.Reset()
+		want := map[edgeID][2]*edgeRecord{}
 		for i := range 3000 {
-			f := edgeRecord{edgeID: edgeID{rng.IntN(2), lianav1.FormatID(rng.Uint64N(40)), strings.Repeat("x", 256-rng.IntN(40))}, time: int64(i)}
-			if _, known := want[f.edgeID]; !known || last {
-				want[f.edgeID] = f.time
+			src := strings.Repeat("0", rng.IntN(2)) + lianav1.FormatID(rng.Uint64N(40))
+			r := edgeRecord{edgeID{rng.IntN(2), src, strings.Repeat("x", 256-rng.IntN(10))}, int64(-i), rng.Uint64()}
+			side, sides := rng.IntN(2), want[r.edgeID]
+			if sides[side] == nil || last || side == storedSide {
+				sides[side] = &r
 			}
-			if err := s.add(f); err != nil {
+			want[r.edgeID] = sides
+			if err := join.add(byte(side), r); err != nil {
 				t.Fatal(err)
 			}
-			if rng.IntN(500) == 0 {
-				if err := s.spill(); err != nil {
-					t.Fatal(err)
-				}
+		}
+		var before []uint64
+		err := join.each(last, func(p edgePair) error {
+			key := []uint64{uint64(p.typeIndex), sortWord(p.src)}
+			if slices.Compare(before, key) > 0 || !reflect.DeepEqual(p.sides, want[p.edgeID]) {
+				t.Fatalf("got %+v after key %d, want %+v", p, before, want[p.edgeID])
 			}
-		}
-		m, err := s.sorted(last)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var before edgeRecord
-		for f, err := m.next(); err == nil; f, err = m.next() {
-			if before.edgeID.compare(f.edgeID) > 0 || want[f.edgeID] != f.time {
-				t.Fatalf("%+v after %+v, want time %d", f, before, want[f.edgeID])
-			}
-			delete(want, f.edgeID)
-			before = f
-		}
-		if len(want) > 0 {
-			t.Errorf("%d edges are missing", len(want))
+			delete(want, p.edgeID)
+			before = key
+			return nil
+		})
+		if err != nil || len(want) > 0 {
+			t.Errorf("got error %v and %d missing edges", err, len(want))
 		}
 	}
 }
