@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/lianadb/liana/graph/topk"
 )
 
-// TopK finds the most frequently read keys in bounded memory. It runs the Space-Saving algorithm
-// (Metwally et al., 2005) within each hash bucket: a new key replaces the key with the smallest
-// count and inherits that count as its overestimate.
+// TopK finds the most frequently read keys in bounded memory.
 //
 // TopK keeps two sets of counts. The recent counts are halved every second, so they show the
 // current load. The second set, called the hot set, is used to warm an empty cache. Its counts are
@@ -22,21 +22,11 @@ type TopK struct {
 	now       func() time.Time
 
 	mu        sync.Mutex
-	recent    topTable
+	recent    *topk.Table[Key]
 	lastDecay time.Time
-	hotSet    topTable
+	hotSet    *topk.Table[Key]
+	halfLife  int // of hotSet, in recorded reads
 	samples   int // reads recorded since the counts of hotSet were halved
-}
-
-// topTable counts reads by key. Its length is a power of two.
-type topTable []topBucket
-
-// topBucket uses parallel arrays so that hashes and counts share a cache line.
-type topBucket struct {
-	hashes        [topWays]uint64
-	counts        [topWays]uint64
-	overestimates [topWays]uint64
-	keys          [topWays]Key
 }
 
 const (
@@ -55,7 +45,8 @@ func NewTopK(size int, threshold uint64) *TopK {
 	buckets := 1 << bits.Len(uint(max(size-1, 1)/topWays))
 	return &TopK{
 		threshold: threshold, weight: max(1, threshold/minHotSamples), now: time.Now,
-		recent: make(topTable, buckets), hotSet: make(topTable, hotSetScale*buckets),
+		recent: topk.New[Key](buckets, topWays), hotSet: topk.New[Key](hotSetScale*buckets, topWays),
+		halfLife: hotSetHalfLife * hotSetScale * buckets,
 	}
 }
 
@@ -75,33 +66,20 @@ func (t *TopK) touch(reqs []Request) {
 	defer t.mu.Unlock()
 	t.decay()
 	for i := first; i < uint64(len(reqs)); i += t.weight {
-		t.recent.add(&reqs[i].Key, t.weight)
-		t.hotSet.add(&reqs[i].Key, t.weight)
+		addReads(t.recent, &reqs[i].Key, t.weight)
+		addReads(t.hotSet, &reqs[i].Key, t.weight)
 		t.samples++
 	}
-	if t.samples >= hotSetHalfLife*len(t.hotSet) {
+	if t.samples >= t.halfLife {
 		t.samples = 0
-		t.hotSet.halve(1)
+		t.hotSet.Halve(1)
 	}
 }
 
-func (t topTable) bucket(hash uint64) *topBucket { return &t[hash&uint64(len(t)-1)] }
-
-func (t topTable) add(k *Key, reads uint64) {
-	hash := k.hash()
-	s := t.bucket(hash)
-	smallest := 0
-	for i := range s.hashes {
-		if s.hashes[i] == hash {
-			s.counts[i] += reads
-			return
-		}
-		if s.counts[i] < s.counts[smallest] {
-			smallest = i
-		}
+func addReads(table *topk.Table[Key], k *Key, reads uint64) {
+	if key, isNew := table.Add(k.hash(), reads); isNew {
+		*key = *k
 	}
-	s.hashes[smallest], s.keys[smallest], s.overestimates[smallest] = hash, *k, s.counts[smallest]
-	s.counts[smallest] += reads
 }
 
 // decay halves the counts once for every elapsed half-life.
@@ -115,17 +93,7 @@ func (t *TopK) decay() {
 		return
 	}
 	t.lastDecay = now
-	t.recent.halve(uint64(n))
-}
-
-func (t topTable) halve(times uint64) {
-	for i := range t {
-		s := &t[i]
-		for j := range s.counts {
-			s.counts[j] >>= times
-			s.overestimates[j] >>= times
-		}
-	}
+	t.recent.Halve(uint64(n))
 }
 
 // areHot reports which of the requests at the given indexes have hot keys.
@@ -135,13 +103,7 @@ func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
 	defer t.mu.Unlock()
 	t.decay()
 	for j, i := range indexes {
-		hash := reqs[i].Key.hash()
-		s := t.recent.bucket(hash)
-		for p := range s.hashes {
-			if s.hashes[p] == hash {
-				hot[j] = s.counts[p]-s.overestimates[p] >= t.threshold
-			}
-		}
+		hot[j] = t.recent.Count(reqs[i].Key.hash()) >= t.threshold
 	}
 	return hot
 }
@@ -154,36 +116,25 @@ type HotKey struct {
 }
 
 // Top returns the n most frequently read keys of the last few seconds in descending order.
-func (t *TopK) Top(n int) []HotKey { return hottest(t.collect(t.recent), n) }
+func (t *TopK) Top(n int) []HotKey { return t.hottest(t.recent, n) }
 
 // HotSet is like Top, but covers a fixed number of the latest reads instead of a time span.
-func (t *TopK) HotSet(n int) []HotKey { return hottest(t.collect(t.hotSet), n) }
+func (t *TopK) HotSet(n int) []HotKey { return t.hottest(t.hotSet, n) }
 
 // AddToHotSet restores a key that HotSet returned before a restart.
 func (t *TopK) AddToHotSet(k HotKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.hotSet.add(&k.Key, k.Count)
+	addReads(t.hotSet, &k.Key, k.Count)
 }
 
-// collect returns the keys in table that have a positive count.
-func (t *TopK) collect(table topTable) []HotKey {
-	keys := make([]HotKey, 0, topWays*len(table))
+func (t *TopK) hottest(table *topk.Table[Key], n int) (keys []HotKey) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	t.decay()
-	for i := range table {
-		s := &table[i]
-		for j := range s.keys {
-			if count := s.counts[j] - s.overestimates[j]; count > 0 {
-				keys = append(keys, HotKey{s.keys[j], count})
-			}
-		}
+	for key, count := range table.All() {
+		keys = append(keys, HotKey{key, count})
 	}
-	return keys
-}
-
-func hottest(keys []HotKey, n int) []HotKey {
+	t.mu.Unlock()
 	slices.SortFunc(keys, func(a, b HotKey) int { return cmp.Compare(b.Count, a.Count) })
 	return keys[:min(n, len(keys))]
 }

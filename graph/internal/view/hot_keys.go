@@ -1,10 +1,12 @@
 package view
 
 import (
+	"hash/maphash"
 	"strings"
 	"sync"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/topk"
 )
 
 const (
@@ -15,17 +17,11 @@ const (
 	hotBucketKeys = 16
 )
 
-// hotBucket finds the most frequently accessed keys of some slots with the Space-Saving algorithm
-// (Metwally et al., 2005).
+// hotBucket finds the most frequently accessed keys of some slots.
 type hotBucket struct {
-	mu      sync.Mutex
-	entries [hotBucketKeys]hotEntry
-}
-
-type hotEntry struct {
-	load graph.HotKeyLoad // the accesses since the key was inserted
-	// weight is the number of samples of this key and of all keys that it displaced.
-	weight uint64
+	mu   sync.Mutex
+	seed maphash.Seed
+	keys *topk.Table[graph.HotKeyLoad] // nil if nothing was sampled since TakeHotKeys
 }
 
 // isSampled reports whether the nth access to a slot is sampled. It hashes n so that a periodic
@@ -38,23 +34,16 @@ func isSampled(s graph.Slot, n uint64) bool {
 func (b *hotBucket) add(s graph.Slot, key graph.HotKey, reads, writes uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	e := &b.entries[0]
-	for i := range b.entries {
-		if b.entries[i].load.HotKey == key {
-			e = &b.entries[i]
-			break
-		}
-		if b.entries[i].weight < e.weight {
-			e = &b.entries[i]
-		}
+	if b.keys == nil {
+		b.keys, b.seed = topk.New[graph.HotKeyLoad](1, hotBucketKeys), maphash.MakeSeed()
 	}
-	if e.load.HotKey != key {
+	load, isNew := b.keys.Add(maphash.Comparable(b.seed, key.Vertex)^maphash.String(b.seed, key.Key), 1)
+	if isNew {
 		// The caller's string may be part of a large request buffer.
-		e.load = graph.HotKeyLoad{HotKey: graph.HotKey{Vertex: key.Vertex, Key: strings.Clone(key.Key)}, Slot: s}
+		*load = graph.HotKeyLoad{HotKey: graph.HotKey{Vertex: key.Vertex, Key: strings.Clone(key.Key)}, Slot: s}
 	}
-	e.weight++
-	e.load.Reads += reads
-	e.load.Writes += writes
+	load.Reads += reads
+	load.Writes += writes
 }
 
 // TakeHotKeys returns the frequently accessed keys since the previous call, in no particular order.
@@ -62,12 +51,14 @@ func (a *Activity) TakeHotKeys() (hot []graph.HotKeyLoad) {
 	for i := range a.hot {
 		b := &a.hot[i]
 		b.mu.Lock()
-		for _, e := range b.entries {
-			if e.load.Reads+e.load.Writes >= minHotSamples*sampleInterval {
-				hot = append(hot, e.load)
+		if b.keys != nil {
+			for load, samples := range b.keys.All() {
+				if samples >= minHotSamples {
+					hot = append(hot, load)
+				}
 			}
 		}
-		clear(b.entries[:])
+		b.keys = nil
 		b.mu.Unlock()
 	}
 	return hot
