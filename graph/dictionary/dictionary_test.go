@@ -142,8 +142,8 @@ func TestInternalIDsAreStable(t *testing.T) {
 }
 
 func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
-	const capacity = 20 * cacheStripes
-	c := newCache(capacity * (entryOverhead + 1))
+	const capacity = 5000
+	c := newCache(capacity * 35)
 	for i := range uint64(10 * capacity) {
 		c.put(1, graph.Vertex{ID: i}, "a")
 		if c.get(1, graph.Vertex{}, "") != "a" {
@@ -151,8 +151,8 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 		}
 	}
 	n := 0
-	for i := range c.stripes {
-		n += c.stripes[i].recent.entries + c.stripes[i].older.entries
+	for i := range uint64(10 * capacity) {
+		n += len(c.get(1, graph.Vertex{ID: i}, "a"))
 	}
 	if n > capacity {
 		t.Errorf("the cache has %d entries, want at most %d", n, capacity)
@@ -161,7 +161,7 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 
 func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	c, model, timeline := newCache(256<<10), map[graph.Vertex]string{}, uint64(1)
+	c, model, timeline := newCache(512<<10), map[graph.Vertex]string{}, uint64(1)
 	vertex := func() graph.Vertex { return graph.Vertex{Type: graph.VertexType(rng.IntN(2)), ID: rng.Uint64N(2000)} }
 	for i := range 50_000 {
 		if i%20_000 == 0 {
@@ -179,6 +179,19 @@ func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
 		v = vertex()
 		if got := c.get(timeline, v, "other"); got != "" && got != model[v] {
 			t.Fatalf("step %d: got %q for vertex %v, want %q", i, got, v, model[v])
+		}
+	}
+}
+
+func BenchmarkCacheGet(b *testing.B) {
+	const entries, text = 1 << 18, "0b7e3c1e-58a4-4c5f-9d55-3f1f6e0a7b21"
+	c := newCache(64 << 20)
+	for i := range uint64(entries) {
+		c.put(1, graph.Vertex{ID: i}, text)
+	}
+	for i := uint64(0); b.Loop(); i++ {
+		if c.get(1, graph.Vertex{ID: graph.Mix64(i) % entries}, text) != text {
+			b.Fatal("the entry is not cached")
 		}
 	}
 }

@@ -33,7 +33,7 @@ const (
 // table returns the table for a kind of list. It returns nil if there is none, or if a reader with
 // the given generation must not see the slot's counts.
 func (s *slotCounts) table(kind, generation uint64) *countTable {
-	if visible(s.generation, generation) {
+	if Visible(s.generation, generation) {
 		for i := range s.tables {
 			if s.tables[i].kind == kind {
 				return &s.tables[i]
@@ -47,7 +47,7 @@ func (s *slotCounts) table(kind, generation uint64) *countTable {
 // they are not valid for that generation.
 func (s *slotCounts) advance(generation uint64) {
 	AssertForward(s.generation, generation)
-	if !visible(s.generation, generation) {
+	if !Visible(s.generation, generation) {
 		s.tables = nil
 	}
 	s.generation = generation

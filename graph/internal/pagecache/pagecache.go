@@ -96,8 +96,8 @@ func StringIDKey(v graph.Vertex) Key {
 	return Key{id: v.ID, kind: uint64(v.Type)<<32 | noDirection}
 }
 
-// visible reports whether a reader may use a cache entry. The arguments are their generations.
-func visible(entry, reader uint64) bool { return entry <= reader && SameEpoch(entry, reader) }
+// Visible reports whether a reader may use a cache entry. The arguments are their generations.
+func Visible(entry, reader uint64) bool { return entry <= reader && SameEpoch(entry, reader) }
 
 // AssertForward panics if a cache entry is about to move to an earlier generation of its epoch. It does
 // nothing unless package invariants is enabled.
@@ -134,7 +134,7 @@ func (c *Cache) get(k Key, generation uint64, markRead bool) (page *edgelist.Pag
 	var buf [maxEncoded]byte
 	n := 0
 	p, hash := c.lockPartition(k)
-	if e, ok := p.get(k, hash, markRead, c.partitionLimit()); ok && visible(e.generation, generation) {
+	if e, ok := p.get(k, hash, markRead, c.partitionLimit()); ok && Visible(e.generation, generation) {
 		page, n, known = e.page, copy(buf[:], e.encoded), true
 	} else {
 		known = k.isHead() && c.isAbsent(k, generation)
