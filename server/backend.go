@@ -44,14 +44,14 @@ type Store struct {
 
 // Attachment holds the components that a Server needs once the node's storage is open.
 type Attachment struct {
-	Backend Backend
-	Node    Node
-	Stores  []Store
-	Disk    *diskspace.Monitor // may be nil
-	Cluster backend.Cluster
-	Cache   backend.Cache // may be nil
-	Backup  backend.Backup
-	Loader  api.Loader
+	Backend  Backend
+	Node     Node
+	Stores   []Store
+	Disk     *diskspace.Monitor // may be nil
+	Cluster  backend.Cluster
+	Cache    backend.Cache // may be nil
+	Backup   backend.Backup
+	Uploader api.Uploader
 	// Dictionary maps string vertex IDs to internal integer IDs. It may be nil if the schema never
 	// uses string IDs.
 	Dictionary *dictionary.Dictionary

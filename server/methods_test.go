@@ -32,8 +32,8 @@ func TestMethodTable(t *testing.T) {
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
 			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
-			Backup/BeginRestore Backup/StageRestore Backup/CommitRestore Backup/GetRestore Backup/DropRestore
-			BulkLoad/BeginLoad BulkLoad/InternLoadIds BulkLoad/IngestLoad BulkLoad/CommitLoad BulkLoad/AbortLoad BulkLoad/GetLoad`,
+			Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
+			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,
 	} {
 		for method := range strings.FieldsSeq(methods) {
 			want["/liana.v1."+method] = policy

@@ -202,7 +202,7 @@ func (s *Server) Attach(a Attachment) {
 	c := s.interceptor
 	s.services.Attach(api.Dependencies{
 		Data: a.Backend, Local: a.Backend, Cluster: a.Cluster, Backup: a.Backup, Cache: a.Cache, Dictionary: a.Dictionary,
-		Loader: a.Loader, MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
+		Uploader: a.Uploader, MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
 		Node: api.Node{
 			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
 			Health: a.NodeHealth, Usage: func() *pb.NodeActivity { return s.resourceUsage(&a) },

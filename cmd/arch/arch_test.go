@@ -63,7 +63,7 @@ var layers = []layer{
 	{"graph/calltrace", nil},
 	{"graph/consistency", []string{"kv/wire"}},
 	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe"}},
-	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire", "kv/dedupe", "kv/expiry"}},
+	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe", "kv/expiry"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph", "kv/invariants"}},
 	{"graph/bulk", []string{"edgelist", "graph", "graph/internal/codec", "kv/extsort", "kv/wire"}},
 	{"graph/internal/bytecache", nil},

@@ -1,9 +1,9 @@
 // Package bulk turns unsorted edges into the stored rows of their edge lists, for a bulk load. See
-// graph.LoadPhase for the protocol that installs the rows.
+// graph.UploadPhase for the protocol that installs the rows.
 //
 // A [Builder] sorts the forward and the inverse copy of every edge on local disk, in the order of
 // the storage keys. One pass over the result removes duplicates, builds each list bottom-up and
-// divides the rows into parts. A part is the unit that is uploaded to a shard (see graph.LoadPart).
+// divides the rows into parts. A part is the unit that is uploaded to a shard (see graph.UploadPart).
 // The edges of a list that needs several pages are also sorted by time, for the list's second B+
 // tree.
 //
@@ -114,9 +114,9 @@ func listOf(k extsort.Key) graph.ListKey {
 // must be sorted by slot and cover all slots.
 //
 // Edges that were added without a time get times one microsecond apart, the last of which is now.
-func (b *Builder) Build(shards []graph.ShardDescriptor, now int64, emit func(p graph.LoadPart, done float64) error) (uint64, error) {
+func (b *Builder) Build(shards []graph.ShardDescriptor, now int64, emit func(p graph.UploadPart, done float64) error) (uint64, error) {
 	var read uint64
-	parts := &partWriter{shards: shards, limit: b.cfg.PartBytes, emit: func(p graph.LoadPart) error {
+	parts := &partWriter{shards: shards, limit: b.cfg.PartBytes, emit: func(p graph.UploadPart) error {
 		p.Digest = b.digest
 		return emit(p, float64(read)/float64(max(1, 2*b.added)))
 	}}

@@ -20,7 +20,7 @@ import (
 type partWriter struct {
 	shards []graph.ShardDescriptor // the current shard and all later ones
 	limit  int
-	emit   func(graph.LoadPart) error
+	emit   func(graph.UploadPart) error
 
 	index     uint64 // index of the current shard's next part
 	rows      []byte
@@ -73,5 +73,5 @@ func (w *partWriter) addPage(id edgelist.PageID, value []byte) error {
 
 func (w *partWriter) emitPart(rows []byte, last bool) error {
 	w.index++
-	return w.emit(graph.LoadPart{Shard: w.shards[0].Shard, Index: w.index - 1, Last: last, Rows: bytes.Clone(rows)})
+	return w.emit(graph.UploadPart{Shard: w.shards[0].Shard, Index: w.index - 1, Last: last, Rows: bytes.Clone(rows)})
 }

@@ -183,11 +183,11 @@ type method struct {
 // treated as idempotent only if it is listed here.
 func loadMethods() map[string]method {
 	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
-	adminReads := []protoreflect.Name{"ListKeys", "ReadBackup", "GetRestore", "GetLoad", "ExportEdges", "ExportCounters"}
+	adminReads := []protoreflect.Name{"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters"}
 	// Counters.Set and Counters.Delete are not listed, because a retry could erase concurrent increments.
 	idempotent := []protoreflect.Name{
 		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex",
-		"KeepBackup", "RecordBackup", "StageRestore", "BeginLoad", "InternLoadIds", "IngestLoad", "CommitLoad", "AbortLoad",
+		"KeepBackup", "RecordBackup", "BeginLoad", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload",
 	}
 	methods := map[string]method{}
 	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {

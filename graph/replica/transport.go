@@ -177,8 +177,7 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 		err = checkSchemaVersion(r, cmd)
 	case cmd[0] == codec.CmdDrain && r.Views.IsLeader():
 		_, _ = r.Propose(r.Outbox.Trim().Encode()) // This only saves the wait for the periodic trim.
-	case cmd[0] == codec.CmdRestore && codec.RestoreOp(cmd[1]) == codec.RestoreOpStage,
-		cmd[0] == codec.CmdLoad && codec.LoadOp(cmd[1]) == codec.LoadOpIngest:
+	case codec.IsUploadPart(cmd):
 		err = t.admit(false) // A restore or bulk load must not fill the disk that holds the live data.
 	}
 	if err != nil {

@@ -70,8 +70,8 @@ type Block struct {
 type pinnedSnapshot struct {
 	schema  *graph.Schema
 	logTime int64
-	load    *graph.Load // the rows of an uncommitted bulk load are skipped
-	expires time.Time   // guarded by Manager.mu
+	load    *graph.Upload // the rows of an uncommitted bulk load are skipped
+	expires time.Time     // guarded by Manager.mu
 
 	mu    sync.Mutex
 	iters []kv.Iterator // one per key span, data first; nil after close
@@ -159,7 +159,7 @@ func (m *Manager) pin(ctx context.Context, id ID, clusterWide bool) (Info, error
 	switch {
 	case v.Schema == nil || v.Descriptor == nil || v.Restoring:
 		return Info{}, fmt.Errorf("shard %d is starting or being restored: %w", id.Shard, kv.ErrNotLeader)
-	case clusterWide && v.Load.InProgress() && v.Load.Phase == graph.LoadCommitted: // Other shards may not have committed yet.
+	case clusterWide && v.Load.InProgress() && v.Load.Phase == graph.UploadCommitted: // Other shards may not have committed yet.
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, graph.ErrLoading)
 	case clusterWide && !m.barrier.HeldBy(id.Backup):
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, ErrWritesNotPaused)

@@ -310,9 +310,7 @@ func TestWatchResumesOnGatewayAfterRestore(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
 	initialTimeline := node.Store.Meta().Timeline()
-	stageRestore(node, 5, verifiedArchive(t, takeBackup(node, 1)), 1<<20)
-	graphtest.Must(t, node.Store.Restorer.CommitRestore(context.Background(), 5))
-	waitForRestore(node, 5)
+	commitRestore(node, stageRestore(node, verifiedArchive(t, takeBackup(node, 1)), 1<<20))
 	r := router.New(router.Config{Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} }})
 	errStop := errors.New("stop")
 	token := ""

@@ -53,9 +53,7 @@ func TestDictionarySurvivesSplitRestartAndRestore(t *testing.T) {
 	}
 	late := resolveUsers(t, d, true, "late")[0]
 	ctx := graph.WithSchemaRevision(t.Context(), node.Store.Meta().Schema().Revision())
-	stageRestore(node, 5, a, 1<<20)
-	graphtest.Must(t, node.Store.Restorer.CommitRestore(t.Context(), 5))
-	waitForRestore(node, 5)
+	commitRestore(node, stageRestore(node, a, 1<<20))
 	results, _, err := node.Router().Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: late, Dst: ids[0]}}, graph.WaitBoth)
 	if err != nil || !errors.Is(results[0].Err, graph.ErrSchemaChanged) {
 		t.Errorf("write with an ID that was resolved before the restore: got %v, %v; want ErrSchemaChanged", results, err)

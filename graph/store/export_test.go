@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/replica"
@@ -18,12 +19,10 @@ import (
 const EdgesPerCancelCheck = edgesPerCancelCheck
 
 var (
-	SlotView       = (*readTxn).slotView
-	ShardView      = (*readTxn).shardView
-	Lookup         = (*readTxn).lookup
-	ReadFills      = (*readTxn).readFills
-	AdvanceRestore = (*Restorer).advance
-	FinishRestore  = (*Restorer).finish
+	SlotView  = (*readTxn).slotView
+	ShardView = (*readTxn).shardView
+	Lookup    = (*readTxn).lookup
+	ReadFills = (*readTxn).readFills
 )
 
 func (tx *readTxn) Close()                            { tx.close() }
@@ -73,4 +72,12 @@ func OpenUninitialized(t *testing.T) *Store {
 	s.meta.ObserveSchema(cfg.Schema)
 	graphtest.Must(t, s.Replicas.Load([]uint32{0}, s.Transport))
 	return s
+}
+
+// Step sends one step of an upload to one shard and returns the shard's phase.
+func (u *Uploader) Step(t *testing.T, shard uint32, op codec.UploadOp, id graph.UploadID) graph.UploadPhase {
+	t.Helper()
+	s := graph.UploadShard{ShardDescriptor: graph.ShardDescriptor{Shard: shard}}
+	graphtest.Must(t, u.step(t.Context(), &s, uploadCommand(op, id)))
+	return s.Phase
 }

@@ -28,17 +28,17 @@ import (
 type testLoad struct {
 	*storetest.Node
 	def   *graph.EdgeTypeDef
-	id    uint64
-	parts []graph.LoadPart
+	id    graph.UploadID
+	parts []graph.UploadPart
 	model graphtest.Model
 }
 
 func beginLoad(node *storetest.Node) *testLoad {
 	t := node.T
 	l := &testLoad{Node: node, def: graphtest.EdgeDef(node.EdgeType("like")), model: graphtest.Model{}}
-	shards, err := node.Store.Loader.Begin(t.Context(), l.def, 1)
+	shards, err := node.Store.Uploader.BeginLoad(t.Context(), l.def, 1)
 	graphtest.Must(t, err)
-	l.id = shards[0].ID
+	l.id = shards[0].UploadID
 	lists := edgelist.DefaultOptions()
 	lists.SplitEntries, lists.MaxChildren = 8, 4
 	b := bulk.NewBuilder(bulk.Config{PartBytes: 3000, RunBytes: 4000, TempDir: t.TempDir(), Lists: lists})
@@ -52,7 +52,7 @@ func beginLoad(node *storetest.Node) *testLoad {
 		l.model.Apply(m)
 		graphtest.Must(t, b.Add(l.def, &m))
 	}
-	edges, err := b.Build(node.Store.Meta().Owners(), shards[0].Time, func(p graph.LoadPart, _ float64) error {
+	edges, err := b.Build(node.Store.Meta().Owners(), shards[0].Time, func(p graph.UploadPart, _ float64) error {
 		l.parts = append(l.parts, p)
 		return nil
 	})
@@ -62,20 +62,20 @@ func beginLoad(node *storetest.Node) *testLoad {
 	return l
 }
 
-func (l *testLoad) ingest(parts []graph.LoadPart) {
+func (l *testLoad) ingest(parts []graph.UploadPart) {
 	for _, p := range parts {
-		graphtest.Must(l.T, l.Store.Loader.Ingest(l.T.Context(), l.id, p))
+		graphtest.Must(l.T, l.Store.Uploader.Stage(l.T.Context(), l.id, p))
 	}
 }
 
 func (l *testLoad) commit() error {
-	return l.Store.Loader.Commit(l.T.Context(), l.id, l.parts[0].Digest)
+	return l.Store.Uploader.Commit(l.T.Context(), l.id, l.parts[0].Digest)
 }
 
 func (l *testLoad) wait() {
 	storetest.Eventually(l.T, "the load has ended", func() bool {
-		shards, err := l.Store.Loader.Status(l.T.Context())
-		return err == nil && !slices.ContainsFunc(shards, func(s graph.LoadShard) bool { return s.Active || s.Backfilling })
+		shards, err := l.Store.Uploader.Status(l.T.Context(), graph.UploadLoad)
+		return err == nil && !slices.ContainsFunc(shards, func(s graph.UploadShard) bool { return s.Active || s.Backfilling })
 	})
 }
 
@@ -124,16 +124,16 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	l := beginLoad(node)
 	wantLoadError(t, "early commit", l.commit(), graph.ErrLoadRejected)
 	l.ingest(l.parts[:1])
-	for name, change := range map[string]func(*graph.LoadPart){
-		"skipped part":  func(p *graph.LoadPart) { p.Index++ },
-		"other input":   func(p *graph.LoadPart) { p.Digest++ },
-		"other shard":   func(p *graph.LoadPart) { p.Shard, p.Index = 3, 0 },
-		"truncated row": func(p *graph.LoadPart) { p.Rows = p.Rows[:len(p.Rows)-1] },
-		"unsorted rows": func(p *graph.LoadPart) { p.Rows = slices.Concat(p.Rows, p.Rows) },
+	for name, change := range map[string]func(*graph.UploadPart){
+		"skipped part":  func(p *graph.UploadPart) { p.Index++ },
+		"other input":   func(p *graph.UploadPart) { p.Digest++ },
+		"other shard":   func(p *graph.UploadPart) { p.Shard, p.Index = 3, 0 },
+		"truncated row": func(p *graph.UploadPart) { p.Rows = p.Rows[:len(p.Rows)-1] },
+		"unsorted rows": func(p *graph.UploadPart) { p.Rows = slices.Concat(p.Rows, p.Rows) },
 	} {
 		p := l.parts[1]
 		change(&p)
-		wantLoadError(t, name, node.Store.Loader.Ingest(ctx, l.id, p), graph.ErrLoadRejected)
+		wantLoadError(t, name, node.Store.Uploader.Stage(ctx, l.id, p), graph.ErrLoadRejected)
 	}
 	l.ingest(l.parts)
 	l.wantLists(nil)
@@ -146,7 +146,7 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	_, err = node.Store.Checker.Check(ctx, nil)
 	wantLoadError(t, "check", err, graph.ErrLoading)
 	wantLoadError(t, "split", node.Store.Replicas.Split(ctx, 0, 5, 1), graph.ErrSplitRejected)
-	_, err = node.Store.Loader.Begin(ctx, l.def, 2)
+	_, err = node.Store.Uploader.BeginLoad(ctx, l.def, 2)
 	wantLoadError(t, "second load", err, graph.ErrLoadRejected)
 	verifiedArchive(t, takeBackup(node, 1))
 	pinSnapshots(node, 2, snapshot.CheckCut)
@@ -156,7 +156,7 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 
 	bounds, err := node.Store.ChangeBounds(0)
 	graphtest.Must(t, errors.Join(err, l.commit(), l.commit()))
-	wantLoadError(t, "late abort", node.Store.Loader.Abort(ctx, l.id), graph.ErrLoadRejected)
+	wantLoadError(t, "late abort", node.Store.Uploader.Abort(ctx, l.id), graph.ErrLoadRejected)
 	l.wait()
 	_, err = readChanges(node, 0, bounds.Last, func(*graph.Change) {})
 	wantLoadError(t, "changes", err, graph.ErrTrimmed)
@@ -165,7 +165,7 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 		got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 3}, Metric: metricID(node, 1, "likes_received")})
 		return int(got) == len(l.model.List(l.def.InverseList(0)))+len(l.model.List(l.def.InverseList(1)))
 	})
-	_, err = node.Store.Loader.Begin(ctx, l.def, 1)
+	_, err = node.Store.Uploader.BeginLoad(ctx, l.def, 1)
 	wantLoadError(t, "load of a type with edges", err, graph.ErrLoadRejected)
 }
 
@@ -190,15 +190,15 @@ func TestBulkLoadRejectsMalformedLists(t *testing.T) {
 		slices.SortFunc(rows, func(a, b kv.Row) int { return bytes.Compare(a.Key, b.Key) })
 		return rows
 	}
-	shards, err := node.Store.Loader.Begin(t.Context(), def, 1)
+	shards, err := node.Store.Uploader.BeginLoad(t.Context(), def, 1)
 	graphtest.Must(t, err)
 	var index uint64
 	ingest := func(rows ...kv.Row) error {
-		part := graph.LoadPart{Index: index}
+		part := graph.UploadPart{Index: index}
 		for _, r := range rows {
 			part.Rows = wire.AppendBytes(wire.AppendBytes(part.Rows, r.Key), r.Value)
 		}
-		err := node.Store.Loader.Ingest(t.Context(), shards[0].ID, part)
+		err := node.Store.Uploader.Stage(t.Context(), shards[0].UploadID, part)
 		if err == nil {
 			index++
 		}
@@ -262,7 +262,7 @@ func TestResumeAbortsLoadThatOneShardHasLost(t *testing.T) {
 	l.ingest(l.parts[:1])
 	_, err := node.Store.Replicas.Get(1).Group().Propose(ctx, replica.RecoverCommand())
 	graphtest.Must(t, err)
-	_, err = node.Store.Loader.Begin(ctx, l.def, 1)
+	_, err = node.Store.Uploader.BeginLoad(ctx, l.def, 1)
 	wantLoadError(t, "resume", err, graph.ErrLoadRejected)
 	l.wait()
 	l = beginLoad(node)
@@ -277,12 +277,10 @@ func TestAbortAndRestoreDiscardBulkLoad(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = time.Millisecond })
 	node.Add(node.EdgeType("favorite"), 1, 0, 1)
 	archive := verifiedArchive(t, takeBackup(node, 1))
-	for _, discard := range []func(id uint64){
-		func(id uint64) { graphtest.Must(t, node.Store.Loader.Abort(t.Context(), id)) },
-		func(id uint64) {
-			stageRestore(node, id, archive, 1<<20)
-			graphtest.Must(t, node.Store.Restorer.CommitRestore(t.Context(), id))
-			waitForRestore(node, id)
+	for _, discard := range []func(graph.UploadID){
+		func(id graph.UploadID) { graphtest.Must(t, node.Store.Uploader.Abort(t.Context(), id)) },
+		func(graph.UploadID) {
+			commitRestore(node, stageRestore(node, archive, 1<<20))
 		},
 	} {
 		l := beginLoad(node)
@@ -319,11 +317,30 @@ func TestLargeRestoreIngestsRows(t *testing.T) {
 	}
 	node.Mutate(ms...)
 	archive := verifiedArchive(t, takeBackup(node, 1))
-	stageRestore(node, 5, archive, 1<<20)
-	graphtest.Must(t, node.Store.Restorer.CommitRestore(t.Context(), 5))
-	waitForRestore(node, 5)
+	commitRestore(node, stageRestore(node, archive, 1<<20))
 	if dumpContent(t, node.State) != dumpContent(t, archive.store) {
 		t.Fatal("the restored rows differ from the backup")
+	}
+	node.Check()
+}
+
+// The client disappears after the first shard is prepared. That shard's leader must reach a decision.
+func TestPreparedBulkLoadEndsWithoutClient(t *testing.T) {
+	t.Parallel()
+	node := storetest.NewNode(t, true, nil)
+	for _, lost := range []bool{true, false} {
+		l := beginLoad(node)
+		l.ingest(l.parts)
+		if lost {
+			node.Store.Uploader.Step(t, 2, codec.UploadOpAbort, l.id)
+			l.model = nil
+		}
+		node.Store.Uploader.Step(t, 0, codec.UploadOpPrepare, l.id)
+		l.wait()
+		l.wantLists(l.model)
+		if err := l.commit(); errors.Is(err, graph.ErrLoadRejected) != lost {
+			t.Errorf("a shard aborted: %v, but a late commit returned %v", lost, err)
+		}
 	}
 	node.Check()
 }

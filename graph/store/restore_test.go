@@ -31,19 +31,27 @@ func restoredSchema(node *storetest.Node, encoded []byte) []byte {
 	return node.Store.Meta().Schema().Restored(s).Encode()
 }
 
+// beginRestore begins a restore of a backup with the given schema.
+func beginRestore(node *storetest.Node, seqNum uint64, schema []byte) (graph.UploadID, []graph.UploadShard) {
+	node.T.Helper()
+	shards, err := node.Store.Uploader.BeginRestore(context.Background(), seqNum, restoredSchema(node, schema))
+	graphtest.Must(node.T, err)
+	return shards[0].UploadID, shards
+}
+
 // stageRestore stages an archive on all shards, in parts of about size bytes.
-func stageRestore(node *storetest.Node, id uint64, a *testArchive, size int) {
+func stageRestore(node *storetest.Node, a *testArchive, size int) graph.UploadID {
 	node.T.Helper()
 	ctx := context.Background()
 	schema, position, err := a.Schema()
 	graphtest.Must(node.T, err)
-	shards, err := node.Store.Restorer.BeginRestore(ctx, id, position, restoredSchema(node, schema))
-	graphtest.Must(node.T, err)
+	id, shards := beginRestore(node, position, schema)
 	for _, s := range shards {
 		var b backup.Builder
 		part := uint64(0)
 		send := func(last bool) {
-			graphtest.Must(node.T, node.Store.Restorer.StageRestore(ctx, id, s.Shard, part, last, b.Content))
+			p := graph.UploadPart{Shard: s.Shard, Index: part, Last: last, Rows: b.Content}
+			graphtest.Must(node.T, node.Store.Uploader.Stage(ctx, id, p))
 			part, b = part+1, backup.Builder{}
 		}
 		graphtest.Must(node.T, a.Rows(s.First, s.Last, func(key, value []byte) error {
@@ -54,19 +62,23 @@ func stageRestore(node *storetest.Node, id uint64, a *testArchive, size int) {
 		}))
 		send(true)
 	}
+	return id
 }
 
-// waitForRestore waits until a restore has ended.
-func waitForRestore(node *storetest.Node, id uint64) {
+// commitRestore commits a restore and waits until it has ended.
+func commitRestore(node *storetest.Node, id graph.UploadID) {
+	node.T.Helper()
+	graphtest.Must(node.T, node.Store.Uploader.Commit(context.Background(), id, 0))
+	waitForRestore(node, id, graph.UploadCommitted)
+}
+
+// waitForRestore waits until a restore has ended in all shards with the given outcome.
+func waitForRestore(node *storetest.Node, id graph.UploadID, outcome graph.UploadPhase) {
 	node.T.Helper()
 	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
-		shards, err := node.Store.Restorer.RestoreStatus(context.Background(), id)
+		shards, err := node.Store.Uploader.Status(context.Background(), graph.UploadRestore)
 		graphtest.Must(node.T, err)
-		done := true
-		for _, s := range shards {
-			done = done && s.Phase == graph.RestoreEnded
-		}
-		if done {
+		if !slices.ContainsFunc(shards, func(s graph.UploadShard) bool { return s.UploadID != id || s.Active || s.Phase != outcome }) {
 			return
 		}
 		if time.Since(start) > time.Minute {
@@ -119,13 +131,12 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	graphtest.Must(t, err)
 	before, timeline := dumpContent(t, node.WrittenState()), node.Store.Meta().Timeline()
 
-	stageRestore(node, 5, a, 20<<10)
+	id := stageRestore(node, a, 20<<10)
 	node.Reopen()
 	if dumpContent(t, node.WrittenState()) != before {
 		t.Fatal("the state changed before the restore was committed")
 	}
-	graphtest.Must(t, node.Store.Restorer.CommitRestore(context.Background(), 5))
-	waitForRestore(node, 5)
+	commitRestore(node, id)
 	if got, want := dumpContent(t, node.WrittenState()), dumpContent(t, a.store); got != want {
 		t.Fatalf("restored:\n%.3000s\nin the backup:\n%.3000s", got, want)
 	}
@@ -148,9 +159,7 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	_, err = node.Store.VertexJob(context.Background(), graph.VertexHide, graph.Vertex{Type: 2, ID: 7})
 	graphtest.Must(t, err)
 	second := verifiedArchive(t, takeBackup(node, 2))
-	stageRestore(node, 6, second, 1<<20)
-	graphtest.Must(t, node.Store.Restorer.CommitRestore(context.Background(), 6))
-	waitForRestore(node, 6)
+	commitRestore(node, stageRestore(node, second, 1<<20))
 	waitForJobs(node)
 	node.Check()
 }
@@ -197,28 +206,23 @@ func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 	like := node.EdgeType("like")
 	node.Add(like, 1, 2, 5)
 	before := dumpContent(t, node.WrittenState())
-	_, err = node.Store.Restorer.BeginRestore(ctx, 5, position, restoredSchema(node, schema))
-	graphtest.Must(t, err)
-	graphtest.Must(t, node.Store.Restorer.StageRestore(ctx, 5, 0, 0, true, nil))
-	if err := node.Store.Restorer.CommitRestore(ctx, 5); !errors.Is(err, graph.ErrRestore) {
+	id, _ := beginRestore(node, position, schema)
+	graphtest.Must(t, node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Last: true}))
+	if err := node.Store.Uploader.Commit(ctx, id, 0); !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("commit with one of four shards staged: got %v, want ErrRestore", err)
 	}
-	if err := node.Store.Restorer.StageRestore(ctx, 5, 1, 1, true, nil); !errors.Is(err, graph.ErrRestore) {
+	if err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Shard: 1, Index: 1, Last: true}); !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("out-of-order part: got %v, want ErrRestore", err)
 	}
-	if err := node.Store.Restorer.StageRestore(ctx, 5, 1, 0, true, []byte("these are no rows")); !errors.Is(err, graph.ErrRestore) {
+	if err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Shard: 1, Last: true, Rows: []byte("these are no rows")}); !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("malformed rows: got %v, want ErrRestore", err)
 	}
-	graphtest.Must(t, node.Store.Restorer.DropRestore(ctx, 5))
-	stageRestore(node, 6, a, 1<<20)
+	graphtest.Must(t, node.Store.Uploader.Abort(ctx, id))
+	id = stageRestore(node, a, 1<<20)
 	// One shard aborts while the first shard commits. All shards must keep their old state.
-	graphtest.Must(t, store.AdvanceRestore(node.Store.Restorer, ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 3}, Phase: graph.RestoreStaged}}, codec.RestoreOpAbort))
-	graphtest.Must(t, store.AdvanceRestore(node.Store.Restorer, ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 0}, Phase: graph.RestoreStaged}}, codec.RestoreOpClose))
-	for phase := graph.RestoreClosed; phase != graph.RestoreNone; time.Sleep(time.Millisecond) {
-		shards, err := node.Store.Restorer.RestoreStatus(ctx, 6)
-		graphtest.Must(t, err)
-		phase = shards[0].Phase // The first shard reopens last.
-	}
+	node.Store.Uploader.Step(t, 3, codec.UploadOpAbort, id)
+	node.Store.Uploader.Step(t, 0, codec.UploadOpPrepare, id)
+	waitForRestore(node, id, graph.UploadAborted)
 	node.Add(like, 1, 3, 5)
 	node.Delete(like, 1, 3)
 	if dumpContent(t, node.WrittenState()) != before {
@@ -335,9 +339,7 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 		graphtest.Must(t, err)
 		id := uint64(round + 1)
 		a := verifiedArchive(t, files.roundTrip(id, takeBackup(from, id)))
-		stageRestore(to, id, a, 200<<10)
-		graphtest.Must(t, to.Store.Restorer.CommitRestore(context.Background(), id))
-		waitForRestore(to, id)
+		commitRestore(to, stageRestore(to, a, 200<<10))
 		if got, want := dumpContent(t, to.WrittenState()), dumpContent(t, from.WrittenState()); got != want {
 			t.Fatalf("backup %d: the restored state differs (dump of %d bytes, want %d)", round, len(got), len(want))
 		}
@@ -362,7 +364,7 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 		node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) { c.Shards, c.MaxStaleness = 5, 10*time.Millisecond })
 		node.Add(node.EdgeType("like"), 1, 2, 5)
 		before := dumpContent(t, node.WrittenState())
-		stageRestore(node, 5, a, 50<<10)
+		id := stageRestore(node, a, 50<<10)
 		if seed == 0 {
 			node.Reopen()
 			if dumpContent(t, node.WrittenState()) != before {
@@ -370,10 +372,10 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 			}
 		}
 		var commit sync.WaitGroup
-		restorer := node.Store.Restorer
+		uploader := node.Store.Uploader
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		commit.Go(func() { _ = restorer.CommitRestore(ctx, 5) })
+		commit.Go(func() { _ = uploader.Commit(ctx, id, 0) })
 		time.Sleep(time.Duration(r.Intn(300)) * time.Millisecond)
 		for range 3 {
 			node.Close()
@@ -382,8 +384,7 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 			node.Open()
 			time.Sleep(time.Duration(r.Intn(50)) * time.Millisecond)
 		}
-		graphtest.Must(t, node.Store.Restorer.CommitRestore(context.Background(), 5))
-		waitForRestore(node, 5)
+		commitRestore(node, id)
 		if dumpContent(t, node.WrittenState()) != want {
 			t.Fatalf("seed %d: the restored state differs from the backup", seed)
 		}
@@ -391,39 +392,68 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 	}
 }
 
-// The previous coordinator closes a shard after its successor has seen the shard open and decided
-// to abort. The shard must not stay closed.
+// A previous leader of the first shard prepares other shards, before and after its successor has
+// aborted the restore. Those shards must not stay closed.
 func TestAbortReopensShardThatClosedLate(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
-	ctx := context.Background()
-	stageRestore(node, 5, verifiedArchive(t, takeBackup(node, 1)), 1<<20)
-	shards, err := node.Store.Restorer.RestoreStatus(ctx, 5)
-	graphtest.Must(t, err)
-	graphtest.Must(t, store.AdvanceRestore(node.Store.Restorer, ctx, 5, shards[1:2], codec.RestoreOpAbort))
-	// This command comes from the previous coordinator.
-	graphtest.Must(t, store.AdvanceRestore(node.Store.Restorer, ctx, 5, []graph.RestoreShard{shards[2]}, codec.RestoreOpClose))
-	graphtest.Must(t, store.FinishRestore(node.Store.Restorer, ctx, 5, shards, codec.RestoreOpAbort, codec.RestoreOpReopen))
-	shards, err = node.Store.Restorer.RestoreStatus(ctx, 5)
-	graphtest.Must(t, err)
-	for _, s := range shards {
-		if s.Phase != graph.RestoreNone {
-			t.Errorf("shard %d: got phase %v, want none", s.Shard, s.Phase)
+	id, u := stageRestore(node, verifiedArchive(t, takeBackup(node, 1)), 1<<20), node.Store.Uploader
+	u.Step(t, 1, codec.UploadOpAbort, id)
+	u.Step(t, 2, codec.UploadOpPrepare, id)
+	u.Step(t, 0, codec.UploadOpPrepare, id)
+	waitForRestore(node, id, graph.UploadAborted)
+	if phase := u.Step(t, 3, codec.UploadOpPrepare, id); phase != graph.UploadAborted {
+		t.Errorf("got phase %v after a late command, want aborted", phase)
+	}
+}
+
+// A commit and an abort that race must report the same outcome as all shards.
+func TestCommitRacingWithAbortHasOneOutcome(t *testing.T) {
+	t.Parallel()
+	node := storetest.NewNode(t, false, func(c *store.Config) { c.MaxStaleness = time.Millisecond })
+	a, u := verifiedArchive(t, takeBackup(node, 1)), node.Store.Uploader
+	for round := range 8 {
+		id := stageRestore(node, a, 1<<20)
+		committed := make(chan error)
+		go func() { committed <- u.Commit(t.Context(), id, 0) }()
+		for range round { // Each step delays the abort by one Raft round.
+			u.Step(t, 1, codec.UploadOpStatus, id)
+		}
+		switch abortErr, commitErr := u.Abort(t.Context(), id), <-committed; {
+		case commitErr == nil && errors.Is(abortErr, graph.ErrRestore):
+			waitForRestore(node, id, graph.UploadCommitted)
+		case abortErr == nil && errors.Is(commitErr, graph.ErrRestore):
+			waitForRestore(node, id, graph.UploadAborted)
+		default:
+			t.Fatalf("the commit returned %v and the abort returned %v, want exactly one to succeed", commitErr, abortErr)
 		}
 	}
+}
+
+// A client may repeat its commit or abort after another restore has begun.
+func TestOutcomeOfRestoreOutlastsNextBegin(t *testing.T) {
+	t.Parallel()
+	node := storetest.NewNode(t, false, func(c *store.Config) { c.MaxStaleness = time.Millisecond })
+	a, u := verifiedArchive(t, takeBackup(node, 1)), node.Store.Uploader
+	replaced, committed := stageRestore(node, a, 1<<20), stageRestore(node, a, 1<<20)
+	commitRestore(node, committed)
+	next := stageRestore(node, a, 1<<20)
+	graphtest.Must(t, u.Commit(t.Context(), committed, 0))
+	wantLoadError(t, "abort of the committed restore", u.Abort(t.Context(), committed), graph.ErrRestore)
+	wantLoadError(t, "commit of the replaced restore", u.Commit(t.Context(), replaced, 0), graph.ErrRestore)
+	commitRestore(node, next)
 }
 
 func TestRestoreRespectsDiskReserve(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Admit = func(bool) error { return graph.ErrDiskFull } })
 	ctx := context.Background()
-	_, err := node.Store.Restorer.BeginRestore(ctx, 5, 1, restoredSchema(node, node.Store.Meta().Schema().Encode()))
-	graphtest.Must(t, err)
+	id, _ := beginRestore(node, 1, node.Store.Meta().Schema().Encode())
 	short, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if err := node.Store.Restorer.StageRestore(short, 5, 0, 0, true, nil); !errors.Is(err, graph.ErrDiskFull) {
-		t.Errorf("StageRestore = %v, want ErrDiskFull", err)
+	if err := node.Store.Uploader.Stage(short, id, graph.UploadPart{Last: true}); !errors.Is(err, graph.ErrDiskFull) {
+		t.Errorf("Stage = %v, want ErrDiskFull", err)
 	}
-	graphtest.Must(t, node.Store.Restorer.DropRestore(ctx, 5))
+	graphtest.Must(t, node.Store.Uploader.Abort(ctx, id))
 }
 
 func TestInterruptedRetryReportsTheOriginalError(t *testing.T) {
@@ -438,8 +468,9 @@ func TestInterruptedRetryReportsTheOriginalError(t *testing.T) {
 			return graph.ErrDiskFull
 		}
 	})
-	if err := node.Store.Restorer.StageRestore(ctx, 5, 0, 0, true, nil); !errors.Is(err, graph.ErrDiskFull) {
-		t.Errorf("StageRestore = %v, want ErrDiskFull", err)
+	id := graph.UploadID{Kind: graph.UploadRestore, ID: 5}
+	if err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Last: true}); !errors.Is(err, graph.ErrDiskFull) {
+		t.Errorf("Stage = %v, want ErrDiskFull", err)
 	}
 }
 
@@ -447,11 +478,10 @@ func TestInterruptedRetryReportsTheOriginalError(t *testing.T) {
 func TestRestoreRejectsCorruptList(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
-	_, err := node.Store.Restorer.BeginRestore(ctx, 5, 1, restoredSchema(node, node.Store.Meta().Schema().Encode()))
-	graphtest.Must(t, err)
+	id, _ := beginRestore(node, 1, node.Store.Meta().Schema().Encode())
 	var b backup.Builder
 	b.Add(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}), []byte("no page"))
-	if err := node.Store.Restorer.StageRestore(ctx, 5, 0, 0, true, b.Content); !errors.Is(err, graph.ErrRestore) {
-		t.Errorf("StageRestore = %v, want ErrRestore", err)
+	if err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Last: true, Rows: b.Content}); !errors.Is(err, graph.ErrRestore) {
+		t.Errorf("Stage = %v, want ErrRestore", err)
 	}
 }

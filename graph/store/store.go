@@ -117,8 +117,7 @@ type Store struct {
 	Replicas  *replica.Set
 	Transport *replica.Transport
 	Snapshots *snapshot.Manager
-	Restorer  *Restorer
-	Loader    *Loader
+	Uploader  *Uploader
 	Checker   *check.Checker
 
 	meta       *graph.Metadata
@@ -160,8 +159,9 @@ func assemble(cfg *Config) *Store {
 		meta: meta, replicas: replicas, barrier: barrier, checkDisk: cfg.Admit,
 		maxBacklogBytes: cfg.MaxBacklogBytes, maxBacklogAge: cfg.MaxBacklogAge,
 	}
-	s.Restorer = &Restorer{meta: meta, replicas: replicas, transport: transport, maxStaleness: cfg.MaxStaleness, log: cfg.Logger}
-	s.Loader = &Loader{meta: meta, replicas: replicas, transport: transport, log: cfg.Logger}
+	s.Uploader = &Uploader{
+		meta: meta, replicas: replicas, transport: transport, maxStaleness: cfg.MaxStaleness, log: cfg.Logger,
+	}
 	s.Checker = check.New(checkHost{replicas, transport}, meta)
 	s.reconciler = &reconciler{
 		meta: meta, replicas: replicas, nodeID: cfg.Node.ID(), log: cfg.Logger,
@@ -192,7 +192,7 @@ func (s *Store) start(cfg *Config) error {
 	}
 	jobs := newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
 	for _, run := range []func(context.Context){
-		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Restorer.run, s.Loader.run,
+		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Uploader.run,
 	} {
 		s.wg.Go(func() { run(s.ctx) })
 	}

@@ -130,9 +130,7 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 			}
 			backup := verifiedArchive(t, takeBackup(node, 1))
 			node = storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards, c.MaxStaleness = schema, 3, 10*time.Millisecond })
-			stageRestore(node, 5, backup, 20<<10)
-			graphtest.Must(t, node.Store.Restorer.CommitRestore(t.Context(), 5))
-			waitForRestore(node, 5)
+			commitRestore(node, stageRestore(node, backup, 20<<10))
 			history = nil // Backups keep quotas, but not request IDs.
 		},
 	} {

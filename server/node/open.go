@@ -209,9 +209,9 @@ func (n *Node) clusterShards() cluster.Shards {
 		*graph.Metadata
 		*replica.Set
 		*snapshot.Manager
-		*store.Restorer
+		*store.Uploader
 		*check.Checker
-	}{n.graph.Meta(), n.graph.Replicas, n.graph.Snapshots, n.graph.Restorer, n.graph.Checker}
+	}{n.graph.Meta(), n.graph.Replicas, n.graph.Snapshots, n.graph.Uploader, n.graph.Checker}
 }
 
 // peerBackend returns the store components that serve requests from other nodes.
@@ -252,7 +252,7 @@ func (n *Node) attachment() server.Attachment {
 		ActivityPeers:  peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
 		SinkPeers:      peerClients(n.discovery, func(c *peer.Client) pb.SinkClient { return c.Sink }),
 		Backup:         n.member.Backup(),
-		Loader:         n.graph.Loader,
+		Uploader:       n.graph.Uploader,
 		Dictionary:     n.router.Dictionary(),
 		AdmissionStats: n.router.AdmissionStats,
 		BrokenLinks:    n.discovery.brokenLinks,

@@ -270,15 +270,15 @@ func (m *model) leaveGap() {
 }
 
 func bulkLoad(t *testing.T, g *store.Store, def *graph.EdgeTypeDef) {
-	shards, err := g.Loader.Begin(t.Context(), def, 1)
+	shards, err := g.Uploader.BeginLoad(t.Context(), def, 1)
 	must(t, err)
 	for _, s := range shards {
-		err = errors.Join(err, g.Loader.Ingest(t.Context(), s.ID, graph.LoadPart{Shard: s.Shard, Last: true}))
+		err = errors.Join(err, g.Uploader.Stage(t.Context(), s.UploadID, graph.UploadPart{Shard: s.Shard, Last: true}))
 	}
-	must(t, errors.Join(err, g.Loader.Commit(t.Context(), shards[0].ID, 0)))
+	must(t, errors.Join(err, g.Uploader.Commit(t.Context(), shards[0].UploadID, 0)))
 	eventually(t, "the load has ended", func() bool {
-		status, err := g.Loader.Status(t.Context())
-		return err == nil && !slices.ContainsFunc(status, func(s graph.LoadShard) bool { return s.Active })
+		status, err := g.Uploader.Status(t.Context(), graph.UploadLoad)
+		return err == nil && !slices.ContainsFunc(status, func(s graph.UploadShard) bool { return s.Active })
 	})
 }
 

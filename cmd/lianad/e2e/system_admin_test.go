@@ -38,7 +38,7 @@ func systemAdminOps() []adminOp {
 	cluster := systemConfig{cluster: true}
 	return []adminOp{
 		{name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup", run: (*s).backup},
-		{name: "restore", rpcs: "Backup.BeginRestore Backup.StageRestore Backup.CommitRestore Backup.GetRestore", before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true},
+		{name: "restore", rpcs: "Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload", before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true},
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},

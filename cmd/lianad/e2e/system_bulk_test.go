@@ -22,7 +22,7 @@ type bulkRound struct {
 func bulkLoadOp() adminOp {
 	b := new(bulkRound)
 	return adminOp{
-		name: "bulk load", rpcs: "BulkLoad.BeginLoad BulkLoad.InternLoadIds BulkLoad.IngestLoad BulkLoad.CommitLoad BulkLoad.GetLoad",
+		name: "bulk load", rpcs: "Uploads.BeginLoad Uploads.InternLoadIds Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
 		before: b.prepare, run: b.load, after: b.resynchronize,
 	}
 }
@@ -143,8 +143,8 @@ func (b *bulkRound) load(s *systemRun, rng *rand.Rand) error {
 }
 
 func checkNoLoad(ctx context.Context, d *daemon) error {
-	resp, err := pb.NewBulkLoadClient(d.conn).GetLoad(ctx, &pb.GetLoadRequest{})
-	return cmp.Or(err, checkOneOf("a load is active", slices.ContainsFunc(resp.GetShards(), (*pb.LoadShard).GetActive), false))
+	resp, err := pb.NewUploadsClient(d.conn).GetUpload(ctx, &pb.GetUploadRequest{Kind: pb.UploadKind_UPLOAD_BULK_LOAD})
+	return cmp.Or(err, checkOneOf("a load is active", slices.ContainsFunc(resp.GetShards(), (*pb.UploadShard).GetActive), false))
 }
 
 // resynchronize checks that a watcher learns of the gap in the change log, and starts a new watcher.

@@ -134,9 +134,8 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics, "Activity.ListFinishedJobs": statistics,
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
-		"Backup.DropRestore":    "is called only if a fault happens to interrupt a restore",
 		"Multiplexer.Multiplex": "carries the other RPCs whenever the Go client is busy; see graph/callmux",
-		"BulkLoad.AbortLoad":    "is called only if a fault happens to interrupt a load; see import_bulk_test.go in cmd/liana",
+		"Uploads.AbortUpload":   "is called only if a fault happens to interrupt an upload; see import_bulk_test.go in cmd/liana",
 	}
 	var listed []string
 	for _, op := range slices.Concat(systemWrites(), systemReads()) {

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // DerivedName identifies a graph.Derived, the definition of a counter that is computed from edges.
@@ -39,12 +38,10 @@ type BackfillCursor struct {
 	UpTo VertexPrefix
 }
 
-const backfillVersion = 1
+const backfillVersion = 2
 
 // BackfillCursors lists the running backfills of a shard, ordered by counter. It is immutable once
 // shared.
-//
-//	version [1] | repeated (vertex type | metric | edge type | UpTo [12])
 type BackfillCursors []BackfillCursor
 
 // Includes reports whether the derived counter already includes the edges of v.
@@ -59,23 +56,11 @@ func (b BackfillCursors) Find(n DerivedName) int {
 }
 
 // Encode returns the encoded row value.
-func (b BackfillCursors) Encode() []byte {
-	out := []byte{backfillVersion}
-	for i := range b {
-		out = appendUvarints(out, uint64(b[i].Vertex), uint64(b[i].Metric), uint64(b[i].Over))
-		out = append(out, b[i].UpTo[:]...)
-	}
-	return out
-}
+func (b BackfillCursors) Encode() []byte { return encode(backfillVersion, b) }
 
 // DecodeBackfills decodes a row of cursors.
 func DecodeBackfills(row []byte) (BackfillCursors, error) {
-	d := rowDecoder("backfill", backfillVersion, row)
-	var b BackfillCursors
-	for len(d.Rest) > 0 {
-		b = append(b, BackfillCursor{decodeDerivedName(&d), decodeVertexPrefix(&d)})
-	}
-	return b, d.Err
+	return decodeRow[BackfillCursors](backfillVersion, row)
 }
 
 // BackfillStep is the command that adds the edge counts of the vertices in (From, To] to a new derived counter.
@@ -85,17 +70,4 @@ type BackfillStep struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (s BackfillStep) Encode() []byte {
-	return slices.Concat(encodeUvarints(CmdBackfill, uint64(s.Vertex), uint64(s.Metric), uint64(s.Over)), s.From[:], s.To[:])
-}
-
-// DecodeBackfillStep decodes the body of a CmdBackfill.
-func DecodeBackfillStep(b []byte) (BackfillStep, error) {
-	d := wire.Decoder{Rest: b}
-	s := BackfillStep{decodeDerivedName(&d), decodeVertexPrefix(&d), decodeVertexPrefix(&d)}
-	return s, d.Finish()
-}
-
-func decodeDerivedName(d *wire.Decoder) DerivedName {
-	return DerivedName{graph.VertexType(d.Uint16()), graph.Metric(d.Uint16()), graph.EdgeType(d.Uint16())}
-}
+func (s BackfillStep) Encode() []byte { return encode(CmdBackfill, s) }

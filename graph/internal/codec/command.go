@@ -7,39 +7,38 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // A command in a shard's Raft log is a kind byte followed by the body shown here. The values are
-// stored and must never change. An unknown kind stops the replica.
+// stored and must never change. An unknown kind stops the replica. The name of a type stands for
+// its field encoding.
 //
 //	vertex  = type | ID
 //	counter = 0 [1] | vertex | metric, or 1 [1] | "key"
 const (
-	CmdInit          byte = 0x01 // timeline [8] | "schema" | initial shard count
+	CmdInit          byte = 0x01 // see EncodeInit
 	CmdMutate        byte = 0x02 // "request ID" | n | n × mutation (see EncodeMutate)
 	CmdDeliver       byte = 0x03 // repeated (schema version | from | epoch | after | up to | predecessor | base | n | n × "row")
-	CmdTrim          byte = 0x04 // epoch | up to | n | n × (destination | position)
+	CmdTrim          byte = 0x04 // Trim
 	CmdEdit          byte = 0x05 // "request ID" | n | n × edit (see EncodeEdits)
 	CmdExpire        byte = 0x08 // empty
 	CmdSetOwners     byte = 0x0a // owners row
-	CmdSplit         byte = 0x0b // child | first slot of the child
+	CmdSplit         byte = 0x0b // Split
 	CmdRecover       byte = 0x20 // empty, or RecoverLogIntact [1]
-	CmdSkip          byte = 0x21 // from | epoch | cursor | to
-	CmdSetRetention  byte = 0x29 // entries | bytes | age in µs
-	CmdBackfill      byte = 0x30 // vertex type | metric | edge type | from [12] | to [12]
-	CmdMark          byte = 0x31 // operation [1] | vertex
-	CmdJobStep       byte = 0x32 // vertex | job | edge type | direction | peer | edges
-	CmdJobEnd        byte = 0x33 // vertex | job
+	CmdSkip          byte = 0x21 // Skip
+	CmdSetRetention  byte = 0x29 // SetRetention
+	CmdBackfill      byte = 0x30 // BackfillStep
+	CmdMark          byte = 0x31 // MarkCommand
+	CmdJobStep       byte = 0x32 // JobStep
+	CmdJobEnd        byte = 0x33 // JobEnd
 	CmdStreamEnd     byte = 0x34 // slot
-	CmdPurge         byte = 0x35 // job | "from" | "to" | n | n × "key"
+	CmdPurge         byte = 0x35 // PurgeStep
 	CmdDrain         byte = 0x36 // position
-	CmdRestore       byte = 0x38 // see RestoreCommand
-	CmdLoad          byte = 0x39 // see LoadCommand
-	CmdRepairInverse byte = 0x40 // n | n × (edge type | src | dst)
-	CmdAdjust        byte = 0x41 // "ID" | counter | ±delta | edge type | 4 × ±totals delta
-	CmdCheckpoint    byte = 0x42 // ID
-	CmdClearList     byte = 0x43 // key of the list head
+	CmdUpload        byte = 0x38 // UploadCommand
+	CmdRepairInverse byte = 0x40 // []graph.EdgeName
+	CmdAdjust        byte = 0x41 // Adjustment
+	CmdCheckpoint    byte = 0x42 // Checkpoint
+	CmdClearList     byte = 0x43 // ClearList
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 	CmdGuard         byte = 0x51 // schema revision | another command
 )
@@ -76,28 +75,26 @@ func DecodeGuard(b []byte) (revision uint64, cmd []byte, err error) {
 	return revision, b[n:], nil
 }
 
+// initCommand is the body of a CmdInit.
+type initCommand struct {
+	Timeline uint64
+	Schema   []byte
+	Shards   uint16 // initial number of shards
+}
+
 // EncodeInit returns the command that initializes a shard or updates its schema.
 func EncodeInit(timeline uint64, s *graph.Schema, shards int) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{CmdInit}, timeline)
-	return binary.AppendUvarint(wire.AppendBytes(b, s.Encode()), uint64(shards))
+	return encode(CmdInit, initCommand{timeline, s.Encode(), uint16(shards)})
 }
 
 // DecodeInit decodes the body of an init command.
 func DecodeInit(b []byte) (timeline uint64, s *graph.Schema, shards int, err error) {
-	if len(b) < 8 {
-		return 0, nil, 0, kv.Corruptionf("init command is truncated")
+	c, err := Decode[initCommand](b)
+	if err == nil {
+		s, err = graph.DecodeSchema(c.Schema)
 	}
-	d := wire.Decoder{Rest: b[8:]}
-	text := d.Bytes()
-	if shards = int(d.Uint32()); shards < 1 || shards > graph.MaxShards {
-		d.Failf("init command has an invalid shard count %d", shards)
+	if err != nil || c.Shards < 1 || c.Shards > graph.MaxShards {
+		return 0, nil, 0, kv.Corruptionf("init command for %d shards is invalid: %v", c.Shards, err)
 	}
-	if err := d.Finish(); err != nil {
-		return 0, nil, 0, err
-	}
-	s, err = graph.DecodeSchema(text)
-	if err != nil {
-		return 0, nil, 0, kv.Corruptionf("decoding the schema in an init command: %w", err)
-	}
-	return binary.BigEndian.Uint64(b), s, shards, nil
+	return c.Timeline, s, int(c.Shards), nil
 }

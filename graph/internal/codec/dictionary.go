@@ -31,7 +31,7 @@ func ReadStringID(r kv.Reader, v graph.Vertex) (string, error) {
 
 // EncodeIntern returns a command that assigns integer IDs to the string IDs at the given indexes.
 func EncodeIntern(ids []graph.StringID, indexes []int) []byte {
-	b := encodeUvarints(CmdIntern, uint64(len(indexes)))
+	b := appendUvarints(append(make([]byte, 0, 32), CmdIntern), uint64(len(indexes)))
 	for _, i := range indexes {
 		b = binary.AppendUvarint(b, uint64(ids[i].Type))
 		b = wire.AppendBytes(binary.AppendUvarint(b, ids[i].Hash), ids[i].Text)

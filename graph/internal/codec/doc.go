@@ -5,6 +5,17 @@
 // kind byte, and command decoders take the body that follows it. Decoders return kv.ErrCorruption
 // for malformed input, and their results may alias the input.
 //
+// # Field encoding
+//
+// Commands and rows that are not on the path of a client's read or write have no encoder of their
+// own. They are encoded as the fields of a Go value, in order: an integer as a uvarint, a bool as
+// one byte, a string or []byte as "x", any other slice as its length and its elements, and an array
+// or struct as its elements. A value has exactly one encoding, which replica checksums rely on.
+// Decode rejects trailing bytes and integers that do not fit their field.
+//
+// Adding, removing or reordering a field of such a type therefore changes a stored format, and so
+// does a change to a type that it contains. The golden file in package state detects this.
+//
 // # Keys
 //
 // Data keys start with a slot, so a shard's data is one key range and a split moves no data rows.

@@ -16,20 +16,11 @@ func rowDecoder(name string, version byte, row []byte) wire.Decoder {
 	return d
 }
 
-// encodeUvarints returns a version or command byte followed by the values.
-func encodeUvarints(first byte, values ...uint64) []byte {
-	return appendUvarints(append(make([]byte, 0, 32), first), values...)
-}
-
 func appendUvarints(b []byte, values ...uint64) []byte {
 	for _, v := range values {
 		b = binary.AppendUvarint(b, v)
 	}
 	return b
-}
-
-func appendVertex(b []byte, v graph.Vertex) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(v.Type)), v.ID)
 }
 
 func decodeVertex(d *wire.Decoder) graph.Vertex {

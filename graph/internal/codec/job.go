@@ -1,20 +1,16 @@
 package codec
 
 import (
-	"encoding/binary"
-
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/wire"
+	"github.com/lianadb/liana/kv"
 )
 
 // Mark holds the state and job progress of a vertex that is hidden, or whose edges are being
 // deleted, hidden or unhidden. Its row is stored under the vertex's slot, so it moves with the
 // vertex in a split.
-//
-//	version [1] | state [1] | scanned [1] | job | start time | total | done | last request
-//	| cursor (edge type | direction | peer)
 type Mark struct {
-	State graph.VertexState
+	State   graph.VertexState
+	Scanned bool // the job has visited all lists
 	// Job is the job's ID, which is the change log position at which the job started.
 	Job         uint64
 	StartTime   int64
@@ -23,28 +19,21 @@ type Mark struct {
 	// queued for other shards.
 	LastRequest uint64
 	Cursor      JobCursor
-	Scanned     bool // the job has visited all lists
 }
 
 const markVersion = 1
 
 // Encode returns the encoded row value.
-func (m *Mark) Encode() []byte {
-	b := wire.AppendBool([]byte{markVersion, byte(m.State)}, m.Scanned)
-	b = appendUvarints(b, m.Job, uint64(m.StartTime), m.Total, m.Done, m.LastRequest)
-	return appendUvarints(b, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Next)
-}
+func (m *Mark) Encode() []byte { return encode(markVersion, m) }
 
 // DecodeMark decodes a row written by Mark.Encode.
 func DecodeMark(row []byte) (Mark, error) {
-	d := rowDecoder("vertex state", markVersion, row)
-	m := Mark{State: graph.VertexState(d.Byte()), Scanned: d.Byte() != 0}
-	m.Job, m.StartTime, m.Total, m.Done, m.LastRequest = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
-	m.Cursor = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
-	if (m.State == graph.VertexActive || m.State > graph.VertexRestoring || m.Cursor.Dir > graph.HiddenIn) && d.Err == nil {
-		d.Failf("vertex state row has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
+	m, err := decodeRow[Mark](markVersion, row)
+	if err == nil && (m.State == graph.VertexActive || m.State > graph.VertexRestoring ||
+		m.Cursor.Dir > graph.HiddenIn) {
+		err = kv.Corruptionf("vertex state row has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
 	}
-	return m, d.Finish()
+	return m, err
 }
 
 // Describe returns the job status that clients see.
@@ -93,18 +82,13 @@ type MarkCommand struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (c MarkCommand) Encode() []byte {
-	return appendVertex([]byte{CmdMark, byte(c.Op)}, c.Vertex)
-}
+func (c MarkCommand) Encode() []byte { return encode(CmdMark, c) }
 
-// DecodeMarkCommand decodes the body of a CmdMark.
-func DecodeMarkCommand(b []byte) (MarkCommand, error) {
-	d := wire.Decoder{Rest: b}
-	c := MarkCommand{graph.VertexOp(d.Byte()), decodeVertex(&d)}
-	if (c.Op == graph.VertexGet || c.Op > graph.VertexRestore) && d.Err == nil {
-		d.Failf("command to start a vertex job has unknown operation %d", c.Op)
+func (c MarkCommand) validate() error {
+	if c.Op == graph.VertexGet || c.Op > graph.VertexRestore {
+		return kv.Corruptionf("command to start a vertex job has unknown operation %d", c.Op)
 	}
-	return c, d.Finish()
+	return nil
 }
 
 // JobStep is the command that continues deleting, hiding or unhiding a vertex's edges. From is the
@@ -117,19 +101,7 @@ type JobStep struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (c JobStep) Encode() []byte {
-	b := appendVertex([]byte{CmdJobStep}, c.Vertex)
-	return appendUvarints(b, c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Next, c.Edges)
-}
-
-// DecodeJobStep decodes the body of a CmdJobStep.
-func DecodeJobStep(b []byte) (JobStep, error) {
-	d := wire.Decoder{Rest: b}
-	c := JobStep{Vertex: decodeVertex(&d), Job: d.Uvarint()}
-	c.From = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
-	c.Edges = d.Uvarint()
-	return c, d.Finish()
-}
+func (c JobStep) Encode() []byte { return encode(CmdJobStep, c) }
 
 // JobEnd is the command that completes a vertex job.
 type JobEnd struct {
@@ -138,13 +110,4 @@ type JobEnd struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (c JobEnd) Encode() []byte {
-	return binary.AppendUvarint(appendVertex([]byte{CmdJobEnd}, c.Vertex), c.Job)
-}
-
-// DecodeJobEnd decodes the body of a CmdJobEnd.
-func DecodeJobEnd(b []byte) (JobEnd, error) {
-	d := wire.Decoder{Rest: b}
-	c := JobEnd{decodeVertex(&d), d.Uvarint()}
-	return c, d.Finish()
-}
+func (c JobEnd) Encode() []byte { return encode(CmdJobEnd, c) }

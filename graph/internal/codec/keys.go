@@ -30,8 +30,8 @@ const (
 	LocalRetention   = 'h' // LogRetention
 	LocalBackfills   = 'k' // BackfillCursors
 	LocalPurge       = 'g' // Purge
-	LocalLoad        = 'l' // LoadState
-	LocalRestore     = 'x' // state of the current or last restore
+	LocalLoad        = 'l' // UploadState of the current or last bulk load
+	LocalRestore     = 'x' // UploadState of the current or last restore
 	LocalStaged      = 'z' // + data key: a row staged for a restore
 	LocalTree        = 'b' // + list head key: marks an In list that is in tree form
 	LocalChange      = 'c' // + last position [8]: a change log row

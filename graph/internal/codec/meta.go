@@ -1,8 +1,6 @@
 package codec
 
-// Meta is the row that every batch of a shard writes:
-//
-//	version [1] | timeline, position, change floor, change bytes (uvarint)
+// Meta is the row that every batch of a shard writes.
 type Meta struct {
 	Timeline    uint64
 	Position    uint64 // position of the last change
@@ -13,13 +11,15 @@ type Meta struct {
 const metaVersion = 3
 
 // Encode returns the encoded row value.
-func (m Meta) Encode() []byte {
-	return encodeUvarints(metaVersion, m.Timeline, m.Position, m.ChangeFloor, m.ChangeBytes)
-}
+func (m Meta) Encode() []byte { return encode(metaVersion, m) }
 
 // DecodeMeta decodes a row written by Meta.Encode.
-func DecodeMeta(row []byte) (*Meta, error) {
-	d := rowDecoder("meta", metaVersion, row)
-	m := &Meta{d.Uvarint(), d.Uvarint(), d.Uvarint(), d.Uvarint()}
-	return m, d.Finish()
-}
+func DecodeMeta(row []byte) (*Meta, error) { return decodeRow[*Meta](metaVersion, row) }
+
+const recoveriesVersion = 2
+
+// EncodeRecoveries returns the row that counts a shard's recoveries from quorum loss.
+func EncodeRecoveries(n uint64) []byte { return encode(recoveriesVersion, n) }
+
+// DecodeRecoveries is the inverse of EncodeRecoveries.
+func DecodeRecoveries(row []byte) (uint64, error) { return decodeRow[uint64](recoveriesVersion, row) }

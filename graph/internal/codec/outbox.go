@@ -1,8 +1,6 @@
 package codec
 
 import (
-	"encoding/binary"
-
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wire"
 )
@@ -58,32 +56,9 @@ type Trim struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (t Trim) Encode() []byte {
-	b := encodeUvarints(CmdTrim, t.Epoch, t.UpTo, uint64(len(t.Acked)))
-	for _, a := range t.Acked {
-		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(a.Shard)), a.Pos)
-	}
-	return b
-}
-
-// DecodeTrim decodes the body of a CmdTrim.
-func DecodeTrim(b []byte) (Trim, error) {
-	d := wire.Decoder{Rest: b}
-	t := Trim{Epoch: d.Uvarint(), UpTo: d.Uvarint(), Acked: make([]StreamPosition, d.Count())}
-	for i := range t.Acked {
-		t.Acked[i] = StreamPosition{d.Uint32(), d.Uvarint()}
-	}
-	return t, d.Finish()
-}
+func (t Trim) Encode() []byte { return encode(CmdTrim, t) }
 
 // EncodeDrain returns a command that tests whether a shard has delivered and deleted its outbox
 // records up to pos. It changes nothing. Its result is a DeliverResult that holds the shard's
 // position and slot owners, and that is rejected if such records or rows of dropped types remain.
-func EncodeDrain(pos uint64) []byte { return encodeUvarints(CmdDrain, pos) }
-
-// DecodeDrain decodes the body of a CmdDrain.
-func DecodeDrain(b []byte) (pos uint64, err error) {
-	d := wire.Decoder{Rest: b}
-	pos = d.Uvarint()
-	return pos, d.Finish()
-}
+func EncodeDrain(pos uint64) []byte { return encode(CmdDrain, pos) }

@@ -1,49 +1,26 @@
 package codec
 
 import (
-	"encoding/binary"
-
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // EncodeRepairInverse returns a command that makes a shard resend the current state of each edge,
 // as a RecSync record, to the shard of the inverse edge. The records are delivered in order with
 // ordinary writes, so the repair is safe at any time and can be repeated.
-func EncodeRepairInverse(edges []graph.EdgeName) []byte {
-	b := encodeUvarints(CmdRepairInverse, uint64(len(edges)))
-	for _, e := range edges {
-		b = appendUvarints(b, uint64(e.Type), e.Src, e.Dst)
-	}
-	return b
-}
+func EncodeRepairInverse(edges []graph.EdgeName) []byte { return encode(CmdRepairInverse, edges) }
 
-// DecodeRepairInverse decodes the body of a CmdRepairInverse.
-func DecodeRepairInverse(b []byte) ([]graph.EdgeName, error) {
-	d := wire.Decoder{Rest: b}
-	n := d.Count()
-	out := make([]graph.EdgeName, 0, min(n, graph.MaxBatch))
-	for range n {
-		out = append(out, graph.EdgeName{Type: graph.EdgeType(d.Uint16()), Src: d.Uvarint(), Dst: d.Uvarint()})
-		if d.Err != nil {
-			break
-		}
-	}
-	return out, d.Finish()
-}
+// ClearList is the command that empties a corrupt inverse list, so that a repair can rebuild it.
+type ClearList struct{ List graph.ListKey }
 
-// EncodeClearList returns a command that empties a corrupt inverse list, so that a repair can
-// rebuild it.
-func EncodeClearList(l graph.ListKey) []byte { return AppendHeadKey([]byte{CmdClearList}, l) }
+// EncodeClearList returns a ClearList encoded for the Raft log.
+func EncodeClearList(l graph.ListKey) []byte { return encode(CmdClearList, ClearList{l}) }
 
-// DecodeClearList decodes the body of a CmdClearList.
-func DecodeClearList(b []byte) (graph.ListKey, error) {
-	l, page, ok := ParseListKey(b)
-	if !ok || len(page) > 0 || !l.IsInverse() {
-		return l, kv.Corruptionf("cannot clear %x: it is not the key of an inverse list", b)
+func (c ClearList) validate() error {
+	if !IsListKey(AppendHeadKey(nil, c.List)) || !c.List.IsInverse() {
+		return kv.Corruptionf("cannot clear %v: it is not an inverse list", c.List)
 	}
-	return l, nil
+	return nil
 }
 
 // Adjustment is the command that corrects a derived counter or the edge counts of an edge type by
@@ -58,39 +35,26 @@ type Adjustment struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (a *Adjustment) Encode() []byte {
-	b := wire.AppendBytes([]byte{CmdAdjust}, a.ID)
-	b = binary.AppendVarint(appendCounter(b, &a.Counter), a.Delta)
-	b = binary.AppendUvarint(b, uint64(a.Type))
-	for _, n := range a.TotalDeltas {
-		b = binary.AppendVarint(b, n)
+func (a Adjustment) Encode() []byte { return encode(CmdAdjust, a) }
+
+func (a Adjustment) validate() error {
+	if a.Counter.Key != "" || len(a.ID) > graph.MaxRequestID {
+		return kv.Corruptionf("a counter repair must name a vertex counter and have an ID of at most %d bytes, not %d",
+			graph.MaxRequestID, len(a.ID))
 	}
-	return b
+	return nil
 }
 
-// DecodeAdjustment decodes the body of a CmdAdjust.
-func DecodeAdjustment(b []byte) (*Adjustment, error) {
-	d := wire.Decoder{Rest: b}
-	a := &Adjustment{ID: string(d.Bytes()), Counter: DecodeCounterRef(&d), Delta: d.Varint(), Type: graph.EdgeType(d.Uint16())}
-	for i := range a.TotalDeltas {
-		a.TotalDeltas[i] = d.Varint()
-	}
-	if d.Err == nil && (a.Counter.Key != "" || len(a.ID) > graph.MaxRequestID) {
-		d.Failf("invalid counter repair command: it must name a vertex counter and have an ID of at most %d bytes (ID has %d)", graph.MaxRequestID, len(a.ID))
-	}
-	return a, d.Finish()
-}
+// Checkpoint is the command that makes every replica take a snapshot, so that their checksums can be
+// compared. Its value identifies the snapshot and must not be 0.
+type Checkpoint uint64
 
-// EncodeCheckpoint returns a command that makes every replica take a snapshot, so that their
-// checksums can be compared. The name identifies the snapshot and must not be 0.
-func EncodeCheckpoint(name uint64) []byte { return binary.AppendUvarint([]byte{CmdCheckpoint}, name) }
+// EncodeCheckpoint returns a Checkpoint encoded for the Raft log.
+func EncodeCheckpoint(name uint64) []byte { return encode(CmdCheckpoint, name) }
 
-// DecodeCheckpoint decodes the body of a CmdCheckpoint.
-func DecodeCheckpoint(b []byte) (uint64, error) {
-	d := wire.Decoder{Rest: b}
-	name := d.Uvarint()
-	if name == 0 {
-		d.Failf("checkpoint command has no ID")
+func (c Checkpoint) validate() error {
+	if c == 0 {
+		return kv.Corruptionf("checkpoint command has no ID")
 	}
-	return name, d.Finish()
+	return nil
 }

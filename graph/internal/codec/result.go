@@ -28,7 +28,7 @@ type DeliverResult struct {
 	Cursor   uint64
 	Rejected string
 	Owners   graph.Owners // set if the sender's slot owners may be out of date
-	Detail   []byte       // for CmdLoad, see EncodeLoadStatus
+	Detail   []byte       // for CmdUpload, see EncodeUploadStatus
 }
 
 // DeliverResults converts the state machine's result to a slice, for a command that came from

@@ -1,12 +1,13 @@
 package codec
 
 import (
+	"cmp"
 	"math"
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // LogMark is a point at which the change log can be trimmed. The changes up to Pos were made no
@@ -20,10 +21,6 @@ type LogMark struct {
 // LogRetention is the replicated retention state of a change log. The leader proposes the bounds,
 // so replicas trim identically even if their nodes are configured differently. Copies can share
 // Marks, because marks are only appended or dropped from the front.
-//
-//	version [1] | entries | bytes | age in µs | repeated (position | time | written)
-//
-// Each mark is encoded as the difference from the previous one.
 type LogRetention struct {
 	Bounds  graph.Retention
 	Written uint64 // total bytes ever added to the log; stored in Meta
@@ -107,47 +104,31 @@ func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
 	return bounds, bounds.Bytes >= minChangeLogBytes
 }
 
-const retentionVersion = 1
+const retentionVersion = 2
 
-// Encode returns the encoded row value.
+// Encode returns the encoded row value. It omits r.Written, which is stored in the Meta row.
 func (r *LogRetention) Encode() []byte {
-	b := encodeUvarints(retentionVersion, r.Bounds.Entries, r.Bounds.Bytes, uint64(r.Bounds.Age.Microseconds()))
-	var last LogMark
-	for _, m := range r.Marks {
-		b = appendUvarints(b, m.Pos-last.Pos, uint64(m.Time-last.Time), m.Written-last.Written)
-		last = m
-	}
-	return b
+	return encode(retentionVersion, LogRetention{Bounds: r.Bounds, Marks: r.Marks})
 }
 
-// DecodeLogRetention decodes a row written by LogRetention.Encode. It does not set r.Written,
-// because that value is stored in the Meta row.
-func DecodeLogRetention(row []byte) (r LogRetention, err error) {
-	d := rowDecoder("retention", retentionVersion, row)
-	r.Bounds = DecodeRetention(&d)
-	var last LogMark
-	for len(d.Rest) > 0 {
-		last = LogMark{last.Pos + d.Uvarint(), last.Time + int64(d.Uvarint()), last.Written + d.Uvarint()}
-		r.Marks = append(r.Marks, last)
+// DecodeLogRetention decodes a row written by LogRetention.Encode.
+func DecodeLogRetention(row []byte) (LogRetention, error) {
+	r, err := decodeRow[LogRetention](retentionVersion, row)
+	if err == nil && len(r.Marks) == 0 {
+		err = kv.Corruptionf("stored change log retention state has no positions at which to trim the log")
 	}
-	if len(r.Marks) == 0 {
-		d.Failf("stored change log retention state has no positions at which to trim the log")
-	}
-	return r, d.Err
+	return r, cmp.Or(err, SetRetention{r.Bounds}.validate())
 }
 
-// DecodeRetention reads retention bounds from a row or command.
-func DecodeRetention(d *wire.Decoder) graph.Retention {
-	r := graph.Retention{Entries: d.Uvarint(), Bytes: d.Uvarint()}
-	age := d.Uvarint()
-	if age > uint64(math.MaxInt64/time.Microsecond) {
-		d.Failf("retention age of %d µs is out of range", age)
-	}
-	r.Age = time.Duration(age) * time.Microsecond
-	return r
-}
+// SetRetention is the command that sets the bounds of the change log.
+type SetRetention struct{ Bounds graph.Retention }
 
-// EncodeSetRetention returns the command that sets the bounds of the change log.
-func EncodeSetRetention(r graph.Retention) []byte {
-	return encodeUvarints(CmdSetRetention, r.Entries, r.Bytes, uint64(r.Age.Microseconds()))
+// EncodeSetRetention returns a SetRetention encoded for the Raft log.
+func EncodeSetRetention(r graph.Retention) []byte { return encode(CmdSetRetention, SetRetention{r}) }
+
+func (c SetRetention) validate() error {
+	if c.Bounds.Age < 0 {
+		return kv.Corruptionf("retention age of %v is negative", c.Bounds.Age)
+	}
+	return nil
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // VertexPrefix is the common prefix of a vertex's keys: slot (2 bytes), vertex type (2 bytes) and
@@ -48,15 +47,6 @@ func (p VertexPrefix) ClampTo(own *graph.ShardDescriptor) VertexPrefix {
 
 // UpperBound returns a key that sorts after every key with prefix p.
 func UpperBound(p VertexPrefix) []byte { return append(p[:], 0xff, 0xff) }
-
-func decodeVertexPrefix(d *wire.Decoder) (p VertexPrefix) {
-	if len(d.Rest) < len(p) {
-		d.Failf("vertex prefix is truncated")
-		return p
-	}
-	d.Rest = d.Rest[copy(p[:], d.Rest):]
-	return p
-}
 
 // VertexScanner iterates over the stored vertices that an edge of the given Type can point to.
 type VertexScanner struct {

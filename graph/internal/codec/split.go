@@ -3,7 +3,6 @@ package codec
 import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 const ownersVersion = 1
@@ -44,45 +43,30 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 // splits. A split cannot divide the edge counts in Totals without reading every list, so both
 // halves keep the parent's counts. Base records the counts that a child inherited. Summing Totals
 // minus Base over Root and its descendants therefore gives the exact counts.
-//
-//	version [1] | root | first slot | last slot | base (a totals row)
 type Lineage struct {
 	Root        uint32
 	First, Last graph.Slot
 	Base        Totals
 }
 
-const lineageVersion = 1
+const lineageVersion = 2
 
 // Encode returns the encoded row value.
-func (f *Lineage) Encode() []byte {
-	return append(encodeUvarints(lineageVersion, uint64(f.Root), uint64(f.First), uint64(f.Last)), f.Base.Encode()...)
-}
+func (f *Lineage) Encode() []byte { return encode(lineageVersion, f) }
 
 // DecodeLineage decodes a row written by Lineage.Encode.
-func DecodeLineage(b []byte) (*Lineage, error) {
-	d := rowDecoder("lineage", lineageVersion, b)
-	f := &Lineage{Root: d.Uint32(), First: consistency.DecodeSlot(&d), Last: consistency.DecodeSlot(&d)}
-	if d.Err != nil {
-		return nil, d.Err
-	}
-	var err error
-	f.Base, err = DecodeTotals(d.Rest)
-	return f, err
-}
+func DecodeLineage(row []byte) (*Lineage, error) { return decodeRow[*Lineage](lineageVersion, row) }
+
+func (f *Lineage) validate() error { return f.Base.validate() }
 
 const splitOriginVersion = 1
 
-// EncodeSplitOrigin encodes b as a version byte, followed by Parent and Base as varints.
-func EncodeSplitOrigin(b graph.SplitOrigin) []byte {
-	return encodeUvarints(splitOriginVersion, uint64(b.Parent), b.Base)
-}
+// EncodeSplitOrigin returns the encoded row value.
+func EncodeSplitOrigin(b graph.SplitOrigin) []byte { return encode(splitOriginVersion, b) }
 
 // DecodeSplitOrigin is the inverse of EncodeSplitOrigin.
 func DecodeSplitOrigin(row []byte) (*graph.SplitOrigin, error) {
-	d := rowDecoder("split origin", splitOriginVersion, row)
-	b := &graph.SplitOrigin{Parent: d.Uint32(), Base: d.Uvarint()}
-	return b, d.Finish()
+	return decodeRow[*graph.SplitOrigin](splitOriginVersion, row)
 }
 
 // EncodeSetOwners returns the command that merges o into a shard's copy of the slot-to-shard map.
@@ -95,13 +79,4 @@ type Split struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (s Split) Encode() []byte {
-	return encodeUvarints(CmdSplit, uint64(s.Child), uint64(s.At))
-}
-
-// DecodeSplit decodes the body of a CmdSplit.
-func DecodeSplit(b []byte) (Split, error) {
-	d := wire.Decoder{Rest: b}
-	s := Split{Child: d.Uint32(), At: consistency.DecodeSlot(&d)}
-	return s, d.Finish()
-}
+func (s Split) Encode() []byte { return encode(CmdSplit, s) }

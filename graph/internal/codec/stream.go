@@ -1,13 +1,11 @@
 package codec
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wire"
 )
@@ -167,16 +165,7 @@ func DeliveryVersion(b []byte) (uint64, error) {
 // EncodeStreamEnd returns a command that reads the sequence number of the last outbox record
 // addressed to the shard that owns slot. The command goes through the Raft log, so its result
 // covers all previously acknowledged writes.
-func EncodeStreamEnd(slot graph.Slot) []byte {
-	return binary.AppendUvarint([]byte{CmdStreamEnd}, uint64(slot))
-}
-
-// DecodeStreamEnd decodes the body of a CmdStreamEnd.
-func DecodeStreamEnd(b []byte) (graph.Slot, error) {
-	d := wire.Decoder{Rest: b}
-	slot := consistency.DecodeSlot(&d)
-	return slot, d.Finish()
-}
+func EncodeStreamEnd(slot graph.Slot) []byte { return encode(CmdStreamEnd, slot) }
 
 // RecoveryGap is how many sequence numbers a shard skips when it is recovered from a single
 // replica. Other shards may have applied records that this replica lost, and would drop new records
@@ -194,13 +183,4 @@ type Skip struct {
 }
 
 // Encode returns the command encoded for the Raft log.
-func (s Skip) Encode() []byte {
-	return encodeUvarints(CmdSkip, uint64(s.From), s.Epoch, s.Cursor, s.To)
-}
-
-// DecodeSkip decodes the body of a CmdSkip.
-func DecodeSkip(b []byte) (Skip, error) {
-	d := wire.Decoder{Rest: b}
-	s := Skip{From: d.Uint32(), Epoch: d.Uvarint(), Cursor: d.Uvarint(), To: d.Uvarint()}
-	return s, d.Finish()
-}
+func (s Skip) Encode() []byte { return encode(CmdSkip, s) }

@@ -4,12 +4,11 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 )
 
 // Totals counts a shard's edges by type and direction, ordered by type. It lets the state machine
 // skip lookups of edge types that the shard does not store.
-//
-//	version [1] | repeated (edge type | Out | In | HiddenOut | HiddenIn)
 type Totals []Total
 
 // Total holds the edge counts of one edge type.
@@ -18,7 +17,7 @@ type Total struct {
 	Edges [4]uint64 // indexed by direction
 }
 
-const totalsVersion = 2
+const totalsVersion = 3
 
 // Of returns the entry for an edge type and inserts it if needed.
 func (ts *Totals) Of(t graph.EdgeType) *Total {
@@ -40,27 +39,16 @@ func (ts *Totals) Add(l graph.ListKey, kind RecordKind) {
 }
 
 // Encode returns the encoded row value.
-func (ts Totals) Encode() []byte {
-	b := append(make([]byte, 0, 64), totalsVersion)
-	for _, x := range ts {
-		b = appendUvarints(appendUvarints(b, uint64(x.Type)), x.Edges[:]...)
-	}
-	return b
-}
+func (ts Totals) Encode() []byte { return encode(totalsVersion, ts) }
 
 // DecodeTotals decodes a row written by Totals.Encode.
-func DecodeTotals(b []byte) (Totals, error) {
-	d := rowDecoder("totals", totalsVersion, b)
-	var ts Totals
-	for len(d.Rest) > 0 {
-		x := Total{Type: graph.EdgeType(d.Uint16())}
-		for i := range x.Edges {
-			x.Edges[i] = d.Uvarint()
+func DecodeTotals(row []byte) (Totals, error) { return decodeRow[Totals](totalsVersion, row) }
+
+func (ts Totals) validate() error {
+	for i := 1; i < len(ts); i++ {
+		if ts[i-1].Type >= ts[i].Type {
+			return kv.Corruptionf("edge types in the edge totals are out of order")
 		}
-		if len(ts) > 0 && ts[len(ts)-1].Type >= x.Type {
-			d.Failf("edge types in the edge totals row are out of order")
-		}
-		ts = append(ts, x)
 	}
-	return ts, d.Err
+	return nil
 }

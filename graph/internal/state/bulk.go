@@ -16,41 +16,28 @@ import (
 // limit on rows would make them stop at different points.
 const abortStepSlots = 4
 
-// bulkLoader applies the steps of a bulk load. See graph.LoadPhase for the protocol.
+// bulkLoader is the uploadTarget of bulk loads. See graph.UploadLoad.
 //
-// A Raft entry that changes the load's state is written to the store immediately. The loaded edges
-// are added to the shard's edge totals only at the commit. Until then, derived counters treat the
-// edge type as empty and do not read its lists.
+// The loaded edges are added to the shard's edge totals only at the commit. Until then, derived
+// counters treat the edge type as empty and do not read its lists.
 type bulkLoader struct {
-	rows    shardRows
+	upload
 	meta    *metadata
 	log     *changeLog
-	streams *streamSet
 	lists   *listSet
 	marks   *markSet
 	derived *derivedCounters
 
-	state    codec.LoadState
-	ingester ingester
-
 	// These fields describe the current entry.
-	dirty      bool
 	newTrees   []graph.ListKey // ingested inverse lists that have several pages
 	clearing   []kv.Span       // ranges from which to delete the ingested rows
 	staleCache bool            // cached pages of the edge type are out of date
 }
 
 func (bl *bulkLoader) load() error {
-	err := loadRow(bl.rows, codec.LocalLoad, &bl.state, codec.DecodeLoadState)
-	bl.share()
+	err := loadRow(bl.rows, codec.LocalLoad, &bl.UploadState, codec.DecodeUploadState)
+	bl.meta.bulk = bl.shared()
 	return err
-}
-
-// share copies the load's state to bl.meta, where the other components and future views read it.
-func (bl *bulkLoader) share() {
-	if bl.meta.bulk = nil; bl.state.Active {
-		bl.meta.bulk = new(bl.state.Load)
-	}
 }
 
 // finishEntry runs at the end of each Raft entry. Committing the load and unblocking writes are
@@ -60,19 +47,17 @@ func (bl *bulkLoader) finishEntry() {
 	if !bl.dirty {
 		return
 	}
-	if bl.state.Phase == graph.LoadCommitted && bl.meta.bulk.Phase != graph.LoadCommitted {
+	if bl.Phase == graph.UploadCommitted && bl.meta.bulk.Phase != graph.UploadCommitted {
 		bl.commit()
 	}
-	bl.share()
+	bl.meta.bulk = bl.shared()
 }
-
-func (bl *bulkLoader) setPhase(p graph.LoadPhase) { bl.state.Phase, bl.dirty = p, true }
 
 // cancel ends the load without deleting its rows, because a restore is deleting all data.
 func (bl *bulkLoader) cancel() {
-	if bl.state.Active {
-		bl.state.Active, bl.newTrees, bl.clearing = false, nil, nil
-		bl.setPhase(graph.LoadAborted)
+	if bl.Active {
+		bl.Active, bl.newTrees, bl.clearing = false, nil, nil
+		bl.setPhase(graph.UploadAborted)
 	}
 }
 
@@ -82,59 +67,13 @@ func (bl *bulkLoader) cancel() {
 // rows with the same input, and an abort deletes them. Otherwise their input is unknown, so the
 // load cannot continue.
 func (bl *bulkLoader) abortIfPartsMayBeLost() {
-	if bl.state.Phase == graph.LoadIngesting && bl.state.Parts == 0 {
-		bl.setPhase(graph.LoadAborting)
+	if bl.Phase == graph.UploadStaging && bl.Parts == 0 {
+		bl.setPhase(graph.UploadAborting)
 	}
 }
 
-func (bl *bulkLoader) apply(body []byte) (res codec.DeliverResult, err error) {
-	cmd, err := codec.DecodeLoadCommand(body)
-	if err != nil {
-		return res, err
-	}
-	res.Rejected, err = bl.step(cmd)
-	res.Owners, res.Detail = bl.meta.owners, codec.EncodeLoadStatus(&graph.LoadShard{
-		Load: bl.state.Load, Drained: bl.streams.trimmedUpTo(bl.state.FencePos), Backfilling: len(bl.derived.backfills) > 0,
-	})
-	return res, err
-}
-
-// step applies a command, or returns the reason for rejecting it. A command that does not apply to
-// the current phase is a duplicate and is ignored.
-func (bl *bulkLoader) step(cmd *codec.LoadCommand) (rejected string, err error) {
-	s := &bl.state
-	switch {
-	case cmd.Op == codec.LoadOpStatus:
-	case bl.meta.restore.closed():
-		return "a backup is being restored", nil
-	case cmd.Op == codec.LoadOpCheck:
-		return bl.checkTypes(cmd.Types), nil
-	case cmd.Op == codec.LoadOpFence:
-		return bl.fence(cmd), nil
-	case cmd.Op == codec.LoadOpAbort && cmd.ID > s.ID && !s.Active:
-		// The abort has arrived before the load's LoadOpFence. Record the ID, so that the shard
-		// rejects that command if it arrives later.
-		*s = codec.LoadState{Load: graph.Load{ID: cmd.ID}}
-		bl.setPhase(graph.LoadAborted)
-	case cmd.Op == codec.LoadOpIngest:
-		return bl.ingest(cmd.ID, &cmd.Part)
-	case cmd.ID != s.ID || !s.Active:
-	case cmd.Op == codec.LoadOpStart && s.Phase == graph.LoadDraining:
-		if rejected = bl.checkTypes(s.Types); rejected == "" {
-			bl.derived.restartBackfills(s.Types)
-			bl.setPhase(graph.LoadIngesting)
-		}
-	case cmd.Op == codec.LoadOpCommit && s.Phase == graph.LoadIngested:
-		bl.setPhase(graph.LoadCommitted)
-	case cmd.Op == codec.LoadOpAbort && s.Phase < graph.LoadAborted:
-		bl.abortStep()
-	case cmd.Op == codec.LoadOpRelease && s.Phase >= graph.LoadAborted:
-		s.Active, bl.dirty = false, true
-		if s.Parts > 0 {
-			err = bl.rows.store.Flush() // After the flush, the Raft log entries with the parts can be truncated.
-		}
-	}
-	return rejected, err
+func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string) {
+	return bl.checkTypes(cmd.Types)
 }
 
 // checkTypes returns the reason why the edge types cannot be loaded in bulk, or "" if they can. A
@@ -162,65 +101,58 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 	return ""
 }
 
-func (bl *bulkLoader) fence(cmd *codec.LoadCommand) (rejected string) {
-	switch s := &bl.state; {
-	case s.Active && s.ID == cmd.ID && s.Source == cmd.Source && slices.Equal(s.Types, cmd.Types):
-		return ""
-	case s.Active || bl.dirty:
+// begin fences the shard.
+func (bl *bulkLoader) begin(cmd *codec.UploadCommand) (rejected string) {
+	if bl.Active || bl.dirty {
 		return "another bulk load is in progress; wait for it or run `liana import abort`"
-	case cmd.ID <= s.ID:
-		return "the load has already ended"
 	}
-	if rejected = bl.checkTypes(cmd.Types); rejected != "" {
-		return rejected
-	}
-	bl.state = codec.LoadState{
-		Load:     graph.Load{ID: cmd.ID, Active: true, Types: cmd.Types, Source: cmd.Source, Time: bl.meta.clock.Now},
-		FencePos: bl.log.pos, NextSlot: bl.meta.own.First,
-	}
-	bl.ingester = ingester{}
-	bl.setPhase(graph.LoadDraining)
-	bl.share()
+	bl.reset(cmd, graph.UploadDraining, bl.meta.clock.Now)
+	bl.Load = codec.LoadProgress{FenceSeqNum: bl.log.pos, NextSlot: uint16(bl.meta.own.First)}
+	bl.meta.bulk = bl.shared()
 	return ""
 }
 
-func (bl *bulkLoader) ingest(id uint64, part *graph.LoadPart) (rejected string, err error) {
-	s := &bl.state
-	switch {
-	case id != s.ID || s.Phase == graph.LoadAborting || s.Phase == graph.LoadAborted:
-		return "the load is unknown or was aborted", nil
-	case s.Parts > 0 && part.Digest != s.Digest:
-		return "the part was built from different input than the earlier parts", nil
-	case part.Index < s.Parts:
-		return "", nil
-	case s.Phase != graph.LoadIngesting || bl.meta.bulk.Phase != graph.LoadIngesting || part.Index > s.Parts:
-		// bl.meta.bulk has the phase that was last written to the store. That phase must be
-		// LoadIngesting too, so that the ingested rows stay hidden after a crash; see ingester.
-		return fmt.Sprintf("part %d is out of order: the shard has received %d parts", part.Index, s.Parts), nil
-	case slices.ContainsFunc(s.Types, bl.meta.schema.EdgeTypeDropped):
+// start ends the draining phase, unless an update that has arrived meanwhile prevents the load.
+func (bl *bulkLoader) start() (rejected string) {
+	if rejected = bl.checkTypes(bl.Types); rejected == "" {
+		bl.derived.restartBackfills(bl.Types)
+		bl.setPhase(graph.UploadStaging)
+	}
+	return rejected
+}
+
+func (bl *bulkLoader) stage(content []byte) (rejected string, err error) {
+	// bl.meta.bulk has the phase that was last written to the store. That phase must hide the ingested
+	// rows after a crash; see ingester.
+	if bl.meta.bulk.Phase != graph.UploadStaging {
+		return "the load has not started yet", nil
+	}
+	if slices.ContainsFunc(bl.Types, bl.meta.schema.EdgeTypeDropped) {
 		return "the edge type has been dropped", nil
 	}
-	rows, totals, trees, err := bl.decodePart(part.Rows)
+	rows, totals, trees, err := bl.decodePart(content)
 	if err != nil {
-		return fmt.Sprintf("part %d is invalid: %v", part.Index, err), nil
+		return err.Error(), nil
 	}
-	s.Parts, s.Digest, s.Totals = s.Parts+1, part.Digest, totals
-	bl.newTrees, bl.dirty = append(bl.newTrees, trees...), true
-	if part.Last {
-		s.Phase = graph.LoadIngested
-	}
+	bl.Load.Totals, bl.newTrees = totals, append(bl.newTrees, trees...)
 	return "", bl.ingester.ingest(bl.rows.store, rows)
+}
+
+// commitStep leaves the work to finishEntry.
+func (bl *bulkLoader) commitStep() error {
+	bl.setPhase(graph.UploadCommitted)
+	return nil
 }
 
 func (bl *bulkLoader) commit() {
 	bl.staleCache = true
 	bl.lists.filter.reset()
-	for _, total := range bl.state.Totals {
+	for _, total := range bl.Load.Totals {
 		if !bl.meta.schema.EdgeTypeDropped(total.Type) {
 			*bl.lists.totals.Of(total.Type) = total
 		}
 	}
-	bl.derived.restartBackfills(bl.state.Types)
+	bl.derived.restartBackfills(bl.Types)
 	// The change log has no records of the loaded edges. Leave a gap in it, which makes watchers
 	// and caches resynchronize.
 	bl.log.restartAt(bl.log.pos+1, bl.meta.clock.Now)
@@ -230,16 +162,16 @@ func (bl *bulkLoader) commit() {
 }
 
 func (bl *bulkLoader) abortStep() {
-	s := &bl.state
-	mayHaveRows := s.Parts > 0 || s.Phase == graph.LoadAborting // See abortIfPartsMayBeLost.
-	bl.setPhase(graph.LoadAborted)
+	mayHaveRows := bl.Parts > 0 || bl.Phase == graph.UploadAborting // See abortIfPartsMayBeLost.
+	bl.setPhase(graph.UploadAborted)
 	if !mayHaveRows {
 		return
 	}
-	slots := graph.ShardDescriptor{First: s.NextSlot, Last: min(s.NextSlot+abortStepSlots-1, bl.meta.own.Last)}
+	first := graph.Slot(bl.Load.NextSlot)
+	slots := graph.ShardDescriptor{First: first, Last: min(first+abortStepSlots-1, bl.meta.own.Last)}
 	bl.clearing, bl.newTrees = append(bl.clearing, codec.DataSpan(&slots)), nil
-	if s.NextSlot = slots.Last + 1; s.NextSlot <= bl.meta.own.Last {
-		s.Phase = graph.LoadAborting
+	if bl.Load.NextSlot = uint16(slots.Last + 1); slots.Last < bl.meta.own.Last {
+		bl.Phase = graph.UploadAborting
 	} else {
 		bl.staleCache = true
 	}
@@ -256,7 +188,7 @@ func (bl *bulkLoader) write(b kv.Batch) (err error) {
 		err = cmp.Or(err, bl.deleteLists(b, span))
 	}
 	bl.dirty, bl.newTrees, bl.clearing = false, nil, nil
-	return cmp.Or(err, b.Set(bl.rows.key(codec.LocalLoad), bl.state.Encode()))
+	return cmp.Or(err, b.Set(bl.rows.key(codec.LocalLoad), bl.Encode()))
 }
 
 // deleteLists deletes the lists of the load's edge types in a span. A list may lack its head page.
@@ -267,7 +199,7 @@ func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
 	}
 	for ok := it.First(); ok && err == nil; {
 		l, page, isList := codec.ParseListKey(it.Key())
-		loaded := isList && slices.Contains(bl.state.Types, l.Type)
+		loaded := isList && slices.Contains(bl.Types, l.Type)
 		if !isList || len(page) == 0 {
 			if loaded {
 				err = b.Delete(it.Key())

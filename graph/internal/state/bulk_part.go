@@ -22,7 +22,7 @@ import (
 // is nevertheless verified only page by page, because reading all of it could block the shard for long.
 func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, trees []graph.ListKey, err error) {
 	const typicalRowBytes = 80
-	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.state.Totals)
+	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.Load.Totals)
 	err = backup.EachRow(content, func(key, value []byte) error {
 		l, page, ok := codec.ParseListKey(key)
 		if !ok || !bl.accepts(l, graph.Slot(binary.BigEndian.Uint16(key))) {
@@ -57,7 +57,7 @@ func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.To
 // accepts reports whether the load may store list l in the given slot.
 func (bl *bulkLoader) accepts(l graph.ListKey, slot graph.Slot) bool {
 	resolved, err := bl.meta.schema.Resolve(l)
-	return err == nil && resolved == l && bl.state.Fences(l.Type) && slot == graph.SlotOf(l.Vertex) && bl.meta.own.Owns(slot)
+	return err == nil && resolved == l && bl.Fences(l.Type) && slot == graph.SlotOf(l.Vertex) && bl.meta.own.Owns(slot)
 }
 
 // inspectList verifies the rows that a part has of one list. If they include the head page, it returns

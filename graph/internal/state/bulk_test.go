@@ -11,17 +11,17 @@ import (
 )
 
 // loadStep applies one step of a bulk load of likes to shard 0, and returns why it was rejected.
-func (s *testCluster) loadStep(op codec.LoadOp, part graph.LoadPart) (rejected string) {
-	cmd := codec.LoadCommand{Op: op, ID: 1, Types: []graph.EdgeType{1}, Part: part}
+func (s *testCluster) loadStep(op codec.UploadOp, part graph.UploadPart) (rejected string) {
+	cmd := codec.UploadCommand{Op: op, UploadID: loadID(1), Types: []graph.EdgeType{1}, Part: part}
 	return s.apply(s.machines[0], true, cmd.Encode())[0].(codec.DeliverResult).Rejected
 }
 
 // onlyPart returns the part that loads one like into a cluster with a single shard.
-func (s *testCluster) onlyPart(user, note uint64) (part graph.LoadPart) {
+func (s *testCluster) onlyPart(user, note uint64) (part graph.UploadPart) {
 	b := bulk.NewBuilder(bulk.Config{PartBytes: 1 << 10, RunBytes: 1 << 10, TempDir: s.t.TempDir(), Lists: edgelist.DefaultOptions()})
 	defer b.Close()
 	graphtest.Must(s.t, b.Add(graphtest.EdgeDef(1), &graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: 1}))
-	_, err := b.Build(s.owners(), 1, func(p graph.LoadPart, _ float64) error {
+	_, err := b.Build(s.owners(), 1, func(p graph.UploadPart, _ float64) error {
 		part = p
 		return nil
 	})
@@ -33,9 +33,9 @@ func (s *testCluster) onlyPart(user, note uint64) (part graph.LoadPart) {
 // batch that counts them. The shard has since applied the given recovery command.
 func newClusterWithLostPart(t *testing.T, recovery ...byte) *testCluster {
 	s := newTestCluster(t, 1)
-	s.loadStep(codec.LoadOpFence, graph.LoadPart{})
-	s.loadStep(codec.LoadOpStart, graph.LoadPart{})
-	ingest := codec.LoadCommand{Op: codec.LoadOpIngest, ID: 1, Part: s.onlyPart(1, 2)}
+	s.loadStep(codec.UploadOpBegin, graph.UploadPart{})
+	s.loadStep(codec.UploadOpStart, graph.UploadPart{})
+	ingest := codec.UploadCommand{Op: codec.UploadOpStage, UploadID: loadID(1), Part: s.onlyPart(1, 2)}
 	res, err := graphtest.ApplyCommands(s.machines[0], 1, ingest.Encode())
 	if err != nil || res[0].(codec.DeliverResult).Rejected != "" {
 		t.Fatalf("ingest: got %+v and error %v", res, err)
@@ -49,10 +49,10 @@ func newClusterWithLostPart(t *testing.T, recovery ...byte) *testCluster {
 
 func TestAbortDeletesPartLostInRecovery(t *testing.T) {
 	s := newClusterWithLostPart(t, codec.CmdRecover)
-	for s.machines[0].Applied().Load.Phase < graph.LoadAborted {
-		s.loadStep(codec.LoadOpAbort, graph.LoadPart{})
+	for s.machines[0].Applied().Load.Phase < graph.UploadAborted {
+		s.loadStep(codec.UploadOpAbort, graph.UploadPart{})
 	}
-	s.loadStep(codec.LoadOpRelease, graph.LoadPart{})
+	s.loadStep(codec.UploadOpRelease, graph.UploadPart{})
 	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 0 || err != nil {
 		t.Errorf("got %d likes and error %v after the abort, want none", n, err)
 	}
@@ -62,7 +62,7 @@ func TestAbortDeletesPartLostInRecovery(t *testing.T) {
 // A commit would make the rows of both inputs visible.
 func TestLoadRejectsOtherInputAfterPartLostInRecovery(t *testing.T) {
 	s := newClusterWithLostPart(t, codec.CmdRecover)
-	if s.loadStep(codec.LoadOpIngest, s.onlyPart(3, 4)) == "" {
+	if s.loadStep(codec.UploadOpStage, s.onlyPart(3, 4)) == "" {
 		t.Error("the shard accepted a part of another input")
 	}
 }
@@ -71,10 +71,10 @@ func TestLoadRejectsOtherInputAfterPartLostInRecovery(t *testing.T) {
 // entries when it replays them, because other shards may already have committed the load.
 func TestLoadIsReplayedAfterRecoveryOfLists(t *testing.T) {
 	s := newClusterWithLostPart(t, codec.CmdRecover, codec.RecoverLogIntact)
-	if rejected := s.loadStep(codec.LoadOpIngest, s.onlyPart(1, 2)); rejected != "" {
+	if rejected := s.loadStep(codec.UploadOpStage, s.onlyPart(1, 2)); rejected != "" {
 		t.Fatal(rejected)
 	}
-	s.loadStep(codec.LoadOpCommit, graph.LoadPart{})
+	s.loadStep(codec.UploadOpCommit, graph.UploadPart{})
 	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 1 || err != nil {
 		t.Errorf("got %d likes and error %v after the commit, want 1", n, err)
 	}

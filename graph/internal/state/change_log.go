@@ -7,7 +7,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // changeLog gives each change a sequence number, called its position, and records the change for
@@ -137,19 +136,13 @@ func (l *changeLog) finishRow() {
 	l.records.Reset()
 }
 
-// applySetRetention sets the retention limits. Changes that were logged before any limits were set
+// setRetention sets the retention limits. Changes that were logged before any limits were set
 // are treated as if they were written now and had size zero.
-func (l *changeLog) applySetRetention(body []byte, now int64) error {
-	d := wire.Decoder{Rest: body}
-	limits := codec.DecodeRetention(&d)
-	if err := d.Finish(); err != nil {
-		return err
-	}
+func (l *changeLog) setRetention(limits graph.Retention, now int64) {
 	if l.retention.Marks == nil {
 		l.retention.Marks = []codec.LogMark{{Pos: l.floor, Time: now}}
 	}
 	l.retention.Bounds, l.retentionDirty = limits, true
-	return nil
 }
 
 // restartAt discards all logged changes and continues numbering changes after pos.

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
 )
@@ -30,6 +31,8 @@ const (
 	// droppedBeforeInit means that an uninitialized shard ignores the command, which recovery sends
 	// to all shards.
 	droppedBeforeInit
+	// fromPeers makes decoded set command.remote.
+	fromPeers
 )
 
 // commands describes the log commands, indexed by kind. CmdGuard is absent because it only wraps
@@ -43,12 +46,13 @@ var commands = [256]command{
 		apply: func(m *Machine, b []byte) (any, error) { return nil, m.applySetOwners(b) },
 		flags: droppedBeforeInit | droppedInRestore,
 	},
-	codec.CmdSetRetention: {
-		apply: func(m *Machine, b []byte) (any, error) { return nil, m.log.applySetRetention(b, m.meta.clock.Now) },
-	},
-	codec.CmdSplit: {
-		apply: func(m *Machine, b []byte) (any, error) { return m.applySplit(b) },
-	},
+	codec.CmdSetRetention: decoded(0, func(m *Machine, c codec.SetRetention) (any, error) {
+		m.log.setRetention(c.Bounds, m.meta.clock.Now)
+		return nil, nil
+	}),
+	codec.CmdSplit: decoded(0, func(m *Machine, c codec.Split) (any, error) {
+		return m.applySplit(c), nil
+	}),
 	codec.CmdRecover: {
 		apply: func(m *Machine, b []byte) (any, error) { m.applyRecover(b); return nil, nil },
 		flags: beforeInit,
@@ -74,67 +78,61 @@ var commands = [256]command{
 		flags:  deferrable,
 		remote: checkWith(codec.DeliveryVersion),
 	},
-	codec.CmdTrim: {
-		apply: func(m *Machine, b []byte) (any, error) { return nil, m.streams.applyTrim(b, m.restore.epoch) },
-		flags: deferrable | droppedInRestore,
-	},
-	codec.CmdStreamEnd: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.applyStreamEnd(b) },
-		flags:  deferrable,
-		remote: checkWith(codec.DecodeStreamEnd),
-	},
-	codec.CmdDrain: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.applyDrain(b) },
-		flags:  deferrable,
-		remote: checkWith(codec.DecodeDrain),
-	},
-	codec.CmdSkip: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.applySkip(b) },
-		remote: checkWith(codec.DecodeSkip),
-	},
-	codec.CmdBackfill: {
-		apply: func(m *Machine, b []byte) (any, error) { return nil, m.derived.applyBackfill(b) },
-		flags: droppedInRestore,
-	},
-	codec.CmdPurge: {
-		apply: func(m *Machine, b []byte) (any, error) { return nil, m.purge.applyStep(b) },
-		flags: droppedInRestore,
-	},
-	codec.CmdMark: {
-		apply: func(m *Machine, b []byte) (any, error) { return m.jobs.applyMark(b) },
-	},
-	codec.CmdJobStep: {
-		apply: func(m *Machine, b []byte) (any, error) { return nil, m.jobs.applyStep(b) },
-		flags: droppedInRestore,
-	},
-	codec.CmdJobEnd: {
-		apply: func(m *Machine, b []byte) (any, error) { return nil, m.jobs.applyEnd(b) },
-		flags: droppedInRestore,
-	},
-	codec.CmdRepairInverse: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.repairResult(m.edges.applyRepairInverse(b)) },
-		remote: checkWith(codec.DecodeRepairInverse),
-	},
-	codec.CmdClearList: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.repairResult(m.edges.applyClearList(b)) },
-		remote: checkWith(codec.DecodeClearList),
-	},
-	codec.CmdAdjust: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.repairResult(m.applyAdjust(b)) },
-		remote: checkWith(codec.DecodeAdjustment),
-	},
-	codec.CmdCheckpoint: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.applyCheckpoint(b) },
-		remote: checkWith(codec.DecodeCheckpoint),
-	},
-	codec.CmdRestore: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.applyRestore(b) },
-		remote: checkWith(codec.DecodeRestoreCommand),
-	},
-	codec.CmdLoad: {
-		apply:  func(m *Machine, b []byte) (any, error) { return m.bulk.apply(b) },
-		remote: checkWith(codec.DecodeLoadCommand),
-	},
+	codec.CmdTrim: decoded(deferrable|droppedInRestore, func(m *Machine, c codec.Trim) (any, error) {
+		return nil, m.streams.applyTrim(c, m.restore.epoch())
+	}),
+	codec.CmdStreamEnd: decoded(deferrable|fromPeers, func(m *Machine, c graph.Slot) (any, error) {
+		return m.applyStreamEnd(c), nil
+	}),
+	codec.CmdDrain: decoded(deferrable|fromPeers, func(m *Machine, c uint64) (any, error) {
+		return m.applyDrain(c)
+	}),
+	codec.CmdSkip: decoded(fromPeers, func(m *Machine, c codec.Skip) (any, error) {
+		return m.applySkip(c), nil
+	}),
+	codec.CmdBackfill: decoded(droppedInRestore, func(m *Machine, c codec.BackfillStep) (any, error) {
+		return nil, m.derived.applyBackfill(c)
+	}),
+	codec.CmdPurge: decoded(droppedInRestore, func(m *Machine, c codec.PurgeStep) (any, error) {
+		return nil, m.purge.applyStep(c)
+	}),
+	codec.CmdMark: decoded(0, func(m *Machine, c codec.MarkCommand) (any, error) {
+		return m.jobs.applyMark(c)
+	}),
+	codec.CmdJobStep: decoded(droppedInRestore, func(m *Machine, c codec.JobStep) (any, error) {
+		return nil, m.jobs.applyStep(c)
+	}),
+	codec.CmdJobEnd: decoded(droppedInRestore, func(m *Machine, c codec.JobEnd) (any, error) {
+		return nil, m.jobs.applyEnd(c)
+	}),
+	codec.CmdRepairInverse: decoded(fromPeers, func(m *Machine, c []graph.EdgeName) (any, error) {
+		return m.repairResult(m.edges.applyRepairInverse(c))
+	}),
+	codec.CmdClearList: decoded(fromPeers, func(m *Machine, c codec.ClearList) (any, error) {
+		return m.repairResult(m.edges.applyClearList(c.List))
+	}),
+	codec.CmdAdjust: decoded(fromPeers, func(m *Machine, c codec.Adjustment) (any, error) {
+		return m.repairResult(m.applyAdjust(c))
+	}),
+	codec.CmdCheckpoint: decoded(fromPeers, func(m *Machine, c codec.Checkpoint) (any, error) {
+		return m.applyCheckpoint(c), nil
+	}),
+	codec.CmdUpload: decoded(fromPeers, (*Machine).applyUpload),
+}
+
+// decoded describes a command whose body is a T in the field encoding of package codec.
+func decoded[T any](flags commandFlags, apply func(*Machine, T) (any, error)) command {
+	c := command{flags: flags, apply: func(m *Machine, body []byte) (any, error) {
+		v, err := codec.Decode[T](body)
+		if err != nil {
+			return nil, err
+		}
+		return apply(m, v)
+	}}
+	if flags&fromPeers != 0 {
+		c.remote = checkWith(codec.Decode[T])
+	}
+	return c
 }
 
 func checkWith[T any](decode func([]byte) (T, error)) func([]byte) error {

@@ -52,7 +52,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverResult, error) {
 	res := codec.DeliverResult{Cursor: s.Cursor}
 	switch {
-	case d.Epoch != m.restore.epoch:
+	case d.Epoch != m.restore.epoch():
 		res.Rejected = "only one of the two shards has applied the latest backup restore"
 	case !s.HasCursor && m.streams.get(d.Predecessor.Shard).Cursor < d.Predecessor.Base:
 		res.Rejected = "earlier records from the shard that the sender was split from have not arrived yet"
@@ -93,22 +93,14 @@ func (m *Machine) applyRecord(rec *codec.Record) error {
 // applyStreamEnd returns the sequence number of the last outbox record addressed to the shard that
 // owns the requested slot. The query goes through the Raft log, so the result covers all previously
 // acknowledged writes.
-func (m *Machine) applyStreamEnd(body []byte) (codec.DeliverResult, error) {
-	slot, err := codec.DecodeStreamEnd(body)
-	if err != nil {
-		return codec.DeliverResult{}, err
-	}
+func (m *Machine) applyStreamEnd(slot graph.Slot) codec.DeliverResult {
 	owners := m.meta.owners
-	return codec.DeliverResult{Cursor: m.streams.get(owners.OfSlot(slot).Shard).Last, Owners: owners}, nil
+	return codec.DeliverResult{Cursor: m.streams.get(owners.OfSlot(slot).Shard).Last, Owners: owners}
 }
 
 // applyDrain answers the query that codec.EncodeDrain describes.
-func (m *Machine) applyDrain(body []byte) (codec.DeliverResult, error) {
+func (m *Machine) applyDrain(pos uint64) (codec.DeliverResult, error) {
 	res := codec.DeliverResult{Cursor: m.log.pos, Owners: m.meta.owners}
-	pos, err := codec.DecodeDrain(body)
-	if err != nil {
-		return res, err
-	}
 	stored, err := m.streams.hasSharedUpTo(pos)
 	if stored || !m.streams.trimmedUpTo(pos) {
 		res.Rejected = "the outbox still has records"

@@ -177,11 +177,7 @@ func (dc *derivedCounters) addBackfills(next codec.BackfillCursors, counters []*
 
 // applyBackfill applies one step of a derived counter's backfill. A step that does not start where
 // the previous one ended is a duplicate and is ignored.
-func (dc *derivedCounters) applyBackfill(body []byte) error {
-	step, err := codec.DecodeBackfillStep(body)
-	if err != nil {
-		return err
-	}
+func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 	i := dc.backfills.Find(step.DerivedName)
 	if i < 0 || dc.meta.own == nil || dc.backfills[i].UpTo != step.From {
 		return nil

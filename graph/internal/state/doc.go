@@ -25,6 +25,7 @@
 //	jobRunner        rules for jobs that delete, hide or unhide a vertex
 //	bulkLoader       progress of a bulk load, and ingestion of its rows
 //
+// restoreState and bulkLoader both embed an upload, which applies the protocol that they share.
 // Splits, restores and recovery change most components at once, so the Machine coordinates them.
 // All components write to the batch that also holds the applied index. A restart therefore resumes
 // exactly after the last batch.

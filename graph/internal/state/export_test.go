@@ -25,26 +25,15 @@ func (m *Machine) Stream(peer uint32) *codec.Stream             { return &m.stre
 func (m *Machine) Streams() []*codec.Stream                     { return m.streams.states() }
 func (m *Machine) Marks() map[graph.Vertex]codec.Mark           { return m.marks.byVertex }
 func (m *Machine) VertexState(v graph.Vertex) graph.VertexState { return m.marks.state(v) }
-func (m *Machine) Epoch() uint64                                { return m.restore.epoch }
-func (m *Machine) RestorePhase() graph.RestorePhase             { return m.restore.phase }
-func (m *Machine) RestoreRow() []byte                           { return m.restore.encode() }
+func (m *Machine) Epoch() uint64                                { return m.restore.epoch() }
+func (m *Machine) RestorePhase() graph.UploadPhase              { return m.restore.Phase }
+func (m *Machine) RestoreRow() []byte                           { return m.restore.Encode() }
 func (m *Machine) ApplyCommand(cmd []byte) (any, error)         { return m.applyCommand(cmd) }
 
 // HasBlindAdds reports whether the current batch has added to a list without reading it.
 func (m *Machine) HasBlindAdds(key graph.ListKey) bool {
 	adds, _ := m.lists.blindAdds(&key)
 	return len(adds) > 0 && m.lists.opened[headKey(&key)] == nil
-}
-
-// RestoreLastActive decodes the time of the last client activity from a restore row.
-func RestoreLastActive(row []byte) (int64, error) {
-	r, err := decodeRestore(row)
-	return r.lastActive, err
-}
-
-func decodeRestore(row []byte) (r restoreState, err error) {
-	err = r.decode(row)
-	return r, err
 }
 
 func (m *Machine) SetCursor(peer uint32, pos uint64) { m.streams.setCursor(m.streams.get(peer), pos) }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -109,10 +110,11 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd adjust", sampleAdjustment().Encode())
 	line("cmd intern", codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "alice", Hash: 300}}, []int{0}))
 	line("key string ID", codec.StringIDKey(graph.Vertex{Type: 1, ID: 2}))
-	load := graph.Load{ID: 1, Phase: graph.LoadIngesting, Active: true, Types: []graph.EdgeType{3, 4}, Source: 5, Time: 6, Parts: 7, Digest: 8}
-	part := graph.LoadPart{Index: 7, Last: true, Digest: 8, Rows: []byte{9}}
-	line("cmd load", (&codec.LoadCommand{Op: codec.LoadOpIngest, ID: 1, Source: 5, Types: load.Types, Part: part}).Encode())
-	line("load", (&codec.LoadState{Load: load, FencePos: 9, NextSlot: 10, Totals: f.Base}).Encode())
+	line("cmd upload", sampleUploadCommand().Encode())
+	line("upload", sampleUploadState().Encode())
+	line("split origin", codec.EncodeSplitOrigin(graph.SplitOrigin{Parent: 1, Base: 300}))
+	line("recoveries", codec.EncodeRecoveries(300))
+	line("cmd clear list", codec.EncodeClearList(l))
 	line("cmd guard", codec.Guard(1<<48|2, codec.EncodeCheckpoint(300)))
 	line("cmd checkpoint", codec.EncodeCheckpoint(300))
 	w = codec.RowWriter{}
@@ -139,6 +141,33 @@ func sampleRecords() []codec.Record {
 		{Pos: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},
 		{Pos: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, ExpireAt: 1_700_000_000_000_000},
 		{Pos: 1009, Kind: codec.RecDerived, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 4}}, Metric: 1, Value: 12},
+	}
+}
+
+func sampleUploadCommand() codec.UploadCommand {
+	return codec.UploadCommand{
+		Op: codec.UploadOpStage, UploadID: loadID(1), Source: 5, Types: []graph.EdgeType{3, 4}, SeqNum: 300, Schema: []byte("s"),
+		Part: graph.UploadPart{Shard: 6, Index: 7, Last: true, Digest: 8, Rows: []byte{9}},
+	}
+}
+
+func sampleUploadState() codec.UploadState {
+	return codec.UploadState{
+		Upload: graph.Upload{
+			UploadID: restoreID(2), Phase: graph.UploadCommitting, Active: true, Types: []graph.EdgeType{3, 4},
+			Source: 5, Time: 6, Parts: 7, Digest: 8, LastCommitted: 9,
+		},
+		Restore: codec.RestoreProgress{Epoch: 10, SeqNum: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12},
+		Load:    codec.LoadProgress{FenceSeqNum: 13, NextSlot: graph.NumSlots, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}},
+	}
+}
+
+// fuzzFields checks that a value that decodes from b survives a round trip.
+func fuzzFields[T interface{ Encode() []byte }](t *testing.T, b []byte) {
+	if v, err := codec.Decode[T](b); err == nil {
+		if again, err := codec.Decode[T](v.Encode()[1:]); err != nil || !reflect.DeepEqual(again, v) {
+			t.Fatalf("round trip of %+v = %+v, %v", v, again, err)
+		}
 	}
 }
 
@@ -300,6 +329,8 @@ func FuzzDecoders(f *testing.F) {
 	for _, seed := range [][]byte{w.Buf, inc, d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5))} {
 		f.Add(seed)
 	}
+	f.Add(sampleUploadCommand().Encode()[1:])
+	f.Add(sampleUploadState().Encode()[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := codec.ReadRow(b)
 		for n := 0; r.Next(); n++ {
@@ -324,17 +355,20 @@ func FuzzDecoders(f *testing.F) {
 			}
 			return nil
 		})
-		_, _ = codec.DecodeTrim(b)
+		fuzzFields[codec.Trim](t, b)
 		_, _ = codec.DecodeBackfills(b)
-		_, _ = codec.DecodeBackfillStep(b)
+		fuzzFields[codec.BackfillStep](t, b)
 		_, _ = codec.DecodeMark(b)
-		_, _ = codec.DecodeMarkCommand(b)
-		_, _ = codec.DecodeJobStep(b)
-		_, _ = codec.DecodeJobEnd(b)
+		fuzzFields[codec.MarkCommand](t, b)
+		fuzzFields[codec.JobStep](t, b)
+		fuzzFields[codec.JobEnd](t, b)
 		_, _ = codec.DecodeTotals(b)
-		_, _ = codec.DecodeRepairInverse(b)
-		_, _ = codec.DecodeAdjustment(b)
-		_, _ = codec.DecodeSkip(b)
+		_, _ = codec.Decode[[]graph.EdgeName](b)
+		fuzzFields[codec.UploadCommand](t, b)
+		fuzzFields[codec.UploadState](t, b)
+		fuzzFields[codec.PurgeStep](t, b)
+		fuzzFields[codec.Adjustment](t, b)
+		fuzzFields[codec.Skip](t, b)
 		_, _, _, _ = codec.DecodeInit(b)
 		_, _ = codec.DecodeOwners(b)
 		_ = codec.DecodeStreams(map[uint32]*codec.Stream{}, b)

@@ -31,11 +31,7 @@ type jobRunner struct {
 
 // applyMark starts a job that deletes, hides or unhides the edges of a vertex. It does nothing if
 // the vertex is already in the requested state, or will be when its current job finishes.
-func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
-	cmd, err := codec.DecodeMarkCommand(body)
-	if err != nil {
-		return res, err
-	}
+func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err error) {
 	v, schema := cmd.Vertex, jr.meta.schema
 	if !schema.HasVertexType(v.Type) || !jr.meta.serves(graph.SlotOf(v)) {
 		return codec.MarkResult{NotOwned: true}, nil
@@ -102,11 +98,7 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, state graph.VertexState) 
 	return lists
 }
 
-func (jr *jobRunner) applyStep(body []byte) error {
-	step, err := codec.DecodeJobStep(body)
-	if err != nil {
-		return err
-	}
+func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	mark, ok := jr.marks.byVertex[step.Vertex]
 	if !ok || mark.Job != step.Job || mark.Cursor != step.From || mark.Scanned || !mark.Running() {
 		return nil
@@ -182,11 +174,7 @@ func (jr *jobRunner) processEdge(l graph.ListKey, peer uint64, state graph.Verte
 
 // applyEnd ends a vertex's job if the work is complete. A delete job is complete only if the vertex
 // has no edges left, and a hide job only if it has no visible ones.
-func (jr *jobRunner) applyEnd(body []byte) error {
-	cmd, err := codec.DecodeJobEnd(body)
-	if err != nil {
-		return err
-	}
+func (jr *jobRunner) applyEnd(cmd codec.JobEnd) (err error) {
 	mark, ok := jr.marks.byVertex[cmd.Vertex]
 	if !ok || mark.Job != cmd.Job || !mark.Running() || !mark.Scanned || !jr.streams.trimmedUpTo(mark.LastRequest) {
 		return nil

@@ -119,7 +119,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 func (m *Machine) load(clock dedupe.Clock) error {
 	rows := shardRows{store: m.cfg.Store, shard: m.cfg.ID}
 	m.batch = batchState{checkpoint: m.batch.checkpoint}
-	m.restore = &restoreState{rows: rows}
+	m.restore = &restoreState{upload: upload{rows: rows}}
 	m.meta = &metadata{rows: rows, restore: m.restore, clock: clock}
 	m.log = newChangeLog(rows, m.cfg.Activity)
 	m.streams = &streamSet{rows: rows}
@@ -138,7 +138,9 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, edges: m.edges,
 	}
 	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
-	m.bulk = &bulkLoader{rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, derived: m.derived}
+	m.bulk = &bulkLoader{
+		upload: upload{rows: rows}, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, derived: m.derived,
+	}
 	if found, err := m.log.load(); err != nil || !found {
 		return err
 	}
@@ -178,7 +180,7 @@ func (m *Machine) SetLeader(leader bool) {
 	m.views.SetLeader(leader)
 	m.outbox.Stop()
 	if leader {
-		m.outbox.Start(m.restore.epoch, m.streams.states())
+		m.outbox.Start(m.restore.epoch(), m.streams.states())
 	}
 }
 

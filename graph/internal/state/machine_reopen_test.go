@@ -258,44 +258,45 @@ func (r *reopenTest) bulkLoad(commit bool) {
 	s := r.running
 	schema := s.machines[0].Applied().Schema
 	def, _ := schema.EdgeTypeByID(1)
-	step := func(id uint32, c codec.LoadCommand) {
-		c.ID = 1
+	step := func(id uint32, c codec.UploadCommand) {
+		c.UploadID = loadID(1)
 		// The test injects CmdRecover at random. If a shard applies it before the first part of the
 		// load, the shard aborts the load and must reject all parts.
 		m := s.machines[id]
-		wantRejected := c.Op == codec.LoadOpIngest && m.Recoveries() > 0 && m.Applied().Load.Phase == graph.LoadAborting
+		wantRejected := c.Op == codec.UploadOpStage && m.Recoveries() > 0 && m.Applied().Load.Phase == graph.UploadAborting
 		if res := s.apply(m, r.rng.Intn(2) == 0, c.Encode())[0].(codec.DeliverResult); (res.Rejected != "") != wantRejected {
 			r.t.Fatalf("shard %d, load operation %d: got rejection %q, want rejected %v", id, c.Op, res.Rejected, wantRejected)
 		}
 	}
-	phase := func(op codec.LoadOp) {
+	phase := func(op codec.UploadOp) {
 		for _, id := range s.ids() {
-			step(id, codec.LoadCommand{Op: op, Types: []graph.EdgeType{def.ID}})
+			step(id, codec.UploadCommand{Op: op, Types: []graph.EdgeType{def.ID}})
 		}
 		r.runSteps(3)
 	}
-	phase(codec.LoadOpFence)
-	phase(codec.LoadOpStart)
+	phase(codec.UploadOpBegin)
+	phase(codec.UploadOpStart)
 	b := bulk.NewBuilder(bulk.Config{PartBytes: 500, RunBytes: 1 << 20, TempDir: r.t.TempDir(), Lists: edgelist.DefaultOptions()})
 	defer b.Close()
 	for range 50 {
 		m := graph.Mutation{Op: graph.OpAdd, Type: def.ID, Src: uint64(r.rng.Intn(12)), Dst: uint64(r.rng.Intn(12)), Time: 1}
 		graphtest.Must(r.t, b.Add(def, &m))
 	}
-	_, err := b.Build(s.machines[0].Applied().Owners, 1, func(p graph.LoadPart, _ float64) error {
-		step(p.Shard, codec.LoadCommand{Op: codec.LoadOpIngest, Part: p})
+	_, err := b.Build(s.machines[0].Applied().Owners, 1, func(p graph.UploadPart, _ float64) error {
+		step(p.Shard, codec.UploadCommand{Op: codec.UploadOpStage, Part: p})
 		return nil
 	})
 	graphtest.Must(r.t, err)
+	phase(codec.UploadOpPrepare)
 	if commit {
-		phase(codec.LoadOpCommit)
+		phase(codec.UploadOpCommit)
 	}
 	for _, id := range s.ids() {
-		for s.machines[id].Applied().Load.Phase < graph.LoadAborted {
-			step(id, codec.LoadCommand{Op: codec.LoadOpAbort})
+		for s.machines[id].Applied().Load.Phase < graph.UploadAborted {
+			step(id, codec.UploadCommand{Op: codec.UploadOpAbort})
 		}
 	}
-	phase(codec.LoadOpRelease)
+	phase(codec.UploadOpRelease)
 }
 
 // dropTypes drops most types in one shard after another, and purges them between random commands.
@@ -349,20 +350,20 @@ func (r *reopenTest) backupAndRestore() {
 	}
 	current := s.machines[0].Applied().Schema
 	schema := current.Restored(current).Encode()
-	phases := []codec.RestoreOp{codec.RestoreOpBegin, codec.RestoreOpStage, codec.RestoreOpClose, codec.RestoreOpSwitch, codec.RestoreOpOpen}
+	phases := []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease}
 	if r.rng.Intn(4) == 0 {
-		phases = []codec.RestoreOp{codec.RestoreOpBegin, codec.RestoreOpStage, codec.RestoreOpAbort}
+		phases = []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpAbort}
 	}
 	r.restores++
 	r.restoring = true
 	for _, op := range phases {
 		for _, id := range s.ids() {
-			c := codec.RestoreCommand{Op: op, ID: r.restores, Position: position, Schema: schema, Last: true, Rows: rows[id]}
+			c := codec.UploadCommand{Op: op, UploadID: restoreID(r.restores), SeqNum: position, Schema: schema, Part: lastPart(rows[id])}
 			if rejected := s.applyRestore(id, c); rejected != "" {
 				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, rejected)
 			}
 		}
-		if op == codec.RestoreOpSwitch {
+		if op == codec.UploadOpCommit {
 			clear(s.acked)
 		}
 		r.runSteps(3)

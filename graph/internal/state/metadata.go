@@ -1,7 +1,6 @@
 package state
 
 import (
-	"encoding/binary"
 	"errors"
 	"slices"
 
@@ -17,8 +16,8 @@ import (
 type metadata struct {
 	rows    shardRows
 	restore *restoreState
-	clock   dedupe.Clock // time of the last entry; the Raft layer stores it
-	bulk    *graph.Load  // bulk load in progress, or nil; set and persisted by bulkLoader
+	clock   dedupe.Clock  // time of the last entry; the Raft layer stores it
+	bulk    *graph.Upload // bulk load in progress, or nil; set and persisted by bulkLoader
 
 	// These fields are nil before the first init command.
 	schema *graph.Schema
@@ -39,7 +38,7 @@ func (md *metadata) load() error {
 		loadRow(md.rows, codec.LocalOwners, &md.owners, codec.DecodeOwners),
 		loadRow(md.rows, codec.LocalLineage, &md.lineage, codec.DecodeLineage),
 		loadRow(md.rows, codec.LocalSplitOrigin, &md.origin, codec.DecodeSplitOrigin),
-		loadRow(md.rows, codec.LocalRecoveries, &md.recoveries, decodeRecoveries),
+		loadRow(md.rows, codec.LocalRecoveries, &md.recoveries, codec.DecodeRecoveries),
 	)
 	if err == nil && md.schema != nil && md.owners == nil {
 		return kv.Corruptionf("the stored slot ownership table is missing")
@@ -63,7 +62,7 @@ func (md *metadata) write(b kv.Batch) error {
 		rows = append(rows, md.rows.row(codec.LocalSplitOrigin, codec.EncodeSplitOrigin(*md.origin)))
 	}
 	if md.recoveries > 0 {
-		rows = append(rows, md.rows.row(codec.LocalRecoveries, encodeRecoveries(md.recoveries)))
+		rows = append(rows, md.rows.row(codec.LocalRecoveries, codec.EncodeRecoveries(md.recoveries)))
 	}
 	if md.lineage != nil {
 		rows = append(rows, md.rows.row(codec.LocalLineage, md.lineage.Encode()))
@@ -129,19 +128,4 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos uint64, totals cod
 		rows: child, schema: md.schema, owners: md.owners, lineage: &lineage, recoveries: md.recoveries,
 		origin: &graph.SplitOrigin{Parent: own.Shard, Base: pos}, dirty: true,
 	}
-}
-
-// recoveriesVersion is the format version of the row that counts the shard's recoveries from quorum
-// loss. The row holds a 1-byte version followed by an 8-byte count.
-const recoveriesVersion = 1
-
-func encodeRecoveries(n uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{recoveriesVersion}, n)
-}
-
-func decodeRecoveries(row []byte) (uint64, error) {
-	if len(row) != 9 || row[0] != recoveriesVersion {
-		return 0, kv.Corruptionf("the shard's stored recovery count has an invalid length of %d bytes", len(row))
-	}
-	return binary.BigEndian.Uint64(row[1:]), nil
 }

@@ -58,10 +58,9 @@ func (p *purger) start(since uint64) {
 
 // applyStep deletes the rows listed in one purge command. It ignores the command as a duplicate
 // unless the command starts where the previous one ended.
-func (p *purger) applyStep(body []byte) error {
-	step, err := codec.DecodePurgeStep(body)
-	if err != nil || p.running == nil || p.running.Job != step.Job || !bytes.Equal(p.running.Next, step.From) {
-		return err
+func (p *purger) applyStep(step codec.PurgeStep) error {
+	if p.running == nil || p.running.Job != step.Job || !bytes.Equal(p.running.Next, step.From) {
+		return nil
 	}
 	for _, key := range step.Keys {
 		// Skip keys that this shard no longer owns. It may have been split after the command was proposed.

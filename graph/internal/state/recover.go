@@ -49,23 +49,19 @@ func (m *Machine) extendAllStreams() {
 // applySkip skips incoming records that this shard is waiting for but that the sending shard has
 // already deleted. That can happen only if this shard lost data in a recovery from quorum loss. The
 // command is ignored if there has been no such recovery or if the command is outdated.
-func (m *Machine) applySkip(body []byte) (codec.DeliverResult, error) {
-	skip, err := codec.DecodeSkip(body)
-	if err != nil {
-		return codec.DeliverResult{}, err
-	}
+func (m *Machine) applySkip(skip codec.Skip) codec.DeliverResult {
 	s := m.streams.get(skip.From)
-	if m.meta.recoveries > 0 && m.restore.epoch == skip.Epoch && s.Cursor == skip.Cursor && skip.To > skip.Cursor {
+	if m.meta.recoveries > 0 && m.restore.epoch() == skip.Epoch && s.Cursor == skip.Cursor && skip.To > skip.Cursor {
 		m.streams.setCursor(s, skip.To)
 	}
-	return codec.DeliverResult{Cursor: s.Cursor}, nil
+	return codec.DeliverResult{Cursor: s.Cursor}
 }
 
 // ForEachUnappliedRecord decodes cmd, which delivers records from other shards. It calls fn for each
 // record that is addressed to this shard and has not been applied yet. It is for offline recovery only.
 func (m *Machine) ForEachUnappliedRecord(cmd []byte, fn func(*codec.Record)) error {
 	return codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) (err error) {
-		if d.Epoch != m.restore.epoch {
+		if d.Epoch != m.restore.epoch() {
 			return nil
 		}
 		for _, row := range d.Rows {

@@ -22,17 +22,16 @@ func (m *Machine) repairResult(err error) (codec.DeliverResult, error) {
 
 // applyCheckpoint keeps a snapshot of the state after this entry, so that all replicas compute
 // their checksums on the same state.
-func (m *Machine) applyCheckpoint(body []byte) (res codec.DeliverResult, err error) {
-	m.batch.checkpoint, err = codec.DecodeCheckpoint(body)
-	return codec.DeliverResult{Cursor: m.log.pos}, err
+func (m *Machine) applyCheckpoint(id codec.Checkpoint) codec.DeliverResult {
+	m.batch.checkpoint = uint64(id)
+	return codec.DeliverResult{Cursor: m.log.pos}
 }
 
 // applyAdjust applies a repair command that corrects either a counter computed from edges or the
 // shard's total edge counts for one edge type.
-func (m *Machine) applyAdjust(body []byte) error {
-	a, err := codec.DecodeAdjustment(body)
-	if err != nil || m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
-		return err
+func (m *Machine) applyAdjust(a codec.Adjustment) error {
+	if m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
+		return nil
 	}
 	if c := a.Counter; c != (graph.CounterRef{}) {
 		def, ok := m.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
@@ -61,10 +60,9 @@ func (m *Machine) applyAdjust(body []byte) error {
 
 // applyClearList empties a list of incoming edges so that a repair can rebuild it. It does not decrement
 // edge totals or counters, because the repair adds the edges back without incrementing them.
-func (ew *edgeWriter) applyClearList(body []byte) error {
-	key, err := codec.DecodeClearList(body)
-	if err != nil || !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) || ew.meta.bulk.Fences(key.Type) {
-		return err
+func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
+	if !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) || ew.meta.bulk.Fences(key.Type) {
+		return nil
 	}
 	l, err := ew.lists.openEmpty(key)
 	if err != nil {
@@ -74,8 +72,7 @@ func (ew *edgeWriter) applyClearList(body []byte) error {
 	return nil
 }
 
-func (ew *edgeWriter) applyRepairInverse(body []byte) error {
-	edges, err := codec.DecodeRepairInverse(body)
+func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) (err error) {
 	for i := 0; i < len(edges) && err == nil; i++ {
 		if f, ok := ew.resolve(edges[i].Type, edges[i].Src, edges[i].Dst); ok && !ew.meta.bulk.Fences(f.def.ID) {
 			err = ew.sendSync(f)

@@ -2,79 +2,79 @@ package state
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
 )
 
 // maxSwitchBytes limits the backup data that one restore command moves from staging to its final
 // keys. The limit keeps the command from blocking the apply loop for long.
 const maxSwitchBytes = 4 << 20
 
-// applyRestore applies one step of a restore. Every step is idempotent.
-//
-// A restore is a two-phase commit among all shards. Each shard goes through these phases:
-//
-//	staging    The rows of the backup arrive. The shard still serves its old data.
-//	staged     All rows have arrived.
-//	closed     The shard has voted to commit and serves nothing.
-//	switching  The old data is deleted, and the staged rows move into place.
-//	switched   The new data is complete.
-//
-// No shard switches before all have closed, and none serves again before all have switched. A client
-// therefore never sees a mix of old and new data. The new data is on a new timeline, which invalidates
-// old tokens and cache entries, and in a new epoch, which invalidates deliveries in flight.
-//
-// The result reuses the Cursor field for the restore status: the low byte is the phase, and the
-// remaining bits are the number of staged parts.
-func (m *Machine) applyRestore(body []byte) (res codec.DeliverResult, err error) {
-	cmd, err := codec.DecodeRestoreCommand(body)
-	if err != nil {
-		return res, err
-	}
-	r := m.restore
+// restorer is the uploadTarget of restores. See graph.UploadRestore.
+type restorer struct{ *Machine }
+
+func (m restorer) check(cmd *codec.UploadCommand) (rejected string) {
+	schema, err := graph.DecodeSchema(cmd.Schema)
 	switch {
-	case cmd.Op == codec.RestoreOpStatus:
-	case cmd.Op == codec.RestoreOpBegin:
-		res.Rejected = r.begin(&cmd, m.meta.schema)
-	case r.id == cmd.ID && r.phase == graph.RestoreNone && cmd.Op >= codec.RestoreOpOpen: // The restore has already ended.
-	case r.id != cmd.ID || r.phase == graph.RestoreNone:
-		res.Rejected = "the restore is unknown to the shard or was canceled"
-	case cmd.Op == codec.RestoreOpStage:
-		res.Rejected = r.stage(&cmd, m.meta.own)
-	case !cmd.Op.AppliesTo(r.phase):
-	case cmd.Op == codec.RestoreOpClose:
-		r.setPhase(graph.RestoreClosed)
-	case cmd.Op == codec.RestoreOpSwitch:
-		err = m.switchRows()
-	case cmd.Op == codec.RestoreOpOpen:
-		r.setPhase(graph.RestoreNone)
-		r.lastDone = r.id
-	default:
-		r.abort()
+	case m.restore.Active && !m.restore.staging():
+		return "another restore is being completed"
+	case err != nil:
+		return err.Error()
+	case !replaces(schema, m.meta.schema):
+		return "the schema has changed since the restore was planned"
 	}
-	if r.id == cmd.ID {
-		r.touch(m.meta.clock.Now)
-		res.Cursor = r.parts<<8 | uint64(r.phase)
-	}
-	if r.lastDone == cmd.ID {
-		res.Cursor = uint64(graph.RestoreEnded)
-	}
-	res.Owners = m.meta.owners
-	return res, err
+	return ""
 }
 
-// switchRows moves the next batch of backup rows from staging to their final keys.
-func (m *Machine) switchRows() error {
+func (m restorer) begin(cmd *codec.UploadCommand) (rejected string) {
 	r := m.restore
-	if r.phase == graph.RestoreClosed {
+	r.discardStaged()
+	r.reset(cmd, graph.UploadStaging, m.meta.clock.Now)
+	r.Restore.SeqNum, r.Restore.Schema = cmd.SeqNum, bytes.Clone(cmd.Schema)
+	return ""
+}
+
+func (m restorer) stage(content []byte) (rejected string, _ error) {
+	prefix, rows := m.restore.rows.key(codec.LocalStaged), m.restore.unwritten
+	err := backup.EachRow(content, func(key, value []byte) (err error) {
+		if !codec.IsKnownKey(key) || !m.meta.own.Owns(graph.Slot(binary.BigEndian.Uint16(key))) ||
+			!codec.InBackup(key) || len(prefix)+len(key) > kv.MaxKeySize ||
+			codec.IsListKey(key) && edgelist.IsOperand(value) {
+			return fmt.Errorf("the row with key %x is not valid backup data for this shard", key)
+		}
+		// A row that adoptRow cannot decode would stop every replica at the commit.
+		if _, ok := codec.ParseMarkKey(key); ok {
+			_, err = codec.DecodeMark(value)
+		} else if _, page, ok := codec.ParseListKey(key); ok && len(page) == 0 {
+			_, err = codec.OpenHead(value)
+		}
+		rows = append(rows, kv.Row{Key: slices.Concat(prefix, key), Value: bytes.Clone(value)})
+		return err
+	})
+	if err != nil {
+		return err.Error(), nil
+	}
+	m.restore.unwritten = rows
+	return "", nil
+}
+
+func (m restorer) abortStep() { m.restore.abort() }
+
+// commitStep moves the next batch of backup rows from staging to their final keys.
+func (m restorer) commitStep() error {
+	r := m.restore
+	if r.Phase != graph.UploadCommitting {
 		m.deleteOldData()
 	}
-	r.setPhase(graph.RestoreSwitching)
+	r.setPhase(graph.UploadCommitting)
 	prefix := r.rows.key(codec.LocalStaged)
 	it, err := m.cfg.Store.NewIter(kv.PrefixSpan(prefix))
 	if err != nil {
@@ -82,18 +82,18 @@ func (m *Machine) switchRows() error {
 	}
 	defer it.Close()
 	var rows []kv.Row
-	more := it.SeekGE(append(slices.Concat(prefix, r.cursor), 0))
+	more := it.SeekGE(append(slices.Concat(prefix, r.Restore.LastKey), 0))
 	for size := 0; more && size < maxSwitchBytes; more = it.Next() {
 		value, err := it.Value()
 		if err != nil {
 			return err
 		}
-		r.cursor = bytes.Clone(it.Key()[len(prefix):])
-		row := kv.Row{Key: r.cursor, Value: bytes.Clone(value)}
+		row := kv.Row{Key: bytes.Clone(it.Key()[len(prefix):]), Value: bytes.Clone(value)}
+		r.Restore.LastKey = row.Key
 		if err := m.adoptRow(&row); err != nil {
-			return fmt.Errorf("restored row %x: %w", r.cursor, err)
+			return fmt.Errorf("restored row %x: %w", row.Key, err)
 		}
-		rows, size = append(rows, row), size+len(r.cursor)+len(value)
+		rows, size = append(rows, row), size+len(row.Key)+len(value)
 	}
 	if err := it.Error(); err != nil {
 		return err
@@ -115,7 +115,7 @@ func (m *Machine) deleteOldData() {
 	m.bulk.cancel()
 	// Continue numbering changes above the highest sequence number of both the old data and the
 	// backup. No number is then reused, and the versions of restored lists keep increasing.
-	m.log.restartAt(max(m.log.pos, r.position)+1, m.meta.clock.Now)
+	m.log.restartAt(max(m.log.pos, r.Restore.SeqNum)+1, m.meta.clock.Now)
 	if l := m.meta.lineage; l != nil {
 		// Clear Lineage.Base, the totals inherited in a split, because the restore recounts all
 		// edges.
@@ -150,7 +150,7 @@ func (m *Machine) adoptRow(row *kv.Row) error {
 }
 
 func (m *Machine) startNewTimeline() error {
-	backupSchema, err := graph.DecodeSchema(m.restore.schema)
+	backupSchema, err := graph.DecodeSchema(m.restore.Restore.Schema)
 	if err != nil {
 		return kv.Corruptionf("decoding the backup's schema: %w", err)
 	}

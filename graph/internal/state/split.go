@@ -30,11 +30,7 @@ func (m *Machine) IsSplitCommand(cmd []byte) bool { return len(cmd) > 0 && cmd[0
 func (m *Machine) WasSplit() bool { return m.meta.own != nil && m.meta.own.Gen > 0 }
 
 // applySplit validates a split and schedules it for the end of the entry.
-func (m *Machine) applySplit(body []byte) (res codec.SplitResult, err error) {
-	s, err := codec.DecodeSplit(body)
-	if err != nil {
-		return res, err
-	}
+func (m *Machine) applySplit(s codec.Split) (res codec.SplitResult) {
 	switch own, child := m.meta.own, m.meta.owners.OfShard(s.Child); {
 	case child != nil && child.First == s.At: // The split has already happened.
 	case child != nil:
@@ -51,12 +47,12 @@ func (m *Machine) applySplit(body []byte) (res codec.SplitResult, err error) {
 		res.Rejected = fmt.Sprintf("a backup is being restored; retry when `liana restore` has finished, "+
 			"or %.0f minutes after it was interrupted", restoreIdleTimeout.Minutes())
 	default:
-		if m.restore.phase != graph.RestoreNone {
+		if m.restore.staging() {
 			m.restore.abort()
 		}
 		m.entry.split = &s
 	}
-	return res, nil
+	return res
 }
 
 func (m *Machine) split(s codec.Split) {

@@ -118,12 +118,12 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2), codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))
 	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
-	s.apply(s.machines[0], true, (&codec.LoadCommand{Op: codec.LoadOpAbort, ID: 1}).Encode())
+	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}).Encode())
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
 	s.apply(s.machines[0], true, codec.EncodeInit(77, onlyFollows(t), 2))
 	restored := s.machines[0].Applied().Schema.Restored(graph.DefaultSchema()).Encode()
-	for _, c := range []codec.RestoreCommand{{Op: codec.RestoreOpBegin, ID: 1, Schema: restored}, {Op: codec.RestoreOpStage, ID: 1, Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}} {
+	for _, c := range []codec.UploadCommand{{Op: codec.UploadOpBegin, UploadID: restoreID(1), Schema: restored}, {Op: codec.UploadOpStage, UploadID: restoreID(1), Part: graph.UploadPart{Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}}} {
 		if res := s.apply(s.machines[0], true, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
 			t.Fatal(res.Rejected)
 		}

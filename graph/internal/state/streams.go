@@ -184,10 +184,9 @@ func (ss *streamSet) hasSharedUpTo(pos uint64) (found bool, err error) {
 	return found, err
 }
 
-func (ss *streamSet) applyTrim(body []byte, epoch uint64) error {
-	t, err := codec.DecodeTrim(body)
-	if err != nil || t.Epoch != epoch {
-		return err
+func (ss *streamSet) applyTrim(t codec.Trim, epoch uint64) error {
+	if t.Epoch != epoch {
+		return nil
 	}
 	for _, acked := range t.Acked {
 		if s := ss.get(acked.Shard); acked.Pos > s.Trimmed && acked.Pos <= s.Last {

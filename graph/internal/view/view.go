@@ -40,10 +40,10 @@ type View struct {
 
 	Owners     graph.Owners
 	Descriptor *graph.ShardDescriptor // the shard's own slots, or nil
-	// Restoring is true while a restore keeps the shard from serving. RestoreID identifies that restore.
+	// Restoring is true while a restore keeps the shard from serving.
 	Restoring bool
-	RestoreID uint64
-	Load      *graph.Load // bulk load in progress, or nil
+	Restore   *graph.Upload // restore in progress, or nil
+	Load      *graph.Upload // bulk load in progress, or nil
 	Lineage   *codec.Lineage
 	Origin    *graph.SplitOrigin
 	// Backfills lists the new counters that are still being computed from existing edges.

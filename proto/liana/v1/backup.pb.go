@@ -21,611 +21,6 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type BeginRestoreRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The schema, encoded as it is in the rows of the backup.
-	Schema []byte `protobuf:"bytes,1,opt,name=schema,proto3" json:"schema,omitempty"`
-	// An upper bound on the change sequence numbers in the backup.
-	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
-	// The feature level that is required to read the rows.
-	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
-	// Total size of the keys and values in each of the 4,096 slots. The restore is rejected unless
-	// every node with a replica has the disk space for its slots. If empty, space is not checked.
-	SlotBytes     []uint64 `protobuf:"varint,4,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BeginRestoreRequest) Reset() {
-	*x = BeginRestoreRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BeginRestoreRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BeginRestoreRequest) ProtoMessage() {}
-
-func (x *BeginRestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BeginRestoreRequest.ProtoReflect.Descriptor instead.
-func (*BeginRestoreRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *BeginRestoreRequest) GetSchema() []byte {
-	if x != nil {
-		return x.Schema
-	}
-	return nil
-}
-
-func (x *BeginRestoreRequest) GetPosition() uint64 {
-	if x != nil {
-		return x.Position
-	}
-	return 0
-}
-
-func (x *BeginRestoreRequest) GetLevel() uint32 {
-	if x != nil {
-		return x.Level
-	}
-	return 0
-}
-
-func (x *BeginRestoreRequest) GetSlotBytes() []uint64 {
-	if x != nil {
-		return x.SlotBytes
-	}
-	return nil
-}
-
-type BeginRestoreResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The ID of the restore, for use in later calls.
-	Restore uint64 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	// The slot ranges, which determine the shard to which each row must be uploaded.
-	Shards []*RestoreShard `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
-	// One line of text for each of the first 5,000 differences between the cluster's schema and the
-	// backup's, which replaces it when the restore is committed.
-	SchemaChanges []string `protobuf:"bytes,3,rep,name=schema_changes,json=schemaChanges,proto3" json:"schema_changes,omitempty"`
-	// One line of text for each edge type to which an API key loses access when the restore is committed.
-	RevokedGrants []string `protobuf:"bytes,4,rep,name=revoked_grants,json=revokedGrants,proto3" json:"revoked_grants,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BeginRestoreResponse) Reset() {
-	*x = BeginRestoreResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BeginRestoreResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BeginRestoreResponse) ProtoMessage() {}
-
-func (x *BeginRestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BeginRestoreResponse.ProtoReflect.Descriptor instead.
-func (*BeginRestoreResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *BeginRestoreResponse) GetRestore() uint64 {
-	if x != nil {
-		return x.Restore
-	}
-	return 0
-}
-
-func (x *BeginRestoreResponse) GetShards() []*RestoreShard {
-	if x != nil {
-		return x.Shards
-	}
-	return nil
-}
-
-func (x *BeginRestoreResponse) GetSchemaChanges() []string {
-	if x != nil {
-		return x.SchemaChanges
-	}
-	return nil
-}
-
-func (x *BeginRestoreResponse) GetRevokedGrants() []string {
-	if x != nil {
-		return x.RevokedGrants
-	}
-	return nil
-}
-
-type RestoreShard struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Id        uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	FirstSlot uint32                 `protobuf:"varint,2,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
-	LastSlot  uint32                 `protobuf:"varint,3,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
-	// One of none, staging, staged, closed, switching, switched and restored.
-	Phase string `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
-	// The number of parts that the shard has staged.
-	Parts         uint64 `protobuf:"varint,5,opt,name=parts,proto3" json:"parts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *RestoreShard) Reset() {
-	*x = RestoreShard{}
-	mi := &file_liana_v1_backup_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RestoreShard) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RestoreShard) ProtoMessage() {}
-
-func (x *RestoreShard) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RestoreShard.ProtoReflect.Descriptor instead.
-func (*RestoreShard) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *RestoreShard) GetId() uint32 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *RestoreShard) GetFirstSlot() uint32 {
-	if x != nil {
-		return x.FirstSlot
-	}
-	return 0
-}
-
-func (x *RestoreShard) GetLastSlot() uint32 {
-	if x != nil {
-		return x.LastSlot
-	}
-	return 0
-}
-
-func (x *RestoreShard) GetPhase() string {
-	if x != nil {
-		return x.Phase
-	}
-	return ""
-}
-
-func (x *RestoreShard) GetParts() uint64 {
-	if x != nil {
-		return x.Parts
-	}
-	return 0
-}
-
-type StageRestoreRequest struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Restore uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	Shard   uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The zero-based index of this part within the shard.
-	Part uint64 `protobuf:"varint,3,opt,name=part,proto3" json:"part,omitempty"`
-	// Rows in key order, in the format of a backup block.
-	Rows []byte `protobuf:"bytes,4,opt,name=rows,proto3" json:"rows,omitempty"`
-	// True for the last part of the shard.
-	Last          bool `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StageRestoreRequest) Reset() {
-	*x = StageRestoreRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StageRestoreRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StageRestoreRequest) ProtoMessage() {}
-
-func (x *StageRestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StageRestoreRequest.ProtoReflect.Descriptor instead.
-func (*StageRestoreRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *StageRestoreRequest) GetRestore() uint64 {
-	if x != nil {
-		return x.Restore
-	}
-	return 0
-}
-
-func (x *StageRestoreRequest) GetShard() uint32 {
-	if x != nil {
-		return x.Shard
-	}
-	return 0
-}
-
-func (x *StageRestoreRequest) GetPart() uint64 {
-	if x != nil {
-		return x.Part
-	}
-	return 0
-}
-
-func (x *StageRestoreRequest) GetRows() []byte {
-	if x != nil {
-		return x.Rows
-	}
-	return nil
-}
-
-func (x *StageRestoreRequest) GetLast() bool {
-	if x != nil {
-		return x.Last
-	}
-	return false
-}
-
-type StageRestoreResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StageRestoreResponse) Reset() {
-	*x = StageRestoreResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[4]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StageRestoreResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StageRestoreResponse) ProtoMessage() {}
-
-func (x *StageRestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[4]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StageRestoreResponse.ProtoReflect.Descriptor instead.
-func (*StageRestoreResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{4}
-}
-
-type CommitRestoreRequest struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Restore uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	// As in BeginRestoreRequest. The space is checked again, because a commit cannot be undone.
-	SlotBytes     []uint64 `protobuf:"varint,2,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CommitRestoreRequest) Reset() {
-	*x = CommitRestoreRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CommitRestoreRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CommitRestoreRequest) ProtoMessage() {}
-
-func (x *CommitRestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CommitRestoreRequest.ProtoReflect.Descriptor instead.
-func (*CommitRestoreRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *CommitRestoreRequest) GetRestore() uint64 {
-	if x != nil {
-		return x.Restore
-	}
-	return 0
-}
-
-func (x *CommitRestoreRequest) GetSlotBytes() []uint64 {
-	if x != nil {
-		return x.SlotBytes
-	}
-	return nil
-}
-
-type CommitRestoreResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CommitRestoreResponse) Reset() {
-	*x = CommitRestoreResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CommitRestoreResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CommitRestoreResponse) ProtoMessage() {}
-
-func (x *CommitRestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CommitRestoreResponse.ProtoReflect.Descriptor instead.
-func (*CommitRestoreResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{6}
-}
-
-type GetRestoreRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Restore       uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetRestoreRequest) Reset() {
-	*x = GetRestoreRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetRestoreRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetRestoreRequest) ProtoMessage() {}
-
-func (x *GetRestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetRestoreRequest.ProtoReflect.Descriptor instead.
-func (*GetRestoreRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *GetRestoreRequest) GetRestore() uint64 {
-	if x != nil {
-		return x.Restore
-	}
-	return 0
-}
-
-type GetRestoreResponse struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Shards []*RestoreShard        `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
-	// True once all shards use the restored data.
-	Done          bool `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetRestoreResponse) Reset() {
-	*x = GetRestoreResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetRestoreResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetRestoreResponse) ProtoMessage() {}
-
-func (x *GetRestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetRestoreResponse.ProtoReflect.Descriptor instead.
-func (*GetRestoreResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *GetRestoreResponse) GetShards() []*RestoreShard {
-	if x != nil {
-		return x.Shards
-	}
-	return nil
-}
-
-func (x *GetRestoreResponse) GetDone() bool {
-	if x != nil {
-		return x.Done
-	}
-	return false
-}
-
-type DropRestoreRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Restore       uint64                 `protobuf:"fixed64,1,opt,name=restore,proto3" json:"restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DropRestoreRequest) Reset() {
-	*x = DropRestoreRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DropRestoreRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DropRestoreRequest) ProtoMessage() {}
-
-func (x *DropRestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DropRestoreRequest.ProtoReflect.Descriptor instead.
-func (*DropRestoreRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *DropRestoreRequest) GetRestore() uint64 {
-	if x != nil {
-		return x.Restore
-	}
-	return 0
-}
-
-type DropRestoreResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DropRestoreResponse) Reset() {
-	*x = DropRestoreResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DropRestoreResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DropRestoreResponse) ProtoMessage() {}
-
-func (x *DropRestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DropRestoreResponse.ProtoReflect.Descriptor instead.
-func (*DropRestoreResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{10}
-}
-
 type BeginBackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -634,7 +29,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[11]
+	mi := &file_liana_v1_backup_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +41,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[11]
+	mi := &file_liana_v1_backup_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +54,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{0}
 }
 
 type BeginBackupResponse struct {
@@ -676,7 +71,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[12]
+	mi := &file_liana_v1_backup_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -688,7 +83,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[12]
+	mi := &file_liana_v1_backup_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -701,7 +96,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *BeginBackupResponse) GetBackup() uint64 {
@@ -749,7 +144,7 @@ type BackupShard struct {
 
 func (x *BackupShard) Reset() {
 	*x = BackupShard{}
-	mi := &file_liana_v1_backup_proto_msgTypes[13]
+	mi := &file_liana_v1_backup_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -761,7 +156,7 @@ func (x *BackupShard) String() string {
 func (*BackupShard) ProtoMessage() {}
 
 func (x *BackupShard) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[13]
+	mi := &file_liana_v1_backup_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -774,7 +169,7 @@ func (x *BackupShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupShard.ProtoReflect.Descriptor instead.
 func (*BackupShard) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *BackupShard) GetId() uint32 {
@@ -834,7 +229,7 @@ type ReadBackupRequest struct {
 
 func (x *ReadBackupRequest) Reset() {
 	*x = ReadBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[14]
+	mi := &file_liana_v1_backup_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +241,7 @@ func (x *ReadBackupRequest) String() string {
 func (*ReadBackupRequest) ProtoMessage() {}
 
 func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[14]
+	mi := &file_liana_v1_backup_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +254,7 @@ func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupRequest.ProtoReflect.Descriptor instead.
 func (*ReadBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadBackupRequest) GetBackup() uint64 {
@@ -915,7 +310,7 @@ type ReadBackupResponse struct {
 
 func (x *ReadBackupResponse) Reset() {
 	*x = ReadBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[15]
+	mi := &file_liana_v1_backup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +322,7 @@ func (x *ReadBackupResponse) String() string {
 func (*ReadBackupResponse) ProtoMessage() {}
 
 func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[15]
+	mi := &file_liana_v1_backup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +335,7 @@ func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupResponse.ProtoReflect.Descriptor instead.
 func (*ReadBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReadBackupResponse) GetRows() uint32 {
@@ -989,7 +384,7 @@ type KeepBackupRequest struct {
 
 func (x *KeepBackupRequest) Reset() {
 	*x = KeepBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[16]
+	mi := &file_liana_v1_backup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +396,7 @@ func (x *KeepBackupRequest) String() string {
 func (*KeepBackupRequest) ProtoMessage() {}
 
 func (x *KeepBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[16]
+	mi := &file_liana_v1_backup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +409,7 @@ func (x *KeepBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepBackupRequest.ProtoReflect.Descriptor instead.
 func (*KeepBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *KeepBackupRequest) GetBackup() uint64 {
@@ -1039,7 +434,7 @@ type KeepBackupResponse struct {
 
 func (x *KeepBackupResponse) Reset() {
 	*x = KeepBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[17]
+	mi := &file_liana_v1_backup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1051,7 +446,7 @@ func (x *KeepBackupResponse) String() string {
 func (*KeepBackupResponse) ProtoMessage() {}
 
 func (x *KeepBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[17]
+	mi := &file_liana_v1_backup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1064,7 +459,7 @@ func (x *KeepBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepBackupResponse.ProtoReflect.Descriptor instead.
 func (*KeepBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{6}
 }
 
 type RecordBackupRequest struct {
@@ -1075,7 +470,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_liana_v1_backup_proto_msgTypes[18]
+	mi := &file_liana_v1_backup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +482,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[18]
+	mi := &file_liana_v1_backup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +495,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{7}
 }
 
 type RecordBackupResponse struct {
@@ -1111,7 +506,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_liana_v1_backup_proto_msgTypes[19]
+	mi := &file_liana_v1_backup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +518,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_backup_proto_msgTypes[19]
+	mi := &file_liana_v1_backup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,52 +531,14 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_backup_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{8}
 }
 
 var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"~\n" +
-	"\x13BeginRestoreRequest\x12\x16\n" +
-	"\x06schema\x18\x01 \x01(\fR\x06schema\x12\x1a\n" +
-	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1d\n" +
-	"\n" +
-	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"\xae\x01\n" +
-	"\x14BeginRestoreResponse\x12\x18\n" +
-	"\arestore\x18\x01 \x01(\x06R\arestore\x12.\n" +
-	"\x06shards\x18\x02 \x03(\v2\x16.liana.v1.RestoreShardR\x06shards\x12%\n" +
-	"\x0eschema_changes\x18\x03 \x03(\tR\rschemaChanges\x12%\n" +
-	"\x0erevoked_grants\x18\x04 \x03(\tR\rrevokedGrants\"\x86\x01\n" +
-	"\fRestoreShard\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
-	"\n" +
-	"first_slot\x18\x02 \x01(\rR\tfirstSlot\x12\x1b\n" +
-	"\tlast_slot\x18\x03 \x01(\rR\blastSlot\x12\x14\n" +
-	"\x05phase\x18\x04 \x01(\tR\x05phase\x12\x14\n" +
-	"\x05parts\x18\x05 \x01(\x04R\x05parts\"\x81\x01\n" +
-	"\x13StageRestoreRequest\x12\x18\n" +
-	"\arestore\x18\x01 \x01(\x06R\arestore\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x12\n" +
-	"\x04part\x18\x03 \x01(\x04R\x04part\x12\x12\n" +
-	"\x04rows\x18\x04 \x01(\fR\x04rows\x12\x12\n" +
-	"\x04last\x18\x05 \x01(\bR\x04last\"\x16\n" +
-	"\x14StageRestoreResponse\"O\n" +
-	"\x14CommitRestoreRequest\x12\x18\n" +
-	"\arestore\x18\x01 \x01(\x06R\arestore\x12\x1d\n" +
-	"\n" +
-	"slot_bytes\x18\x02 \x03(\x04R\tslotBytes\"\x17\n" +
-	"\x15CommitRestoreResponse\"-\n" +
-	"\x11GetRestoreRequest\x12\x18\n" +
-	"\arestore\x18\x01 \x01(\x06R\arestore\"X\n" +
-	"\x12GetRestoreResponse\x12.\n" +
-	"\x06shards\x18\x01 \x03(\v2\x16.liana.v1.RestoreShardR\x06shards\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\bR\x04done\".\n" +
-	"\x12DropRestoreRequest\x12\x18\n" +
-	"\arestore\x18\x01 \x01(\x06R\arestore\"\x15\n" +
-	"\x13DropRestoreResponse\"\x14\n" +
+	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"\x14\n" +
 	"\x12BeginBackupRequest\"\x91\x01\n" +
 	"\x13BeginBackupResponse\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x1d\n" +
@@ -1214,20 +571,14 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"\x14\n" +
 	"\x12KeepBackupResponse\"\x15\n" +
 	"\x13RecordBackupRequest\"\x16\n" +
-	"\x14RecordBackupResponse2\x94\x06\n" +
+	"\x14RecordBackupResponse2\xdd\x02\n" +
 	"\x06Backup\x12T\n" +
 	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
 	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
 	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
-	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
-	"\fBeginRestore\x12\x1d.liana.v1.BeginRestoreRequest\x1a\x1e.liana.v1.BeginRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
-	"\fStageRestore\x12\x1d.liana.v1.StageRestoreRequest\x1a\x1e.liana.v1.StageRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Z\n" +
-	"\rCommitRestore\x12\x1e.liana.v1.CommitRestoreRequest\x1a\x1f.liana.v1.CommitRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
-	"\n" +
-	"GetRestore\x12\x1b.liana.v1.GetRestoreRequest\x1a\x1c.liana.v1.GetRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12T\n" +
-	"\vDropRestore\x12\x1c.liana.v1.DropRestoreRequest\x1a\x1d.liana.v1.DropRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B\\\n" +
+	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vBackupProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -1242,56 +593,33 @@ func file_liana_v1_backup_proto_rawDescGZIP() []byte {
 	return file_liana_v1_backup_proto_rawDescData
 }
 
-var file_liana_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_liana_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_liana_v1_backup_proto_goTypes = []any{
-	(*BeginRestoreRequest)(nil),   // 0: liana.v1.BeginRestoreRequest
-	(*BeginRestoreResponse)(nil),  // 1: liana.v1.BeginRestoreResponse
-	(*RestoreShard)(nil),          // 2: liana.v1.RestoreShard
-	(*StageRestoreRequest)(nil),   // 3: liana.v1.StageRestoreRequest
-	(*StageRestoreResponse)(nil),  // 4: liana.v1.StageRestoreResponse
-	(*CommitRestoreRequest)(nil),  // 5: liana.v1.CommitRestoreRequest
-	(*CommitRestoreResponse)(nil), // 6: liana.v1.CommitRestoreResponse
-	(*GetRestoreRequest)(nil),     // 7: liana.v1.GetRestoreRequest
-	(*GetRestoreResponse)(nil),    // 8: liana.v1.GetRestoreResponse
-	(*DropRestoreRequest)(nil),    // 9: liana.v1.DropRestoreRequest
-	(*DropRestoreResponse)(nil),   // 10: liana.v1.DropRestoreResponse
-	(*BeginBackupRequest)(nil),    // 11: liana.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),   // 12: liana.v1.BeginBackupResponse
-	(*BackupShard)(nil),           // 13: liana.v1.BackupShard
-	(*ReadBackupRequest)(nil),     // 14: liana.v1.ReadBackupRequest
-	(*ReadBackupResponse)(nil),    // 15: liana.v1.ReadBackupResponse
-	(*KeepBackupRequest)(nil),     // 16: liana.v1.KeepBackupRequest
-	(*KeepBackupResponse)(nil),    // 17: liana.v1.KeepBackupResponse
-	(*RecordBackupRequest)(nil),   // 18: liana.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),  // 19: liana.v1.RecordBackupResponse
+	(*BeginBackupRequest)(nil),   // 0: liana.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),  // 1: liana.v1.BeginBackupResponse
+	(*BackupShard)(nil),          // 2: liana.v1.BackupShard
+	(*ReadBackupRequest)(nil),    // 3: liana.v1.ReadBackupRequest
+	(*ReadBackupResponse)(nil),   // 4: liana.v1.ReadBackupResponse
+	(*KeepBackupRequest)(nil),    // 5: liana.v1.KeepBackupRequest
+	(*KeepBackupResponse)(nil),   // 6: liana.v1.KeepBackupResponse
+	(*RecordBackupRequest)(nil),  // 7: liana.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil), // 8: liana.v1.RecordBackupResponse
 }
 var file_liana_v1_backup_proto_depIdxs = []int32{
-	2,  // 0: liana.v1.BeginRestoreResponse.shards:type_name -> liana.v1.RestoreShard
-	2,  // 1: liana.v1.GetRestoreResponse.shards:type_name -> liana.v1.RestoreShard
-	13, // 2: liana.v1.BeginBackupResponse.shards:type_name -> liana.v1.BackupShard
-	11, // 3: liana.v1.Backup.BeginBackup:input_type -> liana.v1.BeginBackupRequest
-	14, // 4: liana.v1.Backup.ReadBackup:input_type -> liana.v1.ReadBackupRequest
-	16, // 5: liana.v1.Backup.KeepBackup:input_type -> liana.v1.KeepBackupRequest
-	18, // 6: liana.v1.Backup.RecordBackup:input_type -> liana.v1.RecordBackupRequest
-	0,  // 7: liana.v1.Backup.BeginRestore:input_type -> liana.v1.BeginRestoreRequest
-	3,  // 8: liana.v1.Backup.StageRestore:input_type -> liana.v1.StageRestoreRequest
-	5,  // 9: liana.v1.Backup.CommitRestore:input_type -> liana.v1.CommitRestoreRequest
-	7,  // 10: liana.v1.Backup.GetRestore:input_type -> liana.v1.GetRestoreRequest
-	9,  // 11: liana.v1.Backup.DropRestore:input_type -> liana.v1.DropRestoreRequest
-	12, // 12: liana.v1.Backup.BeginBackup:output_type -> liana.v1.BeginBackupResponse
-	15, // 13: liana.v1.Backup.ReadBackup:output_type -> liana.v1.ReadBackupResponse
-	17, // 14: liana.v1.Backup.KeepBackup:output_type -> liana.v1.KeepBackupResponse
-	19, // 15: liana.v1.Backup.RecordBackup:output_type -> liana.v1.RecordBackupResponse
-	1,  // 16: liana.v1.Backup.BeginRestore:output_type -> liana.v1.BeginRestoreResponse
-	4,  // 17: liana.v1.Backup.StageRestore:output_type -> liana.v1.StageRestoreResponse
-	6,  // 18: liana.v1.Backup.CommitRestore:output_type -> liana.v1.CommitRestoreResponse
-	8,  // 19: liana.v1.Backup.GetRestore:output_type -> liana.v1.GetRestoreResponse
-	10, // 20: liana.v1.Backup.DropRestore:output_type -> liana.v1.DropRestoreResponse
-	12, // [12:21] is the sub-list for method output_type
-	3,  // [3:12] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	2, // 0: liana.v1.BeginBackupResponse.shards:type_name -> liana.v1.BackupShard
+	0, // 1: liana.v1.Backup.BeginBackup:input_type -> liana.v1.BeginBackupRequest
+	3, // 2: liana.v1.Backup.ReadBackup:input_type -> liana.v1.ReadBackupRequest
+	5, // 3: liana.v1.Backup.KeepBackup:input_type -> liana.v1.KeepBackupRequest
+	7, // 4: liana.v1.Backup.RecordBackup:input_type -> liana.v1.RecordBackupRequest
+	1, // 5: liana.v1.Backup.BeginBackup:output_type -> liana.v1.BeginBackupResponse
+	4, // 6: liana.v1.Backup.ReadBackup:output_type -> liana.v1.ReadBackupResponse
+	6, // 7: liana.v1.Backup.KeepBackup:output_type -> liana.v1.KeepBackupResponse
+	8, // 8: liana.v1.Backup.RecordBackup:output_type -> liana.v1.RecordBackupResponse
+	5, // [5:9] is the sub-list for method output_type
+	1, // [1:5] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_backup_proto_init() }
@@ -1306,7 +634,7 @@ func file_liana_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_backup_proto_rawDesc), len(file_liana_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,23 +19,18 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Backup_BeginBackup_FullMethodName   = "/liana.v1.Backup/BeginBackup"
-	Backup_ReadBackup_FullMethodName    = "/liana.v1.Backup/ReadBackup"
-	Backup_KeepBackup_FullMethodName    = "/liana.v1.Backup/KeepBackup"
-	Backup_RecordBackup_FullMethodName  = "/liana.v1.Backup/RecordBackup"
-	Backup_BeginRestore_FullMethodName  = "/liana.v1.Backup/BeginRestore"
-	Backup_StageRestore_FullMethodName  = "/liana.v1.Backup/StageRestore"
-	Backup_CommitRestore_FullMethodName = "/liana.v1.Backup/CommitRestore"
-	Backup_GetRestore_FullMethodName    = "/liana.v1.Backup/GetRestore"
-	Backup_DropRestore_FullMethodName   = "/liana.v1.Backup/DropRestore"
+	Backup_BeginBackup_FullMethodName  = "/liana.v1.Backup/BeginBackup"
+	Backup_ReadBackup_FullMethodName   = "/liana.v1.Backup/ReadBackup"
+	Backup_KeepBackup_FullMethodName   = "/liana.v1.Backup/KeepBackup"
+	Backup_RecordBackup_FullMethodName = "/liana.v1.Backup/RecordBackup"
 )
 
 // BackupClient is the client API for Backup service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Backup is the low-level protocol behind `liana backup` and `liana restore`. It transfers rows in
-// the internal storage format. Any node accepts these calls.
+// Backup is the low-level protocol behind `liana backup`. It transfers rows in the internal
+// storage format. Any node accepts these calls.
 type BackupClient interface {
 	// Takes a consistent snapshot of all shards that includes every acknowledged write. The snapshot
 	// expires one minute after its last use. Later reads fail with BACKUP_SNAPSHOT_EXPIRED.
@@ -47,18 +42,6 @@ type BackupClient interface {
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
 	// it as the metric liana_backup_last_success_timestamp_seconds.
 	RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error)
-	// Starts staging a backup while the cluster serves its current data. It discards any uncommitted
-	// earlier restore.
-	BeginRestore(ctx context.Context, in *BeginRestoreRequest, opts ...grpc.CallOption) (*BeginRestoreResponse, error)
-	// Uploads rows for one shard. It is idempotent.
-	StageRestore(ctx context.Context, in *StageRestoreRequest, opts ...grpc.CallOption) (*StageRestoreResponse, error)
-	// Replaces the current data with the staged data. The cluster completes the restore without the
-	// client, and serves no data until all shards have switched.
-	CommitRestore(ctx context.Context, in *CommitRestoreRequest, opts ...grpc.CallOption) (*CommitRestoreResponse, error)
-	// Returns the progress of a restore.
-	GetRestore(ctx context.Context, in *GetRestoreRequest, opts ...grpc.CallOption) (*GetRestoreResponse, error)
-	// Aborts an uncommitted restore.
-	DropRestore(ctx context.Context, in *DropRestoreRequest, opts ...grpc.CallOption) (*DropRestoreResponse, error)
 }
 
 type backupClient struct {
@@ -109,62 +92,12 @@ func (c *backupClient) RecordBackup(ctx context.Context, in *RecordBackupRequest
 	return out, nil
 }
 
-func (c *backupClient) BeginRestore(ctx context.Context, in *BeginRestoreRequest, opts ...grpc.CallOption) (*BeginRestoreResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(BeginRestoreResponse)
-	err := c.cc.Invoke(ctx, Backup_BeginRestore_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *backupClient) StageRestore(ctx context.Context, in *StageRestoreRequest, opts ...grpc.CallOption) (*StageRestoreResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(StageRestoreResponse)
-	err := c.cc.Invoke(ctx, Backup_StageRestore_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *backupClient) CommitRestore(ctx context.Context, in *CommitRestoreRequest, opts ...grpc.CallOption) (*CommitRestoreResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(CommitRestoreResponse)
-	err := c.cc.Invoke(ctx, Backup_CommitRestore_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *backupClient) GetRestore(ctx context.Context, in *GetRestoreRequest, opts ...grpc.CallOption) (*GetRestoreResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetRestoreResponse)
-	err := c.cc.Invoke(ctx, Backup_GetRestore_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *backupClient) DropRestore(ctx context.Context, in *DropRestoreRequest, opts ...grpc.CallOption) (*DropRestoreResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DropRestoreResponse)
-	err := c.cc.Invoke(ctx, Backup_DropRestore_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // BackupServer is the server API for Backup service.
 // All implementations must embed UnimplementedBackupServer
 // for forward compatibility.
 //
-// Backup is the low-level protocol behind `liana backup` and `liana restore`. It transfers rows in
-// the internal storage format. Any node accepts these calls.
+// Backup is the low-level protocol behind `liana backup`. It transfers rows in the internal
+// storage format. Any node accepts these calls.
 type BackupServer interface {
 	// Takes a consistent snapshot of all shards that includes every acknowledged write. The snapshot
 	// expires one minute after its last use. Later reads fail with BACKUP_SNAPSHOT_EXPIRED.
@@ -176,18 +109,6 @@ type BackupServer interface {
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
 	// it as the metric liana_backup_last_success_timestamp_seconds.
 	RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error)
-	// Starts staging a backup while the cluster serves its current data. It discards any uncommitted
-	// earlier restore.
-	BeginRestore(context.Context, *BeginRestoreRequest) (*BeginRestoreResponse, error)
-	// Uploads rows for one shard. It is idempotent.
-	StageRestore(context.Context, *StageRestoreRequest) (*StageRestoreResponse, error)
-	// Replaces the current data with the staged data. The cluster completes the restore without the
-	// client, and serves no data until all shards have switched.
-	CommitRestore(context.Context, *CommitRestoreRequest) (*CommitRestoreResponse, error)
-	// Returns the progress of a restore.
-	GetRestore(context.Context, *GetRestoreRequest) (*GetRestoreResponse, error)
-	// Aborts an uncommitted restore.
-	DropRestore(context.Context, *DropRestoreRequest) (*DropRestoreResponse, error)
 	mustEmbedUnimplementedBackupServer()
 }
 
@@ -209,21 +130,6 @@ func (UnimplementedBackupServer) KeepBackup(context.Context, *KeepBackupRequest)
 }
 func (UnimplementedBackupServer) RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordBackup not implemented")
-}
-func (UnimplementedBackupServer) BeginRestore(context.Context, *BeginRestoreRequest) (*BeginRestoreResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method BeginRestore not implemented")
-}
-func (UnimplementedBackupServer) StageRestore(context.Context, *StageRestoreRequest) (*StageRestoreResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method StageRestore not implemented")
-}
-func (UnimplementedBackupServer) CommitRestore(context.Context, *CommitRestoreRequest) (*CommitRestoreResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method CommitRestore not implemented")
-}
-func (UnimplementedBackupServer) GetRestore(context.Context, *GetRestoreRequest) (*GetRestoreResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetRestore not implemented")
-}
-func (UnimplementedBackupServer) DropRestore(context.Context, *DropRestoreRequest) (*DropRestoreResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method DropRestore not implemented")
 }
 func (UnimplementedBackupServer) mustEmbedUnimplementedBackupServer() {}
 func (UnimplementedBackupServer) testEmbeddedByValue()                {}
@@ -318,96 +224,6 @@ func _Backup_RecordBackup_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Backup_BeginRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(BeginRestoreRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(BackupServer).BeginRestore(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Backup_BeginRestore_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).BeginRestore(ctx, req.(*BeginRestoreRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Backup_StageRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(StageRestoreRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(BackupServer).StageRestore(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Backup_StageRestore_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).StageRestore(ctx, req.(*StageRestoreRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Backup_CommitRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(CommitRestoreRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(BackupServer).CommitRestore(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Backup_CommitRestore_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).CommitRestore(ctx, req.(*CommitRestoreRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Backup_GetRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetRestoreRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(BackupServer).GetRestore(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Backup_GetRestore_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).GetRestore(ctx, req.(*GetRestoreRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Backup_DropRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DropRestoreRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(BackupServer).DropRestore(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Backup_DropRestore_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).DropRestore(ctx, req.(*DropRestoreRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Backup_ServiceDesc is the grpc.ServiceDesc for Backup service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -430,26 +246,6 @@ var Backup_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RecordBackup",
 			Handler:    _Backup_RecordBackup_Handler,
-		},
-		{
-			MethodName: "BeginRestore",
-			Handler:    _Backup_BeginRestore_Handler,
-		},
-		{
-			MethodName: "StageRestore",
-			Handler:    _Backup_StageRestore_Handler,
-		},
-		{
-			MethodName: "CommitRestore",
-			Handler:    _Backup_CommitRestore_Handler,
-		},
-		{
-			MethodName: "GetRestore",
-			Handler:    _Backup_GetRestore_Handler,
-		},
-		{
-			MethodName: "DropRestore",
-			Handler:    _Backup_DropRestore_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -78,7 +78,7 @@ type Dependencies struct {
 	Local         LocalBackend
 	Cluster       backend.Cluster
 	Backup        backend.Backup
-	Loader        Loader
+	Uploader      Uploader
 	Cache         backend.Cache
 	Dictionary    *dictionary.Dictionary // required only for string IDs
 	Node          Node
@@ -107,7 +107,7 @@ type Services struct {
 	cache         cacheService
 	auth          authService
 	backup        backupService
-	load          loadService
+	uploads       uploadService
 	activity      activityService
 	localActivity localActivity
 	sink          sinkService
@@ -124,7 +124,7 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterCacheServer(r, &s.cache)
 	pb.RegisterAuthServer(r, &s.auth)
 	pb.RegisterBackupServer(r, &s.backup)
-	pb.RegisterBulkLoadServer(r, &s.load)
+	pb.RegisterUploadsServer(r, &s.uploads)
 	pb.RegisterActivityServer(r, &s.activity)
 	pb.RegisterSinkServer(r, &s.sink)
 }
@@ -149,7 +149,10 @@ func (s *Services) Attach(d Dependencies) {
 	s.cache = cacheService{ids: ids, cache: d.Cache}
 	s.auth = authService{schema: schema, schemas: d.Data, cluster: d.Cluster, keys: d.Keys}
 	s.backup = backupService{backup: d.Backup, cluster: d.Cluster}
-	s.load = loadService{schema: schema, schemas: d.Data, ids: ids, loader: d.Loader, maxMessageBytes: d.MaxMessageBytes}
+	s.uploads = uploadService{
+		schema: schema, schemas: d.Data, ids: ids, uploader: d.Uploader, backup: d.Backup,
+		maxMessageBytes: d.MaxMessageBytes,
+	}
 	s.activity = activityService{local: &s.localActivity}
 	s.localActivity.deps.Store(&activityDeps{ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers})
 	s.sink = sinkService{local: &s.localSink, peers: d.SinkPeers, owners: d.Owners}

@@ -29,27 +29,3 @@ func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupReques
 func (s *backupService) RecordBackup(ctx context.Context, _ *pb.RecordBackupRequest) (*pb.RecordBackupResponse, error) {
 	return &pb.RecordBackupResponse{}, s.cluster.RecordBackup(ctx)
 }
-
-func (s *backupService) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
-	resp, err := s.backup.BeginRestore(ctx, req)
-	if err == nil {
-		resp.SchemaChanges = abbreviate(resp.GetSchemaChanges(), maxListedChanges)
-	}
-	return resp, err
-}
-
-func (s *backupService) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) (*pb.StageRestoreResponse, error) {
-	return &pb.StageRestoreResponse{}, s.backup.StageRestore(ctx, req)
-}
-
-func (s *backupService) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) (*pb.CommitRestoreResponse, error) {
-	return &pb.CommitRestoreResponse{}, s.backup.CommitRestore(ctx, req)
-}
-
-func (s *backupService) GetRestore(ctx context.Context, req *pb.GetRestoreRequest) (*pb.GetRestoreResponse, error) {
-	return s.backup.GetRestore(ctx, req.GetRestore())
-}
-
-func (s *backupService) DropRestore(ctx context.Context, req *pb.DropRestoreRequest) (*pb.DropRestoreResponse, error) {
-	return &pb.DropRestoreResponse{}, s.backup.DropRestore(ctx, req.GetRestore())
-}

@@ -3,12 +3,13 @@ package backend
 import (
 	"context"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/snapshot"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Backup exports, backs up and restores the data of a cluster. Except for Export, its methods
-// correspond to those of liana.v1.Backup.
+// Backup exports, backs up and restores the data of a cluster. Its backup methods correspond to those
+// of liana.v1.Backup.
 type Backup interface {
 	// Export reads edges or counters from a snapshot of all shards taken after the call starts. It
 	// calls visit with each page of data and the fraction of the export that is complete, from 0 to
@@ -17,9 +18,12 @@ type Backup interface {
 	BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error)
 	KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error
-	BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error)
-	StageRestore(ctx context.Context, req *pb.StageRestoreRequest) error
-	CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error
-	GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error)
-	DropRestore(ctx context.Context, restore uint64) error
+	// BeginRestore starts a restore and returns the status of the shards. It leaves the Upload and
+	// Shards fields of the response unset.
+	BeginRestore(
+		ctx context.Context, req *pb.BeginRestoreRequest,
+	) (*pb.BeginRestoreResponse, []graph.UploadShard, error)
+	// CheckCommitSpace returns graph.ErrRestore unless every node has the disk space to commit a restore
+	// with the given size per slot.
+	CheckCommitSpace(ctx context.Context, slotBytes []uint64) error
 }

@@ -48,8 +48,8 @@ func (env *Env) Auth() lianav1.AuthClient { return lianav1.NewAuthClient(&env.Co
 // Backup returns a client for the Backup service.
 func (env *Env) Backup() lianav1.BackupClient { return lianav1.NewBackupClient(&env.Conn) }
 
-// BulkLoad returns a client for the BulkLoad service.
-func (env *Env) BulkLoad() lianav1.BulkLoadClient { return lianav1.NewBulkLoadClient(&env.Conn) }
+// Uploads returns a client for the Uploads service.
+func (env *Env) Uploads() lianav1.UploadsClient { return lianav1.NewUploadsClient(&env.Conn) }
 
 // Cache returns a client for the Cache service.
 func (env *Env) Cache() lianav1.CacheClient { return lianav1.NewCacheClient(&env.Conn) }

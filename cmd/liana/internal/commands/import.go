@@ -93,7 +93,7 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 func migrationTarget(env *cli.Env) migrate.Target {
 	env.UseBulkMode()
 	return migrate.Target{Graph: env.Graph(), Counters: env.Counters(), Admin: env.Admin(), Addr: env.Conn.Addr,
-		BulkLoad: env.BulkLoad(), StallTimeout: env.StallTimeout}
+		Uploads: env.Uploads(), StallTimeout: env.StallTimeout}
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {

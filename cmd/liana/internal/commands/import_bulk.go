@@ -1,14 +1,15 @@
 package commands
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
 
 	"github.com/spf13/cobra"
 
-	"github.com/lianadb/liana/cmd/liana/internal/bulkload"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -22,19 +23,20 @@ type bulkLoadStatus struct {
 	Parts  uint64 `json:"parts"`
 }
 
-func summarizeBulkLoad(shards []*lianav1.LoadShard) (s bulkLoadStatus) {
+func getBulkLoad(ctx context.Context, env *cli.Env) (s bulkLoadStatus, err error) {
+	res, err := env.Uploads().GetUpload(ctx, &lianav1.GetUploadRequest{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD})
 	// The first shard decides whether the load commits. Visit it last, so that its status takes
 	// precedence.
-	for _, sh := range slices.Backward(shards) {
+	for _, sh := range slices.Backward(res.GetShards()) {
 		if !sh.GetActive() {
 			continue
 		}
-		s.id, s.Active, s.Type, s.Parts = sh.GetLoad(), true, sh.GetType(), s.Parts+sh.GetParts()
-		if s.Phase == "" || sh.GetPhase() != "ingested" {
+		s.id, s.Active, s.Type, s.Parts = sh.GetUpload(), true, sh.GetType(), s.Parts+sh.GetParts()
+		if s.Phase == "" || sh.GetPhase() != "staged" {
 			s.Phase = sh.GetPhase()
 		}
 	}
-	return s
+	return s, err
 }
 
 func (s bulkLoadStatus) print(w io.Writer) {
@@ -52,11 +54,10 @@ func newImportStatusCommand(env *cli.Env) *cobra.Command {
 		Example: "  liana import status",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			res, err := env.BulkLoad().GetLoad(cmd.Context(), new(lianav1.GetLoadRequest))
+			s, err := getBulkLoad(cmd.Context(), env)
 			if err != nil {
 				return err
 			}
-			s := summarizeBulkLoad(res.GetShards())
 			return env.Out.Value(s, s.print)
 		},
 	}
@@ -72,13 +73,13 @@ accepts writes again. Online imports are not affected.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			env.UseBulkMode()
-			res, err := env.BulkLoad().GetLoad(cmd.Context(), new(lianav1.GetLoadRequest))
+			s, err := getBulkLoad(cmd.Context(), env)
 			if err != nil {
 				return err
 			}
-			s := summarizeBulkLoad(res.GetShards())
 			if s.Active {
-				if err := bulkload.Abort(cmd.Context(), env.BulkLoad(), s.id); err != nil {
+				id := &lianav1.UploadId{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD, Id: s.id}
+				if err := (upload.Upload{Client: env.Uploads(), ID: id}).Abort(cmd.Context()); err != nil {
 					return err
 				}
 				s.Active, s.Phase = false, "aborted"

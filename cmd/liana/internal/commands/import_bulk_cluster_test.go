@@ -138,16 +138,16 @@ func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*lianadProcess) {
 
 // hookedLoadClient calls a function before it uploads the third part.
 type hookedLoadClient struct {
-	lianav1.BulkLoadClient
+	lianav1.UploadsClient
 	parts int
 	hook  func()
 }
 
-func (c *hookedLoadClient) IngestLoad(ctx context.Context, req *lianav1.IngestLoadRequest, _ ...grpc.CallOption) (*lianav1.IngestLoadResponse, error) {
+func (c *hookedLoadClient) StageUpload(ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption) (*lianav1.StageUploadResponse, error) {
 	if c.parts++; c.parts == 3 {
 		c.hook()
 	}
-	return c.BulkLoadClient.IngestLoad(ctx, req)
+	return c.UploadsClient.StageUpload(ctx, req)
 }
 
 const bulkModelColumns = "src,dst_type,dst,time_s"
@@ -162,7 +162,7 @@ func loadWithHook(t *testing.T, addr, rows string, hook func()) {
 		t.Fatal(err)
 	}
 	target := migrationTarget(env)
-	target.BulkLoad = &hookedLoadClient{BulkLoadClient: target.BulkLoad, hook: hook}
+	target.Uploads = &hookedLoadClient{UploadsClient: target.Uploads, hook: hook}
 	opts := migrate.ImportOptions{Mode: "bulk", Policy: "stop", BatchOptions: load.BatchOptions{BatchSize: 1000}}
 	if _, err := migrate.Import(t.Context(), source, target, opts, env.Console); err != nil {
 		t.Fatal(err)

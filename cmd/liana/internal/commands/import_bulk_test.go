@@ -85,15 +85,15 @@ func TestImportChoosesMode(t *testing.T) {
 
 // failingLoadClient fails after it has uploaded a number of parts.
 type failingLoadClient struct {
-	lianav1.BulkLoadClient
+	lianav1.UploadsClient
 	parts int
 }
 
-func (c *failingLoadClient) IngestLoad(ctx context.Context, req *lianav1.IngestLoadRequest, _ ...grpc.CallOption) (*lianav1.IngestLoadResponse, error) {
+func (c *failingLoadClient) StageUpload(ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption) (*lianav1.StageUploadResponse, error) {
 	if c.parts--; c.parts < 0 {
 		return nil, errors.New("injected failure")
 	}
-	return c.BulkLoadClient.IngestLoad(ctx, req)
+	return c.UploadsClient.StageUpload(ctx, req)
 }
 
 // loadParts imports n likes of note 7 from standard input, but uploads only the given number of parts.
@@ -110,7 +110,7 @@ func loadParts(t *testing.T, addr string, n, parts int) error {
 		t.Fatal(err)
 	}
 	target := migrationTarget(env)
-	target.BulkLoad = &failingLoadClient{target.BulkLoad, parts}
+	target.Uploads = &failingLoadClient{target.Uploads, parts}
 	_, err = migrate.Import(t.Context(), source, target, migrate.ImportOptions{Mode: "bulk", BatchOptions: load.BatchOptions{BatchSize: 100}}, env.Console)
 	return err
 }
@@ -122,7 +122,7 @@ func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
 		if err := loadParts(t, n.Info().GRPCAddr, 50, 1); err == nil || !strings.Contains(err.Error(), "unfinished") {
 			t.Fatalf("got error %v, want an unfinished load", err)
 		}
-		n.want("import status", `"like": ingesting, 1 part`)
+		n.want("import status", `"like": staging, 1 part`)
 	}
 	status := func() string { return liana("status", "--addr", n.Info().GRPCAddr).stdout }
 	interrupt()

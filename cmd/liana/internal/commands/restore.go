@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
@@ -130,8 +131,8 @@ func checkSingleCluster(ctx context.Context, repo *backup.Repository, location s
 
 const (
 	// stageBytes is the approximate size of each upload, well below the server's message limit.
-	stageBytes          = 1 << 20
-	restorePollInterval = 200 * time.Millisecond
+	stageBytes        = 1 << 20
+	restoreRetryDelay = 200 * time.Millisecond
 	// restoreKeepAliveInterval is the time between keepalives for the shards that are not receiving
 	// data. A shard may abort the restore after ten minutes without a call.
 	restoreKeepAliveInterval = time.Minute
@@ -142,7 +143,6 @@ func runRestore(
 	ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool,
 ) (*lianav1.BeginRestoreResponse, error) {
 	env.UseBulkMode()
-	client := env.Backup()
 	schema, position, err := a.Schema()
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func runRestore(
 			return nil, err
 		}
 	}
-	started, err := client.BeginRestore(ctx,
+	started, err := env.Uploads().BeginRestore(ctx,
 		&lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
 	if err != nil {
 		return nil, err
@@ -161,87 +161,65 @@ func runRestore(
 	return started, completeRestore(ctx, env, a, started, sizes)
 }
 
-func completeRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, started *lianav1.BeginRestoreResponse, sizes []uint64) (err error) {
-	client, id := env.Backup(), started.GetRestore()
-	bar := env.NewProgress("MiB")
-	defer bar.Clear()
-	s := restoreUploader{client: client, id: id, bar: bar, lastKeepAlive: time.Now()}
-	for _, sh := range started.GetShards() {
-		if err = s.uploadShard(ctx, a, sh); err != nil {
-			break
-		}
-	}
-	if err != nil {
-		// Discard the partial upload. A failure is harmless, because the next restore replaces the uploaded data.
-		_, _ = client.DropRestore(context.WithoutCancel(ctx), &lianav1.DropRestoreRequest{Restore: id})
+func completeRestore(
+	ctx context.Context, env *cli.Env, a *unpackedBackup, started *lianav1.BeginRestoreResponse, sizes []uint64,
+) error {
+	u := upload.Upload{Client: env.Uploads(), ID: started.GetUpload()}
+	// A failure to discard the upload is harmless, because the next restore replaces it.
+	discard := func() { _ = u.Abort(context.WithoutCancel(ctx)) }
+	if err := stageBackup(ctx, env, u, a, started.GetShards()); err != nil {
+		discard()
 		return fmt.Errorf("uploading the backup failed, and nothing was changed: %w", err)
 	}
-	if _, err := client.CommitRestore(ctx,
-		&lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {
+	_, err := u.Client.CommitUpload(ctx, &lianav1.CommitUploadRequest{Upload: u.ID, SlotBytes: sizes})
+	if status.Code(err) == codes.FailedPrecondition {
+		discard()
 		return err // The message already says that nothing was changed.
 	} else if err != nil {
 		return fmt.Errorf("the restore may or may not have been committed; check the cluster's data in a minute: %w", err)
 	}
-	bar.Clear()
-	for {
-		state, err := client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: id})
-		switch {
-		case err == nil && state.GetDone():
-			return nil
-		case err == nil && restoreAborted(state):
-			return errors.New("the restore was aborted by a shard split, a schema change or another restore; nothing was changed")
-		case ctx.Err() != nil:
+	for u.WaitWhile(ctx, u.ActiveIn) != nil {
+		if wait.Sleep(ctx, restoreRetryDelay) != nil {
 			return errors.New("stopped waiting; the cluster will complete the restore on its own")
 		}
-		_ = wait.Sleep(ctx, restorePollInterval) // The next iteration handles cancellation.
 	}
+	return nil
 }
 
-// restoreAborted reports whether every shard has discarded the restore.
-func restoreAborted(state *lianav1.GetRestoreResponse) bool {
-	for _, s := range state.GetShards() {
-		if s.GetPhase() != graph.RestoreNone.String() {
-			return false
+// stageBackup sends the rows of a backup to the shards.
+func stageBackup(
+	ctx context.Context, env *cli.Env, u upload.Upload, a *unpackedBackup, shards []*lianav1.UploadShard,
+) error {
+	bar := env.NewProgress("MiB")
+	defer bar.Clear()
+	sent, lastKeepAlive := 0, time.Now()
+	for _, sh := range shards {
+		var b backup.Builder
+		var index uint64
+		send := func(last bool) error {
+			err := u.Stage(ctx, graph.UploadPart{Shard: sh.GetId(), Index: index, Last: last, Rows: b.Content})
+			if time.Since(lastKeepAlive) > restoreKeepAliveInterval {
+				lastKeepAlive = time.Now()
+				// A failed keepalive is harmless.
+				_, _ = u.Client.GetUpload(ctx, &lianav1.GetUploadRequest{Kind: u.ID.GetKind()})
+			}
+			sent += len(b.Content)
+			bar.Update(uint64(sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)
+			index, b = index+1, backup.Builder{}
+			return err
 		}
-	}
-	return true
-}
-
-// restoreUploader sends the rows of a backup to the shards.
-type restoreUploader struct {
-	client        lianav1.BackupClient
-	id            uint64
-	bar           *cli.Progress
-	sent          int
-	lastKeepAlive time.Time
-}
-
-func (s *restoreUploader) uploadShard(ctx context.Context, a *unpackedBackup, sh *lianav1.RestoreShard) error {
-	var b backup.Builder
-	part := uint64(0)
-	send := func(last bool) error {
-		req := &lianav1.StageRestoreRequest{Restore: s.id, Shard: sh.GetId(), Part: part, Rows: b.Content, Last: last}
-		_, err := s.client.StageRestore(ctx, req)
-		if time.Since(s.lastKeepAlive) > restoreKeepAliveInterval {
-			s.lastKeepAlive = time.Now()
-			_, _ = s.client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: s.id}) // A failed keepalive is harmless.
+		err := a.Rows(graph.Slot(sh.GetFirstSlot()), graph.Slot(sh.GetLastSlot()), func(key, value []byte) error {
+			if b.Add(key, value); len(b.Content) < stageBytes {
+				return nil
+			}
+			return send(false)
+		})
+		if err == nil {
+			err = send(true)
 		}
-		s.sent += len(b.Content)
-		s.bar.Update(uint64(s.sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)
-		part, b = part+1, backup.Builder{}
-		return err
-	}
-	err := a.Rows(graph.Slot(sh.GetFirstSlot()), graph.Slot(sh.GetLastSlot()), func(key, value []byte) error {
-		if b.Add(key, value); len(b.Content) < stageBytes {
-			return nil
+		if err != nil {
+			return fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
-		return send(false)
-	})
-	if err == nil {
-		err = send(true)
-	}
-	if err != nil {
-		return fmt.Errorf("shard %d: %w", sh.GetId(), err)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@
 // [Import] converts the rows of a [Source] to mutations and writes them with package load. About
 // once per second it saves a checkpoint. A later run resumes from it only if the source, the
 // mapping and the cluster are the same, and the cluster has not been restored from a backup. If the
-// edge type is empty, Import can use package bulkload instead, which is much faster.
+// edge type is empty, Import can use a bulk load (package upload) instead, which is much faster.
 //
 // [Verify] compares either a sample or everything. The source and Liana list edges in different
 // orders, so a full comparison sorts both on local disk and merges them. Both sides may change

@@ -60,7 +60,7 @@ type Target struct {
 	Graph    lianav1.GraphClient
 	Counters lianav1.CountersClient
 	Admin    lianav1.AdminClient
-	BulkLoad lianav1.BulkLoadClient
+	Uploads  lianav1.UploadsClient
 	// Addr is the server address. It appears in commands that are suggested to the user.
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/liana/internal/bulkload"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/upload"
 )
 
 const (
@@ -33,7 +33,7 @@ func (r *importer) wantsBulk(opts ImportOptions) bool {
 }
 
 // beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.
-func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*bulkload.Session, error) {
+func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*upload.Session, error) {
 	auto := opts.Mode != "bulk"
 	edgeType := r.checkpoint.currentType()
 	noKnownType := r.source.byType && edgeType == ""
@@ -48,8 +48,8 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*bulkload
 	}
 	source := fnv.New64a()
 	fmt.Fprintf(source, "%q %q", r.checkpoint.Source, r.checkpoint.Mapping)
-	session, err := bulkload.Begin(ctx, bulkload.Options{
-		Client: r.target.BulkLoad, Type: edgeType, Source: source.Sum64(),
+	session, err := upload.BeginLoad(ctx, upload.Options{
+		Client: r.target.Uploads, Type: edgeType, Source: source.Sum64(),
 		KeepLast: opts.Duplicates == "last", TempDir: opts.TempDir, Logf: r.logf,
 	})
 	switch code := status.Code(err); {
@@ -72,7 +72,7 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*bulkload
 
 // loadBulk imports all rows in one bulk load. If a bad row stops the import, the earlier rows are
 // still loaded, as they are by an online import.
-func (r *importer) loadBulk(ctx context.Context, session *bulkload.Session, batches load.BatchSource) error {
+func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batches load.BatchSource) error {
 	defer session.Close()
 	// No row is imported before the commit, so no checkpoint may be saved until then.
 	before, progress := r.checkpoint, r.progress
@@ -95,7 +95,7 @@ func (r *importer) loadBulk(ctx context.Context, session *bulkload.Session, batc
 }
 
 // readBulk passes the rows to the session. It counts all valid rows as created.
-func (r *importer) readBulk(ctx context.Context, session *bulkload.Session, batches load.BatchSource) error {
+func (r *importer) readBulk(ctx context.Context, session *upload.Session, batches load.BatchSource) error {
 	for ctx.Err() == nil {
 		b, err := batches.Next(ctx)
 		if errors.Is(err, io.EOF) {
@@ -117,7 +117,7 @@ func (r *importer) readBulk(ctx context.Context, session *bulkload.Session, batc
 
 // commitBulk uploads and commits the session's edges. rows is the number of valid input rows. It
 // corrects the import's statistics, so that duplicate rows count as existing instead of created.
-func (r *importer) commitBulk(ctx context.Context, session *bulkload.Session, rows uint64) error {
+func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows uint64) error {
 	if rows == 0 {
 		return session.Abort(ctx) // A commit would make the watchers resynchronize for nothing.
 	}
@@ -141,7 +141,7 @@ func (r *importer) commitBulk(ctx context.Context, session *bulkload.Session, ro
 
 // abandonBulk handles a failed bulk load and returns the error to show. If the load is not worth
 // resuming, abandonBulk aborts it, so that the edge type accepts writes again.
-func abandonBulk(ctx context.Context, session *bulkload.Session, cause error) error {
+func abandonBulk(ctx context.Context, session *upload.Session, cause error) error {
 	if ctx.Err() != nil {
 		cause = errors.New("interrupted")
 	}

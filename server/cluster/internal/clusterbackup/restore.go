@@ -1,11 +1,9 @@
 package clusterbackup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -15,52 +13,48 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// Restorer sends the steps of a restore to the shard leaders.
+// Restorer begins a restore in all shards.
 type Restorer interface {
 	Schema() *graph.Schema
-	BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]graph.RestoreShard, error)
-	StageRestore(ctx context.Context, id uint64, shard uint32, part uint64, last bool, rows []byte) error
-	CommitRestore(ctx context.Context, id uint64) error
-	RestoreStatus(ctx context.Context, id uint64) ([]graph.RestoreShard, error)
-	DropRestore(ctx context.Context, id uint64) error
+	BeginRestore(ctx context.Context, seqNum uint64, schema []byte) ([]graph.UploadShard, error)
 }
 
 // BeginRestore starts a restore. See graph.Schema.Restored for its effect on the schema.
-func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
+func (c *Coordinator) BeginRestore(
+	ctx context.Context, req *pb.BeginRestoreRequest,
+) (*pb.BeginRestoreResponse, []graph.UploadShard, error) {
 	if err := c.admin.Bootstrapped(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if have, need := c.cluster.Map().Level, req.GetLevel(); have < need {
-		return nil, fmt.Errorf("%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
+		return nil, nil, fmt.Errorf("%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			graph.ErrRestore, need, have)
 	}
 	backupSchema, err := graph.DecodeSchema(req.GetSchema())
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if err := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for start := time.Now(); ; _ = wait.Sleep(ctx, restoreRetryDelay) {
 		current := c.shards.Schema()
 		restored := current.Restored(backupSchema)
 		encoded := restored.Encode()
 		if len(encoded) > catalog.MaxSchema {
-			return nil, fmt.Errorf("%w: the backup's schema takes %d bytes (allowed: at most %d)", graph.ErrRestore, len(encoded), catalog.MaxSchema)
+			return nil, nil, fmt.Errorf("%w: the backup's schema takes %d bytes (allowed: at most %d)", graph.ErrRestore, len(encoded), catalog.MaxSchema)
 		}
 		revoked, err := revokedGrants(c.cluster.Map(), current, restored)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		id := rand.Uint64() // Each attempt needs a new restore ID, because a rejected one cannot be reused.
-		shards, err := c.shards.BeginRestore(ctx, id, req.GetPosition(), encoded)
+		shards, err := c.shards.BeginRestore(ctx, req.GetPosition(), encoded)
 		if err == nil {
-			return &pb.BeginRestoreResponse{
-				Restore: id, Shards: restoreShardsToProto(shards), SchemaChanges: restored.DiffByName(current), RevokedGrants: revoked,
-			}, nil
+			res := &pb.BeginRestoreResponse{SchemaChanges: restored.DiffByName(current), RevokedGrants: revoked}
+			return res, shards, nil
 		}
 		if !errors.Is(err, graph.ErrRestore) || ctx.Err() != nil || time.Since(start) > restoreRetryTimeout {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 }
@@ -85,54 +79,3 @@ const (
 	restoreRetryTimeout = 5 * time.Second
 	restoreRetryDelay   = 200 * time.Millisecond
 )
-
-func restoreShardsToProto(shards []graph.RestoreShard) []*pb.RestoreShard {
-	out := make([]*pb.RestoreShard, len(shards))
-	for i, s := range shards {
-		out[i] = &pb.RestoreShard{Id: s.Shard, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Phase: s.Phase.String(), Parts: s.Parts}
-	}
-	return out
-}
-
-// StageRestore writes one part of a backup to a shard's staging area.
-func (c *Coordinator) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) error {
-	return c.shards.StageRestore(ctx, req.GetRestore(), req.GetShard(), req.GetPart(), req.GetLast(), req.GetRows())
-}
-
-// CommitRestore makes the staged data visible. If the commit is rejected, it aborts the restore,
-// because a retry could not succeed.
-func (c *Coordinator) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error {
-	restore := req.GetRestore()
-	if noSpace := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtCommit); noSpace != nil {
-		if !errors.Is(noSpace, graph.ErrRestore) {
-			return noSpace
-		}
-		// Abort the restore. DropRestore returns ErrRestore if an earlier request has already committed it.
-		if err := c.shards.DropRestore(ctx, restore); !errors.Is(err, graph.ErrRestore) {
-			return cmp.Or(err, noSpace)
-		}
-	}
-	err := c.shards.CommitRestore(ctx, restore)
-	if errors.Is(err, graph.ErrRestore) {
-		_ = c.shards.DropRestore(ctx, restore) // If this fails, the restore expires.
-	}
-	return err
-}
-
-// GetRestore returns the progress of a restore.
-func (c *Coordinator) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error) {
-	shards, err := c.shards.RestoreStatus(ctx, restore)
-	if err != nil {
-		return nil, err
-	}
-	res := &pb.GetRestoreResponse{Shards: restoreShardsToProto(shards), Done: true}
-	for _, s := range shards {
-		res.Done = res.Done && s.Phase == graph.RestoreEnded
-	}
-	return res, nil
-}
-
-// DropRestore aborts an uncommitted restore.
-func (c *Coordinator) DropRestore(ctx context.Context, restore uint64) error {
-	return c.shards.DropRestore(ctx, restore)
-}

@@ -31,6 +31,11 @@ const (
 	spaceAttempts = 3
 )
 
+// CheckCommitSpace implements backend.Backup.
+func (c *Coordinator) CheckCommitSpace(ctx context.Context, slotBytes []uint64) error {
+	return c.checkRestoreSpace(ctx, slotBytes, copiesAtCommit)
+}
+
 // checkRestoreSpace checks that each node has disk space for its share of the restored data,
 // multiplied by copies. It returns graph.ErrRestore if a node's free space is too small or unknown.
 // It checks nothing if slotBytes is empty.

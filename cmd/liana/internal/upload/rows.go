@@ -1,4 +1,4 @@
-package bulkload
+package upload
 
 import (
 	"cmp"
@@ -38,7 +38,7 @@ func (s *Session) Add(ctx context.Context, b *load.Batch) (rejected []load.Rejec
 
 // converter replaces the names and IDs in mutations with the integers that storage uses.
 type converter struct {
-	client lianav1.BulkLoadClient
+	client lianav1.UploadsClient
 	schema *graph.Schema
 	meta   *graph.Metadata
 	skew   time.Duration // the server's clock minus the local one
@@ -62,7 +62,7 @@ type endpoint struct {
 	targets []*uint64 // where to store the integer of each pending string ID
 }
 
-func newConverter(client lianav1.BulkLoadClient, edgeType string, res *lianav1.BeginLoadResponse) (*converter, error) {
+func newConverter(client lianav1.UploadsClient, edgeType string, res *lianav1.BeginLoadResponse) (*converter, error) {
 	schema, err := graph.DecodeSchema(res.GetSchema())
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
@@ -115,7 +115,7 @@ func (e *endpoint) add(id string, target *uint64) (err error) {
 	return err
 }
 
-func (e *endpoint) intern(ctx context.Context, client lianav1.BulkLoadClient) error {
+func (e *endpoint) intern(ctx context.Context, client lianav1.UploadsClient) error {
 	if len(e.pending) == 0 {
 		return nil
 	}

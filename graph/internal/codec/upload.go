@@ -1,0 +1,106 @@
+package codec
+
+import (
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+)
+
+// UploadOp is a step of an upload in one shard.
+type UploadOp byte
+
+// These are the steps of an upload. See graph.UploadPhase for the protocol.
+const (
+	UploadOpStatus  UploadOp = iota
+	UploadOpCheck            // reports whether the shard's data and schema allow the upload
+	UploadOpBegin            // makes the upload active
+	UploadOpStart            // ends the draining phase
+	UploadOpStage            // stages one part
+	UploadOpPrepare          // promises not to abort
+	UploadOpCommit           // commits, or continues to do so
+	UploadOpAbort            // aborts, or continues to do so
+	UploadOpRelease          // makes the upload inactive
+)
+
+// UploadCommand is one step of an upload. Retrying it is safe. Its result is a DeliverResult whose
+// Detail is the shard's graph.UploadShard.
+type UploadCommand struct {
+	Op UploadOp
+	graph.UploadID
+
+	// These fields are for UploadOpCheck and UploadOpBegin.
+	Source uint64
+	Types  []graph.EdgeType // for a bulk load
+	SeqNum uint64           // for a restore: the highest sequence number in the backup
+	Schema []byte           // for a restore: the schema to install with the rows
+
+	Part graph.UploadPart // for UploadOpStage
+}
+
+// Encode returns the command encoded for the Raft log.
+func (c UploadCommand) Encode() []byte { return encode(CmdUpload, c) }
+
+func (c UploadCommand) validate() error {
+	if c.Op > UploadOpRelease || c.Kind != graph.UploadRestore && c.Kind != graph.UploadLoad {
+		return kv.Corruptionf("upload command has an unknown operation %d or kind %d", c.Op, c.Kind)
+	}
+	return nil
+}
+
+// IsUploadPart reports whether the valid command cmd stages rows.
+func IsUploadPart(cmd []byte) bool { return cmd[0] == CmdUpload && UploadOp(cmd[1]) == UploadOpStage }
+
+// EncodeUploadStatus returns the DeliverResult.Detail of a CmdUpload. Decode is its inverse.
+func EncodeUploadStatus(s graph.UploadShard) []byte { return encode(0, s)[1:] }
+
+// UploadState is the row that holds a shard's current or last upload of one kind.
+type UploadState struct {
+	graph.Upload
+	Restore RestoreProgress
+	Load    LoadProgress
+}
+
+// RestoreProgress is the part of an UploadState that only restores use.
+type RestoreProgress struct {
+	Epoch      uint64 // number of committed restores; deliveries from another epoch are rejected
+	SeqNum     uint64 // highest sequence number in the backup
+	Schema     []byte // schema to install with the rows
+	LastKey    []byte // key of the last row that was moved into place
+	LastActive int64  // log time of the client's last command
+}
+
+// LoadProgress is the part of an UploadState that only bulk loads use.
+type LoadProgress struct {
+	FenceSeqNum uint64 // the shard's sequence number when it was fenced
+	NextSlot    uint16 // first slot whose staged rows an abort has not deleted yet, or one past the last
+	Totals      Totals // edges in the staged parts
+}
+
+const uploadVersion = 3
+
+// Encode returns the encoded row value.
+func (s UploadState) Encode() []byte { return encode(uploadVersion, s) }
+
+// DecodeUploadState decodes a row written by UploadState.Encode.
+func DecodeUploadState(row []byte) (UploadState, error) {
+	return decodeRow[UploadState](uploadVersion, row)
+}
+
+func (s UploadState) validate() error {
+	if s.Phase > graph.UploadCommitted {
+		return kv.Corruptionf("the stored upload has an unknown phase %d", s.Phase)
+	}
+	return s.Load.Totals.validate()
+}
+
+// HiddenByLoad reports whether a row belongs to a list that a bulk load has not committed.
+func HiddenByLoad(load *graph.Upload, key []byte) bool {
+	if !load.InProgress() {
+		return false
+	}
+	const localKeySize = 2 + 4 + 1
+	if len(key) == localKeySize+HeadSize && key[0] == LocalPrefix>>8 && key[localKeySize-1] == LocalTree {
+		key = key[localKeySize:]
+	}
+	l, _, isList := ParseListKey(key)
+	return isList && load.Hides(l.Type)
+}

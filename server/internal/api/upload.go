@@ -1,0 +1,172 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/backend"
+)
+
+// Uploader runs restores and bulk loads. See store.Uploader for the meaning of its methods.
+type Uploader interface {
+	BeginLoad(ctx context.Context, def *graph.EdgeTypeDef, source uint64) ([]graph.UploadShard, error)
+	Stage(ctx context.Context, id graph.UploadID, part graph.UploadPart) error
+	Commit(ctx context.Context, id graph.UploadID, digest uint64) error
+	Abort(ctx context.Context, id graph.UploadID) error
+	Status(ctx context.Context, kind graph.UploadKind) ([]graph.UploadShard, error)
+}
+
+// loadPartHeadroom is the space that a request needs beyond the target size of a part. A part can
+// exceed its target by one page, and the request has other fields.
+const loadPartHeadroom = 32 << 10
+
+// uploadService implements liana.v1.Uploads.
+type uploadService struct {
+	pb.UnimplementedUploadsServer
+	schema          schemaFunc
+	schemas         schemaSyncer
+	ids             idCodec
+	uploader        Uploader
+	backup          backend.Backup
+	maxMessageBytes int
+}
+
+func (s *uploadService) BeginRestore(
+	ctx context.Context, req *pb.BeginRestoreRequest,
+) (*pb.BeginRestoreResponse, error) {
+	res, shards, err := s.backup.BeginRestore(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	res.Upload, res.Shards = &pb.UploadId{Kind: pb.UploadKind_UPLOAD_RESTORE, Id: shards[0].ID}, s.encodeShards(shards)
+	res.SchemaChanges = abbreviate(res.GetSchemaChanges(), maxListedChanges)
+	return res, nil
+}
+
+func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest) (*pb.BeginLoadResponse, error) {
+	if req.GetFormat() != graph.LoadFormat {
+		return nil, fmt.Errorf("%w: the client writes format %d, but the server requires format %d; use a client of the same version",
+			graph.ErrLoadRejected, req.GetFormat(), graph.LoadFormat)
+	}
+	if err := s.schemas.SyncSchema(ctx); err != nil {
+		return nil, err
+	}
+	sc := s.schema.codec()
+	def, err := sc.decodeEdgeType("type", req.GetType())
+	if err != nil {
+		return nil, err
+	}
+	shards, err := s.uploader.BeginLoad(ctx, def, req.GetSource())
+	if err != nil {
+		return nil, err
+	}
+	return &pb.BeginLoadResponse{
+		Upload: &pb.UploadId{Kind: pb.UploadKind_UPLOAD_BULK_LOAD, Id: shards[0].ID}, Shards: s.encodeShards(shards),
+		Schema: sc.Encode(), StartTime: shards[0].Time, Now: time.Now().UnixMicro(),
+		PartBytes: uint32(min(s.maxMessageBytes, graph.MaxUploadPartBytes) - loadPartHeadroom),
+	}, nil
+}
+
+func (s *uploadService) InternLoadIds(ctx context.Context, req *pb.InternLoadIdsRequest) (*pb.InternLoadIdsResponse, error) {
+	if err := graph.ValidateBatchSize("ids", len(req.GetIds())); err != nil {
+		return nil, err
+	}
+	res := new(pb.InternLoadIdsResponse)
+	_, err := s.ids.write(ctx, func(sc schemaCodec) error {
+		t, err := sc.decodeVertexType("vertex_type", req.GetVertexType())
+		if err == nil {
+			res.Integers, err = sc.creating(true).decodeIDs("ids", t, req.GetIds(), nil)
+		}
+		return err
+	}, nil)
+	return res, err
+}
+
+func (s *uploadService) StageUpload(ctx context.Context, req *pb.StageUploadRequest) (*pb.StageUploadResponse, error) {
+	id, err := decodeUploadID(req.GetUpload())
+	if err != nil {
+		return nil, err
+	}
+	return &pb.StageUploadResponse{}, s.uploader.Stage(ctx, id, graph.UploadPart{
+		Shard: req.GetShard(), Index: req.GetPart(), Last: req.GetLast(), Digest: req.GetDigest(), Rows: req.GetRows(),
+	})
+}
+
+func (s *uploadService) CommitUpload(
+	ctx context.Context, req *pb.CommitUploadRequest,
+) (*pb.CommitUploadResponse, error) {
+	id, err := decodeUploadID(req.GetUpload())
+	if err != nil {
+		return nil, err
+	}
+	if len(req.GetSlotBytes()) > 0 {
+		if id.Kind != graph.UploadRestore {
+			return nil, graph.Invalidf("slot_bytes", "empty for a bulk load", "got %d values", len(req.GetSlotBytes()))
+		}
+		if noSpace := s.backup.CheckCommitSpace(ctx, req.GetSlotBytes()); errors.Is(noSpace, graph.ErrRestore) {
+			// The abort is rejected if an earlier request has already committed the restore.
+			if err := s.uploader.Abort(ctx, id); !errors.Is(err, graph.ErrRestore) {
+				return nil, cmp.Or(err, noSpace)
+			}
+		} else if noSpace != nil {
+			return nil, noSpace
+		}
+	}
+	return &pb.CommitUploadResponse{}, s.uploader.Commit(ctx, id, req.GetDigest())
+}
+
+func (s *uploadService) AbortUpload(ctx context.Context, req *pb.AbortUploadRequest) (*pb.AbortUploadResponse, error) {
+	id, err := decodeUploadID(req.GetUpload())
+	if err != nil {
+		return nil, err
+	}
+	return &pb.AbortUploadResponse{}, s.uploader.Abort(ctx, id)
+}
+
+func (s *uploadService) GetUpload(ctx context.Context, req *pb.GetUploadRequest) (*pb.GetUploadResponse, error) {
+	kind, err := decodeUploadKind("kind", req.GetKind())
+	if err != nil {
+		return nil, err
+	}
+	shards, err := s.uploader.Status(ctx, kind)
+	return &pb.GetUploadResponse{Shards: s.encodeShards(shards)}, err
+}
+
+func decodeUploadKind(field string, kind pb.UploadKind) (graph.UploadKind, error) {
+	switch kind {
+	case pb.UploadKind_UPLOAD_RESTORE:
+		return graph.UploadRestore, nil
+	case pb.UploadKind_UPLOAD_BULK_LOAD:
+		return graph.UploadLoad, nil
+	}
+	return 0, graph.Invalidf(field, "UPLOAD_RESTORE or UPLOAD_BULK_LOAD", "got %v", kind)
+}
+
+func decodeUploadID(id *pb.UploadId) (graph.UploadID, error) {
+	if id.GetId() == 0 {
+		return graph.UploadID{}, graph.Invalidf("upload.id", "an ID from BeginRestore or BeginLoad", "is missing")
+	}
+	kind, err := decodeUploadKind("upload.kind", id.GetKind())
+	return graph.UploadID{Kind: kind, ID: id.GetId()}, err
+}
+
+func (s *uploadService) encodeShards(shards []graph.UploadShard) []*pb.UploadShard {
+	out := make([]*pb.UploadShard, len(shards))
+	for i, sh := range shards {
+		out[i] = &pb.UploadShard{
+			Id: sh.Shard, FirstSlot: uint32(sh.First), LastSlot: uint32(sh.Last), Upload: sh.ID, Active: sh.Active,
+			Phase: sh.Phase.String(), Parts: sh.Parts, Digest: sh.Digest, Backfilling: sh.Backfilling,
+		}
+		for _, t := range sh.Types {
+			if def, ok := s.schema().EdgeTypeByID(t); ok {
+				out[i].Type = def.Name
+			}
+		}
+	}
+	return out
+}
