@@ -12,8 +12,7 @@
 //	check.Checker      consistency checks and repairs
 //	Reader             reads at the requested consistency level
 //	Writer             writes, timestamps and backpressure
-//	Restorer           restores across all shards
-//	Loader             bulk loads across all shards
+//	Uploader           restores and bulk loads across all shards
 //	jobWorker          steps of vertex jobs and backfills
 //	reconciler         schema, slot owners, retention, expiry and new child shards
 //
