@@ -274,7 +274,8 @@ func (w *state) finishMove(s Shard) (change, error) {
 	case v == nil:
 		return nil, rejectf("%s has no replica move in progress", ShardName(s.ID))
 	case v.To != "" && v.ID == "":
-		return nil, rejectf("the replica of %s on node %s has no ID yet, so the move cannot finish", ShardName(s.ID), v.To)
+		return nil, rejectf("the replica of %s on node %s has no ID yet, so the move cannot finish",
+			ShardName(s.ID), v.To)
 	}
 	arrived := Replica{Node: v.To, ID: v.ID}
 	switch i := s.ReplicaIndex(v.From); {

@@ -160,7 +160,8 @@ func (a *admin) Remove(ctx context.Context, node string) error {
 // SetReplication sets the desired number of replicas per shard.
 func (a *admin) SetReplication(ctx context.Context, replicas int) error {
 	return a.catalog.retryIfStale(ctx, func() error {
-		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, &catalogv1.SetReplication{Replicas: int64(replicas)})
+		edit := &catalogv1.SetReplication{Replicas: int64(replicas)}
+		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, edit)
 	})
 }
 

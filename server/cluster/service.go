@@ -40,7 +40,8 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 // the second step fails, the node repeats its request.
 func (s *service) register(ctx context.Context, req *peerv1.JoinRequest) error {
 	node := catalog.NodeFromProto(req.GetNode())
-	if err := s.catalog.edit(ctx, catalog.AnyVersion, catalog.NewRegisterNode(node)); err != nil || req.GetClusterId() != "" {
+	err := s.catalog.edit(ctx, catalog.AnyVersion, catalog.NewRegisterNode(node))
+	if err != nil || req.GetClusterId() != "" {
 		return err
 	}
 	return s.catalog.retryIfStale(ctx, func() error {

@@ -94,7 +94,8 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 	id, childHasLeader := s.ID, groups[v.New].leader != ""
 	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
 		if childHasLeader {
-			err := l.catalog.edit(ctx, catalog.AnyVersion, &catalogv1.FinishSplit{Shard: id, At: uint32(v.At), New: v.New})
+			finish := &catalogv1.FinishSplit{Shard: id, At: uint32(v.At), New: v.New}
+			err := l.catalog.edit(ctx, catalog.AnyVersion, finish)
 			if err == nil {
 				l.reportFinished(graph.JobSplitShard, id, fmt.Sprintf("shard %d: slots from %d became shard %d", id, v.At, v.New))
 			}
