@@ -182,16 +182,3 @@ func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
 		}
 	}
 }
-
-func BenchmarkCacheGet(b *testing.B) {
-	const entries, text = 1 << 18, "0b7e3c1e-58a4-4c5f-9d55-3f1f6e0a7b21"
-	c := newCache(64 << 20)
-	for i := range uint64(entries) {
-		c.put(1, graph.Vertex{ID: i}, text)
-	}
-	for i := uint64(0); b.Loop(); i++ {
-		if c.get(1, graph.Vertex{ID: graph.Mix64(i) % entries}, text) != text {
-			b.Fatal("the entry is not cached")
-		}
-	}
-}
