@@ -89,7 +89,8 @@ func validateWrites(
 		// Formatting a field path such as "mutations[3].time" costs far more than validation. Validate
 		// without paths first, and repeat with paths only on failure.
 		if validate(i, func(string) string { return "" }) != nil {
-			return validate(i, func(field string) string { return fmt.Sprintf("%s[%d].%s", name, i, field) })
+			path := fmt.Sprintf("%s[%d].", name, i)
+			return validate(i, func(field string) string { return path + field })
 		}
 	}
 	return nil
