@@ -98,17 +98,13 @@ func (a *Archive) Schema() (schema []byte, last uint64, err error) {
 
 // Rows calls fn in key order with the rows to restore for the slots from first to last, inclusive.
 func (a *Archive) Rows(first, last graph.Slot, fn func(key, value []byte) error) error {
-	it, err := a.store.NewIter(codec.DataSpan(&graph.ShardDescriptor{First: first, Last: last}))
-	if err != nil {
-		return err
-	}
-	for ok := it.First(); ok && err == nil; ok = it.Next() {
-		var value []byte
-		if value, err = it.Value(); err == nil && codec.InBackup(it.Key()) {
-			err = fn(it.Key(), value)
+	span := codec.DataSpan(&graph.ShardDescriptor{First: first, Last: last})
+	return kv.ForEach(a.store, span, func(key, value []byte) error {
+		if !codec.InBackup(key) {
+			return nil
 		}
-	}
-	return errors.Join(err, it.Error(), it.Close())
+		return fn(key, value)
+	})
 }
 
 // SlotBytes returns the total size of the keys and values that Rows yields, indexed by slot.

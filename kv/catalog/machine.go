@@ -3,7 +3,6 @@ package catalog
 import (
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -188,23 +187,16 @@ func load(r kv.Reader) (*Map, error) {
 }
 
 func readRows(r kv.Reader) (map[string]*catalogv1.Map, error) {
-	it, err := r.NewIter(Parts().Data)
-	if err != nil {
-		return nil, fmt.Errorf("catalog: %w", err)
-	}
 	rows := map[string]*catalogv1.Map{}
-	for ok := it.First(); ok && err == nil; ok = it.Next() {
+	err := kv.ForEach(r, Parts().Data, func(key, value []byte) error {
 		row := &catalogv1.Map{}
-		rows[string(it.Key())] = row
-		var value []byte
-		if value, err = it.Value(); err == nil {
-			err = unmarshal(value, row)
+		if err := unmarshal(value, row); err != nil {
+			return fmt.Errorf("row %x: %w", key, err)
 		}
-		if err != nil {
-			err = fmt.Errorf("row %x: %w", it.Key(), err)
-		}
-	}
-	if err := errors.Join(err, it.Error(), it.Close()); err != nil {
+		rows[string(key)] = row
+		return nil
+	})
+	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	return rows, nil

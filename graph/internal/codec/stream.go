@@ -1,7 +1,6 @@
 package codec
 
 import (
-	"errors"
 	"fmt"
 	"math"
 
@@ -86,18 +85,9 @@ func DecodeStreams(dst map[uint32]*Stream, row []byte) error {
 // ReadStreams returns the state of outbox delivery between shard id and each peer shard, keyed by
 // the peer's ID.
 func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
-	it, err := r.NewIter(kv.PrefixSpan(AppendLocalKey(nil, id, LocalStreams)))
-	if err != nil {
-		return nil, err
-	}
 	all := map[uint32]*Stream{}
-	for ok := it.First(); ok && err == nil; ok = it.Next() {
-		var row []byte
-		if row, err = it.Value(); err == nil {
-			err = DecodeStreams(all, row)
-		}
-	}
-	if err = errors.Join(err, it.Error(), it.Close()); err != nil {
+	span := kv.PrefixSpan(AppendLocalKey(nil, id, LocalStreams))
+	if err := kv.ForEach(r, span, func(_, row []byte) error { return DecodeStreams(all, row) }); err != nil {
 		return nil, fmt.Errorf("reading the outbox streams: %w", err)
 	}
 	return all, nil

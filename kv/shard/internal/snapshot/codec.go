@@ -179,20 +179,6 @@ func (b *blockWriter) finish() error {
 	return b.flush()
 }
 
-func (b *blockWriter) writeSpan(r kv.Reader, span kv.Span) error {
-	it, err := r.NewIter(span)
-	if err != nil {
-		return err
-	}
-	for ok := it.First(); ok && err == nil; ok = it.Next() {
-		var value []byte
-		if value, err = it.Value(); err == nil {
-			err = b.writeRow(it.Key(), value)
-		}
-	}
-	return errors.Join(err, it.Error(), it.Close())
-}
-
 // readBlock reads and verifies a block of at most limit bytes, reusing buf if possible.
 func readBlock(r io.Reader, buf []byte, limit int) ([]byte, error) {
 	var head [blockPrefixBytes]byte

@@ -49,7 +49,7 @@ func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, 
 		return h.Handle, err
 	}
 	for _, span := range o.Parts.Spans() {
-		if err := w.writeSpan(o.View, span); err != nil {
+		if err := kv.ForEach(o.View, span, w.writeRow); err != nil {
 			return Handle{}, err
 		}
 	}
