@@ -574,3 +574,19 @@ func TestEmptyHeads(t *testing.T) {
 		t.Fatal(l, err)
 	}
 }
+
+// Readers must see the same list whether or not it has been flushed.
+func TestPublishedEmptyListHasNoVersion(t *testing.T) {
+	w, err := new(Scratch).OpenWriter(newStore(1, 0), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, insertErr := w.Insert(Edge{Peer: 1})
+	_, _, deleteErr := w.Delete(1)
+	w.SetVersion(8)
+	var head *Page
+	err = errors.Join(insertErr, deleteErr, w.Publish(func(_ PageID, p *Page) { head = p }))
+	if err != nil || head.version != 0 {
+		t.Errorf("published head %+v with error %v, want version 0", head, err)
+	}
+}

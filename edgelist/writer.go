@@ -160,7 +160,7 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 }
 
 // SetVersion records the sequence number of the list's last change. An empty list has no stored
-// pages, so Flush resets its version to zero.
+// pages, so Publish and Flush reset its version to zero.
 func (w *Writer) SetVersion(v uint64) {
 	if v == w.Version() {
 		return
@@ -289,6 +289,9 @@ func (w *Writer) Publish(fn func(PageID, *Page)) error {
 		return w.err
 	}
 	if s := &w.headState; s.mutable && s.dirty {
+		if s.page.tree == nil && s.page.live == 0 {
+			s.page.version = 0 // Readers must see what Flush will leave.
+		}
 		if err := w.freeze(s); err != nil {
 			return err
 		}

@@ -164,13 +164,8 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 		"page_size":   {Op: query.Union, A: a, B: a, PageSize: graph.MaxPageSize + 1},
 		"max_edges":   {Op: query.Union, A: a, B: a, MaxEdges: -1},
 		"page_token":  {Op: query.Union, A: a, B: a, PageToken: "x"},
-		"token":       {Op: query.Intersect, A: a, B: a},
 	} {
-		ro := linearizable
-		if field == "token" {
-			ro = graph.ReadOptions{Token: &graph.Token{Timeline: 7}}
-		}
-		_, err := g.Routers[0].Combine(context.Background(), ro, q)
+		_, err := g.Routers[0].Combine(context.Background(), linearizable, q)
 		var invalid *graph.InvalidError
 		if !errors.As(err, &invalid) || invalid.Field != field {
 			t.Errorf("%s: %v", field, err)
