@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"go/ast"
 	"go/parser"
+	"go/scanner"
 	"go/token"
 	"go/types"
 	"path"
 	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 const (
@@ -18,6 +20,7 @@ const (
 	maxPackageFiles  = 35
 	maxMethods       = 70
 	maxFields        = 35
+	maxLineWidth     = 120
 )
 
 // isTestCode reports whether a file is a test or part of a test support package such as kv/kvtest.
@@ -32,6 +35,30 @@ func TestFilesAreShort(t *testing.T) {
 		}
 		if n := bytes.Count(content, []byte("\n")); n > maxFileLines {
 			t.Errorf("%s has %d lines, the limit is %d", file, n, maxFileLines)
+		}
+	})
+}
+
+// A tab counts as four columns. Generated code and raw strings, such as SQL, are exempt.
+func TestLinesAreShort(t *testing.T) {
+	sourceFiles(t, func(file string, content []byte) {
+		if !strings.HasSuffix(file, ".go") || strings.Contains(file, ".pb.") {
+			return
+		}
+		fset, exempt := token.NewFileSet(), map[int]bool{}
+		var s scanner.Scanner
+		s.Init(fset.AddFile(file, -1, len(content)), content, nil, 0)
+		for pos, tok, text := s.Scan(); tok != token.EOF; pos, tok, text = s.Scan() {
+			if tok == token.STRING && text[0] == '`' {
+				for i := range strings.Count(text, "\n") + 1 {
+					exempt[fset.Position(pos).Line+i] = true
+				}
+			}
+		}
+		for i, line := range strings.Split(string(content), "\n") {
+			if n := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); n > maxLineWidth && !exempt[i+1] {
+				t.Errorf("%s:%d has %d columns, the limit is %d", file, i+1, n, maxLineWidth)
+			}
 		}
 	})
 }
