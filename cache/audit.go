@@ -132,7 +132,7 @@ func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	return got[0], ok && after == before && got[0].At.Timeline == before.Timeline
 }
 
-func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (Position, bool) {
+func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (Version, bool) {
 	at, err := Positions(ctx, a.storage, []graph.Slot{s})
 	p, ok := at[s]
 	return p, ok && err == nil

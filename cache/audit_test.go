@@ -23,14 +23,14 @@ func (s *auditStorage) Load(_ context.Context, reqs []Request, got []Entry) erro
 	}
 	for i := range reqs {
 		got[i] = s.entry
-		got[i].At = Position{1, s.last.Load() + 5}
+		got[i].At = Version{1, s.last.Load() + 5}
 	}
 	return nil
 }
 
 func (s *auditStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	for _, slot := range slots {
-		emit(slot, Position{1, s.last.Load()}, 0)
+		emit(slot, Version{1, s.last.Load()}, 0)
 	}
 	return nil
 }
@@ -51,9 +51,9 @@ func window(total int, floor Edge, edges ...Edge) Entry {
 
 func row(fields ...Field) Entry { return Entry{Row: NewRow(fields...)} }
 
-func chunkOf(peers ...uint64) Entry {
+func chunkOf(neighbors ...uint64) Entry {
 	c := &Chunk{Bits: make([]byte, ChunkBytes)}
-	for _, p := range peers {
+	for _, p := range neighbors {
 		c.Set(p)
 	}
 	return Entry{Chunk: c}
@@ -111,9 +111,9 @@ func TestAuditorSkipsChangedSlots(t *testing.T) {
 func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint64) (equal, wrong, skipped uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		s.last.Store(last)
-		cached.At = Position{1, at}
+		cached.At = Version{1, at}
 		poller := NewPoller(time.Second)
-		poller.record(3, time.Now(), Position{1, 5}, 0)
+		poller.record(3, time.Now(), Version{1, 5}, 0)
 		a := NewAuditor(&fixedSource{cached}, s, poller)
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
@@ -125,7 +125,7 @@ func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint6
 			}
 		})
 		for ctx.Err() == nil {
-			if err := a.Load(ctx, []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Position{1, 5}}}, make([]Entry, 1)); err != nil {
+			if err := a.Load(ctx, []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, 5}}}, make([]Entry, 1)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Millisecond)

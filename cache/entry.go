@@ -8,41 +8,41 @@ import (
 
 // Edge is a cached edge. Properties are not cached.
 type Edge struct {
-	Time int64 // Unix microseconds
-	Peer uint64
+	Time     int64 // Unix microseconds
+	Neighbor uint64
 }
 
-// Compare orders edges by time, then peer.
+// Compare orders edges by time, then neighbor.
 func (e Edge) Compare(o Edge) int {
 	switch {
 	case e.Time < o.Time:
 		return -1
 	case e.Time > o.Time:
 		return 1
-	case e.Peer < o.Peer:
+	case e.Neighbor < o.Neighbor:
 		return -1
-	case e.Peer > o.Peer:
+	case e.Neighbor > o.Neighbor:
 		return 1
 	}
 	return 0
 }
 
-// Position is a sequence number in a shard's change log. Timeline identifies the history that the
+// Position is a position in a shard's change log. Timeline identifies the history that the
 // number belongs to. Each restore from backup starts a new timeline, and positions on different
 // timelines are not comparable. Timeline 0 means unset.
-type Position struct {
+type Version struct {
 	Timeline uint64
-	Number   uint64
+	Position uint64
 }
 
 // Covers reports whether p has the same Timeline as required and an equal or higher Number.
-func (p Position) Covers(required Position) bool {
-	return p.Timeline == required.Timeline && p.Number >= required.Number
+func (p Version) Covers(required Version) bool {
+	return p.Timeline == required.Timeline && p.Position >= required.Position
 }
 
-// MaxNumber is the largest cacheable position. Lua scripts in Redis use doubles, which represent
+// MaxPosition is the largest cacheable position. Lua scripts in Redis use doubles, which represent
 // integers exactly only up to this value.
-const MaxNumber = 1<<53 - 1
+const MaxPosition = 1<<53 - 1
 
 // Kind is the type of an Entry.
 type Kind uint8
@@ -51,7 +51,7 @@ type Kind uint8
 const (
 	KindRow    Kind = iota + 1 // counts and metrics of a vertex
 	KindWindow                 // the newest edges of a list
-	KindChunk                  // membership bitmap for a range of peer IDs
+	KindChunk                  // membership bitmap for a range of neighbor IDs
 )
 
 // Key identifies an entry.
@@ -61,7 +61,7 @@ type Key struct {
 	Vertex graph.Vertex
 	Type   graph.EdgeType  // set only for windows and chunks
 	Dir    graph.Direction // set only for windows and chunks
-	Chunk  uint64          // peer ID / ChunkPeers; set only for chunks
+	Chunk  uint64          // neighbor ID / ChunkNeighbors; set only for chunks
 }
 
 // RowKey returns the key of the entry that holds a vertex's edge counts and metrics.
@@ -72,9 +72,9 @@ func WindowKey(s graph.Slot, l graph.ListKey) Key {
 	return Key{Slot: s, Kind: KindWindow, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}
 }
 
-// ChunkKey returns the key of the cached bitmap that records whether list l has an edge to peer.
-func ChunkKey(s graph.Slot, l graph.ListKey, peer uint64) Key {
-	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir, Chunk: peer / ChunkPeers}
+// ChunkKey returns the key of the cached bitmap that records whether list l has an edge to neighbor.
+func ChunkKey(s graph.Slot, l graph.ListKey, neighbor uint64) Key {
+	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir, Chunk: neighbor / ChunkNeighbors}
 }
 
 // List returns the edge list that k refers to. It applies to keys of kind KindWindow or KindChunk.
@@ -93,7 +93,7 @@ func (k Key) String() string {
 // Entry is an immutable cached value that includes all changes up to change log position At.
 // Exactly one pointer is set, except in the zero Entry, which represents a miss.
 type Entry struct {
-	At     Position
+	At     Version
 	Row    *Row
 	Window *Window
 	Chunk  *Chunk
@@ -109,7 +109,7 @@ func (e *Entry) size() int {
 	case e.Row != nil:
 		n += len(e.Row.Bytes)
 	case e.Window != nil:
-		n += 16*len(e.Window.Edges) + peerSetBytes(len(e.Window.Edges)) // Include the lazily built peerSet.
+		n += 16*len(e.Window.Edges) + neighborSetBytes(len(e.Window.Edges)) // Include the lazily built neighborSet.
 	case e.Chunk != nil:
 		n += len(e.Chunk.Bits)
 	}

@@ -25,13 +25,13 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 	for n := range uint64(20_000) {
 		k := RowKey(graph.Slot(r.IntN(4)), graph.Vertex{Type: 1, ID: r.Uint64N(400)})
 		switch item := c.get(&k); {
-		case item != nil && item.entry.At.Number != last[k]:
-			t.Fatalf("%v has position %d, want %d", k, item.entry.At.Number, last[k])
+		case item != nil && item.entry.At.Position != last[k]:
+			t.Fatalf("%v has position %d, want %d", k, item.entry.At.Position, last[k])
 		case item != nil:
 			found++
 		}
 		e := row(make([]Field, r.IntN(30))...)
-		e.At.Number, last[k] = n, n
+		e.At.Position, last[k] = n, n
 		c.put(k, e, now)
 		if c.bytes.Load() > c.maxBytes || c.bytes.Load() != c.recountBytes() {
 			t.Fatalf("size = %d, want at most %d and equal to the recount %d", c.bytes.Load(), c.maxBytes, c.recountBytes())

@@ -16,7 +16,7 @@ import (
 // blockingSource returns entries at a preset position, optionally after blocking.
 type blockingSource struct {
 	mu      sync.Mutex
-	at      Position
+	at      Version
 	loads   int
 	err     error
 	release chan struct{} // if non-nil, loads block until it is closed
@@ -34,7 +34,7 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 		return err
 	}
 	for i := range reqs {
-		got[i] = Entry{At: at, Row: NewRow(Field(at.Number))}
+		got[i] = Entry{At: at, Row: NewRow(Field(at.Position))}
 	}
 	return nil
 }
@@ -42,7 +42,7 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 func (g *blockingSource) set(number uint64, release chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.at, g.release = Position{1, number}, release
+	g.at, g.release = Version{1, number}, release
 }
 
 func (g *blockingSource) count() int {
@@ -52,7 +52,7 @@ func (g *blockingSource) count() int {
 }
 
 func requestAt(number uint64) []Request {
-	return []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Position{1, number}}}
+	return []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, number}}}
 }
 
 // A reader that requires position 11 must not use a load in progress that started at position 10.
@@ -71,7 +71,7 @@ func TestSingleFlightRejectsStaleResult(t *testing.T) {
 		synctest.Wait()
 		close(slow)
 		synctest.Wait()
-		if errs[0] != nil || errs[1] != nil || first[0].At.Number != 10 || second[0].At.Number != 11 {
+		if errs[0] != nil || errs[1] != nil || first[0].At.Position != 10 || second[0].At.Position != 11 {
 			t.Errorf("first %+v, second %+v, errors %v; want positions 10 and 11", first[0].At, second[0].At, errs)
 		}
 	})
@@ -86,7 +86,7 @@ func TestSingleFlightSharesLoad(t *testing.T) {
 		for range 50 {
 			go func() {
 				got := make([]Entry, 1)
-				if err := f.Load(t.Context(), requestAt(9), got); err != nil || got[0].At.Number != 10 {
+				if err := f.Load(t.Context(), requestAt(9), got); err != nil || got[0].At.Position != 10 {
 					t.Errorf("got %+v, %v", got[0], err)
 				}
 			}()
@@ -129,7 +129,7 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 		g := &blockingSource{}
 		g.set(10, nil)
 		h := NewMemoryTier(g, NewTopK(8, 1), 1, 1<<16, 0)
-		load := func(number uint64) Position {
+		load := func(number uint64) Version {
 			got := make([]Entry, 1)
 			if err := h.Load(t.Context(), requestAt(number), got); err != nil {
 				t.Fatal(err)
@@ -142,8 +142,8 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 			t.Fatalf("got %d loads, want 1", g.count())
 		}
 		g.set(11, nil)
-		if at := load(11); at.Number != 11 {
-			t.Errorf("got position %d, want 11", at.Number)
+		if at := load(11); at.Position != 11 {
+			t.Errorf("got position %d, want 11", at.Position)
 		}
 		time.Sleep(2 * memoryTTL)
 		if load(11); g.count() != 3 {
@@ -167,7 +167,7 @@ func TestMemoryTierSkipsColdKeys(t *testing.T) {
 }
 
 // requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
-func requiredPosition(p *Poller, slot graph.Slot) (Position, bool) {
+func requiredPosition(p *Poller, slot graph.Slot) (Version, bool) {
 	a := []queryState{{slot: slot}}
 	p.setMinPositions(a)
 	return a[0].min, !a[0].bypass
@@ -180,16 +180,16 @@ func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 			t.Error("cache is usable before the first poll")
 		}
 		for i := range uint64(20) {
-			p.record(5, time.Now(), Position{1, 100 + i}, 0)
+			p.record(5, time.Now(), Version{1, 100 + i}, 0)
 			time.Sleep(250 * time.Millisecond)
 			at, ok := requiredPosition(p, 5)
-			if want := 100 + max(i, 3) - 3; !ok || at.Number != want {
-				t.Errorf("after poll %d: got position %d, %v; want %d", i, at.Number, ok, want)
+			if want := 100 + max(i, 3) - 3; !ok || at.Position != want {
+				t.Errorf("after poll %d: got position %d, %v; want %d", i, at.Position, ok, want)
 			}
 		}
 		time.Sleep(751 * time.Millisecond)
 		if at, ok := requiredPosition(p, 5); ok {
-			t.Errorf("got position %d after all polls expired, want a bypass", at.Number)
+			t.Errorf("got position %d after all polls expired, want a bypass", at.Position)
 		}
 	})
 }
@@ -199,21 +199,21 @@ func TestPollerHandlesReorderedResponses(t *testing.T) {
 		p := NewPoller(time.Second)
 		early := time.Now()
 		time.Sleep(600 * time.Millisecond)
-		p.record(5, time.Now(), Position{1, 20}, 0)
-		p.record(5, early, Position{1, 10}, 0)
-		if at, _ := requiredPosition(p, 5); at.Number != 10 {
-			t.Errorf("got position %d, want 10 from the oldest poll", at.Number)
+		p.record(5, time.Now(), Version{1, 20}, 0)
+		p.record(5, early, Version{1, 10}, 0)
+		if at, _ := requiredPosition(p, 5); at.Position != 10 {
+			t.Errorf("got position %d, want 10 from the oldest poll", at.Position)
 		}
 		time.Sleep(600 * time.Millisecond)
-		if at, _ := requiredPosition(p, 5); at.Number != 20 {
-			t.Errorf("got position %d, want 20 after the older poll expired", at.Number)
+		if at, _ := requiredPosition(p, 5); at.Position != 20 {
+			t.Errorf("got position %d, want 20 after the older poll expired", at.Position)
 		}
 		// After a restore, responses from the old timeline are ignored even if they arrive late.
 		late := time.Now()
 		time.Sleep(time.Millisecond)
-		p.record(5, time.Now(), Position{2, 3}, 0)
-		p.record(5, late, Position{1, 30}, 0)
-		if at, _ := requiredPosition(p, 5); at != (Position{2, 3}) {
+		p.record(5, time.Now(), Version{2, 3}, 0)
+		p.record(5, late, Version{1, 30}, 0)
+		if at, _ := requiredPosition(p, 5); at != (Version{2, 3}) {
 			t.Errorf("got %+v after a restore, want position 3 on timeline 2", at)
 		}
 	})
@@ -227,7 +227,7 @@ type countingLeaders struct {
 func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	n := l.poller.Add(1)
 	for _, s := range slots {
-		emit(s, Position{1, uint64(n)}, 0)
+		emit(s, Version{1, uint64(n)}, 0)
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 		if n < 40 || n > 43 {
 			t.Errorf("got %d polls in 10s, want 40 to 43", n)
 		}
-		if at, ok := requiredPosition(p, 7); !ok || uint64(n)-at.Number > 4 {
+		if at, ok := requiredPosition(p, 7); !ok || uint64(n)-at.Position > 4 {
 			t.Errorf("got position %+v, %v after %d polls; want one of the last five", at, ok, n)
 		}
 		time.Sleep(time.Minute)
@@ -342,7 +342,7 @@ type partialLeaders struct{ calls atomic.Int64 }
 
 func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
 	l.calls.Add(1)
-	emit(1, Position{1, uint64(time.Now().UnixMilli())}, 0)
+	emit(1, Version{1, uint64(time.Now().UnixMilli())}, 0)
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -360,7 +360,7 @@ func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 			p.setMinPositions(results)
 			time.Sleep(time.Millisecond)
 		}
-		if age := time.Now().UnixMilli() - int64(results[0].min.Number); l.calls.Load() > 25 || age < 750 {
+		if age := time.Now().UnixMilli() - int64(results[0].min.Position); l.calls.Load() > 25 || age < 750 {
 			t.Errorf("got %d polls in 5s and an effective bound of %d ms, want at most 25 and at least 750", l.calls.Load(), age)
 		}
 		cancel()

@@ -8,44 +8,44 @@ func mix(n uint64) uint64 {
 	return hi ^ lo
 }
 
-// peerSet is a hash set with linear probing that is at most half full. Zero marks a free cell, so
-// peer 0 is tracked separately.
-type peerSet struct {
+// neighborSet is a hash set with linear probing that is at most half full. Zero marks a free cell, so
+// neighbor 0 is tracked separately.
+type neighborSet struct {
 	table   []uint64
 	hasZero bool
 }
 
-func peerSetBytes(edges int) int { return 8 * (2 << bits.Len(uint(edges))) }
+func neighborSetBytes(edges int) int { return 8 * (2 << bits.Len(uint(edges))) }
 
-func newPeerSet(edges []Edge) *peerSet {
-	s := &peerSet{table: make([]uint64, 2<<bits.Len(uint(len(edges))))}
+func newNeighborSet(edges []Edge) *neighborSet {
+	s := &neighborSet{table: make([]uint64, 2<<bits.Len(uint(len(edges))))}
 	for i := range edges {
-		peer := edges[i].Peer
-		if peer == 0 {
+		neighbor := edges[i].Neighbor
+		if neighbor == 0 {
 			s.hasZero = true
 			continue
 		}
-		place := s.probe(peer)
-		s.table[place] = peer
+		place := s.probe(neighbor)
+		s.table[place] = neighbor
 	}
 	return s
 }
 
-// probe returns the cell that holds peer, or the free cell where it belongs.
-func (s *peerSet) probe(peer uint64) uint64 {
+// probe returns the cell that holds neighbor, or the free cell where it belongs.
+func (s *neighborSet) probe(neighbor uint64) uint64 {
 	mask := uint64(len(s.table) - 1)
-	cell := mix(peer) & mask
-	for s.table[cell] != 0 && s.table[cell] != peer {
+	cell := mix(neighbor) & mask
+	for s.table[cell] != 0 && s.table[cell] != neighbor {
 		cell = (cell + 1) & mask
 	}
 	return cell
 }
 
-func (s *peerSet) has(peer uint64) bool {
-	if peer == 0 {
+func (s *neighborSet) has(neighbor uint64) bool {
+	if neighbor == 0 {
 		return s.hasZero
 	}
-	return s.table[s.probe(peer)] == peer
+	return s.table[s.probe(neighbor)] == neighbor
 }
 
 func (k *Key) hash() uint64 {

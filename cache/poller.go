@@ -16,7 +16,7 @@ const maxPollHistory = 8
 // poll records the change log position that a shard leader reported and when the request for it was sent.
 type poll struct {
 	sent monoTime
-	at   Position
+	at   Version
 	head uint64 // see PollFunc
 }
 
@@ -56,7 +56,7 @@ func NewPoller(bound time.Duration) *Poller {
 }
 
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
-func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Position, head uint64) {
+func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head uint64) {
 	sent := p.toMono(sentAt)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -123,7 +123,7 @@ func (p *Poller) setMinPositions(states []queryState) {
 // minPosition returns the change log position that a cache entry must have reached to be fresh
 // enough. That is the position reported by the oldest poll whose age is within bound. It returns
 // false if there is no such poll.
-func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
+func (s *slotPolls) minPosition(now, bound monoTime) (Version, bool) {
 	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // Write rarely to avoid cache line contention.
 		s.lastRead = now
 	}
@@ -135,7 +135,7 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 		s.n = copy(s.history[:], s.history[expired:s.n])
 	}
 	if s.n == 0 {
-		return Position{}, false
+		return Version{}, false
 	}
 	return s.history[0].at, true
 }
@@ -143,18 +143,18 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 // positionAtFloor returns the slot's change log position from the oldest poll at which the whole shard had
 // reached floor, a position required by a consistency token. Cache entries are compared with this result
 // instead of floor, because an up-to-date entry of a rarely written slot can be far behind floor.
-func (s *slotPolls) positionAtFloor(floor uint64) (Position, bool) {
+func (s *slotPolls) positionAtFloor(floor uint64) (Version, bool) {
 	for _, p := range s.history[:s.n] {
 		if p.head >= floor {
 			return p.at, true
 		}
 	}
-	return Position{}, false
+	return Version{}, false
 }
 
 // maxStaleness returns an upper bound on the staleness of an entry at the given position. The bound
 // is the age of the newest poll that returned this position or an earlier one.
-func (p *Poller) maxStaleness(slot graph.Slot, at Position) time.Duration {
+func (p *Poller) maxStaleness(slot graph.Slot, at Version) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, now := p.slot(slot), p.now()
@@ -205,7 +205,7 @@ func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, slots, func(s graph.Slot, at Position, head uint64) { p.record(s, sent, at, head) })
+	return leaders.Poll(ctx, slots, func(s graph.Slot, at Version, head uint64) { p.record(s, sent, at, head) })
 }
 
 // Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next

@@ -80,7 +80,7 @@ func (r *Reader) ReadPages(ctx context.Context, ro graph.ReadOptions, pages []Pa
 const lookupPage graph.LookupKind = 0
 
 // MayContain executes lookups of kind LookupExists without reading storage. It sets results[i].Found to
-// false if the cache shows that the list of qs[i] does not contain the peer, and to true otherwise.
+// false if the cache shows that the list of qs[i] does not contain the neighbor, and to true otherwise.
 //
 // MayContain also uses lists of incoming edges. Those lists are updated asynchronously, so a result
 // of false does not prove that the edge itself is absent.
@@ -133,10 +133,10 @@ type scratch struct {
 }
 
 type queryState struct {
-	min        Position // oldest position at which a cache entry may serve the query
-	floor      uint64   // the token's floor for the query's slot
-	hash       uint64   // hash of the chunk key, for LookupExists
-	request    int      // index into reqs, or -1
+	min        Version // oldest position at which a cache entry may serve the query
+	floor      uint64  // the token's floor for the query's slot
+	hash       uint64  // hash of the chunk key, for LookupExists
+	request    int     // index into reqs, or -1
 	slot       graph.Slot
 	chunkFirst bool // look up the list's Chunk before its Window
 	tryOther   bool // the query may be served by the other kind of entry (Window or Chunk)
@@ -199,7 +199,7 @@ func (b *batch) setMinPositions(t *graph.Token) {
 		if state.bypass = state.bypass || pending || other(t.Timeline) || other(timeline); state.bypass {
 			bypassed++
 		}
-		state.min.Number = max(state.min.Number, t.Position(state.slot))
+		state.min.Position = max(state.min.Position, t.Position(state.slot))
 	}
 	b.r.stats.FreshnessUnknown.Add(bypassed)
 }
@@ -216,7 +216,7 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 		if q.List.Dir == graph.In && !b.allowInverse || !first && !state.tryOther {
 			return Key{}, false
 		}
-		chunk := ChunkKey(state.slot, q.List, q.Peer)
+		chunk := ChunkKey(state.slot, q.List, q.Neighbor)
 		if first {
 			state.hash = chunk.hash()
 			state.chunkFirst = b.r.hints.preferChunk(state.hash)
@@ -286,7 +286,7 @@ func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64)
 			b.token = &graph.Token{Timeline: e.At.Timeline, Seen: seen}
 		}
 		if b.token.Timeline == e.At.Timeline { // Otherwise a backup was restored during the read.
-			b.token.Observe(state.slot, e.At.Number)
+			b.token.Observe(state.slot, e.At.Position)
 		}
 		*hits++
 	default:
@@ -304,11 +304,11 @@ func (b *batch) evaluate(i int, e *Entry) (known bool) {
 		p.Edges, p.More, known = e.Window.page(&p.Query)
 		return known
 	case e.Chunk != nil && q.Kind == graph.LookupExists:
-		result.Found, known = e.Chunk.has(q.Peer), true
+		result.Found, known = e.Chunk.has(q.Neighbor), true
 	case e.Window != nil && q.Kind == graph.LookupExists:
-		result.Found, known = e.Window.has(q.Peer)
+		result.Found, known = e.Window.has(q.Neighbor)
 	case e.Window != nil && q.Kind == graph.LookupEdge:
-		result.Time, result.Found, known = e.Window.get(q.Peer)
+		result.Time, result.Found, known = e.Window.get(q.Neighbor)
 	case e.Window != nil && q.Kind == graph.LookupCount:
 		var n uint64
 		n, known = e.Window.count(b.window.Since, b.window.Until)

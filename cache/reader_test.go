@@ -13,38 +13,38 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-func TestPeerSetMatchesLinearSearch(t *testing.T) {
-	for _, peers := range [][]uint64{nil, {0}, {7}, {0, 1, math.MaxUint64 - 1, 1 << 63, 1<<53 + 1}} {
-		w := &Window{Total: uint64(len(peers))}
-		for i, p := range peers {
-			w.Edges = append(w.Edges, Edge{Time: int64(i), Peer: p})
+func TestNeighborSetMatchesLinearSearch(t *testing.T) {
+	for _, neighbors := range [][]uint64{nil, {0}, {7}, {0, 1, math.MaxUint64 - 1, 1 << 63, 1<<53 + 1}} {
+		w := &Window{Total: uint64(len(neighbors))}
+		for i, p := range neighbors {
+			w.Edges = append(w.Edges, Edge{Time: int64(i), Neighbor: p})
 		}
-		for i := uint64(8); len(peers) > 1 && i < 1000; i++ {
-			w.Edges, w.Total = append(w.Edges, Edge{Time: int64(i), Peer: i << (i % 50)}), w.Total+1
+		for i := uint64(8); len(neighbors) > 1 && i < 1000; i++ {
+			w.Edges, w.Total = append(w.Edges, Edge{Time: int64(i), Neighbor: i << (i % 50)}), w.Total+1
 		}
 		probes := []uint64{0, 1, 2, 7, 1 << 53, 1<<53 + 1, 1 << 63, 1<<63 + 1, math.MaxUint64, math.MaxUint64 - 1, 9 << 9, 9 << 10}
 		read := func() (found []bool) {
 			for _, p := range probes {
 				f, known := w.has(p)
 				if !known {
-					t.Errorf("complete window of %d edges returned unknown for peer %d", len(w.Edges), p)
+					t.Errorf("complete window of %d edges returned unknown for neighbor %d", len(w.Edges), p)
 				}
 				found = append(found, f)
 			}
 			return found
 		}
 		first := read()
-		if w.peers.Load() == nil {
-			t.Fatal("peer set was not built")
+		if w.neighbors.Load() == nil {
+			t.Fatal("neighbor set was not built")
 		}
 		for i, f := range read() {
 			if f != first[i] {
-				t.Errorf("%d edges, peer %d: set returned %v, linear search returned %v", len(w.Edges), probes[i], f, first[i])
+				t.Errorf("%d edges, neighbor %d: set returned %v, linear search returned %v", len(w.Edges), probes[i], f, first[i])
 			}
 		}
 		w.Total++
 		if _, known := w.has(3); known {
-			t.Error("partial window reported a peer as definitely absent")
+			t.Error("partial window reported a neighbor as definitely absent")
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 		indexes := map[Key]int{}
 		for range n {
 			l := graph.ListKey{Vertex: graph.Vertex{Type: graph.VertexType(r.IntN(2)), ID: r.Uint64N(4)}, Type: graph.EdgeType(r.IntN(2)), Dir: graph.Direction(r.IntN(2))}
-			k := []Key{RowKey(graph.Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkPeers)}[r.IntN(3)]
+			k := []Key{RowKey(graph.Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkNeighbors)}[r.IntN(3)]
 			index, known := x.findOrAdd(reqs, &k)
 			if old, exists := indexes[k]; known != exists || known && index != old || !known && index != len(reqs) {
 				t.Fatalf("findOrAdd(%v) = %d, %v with %d requests; want known = %v", k, index, known, len(reqs), exists)
@@ -75,7 +75,7 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 type listStorage struct {
 	edges    int
 	chunks   bool
-	idShift  int // spreads the peer IDs
+	idShift  int // spreads the neighbor IDs
 	timeline uint64
 	requests map[Kind]int
 	level    graph.ReadLevel // of the last Lookup call
@@ -89,7 +89,7 @@ func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error
 		case reqs[i].Key.Kind == KindWindow:
 			w := &Window{Total: uint64(l.edges)}
 			for p := range min(l.edges, WindowEdges) {
-				w.Edges = append(w.Edges, Edge{Time: 1, Peer: uint64(2*p) << l.idShift})
+				w.Edges = append(w.Edges, Edge{Time: 1, Neighbor: uint64(2*p) << l.idShift})
 			}
 			w.Floor = w.Edges[0]
 			got[i].Window = w
@@ -111,9 +111,9 @@ func (l *listStorage) Lookup(
 func (*listStorage) SlotOf(graph.Vertex) graph.Slot { return 0 }
 func (l *listStorage) Timeline() uint64             { return l.timeline }
 
-// hasPeer looks up a peer in the list of vertex 0.
-func hasPeer(t *testing.T, r *Reader, ro graph.ReadOptions, peer uint64) (*graph.Token, error) {
-	qs := []graph.Lookup{{Kind: graph.LookupExists, Peer: peer}}
+// hasNeighbor looks up a neighbor in the list of vertex 0.
+func hasNeighbor(t *testing.T, r *Reader, ro graph.ReadOptions, neighbor uint64) (*graph.Token, error) {
+	qs := []graph.Lookup{{Kind: graph.LookupExists, Neighbor: neighbor}}
 	return r.Lookup(t.Context(), ro, qs, graph.AllTime(), make([]graph.LookupResult, 1))
 }
 
@@ -121,7 +121,7 @@ func hasPeer(t *testing.T, r *Reader, ro graph.ReadOptions, peer uint64) (*graph
 func TestFallbackKeepsReadLevel(t *testing.T) {
 	l := &listStorage{requests: map[Kind]int{}}
 	for _, level := range []graph.ReadLevel{graph.AtLeastAsFresh, graph.MinimizeLatency} {
-		_, err := hasPeer(t, NewReader(l, l, NewPoller(time.Hour)), graph.ReadOptions{Level: level}, 1)
+		_, err := hasNeighbor(t, NewReader(l, l, NewPoller(time.Hour)), graph.ReadOptions{Level: level}, 1)
 		if err != nil || l.level != level {
 			t.Errorf("storage got level %v and the read got error %v; want level %v", l.level, err, level)
 		}
@@ -131,8 +131,8 @@ func TestFallbackKeepsReadLevel(t *testing.T) {
 // An overflowed token may have lost the position of any slot, so the cache cannot honor it.
 func TestOverflowedTokenBypassesCache(t *testing.T) {
 	l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
-	poller.record(0, time.Now(), Position{1, 1}, 0)
-	_, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{Token: &graph.Token{Timeline: 1, Overflow: true}}, 2)
+	poller.record(0, time.Now(), Version{1, 1}, 0)
+	_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{Token: &graph.Token{Timeline: 1, Overflow: true}}, 2)
 	if err != nil || l.requests[0] != 1 || l.requests[KindWindow] != 0 {
 		t.Errorf("got requests %v and error %v, want only a storage read", l.requests, err)
 	}
@@ -143,15 +143,15 @@ func TestTokenMinPosition(t *testing.T) {
 		token graph.Token
 		want  uint64 // position of the entry that serves the read, or 0 if storage serves it
 	}{
-		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Pos: 9}, {Slot: 0, Pos: 4}}}, 4},
-		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Pos: 9}}}, 1},
-		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Pos: 5, Dst: 9}}}, 1},
-		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Pos: 5, Dst: 0}}}, 0},
-		{graph.Token{Timeline: 8, Seen: []graph.SlotPosition{{Slot: 0, Pos: 4}}}, 0},
+		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Position: 9}, {Slot: 0, Position: 4}}}, 4},
+		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Position: 9}}}, 1},
+		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 9}}}, 1},
+		{graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Position: 5, Dst: 0}}}, 0},
+		{graph.Token{Timeline: 8, Seen: []graph.SlotPosition{{Slot: 0, Position: 4}}}, 0},
 	} {
 		l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
-		poller.record(0, time.Now(), Position{1, 1}, 0)
-		got, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{Token: &c.token}, 2)
+		poller.record(0, time.Now(), Version{1, 1}, 0)
+		got, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{Token: &c.token}, 2)
 		if err != nil || got.Position(0) != c.want {
 			t.Errorf("token %+v: got %+v, %v; want position %d", c.token, got, err, c.want)
 		}
@@ -160,7 +160,7 @@ func TestTokenMinPosition(t *testing.T) {
 
 func (l *listStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	for _, s := range slots {
-		emit(s, Position{1, 1}, 0)
+		emit(s, Version{1, 1}, 0)
 	}
 	return nil
 }
@@ -176,8 +176,8 @@ func (leaderlessStorage) Load(context.Context, []Request, []Entry) error {
 func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), Position{1, 1}, 0)
-	_, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{}, 5)
+	poller.record(0, time.Now(), Version{1, 1}, 0)
+	_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{}, 5)
 	if err != nil || l.requests[0] != 1 {
 		t.Errorf("got %d storage reads, error %v; want 1, nil", l.requests[0], err)
 	}
@@ -189,8 +189,8 @@ func TestReadSkipsEntriesOfOtherTimeline(t *testing.T) {
 	for timeline, want := range map[uint64]int{1: 0, 2: 1} {
 		l := &listStorage{edges: 5, timeline: timeline, requests: map[Kind]int{}}
 		poller := NewPoller(time.Hour)
-		poller.record(0, time.Now(), Position{1, 1}, 0)
-		_, err := hasPeer(t, NewReader(l, l, poller), graph.ReadOptions{}, 2)
+		poller.record(0, time.Now(), Version{1, 1}, 0)
+		_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{}, 2)
 		if err != nil || l.requests[0] != want {
 			t.Errorf("timeline %d: got %d storage reads, error %v; want %d, nil", timeline, l.requests[0], err, want)
 		}
@@ -212,10 +212,10 @@ func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) er
 func TestReadUsesPartialLoad(t *testing.T) {
 	l := &listStorage{edges: 5, requests: map[Kind]int{}}
 	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), Position{1, 1}, 0)
+	poller.record(0, time.Now(), Version{1, 1}, 0)
 	var qs []graph.Lookup
 	for id := range uint64(10) {
-		qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Peer: 2})
+		qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Neighbor: 2})
 	}
 	results := make([]graph.LookupResult, len(qs))
 	r := NewReader(l, NewSingleFlight(partialSource{l}), poller)
@@ -242,9 +242,9 @@ func TestLongListsPreferChunks(t *testing.T) {
 			l := &listStorage{edges: c.edges, chunks: c.chunks, requests: map[Kind]int{}}
 			poller := NewPoller(time.Hour)
 			r := NewReader(l, l, poller)
-			poller.record(0, time.Now(), Position{1, 1}, 0)
+			poller.record(0, time.Now(), Version{1, 1}, 0)
 			for range 1000 {
-				if _, err := hasPeer(t, r, graph.ReadOptions{}, 5); err != nil {
+				if _, err := hasNeighbor(t, r, graph.ReadOptions{}, 5); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -261,10 +261,10 @@ func TestChunksAreRequestedByDensity(t *testing.T) {
 	for idShift, want := range map[int]int{0: 10, 5: 10, 8: 0, 50: 0} {
 		l := &listStorage{edges: WindowEdges + 1, chunks: true, idShift: idShift, requests: map[Kind]int{}}
 		poller := NewPoller(time.Hour)
-		poller.record(0, time.Now(), Position{1, 1}, 0)
+		poller.record(0, time.Now(), Version{1, 1}, 0)
 		r := NewReader(l, l, poller)
 		for range 10 {
-			if _, err := hasPeer(t, r, graph.ReadOptions{}, 5); err != nil {
+			if _, err := hasNeighbor(t, r, graph.ReadOptions{}, 5); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -124,28 +124,28 @@ func (r *Row) field(i int) Field {
 	return Unknown
 }
 
-// A Chunk is a bitmap that covers a range of ChunkPeers vertex IDs. Its size, ChunkBytes, is small
+// A Chunk is a bitmap that covers a range of ChunkNeighbors vertex IDs. Its size, ChunkBytes, is small
 // enough that fetching the whole bitmap to test one bit is cheap. A Chunk with fewer than
 // MinChunkEdges bits set is not worth caching.
 const (
-	ChunkPeers    = 2048
-	ChunkBytes    = ChunkPeers / 8
-	MinChunkEdges = 20
+	ChunkNeighbors = 2048
+	ChunkBytes     = ChunkNeighbors / 8
+	MinChunkEdges  = 20
 )
 
 // Chunk is a bitmap that records which vertex IDs in a fixed range appear in an edge list. Bit i,
-// counted from the most significant bit of the first byte, represents ID Key.Chunk*ChunkPeers + i.
+// counted from the most significant bit of the first byte, represents ID Key.Chunk*ChunkNeighbors + i.
 type Chunk struct {
 	Bits []byte // length ChunkBytes
 }
 
-func (c *Chunk) has(peer uint64) bool {
-	i := peer % ChunkPeers
+func (c *Chunk) has(neighbor uint64) bool {
+	i := neighbor % ChunkNeighbors
 	return c.Bits[i/8]&(0x80>>(i%8)) != 0
 }
 
-// Set adds a peer to a chunk that is being built.
-func (c *Chunk) Set(peer uint64) {
-	i := peer % ChunkPeers
+// Set adds a neighbor to a chunk that is being built.
+func (c *Chunk) Set(neighbor uint64) {
+	i := neighbor % ChunkNeighbors
 	c.Bits[i/8] |= 0x80 >> (i % 8)
 }

@@ -9,7 +9,7 @@ import (
 // Request identifies a cache entry and the change log position that the entry must have reached.
 type Request struct {
 	Key Key
-	Min Position
+	Min Version
 }
 
 // Source provides entries. A cache tier is a Source that wraps another Source.
@@ -53,7 +53,7 @@ const (
 
 // PollFunc receives the result of polling one slot. The argument at is the slot's change log position, and
 // head is a position that the whole shard has reached. The slot has no changes in the range (at, head].
-type PollFunc func(slot graph.Slot, at Position, head uint64)
+type PollFunc func(slot graph.Slot, at Version, head uint64)
 
 // Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {

@@ -44,7 +44,7 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 		l := cachetest.Like(1)
 		l.Dir = dir
 		in := dir == graph.In
-		q := cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7}
+		q := cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Neighbor: 7}
 		read := func() (reads int) {
 			if _, err := r.Read(t.Context(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1)); err != nil {
 				t.Fatal(err)

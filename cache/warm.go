@@ -13,10 +13,10 @@ const warmBatch = MaxWindows
 
 // Positions returns the position of each slot's last change. It omits slots whose leader did not
 // respond.
-func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]Position, error) {
+func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]Version, error) {
 	var mu sync.Mutex
-	at := make(map[graph.Slot]Position, len(slots))
-	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Position, _ uint64) {
+	at := make(map[graph.Slot]Version, len(slots))
+	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Version, _ uint64) {
 		mu.Lock()
 		defer mu.Unlock()
 		at[s] = p

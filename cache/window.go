@@ -14,15 +14,15 @@ type Window struct {
 	Floor    Edge   // lower bound of the cached edges; ignored if Complete returns true
 	HasProps bool   // some edges have properties, so pages must come from storage
 
-	density atomic.Uint32 // result of edgesPerChunk plus 1, or 0 if not yet computed
-	lookups atomic.Uint32
-	peers   atomic.Pointer[peerSet] // index of Edges by peer; built after lookupsBeforeSet calls to has
+	density   atomic.Uint32 // result of edgesPerChunk plus 1, or 0 if not yet computed
+	lookups   atomic.Uint32
+	neighbors atomic.Pointer[neighborSet] // index of Edges by neighbor; built after lookupsBeforeSet calls to has
 }
 
 // Complete reports whether the window holds the whole list.
 func (w *Window) Complete() bool { return uint64(len(w.Edges)) == w.Total }
 
-// isDense reports whether the list's peer IDs are close enough together that caching them as
+// isDense reports whether the list's neighbor IDs are close enough together that caching them as
 // bitmaps (Chunks) is worthwhile. The result is an estimate, so storage checks the actual density
 // of each Chunk that it loads.
 func (w *Window) isDense() bool {
@@ -35,17 +35,17 @@ func (w *Window) isDense() bool {
 }
 
 // edgesPerChunk estimates how many of the list's edges a typical Chunk holds. It sorts a sample of
-// n peer IDs. About Total/n edges fall between two adjacent IDs of the sample, so the distance
+// n neighbor IDs. About Total/n edges fall between two adjacent IDs of the sample, so the distance
 // between those IDs gives the density. It uses the median distance in order to ignore outliers and
 // the gaps between clusters of IDs.
 func (w *Window) edgesPerChunk() uint32 {
 	var sample [32]uint64
 	n := min(len(sample), len(w.Edges))
 	if n < 2 {
-		return ChunkPeers // The sample is too small, so assume that the list is dense.
+		return ChunkNeighbors // The sample is too small, so assume that the list is dense.
 	}
 	for i := range n {
-		sample[i] = w.Edges[i*len(w.Edges)/n].Peer
+		sample[i] = w.Edges[i*len(w.Edges)/n].Neighbor
 	}
 	slices.Sort(sample[:n])
 	widths := sample[:n-1]
@@ -54,7 +54,7 @@ func (w *Window) edgesPerChunk() uint32 {
 	}
 	slices.Sort(widths)
 	median := max(1, widths[(len(widths)-1)/2])
-	return uint32(min(w.Total*ChunkPeers/uint64(n)/median, ChunkPeers))
+	return uint32(min(w.Total*ChunkNeighbors/uint64(n)/median, ChunkNeighbors))
 }
 
 // PageQuery selects a page of a list, newest edge first.
@@ -71,22 +71,22 @@ func (q PageQuery) AllTime() PageQuery {
 	return q
 }
 
-// lookupsBeforeSet is the number of linear searches of a window after which a peerSet is built.
+// lookupsBeforeSet is the number of linear searches of a window after which a neighborSet is built.
 // That many searches cost about as much as building the set.
 const lookupsBeforeSet = 8
 
-// has reports whether the list has an edge to peer. known is false if the edge was not found and w
+// has reports whether the list has an edge to neighbor. known is false if the edge was not found and w
 // holds only part of the list.
-func (w *Window) has(peer uint64) (found, known bool) {
-	if set := w.peers.Load(); set != nil {
-		found = set.has(peer)
+func (w *Window) has(neighbor uint64) (found, known bool) {
+	if set := w.neighbors.Load(); set != nil {
+		found = set.has(neighbor)
 		return found, found || w.Complete()
 	}
 	if w.lookups.Add(1) == lookupsBeforeSet {
-		w.peers.Store(newPeerSet(w.Edges))
+		w.neighbors.Store(newNeighborSet(w.Edges))
 	}
 	for i := range w.Edges {
-		if w.Edges[i].Peer == peer {
+		if w.Edges[i].Neighbor == neighbor {
 			return true, true
 		}
 	}
@@ -95,14 +95,14 @@ func (w *Window) has(peer uint64) (found, known bool) {
 
 // get is like has, but also returns the edge's time. Properties are not cached, so known is false
 // if the edge may have any.
-func (w *Window) get(peer uint64) (time int64, found, known bool) {
-	if found, known = w.has(peer); !found {
+func (w *Window) get(neighbor uint64) (time int64, found, known bool) {
+	if found, known = w.has(neighbor); !found {
 		return 0, false, known
 	}
 	if w.HasProps {
 		return 0, false, false
 	}
-	return w.Edges[slices.IndexFunc(w.Edges, func(e Edge) bool { return e.Peer == peer })].Time, true, true
+	return w.Edges[slices.IndexFunc(w.Edges, func(e Edge) bool { return e.Neighbor == neighbor })].Time, true, true
 }
 
 // span returns the index range of edges with since <= time < until. If until is math.MaxInt64,

@@ -72,7 +72,7 @@ func benchList(b testing.TB, n, group int, opt *Options) *pageMap {
 			b.Fatal(err)
 		}
 		for range min(group, n-i) {
-			if _, err := w.Insert(Edge{Peer: scatteredID(i), Time: arrivalTime(i)}); err != nil {
+			if _, err := w.Insert(Edge{Neighbor: scatteredID(i), Time: arrivalTime(i)}); err != nil {
 				b.Fatal(err)
 			}
 			i++
@@ -126,7 +126,7 @@ func BenchmarkInsert(b *testing.B) {
 					}
 					for range group {
 						if next-oldest <= n {
-							_, err = w.Insert(Edge{Peer: scatteredID(next), Time: arrivalTime(next)})
+							_, err = w.Insert(Edge{Neighbor: scatteredID(next), Time: arrivalTime(next)})
 							next++
 						} else {
 							_, _, err = w.Delete(scatteredID(oldest))

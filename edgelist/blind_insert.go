@@ -19,12 +19,12 @@ func (s *Scratch) AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte
 			return nil, ErrPropsTooLarge
 		}
 	}
-	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(a.Peer, b.Peer) })
+	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
 	for i, e := range edges {
-		if i > 0 && edges[i-1].Peer == e.Peer {
-			return nil, corruptf("the edge to vertex %d appears twice in one batch of inserts", e.Peer)
+		if i > 0 && edges[i-1].Neighbor == e.Neighbor {
+			return nil, corruptf("the edge to vertex %d appears twice in one batch of inserts", e.Neighbor)
 		}
-		s.puts.append(&row{id: e.Peer, time: e.Time, props: e.Props})
+		s.puts.append(&row{id: e.Neighbor, time: e.Time, props: e.Props})
 	}
 	return appendOperand(dst, kindPacked, max(1, len(edges)), version, &s.puts, &s.drops), nil
 }
@@ -43,7 +43,7 @@ func WithInserts(head *Page, version uint64, edges []Edge) (*Page, error) {
 	}
 	head.version = version
 	for _, e := range edges {
-		head.put(head.find(Key{ID: e.Peer}), row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)})
+		head.put(head.find(Key{ID: e.Neighbor}), row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
 	}
 	return head, nil
 }

@@ -15,8 +15,8 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	var want []Edge
 	for i := range 40 {
 		batch := []Edge{
-			{Peer: uint64(1000 - i), Time: int64(i)},
-			{Peer: uint64(i + 1), Time: -int64(i), Props: bytes.Repeat([]byte{'p'}, i%3)},
+			{Neighbor: uint64(1000 - i), Time: int64(i)},
+			{Neighbor: uint64(i + 1), Time: -int64(i), Props: bytes.Repeat([]byte{'p'}, i%3)},
 		}
 		want = append(want, batch...)
 		op, err := new(Scratch).AppendInsert(nil, uint64(i+1), batch)
@@ -33,16 +33,16 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 		t.Fatalf("got count %d, version %d, tree %v; want 80, 40, false", l.Count(), l.Version(), l.IsTree())
 	}
 	for _, e := range want {
-		got, ok, err := l.Get(e.Peer)
+		got, ok, err := l.Get(e.Neighbor)
 		if err != nil || !ok || got.Time != e.Time || !bytes.Equal(got.Props, e.Props) {
-			t.Fatalf("edge %d: %+v, %v, %v", e.Peer, got, ok, err)
+			t.Fatalf("edge %d: %+v, %v, %v", e.Neighbor, got, ok, err)
 		}
 	}
 	w, err := new(Scratch).OpenWriter(kv, &opt)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if ok, err := w.Insert(Edge{Peer: 500, Time: 1}); err != nil || !ok {
+	if ok, err := w.Insert(Edge{Neighbor: 500, Time: 1}); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
 	if err := w.Flush(kv); err != nil {
@@ -54,7 +54,7 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	if _, err := Check(kv, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := new(Scratch).AppendInsert(nil, 1, []Edge{{Peer: 1}, {Peer: 1}}); err == nil {
-		t.Fatal("AppendInsert accepted a duplicate peer")
+	if _, err := new(Scratch).AppendInsert(nil, 1, []Edge{{Neighbor: 1}, {Neighbor: 1}}); err == nil {
+		t.Fatal("AppendInsert accepted a duplicate neighbor")
 	}
 }

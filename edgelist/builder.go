@@ -5,7 +5,7 @@ import "fmt"
 // A Builder builds lists bottom-up from sorted edges. It holds one page per tree level in memory,
 // regardless of the length of a list.
 //
-// To build a list, call Add for each edge in ascending order of peer ID. If IsTree then reports
+// To build a list, call Add for each edge in ascending order of neighbor ID. If IsTree then reports
 // true, the list also needs a tree that is sorted by time, so call AddByTime for the same edges in
 // ByTime order. Finish completes the list and prepares the Builder for the next one. After an
 // error, the Builder must not be used.
@@ -54,7 +54,7 @@ func (b *Builder) Add(e Edge) error {
 	}
 	b.head.count++
 	b.head.countProps(nil, e.Props)
-	return b.addEdge(&row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)})
+	return b.addEdge(&row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
 }
 
 // IsTree reports whether the edges that were added so far need more than one page.
@@ -74,7 +74,7 @@ func (b *Builder) AddByTime(k Key) error {
 func (b *Builder) addEdge(r *row) error {
 	k := r.key(b.order)
 	if b.added > 0 && b.order.compare(b.last, k) >= 0 {
-		return fmt.Errorf("edgelist: the edge to peer %d is a duplicate or is not in %s order", r.id, b.order)
+		return fmt.Errorf("edgelist: the edge to neighbor %d is a duplicate or is not in %s order", r.id, b.order)
 	}
 	b.last = k
 	b.added++

@@ -29,8 +29,8 @@ func TestBuilderBuildsValidListsOfEveryLength(t *testing.T) {
 			var err error
 			edges, keys := make([]Edge, n), make([]Key, n)
 			for i := range edges {
-				edges[i] = Edge{Peer: uint64(3 * i), Time: rng.Int64N(40), Props: bytes.Repeat([]byte{byte(i)}, MaxProps>>rng.UintN(12))}
-				keys[i], err = Key{edges[i].Time, edges[i].Peer}, errors.Join(err, b.Add(edges[i]))
+				edges[i] = Edge{Neighbor: uint64(3 * i), Time: rng.Int64N(40), Props: bytes.Repeat([]byte{byte(i)}, MaxProps>>rng.UintN(12))}
+				keys[i], err = Key{edges[i].Time, edges[i].Neighbor}, errors.Join(err, b.Add(edges[i]))
 			}
 			if slices.SortFunc(keys, ByTime.compare); b.IsTree() {
 				for _, k := range keys {
@@ -47,12 +47,12 @@ func TestBuilderBuildsValidListsOfEveryLength(t *testing.T) {
 			}
 			list, _ := Open(pages)
 			for _, want := range edges {
-				if got, ok, err := list.Get(want.Peer); !ok || got.Time != want.Time || !bytes.Equal(got.Props, want.Props) {
+				if got, ok, err := list.Get(want.Neighbor); !ok || got.Time != want.Time || !bytes.Equal(got.Props, want.Props) {
 					t.Fatalf("%d edges: got %v and error %v, want %v", n, got, err, want)
 				}
 			}
 		}
-		if b.Add(Edge{Peer: 1}) != nil || b.Add(Edge{Peer: 1}) == nil {
+		if b.Add(Edge{Neighbor: 1}) != nil || b.Add(Edge{Neighbor: 1}) == nil {
 			t.Error("want only the duplicate edge to be rejected")
 		}
 	}

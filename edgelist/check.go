@@ -219,13 +219,13 @@ func (c *checker) checkTreesMatch() error {
 	it := c.list.Iter(Query{})
 	for it.Next() {
 		e := it.Edge()
-		k := Key{Time: e.Time, ID: e.Peer}
+		k := Key{Time: e.Time, ID: e.Neighbor}
 		leaf, err := c.list.findLeaf(ByTime, k)
 		if err != nil {
 			return err
 		}
 		if _, ok := leaf.get(leaf.find(k)); !ok {
-			return corruptf("edge to peer %d at time %d is missing from the by-time tree", e.Peer, e.Time)
+			return corruptf("edge to neighbor %d at time %d is missing from the by-time tree", e.Neighbor, e.Time)
 		}
 	}
 	return it.Err()

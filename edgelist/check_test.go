@@ -19,7 +19,7 @@ func TestCheckDetectsCorruption(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 100 {
-			if _, err := w.Insert(Edge{Peer: uint64(10 + i), Time: int64(1000 - i), Props: []byte("p")}); err != nil {
+			if _, err := w.Insert(Edge{Neighbor: uint64(10 + i), Time: int64(1000 - i), Props: []byte("p")}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -117,7 +117,7 @@ func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, errs["insert"] = w.Insert(Edge{Peer: 1})
+		_, errs["insert"] = w.Insert(Edge{Neighbor: 1})
 		for what, err := range errs {
 			if !errors.Is(err, ErrCorrupt) {
 				t.Errorf("%s: %v", what, err)

@@ -7,8 +7,8 @@
 //
 // # Packed and tree form
 //
-// A list that fits in one page is packed: its head page contains the edges, sorted by peer. In a
-// larger list, the head points to two B+ trees, one sorted by peer and one by (time, peer).
+// A list that fits in one page is packed: its head page contains the edges, sorted by neighbor. In a
+// larger list, the head points to two B+ trees, one sorted by neighbor and one by (time, neighbor).
 // Branches store the edge count of each subtree, which supports counting and seeking by rank. Both
 // trees store times, so a delete finds its by-time entry directly.
 //

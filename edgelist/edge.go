@@ -26,9 +26,9 @@ func corruptf(format string, args ...any) error {
 
 // Edge is one edge of a list, seen from the vertex that owns the list.
 type Edge struct {
-	Peer  uint64 // ID of the vertex at the other end
-	Time  int64  // microseconds since the epoch
-	Props []byte // opaque, at most MaxProps bytes; nil if empty
+	Neighbor uint64 // ID of the vertex at the other end
+	Time     int64  // microseconds since the epoch
+	Props    []byte // opaque, at most MaxProps bytes; nil if empty
 }
 
 // Order is a sort order of edges. A large list has one B+ tree per order, so an Order also
@@ -37,8 +37,8 @@ type Order uint8
 
 // The supported sort orders.
 const (
-	ByID   Order = iota // by peer
-	ByTime              // by time, then peer
+	ByID   Order = iota // by neighbor
+	ByTime              // by time, then neighbor
 )
 
 // String returns "by-id" or "by-time".

@@ -1,12 +1,12 @@
 package edgelist
 
-// Finder looks up many edges of one list by peer ID. It caches the last B+ tree leaf that it read,
+// Finder looks up many edges of one list by neighbor ID. It caches the last B+ tree leaf that it read,
 // so lookups in ascending ID order cost about as much as merging two sorted lists. Lookups in any
 // other order are also correct.
 type Finder struct {
 	list *List
 	leaf *Page
-	// The cached leaf page covers peer IDs in [lower, upper). upper is valid only if hasUpper is set.
+	// The cached leaf page covers neighbor IDs in [lower, upper). upper is valid only if hasUpper is set.
 	lower, upper uint64
 	hasUpper     bool
 }
@@ -14,26 +14,26 @@ type Finder struct {
 // Finder returns a Finder for l.
 func (l *List) Finder() Finder { return Finder{list: l} }
 
-// Time returns the time of the edge to peer and whether the edge exists.
-func (f *Finder) Time(peer uint64) (int64, bool, error) {
-	if f.leaf == nil || peer < f.lower || f.hasUpper && peer >= f.upper {
-		if err := f.descend(peer); err != nil {
+// Time returns the time of the edge to neighbor and whether the edge exists.
+func (f *Finder) Time(neighbor uint64) (int64, bool, error) {
+	if f.leaf == nil || neighbor < f.lower || f.hasUpper && neighbor >= f.upper {
+		if err := f.descend(neighbor); err != nil {
 			return 0, false, err
 		}
 	}
-	r, ok := f.leaf.get(f.leaf.find(Key{ID: peer}))
+	r, ok := f.leaf.get(f.leaf.find(Key{ID: neighbor}))
 	return r.time, ok, nil
 }
 
-// descend loads the leaf whose key range contains peer.
-func (f *Finder) descend(peer uint64) error {
+// descend loads the leaf whose key range contains neighbor.
+func (f *Finder) descend(neighbor uint64) error {
 	f.leaf, f.lower, f.hasUpper = nil, 0, false
 	t := f.list.head.tree
 	if t == nil {
 		f.leaf = f.list.head
 		return nil
 	}
-	k := Key{ID: peer}
+	k := Key{ID: neighbor}
 	root := t.roots[ByID]
 	p, err := f.list.loadNode(ByID, root.num, root.height)
 	for level := root.height; level > 0 && err == nil; level-- {
@@ -41,7 +41,7 @@ func (f *Finder) descend(peer uint64) error {
 		after := p.after(k)
 		c := after
 		if !c.prev(&r) {
-			return corruptf("%s tree: branch page at height %d has no child for id %d", ByID, level, peer)
+			return corruptf("%s tree: branch page at height %d has no child for id %d", ByID, level, neighbor)
 		}
 		child := r.child
 		f.lower = max(f.lower, r.id)

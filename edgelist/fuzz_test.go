@@ -18,7 +18,7 @@ func seedPages(tb testing.TB) (pages, operands [][]byte) {
 			tb.Fatal(err)
 		}
 		for range 1 + i%3 {
-			if _, err := w.Insert(Edge{Peer: rng.Uint64N(200), Time: rng.Int64N(99) - 9, Props: randBytes(rng, rng.IntN(4))}); err != nil {
+			if _, err := w.Insert(Edge{Neighbor: rng.Uint64N(200), Time: rng.Int64N(99) - 9, Props: randBytes(rng, rng.IntN(4))}); err != nil {
 				tb.Fatal(err)
 			}
 			if _, _, err := w.Delete(rng.Uint64N(200)); err != nil {
@@ -120,11 +120,11 @@ func readAll(t *testing.T, l *List) {
 }
 
 func fuzzWrites(t *testing.T, w *Writer) {
-	_, err := w.Insert(Edge{Peer: 7, Time: 3, Props: []byte("x")})
+	_, err := w.Insert(Edge{Neighbor: 7, Time: 3, Props: []byte("x")})
 	requireKnownError(t, err)
 	_, _, err = w.Delete(9)
 	requireKnownError(t, err)
-	_, _, err = w.Update(Edge{Peer: 7, Time: 4})
+	_, _, err = w.Update(Edge{Neighbor: 7, Time: 4})
 	requireKnownError(t, err)
 	requireKnownError(t, w.Flush(newPageMap()))
 }

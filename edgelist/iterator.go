@@ -3,7 +3,7 @@ package edgelist
 import "math"
 
 // Query selects and orders the edges that an Iterator returns. The zero value selects all edges in
-// ascending order of peer.
+// ascending order of neighbor.
 type Query struct {
 	Order      Order
 	Descending bool
@@ -212,7 +212,7 @@ func (it *Iterator) step() (bool, error) {
 		if !ok {
 			return false, nil
 		}
-		it.edge = Edge{Peer: k.ID, Time: k.Time}
+		it.edge = Edge{Neighbor: k.ID, Time: k.Time}
 		return true, it.fetchProps()
 	}
 	var r row
@@ -228,7 +228,7 @@ func (it *Iterator) step() (bool, error) {
 		if it.q.Order == ByID && !it.q.contains(r.time) {
 			continue
 		}
-		it.edge = Edge{Peer: r.id, Time: r.time, Props: r.props}
+		it.edge = Edge{Neighbor: r.id, Time: r.time, Props: r.props}
 		if it.q.Order == ByTime {
 			return true, it.fetchProps()
 		}
@@ -276,16 +276,16 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 	return c.next(r)
 }
 
-// fetchProps looks up the current edge by peer ID to get its properties, because the time-ordered
+// fetchProps looks up the current edge by neighbor ID to get its properties, because the time-ordered
 // index does not store them.
 func (it *Iterator) fetchProps() error {
 	head := it.list.head
 	if it.q.OmitProps || head.tree == nil && head.propBytes == 0 || head.tree != nil && head.tree.withProps == 0 {
 		return nil
 	}
-	r, ok, err := it.list.lookup(it.edge.Peer)
+	r, ok, err := it.list.lookup(it.edge.Neighbor)
 	if err == nil && (!ok || r.time != it.edge.Time) {
-		err = corruptf("edge to peer %d at time %d is missing from the by-id tree", it.edge.Peer, it.edge.Time)
+		err = corruptf("edge to neighbor %d at time %d is missing from the by-id tree", it.edge.Neighbor, it.edge.Time)
 	}
 	it.edge.Props = r.props
 	return err

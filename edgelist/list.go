@@ -78,31 +78,31 @@ func (l *List) Version() uint64 {
 	return l.head.version
 }
 
-// Has reports whether the list contains an edge to peer.
-func (l *List) Has(peer uint64) (bool, error) {
-	leaf, err := l.findLeaf(ByID, Key{ID: peer})
-	return err == nil && leaf.hasPeer(peer), err
+// Has reports whether the list contains an edge to neighbor.
+func (l *List) Has(neighbor uint64) (bool, error) {
+	leaf, err := l.findLeaf(ByID, Key{ID: neighbor})
+	return err == nil && leaf.hasNeighbor(neighbor), err
 }
 
-// hasPeer reports whether p, which must be sorted by peer, contains an edge to peer.
-func (p *Page) hasPeer(peer uint64) bool {
+// hasNeighbor reports whether p, which must be sorted by neighbor, contains an edge to neighbor.
+func (p *Page) hasNeighbor(neighbor uint64) bool {
 	if len(p.deltas) > 0 {
-		if i := p.deltaBound(ByID, Key{ID: peer}); i < len(p.deltas) && p.deltas[i].id == peer {
+		if i := p.deltaBound(ByID, Key{ID: neighbor}); i < len(p.deltas) && p.deltas[i].id == neighbor {
 			return !p.deltas[i].has(flagDrop)
 		}
 	}
-	i := p.searchID(peer)
-	return i < p.n && p.block.at(colID, i) == peer
+	i := p.searchID(neighbor)
+	return i < p.n && p.block.at(colID, i) == neighbor
 }
 
-// Get returns the edge to peer and whether it exists. The caller must not modify its properties.
-func (l *List) Get(peer uint64) (Edge, bool, error) {
-	r, ok, err := l.lookup(peer)
-	return Edge{Peer: r.id, Time: r.time, Props: r.props}, ok, err
+// Get returns the edge to neighbor and whether it exists. The caller must not modify its properties.
+func (l *List) Get(neighbor uint64) (Edge, bool, error) {
+	r, ok, err := l.lookup(neighbor)
+	return Edge{Neighbor: r.id, Time: r.time, Props: r.props}, ok, err
 }
 
-func (l *List) lookup(peer uint64) (row, bool, error) {
-	k := Key{ID: peer}
+func (l *List) lookup(neighbor uint64) (row, bool, error) {
+	k := Key{ID: neighbor}
 	leaf, err := l.findLeaf(ByID, k)
 	if err != nil {
 		return row{}, false, err
@@ -136,8 +136,8 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 	return upto - below, nil
 }
 
-// CountPeers returns the number of edges with first <= peer <= last.
-func (l *List) CountPeers(first, last uint64) (uint64, error) {
+// CountNeighbors returns the number of edges with first <= neighbor <= last.
+func (l *List) CountNeighbors(first, last uint64) (uint64, error) {
 	if first > last {
 		return 0, nil
 	}
@@ -150,7 +150,7 @@ func (l *List) CountPeers(first, last uint64) (uint64, error) {
 		return 0, err
 	}
 	if upto < below {
-		return 0, corruptf("inconsistent counts: the list has only %d edges with peer ID <= %d, but %d with peer ID < %d", upto, last, below, first)
+		return 0, corruptf("inconsistent counts: the list has only %d edges with neighbor ID <= %d, but %d with neighbor ID < %d", upto, last, below, first)
 	}
 	return upto - below, nil
 }

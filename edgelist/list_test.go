@@ -130,14 +130,14 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range n {
-				e := Edge{Peer: rng.Uint64N(2000), Time: rng.Int64N(times)}
-				if _, ok := stableEdges[e.Peer]; ok {
+				e := Edge{Neighbor: rng.Uint64N(2000), Time: rng.Int64N(times)}
+				if _, ok := stableEdges[e.Neighbor]; ok {
 					continue
 				}
 				if rng.IntN(2) == 0 && !stable {
-					_, _, err = w.Delete(e.Peer)
+					_, _, err = w.Delete(e.Neighbor)
 				} else if _, err = w.Insert(e); stable {
-					stableEdges[e.Peer] = 0
+					stableEdges[e.Neighbor] = 0
 				}
 				if err != nil {
 					t.Fatal(err)
@@ -157,19 +157,19 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 			}
 			page := collect(t, l, q, 7)
 			for _, e := range page {
-				if _, ok := stableEdges[e.Peer]; ok {
-					stableEdges[e.Peer]++
+				if _, ok := stableEdges[e.Neighbor]; ok {
+					stableEdges[e.Neighbor]++
 				}
 			}
 			if len(page) == 0 {
 				break
 			}
 			last := page[len(page)-1]
-			q.From = &Key{Time: last.Time, ID: last.Peer}
+			q.From = &Key{Time: last.Time, ID: last.Neighbor}
 			if rng.IntN(2) == 0 { // sometimes delete the edge that the cursor points to
-				if _, ok := stableEdges[last.Peer]; !ok {
+				if _, ok := stableEdges[last.Neighbor]; !ok {
 					w, _ := new(Scratch).OpenWriter(store, &opt)
-					_, _, _ = w.Delete(last.Peer)
+					_, _, _ = w.Delete(last.Neighbor)
 					if err := w.Flush(store); err != nil {
 						t.Fatal(err)
 					}
@@ -185,7 +185,7 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 	}
 }
 
-// growAndShrink inserts n edges with peers chosen by id, then deletes them all.
+// growAndShrink inserts n edges with neighbors chosen by id, then deletes them all.
 func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 	store := newPageMap()
 	const group = 500
@@ -195,7 +195,7 @@ func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 			t.Fatal(err)
 		}
 		for j := i; j < min(i+group, n); j++ {
-			ok, err := do(w, Edge{Peer: id(j), Time: arrivalTime(j)})
+			ok, err := do(w, Edge{Neighbor: id(j), Time: arrivalTime(j)})
 			if !ok || err != nil {
 				t.Fatalf("edge %d: %v %v", j, ok, err)
 			}
@@ -227,7 +227,7 @@ func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 		float64(s.Bytes)/float64(n), s.Trees[ByID].Height, s.Trees[ByTime].Height,
 		100*float64(n)/float64(s.Trees[ByTime].Leaves*opt.SplitEntries))
 	for i := 0; i < n; i += group {
-		change(i, func(w *Writer, e Edge) (bool, error) { _, ok, err := w.Delete(e.Peer); return ok, err })
+		change(i, func(w *Writer, e Edge) (bool, error) { _, ok, err := w.Delete(e.Neighbor); return ok, err })
 		if i == n/2 {
 			check(n - i - group)
 		}
@@ -308,7 +308,7 @@ func TestCostIsLogarithmic(t *testing.T) {
 	src.loads = 0
 	w, err := new(Scratch).OpenWriter(src, &opt)
 	if err == nil {
-		_, err = w.Insert(Edge{Peer: scatteredID(n + 1), Time: arrivalTime(n / 3)})
+		_, err = w.Insert(Edge{Neighbor: scatteredID(n + 1), Time: arrivalTime(n / 3)})
 	}
 	if maxLoads := 1 + 2*path; err != nil || src.loads > maxLoads {
 		t.Errorf("Insert read %d pages, want at most %d (error: %v)", src.loads, maxLoads, err)
@@ -360,7 +360,7 @@ func TestConcurrentReadersAndWriter(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for end := time.Now().Add(300 * time.Millisecond); time.Now().Before(end); {
 		for range 20 {
-			e := Edge{Peer: rng.Uint64N(800), Time: rng.Int64N(100), Props: randBytes(rng, rng.IntN(9))}
+			e := Edge{Neighbor: rng.Uint64N(800), Time: rng.Int64N(100), Props: randBytes(rng, rng.IntN(9))}
 			if _, err := w.Insert(e); err != nil {
 				t.Fatal(err)
 			}
@@ -385,7 +385,7 @@ func TestFoldBlindInsert(t *testing.T) {
 	puts.reset(kindPacked)
 	puts.append(&row{id: 9, time: 5, props: []byte("p")})
 	op := appendOperand(nil, kindPacked, 1, 77, &puts, &drops)
-	for _, before := range []model{{}, {3: {Peer: 3, Time: 1}}, {9: {Peer: 9, Time: 1}}} {
+	for _, before := range []model{{}, {3: {Neighbor: 3, Time: 1}}, {9: {Neighbor: 9, Time: 1}}} {
 		store := newStore(1, 0)
 		w, _ := new(Scratch).OpenWriter(store, nil)
 		for _, e := range before {
@@ -403,7 +403,7 @@ func TestFoldBlindInsert(t *testing.T) {
 		}
 		c.operands = append(c.operands, op)
 		want := maps.Clone(before)
-		want[9] = Edge{Peer: 9, Time: 5, Props: []byte("p")}
+		want[9] = Edge{Neighbor: 9, Time: 5, Props: []byte("p")}
 		l, err := Open(store)
 		if err != nil {
 			t.Fatal(err)
@@ -453,13 +453,13 @@ func TestWriterErrorsAreSticky(t *testing.T) {
 			return nil, err
 		}
 		for i := range 30 {
-			if _, err := w.Insert(Edge{Peer: scatteredID(1000 + i), Time: int64(i)}); err != nil {
+			if _, err := w.Insert(Edge{Neighbor: scatteredID(1000 + i), Time: int64(i)}); err != nil {
 				return w, err
 			}
 			if _, _, err := w.Delete(scatteredID(i)); err != nil {
 				return w, err
 			}
-			if _, _, err := w.Update(Edge{Peer: scatteredID(50 + i), Time: 1}); err != nil {
+			if _, _, err := w.Update(Edge{Neighbor: scatteredID(50 + i), Time: 1}); err != nil {
 				return w, err
 			}
 		}
@@ -483,7 +483,7 @@ func TestWriterErrorsAreSticky(t *testing.T) {
 		if again := w.Flush(src); !errors.Is(again, errDisk) {
 			t.Fatalf("call %d: Flush after a failure: got %v, want the injected error", n, again)
 		}
-		if _, again := w.Insert(Edge{Peer: 1}); !errors.Is(again, errDisk) {
+		if _, again := w.Insert(Edge{Neighbor: 1}); !errors.Is(again, errDisk) {
 			t.Fatalf("call %d: Insert after a failure: got %v, want the injected error", n, again)
 		}
 	}
@@ -495,14 +495,14 @@ func TestPropsLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // The writer remains usable after ErrPropsTooLarge.
-		if _, err := w.Insert(Edge{Peer: 1, Props: make([]byte, MaxProps+1)}); !errors.Is(err, ErrPropsTooLarge) {
+		if _, err := w.Insert(Edge{Neighbor: 1, Props: make([]byte, MaxProps+1)}); !errors.Is(err, ErrPropsTooLarge) {
 			t.Fatal(err)
 		}
 	}
-	if ok, err := w.Insert(Edge{Peer: 1, Props: make([]byte, MaxProps)}); !ok || err != nil {
+	if ok, err := w.Insert(Edge{Neighbor: 1, Props: make([]byte, MaxProps)}); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
-	if _, _, err := w.Update(Edge{Peer: 1, Props: make([]byte, MaxProps+1)}); !errors.Is(err, ErrPropsTooLarge) {
+	if _, _, err := w.Update(Edge{Neighbor: 1, Props: make([]byte, MaxProps+1)}); !errors.Is(err, ErrPropsTooLarge) {
 		t.Fatal(err)
 	}
 	if e, ok, err := w.Get(1); !ok || err != nil || len(e.Props) != MaxProps {
@@ -547,7 +547,7 @@ func TestEmptyHeads(t *testing.T) {
 	}
 	change := func() {
 		t.Helper()
-		if ok, err := w.Insert(Edge{Peer: 1}); !ok || err != nil {
+		if ok, err := w.Insert(Edge{Neighbor: 1}); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 	}
@@ -581,7 +581,7 @@ func TestPublishedEmptyListHasNoVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, insertErr := w.Insert(Edge{Peer: 1})
+	_, insertErr := w.Insert(Edge{Neighbor: 1})
 	_, _, deleteErr := w.Delete(1)
 	w.SetVersion(8)
 	var head *Page

@@ -53,7 +53,7 @@ func TestPageReleasesReplacedProperties(t *testing.T) {
 		}
 	}
 	for i := range uint64(300) {
-		if _, err := w.Insert(Edge{Peer: i + 1, Time: 1}); err != nil {
+		if _, err := w.Insert(Edge{Neighbor: i + 1, Time: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -61,8 +61,8 @@ func TestPageReleasesReplacedProperties(t *testing.T) {
 	props := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, MaxProps) }
 	const updates = 60
 	for i := range updates {
-		for _, peer := range []uint64{7, 200, 7} {
-			if _, ok, err := w.Update(Edge{Peer: peer, Time: int64(i), Props: props(i + int(peer))}); !ok || err != nil {
+		for _, neighbor := range []uint64{7, 200, 7} {
+			if _, ok, err := w.Update(Edge{Neighbor: neighbor, Time: int64(i), Props: props(i + int(neighbor))}); !ok || err != nil {
 				t.Fatal(ok, err)
 			}
 		}
@@ -74,9 +74,9 @@ func TestPageReleasesReplacedProperties(t *testing.T) {
 	if size := s.cache[PageID{}].MemSize(); size > 20*MaxProps {
 		t.Errorf("MemSize = %d, too large for two properties of %d bytes", size, MaxProps)
 	}
-	for _, peer := range []uint64{7, 200} {
-		if e, ok, err := w.Get(peer); !ok || err != nil || !bytes.Equal(e.Props, props(updates-1+int(peer))) {
-			t.Errorf("edge %d: %v, %v, properties %d", peer, ok, err, e.Props[:min(1, len(e.Props))])
+	for _, neighbor := range []uint64{7, 200} {
+		if e, ok, err := w.Get(neighbor); !ok || err != nil || !bytes.Equal(e.Props, props(updates-1+int(neighbor))) {
+			t.Errorf("edge %d: %v, %v, properties %d", neighbor, ok, err, e.Props[:min(1, len(e.Props))])
 		}
 	}
 }

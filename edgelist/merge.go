@@ -86,7 +86,7 @@ func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 
 // before reports whether input a's current edge precedes input b's in iteration order.
 func (a mergeInput) before(b mergeInput) bool {
-	c := a.q.Order.compare(Key{Time: a.edge.Time, ID: a.edge.Peer}, Key{Time: b.edge.Time, ID: b.edge.Peer})
+	c := a.q.Order.compare(Key{Time: a.edge.Time, ID: a.edge.Neighbor}, Key{Time: b.edge.Time, ID: b.edge.Neighbor})
 	return (cmp.Or(c, cmp.Compare(a.tag, b.tag)) > 0) == a.q.Descending
 }
 

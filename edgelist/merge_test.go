@@ -26,7 +26,7 @@ func TestMergeMatchesModel(t *testing.T) {
 			w, err := new(Scratch).OpenWriter(pages, &opt)
 			for _, id := range rng.Perm(40)[:[]int{0, 4, 35}[rng.IntN(3)]] {
 				k := Key{Time: randomKey().Time, ID: uint64(id)}
-				_, insertErr := w.Insert(Edge{Peer: k.ID, Time: k.Time})
+				_, insertErr := w.Insert(Edge{Neighbor: k.ID, Time: k.Time})
 				all, err = append(all, taggedKey{k, uint16(tag)}), cmp.Or(err, insertErr)
 			}
 			if err = cmp.Or(err, w.Flush(pages)); err != nil {
@@ -56,7 +56,7 @@ func TestMergeMatchesModel(t *testing.T) {
 			var got []taggedKey
 			it := Merge(parts, q, from.tag)
 			for it.Next() {
-				got = append(got, taggedKey{Key{Time: it.Edge().Time, ID: it.Edge().Peer}, it.Tag()})
+				got = append(got, taggedKey{Key{Time: it.Edge().Time, ID: it.Edge().Neighbor}, it.Tag()})
 			}
 			if it.Err() != nil || !slices.Equal(got, want) {
 				t.Fatalf("seed %d, %+v from %v: got %v, %v; want %v", seed, q, from, got, it.Err(), want)
@@ -79,7 +79,7 @@ func TestMergeSkipsWithoutScanning(t *testing.T) {
 	opt.SplitEntries = 4
 	src := &countingSource{Source: benchList(t, 10_000, 1000, &opt)}
 	it := Merge([]Part{openPart(t, src, 1), openPart(t, src, 2)}, Query{Order: ByTime, Skip: 19_001}, 0)
-	if !it.Next() || it.Edge().Peer != scatteredID(9500) || it.Tag() != 2 {
+	if !it.Next() || it.Edge().Neighbor != scatteredID(9500) || it.Tag() != 2 {
 		t.Fatalf("the iterator is not at edge 9500 of list 2: %v", it.Err())
 	}
 	if src.loads > 250 { // A scan loads more than 4,750 leaves.

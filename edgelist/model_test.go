@@ -19,7 +19,7 @@ func (m model) sorted(o Order, desc bool) []Edge {
 		edges = append(edges, e)
 	}
 	slices.SortFunc(edges, func(a, b Edge) int {
-		return o.compare(o.key(a.Time, a.Peer), o.key(b.Time, b.Peer))
+		return o.compare(o.key(a.Time, a.Neighbor), o.key(b.Time, b.Neighbor))
 	})
 	if desc {
 		slices.Reverse(edges)
@@ -32,7 +32,7 @@ func (m model) query(q Query) []Edge {
 	var out []Edge
 	for _, e := range m.sorted(q.Order, q.Descending) {
 		if q.From != nil {
-			c := q.Order.compare(q.Order.key(e.Time, e.Peer), q.Order.key(q.From.Time, q.From.ID))
+			c := q.Order.compare(q.Order.key(e.Time, e.Neighbor), q.Order.key(q.From.Time, q.From.ID))
 			if q.Descending {
 				c = -c
 			}
@@ -48,7 +48,7 @@ func (m model) query(q Query) []Edge {
 }
 
 func sameEdge(a, b Edge) bool {
-	return a.Peer == b.Peer && a.Time == b.Time && bytes.Equal(a.Props, b.Props)
+	return a.Neighbor == b.Neighbor && a.Time == b.Time && bytes.Equal(a.Props, b.Props)
 }
 
 // collect returns up to limit edges that q selects.
@@ -124,7 +124,9 @@ func randBytes(rng *rand.Rand, n int) []byte {
 	return b
 }
 
-func (w *edgeGenerator) edge() Edge { return Edge{Peer: w.ids(), Time: w.times(), Props: w.props()} }
+func (w *edgeGenerator) edge() Edge {
+	return Edge{Neighbor: w.ids(), Time: w.times(), Props: w.props()}
+}
 
 // randomOptions returns small page limits, which produce deep trees.
 func randomOptions(rng *rand.Rand) Options {
@@ -180,7 +182,7 @@ func (r *modelRun) flush() {
 // step makes one random change and compares the result with the model.
 func (r *modelRun) step() {
 	e := r.gen.edge()
-	old, existed := r.model[e.Peer]
+	old, existed := r.model[e.Neighbor]
 	var got Edge
 	var ok bool
 	var err error
@@ -188,23 +190,23 @@ func (r *modelRun) step() {
 	case n < r.insertPercent:
 		ok, err = r.w.Insert(e)
 		if ok == existed {
-			r.t.Fatalf("insert %d: %v, present %v", e.Peer, ok, existed)
+			r.t.Fatalf("insert %d: %v, present %v", e.Neighbor, ok, existed)
 		}
 		if !existed {
-			r.model[e.Peer] = e
+			r.model[e.Neighbor] = e
 		}
 		got, ok = old, existed
 	case n < 85:
-		got, ok, err = r.w.Delete(e.Peer)
-		delete(r.model, e.Peer)
+		got, ok, err = r.w.Delete(e.Neighbor)
+		delete(r.model, e.Neighbor)
 	default:
 		got, ok, err = r.w.Update(e)
 		if existed {
-			r.model[e.Peer] = e
+			r.model[e.Neighbor] = e
 		}
 	}
 	if err != nil || ok != existed || existed && !sameEdge(got, old) {
-		r.t.Fatalf("change of %d: %.80v %v %v, want %.80v %v", e.Peer, got, ok, err, old, existed)
+		r.t.Fatalf("change of %d: %.80v %v %v, want %.80v %v", e.Neighbor, got, ok, err, old, existed)
 	}
 	r.ver++
 	r.w.SetVersion(r.ver)
@@ -251,19 +253,19 @@ func (r *modelRun) checkReads(l *List) {
 	r.checkFinder(l)
 }
 
-// checkFinder looks up peers with one Finder, first in random and then in ascending order.
+// checkFinder looks up neighbors with one Finder, first in random and then in ascending order.
 func (r *modelRun) checkFinder(l *List) {
 	r.t.Helper()
-	peers := make([]uint64, 12)
-	for i := range peers {
-		peers[i] = r.gen.ids()
+	neighbors := make([]uint64, 12)
+	for i := range neighbors {
+		neighbors[i] = r.gen.ids()
 	}
 	f := l.Finder()
-	slices.Sort(peers[4:])
-	for _, peer := range peers {
-		want, existed := r.model[peer]
-		if got, ok, err := f.Time(peer); err != nil || ok != existed || existed && got != want.Time {
-			r.t.Fatalf("find %d: %d %v %v, want %d %v", peer, got, ok, err, want.Time, existed)
+	slices.Sort(neighbors[4:])
+	for _, neighbor := range neighbors {
+		want, existed := r.model[neighbor]
+		if got, ok, err := f.Time(neighbor); err != nil || ok != existed || existed && got != want.Time {
+			r.t.Fatalf("find %d: %d %v %v, want %d %v", neighbor, got, ok, err, want.Time, existed)
 		}
 	}
 }
@@ -342,7 +344,7 @@ func (r *modelRun) checkSeparators(l *List, o Order, num uint32, height uint8) {
 	var child row
 	for c := p.first(); c.next(&child); {
 		sep := child.key(o)
-		if e, ok := r.model[sep.ID]; o.compare(sep, minKey()) != 0 && (!ok || o.key(e.Time, e.Peer) != sep) {
+		if e, ok := r.model[sep.ID]; o.compare(sep, minKey()) != 0 && (!ok || o.key(e.Time, e.Neighbor) != sep) {
 			r.t.Fatalf("%s tree: separator %v is not the key of an edge", o, sep)
 		}
 		r.checkSeparators(l, o, child.child, height-1)

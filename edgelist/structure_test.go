@@ -12,7 +12,7 @@ import (
 // TestStructure runs scripts that show the page structure of a list. The commands are:
 //
 //   - open: open a writer with the given options
-//   - insert, update, delete: modify the peers given by from, to and step
+//   - insert, update, delete: modify the neighbors given by from, to and step
 //   - flush: print the calls to the Sink
 //   - show, list, check: print the pages, the edges or the result of Check
 func TestStructure(t *testing.T) {
@@ -91,7 +91,7 @@ func (s *script) change(d *datadriven.TestData) string {
 	timed := d.MaybeScanArgs(s.t, "time", &at)
 	done := 0
 	for id := from; step > 0 && id <= to || step < 0 && id >= to; id += step {
-		e := Edge{Peer: uint64(id), Time: int64(1000 + id), Props: slices.Repeat([]byte{'p'}, props)}
+		e := Edge{Neighbor: uint64(id), Time: int64(1000 + id), Props: slices.Repeat([]byte{'p'}, props)}
 		if timed {
 			e.Time = at
 		}
@@ -101,7 +101,7 @@ func (s *script) change(d *datadriven.TestData) string {
 		case "insert":
 			ok, err = s.w.Insert(e)
 		case "delete":
-			_, ok, err = s.w.Delete(e.Peer)
+			_, ok, err = s.w.Delete(e.Neighbor)
 		default:
 			_, ok, err = s.w.Update(e)
 		}
@@ -131,7 +131,7 @@ func (s *script) list(d *datadriven.TestData) string {
 	q.Skip = uint64(skip)
 	var out []string
 	for _, e := range collect(s.t, &s.w.List, q, limit) {
-		out = append(out, fmt.Sprintf("%d@%d", e.Peer, e.Time))
+		out = append(out, fmt.Sprintf("%d@%d", e.Neighbor, e.Time))
 	}
 	return strings.Join(out, " ")
 }

@@ -34,15 +34,15 @@ func (w *Writer) timeInsert(r row) error {
 	}
 	if at.inBase || at.inDelta {
 		if _, ok := w.path[len(w.path)-1].page.get(at); ok {
-			return corruptf("edge to peer %d at time %d is missing from the by-id tree", r.id, r.time)
+			return corruptf("edge to neighbor %d at time %d is missing from the by-id tree", r.id, r.time)
 		}
 	}
 	return w.modifyLeaf(ByTime, at, 1, func(p *Page) { p.put(at, r) })
 }
 
-// treeDelete removes the edge to peer from the list's by-ID and by-time B+ trees.
-func (w *Writer) treeDelete(peer uint64) (row, bool, error) {
-	k := Key{ID: peer}
+// treeDelete removes the edge to neighbor from the list's by-ID and by-time B+ trees.
+func (w *Writer) treeDelete(neighbor uint64) (row, bool, error) {
+	k := Key{ID: neighbor}
 	at, err := w.descend(ByID, k)
 	if err != nil {
 		return row{}, false, err
@@ -70,13 +70,13 @@ func (w *Writer) timeDelete(r row) error {
 		return err
 	}
 	if _, ok := w.path[len(w.path)-1].page.get(at); !ok {
-		return corruptf("edge to peer %d at time %d is missing from the by-time tree", r.id, r.time)
+		return corruptf("edge to neighbor %d at time %d is missing from the by-time tree", r.id, r.time)
 	}
 	return w.dropFromLeaf(ByTime, at, k)
 }
 
 // dropFromLeaf removes k from the leaf at the end of w.path. If k is also a separator, the next key
-// takes its place, so that no page keeps the peer or the time of a deleted edge.
+// takes its place, so that no page keeps the neighbor or the time of a deleted edge.
 func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
 	isSeparator := func(depth int) bool {
 		return depth > 0 && o.compare(w.path[depth].sep, k) == 0 && o.compare(k, minKey()) != 0
@@ -215,7 +215,7 @@ func (w *Writer) demote() error {
 	it := w.Iter(Query{})
 	for it.Next() && uint64(rows.n) <= t.count {
 		e := it.Edge()
-		rows.append(&row{id: e.Peer, time: e.Time, props: e.Props})
+		rows.append(&row{id: e.Neighbor, time: e.Time, props: e.Props})
 	}
 	if it.Err() != nil {
 		return it.Err()

@@ -81,17 +81,17 @@ func (w *Writer) Page(id PageID) (*Page, error) {
 // HeadMemSize returns the approximate number of bytes of memory that the list's head page retains.
 func (w *Writer) HeadMemSize() int { return w.head.MemSize() }
 
-// Insert adds e and returns true, or returns false if an edge to e.Peer exists. It copies e.Props.
+// Insert adds e and returns true, or returns false if an edge to e.Neighbor exists. It copies e.Props.
 func (w *Writer) Insert(e Edge) (bool, error) {
 	if err := w.checkEdge(e); err != nil {
 		return false, err
 	}
-	r := row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)}
+	r := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
 	if w.head.tree != nil {
 		ok, err := w.treeInsert(r)
 		return ok, w.fail(err)
 	}
-	at := w.head.find(Key{ID: e.Peer})
+	at := w.head.find(Key{ID: e.Neighbor})
 	if _, ok := w.head.get(at); ok {
 		return false, nil
 	}
@@ -102,17 +102,17 @@ func (w *Writer) Insert(e Edge) (bool, error) {
 	return true, nil
 }
 
-// Delete removes the edge to peer and returns it. If there is no such edge, ok is false.
-func (w *Writer) Delete(peer uint64) (old Edge, ok bool, err error) {
+// Delete removes the edge to neighbor and returns it. If there is no such edge, ok is false.
+func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 	if w.err != nil {
 		return old, false, w.err
 	}
 	var r row
 	if w.head.tree != nil {
-		r, ok, err = w.treeDelete(peer)
+		r, ok, err = w.treeDelete(neighbor)
 		w.fail(err)
 	} else {
-		k := Key{ID: peer}
+		k := Key{ID: neighbor}
 		at := w.head.find(k)
 		if r, ok = w.head.get(at); ok {
 			w.mutableHead().drop(at, k)
@@ -122,29 +122,29 @@ func (w *Writer) Delete(peer uint64) (old Edge, ok bool, err error) {
 		return Edge{}, false, err
 	}
 	w.deleted += edgeBytes + uint64(len(r.props))
-	return Edge{Peer: peer, Time: r.time, Props: r.props}, true, nil
+	return Edge{Neighbor: neighbor, Time: r.time, Props: r.props}, true, nil
 }
 
-// edgeBytes is the unencoded size of an edge's peer and time.
+// edgeBytes is the unencoded size of an edge's neighbor and time.
 const edgeBytes = 16
 
 // DeletedBytes returns the unencoded size of the edges that the writer has deleted, plus the bytes
 // by which updates have shortened properties.
 func (w *Writer) DeletedBytes() uint64 { return w.deleted }
 
-// Update replaces the time and properties of the edge to e.Peer and returns the previous edge. If
+// Update replaces the time and properties of the edge to e.Neighbor and returns the previous edge. If
 // there is no such edge, ok is false and the list is unchanged. Update copies e.Props.
 func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	if err := w.checkEdge(e); err != nil {
 		return old, false, err
 	}
-	n := row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)}
+	n := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
 	var r row
 	if w.head.tree != nil {
 		r, ok, err = w.treeUpdate(n)
 		w.fail(err)
 	} else {
-		at := w.head.find(Key{ID: e.Peer})
+		at := w.head.find(Key{ID: e.Neighbor})
 		if r, ok = w.head.get(at); ok {
 			w.mutableHead().put(at, n)
 			if w.isOverfull(w.head) {
@@ -156,10 +156,10 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 		return Edge{}, false, err
 	}
 	w.deleted += uint64(max(0, len(r.props)-len(e.Props)))
-	return Edge{Peer: e.Peer, Time: r.time, Props: r.props}, true, nil
+	return Edge{Neighbor: e.Neighbor, Time: r.time, Props: r.props}, true, nil
 }
 
-// SetVersion records the sequence number of the list's last change. An empty list has no stored
+// SetVersion records the position of the list's last change. An empty list has no stored
 // pages, so Publish and Flush reset its version to zero.
 func (w *Writer) SetVersion(v uint64) {
 	if v == w.Version() {

@@ -28,7 +28,7 @@ const (
 // Change is a decoded change log record. Writing an edge changes the edge lists of both its source
 // and its destination. Each of the two changes is logged by the shard that stores that list.
 type Change struct {
-	// Position is the change's sequence number in its shard. The numbers increase but may have
+	// Position is the change's position in its shard. The numbers increase but may have
 	// gaps.
 	Position uint64
 	Kind     ChangeKind
@@ -56,15 +56,15 @@ type Change struct {
 	// itself is not logged.
 	ExpireAt int64
 
-	// StringID and PeerStringID are the string IDs of the changed vertex and of Edge.Peer, if those
+	// StringID and NeighborStringID are the string IDs of the changed vertex and of Edge.Peer, if those
 	// vertex types use string IDs. They are not stored in the log. The dictionary package fills them
 	// in before the change is sent to a watch or sink.
-	StringID, PeerStringID string
+	StringID, NeighborStringID string
 
 	Child uint32 // for SlotsMoved, the new shard
 }
 
-// ChangeBounds is the range of sequence numbers (Floor, Last] that a shard's change log retains.
+// ChangeBounds is the range of positions (Floor, Last] that a shard's change log retains.
 type ChangeBounds struct {
 	Timeline    uint64
 	Descriptor  *ShardDescriptor // the slots that the shard currently owns, or nil
@@ -114,7 +114,7 @@ type ChangesRequest struct {
 }
 
 // ChangesNow is a special value of ChangesRequest.After that requests no rows. The response only
-// reports which sequence numbers the change log currently holds, based on a linearizable read.
+// reports which positions the change log currently holds, based on a linearizable read.
 const ChangesNow = math.MaxUint64
 
 // MaxChangeBytes limits the size of ChangeRows. The last row may exceed the limit.
@@ -125,10 +125,10 @@ type ChangeRows struct {
 	Timeline uint64
 	Owners   Owners       // the owners of all slots, as known to the shard
 	Origin   *SplitOrigin // nil unless a split created the shard
-	// Floor is the sequence number up to which the log has been trimmed. Rows is empty if the
+	// Floor is the position up to which the log has been trimmed. Rows is empty if the
 	// requested start position is less than Floor.
 	Floor uint64
-	// Through is the last sequence number that this response covers. Rows includes every requested
+	// Through is the last position that this response covers. Rows includes every requested
 	// change up to that number.
 	Through uint64
 	Rows    [][]byte // the first row may include changes before the requested position

@@ -55,10 +55,10 @@ type CounterEdit struct {
 // edit took effect.
 type EditResult struct {
 	counter.EditResult
-	// Pos is a sequence number in the shard's change log, or 0 if unknown. A replica that has reached
-	// Pos has applied the edit.
-	Pos uint64
-	// Timeline is the ID of the cluster history that Pos belongs to, or 0 if unknown. Restoring a
+	// Position is a position in the shard's change log, or 0 if unknown. A replica that has reached
+	// Position has applied the edit.
+	Position uint64
+	// Timeline is the ID of the cluster history that Position belongs to, or 0 if unknown. Restoring a
 	// backup starts a new history.
 	Timeline uint64
 	Err      error
@@ -79,7 +79,7 @@ func EditsToken(es []CounterEdit, results []EditResult) (*Token, error) {
 		if r.Timeline != t.Timeline {
 			return nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", kv.ErrOutcomeUnknown)
 		}
-		t.Observe(es[i].Counter.Slot(), r.Pos)
+		t.Observe(es[i].Counter.Slot(), r.Position)
 	}
 	return t, nil
 }

@@ -11,16 +11,16 @@ type FillKind uint8
 
 // These are the kinds of data that can be read to populate a cache entry.
 const (
-	FillCounts FillKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
-	FillNewest                     // the newest edges of a list
-	FillPeers                      // a membership bitmap for a range of peer IDs
+	FillCounts    FillKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
+	FillNewest                        // the newest edges of a list
+	FillNeighbors                     // a membership bitmap for a range of peer IDs
 )
 
 // These limits apply to fills, which are reads that populate cache entries.
 const (
 	MaxFills     = 1000    // fills per request
 	maxFillEdges = 1000    // edges per FillNewest
-	MaxFillSpan  = 1 << 15 // peer IDs per FillPeers
+	MaxFillSpan  = 1 << 15 // peer IDs per FillNeighbors
 )
 
 // FillRequest requests the data for one cache entry.
@@ -28,11 +28,11 @@ type FillRequest struct {
 	Kind        FillKind
 	List        ListKey // FillCounts uses only the vertex
 	MinPosition uint64  // the shard must have reached this position
-	// First and Span select the neighbor IDs in [First, First+Span) when Kind is FillPeers. Span is a
-	// multiple of 8. No data is returned if the list has fewer than MinPeers neighbors in that range.
-	First          uint64
-	Span, MinPeers uint64
-	Edges          int // number of edges for FillNewest
+	// First and Span select the neighbor IDs in [First, First+Span) when Kind is FillNeighbors. Span is a
+	// multiple of 8. No data is returned if the list has fewer than MinNeighbors neighbors in that range.
+	First              uint64
+	Span, MinNeighbors uint64
+	Edges              int // number of edges for FillNewest
 }
 
 // Fill is the data for one cache entry, read from a single view of a shard.
@@ -47,7 +47,7 @@ type Fill struct {
 	Edges []edgelist.Edge // for FillNewest, newest first and without properties
 	Props bool            // whether any element of Edges has properties in storage
 
-	Bits []byte // for FillPeers; bit i, most significant first, is peer First+i
+	Bits []byte // for FillNeighbors; bit i, most significant first, is peer First+i
 }
 
 // ValidateFills checks a batch of cache fill requests against the limits.

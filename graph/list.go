@@ -74,10 +74,10 @@ type ListQuery struct {
 	PageToken string
 	Skip      uint64
 	Window    Window
-	// PeerTypes, if not empty, restricts the result to neighbors of these vertex types. The query
-	// merges one stored list per type, and orders otherwise equal edges by vertex type. PeerTypes may
+	// NeighborTypes, if not empty, restricts the result to neighbors of these vertex types. The query
+	// merges one stored list per type, and orders otherwise equal edges by vertex type. NeighborTypes may
 	// change between pages.
-	PeerTypes []VertexType
+	NeighborTypes []VertexType
 }
 
 // ListPage is one page of a list. Next is the page token, which is empty on the last page. Token is
@@ -86,9 +86,9 @@ type ListPage struct {
 	Edges []edgelist.Edge
 	Next  string
 	Token *Token
-	// PeerTypes[i] is the vertex type of Edges[i].Peer. It is set only if the query requested more
+	// NeighborTypes[i] is the vertex type of Edges[i].Peer. It is set only if the query requested more
 	// than one type.
-	PeerTypes []VertexType
+	NeighborTypes []VertexType
 }
 
 // ListCount is the length of a list.
@@ -104,18 +104,18 @@ type ListRead struct {
 	Window Window
 	From   *edgelist.Key // exclusive start; nil is the start of the list
 	Limit  int           // number of edges, 1 to MaxRunEdges
-	// PeerTypes selects the neighbor vertex types to return; see ListQuery.PeerTypes. If it is set,
+	// NeighborTypes selects the neighbor vertex types to return; see ListQuery.NeighborTypes. If it is set,
 	// FromType is the vertex type of From.ID.
-	PeerTypes []VertexType
-	FromType  VertexType
+	NeighborTypes []VertexType
+	FromType      VertexType
 }
 
 // ListRun is the result of a ListRead. Times[i] is the time of the edge to Peers[i].
 type ListRun struct {
-	Peers []uint64
-	Times []int64
-	// PeerTypes[i] is the vertex type of Peers[i]. It is set only if the read requested more than one type.
-	PeerTypes []VertexType
+	Neighbors []uint64
+	Times     []int64
+	// NeighborTypes[i] is the vertex type of Peers[i]. It is set only if the read requested more than one type.
+	NeighborTypes []VertexType
 	// More is true if a limit ended the read before the end of the list.
 	More bool
 	// Done is false if this read was skipped because earlier reads in the same request had already
@@ -123,9 +123,9 @@ type ListRun struct {
 	Done bool
 }
 
-// FoundPeers reports which of the requested vertex IDs appear in an edge list. Indexes holds their
+// FoundNeighbors reports which of the requested vertex IDs appear in an edge list. Indexes holds their
 // positions in the request, in ascending order. Times holds the corresponding edge timestamps.
-type FoundPeers struct {
+type FoundNeighbors struct {
 	Indexes []uint32
 	Times   []int64
 }
@@ -133,5 +133,5 @@ type FoundPeers struct {
 // Limits on requests that read several lists.
 const (
 	MaxRunEdges = 1 << 16 // edges per response
-	MaxLookups  = 1 << 18 // lists × peers per request
+	MaxSearches = 1 << 18 // lists × peers per request
 )

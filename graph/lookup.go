@@ -14,17 +14,17 @@ const (
 // Lookup is a read of a single value. A batch may mix all kinds of lookup, so loading the data for
 // a page of a user's feed takes only one request per node. All point reads are lookups.
 type Lookup struct {
-	List   ListKey
-	Peer   uint64
-	Key    string // set only for a counter that has a string key
-	Metric Metric
-	Kind   LookupKind
+	List     ListKey
+	Neighbor uint64
+	Key      string // set only for a counter that has a string key
+	Metric   Metric
+	Kind     LookupKind
 }
 
 // EdgeLookup returns a lookup of the edge from src to dst. kind is LookupExists or LookupEdge.
 func EdgeLookup(kind LookupKind, def *EdgeTypeDef, src, dst uint64) Lookup {
-	list, peer := def.Locate(src, dst)
-	return Lookup{Kind: kind, List: list, Peer: peer}
+	list, neighbor := def.Locate(src, dst)
+	return Lookup{Kind: kind, List: list, Neighbor: neighbor}
 }
 
 // CountLookup returns a lookup of the number of edges that a vertex has in one direction.

@@ -56,7 +56,7 @@ func (md *Metadata) ObserveSchema(s *Schema) {
 // Every consistency token carries it, so that tokens from before the restore can be rejected.
 func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
 
-// ObserveTimeline sets the node's cluster history ID to timeline if that ID is newer. Each restore
+// ObserveTimeline sets the node's timeline to timeline if that ID is newer. Each restore
 // from a backup creates a new ID.
 func (md *Metadata) ObserveTimeline(timeline uint64) {
 	for current := md.timeline.Load(); timeline != current && consistency.TimelineAfter(timeline, current); current = md.timeline.Load() {
@@ -66,7 +66,7 @@ func (md *Metadata) ObserveTimeline(timeline uint64) {
 	}
 }
 
-// CheckTimeline compares t with the node's cluster history ID (see Timeline). It returns nil if
+// CheckTimeline compares t with the node's timeline. It returns nil if
 // they match, the retryable ErrNotFresh if t comes from a restore that this node has not learned of
 // yet, and ErrOldTimeline otherwise.
 func (md *Metadata) CheckTimeline(t uint64) error {
@@ -79,7 +79,7 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 	return ErrOldTimeline
 }
 
-// RequireTimeline returns the retryable ErrNotFresh unless t equals the node's cluster history ID,
+// RequireTimeline returns the retryable ErrNotFresh unless t equals the node's timeline,
 // which changes when a backup is restored.
 func (md *Metadata) RequireTimeline(t uint64) error {
 	if t != md.Timeline() {

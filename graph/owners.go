@@ -8,12 +8,12 @@ import (
 )
 
 // ShardDescriptor assigns a range of slots to a shard. A split gives both halves the parent's
-// generation plus one. Of two descriptors for a slot, the higher generation is thus the newer one,
+// version plus one. Of two descriptors for a slot, the higher version is thus the newer one,
 // and descriptors can be merged in any order without a clock or the catalog.
 type ShardDescriptor struct {
 	First, Last Slot // inclusive
 	Shard       uint32
-	Gen         uint32 // generation; 0 at bootstrap, incremented by each split
+	Version     uint32 // version; 0 at bootstrap, incremented by each split
 }
 
 // Owns reports whether d contains the slot. A nil descriptor contains none.
@@ -70,7 +70,7 @@ func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 	var all [NumSlots]*ShardDescriptor
 	put := func(d *ShardDescriptor) {
 		for s := d.First; s <= d.Last; s++ {
-			if all[s] == nil || all[s].Gen < d.Gen {
+			if all[s] == nil || all[s].Version < d.Version {
 				all[s] = d
 			}
 		}
@@ -83,11 +83,11 @@ func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 	}
 	var out Owners
 	for s, d := range all {
-		if n := len(out); n > 0 && out[n-1].Shard == d.Shard && out[n-1].Gen == d.Gen {
+		if n := len(out); n > 0 && out[n-1].Shard == d.Shard && out[n-1].Version == d.Version {
 			out[n-1].Last = Slot(s)
 			continue
 		}
-		out = append(out, ShardDescriptor{First: Slot(s), Last: Slot(s), Shard: d.Shard, Gen: d.Gen})
+		out = append(out, ShardDescriptor{First: Slot(s), Last: Slot(s), Shard: d.Shard, Version: d.Version})
 	}
 	return out
 }
@@ -98,7 +98,7 @@ func (o Owners) OlderThan(descriptors []ShardDescriptor) bool {
 		d := &descriptors[i]
 		for s := int(d.First); s <= int(d.Last); {
 			have := o.OfSlot(Slot(s))
-			if have.Gen < d.Gen {
+			if have.Version < d.Version {
 				return true
 			}
 			s = int(have.Last) + 1
@@ -116,7 +116,7 @@ func validateDescriptors(descriptors []ShardDescriptor) error {
 	return nil
 }
 
-// SplitOrigin identifies the split that created a shard. Base is the parent shard's change sequence number
+// SplitOrigin identifies the split that created a shard. Base is the parent shard's position
 // at the time of the split. The new shard's history up to Base is in the parent's change log.
 type SplitOrigin struct {
 	Parent uint32

@@ -25,8 +25,8 @@ func TestDescriptorsMergeInAnyOrder(t *testing.T) {
 			}
 			at := c.First + 1 + graph.Slot(rng.Intn(int(c.Last-c.First)))
 			halves := []graph.ShardDescriptor{
-				{First: c.First, Last: at - 1, Shard: c.Shard, Gen: c.Gen + 1},
-				{First: at, Last: c.Last, Shard: next, Gen: c.Gen + 1},
+				{First: c.First, Last: at - 1, Shard: c.Shard, Version: c.Version + 1},
+				{First: at, Last: c.Last, Shard: next, Version: c.Version + 1},
 			}
 			next++
 			current = current.Merge(halves)

@@ -15,10 +15,10 @@ import (
 //	base64url( version [1] | query hash [8] | time [8] | ID [8] | peer type [2]
 //	           | consistency token | MAC [12] )
 type PageCursor struct {
-	Time     int64
-	ID       uint64
-	PeerType VertexType // 0 if the query has no PeerTypes
-	Token    *Token
+	Time         int64
+	ID           uint64
+	NeighborType VertexType // 0 if the query has no NeighborTypes
+	Token        *Token
 }
 
 const (
@@ -33,7 +33,7 @@ func queryFingerprint(q *ListQuery) uint64 {
 	out := binary.BigEndian.AppendUint16(b[:0], uint16(q.List.Vertex.Type))
 	out = binary.BigEndian.AppendUint64(out, q.List.Vertex.ID)
 	out = binary.BigEndian.AppendUint16(out, uint16(q.List.Type))
-	out = append(out, byte(q.List.Dir), byte(q.Order), byte(min(len(q.PeerTypes), 1)))
+	out = append(out, byte(q.List.Dir), byte(q.Order), byte(min(len(q.NeighborTypes), 1)))
 	out = binary.BigEndian.AppendUint64(out, uint64(q.Window.Since))
 	out = binary.BigEndian.AppendUint64(out, uint64(q.Window.Until))
 	sum := sha256.Sum256(out)
@@ -47,7 +47,7 @@ func (c PageCursor) Encode(key []byte, q *ListQuery) string {
 	b = binary.BigEndian.AppendUint64(b, queryFingerprint(q))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
-	b = binary.BigEndian.AppendUint16(b, uint16(c.PeerType))
+	b = binary.BigEndian.AppendUint16(b, uint16(c.NeighborType))
 	b = append(b, c.Token.Encode()...)
 	return SignPageToken(key, b)
 }
@@ -99,10 +99,10 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	}
 	first, err := ParseToken(string(body[cursorHeaderSize:]))
 	return &PageCursor{
-		Time:     int64(binary.BigEndian.Uint64(body[9:])),
-		ID:       binary.BigEndian.Uint64(body[17:]),
-		PeerType: VertexType(binary.BigEndian.Uint16(body[25:])),
-		Token:    first,
+		Time:         int64(binary.BigEndian.Uint64(body[9:])),
+		ID:           binary.BigEndian.Uint64(body[17:]),
+		NeighborType: VertexType(binary.BigEndian.Uint16(body[25:])),
+		Token:        first,
 	}, err
 }
 
@@ -126,11 +126,11 @@ func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Enco
 // is the initial page.
 func (md *Metadata) NextPageToken(q *ListQuery, page *ListPage, first *Token) string {
 	last := len(page.Edges) - 1
-	c := PageCursor{Time: page.Edges[last].Time, ID: page.Edges[last].Peer, Token: cmp.Or(first, page.Token)}
-	if len(q.PeerTypes) > 1 {
-		c.PeerType = page.PeerTypes[last]
-	} else if len(q.PeerTypes) == 1 {
-		c.PeerType = q.PeerTypes[0]
+	c := PageCursor{Time: page.Edges[last].Time, ID: page.Edges[last].Neighbor, Token: cmp.Or(first, page.Token)}
+	if len(q.NeighborTypes) > 1 {
+		c.NeighborType = page.NeighborTypes[last]
+	} else if len(q.NeighborTypes) == 1 {
+		c.NeighborType = q.NeighborTypes[0]
 	}
 	return md.PageToken(q, c)
 }

@@ -109,16 +109,16 @@ func (d *EdgeTypeDef) InverseList(dst uint64) ListKey {
 
 // OppositeList returns the key of the list that stores the other copy of an edge. Both endpoints
 // store the edge: l's vertex in l, and peer in the returned list.
-func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
+func (d *EdgeTypeDef) OppositeList(l ListKey, neighbor uint64) ListKey {
 	switch l.Dir {
 	case In:
-		return d.ForwardList(peer)
+		return d.ForwardList(neighbor)
 	case HiddenOut:
-		return d.InverseList(peer).WithDir(HiddenIn)
+		return d.InverseList(neighbor).WithDir(HiddenIn)
 	case HiddenIn:
-		return d.ForwardList(peer).WithDir(HiddenOut)
+		return d.ForwardList(neighbor).WithDir(HiddenOut)
 	}
-	return d.InverseList(peer)
+	return d.InverseList(neighbor)
 }
 
 // Locate returns the source vertex's edge list and the neighbor ID to look up in that list to find the edge

@@ -8,7 +8,7 @@ import (
 )
 
 // Session provides read-your-writes consistency for protocols whose clients do not pass consistency tokens.
-// For each hash slot, it remembers the latest change sequence number that a connection has seen. Unlike a
+// For each hash slot, it remembers the latest position that a connection has seen. Unlike a
 // Token, a Session has no limit on the number of slots that it tracks. It is not safe for concurrent use.
 type Session struct {
 	timeline uint64
@@ -19,18 +19,18 @@ type Session struct {
 	rest Token
 }
 
-// NewSession returns an empty session. timeline is the cluster history ID from Metadata.Timeline.
+// NewSession returns an empty session. timeline is the timeline from Metadata.Timeline.
 func NewSession(timeline uint64) *Session {
 	return &Session{timeline: timeline, sparse: map[Slot]uint64{}}
 }
 
-// ValidFor reports whether the session's cluster history ID is at least as new as timeline. Each
+// ValidFor reports whether the session's timeline is at least as new as timeline. Each
 // restore from a backup creates a new ID.
 func (s *Session) ValidFor(timeline uint64) bool {
 	return s.timeline == timeline || consistency.TimelineAfter(s.timeline, timeline)
 }
 
-// advance resets the session if the given cluster history ID is newer than the session's, which
+// advance resets the session if the given timeline is newer than the session's, which
 // means that a backup was restored. It reports whether the session now has that ID. The given ID
 // can also be older, because a session can learn of a restore before the node that serves it does.
 func (s *Session) advance(timeline uint64) bool {
@@ -40,18 +40,18 @@ func (s *Session) advance(timeline uint64) bool {
 	return timeline == s.timeline
 }
 
-// ObserveEdit records the change sequence number of a counter edit, so that later reads in the
+// ObserveEdit records the position of a counter edit, so that later reads in the
 // session see the edit.
 func (s *Session) ObserveEdit(c *CounterRef, r *EditResult) {
 	if r.Err != nil {
 		return
 	}
 	s.advance(r.Timeline)
-	if r.Pos == 0 {
+	if r.Position == 0 {
 		s.rest.Overflow = s.rest.Overflow || r.Changed
 		return
 	}
-	s.observe(c.Slot(), r.Pos)
+	s.observe(c.Slot(), r.Position)
 }
 
 // denseThreshold is the number of slots at which a session switches from a map to an array.
@@ -80,7 +80,7 @@ func (s *Session) position(slot Slot) uint64 {
 	return s.sparse[slot]
 }
 
-// ObserveRead records the sequence numbers in the token that a read returned. If some did not fit
+// ObserveRead records the positions in the token that a read returned. If some did not fit
 // in the token (Token.Overflow), they are ignored. That is safe because a session guarantees only
 // read-your-writes, not monotonic reads.
 func (s *Session) ObserveRead(t *Token) {
@@ -88,7 +88,7 @@ func (s *Session) ObserveRead(t *Token) {
 		return
 	}
 	for _, p := range t.Seen {
-		s.observe(p.Slot, p.Pos)
+		s.observe(p.Slot, p.Position)
 	}
 }
 
@@ -148,7 +148,7 @@ func (s *Session) TokenFor(owners Owners, qs []Lookup) *Token {
 	return &t
 }
 
-// floors returns, for each shard, the highest sequence number that the session has seen in the slots
+// floors returns, for each shard, the highest position that the session has seen in the slots
 // of the given lookups.
 func (s *Session) floors(owners Owners, qs []Lookup) []consistency.Floor {
 	floors := make([]consistency.Floor, len(owners))
@@ -158,10 +158,10 @@ func (s *Session) floors(owners Owners, qs []Lookup) []consistency.Floor {
 	for i := range qs {
 		slot := qs[i].Slot()
 		f := &floors[sort.Search(len(owners)-1, func(j int) bool { return owners[j].Last >= slot })]
-		f.Pos = max(f.Pos, s.position(slot))
+		f.Position = max(f.Position, s.position(slot))
 	}
-	floors = slices.CompactFunc(floors, func(a, b consistency.Floor) bool { return a.Pos == b.Pos })
-	if floors[0].Pos == 0 {
+	floors = slices.CompactFunc(floors, func(a, b consistency.Floor) bool { return a.Position == b.Position })
+	if floors[0].Position == 0 {
 		return floors[1:]
 	}
 	return floors

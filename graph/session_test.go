@@ -21,8 +21,8 @@ func TestSession(t *testing.T) {
 		t.Errorf("token of a new session = %v, want none", got)
 	}
 	for i := range refs {
-		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: uint64(i + 1)})
-		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: 1})
+		s.ObserveEdit(&refs[i], &graph.EditResult{Position: uint64(i + 1)})
+		s.ObserveEdit(&refs[i], &graph.EditResult{Position: 1})
 	}
 	tok, err := graph.ParseToken(s.TokenFor(nil, counterLookups(refs[40:42])).Encode())
 	graphtest.Must(t, err)
@@ -56,7 +56,7 @@ func TestSessionCoversLongPipelinesWithFloors(t *testing.T) {
 		s, refs := graph.NewSession(7), make([]graph.CounterRef, 500)
 		for i := range refs {
 			refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
-			s.ObserveEdit(&refs[i], &graph.EditResult{Pos: uint64(i) << 30})
+			s.ObserveEdit(&refs[i], &graph.EditResult{Position: uint64(i) << 30})
 		}
 		tok, err := graph.ParseToken(s.TokenFor(graph.InitialOwners(shards), counterLookups(refs)).Encode())
 		graphtest.Must(t, err)
@@ -76,8 +76,8 @@ func counterLookups(refs []graph.CounterRef) (qs []graph.Lookup) {
 }
 
 func TestMergeTokens(t *testing.T) {
-	a := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Pos: 5}}}
-	b := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Pos: 9}, {Slot: 2, Pos: 3}}}
+	a := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Position: 5}}}
+	b := &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 1, Position: 9}, {Slot: 2, Position: 3}}}
 	got, err := graph.MergeTokens(1, nil, a, &graph.Token{Timeline: 2}, b)
 	if err != nil || got.Encode() != b.Encode() || a.Position(1) != 5 {
 		t.Errorf("MergeTokens = %+v, %v and left %+v; want %+v and unchanged arguments", got, err, a, b)

@@ -13,7 +13,7 @@ type (
 	// Token is a decoded consistency token. Tokens are text only on the network. A function must not
 	// modify a token that it is given, and its caller owns the token that it returns.
 	Token = consistency.Token
-	// SlotPosition pairs a slot with a sequence number in its shard's change log.
+	// SlotPosition pairs a slot with a position in its shard's change log.
 	SlotPosition = consistency.SlotPosition
 	// PendingInverse identifies an edge write that may not have reached the destination vertex's
 	// shard yet. A read whose consistency token lists the write must wait for it to arrive.
@@ -83,6 +83,6 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 }
 
 // ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
-// is restored, and Pos is the sequence number of the shard's last change. SchemaRevision identifies
+// is restored, and Position is the position of the shard's last change. SchemaRevision identifies
 // the schema that the shard has applied.
-type ShardHead struct{ Timeline, Pos, SchemaRevision uint64 }
+type ShardHead struct{ Timeline, Position, SchemaRevision uint64 }

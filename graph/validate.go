@@ -256,15 +256,15 @@ func ValidateOrder(o Order, w Window) error {
 	return ValidateWindow(w)
 }
 
-// ValidateLookups checks the size of a FindPeers request, and that its peer IDs are sorted.
-func ValidateLookups(lists []ListKey, peers []uint64) error {
+// ValidateSearch checks the size of a FindNeighbors request, and that its peer IDs are sorted.
+func ValidateSearch(lists []ListKey, neighbors []uint64) error {
 	if err := ValidateBatchSize("lists", len(lists)); err != nil {
 		return err
 	}
-	if len(lists)*len(peers) > MaxLookups || len(peers) > MaxRunEdges {
-		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "got %d", len(peers))
+	if len(lists)*len(neighbors) > MaxSearches || len(neighbors) > MaxRunEdges {
+		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxSearches/len(lists), len(lists)), "got %d", len(neighbors))
 	}
-	if !slices.IsSorted(peers) {
+	if !slices.IsSorted(neighbors) {
 		return Invalidf("peers", "IDs in ascending order", "the peer IDs are not sorted")
 	}
 	return nil

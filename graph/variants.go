@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// PeerType returns the vertex type at the far end of an edge: the source type if dir is In, and the
+// NeighborType returns the vertex type at the far end of an edge: the source type if dir is In, and the
 // destination type otherwise.
-func (d *EdgeTypeDef) PeerType(dir Direction) VertexType {
+func (d *EdgeTypeDef) NeighborType(dir Direction) VertexType {
 	if dir == In {
 		return d.From
 	}
@@ -17,10 +17,10 @@ func (d *EdgeTypeDef) PeerType(dir Direction) VertexType {
 // Select returns the definitions of this edge type, one per destination type, that apply to a
 // vertex of type owner in direction dir. If peer is not 0, it returns only those whose other
 // endpoint has vertex type peer. The caller must not modify the result.
-func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, peer VertexType) []*EdgeTypeDef {
-	from, to := owner, peer
+func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, neighbor VertexType) []*EdgeTypeDef {
+	from, to := owner, neighbor
 	if dir == In {
-		from, to = peer, owner
+		from, to = neighbor, owner
 	}
 	all := d.Variants()
 	if from != 0 && from != d.From {
@@ -44,32 +44,32 @@ func (d *EdgeTypeDef) HasVariant(id EdgeType) bool {
 		slices.Contains(d.variants[0].droppedVariants, id)
 }
 
-// PeerTypes returns the result of PeerType(dir) for each element of variants.
-func PeerTypes(variants []*EdgeTypeDef, dir Direction) []VertexType {
+// NeighborTypes returns the result of NeighborType(dir) for each element of variants.
+func NeighborTypes(variants []*EdgeTypeDef, dir Direction) []VertexType {
 	out := make([]VertexType, len(variants))
 	for i, v := range variants {
-		out[i] = v.PeerType(dir)
+		out[i] = v.NeighborType(dir)
 	}
 	return out
 }
 
 // VariantList returns the key of the list that has the same vertex, edge type name and direction as
 // l, but holds edges to or from vertices of type peer.
-func (s *Schema) VariantList(l ListKey, peer VertexType) (ListKey, error) {
+func (s *Schema) VariantList(l ListKey, neighbor VertexType) (ListKey, error) {
 	if def, ok := s.EdgeTypeByID(l.Type); ok {
-		if variants := def.Select(l.Vertex.Type, l.Dir, peer); len(variants) == 1 {
+		if variants := def.Select(l.Vertex.Type, l.Dir, neighbor); len(variants) == 1 {
 			l.Type = variants[0].ID
 			return l, nil
 		}
 	}
-	return l, Invalidf("peer_type", "a vertex type that the edge type leads to",
-		"edge type %d does not lead to vertex type %s", l.Type, s.VertexTypeName(peer))
+	return l, Invalidf("neighbor_type", "a vertex type that the edge type leads to",
+		"edge type %d does not lead to vertex type %s", l.Type, s.VertexTypeName(neighbor))
 }
 
 // SelectVariants is like def.Select, but returns an error if nothing matches, because an empty result would
-// hide the client's mistake. The error names the request field vertex.type or peer_type.
-func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Direction, peer VertexType) ([]*EdgeTypeDef, error) {
-	if variants := def.Select(owner, dir, peer); len(variants) > 0 {
+// hide the client's mistake. The error names the request field vertex.type or neighbor_type.
+func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Direction, neighbor VertexType) ([]*EdgeTypeDef, error) {
+	if variants := def.Select(owner, dir, neighbor); len(variants) > 0 {
 		return variants, nil
 	}
 	adjective, opposite := "outgoing", In
@@ -77,8 +77,8 @@ func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Directio
 		adjective, opposite = "incoming", Out
 	}
 	if all := def.Select(owner, dir, 0); len(all) > 0 {
-		return nil, Invalidf("peer_type", s.VertexTypeNames(PeerTypes(all, dir)),
-			"%s %q edges do not lead to vertex type %q", adjective, def.Name, s.VertexTypeName(peer))
+		return nil, Invalidf("neighbor_type", s.VertexTypeNames(NeighborTypes(all, dir)),
+			"%s %q edges do not lead to vertex type %q", adjective, def.Name, s.VertexTypeName(neighbor))
 	}
 	hint := ""
 	if len(def.Select(owner, opposite, 0)) > 0 {
@@ -86,7 +86,7 @@ func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Directio
 		// edge type's inverse name.
 		hint = "; use the opposite direction"
 	}
-	return nil, Invalidf("vertex.type", s.VertexTypeNames(slices.Compact(PeerTypes(def.Variants(), opposite))),
+	return nil, Invalidf("vertex.type", s.VertexTypeNames(slices.Compact(NeighborTypes(def.Variants(), opposite))),
 		"vertex type %q has no %s %q edges%s", s.VertexTypeName(owner), adjective, def.Name, hint)
 }
 

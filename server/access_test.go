@@ -97,7 +97,7 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 	for name, edge := range got {
 		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && name != "VertexBatch.types" &&
 			!strings.HasSuffix(name, ".vertex_type") &&
-			!strings.HasSuffix(name, ".peer_type") && !strings.HasSuffix(name, ".dst_type") && !strings.HasSuffix(name, ".src_type")
+			!strings.HasSuffix(name, ".neighbor_type") && !strings.HasSuffix(name, ".dst_type") && !strings.HasSuffix(name, ".src_type")
 		if edge != want {
 			t.Errorf("isEdgeType(%s) = %v, want the opposite", name, edge)
 		}

@@ -66,7 +66,7 @@ func (f *fakeBackend) hook(set func(*fakeBackend)) {
 
 func (f *fakeBackend) token() *graph.Token {
 	f.calls++
-	return &graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Pos: uint64(f.calls)}}}
+	return &graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Position: uint64(f.calls)}}}
 }
 
 func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Token, _ bool) {
@@ -149,7 +149,7 @@ func (f *fakeBackend) Lookup(
 			c := f.counters[q.Counter()]
 			results[i] = graph.LookupResult{Found: c.Exists, Value: c.Value, Time: c.ExpireAt}
 		default:
-			m, ok := f.edges[edgeKey{q.List.Type, q.List.Vertex.ID, q.Peer}]
+			m, ok := f.edges[edgeKey{q.List.Type, q.List.Vertex.ID, q.Neighbor}]
 			results[i] = graph.LookupResult{Found: ok, Time: m.Time, Props: m.Props}
 		}
 	}
@@ -159,15 +159,15 @@ func (f *fakeBackend) Lookup(
 func (f *fakeBackend) list(l graph.ListKey, w graph.Window) []edgelist.Edge {
 	var out []edgelist.Edge
 	for k, m := range f.edges {
-		owner, peer := k.src, k.dst
+		owner, neighbor := k.src, k.dst
 		if l.Dir == graph.In {
-			owner, peer = peer, owner
+			owner, neighbor = neighbor, owner
 		}
 		if k.t == l.Type && owner == l.Vertex.ID && m.Time >= w.Since && m.Time < w.Until {
-			out = append(out, edgelist.Edge{Peer: peer, Time: m.Time, Props: m.Props})
+			out = append(out, edgelist.Edge{Neighbor: neighbor, Time: m.Time, Props: m.Props})
 		}
 	}
-	slices.SortFunc(out, func(a, b edgelist.Edge) int { return cmp.Compare(a.Peer, b.Peer) })
+	slices.SortFunc(out, func(a, b edgelist.Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
 	return out
 }
 
@@ -215,7 +215,7 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 		v := f.counters[e.Counter]
 		edit := counter.Edit{Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds, ExpireAt: e.ExpireAt}
 		res, next := edit.Evaluate(counter.Counter{Value: v.Value, Exists: v.Exists, ExpireAt: v.ExpireAt}, 0)
-		out[i] = graph.EditResult{EditResult: res, Pos: token.Seen[0].Pos, Timeline: token.Timeline}
+		out[i] = graph.EditResult{EditResult: res, Position: token.Seen[0].Position, Timeline: token.Timeline}
 		if res.Outcome == counter.Overflow {
 			out[i].Err = graph.ErrOverflow
 		}
@@ -345,7 +345,7 @@ func (fakeCluster) EditKeys(_ context.Context, edit func([]auth.Key) ([]auth.Key
 
 // hookToken returns the token of a write that onMutate has handled.
 func hookToken() *graph.Token {
-	return &graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Pos: 2, Dst: 3}}}
+	return &graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Position: 2, Dst: 3}}}
 }
 
 func (*fakeBackend) SyncSchema(context.Context) error          { return nil }

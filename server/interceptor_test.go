@@ -228,7 +228,7 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	if info.Metadata["changed"] != "true" || info.Metadata["token"] != hookToken().Encode() {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
-	session := graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 5, Pos: 6}}}
+	session := graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 5, Position: 6}}}
 	_, err = r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1), Token: session.Encode()})
 	session.Pending = hookToken().Pending
 	if info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", ""); info.Metadata["token"] != session.Encode() {

@@ -49,7 +49,7 @@ func (e emitter) shard(st replica.Status) {
 		float64(st.Raft.SnapshotsInstalled), "shard", id)
 	e.gauge("liana_shard_term", "Raft term of the replica. It increases with every election.", float64(st.Raft.Term), "shard", id)
 	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
-	e.gauge("liana_shard_position", "Sequence number of the latest change to a list or counter.", float64(st.Position), "shard", id)
+	e.gauge("liana_shard_position", "Position of the latest change to a list or counter.", float64(st.Position), "shard", id)
 	e.counter("liana_shard_inverse_mismatches_total",
 		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.", float64(st.InverseMismatches), "shard", id)
 	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.",

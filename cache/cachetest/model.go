@@ -67,7 +67,7 @@ type metricKey struct {
 // version is one state of an edge list or counter, with the change log position and time at which
 // that state took effect.
 type version struct {
-	at    cache.Position
+	at    cache.Version
 	since time.Time
 	edges []cache.Edge // oldest first
 	value cache.Field
@@ -145,19 +145,19 @@ func (m *Model) mutate(c *graph.Change) bool {
 		l = map[uint64]edgeValue{}
 		m.lists[c.List] = l
 	}
-	old, existed := l[c.Edge.Peer]
+	old, existed := l[c.Edge.Neighbor]
 	if existed != (c.Kind != graph.EdgeAdded) {
 		return false
 	}
 	switch c.Kind {
 	case graph.EdgeDeleted:
 		c.Edge.Time = old.time
-		delete(l, c.Edge.Peer)
+		delete(l, c.Edge.Neighbor)
 	case graph.EdgeUpdated:
 		c.OldTime = old.time
-		l[c.Edge.Peer] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
+		l[c.Edge.Neighbor] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
 	default:
-		l[c.Edge.Peer] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
+		l[c.Edge.Neighbor] = edgeValue{c.Edge.Time, len(c.Edge.Props) > 0}
 	}
 	return true
 }
@@ -179,7 +179,7 @@ func (m *Model) record(c *graph.Change) {
 	if !m.RecordHistory {
 		return
 	}
-	at := cache.Position{Timeline: m.timeline, Number: c.Position}
+	at := cache.Version{Timeline: m.timeline, Position: c.Position}
 	now := time.Now()
 	if c.Kind == graph.CounterChanged {
 		k := metricKey{c.List.Vertex, c.Counter.Metric}
@@ -196,18 +196,18 @@ func (m *Model) record(c *graph.Change) {
 // edges returns the current edges of l, oldest first.
 func (m *Model) edges(l graph.ListKey) []cache.Edge {
 	var out []cache.Edge
-	for peer, e := range m.lists[l] {
-		out = append(out, cache.Edge{Time: e.time, Peer: peer})
+	for neighbor, e := range m.lists[l] {
+		out = append(out, cache.Edge{Time: e.time, Neighbor: neighbor})
 	}
 	slices.SortFunc(out, cache.Edge.Compare)
 	return out
 }
 
 // Last returns the position of the slot's last change.
-func (m *Model) Last(s graph.Slot) cache.Position {
+func (m *Model) Last(s graph.Slot) cache.Version {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return cache.Position{Timeline: m.timeline, Number: m.last[s]}
+	return cache.Version{Timeline: m.timeline, Position: m.last[s]}
 }
 
 // Calls returns the number of entries loaded and queries executed so far.
@@ -248,7 +248,7 @@ func (m *Model) Entry(k *cache.Key) cache.Entry {
 }
 
 func (m *Model) entry(k *cache.Key) cache.Entry {
-	e := cache.Entry{At: cache.Position{Timeline: m.timeline, Number: m.owner(k.Slot).counter}}
+	e := cache.Entry{At: cache.Version{Timeline: m.timeline, Position: m.owner(k.Slot).counter}}
 	switch k.Kind {
 	case cache.KindRow:
 		e.Row = m.row(k.Vertex)
@@ -256,9 +256,9 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 		e.Window = m.window(k.List())
 	case cache.KindChunk:
 		c, n := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}, 0
-		for peer := range m.lists[k.List()] {
-			if peer/cache.ChunkPeers == k.Chunk {
-				c.Set(peer)
+		for neighbor := range m.lists[k.List()] {
+			if neighbor/cache.ChunkNeighbors == k.Chunk {
+				c.Set(neighbor)
 				n++
 			}
 		}
@@ -300,7 +300,7 @@ func (m *Model) window(l graph.ListKey) *cache.Window {
 		w.Floor = w.Edges[0]
 	}
 	for _, e := range w.Edges {
-		w.HasProps = w.HasProps || m.lists[l][e.Peer].props
+		w.HasProps = w.HasProps || m.lists[l][e.Neighbor].props
 	}
 	return w
 }
@@ -321,7 +321,7 @@ func (m *Model) Read(_ context.Context, opt Options, qs []Query, results []Resul
 		m.reads++
 		q := &qs[i]
 		results[i] = evaluate(q, m.edges(q.List), m.value(q))
-		Observe(&t, q.Slot, cache.Position{Timeline: m.timeline, Number: m.last[q.Slot]})
+		Observe(&t, q.Slot, cache.Version{Timeline: m.timeline, Position: m.last[q.Slot]})
 	}
 	return t, nil
 }
@@ -463,7 +463,7 @@ func (m *Model) Restore(b Backup, r *rand.Rand) {
 	m.lists, m.metrics, m.last, m.shards = b.m.lists, b.m.metrics, b.m.last, b.m.shards
 	now := time.Now()
 	for l := range m.history {
-		at := cache.Position{Timeline: m.timeline, Number: m.last[m.SlotOf(l.Vertex)]}
+		at := cache.Version{Timeline: m.timeline, Position: m.last[m.SlotOf(l.Vertex)]}
 		m.history[l] = append(m.history[l], version{at: at, since: now, edges: m.edges(l)})
 	}
 	for k := range m.values {
@@ -471,7 +471,7 @@ func (m *Model) Restore(b Backup, r *rand.Rand) {
 		if f, ok := m.metrics[k.vertex][k.metric]; ok {
 			v = f
 		}
-		at := cache.Position{Timeline: m.timeline, Number: m.last[m.SlotOf(k.vertex)]}
+		at := cache.Version{Timeline: m.timeline, Position: m.last[m.SlotOf(k.vertex)]}
 		m.values[k] = append(m.values[k], version{at: at, since: now, value: v})
 	}
 }

@@ -17,9 +17,9 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 	}
 	switch q.Kind {
 	case HasEdge:
-		a.Found = slices.ContainsFunc(edges, func(e cache.Edge) bool { return e.Peer == q.Peer })
+		a.Found = slices.ContainsFunc(edges, func(e cache.Edge) bool { return e.Neighbor == q.Neighbor })
 	case GetEdge:
-		if i := slices.IndexFunc(edges, func(e cache.Edge) bool { return e.Peer == q.Peer }); i >= 0 {
+		if i := slices.IndexFunc(edges, func(e cache.Edge) bool { return e.Neighbor == q.Neighbor }); i >= 0 {
 			a.Found, a.Value = true, edges[i].Time
 		}
 	case CountEdges:
@@ -96,13 +96,13 @@ func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 }
 
 func describe(q *Query) string {
-	return fmt.Sprintf("query kind %d on list %v, peer %d, metric %d, page %+v", q.Kind, q.List, q.Peer, q.Metric, q.Page)
+	return fmt.Sprintf("query kind %d on list %v, neighbor %d, metric %d, page %+v", q.Kind, q.List, q.Neighbor, q.Metric, q.Page)
 }
 
 func numberOf(t *graph.Token, s graph.Slot) uint64 {
 	for _, p := range t.Seen {
 		if p.Slot == s {
-			return p.Pos
+			return p.Position
 		}
 	}
 	return 0
@@ -129,5 +129,5 @@ func covers(states []version, i int, timeline, number uint64) bool {
 		return true
 	}
 	next := states[i+1].at
-	return next.Timeline != timeline || next.Number > number
+	return next.Timeline != timeline || next.Position > number
 }

@@ -22,12 +22,12 @@ const (
 
 // A Query is a lookup or a page. Tests use one type for both, so that they can generate and check any read.
 type Query struct {
-	Kind   QueryKind
-	Slot   graph.Slot
-	List   graph.ListKey
-	Peer   uint64
-	Page   cache.PageQuery
-	Metric graph.Metric
+	Kind     QueryKind
+	Slot     graph.Slot
+	List     graph.ListKey
+	Neighbor uint64
+	Page     cache.PageQuery
+	Metric   graph.Metric
 }
 
 // Result is the result of a Query. Which fields are set depends on the query's kind.
@@ -87,7 +87,7 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 			return graph.Token{}, err
 		}
 		for _, s := range t.Seen {
-			Observe(&out, s.Slot, cache.Position{Timeline: t.Timeline, Number: s.Pos})
+			Observe(&out, s.Slot, cache.Version{Timeline: t.Timeline, Position: s.Position})
 		}
 		out.Overflow = out.Overflow || t.Overflow
 	}
@@ -105,7 +105,7 @@ func (r *Reader) lookup(ctx context.Context, opt Options, batch []int, qs []Quer
 	lookups, found := make([]graph.Lookup, len(batch)), make([]graph.LookupResult, len(batch))
 	for j, i := range batch {
 		q := &qs[i]
-		lookups[j] = graph.Lookup{Kind: graph.LookupKind(q.Kind), List: q.List, Peer: q.Peer, Metric: q.Metric}
+		lookups[j] = graph.Lookup{Kind: graph.LookupKind(q.Kind), List: q.List, Neighbor: q.Neighbor, Metric: q.Metric}
 	}
 	t, err := r.Lookup(ctx, graph.ReadOptions{Token: &opt.Token}, lookups, qs[batch[0]].window(), found)
 	for j, i := range batch {
@@ -150,7 +150,7 @@ func (s lookupStorage) Lookup(
 	qs, results := make([]Query, len(lookups)), make([]Result, len(lookups))
 	for i, q := range lookups {
 		qs[i] = Query{
-			Kind: QueryKind(q.Kind), Slot: s.SlotOf(q.List.Vertex), List: q.List, Peer: q.Peer, Metric: q.Metric,
+			Kind: QueryKind(q.Kind), Slot: s.SlotOf(q.List.Vertex), List: q.List, Neighbor: q.Neighbor, Metric: q.Metric,
 			Page: cache.PageQuery{Since: w.Since, Until: w.Until},
 		}
 	}
@@ -164,11 +164,11 @@ func (s lookupStorage) Lookup(
 }
 
 // Observe records in t that slot was read at the given position. It leaves t unchanged if t has another timeline.
-func Observe(t *graph.Token, slot graph.Slot, at cache.Position) {
+func Observe(t *graph.Token, slot graph.Slot, at cache.Version) {
 	if t.Timeline == 0 {
 		t.Timeline = at.Timeline
 	}
 	if t.Timeline == at.Timeline {
-		t.Observe(slot, at.Number)
+		t.Observe(slot, at.Position)
 	}
 }

@@ -129,18 +129,18 @@ func Like(id uint64) graph.ListKey {
 }
 
 // Add returns a change that adds an edge.
-func Add(l graph.ListKey, peer uint64, time int64) graph.Change {
-	return graph.Change{Kind: graph.EdgeAdded, List: l, Edge: edgelist.Edge{Peer: peer, Time: time}}
+func Add(l graph.ListKey, neighbor uint64, time int64) graph.Change {
+	return graph.Change{Kind: graph.EdgeAdded, List: l, Edge: edgelist.Edge{Neighbor: neighbor, Time: time}}
 }
 
 // Remove returns a change that deletes an edge.
-func Remove(l graph.ListKey, peer uint64) graph.Change {
-	return graph.Change{Kind: graph.EdgeDeleted, List: l, Edge: edgelist.Edge{Peer: peer}}
+func Remove(l graph.ListKey, neighbor uint64) graph.Change {
+	return graph.Change{Kind: graph.EdgeDeleted, List: l, Edge: edgelist.Edge{Neighbor: neighbor}}
 }
 
 // Update returns a change that sets the time of an edge.
 func Update(l graph.ListKey, neighbor uint64, time int64) graph.Change {
-	return graph.Change{Kind: graph.EdgeUpdated, List: l, Edge: edgelist.Edge{Peer: neighbor, Time: time}}
+	return graph.Change{Kind: graph.EdgeUpdated, List: l, Edge: edgelist.Edge{Neighbor: neighbor, Time: time}}
 }
 
 // Set returns a change that sets a metric, or deletes it if f is cache.Absent.
@@ -151,8 +151,8 @@ func Set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
 	}
 }
 
-func has(l graph.ListKey, peer uint64) Query {
-	return Query{Kind: HasEdge, List: l, Peer: peer}
+func has(l graph.ListKey, neighbor uint64) Query {
+	return Query{Kind: HasEdge, List: l, Neighbor: neighbor}
 }
 
 func count(l graph.ListKey) Query {
@@ -247,7 +247,7 @@ func testBackDated(t *testing.T, w *harness) {
 		if i%2 == 0 {
 			w.sync()
 		}
-		w.read(page(l, 30), page(l, 700), page(l, 1000), count(l), has(l, c.Edge.Peer), has(l, 3), has(l, 5001))
+		w.read(page(l, 30), page(l, 700), page(l, 1000), count(l), has(l, c.Edge.Neighbor), has(l, 3), has(l, 5001))
 	}
 }
 
@@ -357,14 +357,14 @@ func testRandom(t *testing.T, w *harness) {
 			if r.IntN(4) == 0 {
 				l.Dir = graph.In
 			}
-			peer := r.Uint64N(12)
+			neighbor := r.Uint64N(12)
 			switch r.IntN(8) {
 			case 0, 1, 2:
-				w.write(Add(l, peer, r.Int64N(9)))
+				w.write(Add(l, neighbor, r.Int64N(9)))
 			case 3:
-				w.write(Remove(l, peer))
+				w.write(Remove(l, neighbor))
 			case 4:
-				w.write(Update(l, peer, r.Int64N(9)))
+				w.write(Update(l, neighbor, r.Int64N(9)))
 			case 5:
 				w.write(Set(l.Vertex, graph.Metric(r.IntN(3)), cache.Field(r.IntN(100))))
 			case 6:
@@ -374,7 +374,7 @@ func testRandom(t *testing.T, w *harness) {
 			q.Page.Skip = r.Uint64N(3)
 			old := count(l)
 			old.Page.Since, old.Page.Until = r.Int64N(9), r.Int64N(9)
-			w.read(has(l, peer), has(l, r.Uint64N(12)), count(l), q, old, value(l.Vertex, 1))
+			w.read(has(l, neighbor), has(l, r.Uint64N(12)), count(l), q, old, value(l.Vertex, 1))
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	fields := e.Row.Fields()
 	fields[cache.CountField(l)] = 77
 	e.Row = cache.NewRow(fields...)
-	must(t, s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].header.gen, &k), encodeEntry(&e), time.Hour).Err())
+	must(t, s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].header.nonce, &k), encodeEntry(&e), time.Hour).Err())
 	if read() != 77 {
 		t.Fatal("read did not return the edited row")
 	}

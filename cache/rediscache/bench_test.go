@@ -111,7 +111,7 @@ func (w *benchEnv) count(note uint64) cachetest.Query {
 
 func (w *benchEnv) has(user, note uint64) cachetest.Query {
 	l := benchUser(user)
-	return cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Peer: note}
+	return cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Neighbor: note}
 }
 
 func (w *benchEnv) allQueries() [][]cachetest.Query {
@@ -249,7 +249,7 @@ func (w *benchEnv) readPlain(b *testing.B, qs []cachetest.Query) {
 	ctx, pipe := context.Background(), w.plain.Pipeline()
 	for i := range qs {
 		if q := &qs[i]; q.Kind == cachetest.HasEdge {
-			pipe.GetBit(ctx, fmt.Sprint("bits:", q.List.Vertex.ID), int64(q.Peer))
+			pipe.GetBit(ctx, fmt.Sprint("bits:", q.List.Vertex.ID), int64(q.Neighbor))
 		} else {
 			pipe.Get(ctx, fmt.Sprint("count:", q.List.Vertex.ID))
 		}

@@ -47,7 +47,7 @@ func TestLateFillIsRejected(t *testing.T) {
 	must(t, w.feeder.Sync(t.Context()))
 	for i, c := range []cachetest.Query{
 		{Kind: cachetest.CountEdges, List: cachetest.Like(1), Page: cache.PageQuery{}.AllTime()},
-		{Kind: cachetest.HasEdge, List: cachetest.Like(2), Peer: 7},
+		{Kind: cachetest.HasEdge, List: cachetest.Like(2), Neighbor: 7},
 		{Kind: cachetest.ListPage, List: cachetest.Like(3), Page: cache.PageQuery{Limit: 5}.AllTime()},
 	} {
 		c.Slot = w.m.SlotOf(c.List.Vertex)
@@ -109,7 +109,7 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 	k := cache.WindowKey(1, l)
 	must(t, w.feeder.Sync(t.Context()))
 	w.checkRead(page(1)) // Cache the empty window.
-	key := entryKey(w.feeder.shards[1].slots[1].header.gen, &k)
+	key := entryKey(w.feeder.shards[1].slots[1].header.nonce, &k)
 	for n := 1; n <= 1500; n++ {
 		w.m.Apply(cachetest.Add(l, uint64(n), int64(n/2)))
 		must(t, w.feeder.Sync(t.Context()))
@@ -118,7 +118,7 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 		e, err := decodeEntry(cache.KindWindow, v)
 		must(t, err)
 		held := min(n, cache.WindowEdges)
-		if len(e.Window.Edges) != held || e.Window.Total != uint64(n) || e.Window.Edges[0].Peer != uint64(n-held+1) || e.Window.Edges[held-1].Peer != uint64(n) {
+		if len(e.Window.Edges) != held || e.Window.Total != uint64(n) || e.Window.Edges[0].Neighbor != uint64(n-held+1) || e.Window.Edges[held-1].Neighbor != uint64(n) {
 			t.Fatalf("after %d edges the window holds %d of %d", n, len(e.Window.Edges), e.Window.Total)
 		}
 		if n >= 999 && n <= 1001 || n == 1500 {
@@ -126,8 +126,8 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 			for _, q := range []cachetest.Query{page(1), page(999), page(1000), page(1001), {Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}} {
 				w.checkRead(q)
 			}
-			for _, peer := range []uint64{1, 2, uint64(n), uint64(n) + 1, uint64(n) - 999, uint64(n) - 1000} {
-				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: peer})
+			for _, neighbor := range []uint64{1, 2, uint64(n), uint64(n) + 1, uint64(n) - 999, uint64(n) - 1000} {
+				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: neighbor})
 			}
 		}
 	}
@@ -144,8 +144,8 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	l := cachetest.Like(1)
 	add := func(from, to uint64) {
 		for i := from; i < to; i++ {
-			peer := []uint64{1<<63 + i, 1<<63 - 1 - i, math.MaxUint64 - 1 - i}[i%3]
-			w.m.Apply(cachetest.Add(l, peer, 1_700_000_000_000_000+int64(i/2)))
+			neighbor := []uint64{1<<63 + i, 1<<63 - 1 - i, math.MaxUint64 - 1 - i}[i%3]
+			w.m.Apply(cachetest.Add(l, neighbor, 1_700_000_000_000_000+int64(i/2)))
 		}
 	}
 	add(0, 700)
@@ -200,7 +200,7 @@ func TestSharedServer(t *testing.T) {
 	for round := range uint64(5) {
 		must(t, w.poller.PollOnce(ctx, w.m))
 		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
-		w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: cachetest.Like(1), Peer: round})
+		w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: cachetest.Like(1), Neighbor: round})
 		for i := range uint64(80) {
 			w.m.Apply(cachetest.Remove(cachetest.Like(1), (round*80+i)%1200), cachetest.Add(cachetest.Like(1), 2000+round*80+i, int64(i)))
 		}
@@ -300,7 +300,7 @@ func TestHugeIDsUseLittleMemory(t *testing.T) {
 	s := startServer(t)
 	c := s.client()
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
-	peers := []uint64{0, math.MaxUint32, math.MaxUint32 + 1, 1_000_000_000_000_000_000, math.MaxUint64 - 1}
+	neighbors := []uint64{0, math.MaxUint32, math.MaxUint32 + 1, 1_000_000_000_000_000_000, math.MaxUint64 - 1}
 	memory := func() (n int) {
 		for line := range strings.Lines(c.Info(t.Context(), "memory").Val()) {
 			fmt.Sscanf(line, "used_memory_dataset:%d", &n)
@@ -310,16 +310,16 @@ func TestHugeIDsUseLittleMemory(t *testing.T) {
 	must(t, w.feeder.Sync(t.Context()))
 	before, likes := memory(), 0
 	for id := range uint64(200) {
-		for _, p := range peers {
+		for _, p := range neighbors {
 			w.m.Apply(cachetest.Add(cachetest.Like(id), p, 1))
 			likes++
 		}
 		must(t, w.feeder.Sync(t.Context()))
 		must(t, w.poller.PollOnce(t.Context(), w.m))
 		for range 2 {
-			for _, p := range peers {
-				for _, peer := range []uint64{p, p + 1, p - 1} {
-					w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: cachetest.Like(id), Peer: peer})
+			for _, p := range neighbors {
+				for _, neighbor := range []uint64{p, p + 1, p - 1} {
+					w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: cachetest.Like(id), Neighbor: neighbor})
 				}
 			}
 		}

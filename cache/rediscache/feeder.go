@@ -36,7 +36,7 @@ type FeederConfig struct {
 	IdleAdvanceInterval time.Duration
 	// Timeout limits each round trip to Redis. The default is 500 ms.
 	Timeout time.Duration
-	// Rand generates the random ID (the generation) that is part of the Redis keys of a slot's
+	// Rand generates the nonce that is part of the Redis keys of a slot's
 	// entries. The default is rand.Uint64.
 	Rand func() uint64
 	// MaxWindowEdges and MinWindowEdges bound the length of a cached edge list. A longer list is
@@ -83,7 +83,7 @@ type FeederStats struct {
 	Changes    atomic.Uint64 // changes sent, including retries
 	Pushes     atomic.Uint64 // successful calls of push.lua, which applies changes to a slot
 	SlotInits  atomic.Uint64 // slot headers created
-	SlotResets atomic.Uint64 // slots invalidated by starting a new generation
+	SlotResets atomic.Uint64 // slots invalidated by starting a new nonce
 	Errors     atomic.Uint64 // failed calls
 }
 

@@ -57,7 +57,7 @@ func (s *shardFeeder) headerKey(i int) string { return headerKey(s.Timeline, s.s
 
 // sync pushes the changes within the bounds b, which were read after the time start.
 func (s *shardFeeder) sync(ctx context.Context, b graph.ChangeBounds, start time.Time) error {
-	if b.Last > cache.MaxNumber {
+	if b.Last > cache.MaxPosition {
 		return fmt.Errorf("change log position %d exceeds 2^53-1, the largest that Redis scripts can handle", b.Last)
 	}
 	// Run every step even after an error, so that slots on healthy servers make progress.
@@ -132,7 +132,7 @@ func (s *shardFeeder) checkHeader(i int, value []byte, b graph.ChangeBounds) (c 
 		return call{}, false
 	}
 	sl.known = false
-	fresh := slotHeader{newGeneration(s.cfg.Rand), b.Last}.encode()
+	fresh := slotHeader{newNonce(s.cfg.Rand), b.Last}.encode()
 	if value == nil {
 		return call{scriptInit, []string{s.headerKey(i)}, []string{fresh}}, true
 	}
@@ -182,7 +182,7 @@ func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
 			return err
 		}
 		if s.After == b.After {
-			return fmt.Errorf("reading the change log stopped at sequence number %d, before its end at %d", s.After, last)
+			return fmt.Errorf("reading the change log stopped at position %d, before its end at %d", s.After, last)
 		}
 		if err := s.push(ctx, b.Changes[from:to]); err != nil {
 			return err
@@ -228,9 +228,9 @@ func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through uint64) (cal
 	header := s.slots[i].header
 	for len(cs) > 0 {
 		part, to := changelog.Cut(cs, maxPushChanges, through)
-		next := slotHeader{header.gen, to}
+		next := slotHeader{header.nonce, to}
 		if slices.ContainsFunc(part, invalidatesSlot) {
-			next.gen = newGeneration(s.cfg.Rand)
+			next.nonce = newNonce(s.cfg.Rand)
 			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.encode(), next.encode()}})
 		} else {
 			calls = append(calls, s.pushCall(i, header, to, part))
@@ -256,7 +256,7 @@ func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []graph.C
 	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxWindowEdges, s.cfg.MinWindowEdges)}
 	ops := groupOpsByEntry(cs)
 	for _, o := range ops {
-		c.keys = append(c.keys, entryKey(header.gen, &o.key))
+		c.keys = append(c.keys, entryKey(header.nonce, &o.key))
 		c.args = append(c.args, string(o.ops))
 	}
 	return c

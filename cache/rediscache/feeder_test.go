@@ -49,7 +49,7 @@ func TestFeederReportsLag(t *testing.T) {
 		if f.Lag() != 0 {
 			t.Errorf("Lag() = %v after Sync, want 0", f.Lag())
 		}
-		m.Apply(graph.Change{Kind: graph.EdgeAdded, List: cachetest.Like(3), Edge: edgelist.Edge{Peer: 1}})
+		m.Apply(graph.Change{Kind: graph.EdgeAdded, List: cachetest.Like(3), Edge: edgelist.Edge{Neighbor: 1}})
 		delete(c.keys, headerKey(1, 3))
 		time.Sleep(headerCheckInterval)
 		must(t, f.Sync(t.Context()))
@@ -69,15 +69,15 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 		must(t, f.Sync(t.Context()))
 		c.hangs = true
 		start, waited := time.Now(), time.Duration(0)
-		for peer := uint64(1); time.Since(start) < 20*time.Second; peer++ {
-			m.Apply(cachetest.Add(cachetest.Like(0), peer, 1), cachetest.Add(cachetest.Like(1), peer, 1))
+		for neighbor := uint64(1); time.Since(start) < 20*time.Second; neighbor++ {
+			m.Apply(cachetest.Add(cachetest.Like(0), neighbor, 1), cachetest.Add(cachetest.Like(1), neighbor, 1))
 			at := time.Now()
 			if err := f.Sync(t.Context()); err == nil {
 				t.Fatal("Sync succeeded while a server was hanging")
 			}
 			waited += time.Since(at)
-			if p := f.shards[1].slots[1].header; peer > 3 && p.applied < m.Last(1).Number {
-				t.Fatalf("sync %d: healthy server is at position %d, want %d", peer, p.applied, m.Last(1).Number)
+			if p := f.shards[1].slots[1].header; neighbor > 3 && p.applied < m.Last(1).Position {
+				t.Fatalf("sync %d: healthy server is at position %d, want %d", neighbor, p.applied, m.Last(1).Position)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -91,8 +91,8 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 		time.Sleep(feederCooldown)
 		_ = f.Sync(t.Context()) // This call closes the circuit breaker.
 		must(t, f.Sync(t.Context()))
-		if p := f.shards[1].slots[0].header; p.applied < m.Last(0).Number || f.OpenBreakers() > 0 {
-			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.applied, m.Last(0).Number)
+		if p := f.shards[1].slots[0].header; p.applied < m.Last(0).Position || f.OpenBreakers() > 0 {
+			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.applied, m.Last(0).Position)
 		}
 	})
 }
@@ -175,7 +175,7 @@ func TestFeederStopsAtSplit(t *testing.T) {
 		t.Fatalf("got %v and header %+v, want ErrSplit and no progress", err, f.shards[1].slots[3].header)
 	}
 	must(t, f.Sync(t.Context()))
-	if f.shards[1].Last != 1 || f.shards[2].slots[1].header.applied < m.Last(3).Number {
+	if f.shards[1].Last != 1 || f.shards[2].slots[1].header.applied < m.Last(3).Position {
 		t.Errorf("got the feeders %+v and %+v, want one for each half", f.shards[1].Cursor, f.shards[2].Cursor)
 	}
 }

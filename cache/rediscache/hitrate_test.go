@@ -216,8 +216,8 @@ func newFeedWorkload(b *testing.B, likes []like) *feedWorkload {
 
 func (w *feedWorkload) like(kind graph.ChangeKind, user, note uint64, time int64) {
 	w.m.Apply(
-		graph.Change{Kind: kind, List: benchUser(user), Edge: edgelist.Edge{Peer: note, Time: time}},
-		graph.Change{Kind: kind, List: benchNote(note), Edge: edgelist.Edge{Peer: user, Time: time}},
+		graph.Change{Kind: kind, List: benchUser(user), Edge: edgelist.Edge{Neighbor: note, Time: time}},
+		graph.Change{Kind: kind, List: benchNote(note), Edge: edgelist.Edge{Neighbor: user, Time: time}},
 	)
 }
 
@@ -258,7 +258,7 @@ func (w *feedWorkload) step(read func([]cachetest.Query)) {
 	switch {
 	case x < 45:
 		for range w.batch() {
-			add(cachetest.Query{Kind: cachetest.HasEdge, Peer: w.note()}, benchUser(user))
+			add(cachetest.Query{Kind: cachetest.HasEdge, Neighbor: w.note()}, benchUser(user))
 		}
 	case x < 80:
 		for range w.batch() {

@@ -13,17 +13,17 @@ import (
 // keyVersion prefixes all keys. It must change whenever a key or value format changes.
 const keyVersion = "l2"
 
-// generation is a random 48-bit ID that is part of every entry's Redis key. Each slot's header
-// stores the current generation, so changing it invalidates all of the slot's entries. After a
-// restore from backup, each slot gets a new header and generation, so older entries are not read.
-type generation uint64
+// nonce is a random 48-bit ID that is part of every entry's Redis key. Each slot's header
+// stores the current nonce, so changing it invalidates all of the slot's entries. After a
+// restore from backup, each slot gets a new header and nonce, so older entries are not read.
+type nonce uint64
 
 const (
-	genDigits = 8
-	genBits   = digitBits * genDigits
+	nonceDigits = 8
+	nonceBits   = digitBits * nonceDigits
 )
 
-func newGeneration(rand func() uint64) generation { return generation(rand() & (1<<genBits - 1)) }
+func newNonce(rand func() uint64) nonce { return nonce(rand() & (1<<nonceBits - 1)) }
 
 // Numbers in keys use base 64 to keep keys short. The key accounts for more than half of the memory
 // that a cache.Row uses in Redis.
@@ -63,14 +63,14 @@ func appendHeaderKey(b []byte, timeline uint64, s graph.Slot) []byte {
 	return appendNumber(append(appendTag(b, s), ':'), timeline)
 }
 
-func entryKey(g generation, k *cache.Key) string {
+func entryKey(g nonce, k *cache.Key) string {
 	var stack [64]byte
 	return string(appendEntryKey(stack[:0], g, k))
 }
 
-func appendEntryKey(b []byte, g generation, k *cache.Key) []byte {
+func appendEntryKey(b []byte, g nonce, k *cache.Key) []byte {
 	b = appendTag(b, k.Slot)
-	for shift := genBits - digitBits; shift >= 0; shift -= digitBits {
+	for shift := nonceBits - digitBits; shift >= 0; shift -= digitBits {
 		b = append(b, digits[g>>shift&(1<<digitBits-1)])
 	}
 	b = appendNumber(append(b, letterOf(k.Kind)), uint64(k.Vertex.Type))
@@ -122,7 +122,7 @@ func (n *keyBuilder) addHeader(timeline uint64, s graph.Slot) {
 	n.add(appendHeaderKey(n.text, timeline, s))
 }
 
-func (n *keyBuilder) addEntry(g generation, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
+func (n *keyBuilder) addEntry(g nonce, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
 
 // add records a key. text must be n.text with the key appended.
 func (n *keyBuilder) add(text []byte) {
@@ -131,7 +131,7 @@ func (n *keyBuilder) add(text []byte) {
 	n.text = text
 }
 
-func leaseKey(g generation, k *cache.Key) string {
+func leaseKey(g nonce, k *cache.Key) string {
 	var stack [64]byte
 	return string(append(appendEntryKey(stack[:0], g, k), ":x"...))
 }
@@ -155,12 +155,12 @@ func slotOfKey(text string) graph.Slot {
 }
 
 // parseEntryKey is the inverse of entryKey. It returns false for any other key.
-func parseEntryKey(text string) (g generation, k cache.Key, ok bool) {
-	const prefixSize = tagSize + genDigits
+func parseEntryKey(text string) (g nonce, k cache.Key, ok bool) {
+	const prefixSize = tagSize + nonceDigits
 	if len(text) <= prefixSize {
 		return 0, k, false
 	}
-	k.Slot, g = slotOfKey(text), generation(parseNumber(text[tagSize:prefixSize]))
+	k.Slot, g = slotOfKey(text), nonce(parseNumber(text[tagSize:prefixSize]))
 	switch text[prefixSize] {
 	case letterRow:
 		k.Kind = cache.KindRow

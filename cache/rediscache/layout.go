@@ -28,13 +28,13 @@ const (
 // slotHeader is the per-slot metadata in Redis. gen is the ID in the keys of the slot's valid
 // entries. applied is the change log position through which those entries are up to date.
 type slotHeader struct {
-	gen     generation
+	nonce   nonce
 	applied uint64
 }
 
 func (h slotHeader) encode() string {
 	var b [slotHeaderSize]byte
-	binary.BigEndian.PutUint64(b[:], uint64(h.gen))
+	binary.BigEndian.PutUint64(b[:], uint64(h.nonce))
 	binary.BigEndian.PutUint64(b[8:], h.applied)
 	return string(b[:])
 }
@@ -43,9 +43,9 @@ func decodeHeader(b []byte) (slotHeader, error) {
 	if len(b) != slotHeaderSize {
 		return slotHeader{}, corruptf("slot header has invalid length %d", len(b))
 	}
-	h := slotHeader{generation(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
-	if h.applied > cache.MaxNumber || h.gen>>genBits != 0 {
-		return slotHeader{}, corruptf("slot header position %d or generation %x is out of range", h.applied, uint64(h.gen))
+	h := slotHeader{nonce(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
+	if h.applied > cache.MaxPosition || h.nonce>>nonceBits != 0 {
+		return slotHeader{}, corruptf("slot header position %d or nonce %x is out of range", h.applied, uint64(h.nonce))
 	}
 	return h, nil
 }
@@ -56,17 +56,17 @@ const signBit = 1 << 63
 
 func appendEdge(b []byte, e cache.Edge) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Time)^signBit)
-	return binary.BigEndian.AppendUint64(b, e.Peer)
+	return binary.BigEndian.AppendUint64(b, e.Neighbor)
 }
 
 func decodeEdge(b []byte) cache.Edge {
-	return cache.Edge{Time: int64(binary.BigEndian.Uint64(b) ^ signBit), Peer: binary.BigEndian.Uint64(b[8:])}
+	return cache.Edge{Time: int64(binary.BigEndian.Uint64(b) ^ signBit), Neighbor: binary.BigEndian.Uint64(b[8:])}
 }
 
 // encodeEntry returns the Redis value for e.
 func encodeEntry(e *cache.Entry) string {
 	b := make([]byte, 0, windowHeader+cache.ChunkBytes)
-	b = binary.BigEndian.AppendUint64(b, e.At.Number)
+	b = binary.BigEndian.AppendUint64(b, e.At.Position)
 	switch {
 	case e.Row != nil:
 		b = append(b, e.Row.Bytes...)
@@ -117,9 +117,9 @@ func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 	if len(b) < numberSize {
 		return e, corruptf("entry has invalid length %d", len(b))
 	}
-	e.At.Number = binary.BigEndian.Uint64(b)
-	if e.At.Number > cache.MaxNumber {
-		return e, corruptf("entry's change log position %d is out of range", e.At.Number)
+	e.At.Position = binary.BigEndian.Uint64(b)
+	if e.At.Position > cache.MaxPosition {
+		return e, corruptf("entry's change log position %d is out of range", e.At.Position)
 	}
 	switch k {
 	case cache.KindRow:
@@ -172,7 +172,7 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 		w.Total = n
 		return w, nil
 	}
-	if n >= w.Total || w.Total > cache.MaxNumber {
+	if n >= w.Total || w.Total > cache.MaxPosition {
 		return nil, corruptf("partially cached list with %d cached edges has invalid total edge count %d", n, w.Total)
 	}
 	if n > 0 && w.Edges[0].Compare(w.Floor) < 0 {
@@ -200,10 +200,10 @@ func appendWindowOp(b []byte, c *graph.Change) []byte {
 	case graph.EdgeDeleted:
 		kind = opDelete
 	case graph.EdgeUpdated:
-		kind, old = opUpdate, cache.Edge{Time: c.OldTime, Peer: c.Edge.Peer}
+		kind, old = opUpdate, cache.Edge{Time: c.OldTime, Neighbor: c.Edge.Neighbor}
 	}
 	b = append(b, kind, byte(min(len(c.Edge.Props), 1)))
-	return appendEdge(appendEdge(b, cache.Edge{Time: c.Edge.Time, Peer: c.Edge.Peer}), old)
+	return appendEdge(appendEdge(b, cache.Edge{Time: c.Edge.Time, Neighbor: c.Edge.Neighbor}), old)
 }
 
 func appendRowOp(b []byte, c *graph.Change) []byte {
@@ -226,7 +226,7 @@ func appendRowOp(b []byte, c *graph.Change) []byte {
 
 func appendChunkOp(b []byte, c *graph.Change) []byte {
 	b = binary.BigEndian.AppendUint64(b, c.Position)
-	b = binary.BigEndian.AppendUint16(b, uint16(c.Edge.Peer%cache.ChunkPeers))
+	b = binary.BigEndian.AppendUint16(b, uint16(c.Edge.Neighbor%cache.ChunkNeighbors))
 	if c.Kind == graph.EdgeAdded {
 		return append(b, 1)
 	}

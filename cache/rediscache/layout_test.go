@@ -24,18 +24,18 @@ func goldenEntries() []struct {
 	in := l
 	in.Dir = graph.In
 	chunk := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
-	chunk.Set(3 * cache.ChunkPeers)
-	chunk.Set(3*cache.ChunkPeers + 13)
+	chunk.Set(3 * cache.ChunkNeighbors)
+	chunk.Set(3*cache.ChunkNeighbors + 13)
 	return []struct {
 		key   cache.Key
 		entry cache.Entry
 	}{
 		{cache.RowKey(4095, l.Vertex), cache.Entry{Row: cache.NewRow(7, cache.Unknown, cache.Absent, -1)}},
 		{cache.WindowKey(4095, l), cache.Entry{Window: &cache.Window{
-			Total: 300, Floor: cache.Edge{Time: -2, Peer: 9}, HasProps: true, Edges: []cache.Edge{{Time: -2, Peer: 9}, {Time: 1_700_000_000_000_000, Peer: 1 << 63}},
+			Total: 300, Floor: cache.Edge{Time: -2, Neighbor: 9}, HasProps: true, Edges: []cache.Edge{{Time: -2, Neighbor: 9}, {Time: 1_700_000_000_000_000, Neighbor: 1 << 63}},
 		}}},
 		{cache.WindowKey(0, in), cache.Entry{Window: &cache.Window{}}},
-		{cache.ChunkKey(4095, l, 3*cache.ChunkPeers+13), cache.Entry{Chunk: chunk}},
+		{cache.ChunkKey(4095, l, 3*cache.ChunkNeighbors+13), cache.Entry{Chunk: chunk}},
 	}
 }
 
@@ -43,7 +43,7 @@ func TestKeyRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
 		key := entryKey(1<<47+35, &g.key)
 		if at, k, ok := parseEntryKey(key); !ok || at != 1<<47+35 || k != g.key {
-			t.Errorf("key %v parsed as %v, generation %d", g.key, k, at)
+			t.Errorf("key %v parsed as %v, nonce %d", g.key, k, at)
 		}
 		if _, _, ok := parseHeaderKey(key); ok {
 			t.Errorf("entry key %s parsed as a header key", key)
@@ -73,9 +73,9 @@ func TestGoldenLayout(t *testing.T) {
 		var out strings.Builder
 		switch d.Cmd {
 		case "entries":
-			fmt.Fprintf(&out, "%s\n  %x\n", headerKey(1<<63, 4095), slotHeader{1<<genBits - 1, 5}.encode())
+			fmt.Fprintf(&out, "%s\n  %x\n", headerKey(1<<63, 4095), slotHeader{1<<nonceBits - 1, 5}.encode())
 			for _, g := range goldenEntries() {
-				g.entry.At.Number = 258
+				g.entry.At.Position = 258
 				fmt.Fprintf(&out, "%s\n", entryKey(35, &g.key))
 				text := hex.EncodeToString([]byte(encodeEntry(&g.entry)))
 				if len(text) > 400 {
@@ -87,10 +87,10 @@ func TestGoldenLayout(t *testing.T) {
 			l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 1}
 			metric := graph.CounterRef{Vertex: l.Vertex, Metric: 2}
 			for _, o := range groupOpsByEntry([]graph.Change{
-				{Kind: graph.EdgeAdded, Position: 6, Slot: 1, List: l, Edge: edgelist.Edge{Time: 3, Peer: 70000, Props: []byte("p")}},
-				{Kind: graph.EdgeUpdated, Position: 7, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Peer: 70000}, OldTime: 3},
+				{Kind: graph.EdgeAdded, Position: 6, Slot: 1, List: l, Edge: edgelist.Edge{Time: 3, Neighbor: 70000, Props: []byte("p")}},
+				{Kind: graph.EdgeUpdated, Position: 7, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Neighbor: 70000}, OldTime: 3},
 				{Kind: graph.CounterChanged, Position: 8, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Counter: metric, Value: -5},
-				{Kind: graph.EdgeDeleted, Position: 9, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Peer: 70000}},
+				{Kind: graph.EdgeDeleted, Position: 9, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Neighbor: 70000}},
 				{Kind: graph.CounterChanged, Position: 10, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Counter: metric, Deleted: true},
 			}) {
 				fmt.Fprintf(&out, "%s\n  %c %x\n", entryKey(35, &o.key), o.ops[0], o.ops[1:])
@@ -102,7 +102,7 @@ func TestGoldenLayout(t *testing.T) {
 
 func TestEntryRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
-		g.entry.At.Number = 258
+		g.entry.At.Position = 258
 		text := encodeEntry(&g.entry)
 		e, err := decodeEntry(g.key.Kind, []byte(text))
 		if err != nil || encodeEntry(&e) != text {
@@ -142,15 +142,15 @@ func TestWindowMemoryUsage(t *testing.T) {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Type: 1}
 		w := &cache.Window{Total: uint64(n)}
 		for i := range n {
-			w.Edges = append(w.Edges, cache.Edge{Time: int64(i), Peer: uint64(i)})
+			w.Edges = append(w.Edges, cache.Edge{Time: int64(i), Neighbor: uint64(i)})
 		}
 		k := cache.WindowKey(5, l)
-		key := entryKey(p.gen, &k)
-		r := conn.do(ctx, []call{{scriptFill, []string{headerKey(1<<63, 5), key}, []string{encodeNumber(uint64(p.gen)), encodeEntry(&cache.Entry{At: cache.Position{Number: p.applied}, Window: w}), "3600000"}}})
+		key := entryKey(p.nonce, &k)
+		r := conn.do(ctx, []call{{scriptFill, []string{headerKey(1<<63, 5), key}, []string{encodeNumber(uint64(p.nonce)), encodeEntry(&cache.Entry{At: cache.Version{Position: p.applied}, Window: w}), "3600000"}}})
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
 		sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1 << 63, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
-		push := sh.pushCall(0, p, p.applied+1, []graph.Change{{Kind: graph.EdgeAdded, Position: p.applied + 1, Slot: 5, List: l, Edge: edgelist.Edge{Time: 1e6, Peer: 1e6}}})
+		push := sh.pushCall(0, p, p.applied+1, []graph.Change{{Kind: graph.EdgeAdded, Position: p.applied + 1, Slot: 5, List: l, Edge: edgelist.Edge{Time: 1e6, Neighbor: 1e6}}})
 		must(t, conn.do(ctx, []call{push})[0].err)
 		p.applied++
 		pushed := c.MemoryUsage(ctx, key).Val()

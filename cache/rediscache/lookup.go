@@ -54,8 +54,8 @@ type slotID struct {
 type slotGroup struct {
 	id         slotID
 	min        uint64 // highest minimum position of the requests
-	gen        generation
-	genKnown   bool
+	nonce      nonce
+	nonceKnown bool
 	skipHeader bool
 	nextInSlot int // group for the same slot on another timeline, or -1
 	first      int // first request; lookup.next links the others
@@ -91,10 +91,10 @@ func (l *lookup) groupBySlot() []slotGroup {
 		if j >= 0 {
 			g := &groups[j]
 			l.next[g.last], g.last = i, i
-			g.min = max(g.min, l.reqs[i].Min.Number)
+			g.min = max(g.min, l.reqs[i].Min.Position)
 			continue
 		}
-		groups = append(groups, slotGroup{id: id, min: l.reqs[i].Min.Number, nextInSlot: int(index[id.slot]) - 1, first: i, last: i})
+		groups = append(groups, slotGroup{id: id, min: l.reqs[i].Min.Position, nextInSlot: int(index[id.slot]) - 1, first: i, last: i})
 		index[id.slot] = int32(len(groups))
 	}
 	for i := range groups {
@@ -106,7 +106,7 @@ func (l *lookup) groupBySlot() []slotGroup {
 }
 
 // fetchAll reads the requested entries from Redis. It retries a slot's requests if their keys
-// contained an outdated generation ID. It also retries after a cache miss if it did not fetch the
+// contained an outdated nonce. It also retries after a cache miss if it did not fetch the
 // slot header along with the entries.
 func (l *lookup) fetchAll(ctx context.Context) {
 	groups := l.groupBySlot()
@@ -117,7 +117,7 @@ func (l *lookup) fetchAll(ctx context.Context) {
 		groups = l.fetch(ctx, groups)
 	}
 	for i := range groups {
-		l.setOutcome(&groups[i], uninitialized) // The generation changed on every attempt; report a miss.
+		l.setOutcome(&groups[i], uninitialized) // The nonce changed on every attempt; report a miss.
 	}
 }
 
@@ -136,8 +136,8 @@ func (l *lookup) fetch(ctx context.Context, groups []slotGroup) (retry []slotGro
 		if !g.skipHeader {
 			l.keys.addHeader(g.id.timeline, g.id.slot)
 		}
-		for i := g.first; g.genKnown && i >= 0; i = l.next[i] {
-			l.keys.addEntry(g.gen, &l.reqs[i].Key)
+		for i := g.first; g.nonceKnown && i >= 0; i = l.next[i] {
+			l.keys.addEntry(g.nonce, &l.reqs[i].Key)
 		}
 		g.numKeys = len(l.keys.keys) - before
 	}
@@ -155,7 +155,7 @@ func (l *lookup) fetch(ctx context.Context, groups []slotGroup) (retry []slotGro
 	l.t.slots.update(groups)
 	for i := range groups {
 		if g := &groups[i]; g.retry {
-			retry = append(retry, slotGroup{id: g.id, min: g.min, gen: g.gen, genKnown: true, first: g.first, last: g.last})
+			retry = append(retry, slotGroup{id: g.id, min: g.min, nonce: g.nonce, nonceKnown: true, first: g.first, last: g.last})
 		}
 	}
 	return retry
@@ -174,7 +174,7 @@ func (l *lookup) buildCalls(groups []slotGroup) []call {
 
 // decodeGroup decodes the values fetched for g and sets the outcome of its requests.
 func (l *lookup) decodeGroup(g *slotGroup, values [][]byte) {
-	header := slotHeader{gen: g.gen}
+	header := slotHeader{nonce: g.nonce}
 	if !g.skipHeader {
 		if values[0] == nil {
 			l.setOutcome(g, uninitialized)
@@ -185,8 +185,8 @@ func (l *lookup) decodeGroup(g *slotGroup, values [][]byte) {
 			l.setOutcome(g, corrupt)
 			return
 		}
-		g.retry = !g.genKnown || g.gen != header.gen
-		if g.headerRead, g.gen = true, header.gen; g.retry {
+		g.retry = !g.nonceKnown || g.nonce != header.nonce
+		if g.headerRead, g.nonce = true, header.nonce; g.retry {
 			return
 		}
 		values = values[1:]
@@ -215,8 +215,8 @@ func (l *lookup) decodeValue(i int, header slotHeader, value []byte) (entryPos u
 	}
 	// The entry is up to date through header.applied even if its own position is older, because the
 	// feeder rewrites only the entries that a change affects.
-	entryPos = e.At.Number
-	e.At = cache.Position{Timeline: w.Min.Timeline, Number: max(entryPos, header.applied)}
+	entryPos = e.At.Position
+	e.At = cache.Version{Timeline: w.Min.Timeline, Position: max(entryPos, header.applied)}
 	if !e.At.Covers(w.Min) {
 		return entryPos, stale
 	}
@@ -252,7 +252,7 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 // fillable reports whether the entry loaded for request i may be stored.
 func (l *lookup) fillable(i int) bool {
 	e := &l.got[i]
-	return !e.IsZero() && l.outcomes[i] != unavailable && e.At.Timeline == l.reqs[i].Min.Timeline && e.At.Number <= cache.MaxNumber
+	return !e.IsZero() && l.outcomes[i] != unavailable && e.At.Timeline == l.reqs[i].Min.Timeline && e.At.Position <= cache.MaxPosition
 }
 
 // selectLoads returns the indexes of the missing entries to load from storage. It applies the load
@@ -279,7 +279,7 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			indexes = append(indexes, i) // Redis is down, but the memory tier can still cache the entry.
 			continue
 		}
-		key := leaseKey(l.headers[i].gen, &l.reqs[i].Key)
+		key := leaseKey(l.headers[i].nonce, &l.reqs[i].Key)
 		calls = append(calls, call{scriptLease, []string{key}, []string{millis(l.t.cfg.Lease)}})
 		leased = append(leased, i)
 	}
@@ -300,7 +300,7 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 }
 
 func (l *lookup) entryKey(i int) string {
-	return entryKey(l.headers[i].gen, &l.reqs[i].Key)
+	return entryKey(l.headers[i].nonce, &l.reqs[i].Key)
 }
 
 func millis(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }
@@ -324,7 +324,7 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 		calls = append(calls, call{
 			scriptFill,
 			[]string{headerKey(w.Min.Timeline, w.Key.Slot), l.entryKey(i)},
-			[]string{encodeNumber(uint64(l.headers[i].gen)), value, millis(l.t.randomTTL())},
+			[]string{encodeNumber(uint64(l.headers[i].nonce)), value, millis(l.t.randomTTL())},
 		})
 	}
 	for j, r := range l.t.do(ctx, calls) {

@@ -23,7 +23,7 @@ const chunkValueBytes = len("$264\r\n") + numberSize + cache.ChunkBytes + len("\
 
 // estimateValueBytes estimates the RESP size of key's value. It may overestimate for slot header keys.
 func estimateValueBytes(key string) int {
-	if at := tagSize + genDigits; len(key) > at && key[at] == letterChunk {
+	if at := tagSize + nonceDigits; len(key) > at && key[at] == letterChunk {
 		return chunkValueBytes
 	}
 	return typicalValueBytes

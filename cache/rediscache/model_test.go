@@ -146,13 +146,13 @@ func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int)
 	if err != nil {
 		return "", false
 	}
-	a := e.At.Number
+	a := e.At.Position
 	for ; len(ops) > 0; ops = ops[sizes[kind]:] {
 		op := ops[:sizes[kind]]
 		if bigEndian(op) <= a && !r.bugs.reapplyOldChanges {
 			continue
 		}
-		e.At.Number = max(e.At.Number, bigEndian(op))
+		e.At.Position = max(e.At.Position, bigEndian(op))
 		consistent := false
 		switch kind {
 		case 'c':
@@ -187,7 +187,7 @@ func applyRowOp(row *cache.Row, op string) bool {
 		*f = cache.Field(bigEndian(op[3:]))
 		return true
 	}
-	if *f < 0 || *f > cache.MaxNumber {
+	if *f < 0 || *f > cache.MaxPosition {
 		return false
 	}
 	if op[0] == rowInc {
@@ -246,7 +246,7 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 		w.Edges = w.Edges[n:]
 		w.Floor = w.Edges[0]
 	}
-	return consistent && w.Total <= cache.MaxNumber && uint64(len(w.Edges)) <= w.Total
+	return consistent && w.Total <= cache.MaxPosition && uint64(len(w.Edges)) <= w.Total
 }
 
 func (r *modelRedis) fill(c *call) reply {

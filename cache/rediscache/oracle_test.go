@@ -70,19 +70,19 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 5))
 	var tok graph.Token
 	for ctx.Err() == nil {
-		l, peer := cachetest.Like(r.Uint64N(200)), r.Uint64N(40_000)+1
+		l, neighbor := cachetest.Like(r.Uint64N(200)), r.Uint64N(40_000)+1
 		if o.fewKeys {
-			l, peer = cachetest.Like(r.Uint64N(20)), r.Uint64N(20)
+			l, neighbor = cachetest.Like(r.Uint64N(20)), r.Uint64N(20)
 		} else if r.IntN(3) > 0 {
-			l, peer = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)
+			l, neighbor = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)
 		}
 		if r.IntN(10) == 0 {
-			applied := o.m.Apply([]graph.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
+			applied := o.m.Apply([]graph.Change{cachetest.Add(l, neighbor, r.Int64N(50)), cachetest.Remove(l, neighbor), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
 			if len(applied) > 0 {
-				cachetest.Observe(&tok, applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Position})
+				cachetest.Observe(&tok, applied[0].Slot, cache.Version{Timeline: 1, Position: applied[0].Position})
 			}
 		}
-		q := cachetest.Query{Kind: cachetest.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
+		q := cachetest.Query{Kind: cachetest.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Neighbor: neighbor, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
 		k := cachetest.Invocation{Query: q, Bound: oracleBound, At: time.Now()}
 		if r.IntN(2) == 0 {
 			k.Token = tok
@@ -102,7 +102,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			return
 		}
 		for _, p := range got.Seen {
-			cachetest.Observe(&tok, p.Slot, cache.Position{Timeline: got.Timeline, Number: p.Pos})
+			cachetest.Observe(&tok, p.Slot, cache.Version{Timeline: got.Timeline, Position: p.Position})
 		}
 	}
 }
@@ -206,7 +206,7 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 			if err != nil {
 				return err
 			}
-			if p, err := decodeHeader(v); err != nil || p.applied < o.m.Last(slot).Number {
+			if p, err := decodeHeader(v); err != nil || p.applied < o.m.Last(slot).Position {
 				return errLost
 			}
 		}

@@ -36,8 +36,8 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	s := startServer(b)
 	m := cachetest.NewModel(16)
 	for id := range uint64(5000) {
-		for peer := range id % 16 {
-			m.Apply(cachetest.Add(cachetest.Like(id), peer, 1))
+		for neighbor := range id % 16 {
+			m.Apply(cachetest.Add(cachetest.Like(id), neighbor, 1))
 		}
 	}
 	storage := slowStorage{m, 300 * time.Microsecond}
@@ -99,7 +99,7 @@ func benchQuery(m *cachetest.Model, id, n uint64) cachetest.Query {
 	l := cachetest.Like(id)
 	q := cachetest.Query{Kind: cachetest.CountEdges, List: l, Slot: m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
 	if n%2 == 0 {
-		q.Kind, q.Peer = cachetest.HasEdge, n%16
+		q.Kind, q.Neighbor = cachetest.HasEdge, n%16
 	}
 	return q
 }

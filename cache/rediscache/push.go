@@ -42,7 +42,7 @@ func groupOpsByEntry(cs []graph.Change) []entryOps {
 		case graph.EdgeAdded, graph.EdgeDeleted:
 			e := entry(row)
 			e.ops = appendRowOp(e.ops, c)
-			e = entry(cache.ChunkKey(c.Slot, c.List, c.Edge.Peer))
+			e = entry(cache.ChunkKey(c.Slot, c.List, c.Edge.Neighbor))
 			e.ops = appendChunkOp(e.ops, c)
 			fallthrough
 		case graph.EdgeUpdated:

@@ -103,23 +103,23 @@ func TestReshardingUnderChanges(t *testing.T) {
 			cl := startCluster(t)
 			w := newRedisEnv(t, testTierConfig(), newClient(t, cl.options()), newClient(t, cl.options(), withFeederOptions))
 			round := func() error { return w.feeder.Sync(t.Context()) }
-			change := func(peer uint64) {
-				w.m.Apply(cachetest.Add(cachetest.Like(5), peer, 1), cachetest.Add(cachetest.Like(21), peer, 1))
+			change := func(neighbor uint64) {
+				w.m.Apply(cachetest.Add(cachetest.Like(5), neighbor, 1), cachetest.Add(cachetest.Like(21), neighbor, 1))
 				must(t, w.poller.PollOnce(t.Context(), w.m))
 				w.checkRead(count(5))
 				w.checkRead(count(21))
 			}
 			must(t, round())
-			for peer := range uint64(4) {
-				change(peer + 1)
+			for neighbor := range uint64(4) {
+				change(neighbor + 1)
 				must(t, round())
 			}
 			before := w.feeder.shards[1].slots[5].header
 			m := startMigration(t, cl, headerKey(1, 5))
 			m.move(first)
 			faults := 0
-			for peer := range uint64(4) {
-				change(peer + 10)
+			for neighbor := range uint64(4) {
+				change(neighbor + 10)
 				if round() != nil {
 					faults++
 				}
@@ -128,8 +128,8 @@ func TestReshardingUnderChanges(t *testing.T) {
 			eventually(t, "Sync succeeds after the migration", round)
 			change(30)
 			eventually(t, "Sync succeeds after another write", round)
-			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.gen != before.gen) {
-				t.Errorf("%d syncs failed and the generation went from %d to %d; want a change only after failures", faults, before.gen, p.gen)
+			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.nonce != before.nonce) {
+				t.Errorf("%d syncs failed and the nonce went from %d to %d; want a change only after failures", faults, before.nonce, p.nonce)
 			}
 			w.verifySlot(newClient(t, cl.options()), 5)
 		})
@@ -144,12 +144,12 @@ func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 	must(w.t, err)
 	p, err := decodeHeader(v)
 	must(w.t, err)
-	if p.applied < last.Number {
-		w.t.Errorf("slot %d is at position %d, want %d", slot, p.applied, last.Number)
+	if p.applied < last.Position {
+		w.t.Errorf("slot %d is at position %d, want %d", slot, p.applied, last.Position)
 	}
 	for id := uint64(slot); id < 200; id += uint64(w.m.Slots) {
 		k := cache.RowKey(slot, cachetest.Like(id).Vertex)
-		v, err := c.Get(ctx, entryKey(p.gen, &k)).Bytes()
+		v, err := c.Get(ctx, entryKey(p.nonce, &k)).Bytes()
 		if err != nil {
 			continue
 		}

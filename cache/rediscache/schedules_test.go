@@ -95,8 +95,8 @@ func (w *scenario) checkRead(q cachetest.Query, tok graph.Token) (cachetest.Resu
 func (w *scenario) checkAllReads(l graph.ListKey) {
 	w.t.Helper()
 	for range 2 {
-		for peer := range uint64(6) {
-			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: peer + 1}, graph.Token{})
+		for neighbor := range uint64(6) {
+			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: neighbor + 1}, graph.Token{})
 		}
 		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()}, graph.Token{})
 		w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}, graph.Token{})
@@ -161,7 +161,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			var tok graph.Token
 			cachetest.Observe(&tok, 1, w.m.Last(1))
-			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, tok) }) == 0 {
+			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, tok) }) == 0 {
 				w.violation = errors.New("got a miss with a token from another list in the slot")
 			}
 		}, nil},
@@ -187,20 +187,20 @@ func TestCounterexamples(t *testing.T) {
 		"evicted row changes": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 10), set(l.Vertex, 1, 54))
 			w.feed()
-			delete(w.redis.keys, entryKey(w.feeder.shards[1].slots[1].header.gen, ptr(cache.RowKey(1, l.Vertex))))
+			delete(w.redis.keys, entryKey(w.feeder.shards[1].slots[1].header.nonce, ptr(cache.RowKey(1, l.Vertex))))
 			w.m.Apply(set(l.Vertex, 0, 11))
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.pushCreates = true }},
 		"chunk survives unrelated changes": {func(w *scenario) {
-			far := uint64(5 * cache.ChunkPeers)
+			far := uint64(5 * cache.ChunkNeighbors)
 			w.m.Apply(cachetest.Add(l, 1, 9), cachetest.Add(l, 2, 9), cachetest.Add(l, far, 9), cachetest.Add(l, far+1, 9), cachetest.Add(l, far+2, 9))
 			w.feed()
 			w.checkAllReads(l)
 			w.m.Apply(cachetest.Add(l, far+3, 9), cachetest.Remove(l, 1), cachetest.Add(l, 3, 0))
 			w.feed()
 			w.checkAllReads(l)
-			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, graph.Token{}) }) < 2 {
+			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, graph.Token{}) }) < 2 {
 				w.violation = errors.New("unrelated changes evicted the chunk")
 			}
 		}, nil},
@@ -220,7 +220,7 @@ func TestCounterexamples(t *testing.T) {
 				w.m.Apply(cachetest.Add(l, 2, 2))
 				w.feed()
 			}
-			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, graph.Token{})
+			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, graph.Token{})
 			w.violation = nil // The read above started before the write, so it may be stale.
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.fillAnyPosition = true }},
@@ -233,7 +233,7 @@ func TestCounterexamples(t *testing.T) {
 				clear(w.redis.keys)
 				w.feed()
 			}
-			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Peer: 1}, graph.Token{})
+			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, graph.Token{})
 			w.violation = nil
 			w.checkAllReads(l)
 		}, nil},
@@ -292,7 +292,7 @@ func TestCounterexamples(t *testing.T) {
 			in.Dir = graph.In
 			w.feed()
 			w.checkAllReads(in)
-			tok := graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 3, Pos: 1, Dst: 1}}}
+			tok := graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 3, Position: 1, Dst: 1}}}
 			if w.hits(func() {
 				w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: in, Page: cache.PageQuery{}.AllTime()}, tok)
 			}) > 0 {
@@ -305,7 +305,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(in, 1, 1), cachetest.Add(in, 2, 1))
 			w.feed()
 			w.checkAllReads(in)
-			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: in, Peer: 1}, graph.Token{}) }) > 0 {
+			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: in, Neighbor: 1}, graph.Token{}) }) > 0 {
 				w.violation = errors.New("HasEdge was served from a cached inverse list")
 			}
 		}, nil},
@@ -315,7 +315,7 @@ func TestCounterexamples(t *testing.T) {
 			}
 			w.feed()
 			w.checkAllReads(l)
-			w.m.Apply(cachetest.Remove(l, 3), cachetest.Add(l, 3, 0)) // The edge to peer 3 becomes the oldest.
+			w.m.Apply(cachetest.Remove(l, 3), cachetest.Add(l, 3, 0)) // The edge to neighbor 3 becomes the oldest.
 			q := cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
 			a, tok := w.checkRead(q, graph.Token{}) // served by storage because Redis is behind
 			// Continue on a gateway whose polls predate the change.
@@ -324,8 +324,8 @@ func TestCounterexamples(t *testing.T) {
 			w.checkRead(q, tok)
 		}, nil},
 		"edges share the floor's timestamp": {func(w *scenario) {
-			for _, peer := range []uint64{2, 4, 6, 8} {
-				w.m.Apply(cachetest.Add(l, peer, 5))
+			for _, neighbor := range []uint64{2, 4, 6, 8} {
+				w.m.Apply(cachetest.Add(l, neighbor, 5))
 			}
 			w.feed()
 			w.checkAllReads(l)
@@ -394,7 +394,7 @@ type outdatedLeaders struct{ m *cachetest.Model }
 func (l outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	for _, s := range slots {
 		at := l.m.Last(s)
-		at.Number = 0
+		at.Position = 0
 		emit(s, at, 0)
 	}
 	return nil
@@ -422,8 +422,8 @@ func TestServerOutageIsIsolated(t *testing.T) {
 	if err := f.Sync(t.Context()); err == nil {
 		t.Error("Sync succeeded while a server was down")
 	}
-	if p := f.shards[1].slots[1].header; p.applied < m.Last(1).Number {
-		t.Errorf("healthy server is at position %d, want %d", p.applied, m.Last(1).Number)
+	if p := f.shards[1].slots[1].header; p.applied < m.Last(1).Position {
+		t.Errorf("healthy server is at position %d, want %d", p.applied, m.Last(1).Position)
 	}
 	if s := tier.Stats(); s.Hits.Load() != 4 || tier.OpenBreakers() != 1 {
 		t.Errorf("got %d hits and %d open breakers, want 4 and 1", s.Hits.Load(), tier.OpenBreakers())
@@ -460,12 +460,12 @@ func TestInvalidateSlot(t *testing.T) {
 		before := w.redis.keys[headerKey(1, 1)]
 		for k := range maps.Clone(w.redis.keys) { // Overwrite the rows with wrong values.
 			if _, key, ok := parseEntryKey(k); ok && key.Kind == cache.KindRow {
-				w.redis.keys[k] = encodeEntry(&cache.Entry{At: cache.Position{Number: 1}, Row: cache.NewRow(make([]cache.Field, 12)...)})
+				w.redis.keys[k] = encodeEntry(&cache.Entry{At: cache.Version{Position: 1}, Row: cache.NewRow(make([]cache.Field, 12)...)})
 			}
 		}
 		must(t, w.tier.InvalidateSlot(t.Context(), 1, 1))
 		if after := w.redis.keys[headerKey(1, 1)]; after == before || after[8:] != before[8:] {
-			t.Errorf("header went from %x to %x, want a new generation at the same position", before, after)
+			t.Errorf("header went from %x to %x, want a new nonce at the same position", before, after)
 		}
 		w.checkAllReads(l)
 		w.m.Apply(cachetest.Add(l, 2, 2))
@@ -480,11 +480,11 @@ func TestInvalidateSlot(t *testing.T) {
 func TestHugePositionsAreNotCached(t *testing.T) {
 	c, far := newModelRedis(), uint64(math.MaxUint64/4)
 	l := cachetest.Like(1)
-	tier := newTier(testTierConfig(), c, fixedSource(cache.Position{Timeline: 1, Number: far}))
+	tier := newTier(testTierConfig(), c, fixedSource(cache.Version{Timeline: 1, Position: far}))
 	c.keys[headerKey(1, 1)] = slotHeader{3, 5}.encode()
 	for range 3 {
 		got := make([]cache.Entry, 1)
-		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.WindowKey(1, l), Min: cache.Position{Timeline: 1, Number: far}}}, got))
+		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.WindowKey(1, l), Min: cache.Version{Timeline: 1, Position: far}}}, got))
 		time.Sleep(2 * time.Millisecond)
 	}
 	if len(c.keys) != 1 || tier.Stats().Fills.Load() > 0 {
@@ -492,11 +492,11 @@ func TestHugePositionsAreNotCached(t *testing.T) {
 	}
 }
 
-type fixedSource cache.Position
+type fixedSource cache.Version
 
 func (s fixedSource) Load(_ context.Context, reqs []cache.Request, got []cache.Entry) error {
 	for i := range reqs {
-		got[i] = cache.Entry{At: cache.Position(s), Window: &cache.Window{}}
+		got[i] = cache.Entry{At: cache.Version(s), Window: &cache.Window{}}
 	}
 	return nil
 }

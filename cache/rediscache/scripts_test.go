@@ -21,18 +21,18 @@ import (
 type callGenerator struct {
 	r    *rand.Rand
 	slot graph.Slot
-	gens [2]generation
+	gens [2]nonce
 	at   uint64 // position of the last change
 }
 
 func (s *callGenerator) number() uint64 { return max(3, s.at) - s.r.Uint64N(3) }
 
-func (s *callGenerator) gen() generation { return s.gens[s.r.IntN(8)/7] }
+func (s *callGenerator) nonce() nonce { return s.gens[s.r.IntN(8)/7] }
 
 func (s *callGenerator) edge() cache.Edge {
 	times := []int64{0, 1, -1, 1<<63 - 1, -1 << 63, 1 << 32, 1<<32 - 1, -1 << 32, 255, 256}
-	peers := []uint64{1, 2, 1 << 31, 1 << 32, 1<<32 + 1, 1 << 63, 1<<64 - 2, 1<<63 - 1, 7, 8, 9, 32767, 255, 256}
-	return cache.Edge{Time: times[s.r.IntN(len(times))], Peer: peers[s.r.IntN(len(peers))]}
+	neighbors := []uint64{1, 2, 1 << 31, 1 << 32, 1<<32 + 1, 1 << 63, 1<<64 - 2, 1<<63 - 1, 7, 8, 9, 32767, 255, 256}
+	return cache.Edge{Time: times[s.r.IntN(len(times))], Neighbor: neighbors[s.r.IntN(len(neighbors))]}
 }
 
 func (s *callGenerator) list() graph.ListKey {
@@ -44,7 +44,7 @@ func (s *callGenerator) change() graph.Change {
 	e := s.edge()
 	c := graph.Change{
 		Kind: graph.ChangeKind(1 + s.r.IntN(4)), Position: s.at, Slot: s.slot, List: s.list(), OldTime: s.edge().Time,
-		Edge:    edgelist.Edge{Time: e.Time, Peer: e.Peer, Props: make([]byte, s.r.IntN(20)/19)},
+		Edge:    edgelist.Edge{Time: e.Time, Neighbor: e.Neighbor, Props: make([]byte, s.r.IntN(20)/19)},
 		Counter: graph.CounterRef{Metric: graph.Metric(s.r.IntN(4))}, Value: int64(s.r.Uint64()), Deleted: s.r.IntN(2) == 0,
 	}
 	if s.r.IntN(2) == 0 {
@@ -55,7 +55,7 @@ func (s *callGenerator) change() graph.Change {
 
 // entry returns a random entry at or shortly after the last change.
 func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
-	e := cache.Entry{At: cache.Position{Number: s.at + 2 - min(s.at, s.r.Uint64N(3))}}
+	e := cache.Entry{At: cache.Version{Position: s.at + 2 - min(s.at, s.r.Uint64N(3))}}
 	switch kind {
 	case cache.KindRow:
 		e.Row = cache.NewRow()
@@ -78,7 +78,7 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 	default:
 		e.Chunk = &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
 		for range 6 {
-			e.Chunk.Set(s.edge().Peer)
+			e.Chunk.Set(s.edge().Neighbor)
 		}
 	}
 	return e
@@ -86,7 +86,7 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 
 func (s *callGenerator) key() cache.Key {
 	l := s.list()
-	return []cache.Key{cache.RowKey(s.slot, l.Vertex), cache.WindowKey(s.slot, l), cache.ChunkKey(s.slot, l, s.edge().Peer)}[s.r.IntN(3)]
+	return []cache.Key{cache.RowKey(s.slot, l.Vertex), cache.WindowKey(s.slot, l), cache.ChunkKey(s.slot, l, s.edge().Neighbor)}[s.r.IntN(3)]
 }
 
 // next returns a random call, given the slot's current header.
@@ -99,12 +99,12 @@ func (s *callGenerator) next(now []byte) call {
 	case n == 1:
 		old := now
 		if old == nil || s.r.IntN(3) == 0 {
-			old = []byte(slotHeader{s.gen(), s.number()}.encode())
+			old = []byte(slotHeader{s.nonce(), s.number()}.encode())
 		}
-		return call{scriptReset, []string{hdrKey}, []string{string(old), slotHeader{s.gen(), s.number()}.encode()}}
+		return call{scriptReset, []string{hdrKey}, []string{string(old), slotHeader{s.nonce(), s.number()}.encode()}}
 	case n < 9:
 		k := s.key()
-		return call{scriptFill, []string{hdrKey, entryKey(p.gen, &k)}, []string{encodeNumber(uint64(s.gen())), encodeEntry(ptr(s.entry(k.Kind))), "100000"}}
+		return call{scriptFill, []string{hdrKey, entryKey(p.nonce, &k)}, []string{encodeNumber(uint64(s.nonce())), encodeEntry(ptr(s.entry(k.Kind))), "100000"}}
 	}
 	var cs []graph.Change
 	from := s.at
@@ -115,7 +115,7 @@ func (s *callGenerator) next(now []byte) call {
 		from = p.applied
 	}
 	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot}, cfg: &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg}
-	return sh.pushCall(0, slotHeader{p.gen, from}, s.at+s.r.Uint64N(2), cs)
+	return sh.pushCall(0, slotHeader{p.nonce, from}, s.at+s.r.Uint64N(2), cs)
 }
 
 func ptr[T any](v T) *T { return &v }
@@ -142,7 +142,7 @@ func TestScriptsMatchModel(t *testing.T) {
 	for seed := range uint64(10) {
 		must(t, c.FlushDB(ctx).Err())
 		model := newModelRedis()
-		s := &callGenerator{r: rand.New(rand.NewPCG(seed, 1)), slot: 77, gens: [2]generation{1<<47 + 5, 9}, at: 10}
+		s := &callGenerator{r: rand.New(rand.NewPCG(seed, 1)), slot: 77, gens: [2]nonce{1<<47 + 5, 9}, at: 10}
 		for step := range 300 {
 			call := s.next(model.get(headerKey(1, s.slot)).values[0])
 			before := dump(t, c)
@@ -194,7 +194,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 	must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
 	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
 	for _, foreign := range []string{"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)), "12345678\x04", "12345678\x01", "12345678\x08\x01", string(make([]byte, 33+7)), string(make([]byte, 5000))} {
-		c1 := graph.Change{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Peer: 1}}
+		c1 := graph.Change{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}}
 		call := sh.pushCall(0, p, 11, []graph.Change{c1})
 		for _, k := range call.keys[1:] {
 			must(t, c.Set(ctx, k, foreign, 0).Err())
@@ -204,7 +204,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 		if string(r.values[0]) != (slotHeader{3, 11}).encode() {
 			t.Errorf("%q: PUSH returned %q", foreign, r.values[0])
 		}
-		fill := call1{scriptFill, []string{call.keys[0], call.keys[1]}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Position{Number: 1 << 52}, Row: &cache.Row{}}), "1000"}}
+		fill := call1{scriptFill, []string{call.keys[0], call.keys[1]}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Row: &cache.Row{}}), "1000"}}
 		if r := conn.do(ctx, []call1{fill})[0]; r.err != nil {
 			t.Errorf("%q: FILL: %v", foreign, r.err)
 		}
@@ -236,10 +236,10 @@ func TestPushKeepsTTL(t *testing.T) {
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := slotHeader{3, 10}, cache.WindowKey(5, l)
 	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
-	push := sh.pushCall(0, p, 11, []graph.Change{{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Peer: 1}}})
+	push := sh.pushCall(0, p, 11, []graph.Change{{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}}})
 	for _, call := range []call{
 		{scriptInit, []string{headerKey(1, 5)}, []string{p.encode()}},
-		{scriptFill, []string{headerKey(1, 5), entryKey(3, &k)}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Position{Number: 10}, Window: &cache.Window{}}), "60000"}},
+		{scriptFill, []string{headerKey(1, 5), entryKey(3, &k)}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Version{Position: 10}, Window: &cache.Window{}}), "60000"}},
 		push,
 	} {
 		must(t, conn.do(ctx, []call1{call})[0].err)

@@ -40,7 +40,7 @@ type simFaults struct {
 	naiveFlights bool // shared loads skip the position check
 	entriesFirst bool // the slot header is read after the entries
 	naiveMemory  bool // the memory tier skips the position check
-	oneGen       bool // a recreated slot header reuses the old generation ID
+	oneGen       bool // a recreated slot header reuses the old nonce
 	slotCursor   bool // the feeder trusts its in-memory position instead of the one in Redis
 	redis        scriptBugs
 	storage      cachetest.Bugs
@@ -299,7 +299,7 @@ func (st *simStorage) Read(ctx context.Context, opt cachetest.Options, qs []cach
 }
 
 func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
-	at := make([]cache.Position, len(slots))
+	at := make([]cache.Version, len(slots))
 	err := st.s.call(ctx, st.name+" poll", func() {
 		m := st.s.m
 		if st.s.old != nil && st.s.faults.unconfirmed && st.s.r.IntN(2) == 0 {
@@ -308,7 +308,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.P
 		for i, slot := range slots {
 			at[i] = m.Last(slot)
 			if st.s.faults.noPolls {
-				at[i].Number = 0
+				at[i].Position = 0
 			}
 		}
 	})
@@ -316,7 +316,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.P
 		return err
 	}
 	for i, slot := range slots {
-		emit(slot, at[i], at[i].Number)
+		emit(slot, at[i], at[i].Position)
 	}
 	return nil
 }
@@ -464,14 +464,14 @@ func (s *sim) write(ctx context.Context) {
 	}
 	l := s.list()
 	for range n {
-		peer := s.r.Uint64N(6) + 1
+		neighbor := s.r.Uint64N(6) + 1
 		switch s.r.IntN(6) {
 		case 0, 1, 2:
-			cs = append(cs, cachetest.Add(l, peer, s.r.Int64N(4)))
+			cs = append(cs, cachetest.Add(l, neighbor, s.r.Int64N(4)))
 		case 3:
-			cs = append(cs, cachetest.Remove(l, peer))
+			cs = append(cs, cachetest.Remove(l, neighbor))
 		case 4:
-			cs = append(cs, cachetest.Update(l, peer, s.r.Int64N(4)))
+			cs = append(cs, cachetest.Update(l, neighbor, s.r.Int64N(4)))
 		default:
 			cs = append(cs, cachetest.Set(l.Vertex, graph.Metric(s.r.IntN(2)), cache.Field(s.r.IntN(1000))))
 		}
@@ -504,7 +504,7 @@ func (s *sim) writeRow(ctx context.Context, c *graph.Change) {
 	key := cache.RowKey(c.Slot, c.List.Vertex)
 	s.send(g.name+" row", nil, []func(){func() {
 		r := s.nodes[nodeOf(headerKey(at.Timeline, c.Slot), len(s.nodes))].master
-		name := entryKey(hint.gen, &key)
+		name := entryKey(hint.nonce, &key)
 		if v, ok := r.keys[name]; ok {
 			if v, ok = r.apply(v, 'c', string(appendRowOp(nil, c)), 3, 1); ok {
 				r.keys[name] = v
@@ -518,9 +518,9 @@ func (s *sim) spawn(f func()) { s.procs.Go(f) }
 func (s *sim) query() cachetest.Query {
 	l := s.list()
 	wantTime := s.r.IntN(2) != 0
-	q := cachetest.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Metric: graph.Metric(s.r.IntN(2)), Peer: s.r.Uint64N(6) + 1}
+	q := cachetest.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Metric: graph.Metric(s.r.IntN(2)), Neighbor: s.r.Uint64N(6) + 1}
 	q.Kind = []cachetest.QueryKind{cachetest.HasEdge, cachetest.CountEdges, cachetest.ListPage, cachetest.ReadMetric}[s.r.IntN(4)]
-	if q.Kind == cachetest.HasEdge && wantTime && q.Peer%2 == 0 {
+	if q.Kind == cachetest.HasEdge && wantTime && q.Neighbor%2 == 0 {
 		q.Kind = cachetest.GetEdge // It reads the same entry.
 	}
 	q.Page = cache.PageQuery{Limit: 1 + s.r.IntN(4)}.AllTime()
@@ -570,7 +570,7 @@ func (s *sim) see(session int, tok graph.Token, reset bool) {
 		*t = graph.Token{}
 	}
 	for _, p := range tok.Seen {
-		cachetest.Observe(t, p.Slot, cache.Position{Timeline: tok.Timeline, Number: p.Pos})
+		cachetest.Observe(t, p.Slot, cache.Version{Timeline: tok.Timeline, Position: p.Position})
 	}
 }
 
@@ -595,7 +595,7 @@ func (s *sim) feed(ctx context.Context, f *simFeeder) {
 func (f *simFeeder) keepCursor() {
 	for _, sh := range f.f.shards {
 		for i := range sh.slots {
-			if sl := &sh.slots[i]; sl.header.gen != 0 {
+			if sl := &sh.slots[i]; sl.header.nonce != 0 {
 				sl.known, sl.checkedAt = true, time.Now().Add(time.Hour)
 			}
 		}
@@ -673,11 +673,11 @@ func (s *sim) compare() error {
 				return err
 			}
 			for _, k := range s.keys(slot) {
-				v, ok := node.master.keys[entryKey(p.gen, &k)]
+				v, ok := node.master.keys[entryKey(p.nonce, &k)]
 				if !ok {
 					continue
 				}
-				if err := s.compareEntry(&k, v, p.applied, last.Number); err != nil {
+				if err := s.compareEntry(&k, v, p.applied, last.Position); err != nil {
 					return fmt.Errorf("final state of %v: %w", k, err)
 				}
 			}
@@ -703,7 +703,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
 	if err != nil {
 		return err
 	}
-	if max(e.At.Number, h) < last {
+	if max(e.At.Position, h) < last {
 		return nil // Readers would reject this entry as stale.
 	}
 	want := s.m.Entry(k)
@@ -717,7 +717,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
 		}
 		want.Window.Floor = w.Floor
 	}
-	e.At, want.At = cache.Position{}, cache.Position{}
+	e.At, want.At = cache.Version{}, cache.Version{}
 	if w := e.Window; w != nil && w.Complete() {
 		want.Window.Floor = w.Floor
 	}

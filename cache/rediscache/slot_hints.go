@@ -17,7 +17,7 @@ type slotHints struct {
 
 type slotHint struct {
 	timeline uint64
-	gen      generation
+	nonce    nonce
 	readAt   time.Duration // when the header was read, relative to slotHints.start
 	// minEntryPos is the lowest change log position among the entries returned by the last lookup
 	// that fetched the slot header. stalePos is the position required by the last lookup that skipped
@@ -38,7 +38,7 @@ func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
 
 func (k *slotHint) matches(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
 
-// apply sets gen, genKnown and skipHeader in each group from the hint for its slot.
+// apply sets gen, nonceKnown and skipHeader in each group from the hint for its slot.
 func (s *slotHints) apply(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()
@@ -46,8 +46,8 @@ func (s *slotHints) apply(groups []slotGroup) {
 	for i := range groups {
 		g := &groups[i]
 		k := &s.hints[g.id.slot]
-		g.gen, g.genKnown = k.gen, k.matches(g.id.timeline)
-		g.skipHeader = g.genKnown && k.canSkipHeader(g.min, now)
+		g.nonce, g.nonceKnown = k.nonce, k.matches(g.id.timeline)
+		g.skipHeader = g.nonceKnown && k.canSkipHeader(g.min, now)
 	}
 }
 
@@ -63,7 +63,7 @@ func (s *slotHints) update(groups []slotGroup) {
 		case g.needsHeader:
 			k.stalePos = g.min
 		case g.headerRead:
-			*k = slotHint{g.id.timeline, g.gen, now, g.minEntryPos, k.stalePos}
+			*k = slotHint{g.id.timeline, g.nonce, now, g.minEntryPos, k.stalePos}
 		}
 	}
 }

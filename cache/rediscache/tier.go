@@ -25,7 +25,7 @@ type TierConfig struct {
 	Lease time.Duration
 	// Rebuilds limits how often an entry is loaded. The default is cache.DefaultRebuildLimits.
 	Rebuilds cache.RebuildLimits
-	// Rand is the source of TTL jitter, cache admission decisions and generation IDs. It defaults to rand.Uint64.
+	// Rand is the source of TTL jitter, cache admission decisions and nonces. It defaults to rand.Uint64.
 	Rand func() uint64
 	// OnBreakerOpen, if non-nil, is called with the error that opened a server's circuit breaker.
 	OnBreakerOpen func(error)
@@ -170,7 +170,7 @@ func (t *Tier) randomTTL() time.Duration {
 // invalidateTimeout is much longer than the read timeout, to allow time to establish a connection.
 const invalidateTimeout = 5 * time.Second
 
-// InvalidateSlot invalidates all entries of a slot by changing the generation ID used to build
+// InvalidateSlot invalidates all entries of a slot by changing the nonce used to build
 // their Redis keys. It does nothing if Redis has no header for the slot.
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
@@ -185,7 +185,7 @@ func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot graph.S
 		if err != nil {
 			return err
 		}
-		next := slotHeader{newGeneration(t.cfg.Rand), header.applied}.encode()
+		next := slotHeader{newNonce(t.cfg.Rand), header.applied}.encode()
 		if r = t.conn.do(ctx, []call{{scriptReset, []string{key}, []string{header.encode(), next}}})[0]; r.err != nil {
 			return r.err
 		}

@@ -123,7 +123,7 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 			{"the header has not been read recently", func() { time.Sleep(maxHeaderAge) }, 1, 0},
 			{"another list changes", change(cachetest.Add(neighbor, 1, 1)), 1, 1},
 			{"the entry changes", change(cachetest.Add(l, 2, 2)), 1, 0},
-			{"the generation changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 1)) }, 2, 1},
+			{"the nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 1)) }, 2, 1},
 		} {
 			step.do()
 			for i, want := range []int{step.first, step.then} {

@@ -17,7 +17,7 @@ const scanCount = 256
 // Walk calls emit for every entry on server that has not been invalidated. Each entry has the
 // position that Tier.Load would report. Walk scans the keyspace twice and is intended for tests.
 func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.Entry)) error {
-	w := walker{server, emit, map[slotGen]uint64{}}
+	w := walker{server, emit, map[slotNonce]uint64{}}
 	for _, visit := range []func(context.Context, string) error{w.visitHeader, w.visitEntry} {
 		if err := w.scan(ctx, visit); err != nil {
 			return err
@@ -29,14 +29,14 @@ func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.
 type walker struct {
 	server *redis.Client
 	emit   func(cache.Key, cache.Entry)
-	// timelines maps the generation ID in an entry's key to the entry's cache.Position.Timeline. It
+	// timelines maps the nonce in an entry's key to the entry's cache.Version.Timeline. It
 	// is built from the slot headers, because entry keys do not include the timeline.
-	timelines map[slotGen]uint64
+	timelines map[slotNonce]uint64
 }
 
-type slotGen struct {
-	slot graph.Slot
-	gen  generation
+type slotNonce struct {
+	slot  graph.Slot
+	nonce nonce
 }
 
 func (w *walker) scan(ctx context.Context, visit func(context.Context, string) error) error {
@@ -68,13 +68,13 @@ func (w *walker) visitHeader(ctx context.Context, key string) error {
 		return err
 	}
 	header, err := decodeHeader(value)
-	w.timelines[slotGen{slot, header.gen}] = timeline
+	w.timelines[slotNonce{slot, header.nonce}] = timeline
 	return err
 }
 
 func (w *walker) visitEntry(ctx context.Context, key string) error {
 	g, k, ok := parseEntryKey(key)
-	timeline, current := w.timelines[slotGen{k.Slot, g}]
+	timeline, current := w.timelines[slotNonce{k.Slot, g}]
 	if !ok || !current {
 		return nil
 	}
@@ -88,14 +88,14 @@ func (w *walker) visitEntry(ctx context.Context, key string) error {
 		return nil
 	}
 	header, err := decodeHeader([]byte(rawHeader))
-	if err != nil || header.gen != g {
+	if err != nil || header.nonce != g {
 		return err
 	}
 	e, err := decodeEntry(k.Kind, []byte(value))
 	if err != nil {
 		return err
 	}
-	e.At = cache.Position{Timeline: timeline, Number: max(e.At.Number, header.applied)}
+	e.At = cache.Version{Timeline: timeline, Position: max(e.At.Position, header.applied)}
 	w.emit(k, e)
 	return nil
 }

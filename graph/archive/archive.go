@@ -67,8 +67,8 @@ func (a *Archive) Check(ctx context.Context, progress func(check.Progress)) (che
 	return check.Offline(ctx, a.store, progress)
 }
 
-// Schema returns the newest schema of any shard in encoded form, and the highest position (change
-// sequence number) that any shard has reached.
+// Schema returns the newest schema of any shard in encoded form, and the highest position
+// that any shard has reached.
 func (a *Archive) Schema() (schema []byte, last uint64, err error) {
 	var s *graph.Schema
 	for id := range a.shards { // any order: computes maximums

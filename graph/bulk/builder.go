@@ -21,7 +21,7 @@ import (
 )
 
 // listVersion is the version of every loaded list. A later change sets the version to the change's
-// sequence number, which is always higher.
+// position, which is always higher.
 const listVersion = 1
 
 // Config configures a Builder.
@@ -95,13 +95,13 @@ func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation) error {
 	return b.sorter.Add(r)
 }
 
-// sortKey returns a key that orders edges by the storage key of their list, and then by peer. The
+// sortKey returns a key that orders edges by the storage key of their list, and then by neighbor. The
 // fields have these sizes in bits:
 //
-//	slot [12] | vertex type [16] | vertex ID [64] | edge type [28] | direction [8] | peer [64]
-func sortKey(l graph.ListKey, peer uint64) extsort.Key {
+//	slot [12] | vertex type [16] | vertex ID [64] | edge type [28] | direction [8] | neighbor [64]
+func sortKey(l graph.ListKey, neighbor uint64) extsort.Key {
 	v := l.Vertex
-	return extsort.Key{uint64(graph.SlotOf(v))<<52 | uint64(v.Type)<<36 | v.ID>>28, v.ID<<36 | uint64(l.Type)<<8 | uint64(l.Dir), peer}
+	return extsort.Key{uint64(graph.SlotOf(v))<<52 | uint64(v.Type)<<36 | v.ID>>28, v.ID<<36 | uint64(l.Type)<<8 | uint64(l.Dir), neighbor}
 }
 
 func listOf(k extsort.Key) graph.ListKey {
@@ -166,7 +166,7 @@ func (w *listWriter) add(r *extsort.Record) (err error) {
 	case !w.keepLast:
 		return nil
 	}
-	w.key, w.edge = r.Key, edgelist.Edge{Peer: r.Key[2], Time: int64(r.Value), Props: append(w.edge.Props[:0], r.Data...)}
+	w.key, w.edge = r.Key, edgelist.Edge{Neighbor: r.Key[2], Time: int64(r.Value), Props: append(w.edge.Props[:0], r.Data...)}
 	if w.edge.Time < 0 {
 		w.edge.Time = w.timeBase - w.edge.Time
 	}
@@ -178,7 +178,7 @@ func (w *listWriter) writeEdge() error {
 	if err := w.pages.Add(w.edge); err != nil {
 		return err
 	}
-	return w.byTime.Add(extsort.Record{Key: extsort.Key{uint64(w.edge.Time), w.edge.Peer}})
+	return w.byTime.Add(extsort.Record{Key: extsort.Key{uint64(w.edge.Time), w.edge.Neighbor}})
 }
 
 func (w *listWriter) finishList() error {

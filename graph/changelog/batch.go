@@ -11,7 +11,7 @@ import (
 // Source fetches encoded change log rows from a replica.
 type Source func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
 
-// Batch holds the changes of a shard with sequence numbers in (After, Through], and the shard's
+// Batch holds the changes of a shard with positions in (After, Through], and the shard's
 // metadata from the same view. Cursors do not modify a Batch, so they can share it.
 type Batch struct {
 	graph.ChangeRows
@@ -37,7 +37,7 @@ func Read(ctx context.Context, source Source, req graph.ChangesRequest, lists Li
 		return nil, err
 	}
 	b := &Batch{ChangeRows: rows, Shard: req.Shard, After: req.After}
-	if lists == AllLists { // Most sequence numbers have one change, but the log can have large gaps.
+	if lists == AllLists { // Most positions have one change, but the log can have large gaps.
 		b.Changes = make([]graph.Change, 0, min(b.Through-b.After, uint64(b.Size())))
 	}
 	for _, row := range rows.Rows {
@@ -46,15 +46,15 @@ func Read(ctx context.Context, source Source, req graph.ChangesRequest, lists Li
 				b.Changes = append(b.Changes, *c)
 			}
 		}); err != nil {
-			return nil, fmt.Errorf("shard %d: decoding changes after sequence number %d: %w", req.Shard, req.After, err)
+			return nil, fmt.Errorf("shard %d: decoding changes after position %d: %w", req.Shard, req.After, err)
 		}
 	}
 	return b, nil
 }
 
-// Cut returns about limit changes from the start of changes, which end at the sequence number
-// through. It also returns the sequence number at which that part ends. It never separates changes
-// with the same sequence number, because a reader could not resume between them.
+// Cut returns about limit changes from the start of changes, which end at the position
+// through. It also returns the position at which that part ends. It never separates changes
+// with the same position, because a reader could not resume between them.
 func Cut(changes []graph.Change, limit int, through uint64) (part []graph.Change, end uint64) {
 	for n := limit; n < len(changes); n++ {
 		if end = changes[n-1].Position; end != changes[n].Position {

@@ -3,10 +3,10 @@
 // A reader fetches a [Batch] with [Read] and passes it to its [Cursor], which returns each change
 // once and in order. The cursor never skips a change silently. Three events can interrupt a log:
 //
-//   - A restore reuses sequence numbers in a new timeline. The cursor returns [ErrRestored].
+//   - A restore reuses positions in a new timeline. The cursor returns [ErrRestored].
 //   - Retention limits, a bulk load or a recovery remove unread changes. The cursor returns a
 //     [graph.TrimmedError].
-//   - A split moves slots to a new shard, whose log continues the parent's sequence numbers. The
+//   - A split moves slots to a new shard, whose log continues the parent's positions. The
 //     cursor returns [ErrSplit]. A cursor refers to slots instead of a shard, so it remains valid:
 //     [Cursor.Divide] and [Cursor.Locate] find the logs in which it continues.
 //
@@ -23,7 +23,7 @@ import (
 )
 
 var (
-	// ErrRestored means that a cursor's sequence number belongs to another timeline.
+	// ErrRestored means that a cursor's position belongs to another timeline.
 	ErrRestored = fmt.Errorf("the change log ended because a backup was restored: %w", graph.ErrOldTimeline)
 	// ErrSplit means that a shard no longer owns all slots of a cursor.
 	ErrSplit = errors.New("a split has moved slots to another shard")
@@ -32,8 +32,8 @@ var (
 // NoEnd is the end of a log that is still receiving the changes of a cursor's slots.
 const NoEnd = math.MaxUint64
 
-// Cursor records that the changes of the slots [First, Last] have been read up to the sequence
-// number After.
+// Cursor records that the changes of the slots [First, Last] have been read up to the position
+// After.
 type Cursor struct {
 	Timeline    uint64
 	First, Last graph.Slot
@@ -55,12 +55,12 @@ func (c *Cursor) Check(b *Batch) error {
 	return nil
 }
 
-// Advance moves the cursor to the end of b, but not beyond the sequence number end. It returns the
+// Advance moves the cursor to the end of b, but not beyond the position end. It returns the
 // changes that the cursor has passed as the range b.Changes[from:to], which may include changes of
 // other slots. The batch must not start after the cursor.
 //
 // If end is NoEnd, the shard must still own all slots of the cursor. Otherwise the cursor would
-// pass sequence numbers that the new owner uses too. After an error, the cursor has not moved.
+// pass positions that the new owner uses too. After an error, the cursor has not moved.
 func (c *Cursor) Advance(b *Batch, end uint64) (from, to int, err error) {
 	own := b.Owners.OfShard(b.Shard)
 	if end == NoEnd && b.Timeline == c.Timeline && !(own.Owns(c.First) && own.Owns(c.Last)) {

@@ -30,15 +30,15 @@ func (c *cluster) split(at graph.Slot) {
 		return
 	}
 	base := c.write(graph.Change{Kind: graph.SlotsMoved, Slot: at}).Position
-	parent.Gen++
-	child := graph.ShardDescriptor{First: at, Last: parent.Last, Shard: uint32(len(c.logs)), Gen: parent.Gen}
+	parent.Version++
+	child := graph.ShardDescriptor{First: at, Last: parent.Last, Shard: uint32(len(c.logs)), Version: parent.Version}
 	parent.Last = at - 1
 	c.owners = c.owners.Merge(graph.Owners{parent, child})
 	origin := &graph.SplitOrigin{Parent: parent.Shard, Base: base}
 	c.logs = append(c.logs, &Batch{ChangeRows: graph.ChangeRows{Origin: origin, Floor: base, Through: base}})
 }
 
-// read returns the first few changes of a shard that follow a sequence number.
+// read returns the first few changes of a shard that follow a position.
 func (c *cluster) read(shard uint32, after uint64) *Batch {
 	b := *c.logs[shard]
 	b.Shard, b.Owners = shard, c.owners
@@ -107,7 +107,7 @@ func TestCursorDoesNotSkipChanges(t *testing.T) {
 	} {
 		c := Cursor{Timeline: 1, Last: graph.NumSlots - 1, After: 5}
 		if _, _, err := c.Advance(&Batch{ChangeRows: test.rows}, NoEnd); !errors.Is(err, test.want) || c.After != 5 {
-			t.Errorf("%+v: got %v at sequence number %d, want %v at 5", test.rows, err, c.After, test.want)
+			t.Errorf("%+v: got %v at position %d, want %v at 5", test.rows, err, c.After, test.want)
 		}
 	}
 }

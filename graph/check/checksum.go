@@ -164,7 +164,7 @@ func (h *hasher) addList(ctx context.Context, l graph.ListKey) error {
 	h.addUint64(list.Count())
 	h.addUint64(list.Version())
 	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
-		h.addUint64(e.Peer)
+		h.addUint64(e.Neighbor)
 		h.addUint64(uint64(e.Time))
 		h.addBytes(e.Props)
 		return nil

@@ -49,7 +49,7 @@ type DerivedRequest struct {
 	Seed    uint64
 	Buckets []uint32
 	// If Outgoing is set, the shard returns its edge counts for counters that are stored on remote shards,
-	// instead of its own counters. Received then gives, for each remote shard, the sequence number of the
+	// instead of its own counters. Received then gives, for each remote shard, the position of the
 	// last outbox record that was delivered there. The counts exclude the updates in later records.
 	Outgoing bool
 	Received map[uint32]uint64
@@ -276,7 +276,7 @@ func forEachContribution(ctx context.Context, v *view.View, owners graph.ListKey
 		return err
 	}
 	return forEachInList(ctx, v, owners, func(e *edgelist.Edge) error {
-		fn(DerivedPart{Owner: graph.Vertex{Type: d.Vertex, ID: e.Peer}, Metric: d.Metric, Sum: int64(counted.Count())})
+		fn(DerivedPart{Owner: graph.Vertex{Type: d.Vertex, ID: e.Neighbor}, Metric: d.Metric, Sum: int64(counted.Count())})
 		return nil
 	})
 }

@@ -28,7 +28,7 @@
 //
 // Derived counters use buckets too: each shard adds what its lists contribute to a counter and
 // subtracts the counters that it stores. Under load, some contributions are always in flight. To get
-// an exact result, the counter's shard returns the value together with the sequence number of the
+// an exact result, the counter's shard returns the value together with the position of the
 // last outbox record that it has applied from each other shard. The other shards then return their
 // contributions minus what they have sent after those records.
 //

@@ -24,10 +24,10 @@ type Entry struct {
 // with the smaller ID is treated as the source. paired is false for a symmetric self-loop, which is
 // stored only once.
 func newEntry(seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) (entry Entry, bucket uint64, paired bool) {
-	entry.EdgeName = graph.EdgeName{Type: def.ID, Src: l.Vertex.ID, Dst: e.Peer, Hidden: l.Dir >= graph.HiddenOut}
+	entry.EdgeName = graph.EdgeName{Type: def.ID, Src: l.Vertex.ID, Dst: e.Neighbor, Hidden: l.Dir >= graph.HiddenOut}
 	entry.Forward = !l.IsInverse()
 	if def.Symmetric {
-		entry.Forward = l.Vertex.ID <= e.Peer
+		entry.Forward = l.Vertex.ID <= e.Neighbor
 	}
 	if !entry.Forward {
 		entry.Src, entry.Dst = entry.Dst, entry.Src
@@ -40,8 +40,8 @@ func newEntry(seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.
 // A location identifies the forward or inverse copy of an edge by the list that stores the copy and
 // the vertex that the copy points to.
 type location struct {
-	list graph.ListKey
-	peer uint64
+	list     graph.ListKey
+	neighbor uint64
 }
 
 // These constants index the arrays that describe the forward and the inverse copy of an edge.
@@ -74,7 +74,7 @@ func locate(s *graph.Schema, n graph.EdgeName) ([2]location, error) {
 type EntryState struct {
 	Hash uint64 // as in Entry, or 0 if the entry does not exist
 	Time int64  // the edge's time in Unix microseconds
-	// Before and After hold the sequence number of the last change to the entry's slot, sampled
+	// Before and After hold the position of the last change to the entry's slot, sampled
 	// before and after the edge was read. If they are equal, the slot did not change in between.
 	Before, After uint64
 	// Moved reports that the edge could not be read, because the shard does not serve its hash slot
@@ -85,7 +85,7 @@ type EntryState struct {
 // An Observation holds the state of some edges and of outbox delivery, read from one snapshot of a shard.
 type Observation struct {
 	Entries        []EntryState      // in request order
-	Sent, Received map[uint32]uint64 // position of the last outbox record, by peer shard
+	Sent, Received map[uint32]uint64 // position of the last outbox record, by remote shard
 }
 
 // SumEdges implements [Source].
@@ -140,7 +140,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	}
 	// LastChange can report a change that readers cannot see yet, so wait for a view that includes
 	// that change.
-	v, err := r.Views.AcquireAt(ctx, catchUpTimeout, view.Freshness{Pos: latest})
+	v, err := r.Views.AcquireAt(ctx, catchUpTimeout, view.Freshness{Position: latest})
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (s *EntryState) read(v *view.View, seed uint64, name graph.EdgeName, at loc
 	if err != nil {
 		return err
 	}
-	e, ok, err := list.Get(at.peer)
+	e, ok, err := list.Get(at.neighbor)
 	if ok {
 		s.Hash, s.Time = hashContent(hashName(seed, name), &e, name.Hidden), e.Time
 	}

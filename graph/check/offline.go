@@ -39,9 +39,9 @@ func offline(ctx context.Context, store kv.Store, progress func(Progress), compa
 	}
 	pending := map[location]bool{}
 	err := host.forEachUndelivered(func(rec *codec.Record) {
-		pending[location{rec.List, rec.Peer}] = true
+		pending[location{rec.List, rec.Neighbor}] = true
 		if rec.Kind >= codec.RecHide {
-			pending[location{rec.List.WithDir(graph.HiddenIn), rec.Peer}] = true
+			pending[location{rec.List.WithDir(graph.HiddenIn), rec.Neighbor}] = true
 		}
 	})
 	if err != nil {

@@ -32,7 +32,7 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 					return codec.DeliverResult{Cursor: 1}
 				}
 				return codec.DeliverResult{Rejected: "another epoch"}
-			}, &codec.Stream{Peer: 1, Last: 1, Reach: 1})
+			}, &codec.Stream{Remote: 1, Last: 1, Reach: 1})
 			r := mustCheck(t, host)
 			found := strings.Contains(strings.Join(r.Findings, "\n"), "outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 was rejected: another epoch")
 			if found == recovers || (r.Faults == 0) != recovers {

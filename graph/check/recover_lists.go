@@ -26,7 +26,7 @@ import (
 // sending shard's outbox or, if that was trimmed, in the receiving shard's Raft log.
 //
 // The inverse copies may reflect writes that the damaged shard has yet to replay from its Raft log. The
-// rebuilt list already includes those writes, so replay would assign different change sequence numbers than
+// rebuilt list already includes those writes, so replay would assign different positions than
 // the original run did. To avoid reusing numbers, the shard skips its sequence ahead, as it does after the
 // loss of a quorum. Replay can count some changes twice, which a later repair corrects.
 
@@ -103,9 +103,9 @@ func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
 		if !l.IsInverse() && (l.Dir == graph.HiddenOut || !def.Symmetric) {
 			return nil
 		}
-		if edges, ok := b.edges[def.ForwardList(e.Peer)]; ok {
-			edge := edgelist.Edge{Peer: l.Vertex.ID, Time: e.Time, Props: bytes.Clone(e.Props)}
-			edges[edge.Peer] = recoveredEdge{edge, l.Dir == graph.HiddenIn}
+		if edges, ok := b.edges[def.ForwardList(e.Neighbor)]; ok {
+			edge := edgelist.Edge{Neighbor: l.Vertex.ID, Time: e.Time, Props: bytes.Clone(e.Props)}
+			edges[edge.Neighbor] = recoveredEdge{edge, l.Dir == graph.HiddenIn}
 		}
 		return nil
 	}
@@ -135,8 +135,8 @@ func (b *listRebuilder) applyUndelivered(host offlineHost, logs StoppedLogs) err
 			return host[v.Shard].ForEachUnappliedRecord(cmd, collect)
 		}))
 	}
-	// Sort the records into write order. Their sequence numbers increase even across a shard split.
-	slices.SortStableFunc(records, func(a, b codec.Record) int { return cmp.Compare(a.Pos, b.Pos) })
+	// Sort the records into write order. Their positions increase even across a shard split.
+	slices.SortStableFunc(records, func(a, b codec.Record) int { return cmp.Compare(a.Position, b.Position) })
 	for i := range records {
 		b.applyRecord(&records[i])
 	}
@@ -148,7 +148,7 @@ func (b *listRebuilder) applyRecord(rec *codec.Record) {
 	if !ok {
 		return // The record is for a counter.
 	}
-	edges, ok := b.edges[def.ForwardList(rec.Peer)]
+	edges, ok := b.edges[def.ForwardList(rec.Neighbor)]
 	if !ok {
 		return
 	}
@@ -157,9 +157,9 @@ func (b *listRebuilder) applyRecord(rec *codec.Record) {
 	case rec.Kind == codec.RecDelete, rec.Kind == codec.RecDeleteHidden, rec.Kind == codec.RecSync && rec.Bits == codec.SyncAbsent:
 		delete(edges, dst)
 	case rec.Kind == codec.RecHide, rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden:
-		edges[dst] = recoveredEdge{edgelist.Edge{Peer: dst, Time: rec.Time, Props: edges[dst].Props}, true}
+		edges[dst] = recoveredEdge{edgelist.Edge{Neighbor: dst, Time: rec.Time, Props: edges[dst].Props}, true}
 	case rec.Kind == codec.RecAdd, rec.Kind == codec.RecUpdate, rec.Kind == codec.RecShow, rec.Kind == codec.RecSync:
-		edges[dst] = recoveredEdge{edgelist.Edge{Peer: dst, Time: rec.Time, Props: rec.Props}, false}
+		edges[dst] = recoveredEdge{edgelist.Edge{Neighbor: dst, Time: rec.Time, Props: rec.Props}, false}
 	}
 }
 
@@ -214,7 +214,7 @@ func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, erro
 	if err != nil {
 		return false, err
 	}
-	_, inSibling, err := list.Get(e.Peer)
+	_, inSibling, err := list.Get(e.Neighbor)
 	return !inSibling, err
 }
 

@@ -158,7 +158,7 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
 		s.report.Edges++
 		counted.Of(l.Type).Edges[l.Dir]++
-		if s.views.of(def.OppositeList(l, e.Peer).Vertex) == nil {
+		if s.views.of(def.OppositeList(l, e.Neighbor).Vertex) == nil {
 			s.report.Skipped++
 			s.report.CrossNode++
 		} else {
@@ -228,7 +228,7 @@ func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist
 	}
 	own, other := entry.side(), 1-entry.side()
 	if at[own].list != l {
-		s.report.Faultf("%s: the entry for ID %d does not belong in this list", listName(s.views.schema, l), e.Peer)
+		s.report.Faultf("%s: the entry for ID %d does not belong in this list", listName(s.views.schema, l), e.Neighbor)
 		return nil, nil
 	}
 	v := s.views.of(at[other].list.Vertex)

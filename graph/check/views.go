@@ -38,7 +38,7 @@ func (s *viewSet) add(v *view.View, err error) error {
 	for slot := v.Descriptor.First; slot <= v.Descriptor.Last; slot++ {
 		// During a shard split, the views of the old and new shards may both include a slot. Use the
 		// view with the newer descriptor.
-		if old := s.bySlot[slot]; old == nil || old.Descriptor.Gen < v.Descriptor.Gen {
+		if old := s.bySlot[slot]; old == nil || old.Descriptor.Version < v.Descriptor.Version {
 			s.bySlot[slot] = v
 		}
 	}
@@ -99,7 +99,7 @@ func forEachEntry(ctx context.Context, v *view.View, skip map[graph.ListKey]bool
 }
 
 // forEachOutboxRecord calls fn with each outbox record that is addressed to the given shard and has
-// a sequence number greater than after.
+// a position greater than after.
 func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.Record)) error {
 	err := v.ScanOutbox(to, after, func(row []byte, _ uint64) (bool, error) {
 		return true, codec.ForEachRecordAfter(after, row, fn)
@@ -110,12 +110,12 @@ func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.R
 	return nil
 }
 
-// streamPositions returns the sequence numbers of the last outbox records sent to and received from
+// streamPositions returns the positions of the last outbox records sent to and received from
 // each other shard.
 func streamPositions(streams map[uint32]*codec.Stream) (sent, received map[uint32]uint64) {
 	sent, received = map[uint32]uint64{}, map[uint32]uint64{}
-	for peer, s := range streams { // any order: fills maps
-		sent[peer], received[peer] = s.Last, s.Cursor
+	for remote, s := range streams { // any order: fills maps
+		sent[remote], received[remote] = s.Last, s.Cursor
 	}
 	return sent, received
 }

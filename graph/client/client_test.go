@@ -116,7 +116,7 @@ func testLists(t *testing.T, s *client.Session) {
 	want(t, "note:148 true", must(page, err)[0].Dst, next != "")
 	want(t, "3 2", must(s.Count(ctx, client.List{Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0), Allow1970: true})),
 		must(s.Count(ctx, note.Out("liked_by"))))
-	want(t, "[0 1]", must(s.CountMany(ctx, client.List{Type: "like", PeerType: "comment"}, []client.Vertex{bob, eve})))
+	want(t, "[0 1]", must(s.CountMany(ctx, client.List{Type: "like", NeighborType: "comment"}, []client.Vertex{bob, eve})))
 	want(t, "note:1 149 151", collect(s.Intersect(ctx, a, b))[0].Vertex, len(collect(s.Difference(ctx, a, b))),
 		len(collect(s.Union(ctx, a, b))))
 	want(t, "note:1", must(s.IntersectMany(ctx, a, client.List{Type: "like"}, []client.Vertex{eve}, 3))[0].Members[0].Vertex)

@@ -61,8 +61,8 @@ type Intersection struct {
 // that vertex as b.Vertex. limit caps the members of each result. For example, it finds the friends
 // who liked each note of a feed.
 func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex, limit int) ([]Intersection, error) {
-	if b.PeerType != "" {
-		return nil, fmt.Errorf("liana: %w: b.PeerType is not supported; set a.PeerType instead", ErrInvalid)
+	if b.NeighborType != "" {
+		return nil, fmt.Errorf("liana: %w: b.NeighborType is not supported; set a.NeighborType instead", ErrInvalid)
 	}
 	if len(vertices) == 0 {
 		return nil, nil
@@ -102,7 +102,7 @@ type Step struct {
 
 func (s Step) proto() *pb.Step {
 	return &pb.Step{
-		Type: s.Edges.Type, Direction: direction(s.Edges.Incoming), PeerType: s.Edges.PeerType,
+		Type: s.Edges.Type, Direction: direction(s.Edges.Incoming), NeighborType: s.Edges.NeighborType,
 		Order: pb.Order(s.Order), Window: window(s.Since, s.Until, s.Allow1970), Limit: toInt32(s.Limit),
 	}
 }

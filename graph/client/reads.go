@@ -47,7 +47,7 @@ func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
 // Count returns the exact number of edges in a list.
 func (c *Client) Count(ctx context.Context, list List) (int64, error) {
 	l := list.proto()
-	req := &pb.CountEdgesRequest{Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, PeerType: l.PeerType}
+	req := &pb.CountEdgesRequest{Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType}
 	resp, err := read(ctx, c, c.graph.CountEdges, req, &req.Consistency)
 	return int64(resp.GetCount()), err
 }
@@ -60,7 +60,7 @@ func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([
 	}
 	req := &pb.CountEdgesBatchRequest{
 		Vertices: vertexBatch(vertices), Window: window(list.Since, list.Until, list.Allow1970),
-		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.PeerType}.proto()},
+		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.NeighborType}.proto()},
 	}
 	resp, err := read(ctx, c, c.graph.CountEdgesBatch, req, &req.Consistency)
 	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
@@ -91,7 +91,7 @@ type Page struct {
 func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []Edge, next string, err error) {
 	l := list.proto()
 	req := &pb.ListEdgesRequest{
-		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, PeerType: l.PeerType,
+		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType,
 		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip, AllowPacked: true,
 	}
 	resp, err := read(ctx, c, c.graph.ListEdges, req, &req.Consistency)
@@ -99,17 +99,17 @@ func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []E
 	if packed == nil {
 		return convert(resp.GetEdges(), fromEdge), resp.GetNextPageToken(), err
 	}
-	if len(packed.Times) != len(packed.PeerIds) {
+	if len(packed.Times) != len(packed.NeighborIds) {
 		return nil, "", errMalformed
 	}
 	return fromPacked(list.Vertex, packed), resp.GetNextPageToken(), err
 }
 
 func fromPacked(owner Vertex, packed *pb.PackedEdges) []Edge {
-	edges := make([]Edge, len(packed.PeerIds))
-	for i, id := range packed.PeerIds {
+	edges := make([]Edge, len(packed.NeighborIds))
+	for i, id := range packed.NeighborIds {
 		e := &edges[i]
-		*e = Edge{Src: owner, Type: packed.Type, Dst: Vertex{packed.PeerType, pb.FormatID(id)}, Time: fromMicros(packed.Times[i])}
+		*e = Edge{Src: owner, Type: packed.Type, Dst: Vertex{packed.NeighborType, pb.FormatID(id)}, Time: fromMicros(packed.Times[i])}
 		if packed.Incoming {
 			e.Src, e.Dst = e.Dst, e.Src
 		}
@@ -146,9 +146,9 @@ func paginate[T any](fetch func(token string, size int32) (items []T, next strin
 // ListKind describes an edge list without naming a vertex, such as "incoming likes". See List for
 // the fields.
 type ListKind struct {
-	Type     string
-	Incoming bool
-	PeerType string
+	Type         string
+	Incoming     bool
+	NeighborType string
 }
 
 // Out selects the outgoing edges of a type.
@@ -158,7 +158,7 @@ func Out(edgeType string) ListKind { return ListKind{Type: edgeType} }
 func In(edgeType string) ListKind { return ListKind{Type: edgeType, Incoming: true} }
 
 func (k ListKind) proto() *pb.ListKind {
-	return &pb.ListKind{Type: k.Type, Direction: direction(k.Incoming), PeerType: k.PeerType}
+	return &pb.ListKind{Type: k.Type, Direction: direction(k.Incoming), NeighborType: k.NeighborType}
 }
 
 // VertexQuery selects the data that GetVertices returns for each vertex.

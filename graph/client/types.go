@@ -66,8 +66,8 @@ type List struct {
 	// Type is the name of an edge type, or the name that the schema gives to its reverse direction.
 	Type     string
 	Incoming bool
-	// PeerType, if set, selects the edges whose other vertex has this type.
-	PeerType string
+	// NeighborType, if set, selects the edges whose other vertex has this type.
+	NeighborType string
 	// Since and Until, if set, select the edges with Since <= Time < Until.
 	Since, Until time.Time
 	// Allow1970 accepts a Since or Until before 1971, which usually results from a wrong unit.
@@ -76,7 +76,7 @@ type List struct {
 
 func (l List) proto() *pb.EdgeList {
 	return &pb.EdgeList{
-		Vertex: l.Vertex.proto(), Type: l.Type, Direction: direction(l.Incoming), PeerType: l.PeerType,
+		Vertex: l.Vertex.proto(), Type: l.Type, Direction: direction(l.Incoming), NeighborType: l.NeighborType,
 		Window: window(l.Since, l.Until, l.Allow1970),
 	}
 }

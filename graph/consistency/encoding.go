@@ -52,19 +52,19 @@ func (t *Token) encode() string {
 	b = binary.AppendUvarint(b, uint64(len(t.Seen)))
 	for _, s := range t.Seen {
 		b = binary.AppendUvarint(b, uint64(s.Slot))
-		b = binary.AppendUvarint(b, s.Pos)
+		b = binary.AppendUvarint(b, s.Position)
 	}
 	b = binary.AppendUvarint(b, uint64(len(t.Pending)))
 	for _, p := range t.Pending {
 		b = binary.AppendUvarint(b, uint64(p.Src))
-		b = binary.AppendUvarint(b, p.Pos)
+		b = binary.AppendUvarint(b, p.Position)
 		b = binary.AppendUvarint(b, uint64(p.Dst))
 	}
 	b = binary.AppendUvarint(b, uint64(len(t.Floors)))
 	var previous Slot
 	for _, f := range t.Floors {
 		b = binary.AppendUvarint(b, uint64(f.First-previous))
-		b = binary.AppendUvarint(b, f.Pos)
+		b = binary.AppendUvarint(b, f.Position)
 		previous = f.First
 	}
 	if t.SchemaRevision != 0 {

@@ -5,25 +5,25 @@ import (
 	"slices"
 )
 
-// A Floor stands in for the change sequence numbers of a range of slots, from First up to the next Floor's
-// First. A replica that has reached Pos has every change that the client saw in those slots.
+// A Floor stands in for the positions of a range of slots, from First up to the next Floor's
+// First. A replica that has reached Position has every change that the client saw in those slots.
 //
-// Unlike in a SlotPosition, Pos is only an upper bound. The range may span several shards, and some may
-// never reach Pos. A replica that is behind Pos must therefore read linearizably instead of waiting. This
-// rule makes it safe to widen the range or raise Pos without knowing which shards own the slots.
+// Unlike in a SlotPosition, Position is only an upper bound. The range may span several shards, and some may
+// never reach Position. A replica that is behind Position must therefore read linearizably instead of waiting. This
+// rule makes it safe to widen the range or raise Position without knowing which shards own the slots.
 type Floor struct {
-	First Slot
-	Pos   uint64
+	First    Slot
+	Position uint64
 }
 
-// Floor returns the Pos of the entry in t.Floors whose range contains slot, or 0 if there is none.
+// Floor returns the Position of the entry in t.Floors whose range contains slot, or 0 if there is none.
 func (t *Token) Floor(slot Slot) uint64 {
 	i, found := slices.BinarySearchFunc(t.Floors, slot, func(f Floor, s Slot) int { return cmp.Compare(f.First, s) })
 	switch {
 	case found:
-		return t.Floors[i].Pos
+		return t.Floors[i].Position
 	case i > 0:
-		return t.Floors[i-1].Pos
+		return t.Floors[i-1].Position
 	}
 	return 0
 }
@@ -37,7 +37,7 @@ func (t *Token) RaiseFloor(first, last Slot, pos uint64) {
 	t.Floors = maxFloors(t.Floors, floors)
 }
 
-// maxFloors merges a and b, taking the higher Floor.Pos for each slot. It does not modify its arguments.
+// maxFloors merges a and b, taking the higher Floor.Position for each slot. It does not modify its arguments.
 func maxFloors(a, b []Floor) []Floor {
 	if len(b) == 0 || slices.Equal(a, b) {
 		return a
@@ -50,10 +50,10 @@ func maxFloors(a, b []Floor) []Floor {
 			slot = a[0].First
 		}
 		if len(b) > 0 && b[0].First <= slot {
-			slot, posB, b = b[0].First, b[0].Pos, b[1:]
+			slot, posB, b = b[0].First, b[0].Position, b[1:]
 		}
 		if len(a) > 0 && a[0].First == slot {
-			posA, a = a[0].Pos, a[1:]
+			posA, a = a[0].Position, a[1:]
 		}
 		if pos := max(posA, posB); pos != previous {
 			out, previous = append(out, Floor{slot, pos}), pos
@@ -62,10 +62,12 @@ func maxFloors(a, b []Floor) []Floor {
 	return out
 }
 
-// coarsen shrinks floors by about an eighth, by merging the adjacent slot ranges whose Pos values
+// coarsen shrinks floors by about an eighth, by merging the adjacent slot ranges whose Position values
 // differ least. floors must have at least two entries.
 func coarsen(floors []Floor) []Floor {
-	gap := func(i int) uint64 { return max(floors[i].Pos, floors[i-1].Pos) - min(floors[i].Pos, floors[i-1].Pos) }
+	gap := func(i int) uint64 {
+		return max(floors[i].Position, floors[i-1].Position) - min(floors[i].Position, floors[i-1].Position)
+	}
 	joins := make([]int, len(floors)-1)
 	for i := range joins {
 		joins[i] = i + 1
@@ -75,7 +77,7 @@ func coarsen(floors []Floor) []Floor {
 	var out []Floor
 	for i, f := range floors {
 		if slices.Contains(joins, i) {
-			out[len(out)-1].Pos = max(out[len(out)-1].Pos, f.Pos)
+			out[len(out)-1].Position = max(out[len(out)-1].Position, f.Position)
 		} else {
 			out = append(out, f)
 		}

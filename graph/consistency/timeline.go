@@ -1,6 +1,6 @@
 package consistency
 
-// NextTimeline returns the timeline (cluster history ID) that replaces t when a backup is restored.
+// NextTimeline returns the timeline that replaces t when a backup is restored.
 // Each timeline is a hash of the previous one, so any node can tell which of two is later by
 // hashing repeatedly.
 func NextTimeline(t uint64) uint64 {
@@ -14,7 +14,7 @@ func NextTimeline(t uint64) uint64 {
 // maxRestores is the maximum number of times that TimelineAfter applies NextTimeline.
 const maxRestores = 1 << 16
 
-// TimelineAfter reports whether the first cluster history ID descends from the second through one
+// TimelineAfter reports whether the first timeline descends from the second through one
 // or more backup restores (see NextTimeline).
 func TimelineAfter(t, earlier uint64) bool {
 	for range maxRestores {

@@ -27,7 +27,7 @@ const (
 // Slot is a hash slot: 0 to 4,095.
 type Slot uint16
 
-// Token is a decoded consistency token. It lists the latest change sequence number (position) that
+// Token is a decoded consistency token. It lists the latest position that
 // a client has seen for each slot, and the inverse edges that were still pending when the client's
 // writes returned. A read with the token reflects all of those changes.
 type Token struct {
@@ -43,34 +43,34 @@ type Token struct {
 	Undelivered bool
 	Seen        []SlotPosition
 	Pending     []PendingInverse
-	// Floors holds older sequence numbers in compact form, as one upper bound per slot range, sorted
+	// Floors holds older positions in compact form, as one upper bound per slot range, sorted
 	// by slot. Tokens share this slice, so it must not be modified in place.
 	Floors []Floor
 }
 
-// SlotPosition pairs a hash slot with a position: a sequence number in the change log of the shard
-// that owns the slot. In a Token, it means that reads of Slot must reflect all changes up to Pos.
+// SlotPosition pairs a hash slot with a position in the change log of the shard
+// that owns the slot. In a Token, it means that reads of Slot must reflect all changes up to Position.
 type SlotPosition struct {
-	Slot Slot
-	Pos  uint64
+	Slot     Slot
+	Position uint64
 }
 
 // PendingInverse records that shard Src has yet to deliver an inverse edge to slot Dst. Reads of
-// Dst must wait until its shard has applied Src's updates up to sequence number Pos. The entry
+// Dst must wait until its shard has applied Src's updates up to position Position. The entry
 // stays valid if either shard splits: Src keeps its undelivered updates, and a new owner of Dst
 // inherits the record of received updates.
 type PendingInverse struct {
-	Src uint32
-	Pos uint64
-	Dst Slot
+	Src      uint32
+	Position uint64
+	Dst      Slot
 }
 
-// Observe records that the client has seen the changes of slot up to sequence number pos. It sets
+// Observe records that the client has seen the changes of slot up to position pos. It sets
 // Overflow if the token has no room for another slot.
 func (t *Token) Observe(slot Slot, pos uint64) {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
-			t.Seen[i].Pos = max(t.Seen[i].Pos, pos)
+			t.Seen[i].Position = max(t.Seen[i].Position, pos)
 			return
 		}
 	}
@@ -85,7 +85,7 @@ func (t *Token) Observe(slot Slot, pos uint64) {
 func (t *Token) AddPending(p PendingInverse) {
 	for i := range t.Pending {
 		if t.Pending[i].Src == p.Src && t.Pending[i].Dst == p.Dst {
-			t.Pending[i].Pos = max(t.Pending[i].Pos, p.Pos)
+			t.Pending[i].Position = max(t.Pending[i].Position, p.Position)
 			return
 		}
 	}
@@ -96,12 +96,12 @@ func (t *Token) AddPending(p PendingInverse) {
 	t.Pending = append(t.Pending, p)
 }
 
-// Position returns the change sequence number that reads of slot must reflect, or 0 if the token
+// Position returns the position that reads of slot must reflect, or 0 if the token
 // does not list the slot.
 func (t *Token) Position(slot Slot) uint64 {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
-			return t.Seen[i].Pos
+			return t.Seen[i].Position
 		}
 	}
 	return 0
@@ -136,7 +136,7 @@ func (t *Token) Merge(other *Token) {
 	}
 	for _, s := range other.Seen {
 		if len(t.Seen) < MaxSlots || !t.belowFloor(s) {
-			t.Observe(s.Slot, s.Pos)
+			t.Observe(s.Slot, s.Position)
 		}
 	}
 	for _, p := range other.Pending {
@@ -144,5 +144,7 @@ func (t *Token) Merge(other *Token) {
 	}
 }
 
-// belowFloor reports whether s is redundant because t.Floors already requires at least s.Pos for its slot.
-func (t *Token) belowFloor(s SlotPosition) bool { return len(t.Floors) > 0 && s.Pos <= t.Floor(s.Slot) }
+// belowFloor reports whether s is redundant because t.Floors already requires at least s.Position for its slot.
+func (t *Token) belowFloor(s SlotPosition) bool {
+	return len(t.Floors) > 0 && s.Position <= t.Floor(s.Slot)
+}

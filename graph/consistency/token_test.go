@@ -85,7 +85,7 @@ func TestSchemaRevisionSurvivesMergeAndOverflow(t *testing.T) {
 	token.Merge(&Token{Timeline: 7})
 	for i := range Slot(MaxSlots) {
 		token.Observe(4000+i, 1<<63)
-		token.AddPending(PendingInverse{Src: 1 << 31, Pos: 1 << 63, Dst: 4000 + i})
+		token.AddPending(PendingInverse{Src: 1 << 31, Position: 1 << 63, Dst: 4000 + i})
 	}
 	if got := roundTrip(t, token); got.SchemaRevision != revision || !got.Overflow {
 		t.Errorf("got %+v, want an overflowed token with schema revision %d", got, uint64(revision))

@@ -50,7 +50,7 @@ func (b *Batch) cached(id graph.StringID) (graph.Vertex, bool) {
 	return v, found
 }
 
-// Timeline returns the cluster history ID for which the batch's integer IDs are valid. Restoring a
+// Timeline returns the timeline for which the batch's integer IDs are valid. Restoring a
 // backup changes it.
 func (b *Batch) Timeline() uint64 { return b.timeline }
 

@@ -66,7 +66,7 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 	return graph.StringID{Type: t, Text: text, Hash: d.hash(t, text)}
 }
 
-// Strings returns the string IDs of vertices. timeline is the cluster history ID at the time they were
+// Strings returns the string IDs of vertices. timeline is the timeline at the time they were
 // read. A vertex that is not in the dictionary, such as a placeholder or one whose entry was lost, yields
 // "" instead of an error, so that it cannot make a whole list unreadable or block a change stream.
 func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []graph.Vertex) ([]string, error) {
@@ -117,7 +117,7 @@ func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline uint64, chang
 			add(&c.StringID, c.Counter.Vertex)
 		} else if def, ok := schema.EdgeTypeByID(c.List.Type); ok && !c.List.IsInverse() {
 			add(&c.StringID, c.List.Vertex)
-			add(&c.PeerStringID, graph.Vertex{Type: def.To, ID: c.Edge.Peer})
+			add(&c.NeighborStringID, graph.Vertex{Type: def.To, ID: c.Edge.Neighbor})
 		}
 	}
 	texts, err := d.Strings(ctx, timeline, vertices)

@@ -9,25 +9,25 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// position identifies an edge within a list by its time and the vertex that it leads to. It
+// listEntry identifies an edge within a list by its time and the vertex that it leads to. It
 // includes the vertex type, because one list may lead to vertices of several types.
-type position struct {
-	peer graph.Vertex
-	time int64
+type listEntry struct {
+	neighbor graph.Vertex
+	time     int64
 }
 
-// positionAt returns the position of the ith edge in run. types must be the PeerTypes of the read
+// entryAt returns the position of the ith edge in run. types must be the NeighborTypes of the read
 // that produced run.
-func positionAt(run *graph.ListRun, types []graph.VertexType, i int) position {
+func entryAt(run *graph.ListRun, types []graph.VertexType, i int) listEntry {
 	t := types[0]
 	if len(types) > 1 {
-		t = run.PeerTypes[i]
+		t = run.NeighborTypes[i]
 	}
-	return position{peer: graph.Vertex{Type: t, ID: run.Peers[i]}, time: run.Times[i]}
+	return listEntry{neighbor: graph.Vertex{Type: t, ID: run.Neighbors[i]}, time: run.Times[i]}
 }
 
-// comparePeers orders vertices by ID and then by type, as graph.IDAscending specifies.
-func comparePeers(a, b graph.Vertex) int {
+// compareNeighbors orders vertices by ID and then by type, as graph.IDAscending specifies.
+func compareNeighbors(a, b graph.Vertex) int {
 	return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Type, b.Type))
 }
 
@@ -36,23 +36,23 @@ func comparePeers(a, b graph.Vertex) int {
 type operand struct {
 	list   graph.ListKey
 	window graph.Window
-	types  []graph.VertexType // the peer types of the variants
+	types  []graph.VertexType // the neighbor types of the variants
 }
 
 // read builds a request for up to limit edges that follow the given position. If from is nil, the
 // request starts at the beginning of the list.
-func (o *operand) read(order graph.Order, from *position, limit int) graph.ListRead {
-	r := graph.ListRead{List: o.list, PeerTypes: o.types, Order: order, Window: o.window, Limit: limit}
+func (o *operand) read(order graph.Order, from *listEntry, limit int) graph.ListRead {
+	r := graph.ListRead{List: o.list, NeighborTypes: o.types, Order: order, Window: o.window, Limit: limit}
 	if from != nil {
-		r.From, r.FromType = &edgelist.Key{Time: from.time, ID: from.peer.ID}, from.peer.Type
+		r.From, r.FromType = &edgelist.Key{Time: from.time, ID: from.neighbor.ID}, from.neighbor.Type
 	}
 	return r
 }
 
-func (o *operand) appendEdges(edges []position, run *graph.ListRun) []position {
-	edges = slices.Grow(edges, len(run.Peers))
-	for i := range run.Peers {
-		edges = append(edges, positionAt(run, o.types, i))
+func (o *operand) appendEdges(edges []listEntry, run *graph.ListRun) []listEntry {
+	edges = slices.Grow(edges, len(run.Neighbors))
+	for i := range run.Neighbors {
+		edges = append(edges, entryAt(run, o.types, i))
 	}
 	return edges
 }
@@ -106,7 +106,7 @@ func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint6
 
 // scan returns up to limit edges of o that follow the given position, newest first. It also reports
 // whether more edges remain.
-func (r *operandReader) scan(ctx context.Context, o *operand, from *position, limit int) ([]position, bool, error) {
+func (r *operandReader) scan(ctx context.Context, o *operand, from *listEntry, limit int) ([]listEntry, bool, error) {
 	var runs [1]graph.ListRun
 	token, err := r.lister.ReadLists(ctx, r.ro, []graph.ListRead{o.read(graph.NewestFirst, from, limit)}, runs[:])
 	if err != nil {
@@ -119,7 +119,7 @@ func (r *operandReader) scan(ctx context.Context, o *operand, from *position, li
 // find searches each operand for the vertices that edges lead to. types lists the types of those vertices.
 // The result has one map per operand, from each vertex found to the time of its edge in that operand.
 func (r *operandReader) find(
-	ctx context.Context, edges []position, types []graph.VertexType, operands ...operand,
+	ctx context.Context, edges []listEntry, types []graph.VertexType, operands ...operand,
 ) ([]map[graph.Vertex]int64, error) {
 	times := make([]map[graph.Vertex]int64, len(operands))
 	for _, t := range types {
@@ -133,9 +133,9 @@ func (r *operandReader) find(
 		if len(lists) == 0 {
 			continue
 		}
-		for ids := range slices.Chunk(sortedIDs(edges, t), min(graph.MaxRunEdges, graph.MaxLookups/len(lists))) {
-			found := make([]graph.FoundPeers, len(lists))
-			token, err := r.lister.FindPeers(ctx, r.ro, lists, ids, found)
+		for ids := range slices.Chunk(sortedIDs(edges, t), min(graph.MaxRunEdges, graph.MaxSearches/len(lists))) {
+			found := make([]graph.FoundNeighbors, len(lists))
+			token, err := r.lister.FindNeighbors(ctx, r.ro, lists, ids, found)
 			if err != nil {
 				return nil, err
 			}
@@ -157,11 +157,11 @@ func (r *operandReader) find(
 
 // sortedIDs returns the IDs of the vertices of type t that edges lead to, in ascending order and
 // without duplicates.
-func sortedIDs(edges []position, t graph.VertexType) []uint64 {
+func sortedIDs(edges []listEntry, t graph.VertexType) []uint64 {
 	ids := make([]uint64, 0, len(edges))
 	for _, e := range edges {
-		if e.peer.Type == t {
-			ids = append(ids, e.peer.ID)
+		if e.neighbor.Type == t {
+			ids = append(ids, e.neighbor.ID)
 		}
 	}
 	slices.Sort(ids)

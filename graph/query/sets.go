@@ -7,15 +7,15 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// SetOp is a set operation on two edge lists. It treats each list as the set of vertices (peers)
+// SetOp is a set operation on two edge lists. It treats each list as the set of vertices (neighbors)
 // that its edges lead to.
 type SetOp uint8
 
 // Set operations.
 const (
-	Intersect  SetOp = iota + 1 // peers in both lists
-	Difference                  // peers in A but not in B
-	Union                       // peers in either list
+	Intersect  SetOp = iota + 1 // neighbors in both lists
+	Difference                  // neighbors in A but not in B
+	Union                       // neighbors in either list
 )
 
 // SetSide is an operand of a set operation. It is the set of vertices that the edges of List lead
@@ -23,8 +23,8 @@ const (
 type SetSide struct {
 	List   graph.ListKey
 	Window graph.Window
-	// PeerType restricts List to the edges that lead to vertices of this type. Zero selects all types.
-	PeerType graph.VertexType
+	// NeighborType restricts List to the edges that lead to vertices of this type. Zero selects all types.
+	NeighborType graph.VertexType
 }
 
 // SetQuery requests one page of the result of applying Op to A and B. The two lists must lead to at
@@ -81,7 +81,7 @@ func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.
 	c := pageBuilder{operandReader: operandReader{schema: schema, lister: lister, ro: ro}, meta: meta, q: q, a: a, b: b, budget: q.MaxEdges}
 	if from != nil {
 		c.firstToken, c.page.ByB = from.Token, from.ByB
-		c.from = &position{peer: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
+		c.from = &listEntry{neighbor: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
 		// Later pages must be at least as fresh as the first.
 		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), ro.Token, from.Token); err != nil {
 			return SetPage{}, err
@@ -110,7 +110,7 @@ type pageBuilder struct {
 	meta       *graph.Metadata
 	a, b       operand
 	q          SetQuery
-	from       *position    // last edge processed in the scanned list; a union sets only the peer
+	from       *listEntry   // last edge processed in the scanned list; a union sets only the neighbor
 	budget     int          // number of edges that may still be read
 	firstToken *graph.Token // consistency token of the first page; nil while building that page
 	page       SetPage
@@ -127,7 +127,7 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 	}
 	if more {
 		first := cmp.Or(c.firstToken, c.page.Token)
-		next := setCursor{ByB: c.page.ByB, Time: c.from.time, ID: c.from.peer.ID, Type: c.from.peer.Type, Token: first}
+		next := setCursor{ByB: c.page.ByB, Time: c.from.time, ID: c.from.neighbor.ID, Type: c.from.neighbor.Type, Token: first}
 		c.page.Next = next.Encode(meta.PageKey(), &c.q)
 	}
 	return c.page, nil
@@ -170,7 +170,7 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 			return false, err
 		}
 		for i, e := range edges {
-			t, ok := found[0][e.peer]
+			t, ok := found[0][e.neighbor]
 			if ok == (c.q.Op == Difference) {
 				continue
 			}
@@ -191,11 +191,11 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 
 // newMember builds the SetMember for edge e, which comes from list B if ofB is true and from list A
 // otherwise. The both flag means that the other list also contains the vertex, with edge time otherTime.
-func newMember(e position, ofB bool, otherTime int64, both bool) SetMember {
+func newMember(e listEntry, ofB bool, otherTime int64, both bool) SetMember {
 	if ofB {
-		return SetMember{Type: e.peer.Type, ID: e.peer.ID, InA: both, TimeA: otherTime, InB: true, TimeB: e.time}
+		return SetMember{Type: e.neighbor.Type, ID: e.neighbor.ID, InA: both, TimeA: otherTime, InB: true, TimeB: e.time}
 	}
-	return SetMember{Type: e.peer.Type, ID: e.peer.ID, InA: true, TimeA: e.time, InB: both, TimeB: otherTime}
+	return SetMember{Type: e.neighbor.Type, ID: e.neighbor.ID, InA: true, TimeA: e.time, InB: both, TimeB: otherTime}
 }
 
 // merge computes a page of a union by merging both lists in ID order.
@@ -224,10 +224,10 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 			return runs[0].More || runs[1].More, nil
 		case endA && runs[0].More || endB && runs[1].More, len(c.page.Members) == c.q.PageSize:
 			return true, nil
-		case endB || !endA && comparePeers(a[i].peer, b[j].peer) < 0:
+		case endB || !endA && compareNeighbors(a[i].neighbor, b[j].neighbor) < 0:
 			c.add(newMember(a[i], false, 0, false))
 			i++
-		case endA || a[i].peer != b[j].peer:
+		case endA || a[i].neighbor != b[j].neighbor:
 			c.add(newMember(b[j], true, 0, false))
 			j++
 		default:
@@ -239,5 +239,5 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 
 func (c *pageBuilder) add(m SetMember) {
 	c.page.Members = append(c.page.Members, m)
-	c.from = &position{peer: graph.Vertex{Type: m.Type, ID: m.ID}}
+	c.from = &listEntry{neighbor: graph.Vertex{Type: m.Type, ID: m.ID}}
 }

@@ -34,7 +34,7 @@ func (q *SetQuery) fingerprint() uint64 {
 		out = binary.BigEndian.AppendUint64(out, s.List.Vertex.ID)
 		out = binary.BigEndian.AppendUint16(out, uint16(s.List.Type))
 		out = append(out, byte(s.List.Dir))
-		out = binary.BigEndian.AppendUint16(out, uint16(s.PeerType))
+		out = binary.BigEndian.AppendUint16(out, uint16(s.NeighborType))
 		out = binary.BigEndian.AppendUint64(out, uint64(s.Window.Since))
 		out = binary.BigEndian.AppendUint64(out, uint64(s.Window.Until))
 	}

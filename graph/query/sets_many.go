@@ -116,8 +116,8 @@ func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) err
 // readShort reads up to m.budget of the newest edges of each list whose index is in todo, using
 // several requests if needed. The result is indexed like m.lists. readShort sets ManyResult.More
 // for each list that it did not read to the end.
-func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]position, error) {
-	edges := make([][]position, len(m.lists))
+func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]listEntry, error) {
+	edges := make([][]listEntry, len(m.lists))
 	for len(todo) > 0 {
 		reads := make([]graph.ListRead, len(todo))
 		for k, i := range todo {
@@ -141,7 +141,7 @@ func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]posi
 	return edges, nil
 }
 
-func lastEdge(edges []position) *position {
+func lastEdge(edges []listEntry) *listEntry {
 	if len(edges) == 0 {
 		return nil
 	}
@@ -155,9 +155,9 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	for i, j := range indexes {
 		lists[i] = m.lists[j]
 	}
-	var from *position
+	var from *listEntry
 	for budget := m.budget; ; {
-		edges, more, err := m.scan(ctx, &m.a, from, min(budget, laterProbeEdges, graph.MaxLookups/len(lists)))
+		edges, more, err := m.scan(ctx, &m.a, from, min(budget, laterProbeEdges, graph.MaxSearches/len(lists)))
 		if err != nil {
 			return err
 		}
@@ -180,9 +180,9 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 
 // addMatches appends a member to res for each edge whose vertex is a key of found. It sets res.More
 // if a match does not fit within the query's limit.
-func (m *multiIntersection) addMatches(res *ManyResult, edges []position, ofB bool, found map[graph.Vertex]int64) {
+func (m *multiIntersection) addMatches(res *ManyResult, edges []listEntry, ofB bool, found map[graph.Vertex]int64) {
 	for i, left := 0, len(found); i < len(edges) && left > 0; i++ {
-		t, ok := found[edges[i].peer]
+		t, ok := found[edges[i].neighbor]
 		if !ok {
 			continue
 		}

@@ -25,15 +25,15 @@ func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
 	}
 	if q.Op == query.Union {
 		drive = append(slices.Clone(a), b...)
-		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return cmp.Compare(x.Peer, y.Peer) })
-		drive = slices.CompactFunc(drive, func(x, y edgelist.Edge) bool { return x.Peer == y.Peer })
+		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return cmp.Compare(x.Neighbor, y.Neighbor) })
+		drive = slices.CompactFunc(drive, func(x, y edgelist.Edge) bool { return x.Neighbor == y.Neighbor })
 	}
 	def, _ := g.Nodes[0].Store.Meta().Schema().EdgeTypeByID(q.A.List.Type)
 	var out []query.SetMember
 	for _, e := range drive {
-		m := query.SetMember{Type: def.PeerType(q.A.List.Dir), ID: e.Peer}
-		m.TimeA, m.InA = timesA[e.Peer], has(timesA, e.Peer)
-		m.TimeB, m.InB = timesB[e.Peer], has(timesB, e.Peer)
+		m := query.SetMember{Type: def.NeighborType(q.A.List.Dir), ID: e.Neighbor}
+		m.TimeA, m.InA = timesA[e.Neighbor], has(timesA, e.Neighbor)
+		m.TimeB, m.InB = timesB[e.Neighbor], has(timesB, e.Neighbor)
 		if q.Op == query.Union || m.InA && m.InB == (q.Op == query.Intersect) {
 			out = append(out, m)
 		}
@@ -44,7 +44,7 @@ func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
 func timesOf(es []edgelist.Edge) map[uint64]int64 {
 	out := map[uint64]int64{}
 	for _, e := range es {
-		out[e.Peer] = e.Time
+		out[e.Neighbor] = e.Time
 	}
 	return out
 }

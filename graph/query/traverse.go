@@ -16,8 +16,8 @@ type Step struct {
 	Order  graph.Order
 	Window graph.Window
 	Limit  int // maximum edges to follow per vertex; 0 means DefaultStepLimit
-	// PeerType, if not 0, restricts the step to edges that lead to vertices of this type.
-	PeerType graph.VertexType
+	// NeighborType, if not 0, restricts the step to edges that lead to vertices of this type.
+	NeighborType graph.VertexType
 }
 
 // TraverseQuery requests the vertices that are reachable from Start.
@@ -128,7 +128,7 @@ type traversal struct {
 // listCursor is the read position in the list of one frontier vertex.
 type listCursor struct {
 	operand
-	from      *position
+	from      *listEntry
 	remaining int // edges left under the step's limit
 }
 
@@ -138,12 +138,12 @@ func (w *traversal) openCursors(step *Step) []listCursor {
 	queue := make([]listCursor, 0, len(w.frontier))
 	var types []graph.VertexType // the same for all cursors
 	for _, v := range w.frontier {
-		variants := def.Select(v.Type, step.Dir, step.PeerType)
+		variants := def.Select(v.Type, step.Dir, step.NeighborType)
 		if len(variants) == 0 {
 			continue
 		}
 		if types == nil {
-			types = graph.PeerTypes(variants, step.Dir)
+			types = graph.NeighborTypes(variants, step.Dir)
 		}
 		list := graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: step.Dir}
 		queue = append(queue, listCursor{operand: operand{list: list, window: step.Window, types: types}, remaining: step.Limit})
@@ -228,9 +228,9 @@ func (w *traversal) processRound(
 			queue = append(queue, s)
 			continue
 		}
-		w.edges += len(run.Peers)
-		for j := range run.Peers {
-			x := positionAt(run, s.types, j).peer
+		w.edges += len(run.Neighbors)
+		for j := range run.Neighbors {
+			x := entryAt(run, s.types, j).neighbor
 			if _, ok := w.seen[x]; ok {
 				continue
 			}
@@ -246,12 +246,12 @@ func (w *traversal) processRound(
 		if !run.More {
 			continue
 		}
-		if s.remaining -= len(run.Peers); s.remaining == 0 {
+		if s.remaining -= len(run.Neighbors); s.remaining == 0 {
 			w.recordTruncation(StepLimit, depth, 1)
 			continue
 		}
-		if n := len(run.Peers); n > 0 {
-			last := positionAt(run, s.types, n-1)
+		if n := len(run.Neighbors); n > 0 {
+			last := entryAt(run, s.types, n-1)
 			s.from = &last
 		}
 		queue = append(queue, s)

@@ -21,7 +21,7 @@ import (
 func modelList(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
 	es := slices.DeleteFunc(g.Model.List(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
 	if o >= graph.IDAscending {
-		slices.SortFunc(es, func(a, b edgelist.Edge) int { return cmp.Compare(a.Peer, b.Peer) })
+		slices.SortFunc(es, func(a, b edgelist.Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
 	}
 	if o == graph.NewestFirst || o == graph.IDDescending {
 		slices.Reverse(es)
@@ -46,7 +46,7 @@ func modelTraverse(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[
 			}
 			def, _ := s.EdgeTypeByID(st.Type)
 			for _, e := range es {
-				y := graph.Vertex{Type: def.PeerType(st.Dir), ID: e.Peer}
+				y := graph.Vertex{Type: def.NeighborType(st.Dir), ID: e.Neighbor}
 				if _, ok := depths[y]; !ok {
 					depths[y] = d
 					next = append(next, y)

@@ -57,8 +57,8 @@ func typesAfterStep(s *graph.Schema, from []graph.VertexType, st *Step) ([]graph
 	// Use the first vertex type that the step applies to. Several types can qualify only for incoming
 	// edges, and those all lead to the edge type's single source type.
 	i := slices.IndexFunc(from, func(t graph.VertexType) bool { return len(def.Select(t, st.Dir, 0)) > 0 })
-	variants, err := s.SelectVariants(def, from[max(i, 0)], st.Dir, st.PeerType)
-	return graph.PeerTypes(variants, st.Dir), err
+	variants, err := s.SelectVariants(def, from[max(i, 0)], st.Dir, st.NeighborType)
+	return graph.NeighborTypes(variants, st.Dir), err
 }
 
 // stepError rewrites the field of an InvalidError to refer to step i or the start vertex.
@@ -114,11 +114,11 @@ func normalizeSide(s *graph.Schema, side *SetSide) (o operand, err error) {
 	}
 	l := side.List
 	def, _ := s.EdgeTypeByID(l.Type)
-	variants, err := s.SelectVariants(def, l.Vertex.Type, l.Dir, side.PeerType)
+	variants, err := s.SelectVariants(def, l.Vertex.Type, l.Dir, side.NeighborType)
 	if err != nil {
 		return o, err
 	}
-	return operand{list: l, window: side.Window, types: graph.PeerTypes(variants, l.Dir)}, graph.ValidateWindow(side.Window)
+	return operand{list: l, window: side.Window, types: graph.NeighborTypes(variants, l.Dir)}, graph.ValidateWindow(side.Window)
 }
 
 // requireSharedTypes returns the vertex types that a and b have in common, or an error if there are none.

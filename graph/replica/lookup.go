@@ -91,7 +91,7 @@ func errNotInitialized(id uint32) error {
 // Activity returns the access statistics that the replicas share.
 func (s *Set) Activity() *view.Activity { return &s.activity }
 
-// LastChange returns the sequence number of the last change to slot in this node's replica of shard
+// LastChange returns the position of the last change to slot in this node's replica of shard
 // id. It returns 0 if the node has no such replica.
 func (s *Set) LastChange(id uint32, slot graph.Slot) uint64 {
 	if r := s.Get(id); r != nil {

@@ -209,7 +209,7 @@ func checkSchemaVersion(r *Replica, cmd []byte) error {
 }
 
 // OutboxEnds queries the other shards for the outbox records that they have queued for shard id. It
-// returns the sequence number of each sender's last such record. ok is false if a queried shard
+// returns the position of each sender's last such record. ok is false if a queried shard
 // does not respond or has not yet learned that slot belongs to shard id.
 func (t *Transport) OutboxEnds(ctx context.Context, id uint32, slot graph.Slot) (ends []codec.StreamPosition, ok bool) {
 	// The responses must cover all slots. Otherwise a split has created a shard that was not queried.
@@ -235,7 +235,7 @@ func (t *Transport) OutboxEnds(ctx context.Context, id uint32, slot graph.Slot) 
 		}
 		cover(current)
 		if res.Cursor > 0 {
-			ends = append(ends, codec.StreamPosition{Shard: desc.Shard, Pos: res.Cursor})
+			ends = append(ends, codec.StreamPosition{Shard: desc.Shard, Position: res.Cursor})
 		}
 	}
 	return ends, !slices.Contains(covered[:], false)

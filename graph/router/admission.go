@@ -115,16 +115,16 @@ func (t *throttledLister) ReadLists(
 	}
 	token, err := t.Lister.ReadLists(ctx, ro, reads, runs)
 	for i := range runs {
-		t.cost += len(runs[i].Peers)
+		t.cost += len(runs[i].Neighbors)
 	}
 	return token, err
 }
 
-func (t *throttledLister) FindPeers(
-	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+func (t *throttledLister) FindNeighbors(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
 ) (*graph.Token, error) {
-	if err := t.startStep(ctx, len(lists)*(openListCost+len(peers)), readLease); err != nil {
+	if err := t.startStep(ctx, len(lists)*(openListCost+len(neighbors)), readLease); err != nil {
 		return nil, err
 	}
-	return t.Lister.FindPeers(ctx, ro, lists, peers, found)
+	return t.Lister.FindNeighbors(ctx, ro, lists, neighbors, found)
 }

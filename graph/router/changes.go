@@ -46,7 +46,7 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 	}
 }
 
-// LastChanges reads the position (change sequence number) of each slot's last change from the
+// LastChanges reads the position of each slot's last change from the
 // leader of the slot's shard. Positions are comparable only within a timeline, an ID that changes
 // when a backup is restored. LastChanges calls emit concurrently as responses arrive, so an
 // unavailable shard does not delay the others.
@@ -54,8 +54,8 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit Posit
 	return r.lastChanges(ctx, graph.ReadOptions{Level: graph.Linearizable}, slots, emit)
 }
 
-// PositionFunc receives pos, the sequence number of the last change to slot s. head identifies the
-// state of the shard that was read. The slot has no changes in the range (pos, head.Pos].
+// PositionFunc receives pos, the position of the last change to slot s. head identifies the
+// state of the shard that was read. The slot has no changes in the range (pos, head.Position].
 type PositionFunc func(s graph.Slot, head graph.ShardHead, pos uint64)
 
 func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []graph.Slot, emit PositionFunc) error {

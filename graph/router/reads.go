@@ -12,9 +12,9 @@ type Service interface {
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error)
 	Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (*graph.Token, error)
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
-	// ReadLists and FindPeers read many lists per request, for traversals and set queries.
+	// ReadLists and FindNeighbors read many lists per request, for traversals and set queries.
 	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error)
-	FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (*graph.Token, error)
+	FindNeighbors(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors) (*graph.Token, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
@@ -78,17 +78,17 @@ func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 		})
 }
 
-// FindPeers searches each list for edges to the vertex IDs in peers, which must be in ascending
+// FindNeighbors searches each list for edges to the vertex IDs in neighbors, which must be in ascending
 // order. It stores the matches for lists[i] in found[i].
-func (r *Router) FindPeers(
-	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+func (r *Router) FindNeighbors(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
 ) (*graph.Token, error) {
-	if err := graph.ValidateLookups(lists, peers); err != nil {
+	if err := graph.ValidateSearch(lists, neighbors); err != nil {
 		return nil, err
 	}
 	return routeReads(ctx, r, readKind(ro), lists, found, func(l *graph.ListKey) graph.Slot { return graph.SlotOf(l.Vertex) },
-		func(ctx context.Context, s Service, lists []graph.ListKey, found []graph.FoundPeers) (*graph.Token, error) {
-			return s.FindPeers(ctx, ro, lists, peers, found)
+		func(ctx context.Context, s Service, lists []graph.ListKey, found []graph.FoundNeighbors) (*graph.Token, error) {
+			return s.FindNeighbors(ctx, ro, lists, neighbors, found)
 		})
 }
 

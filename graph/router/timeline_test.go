@@ -76,7 +76,7 @@ func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(nil, []graph.Lookup{graph.CounterLookup(keys[0])})}, keys); err != nil {
 		t.Errorf("reading the session's own write: %v", err)
 	}
-	current := graph.Token{Timeline: consistency.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Pos: 1}}}
+	current := graph.Token{Timeline: consistency.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Position: 1}}}
 	if err := graph.NewSession(old).Join(&current); err != nil {
 		t.Errorf("joining a token from after the restore: %v", err)
 	}

@@ -56,7 +56,7 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 		resolveFromRead(session, result)
 	}
 	newer := slices.DeleteFunc(slices.Clone(result.Seen), func(s graph.SlotPosition) bool {
-		return s.Pos <= max(session.Position(s.Slot), session.Floor(s.Slot))
+		return s.Position <= max(session.Position(s.Slot), session.Floor(s.Slot))
 	})
 	if write || !result.Overflow && len(newer) <= recentSlots {
 		for _, s := range newer {
@@ -81,7 +81,7 @@ func resolveFromRead(session, result *graph.Token) {
 		if pos == 0 || slices.ContainsFunc(result.Pending, func(q graph.PendingInverse) bool { return q.Dst == p.Dst }) {
 			return false
 		}
-		observeRecent(session, graph.SlotPosition{Slot: p.Dst, Pos: pos})
+		observeRecent(session, graph.SlotPosition{Slot: p.Dst, Position: pos})
 		return true
 	})
 	session.Undelivered = session.Undelivered && (session.Overflow || len(session.Pending) > 0)
@@ -90,7 +90,7 @@ func resolveFromRead(session, result *graph.Token) {
 // observeRecent is like Token.Observe, but moves the slot to the end of t.Seen to mark it as most
 // recently used. It does not enforce the token's size limit.
 func observeRecent(t *graph.Token, s graph.SlotPosition) {
-	s.Pos = max(s.Pos, t.Position(s.Slot))
+	s.Position = max(s.Position, t.Position(s.Slot))
 	t.Seen = append(slices.DeleteFunc(t.Seen, func(old graph.SlotPosition) bool { return old.Slot == s.Slot }), s)
 }
 
@@ -100,9 +100,9 @@ func observeRecent(t *graph.Token, s graph.SlotPosition) {
 func (r *Router) raiseFloors(t *graph.Token, positions []graph.SlotPosition) {
 	owners := r.meta.Owners()
 	for _, s := range positions {
-		if s.Pos > t.Floor(s.Slot) {
+		if s.Position > t.Floor(s.Slot) {
 			shard := owners.OfSlot(s.Slot)
-			t.RaiseFloor(shard.First, shard.Last, s.Pos)
+			t.RaiseFloor(shard.First, shard.Last, s.Position)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (r *Router) positionsAfter(ctx context.Context, level graph.ReadLevel, t *g
 		mu.Lock()
 		defer mu.Unlock()
 		if head.Timeline == t.Timeline {
-			positions = append(positions, graph.SlotPosition{Slot: s, Pos: pos})
+			positions = append(positions, graph.SlotPosition{Slot: s, Position: pos})
 		}
 	})
 	return positions

@@ -91,7 +91,7 @@ func (counterWrites) failed(err error) graph.EditResult    { return graph.EditRe
 
 func (counterWrites) send(ctx context.Context, s Service, es []graph.CounterEdit) ([]graph.EditResult, *graph.Token, error) {
 	results, err := s.EditCounters(ctx, es)
-	return results, nil, err // Each result has its own sequence number.
+	return results, nil, err // Each result has its own position.
 }
 
 // routeWrites sends each write to the leader of its shard, and returns one result for each. It retries

@@ -30,8 +30,8 @@ type ExportedEdge struct {
 
 // ExportCursor marks where the export of a shard resumes. The zero value is the beginning.
 type ExportCursor struct {
-	Row  []byte // key of the last row read
-	Peer uint64 // last exported peer plus 1 if Row is an unfinished list, and 0 otherwise
+	Row      []byte // key of the last row read
+	Neighbor uint64 // last exported neighbor plus 1 if Row is an unfinished list, and 0 otherwise
 }
 
 // Slot returns the slot that the export has reached.
@@ -108,7 +108,7 @@ func (x *exporter) selects(t graph.EdgeType) bool {
 // run exports rows, starting at the given cursor, until the output page is full.
 func (x *exporter) run(from ExportCursor) error {
 	ok := x.rows.SeekGE(from.Row)
-	if ok && from.Peer == 0 && bytes.Equal(x.rows.Key(), from.Row) {
+	if ok && from.Neighbor == 0 && bytes.Equal(x.rows.Key(), from.Row) {
 		ok = x.rows.Next()
 	}
 	for n := 0; ok; n++ {
@@ -120,14 +120,14 @@ func (x *exporter) run(from ExportCursor) error {
 		var err error
 		switch {
 		case isList && len(page) == 0 && !x.q.Counters && l.Dir == graph.Out && x.selects(l.Type):
-			err = x.readList(l, from.Peer)
+			err = x.readList(l, from.Neighbor)
 		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
 			err = x.readCounters(x.out.Next.Row)
 		}
-		if err != nil || x.out.Next.Peer != 0 { // The next page resumes within this list.
+		if err != nil || x.out.Next.Neighbor != 0 { // The next page resumes within this list.
 			return err
 		}
-		from.Peer = 0
+		from.Neighbor = 0
 		if x.rows.moved || isList && len(page) > 0 {
 			x.rows.moved = false
 			ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
@@ -164,14 +164,14 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	it := list.Iter(query)
 	for it.Next() {
 		e := it.Edge()
-		if def.Symmetric && e.Peer < l.Vertex.ID {
+		if def.Symmetric && e.Neighbor < l.Vertex.ID {
 			continue // Export a symmetric edge only from the endpoint with the smaller ID.
 		}
 		x.out.Edges = append(x.out.Edges, ExportedEdge{
-			Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer, Time: e.Time, Props: bytes.Clone(e.Props),
+			Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor, Time: e.Time, Props: bytes.Clone(e.Props),
 		})
 		if x.size += 32 + len(e.Props); x.full() {
-			x.out.Next.Peer = e.Peer + 1
+			x.out.Next.Neighbor = e.Neighbor + 1
 			return nil
 		}
 	}

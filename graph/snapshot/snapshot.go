@@ -50,7 +50,7 @@ type Info struct {
 	Schema      uint64 // schema version
 	Timeline    uint64
 	Backfilling bool // a derived counter is being backfilled
-	// These maps hold sequence numbers of outbox records, keyed by the ID of the other shard. Queued
+	// These maps hold positions of outbox records, keyed by the ID of the other shard. Queued
 	// is the last record queued for that shard, Trimmed is the last one removed from the outbox, and
 	// Received is the last one applied from that shard.
 	Queued, Trimmed, Received map[uint32]uint64

@@ -71,7 +71,7 @@ func TestEditsApplyInOrder(t *testing.T) {
 			if single[0].EditResult != batched[i].EditResult {
 				t.Fatalf("edit %d, %+v: got %+v in a batch, want %+v", i, es[i], batched[i], single[0])
 			}
-			if batched[i].Changed && batched[i].Pos == 0 {
+			if batched[i].Changed && batched[i].Position == 0 {
 				t.Fatalf("edit %d has no position", i)
 			}
 		}

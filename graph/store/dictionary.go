@@ -10,7 +10,7 @@ import (
 )
 
 // LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the
-// ID of StringID.Placeholder. LookupIDs returns the cluster history ID (timeline) for which the
+// ID of StringID.Placeholder. LookupIDs returns the timeline for which the
 // results are valid.
 func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error) {
 	return readDictionary(ctx, r, level, ids, graph.StringID.Slot, func(i int, v *view.View) error {
@@ -24,7 +24,7 @@ func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []gra
 }
 
 // LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none. It returns
-// the cluster history ID (timeline) for which the results are valid.
+// the timeline for which the results are valid.
 func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error) {
 	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {

@@ -62,7 +62,7 @@ func (d *drainer) startRound(ctx context.Context) bool {
 		if own := res.Owners.OfShard(desc.Shard); own == nil || own.First != desc.First || own.Last != desc.Last {
 			return false
 		}
-		d.pending = append(d.pending, codec.StreamPosition{Shard: desc.Shard, Pos: res.Cursor})
+		d.pending = append(d.pending, codec.StreamPosition{Shard: desc.Shard, Position: res.Cursor})
 	}
 	d.started++
 	return true
@@ -71,7 +71,7 @@ func (d *drainer) startRound(ctx context.Context) bool {
 // poll reports whether all shards have drained their outboxes up to the positions of the current round.
 func (d *drainer) poll(ctx context.Context) bool {
 	for ; len(d.pending) > 0; d.pending = d.pending[1:] {
-		if res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Pos); err != nil || res.Rejected != "" {
+		if res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Position); err != nil || res.Rejected != "" {
 			return false
 		}
 	}

@@ -66,8 +66,8 @@ func TestDeletionWaitsForAllOutboxes(t *testing.T) {
 		}
 	}
 	f.owners = f.owners.Merge([]graph.ShardDescriptor{
-		{First: graphtest.HalfSlot, Last: graphtest.HalfSlot, Shard: 1, Gen: 1},
-		{First: graphtest.HalfSlot + 1, Last: graph.NumSlots - 1, Shard: 2, Gen: 1},
+		{First: graphtest.HalfSlot, Last: graphtest.HalfSlot, Shard: 1, Version: 1},
+		{First: graphtest.HalfSlot + 1, Last: graph.NumSlots - 1, Shard: 2, Version: 1},
 	})
 	f.position[2] = 5
 	expect("a new shard has records", false)

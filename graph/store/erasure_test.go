@@ -29,13 +29,13 @@ func TestBackupHasNoTraceOfDeletedVertex(t *testing.T) {
 	for round, types := range [][]graph.EdgeType{{like, published}, {like, follow}} {
 		user := graph.Vertex{Type: 1, ID: 0x1122334455 + uint64(round)}
 		var ms []graph.Mutation
-		for peer := uint64(1); peer <= 20; peer++ {
-			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 100 + peer, Dst: peer})
+		for neighbor := uint64(1); neighbor <= 20; neighbor++ {
+			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 100 + neighbor, Dst: neighbor})
 			for _, typ := range types {
-				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: typ, Src: user.ID, Dst: peer, Props: props, Quota: quota})
+				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: typ, Src: user.ID, Dst: neighbor, Props: props, Quota: quota})
 			}
 			if types[1] == follow {
-				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1000*peer + 1, Dst: user.ID, Props: props})
+				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1000*neighbor + 1, Dst: user.ID, Props: props})
 			}
 		}
 		node.Mutate(ms...)

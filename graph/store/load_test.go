@@ -174,14 +174,14 @@ func TestBulkLoadRejectsMalformedLists(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	def := graphtest.EdgeDef(node.EdgeType("like"))
-	// build returns the rows of a list with the peers 1 to n, in key order.
+	// build returns the rows of a list with the neighbors 1 to n, in key order.
 	build := func(n uint64) (rows []kv.Row) {
 		b := edgelist.NewBuilder(edgelist.DefaultOptions(), func(id edgelist.PageID, value []byte) error {
 			rows = append(rows, kv.Row{Key: codec.AppendPageKey(nil, def.ForwardList(1), id), Value: bytes.Clone(value)})
 			return nil
 		})
-		for peer := range n {
-			graphtest.Must(t, b.Add(edgelist.Edge{Peer: peer + 1, Time: 1}))
+		for neighbor := range n {
+			graphtest.Must(t, b.Add(edgelist.Edge{Neighbor: neighbor + 1, Time: 1}))
 		}
 		for i := uint64(0); i < n && b.IsTree(); i++ {
 			graphtest.Must(t, b.AddByTime(edgelist.Key{ID: i + 1, Time: 1}))
@@ -208,7 +208,7 @@ func TestBulkLoadRejectsMalformedLists(t *testing.T) {
 	last := len(tree) - 1
 	slices.Reverse(unsorted[0].Value[len(unsorted[0].Value)-3:])
 	for name, rows := range map[string][]kv.Row{
-		"unsorted peers":          unsorted,
+		"unsorted neighbors":      unsorted,
 		"missing page":            slices.Concat(tree[:2], tree[3:]),
 		"pages of another list":   slices.Concat(build(2001)[:1], tree[1:]),
 		"orphaned page":           append(build(3), tree[1]),

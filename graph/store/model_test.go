@@ -128,7 +128,7 @@ func compareListings(t *testing.T, node *storetest.Node, l graph.ListKey, want, 
 	q = graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: size, Window: win}
 	same("window", node.List(q), inside)
 	byID := slices.Clone(want)
-	slices.SortFunc(byID, func(a, b edgelist.Edge) int { return cmp.Compare(a.Peer, b.Peer) })
+	slices.SortFunc(byID, func(a, b edgelist.Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
 	same("by id", node.List(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
 	slices.Reverse(byID)
 	same("by id, descending", node.List(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)

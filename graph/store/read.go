@@ -216,7 +216,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 		return nil, r.replicas.WithLeaderHint(id, err)
 	}
 	v, required := tx.heldView(id), tx.requiredFreshness(id, slot)
-	required.Pos = max(required.Pos, floor)
+	required.Position = max(required.Position, floor)
 	if v == nil {
 		if err := r.checkLevel(ctx, rep, tx.level); err != nil {
 			return nil, r.replicas.WithLeaderHint(id, err)
@@ -228,7 +228,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 		}
 	}
 	// A view that tx acquired earlier for another slot may be too old for this slot. If so, replace it.
-	if v == nil || v.Position < required.Pos || len(required.Incoming) > 0 {
+	if v == nil || v.Position < required.Position || len(required.Incoming) > 0 {
 		tx.releaseView(id)
 		if v, err = r.acquireView(ctx, rep, required); err != nil {
 			return nil, err
@@ -243,7 +243,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 // them. A follower refers the read to the leader instead, because the followers of an idle shard learn
 // of a commit tens of milliseconds late, which is much longer than a round trip.
 func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required view.Freshness) (*view.View, error) {
-	if required.Pos == 0 && len(required.Incoming) == 0 || rep.Views.IsLeader() {
+	if required.Position == 0 && len(required.Incoming) == 0 || rep.Views.IsLeader() {
 		return rep.Views.AcquireAt(ctx, r.tokenWaitTimeout, required)
 	}
 	v, err := rep.Views.AcquireAt(ctx, 0, required)
@@ -254,9 +254,9 @@ func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required
 }
 
 // reachFloor ensures that the replica is fresh enough for each token's Floor(slot), an upper bound
-// on the sequence number that the client has seen. The shard may never reach that bound, so a
-// replica that is behind it calls ReadIndex instead of waiting. The result is the minimum sequence
-// number that the read's view must have, or 0.
+// on the position that the client has seen. The shard may never reach that bound, so a
+// replica that is behind it calls ReadIndex instead of waiting. The result is the minimum position
+// that the read's view must have, or 0.
 func (tx *readTxn) reachFloor(ctx context.Context, rep *replica.Replica, slot graph.Slot) (floor uint64, err error) {
 	for _, t := range tx.tokens {
 		floor = max(floor, t.Floor(slot))
@@ -295,18 +295,18 @@ func (tx *readTxn) releaseView(id uint32) {
 }
 
 // requiredFreshness returns what the shard must have applied before a read of slot satisfies the tokens of
-// tx: a sequence number in its own change log, and any required updates from other shards.
+// tx: a position in its own change log, and any required updates from other shards.
 func (tx *readTxn) requiredFreshness(id uint32, slot graph.Slot) view.Freshness {
-	f := view.Freshness{Pos: tx.minPos}
+	f := view.Freshness{Position: tx.minPos}
 	for _, t := range tx.tokens {
-		f.Pos = max(f.Pos, t.Position(slot))
+		f.Position = max(f.Position, t.Position(slot))
 		for _, p := range t.Pending {
 			switch {
 			case p.Dst != slot:
 			case p.Src == id:
-				f.Pos = max(f.Pos, p.Pos)
+				f.Position = max(f.Position, p.Position)
 			default:
-				f.Incoming = append(f.Incoming, codec.StreamPosition{Shard: p.Src, Pos: p.Pos})
+				f.Incoming = append(f.Incoming, codec.StreamPosition{Shard: p.Src, Position: p.Position})
 			}
 		}
 	}

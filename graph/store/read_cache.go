@@ -37,9 +37,9 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 	return err
 }
 
-// LastChanges sets positions[i] to an upper bound on the sequence number of the last change to
+// LastChanges sets positions[i] to an upper bound on the position of the last change to
 // slots[i]. It reads the shard at the consistency given by opts. The bounds account for all of the
-// shard's changes through head.Pos.
+// shard's changes through head.Position.
 func (r *Reader) LastChanges(
 	ctx context.Context, opts graph.ReadOptions, id uint32, slots []graph.Slot, positions []uint64,
 ) (head graph.ShardHead, err error) {
@@ -60,7 +60,7 @@ func (r *Reader) LastChanges(
 			return head, r.errNotServed(v, slot)
 		}
 		if i == 0 {
-			head = graph.ShardHead{Timeline: v.Timeline, Pos: v.Position, SchemaRevision: v.Schema.Revision()}
+			head = graph.ShardHead{Timeline: v.Timeline, Position: v.Position, SchemaRevision: v.Schema.Revision()}
 		}
 		positions[i] = v.Publisher().LastChange(slot)
 	}

@@ -43,27 +43,27 @@ func TestFillsMatchReads(t *testing.T) {
 
 	e := readFill(node, graph.FillRequest{Kind: graph.FillNewest, List: l, Edges: 500})
 	if e.Total != uint64(len(want)) || e.Props || e.Timeline != 77 || !slices.EqualFunc(e.Edges, want[:500], func(a, b edgelist.Edge) bool {
-		return a.Peer == b.Peer && a.Time == b.Time
+		return a.Neighbor == b.Neighbor && a.Time == b.Time
 	}) {
 		t.Errorf("the newest edges: %d of %d, want 500 of %d", len(e.Edges), e.Total, len(want))
 	}
 	for _, first := range []uint64{0, 32768, base - base%8, 65536} {
-		e = readFill(node, graph.FillRequest{Kind: graph.FillPeers, List: l, First: first, Span: graph.MaxFillSpan, MinPeers: 1})
+		e = readFill(node, graph.FillRequest{Kind: graph.FillNeighbors, List: l, First: first, Span: graph.MaxFillSpan, MinNeighbors: 1})
 		n := 0
 		for _, edge := range want {
-			if edge.Peer >= first && edge.Peer < first+graph.MaxFillSpan {
+			if edge.Neighbor >= first && edge.Neighbor < first+graph.MaxFillSpan {
 				n++
-				if i := edge.Peer - first; e.Bits[i/8]&(0x80>>(i%8)) == 0 {
-					t.Fatalf("peers starting at %d: %d is missing", first, edge.Peer)
+				if i := edge.Neighbor - first; e.Bits[i/8]&(0x80>>(i%8)) == 0 {
+					t.Fatalf("neighbors starting at %d: %d is missing", first, edge.Neighbor)
 				}
 			}
 		}
 		if countBits(e.Bits) != n || (n == 0) != (e.Timeline == 0) {
-			t.Errorf("peers starting at %d: got %d, want %d", first, countBits(e.Bits), n)
+			t.Errorf("neighbors starting at %d: got %d, want %d", first, countBits(e.Bits), n)
 		}
 	}
-	if e := readFill(node, graph.FillRequest{Kind: graph.FillPeers, List: l, First: 32768, Span: graph.MaxFillSpan, MinPeers: uint64(len(want)) + 1}); e.Timeline != 0 {
-		t.Error("got a fill for a range with fewer than MinPeers peers")
+	if e := readFill(node, graph.FillRequest{Kind: graph.FillNeighbors, List: l, First: 32768, Span: graph.MaxFillSpan, MinNeighbors: uint64(len(want)) + 1}); e.Timeline != 0 {
+		t.Error("got a fill for a range with fewer than MinNeighbors neighbors")
 	}
 }
 
@@ -132,8 +132,8 @@ func TestLastChanges(t *testing.T) {
 		for _, r := range pair.Routers {
 			got := lastChanges(t, r, graph.SlotOf(src), graph.SlotOf(graph.Vertex{Type: 2, ID: 9}))
 			for _, s := range tok.Seen {
-				if got[s.Slot] < s.Pos {
-					t.Fatalf("slot %d: last change %d, acknowledged %d", s.Slot, got[s.Slot], s.Pos)
+				if got[s.Slot] < s.Position {
+					t.Fatalf("slot %d: last change %d, acknowledged %d", s.Slot, got[s.Slot], s.Position)
 				}
 			}
 		}

@@ -59,7 +59,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	return out, errors.Join(err, v.Validate()) // A snapshot install may have removed rows during the read.
 }
 
-// waitForChanges waits up to req.Wait for a change with a sequence number greater than req.After,
+// waitForChanges waits up to req.Wait for a change with a position greater than req.After,
 // and returns the latest view of the shard.
 func (r *Reader) waitForChanges(ctx context.Context, rep *replica.Replica, req graph.ChangesRequest) (*view.View, error) {
 	timeout := time.NewTimer(req.Wait)

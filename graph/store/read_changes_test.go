@@ -21,7 +21,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// readChanges calls emit for all changes of a shard after a sequence number, and returns the last one read.
+// readChanges calls emit for all changes of a shard after a position, and returns the last one read.
 func readChanges(node *storetest.Node, shard uint32, after uint64, emit func(*graph.Change)) (uint64, error) {
 	for {
 		b, err := node.Store.ReadChanges(context.Background(), graph.ChangesRequest{Shard: shard, After: after})
@@ -90,7 +90,7 @@ func (f *logReader) apply(t *testing.T, c *graph.Change) {
 		list = map[uint64]edgelist.Edge{}
 		f.lists[c.List] = list
 	}
-	old, exists := list[c.Edge.Peer]
+	old, exists := list[c.Edge.Neighbor]
 	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time ||
 		exists && c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
 		t.Fatalf("change %+v does not match the previous edge %+v (exists: %v)", *c, old, exists)
@@ -98,9 +98,9 @@ func (f *logReader) apply(t *testing.T, c *graph.Change) {
 	e := c.Edge
 	e.Props = slices.Clone(e.Props)
 	if c.Kind == graph.EdgeDeleted {
-		delete(list, e.Peer)
+		delete(list, e.Neighbor)
 	} else {
-		list[e.Peer] = e
+		list[e.Neighbor] = e
 	}
 }
 
@@ -114,7 +114,7 @@ func (f *logReader) compare(t *testing.T, node *storetest.Node) {
 		for _, e := range list {
 			got = append(got, e)
 		}
-		slices.SortFunc(got, func(a, b edgelist.Edge) int { return cmp.Compare(a.Peer, b.Peer) })
+		slices.SortFunc(got, func(a, b edgelist.Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
 		if !graphtest.SameEdges(got, want) {
 			t.Fatalf("list %v: replay gave %v, want %v", l, got, want)
 		}
@@ -227,7 +227,7 @@ func TestChangeLogDescribesBothLists(t *testing.T) {
 		{Kind: graph.EdgeDeleted, Edge: edgelist.Edge{Time: 20}},
 	} {
 		for _, l := range []graph.ListKey{like.ForwardList(1), like.InverseList(2)} {
-			c.Edge.Peer = 3 - l.Vertex.ID
+			c.Edge.Neighbor = 3 - l.Vertex.ID
 			want = append(want, fmt.Sprint(c.Kind, graph.SlotOf(l.Vertex), l, c.Edge, c.OldTime))
 		}
 	}
@@ -305,7 +305,7 @@ func TestTrimmedChangeLog(t *testing.T) {
 	}
 }
 
-// Shard IDs come from clients and peers, so an out-of-range ID must return an error.
+// Shard IDs come from clients and neighbors, so an out-of-range ID must return an error.
 func TestUnknownShardIsRejected(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := t.Context()

@@ -53,21 +53,21 @@ func scanQuery(order graph.Order, window graph.Window) (edgelist.Query, bool) {
 	return q, window.Since != window.Until
 }
 
-// openVariants opens one list per neighbor type in peerTypes for the vertex and edge type of key,
-// all from the same view. It appends them to parts and returns their total length. If peerTypes is
+// openVariants opens one list per neighbor type in neighborTypes for the vertex and edge type of key,
+// all from the same view. It appends them to parts and returns their total length. If neighborTypes is
 // empty, it opens only the list that key names.
 func (tx *readTxn) openVariants(
-	ctx context.Context, parts []edgelist.Part, key graph.ListKey, peerTypes []graph.VertexType,
+	ctx context.Context, parts []edgelist.Part, key graph.ListKey, neighborTypes []graph.VertexType,
 ) (_ []edgelist.Part, total uint64, err error) {
 	v, err := tx.vertexView(ctx, key.Vertex)
 	if err != nil {
 		return nil, 0, err
 	}
-	for i := range max(1, len(peerTypes)) {
+	for i := range max(1, len(neighborTypes)) {
 		var part edgelist.Part
-		if len(peerTypes) > 0 {
-			part.Tag = uint16(peerTypes[i])
-			if key, err = tx.reader.meta.Schema().VariantList(key, peerTypes[i]); err != nil {
+		if len(neighborTypes) > 0 {
+			part.Tag = uint16(neighborTypes[i])
+			if key, err = tx.reader.meta.Schema().VariantList(key, neighborTypes[i]); err != nil {
 				return nil, 0, errSchemaDiffers
 			}
 		}
@@ -92,7 +92,7 @@ func (tx *readTxn) mergeError(it *edgelist.MergeIterator, key graph.ListKey) err
 }
 
 func (tx *readTxn) readPage(ctx context.Context, q *graph.ListQuery, from *graph.PageCursor) (page graph.ListPage, more bool, err error) {
-	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.PeerTypes)
+	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.NeighborTypes)
 	scan, ok := scanQuery(q.Order, q.Window)
 	if err != nil || !ok {
 		return page, false, err
@@ -100,11 +100,11 @@ func (tx *readTxn) readPage(ctx context.Context, q *graph.ListQuery, from *graph
 	scan.Skip = q.Skip
 	var fromType graph.VertexType
 	if from != nil {
-		scan.From, fromType = &edgelist.Key{Time: from.Time, ID: from.ID}, from.PeerType
+		scan.From, fromType = &edgelist.Key{Time: from.Time, ID: from.ID}, from.NeighborType
 	}
 	page.Edges = make([]edgelist.Edge, 0, min(uint64(q.PageSize), total))
 	if len(parts) > 1 {
-		page.PeerTypes = make([]graph.VertexType, 0, cap(page.Edges))
+		page.NeighborTypes = make([]graph.VertexType, 0, cap(page.Edges))
 	}
 	it, size := edgelist.Merge(parts, scan, uint16(fromType)), 0
 	for it.Next() {
@@ -115,7 +115,7 @@ func (tx *readTxn) readPage(ctx context.Context, q *graph.ListQuery, from *graph
 		size += edgeOverheadBytes + len(e.Props)
 		page.Edges = append(page.Edges, e)
 		if len(parts) > 1 {
-			page.PeerTypes = append(page.PeerTypes, graph.VertexType(it.Tag()))
+			page.NeighborTypes = append(page.NeighborTypes, graph.VertexType(it.Tag()))
 		}
 	}
 	return page, false, tx.mergeError(&it, q.List)
@@ -144,13 +144,13 @@ func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []
 		if err := tx.readRun(ctx, &runs[i], key, &reads[i], min(budget, reads[i].Limit)); err != nil {
 			return nil, err
 		}
-		budget -= len(runs[i].Peers)
+		budget -= len(runs[i].Neighbors)
 	}
 	return tx.finish()
 }
 
 func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.ListKey, q *graph.ListRead, limit int) error {
-	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), key, q.PeerTypes)
+	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), key, q.NeighborTypes)
 	if err != nil {
 		return err
 	}
@@ -161,49 +161,49 @@ func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.Li
 	}
 	scan.From, scan.OmitProps = q.From, true
 	n := min(uint64(limit), total)
-	run.Peers, run.Times = make([]uint64, 0, n), make([]int64, 0, n)
+	run.Neighbors, run.Times = make([]uint64, 0, n), make([]int64, 0, n)
 	if len(parts) > 1 {
-		run.PeerTypes = make([]graph.VertexType, 0, n)
+		run.NeighborTypes = make([]graph.VertexType, 0, n)
 	}
 	it := edgelist.Merge(parts, scan, uint16(q.FromType))
 	for it.Next() {
-		if len(run.Peers) == limit {
+		if len(run.Neighbors) == limit {
 			run.More = true
 			break
 		}
-		if (len(run.Peers)+1)%edgesPerCancelCheck == 0 && ctx.Err() != nil {
+		if (len(run.Neighbors)+1)%edgesPerCancelCheck == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
 		e := it.Edge()
-		run.Peers, run.Times = append(run.Peers, e.Peer), append(run.Times, e.Time)
+		run.Neighbors, run.Times = append(run.Neighbors, e.Neighbor), append(run.Times, e.Time)
 		if len(parts) > 1 {
-			run.PeerTypes = append(run.PeerTypes, graph.VertexType(it.Tag()))
+			run.NeighborTypes = append(run.NeighborTypes, graph.VertexType(it.Tag()))
 		}
 	}
 	return tx.mergeError(&it, key)
 }
 
-// FindPeers sets found[i] to the subset of the neighbor IDs in peers that lists[i] contains. peers
+// FindNeighbors sets found[i] to the subset of the neighbor IDs in neighbors that lists[i] contains. neighbors
 // must be in ascending order.
-func (r *Reader) FindPeers(
-	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+func (r *Reader) FindNeighbors(
+	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
 ) (*graph.Token, error) {
-	if err := graph.ValidateLookups(lists, peers); err != nil {
+	if err := graph.ValidateSearch(lists, neighbors); err != nil {
 		return nil, err
 	}
-	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) error { return findPeers(ctx, &found[i], list, peers) })
+	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) error { return findNeighbors(ctx, &found[i], list, neighbors) })
 }
 
-func findPeers(ctx context.Context, found *graph.FoundPeers, list *edgelist.List, peers []uint64) error {
+func findNeighbors(ctx context.Context, found *graph.FoundNeighbors, list *edgelist.List, neighbors []uint64) error {
 	if list.Count() == 0 {
 		return ctx.Err()
 	}
 	finder := list.Finder()
-	for i, peer := range peers {
+	for i, neighbor := range neighbors {
 		if i%edgesPerCancelCheck == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		t, ok, err := finder.Time(peer)
+		t, ok, err := finder.Time(neighbor)
 		if err != nil {
 			return err
 		}

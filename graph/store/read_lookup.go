@@ -94,10 +94,10 @@ func lookupInList(list *edgelist.List, q *graph.Lookup, window graph.Window) (gr
 		n, err := list.CountWindow(window.Since, window.Until)
 		return graph.LookupResult{Value: int64(n)}, err
 	case graph.LookupExists:
-		found, err := list.Has(q.Peer)
+		found, err := list.Has(q.Neighbor)
 		return graph.LookupResult{Found: found}, err
 	case graph.LookupEdge:
-		e, found, err := list.Get(q.Peer)
+		e, found, err := list.Get(q.Neighbor)
 		return graph.LookupResult{Found: found, Time: e.Time, Props: e.Props}, err
 	}
 	return graph.LookupResult{}, graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)

@@ -122,17 +122,17 @@ func TestLongReadsStopWhenCanceled(t *testing.T) {
 	ctx := &countdownContext{Context: context.Background(), left: 3}
 	reads := []graph.ListRead{{List: graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 1}, Type: follow, Dir: graph.Out}, Window: graph.AllTime(), Limit: 3000}}
 	runs := make([]graph.ListRun, 1)
-	if _, err := node.Store.ReadLists(ctx, graph.ReadOptions{}, reads, runs); !errors.Is(err, context.Canceled) || len(runs[0].Peers) > 3*store.EdgesPerCancelCheck {
-		t.Errorf("ReadLists returned %v after %d edges, want an early cancellation", err, len(runs[0].Peers))
+	if _, err := node.Store.ReadLists(ctx, graph.ReadOptions{}, reads, runs); !errors.Is(err, context.Canceled) || len(runs[0].Neighbors) > 3*store.EdgesPerCancelCheck {
+		t.Errorf("ReadLists returned %v after %d edges, want an early cancellation", err, len(runs[0].Neighbors))
 	}
-	peers := make([]uint64, 3000)
-	for i := range peers {
-		peers[i] = uint64(i + 1)
+	neighbors := make([]uint64, 3000)
+	for i := range neighbors {
+		neighbors[i] = uint64(i + 1)
 	}
 	ctx.left = 2
-	found := make([]graph.FoundPeers, 1)
-	if _, err := node.Store.FindPeers(ctx, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, peers, found); !errors.Is(err, context.Canceled) || len(found[0].Indexes) > 2*store.EdgesPerCancelCheck {
-		t.Errorf("FindPeers returned %v after %d peers, want an early cancellation", err, len(found[0].Indexes))
+	found := make([]graph.FoundNeighbors, 1)
+	if _, err := node.Store.FindNeighbors(ctx, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, neighbors, found); !errors.Is(err, context.Canceled) || len(found[0].Indexes) > 2*store.EdgesPerCancelCheck {
+		t.Errorf("FindNeighbors returned %v after %d neighbors, want an early cancellation", err, len(found[0].Indexes))
 	}
 }
 
@@ -211,10 +211,10 @@ func TestPaginationWithEqualTimes(t *testing.T) {
 			t.Fatalf("%d and %d edges, want %d", len(newest), len(oldest), n)
 		}
 		for i := range oldest {
-			if oldest[i].Peer != newest[n-1-i].Peer {
+			if oldest[i].Neighbor != newest[n-1-i].Neighbor {
 				t.Fatal("NewestFirst is not the reverse of OldestFirst")
 			}
-			if src == 2 && oldest[i].Peer != uint64(n-i) {
+			if src == 2 && oldest[i].Neighbor != uint64(n-i) {
 				t.Fatal("edges are not ordered by time")
 			}
 		}
@@ -316,7 +316,7 @@ func TestListingIsStableWhileTheListChanges(t *testing.T) {
 			p, err := node.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 			graphtest.Must(t, err)
 			for _, e := range p.Edges {
-				seen[e.Peer]++
+				seen[e.Neighbor]++
 			}
 			if q.PageToken = p.Next; p.Next == "" {
 				break

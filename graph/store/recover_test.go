@@ -55,15 +55,15 @@ func newNodeWithLostLog(t *testing.T, change func(node *storetest.Node, cursor u
 	return node
 }
 
-// storedStream returns the state of a shard's stream to and from peer.
-func storedStream(node *storetest.Node, shard, peer uint32) *codec.Stream {
+// storedStream returns the state of a shard's stream to and from neighbor.
+func storedStream(node *storetest.Node, shard, remote uint32) *codec.Stream {
 	node.T.Helper()
 	v, err := node.Store.Replicas.Get(shard).AcquireFlushed()
 	graphtest.Must(node.T, err)
 	defer v.Release()
 	streams, err := codec.ReadStreams(v.Snapshot, shard)
 	graphtest.Must(node.T, err)
-	return streams[peer]
+	return streams[remote]
 }
 
 func recoverShard(node *storetest.Node, shard uint32) {
@@ -90,7 +90,7 @@ func tryAdd(node *storetest.Node, n int, within time.Duration) bool {
 	}
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: m.Dst}, Type: m.Type, Dir: graph.In}
 	for _, e := range node.List(graph.ListQuery{List: l, PageSize: 100, Window: graph.AllTime()}) {
-		if e.Peer == m.Src {
+		if e.Neighbor == m.Src {
 			return true
 		}
 	}

@@ -161,8 +161,8 @@ func TestExportIsPointInTime(t *testing.T) {
 	graphtest.Must(t, <-done)
 }
 
-// Every list starts with a large edge to peer 0, so the export must resume right after that peer.
-func TestExportResumesAfterPeerZero(t *testing.T) {
+// Every list starts with a large edge to neighbor 0, so the export must resume right after that neighbor.
+func TestExportResumesAfterNeighborZero(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	long := mustPropsOf(t, map[string]string{"text": strings.Repeat("x", 900)})
 	var ms []graph.Mutation

@@ -118,7 +118,7 @@ func writeAndVerify(r *router.Router, schema *graph.Schema, rng *rand.Rand, m gr
 		}
 		found := false
 		for _, e := range page.Edges {
-			found = found || e.Peer == ms[i].Src
+			found = found || e.Neighbor == ms[i].Src
 		}
 		if found != exists {
 			return fmt.Errorf("step %d, %+v: inverse exists = %v, want %v", step, ms[i], found, exists)

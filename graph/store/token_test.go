@@ -99,7 +99,7 @@ func TestReadTokens(t *testing.T) {
 	if tok.Position(slot) == 0 {
 		t.Errorf("the read's token %+v does not cover its slot", tok)
 	}
-	tok.Seen[0].Pos += 1000
+	tok.Seen[0].Position += 1000
 	_, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:])
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("token ahead of the shard: got %v, want ErrNotFresh", err)
@@ -275,7 +275,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 			_, err := node.Store.ReadLists(ctx, ro, []graph.ListRead{
 				{List: lists[0], Window: graph.AllTime(), Limit: 5}, {List: lists[1], Window: graph.AllTime(), Limit: 5},
 			}, runs)
-			return len(runs[1].Peers) == 1, err
+			return len(runs[1].Neighbors) == 1, err
 		},
 		"Intersect": func(ro graph.ReadOptions) (bool, error) {
 			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro, query.SetQuery{Op: query.Intersect, A: side(lists[0]), B: side(lists[1])})
@@ -369,7 +369,7 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	node.Add(1, 1, 1, 5)
-	token := graph.Token{Timeline: node.Store.Meta().Timeline(), Overflow: true, Seen: []graph.SlotPosition{{Slot: graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), Pos: 1}}}
+	token := graph.Token{Timeline: node.Store.Meta().Timeline(), Overflow: true, Seen: []graph.SlotPosition{{Slot: graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), Position: 1}}}
 	for _, n := range []uint64{1, 100} {
 		var lists []graph.ListKey
 		for id := range n {

@@ -87,7 +87,7 @@ func TestDeleteVertex(t *testing.T) {
 	for id := range len(node.Store.Replicas.All()) {
 		_, err := readChanges(node, uint32(id), 0, func(c *graph.Change) {
 			if c.Kind == graph.EdgeDeleted && c.List.Dir == graph.Out {
-				removed[graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}]++
+				removed[graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Neighbor}]++
 			}
 		})
 		graphtest.Must(t, err)

@@ -37,7 +37,7 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 			} else if *r = res.([]graph.EditResult)[j]; r.Outcome == 0 && r.Err == nil {
 				r.Err = w.errNotOwned(b.shard, slot)
 			} else {
-				r.Pos, r.Timeline = w.replicas.LastChange(b.shard, slot), w.meta.Timeline()
+				r.Position, r.Timeline = w.replicas.LastChange(b.shard, slot), w.meta.Timeline()
 			}
 		}
 	}

@@ -194,7 +194,7 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 			continue
 		}
 		p.results[i] = graph.MutationResult{Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created}
-		p.inverses[i].to, p.inverses[i].pos = effect.Inverse.Shard, effect.Inverse.Pos
+		p.inverses[i].to, p.inverses[i].pos = effect.Inverse.Shard, effect.Inverse.Position
 	}
 }
 
@@ -224,7 +224,7 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 }
 
 // token returns a consistency token that covers both directions of each edge. If this node does not
-// know the sequence number at which the destination's shard applied an inverse edge, the token
+// know the position at which the destination's shard applied an inverse edge, the token
 // lists that edge as pending, so that a read waits for its delivery.
 func (p *pendingWrite) token() *graph.Token {
 	replicas := p.writer.replicas
@@ -241,7 +241,7 @@ func (p *pendingWrite) token() *graph.Token {
 		if e.from == e.to || p.wait == graph.WaitBoth && outcome != graph.InversePending && replicas.IsLeader(e.to) {
 			t.Observe(dst, replicas.LastChange(e.to, dst))
 		} else if e.pos > 0 {
-			t.AddPending(graph.PendingInverse{Src: e.from, Pos: e.pos, Dst: dst})
+			t.AddPending(graph.PendingInverse{Src: e.from, Position: e.pos, Dst: dst})
 		}
 	}
 	return &t

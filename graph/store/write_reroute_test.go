@@ -28,8 +28,8 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 		w := &pendingWrite{writer: s.Writer, schema: s.meta.Schema(), results: make([]graph.MutationResult, 2)}
 		def, _ := w.schema.EdgeTypeByID(1)
 		for parent, child := range map[uint32]uint32{1: 3, 2: 4} {
-			o.Reroute(&codec.Stream{Peer: parent, Last: 9, Reach: 9}, 2)
-			o.Reroute(&codec.Stream{Peer: child, Last: 9, Reach: 9}, 2)
+			o.Reroute(&codec.Stream{Remote: parent, Last: 9, Reach: 9}, 2)
+			o.Reroute(&codec.Stream{Remote: child, Last: 9, Reach: 9}, 2)
 			synctest.Wait()
 			dst := uint64(1)
 			for after.OfSlot(graph.SlotOf(def.InverseList(dst).Vertex)).Shard != child {

@@ -267,8 +267,8 @@ func TestEdgesWithoutTimeKeepTheirOrder(t *testing.T) {
 	}
 	node.Mutate(ms...)
 	for i, e := range node.List(graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: graph.OldestFirst, Window: graph.AllTime()}) {
-		if e.Peer != uint64(1000-i) {
-			t.Fatalf("index %d has edge %d, want arrival order", i, e.Peer)
+		if e.Neighbor != uint64(1000-i) {
+			t.Fatalf("index %d has edge %d, want arrival order", i, e.Neighbor)
 		}
 	}
 }

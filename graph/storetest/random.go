@@ -79,9 +79,9 @@ func (s partialReader) ReadLists(
 	defer s.mu.Unlock()
 	n := 1 + s.rng.Intn(len(reads))
 	token, err := s.Service.ReadLists(ctx, ro, reads[:n], runs[:n])
-	if last := &runs[n-1]; len(last.Peers) > 1 {
-		k := 1 + s.rng.Intn(len(last.Peers)-1)
-		last.Peers, last.Times, last.More = last.Peers[:k], last.Times[:k], true
+	if last := &runs[n-1]; len(last.Neighbors) > 1 {
+		k := 1 + s.rng.Intn(len(last.Neighbors)-1)
+		last.Neighbors, last.Times, last.More = last.Neighbors[:k], last.Times[:k], true
 	}
 	return token, err
 }

@@ -70,7 +70,7 @@ type feed struct {
 	mu      sync.Mutex
 	started bool
 	head    uint64 // position up to which the shard was read
-	// batches holds the most recent changes without gaps, up to the sequence number in head.
+	// batches holds the most recent changes without gaps, up to the position in head.
 	batches []*changeBatch
 	size    int
 	err     error // error of the last read
@@ -132,7 +132,7 @@ func (f *feed) dropOldest() {
 	f.batches = f.batches[1:]
 }
 
-// next returns the batch that holds the first change with a sequence number > after. It blocks
+// next returns the batch that holds the first change with a position > after. It blocks
 // until there is such a change.
 func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	for {
@@ -162,7 +162,7 @@ func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	}
 }
 
-// lookup returns the buffered batch that holds the first change with a sequence number > after. The
+// lookup returns the buffered batch that holds the first change with a position > after. The
 // result behind is true if that change is older than the buffer.
 func (f *feed) lookup(after uint64) (b *changeBatch, behind bool, err error) {
 	f.mu.Lock()

@@ -108,7 +108,7 @@ func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeB
 	}
 	size := b.Size()
 	for i := range b.Changes {
-		size += changeOverhead + 2*(len(b.Changes[i].StringID)+len(b.Changes[i].PeerStringID)) // decoded and converted
+		size += changeOverhead + 2*(len(b.Changes[i].StringID)+len(b.Changes[i].NeighborStringID)) // decoded and converted
 	}
 	return &changeBatch{Batch: b, size: size}, nil
 }
@@ -149,7 +149,7 @@ func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 var errShardsChanged = fmt.Errorf("a shard was split or restored while the watch was starting: %w",
 	graph.ErrUnreachable)
 
-// logCursors returns a cursor at the newest or the oldest sequence number of each shard, depending on start.
+// logCursors returns a cursor at the newest or the oldest position of each shard, depending on start.
 func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken, err error) {
 	timeline := h.meta.Timeline()
 	for _, owner := range h.meta.Owners() {
@@ -162,7 +162,7 @@ func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken,
 		}
 		c := changelog.Cursor{Timeline: timeline, First: owner.First, Last: owner.Last, After: head.Through}
 		if start == StartOldest {
-			if c.After, err = h.oldestSeqNum(ctx, head); err != nil {
+			if c.After, err = h.oldestPosition(ctx, head); err != nil {
 				return nil, err
 			}
 		}
@@ -171,10 +171,10 @@ func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken,
 	return cursors, nil
 }
 
-// oldestSeqNum returns the earliest sequence number from which a shard's slots can be watched. If
+// oldestPosition returns the earliest position from which a shard's slots can be watched. If
 // the shard was created by a split and still has its entire change log, the search continues in the
 // parent shard's log.
-func (h *Hub) oldestSeqNum(ctx context.Context, head *changeBatch) (uint64, error) {
+func (h *Hub) oldestPosition(ctx context.Context, head *changeBatch) (uint64, error) {
 	for head.Origin != nil && head.Floor == head.Origin.Base {
 		parent, err := h.head(ctx, head.Origin.Parent)
 		if err != nil || parent.Floor >= head.Floor {

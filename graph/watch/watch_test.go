@@ -70,7 +70,7 @@ func (f *replay) apply(c *graph.Change) error {
 		}
 		return nil
 	}
-	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}
+	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Neighbor}
 	old, exists := f.edges[k]
 	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && (old.Time != c.OldTime || string(old.Props) != string(c.OldProps)) {
 		return fmt.Errorf("change %+v does not apply to edge %+v (exists: %v)", *c, old, exists)

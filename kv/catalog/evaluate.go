@@ -310,7 +310,7 @@ func (w *state) split(s Shard, v Split, finish bool) (change, error) {
 		return w.shardChange(s)
 	}
 	return func() {
-		s.Gen, s.Splitting, s.Changed = s.Gen+1, nil, w.m.Version
+		s.Version, s.Splitting, s.Changed = s.Version+1, nil, w.m.Version
 		child := s
 		child.ID, child.First, s.Last = v.New, v.At, v.At-1
 		child.Replicas = convert(s.Replicas, func(r Replica) Replica { return Replica{Node: r.Node} })

@@ -131,9 +131,9 @@ type Shard struct {
 	Moving   *Move
 	// Splitting is the split in progress, if any. The shard keeps all its slots until the split finishes.
 	Splitting *Split
-	// Gen counts the splits that produced this slot range. If two Shard values claim the same slot,
-	// the one with the higher Gen is newer and owns the slot.
-	Gen     uint32
+	// Version counts the splits that produced this slot range. If two Shard values claim the same slot,
+	// the one with the higher Version is newer and owns the slot.
+	Version uint32
 	Changed uint64 // map version of the last change
 }
 

@@ -110,8 +110,8 @@ func (m *Map) validateShards() error {
 			return fmt.Errorf("%s is listed twice", ShardName(s.ID))
 		case s.First > s.Last || s.Last >= kv.NumSlots:
 			return fmt.Errorf("%s has invalid slots %d to %d (there are %d slots)", ShardName(s.ID), s.First, s.Last, kv.NumSlots)
-		case s.Gen > kv.NumSlots: // Each split takes at least one slot from the shard.
-			return fmt.Errorf("%s records %d splits, which is more than there are slots", ShardName(s.ID), s.Gen)
+		case s.Version > kv.NumSlots: // Each split takes at least one slot from the shard.
+			return fmt.Errorf("%s records %d splits, which is more than there are slots", ShardName(s.ID), s.Version)
 		case int(s.First) != next:
 			return fmt.Errorf("%s begins at slot %d, but the previous shard ends at %d; slot ranges must have no gaps or overlaps",
 				ShardName(s.ID), s.First, next-1)

@@ -12,12 +12,12 @@ import (
 
 // rowCache holds modified and recently used counter rows in decoded form.
 //
-// It has a young and an old generation. When the young generation is full, the old one is discarded
-// and the young one takes its place. Accessing an old row moves it to the young generation.
-// Generations rotate only after a commit, so dirty rows are never evicted.
+// It has a young and an old half. When the young half is full, the old one is discarded
+// and the young one takes its place. Accessing an old row moves it to the young half.
+// The halves rotate only after a commit, so dirty rows are never evicted.
 type rowCache struct {
 	view  kv.Reader
-	limit int // rows per generation
+	limit int // rows per half
 	young map[string]*cachedRow
 	old   map[string]*cachedRow
 	dirty []*cachedRow // modified since the last batch
@@ -42,14 +42,14 @@ type cachedRow struct {
 }
 
 // fieldMarks records which counters in a row State.GetAndMark has already returned. The marks are
-// valid for one epoch, a number that the caller changes after each batch.
-type fieldMarks struct{ epoch, fields uint64 }
+// valid for one batch, a number that the caller changes after each batch.
+type fieldMarks struct{ batch, fields uint64 }
 
-// mark sets the bit for field and reports whether the bit was previously unset. If epoch differs
+// mark sets the bit for field and reports whether the bit was previously unset. If batch differs
 // from that of the last call, mark first clears all bits.
-func (m *fieldMarks) mark(epoch uint64, field uint16) bool {
-	if m.epoch != epoch {
-		*m = fieldMarks{epoch: epoch}
+func (m *fieldMarks) mark(batch uint64, field uint16) bool {
+	if m.batch != batch {
+		*m = fieldMarks{batch: batch}
 	}
 	marked := m.fields&(1<<field) != 0
 	m.fields |= 1 << field

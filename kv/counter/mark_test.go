@@ -2,7 +2,7 @@ package counter
 
 import "testing"
 
-// Each field of a row is marked separately, and a new epoch resets the marks.
+// Each field of a row is marked separately, and a new batch resets the marks.
 func TestGetAndMarkReportsFirstOncePerEpoch(t *testing.T) {
 	r := newHarness(t, testConfig())
 	for field := range uint16(3) {
@@ -10,12 +10,12 @@ func TestGetAndMarkReportsFirstOncePerEpoch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for epoch := uint64(1); epoch < 4; epoch++ {
+	for batch := uint64(1); batch < 4; batch++ {
 		for call := range 2 {
 			for field := range uint16(3) {
-				c, first, err := r.GetAndMark(ref(1, field), 1, epoch)
+				c, first, err := r.GetAndMark(ref(1, field), 1, batch)
 				if err != nil || first != (call == 0) || c.Value != int64(field)+5 {
-					t.Errorf("epoch %d, field %d, call %d: GetAndMark = %+v, %v, %v", epoch, field, call, c, first, err)
+					t.Errorf("epoch %d, field %d, call %d: GetAndMark = %+v, %v, %v", batch, field, call, c, first, err)
 				}
 			}
 		}

@@ -116,9 +116,9 @@ func distance(a, b int64) int64 { return max(a-b, b-a) }
 
 // clockSample is the result of sampleClocks.
 type clockSample struct {
-	epoch  uint64 // proposer.epoch when sampling started
-	offset int64
-	err    error
+	leadership uint64 // proposer.leadership when sampling started
+	offset     int64
+	err        error
 }
 
 // clockStragglerWait is how long a leader that is reading the voters' clocks waits for the

@@ -17,7 +17,7 @@ import (
 // writtenIndex returns the applied index in the state store.
 func writtenIndex(t testing.TB, store kv.Reader) uint64 {
 	t.Helper()
-	p, err := readPosition(store.Get, 1)
+	p, err := readAppliedRow(store.Get, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestRestoreFlushesDeferredEntries(t *testing.T) {
 	if at := writtenIndex(t, store); at != 0 {
 		t.Fatalf("unexpected written index %d", at)
 	}
-	if err := s.Restore(io.NopCloser(bytes.NewReader(snapshot.Handle{Position: s.applied}.Encode()))); err != nil {
+	if err := s.Restore(io.NopCloser(bytes.NewReader(snapshot.Handle{Applied: s.applied}.Encode()))); err != nil {
 		t.Fatal(err)
 	}
 	if at := writtenIndex(t, store); at != 1 {

@@ -26,7 +26,7 @@
 //
 //	FE 00              identity   version [1] | incarnation [8] | node ID
 //	FE 01 | shard [4]  replica    version [1] | origin [1] | replica number [8]
-//	FE 02 | shard [4]  applied    a snapshot.Position
+//	FE 02 | shard [4]  applied    a snapshot.Applied
 //	FE 03 | shard [4]  installed  version [1] | index [8] | term [8]
 //
 // The log store and the stable store each hold a copy of the identity. The payload of a Raft

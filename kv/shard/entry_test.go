@@ -22,7 +22,7 @@ func TestStorageFormat(t *testing.T) {
 		commands: [][]byte{[]byte("first"), {0, 0xff}}}.encode())
 	goldentest.CheckHex(t, "entry_open", logEntry{kind: kindOpenTerm, wall: 1}.encode())
 	goldentest.CheckHex(t, "entry_tick", logEntry{kind: kindTick, term: 1, wall: 2, inTerm: 1}.encode())
-	goldentest.CheckHex(t, "applied", snapshot.Position{Index: 1, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
+	goldentest.CheckHex(t, "applied", snapshot.Applied{Index: 1, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
 		ConfigurationIndex: 6, Configuration: raft.EncodeConfiguration(testConfiguration())}.Encode())
 	goldentest.CheckHex(t, "replica", replicaRow{origin: replicaBootstrapped, number: 0x0102030405060708}.encode())
 	goldentest.CheckHex(t, "stamp", identity{incarnation: [8]byte{1, 2, 3, 4, 5, 6, 7, 8}, nodeID: "n1"}.encode())
@@ -87,10 +87,10 @@ func FuzzDecodeEntry(f *testing.F) {
 }
 
 func FuzzDecodeRows(f *testing.F) {
-	f.Add(snapshot.Position{Index: 1, Term: 1, Configuration: raft.EncodeConfiguration(testConfiguration())}.Encode())
+	f.Add(snapshot.Applied{Index: 1, Term: 1, Configuration: raft.EncodeConfiguration(testConfiguration())}.Encode())
 	f.Add(replicaRow{number: 1}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_, err1 := snapshot.DecodePosition(b)
+		_, err1 := snapshot.DecodeApplied(b)
 		_, err2 := decodeReplicaRow(b)
 		_, err3 := decodeIdentity(b)
 		_, err4 := decodeInstalled(b)

@@ -42,7 +42,7 @@ type fsm struct {
 	mu sync.Mutex // held during calls to the machine
 	// applied identifies the last Raft entry applied in memory. It may be ahead of, but is never
 	// behind, the last entry whose effects were written to the state store.
-	applied   snapshot.Position
+	applied   snapshot.Applied
 	unwritten int // entries applied since the last write
 	isLeader  bool
 	children  []pendingChild // child replicas that the next write must create for splits
@@ -50,7 +50,7 @@ type fsm struct {
 	// to zero once the effects of a later entry are written to the store.
 	installedAt installedRow
 
-	written      atomic.Pointer[snapshot.Position]
+	written      atomic.Pointer[snapshot.Applied]
 	appliedIndex atomic.Uint64 // copy of applied.Index that can be read without mu
 	freshness    freshness
 	entries      atomic.Uint64 // entries applied since startup
@@ -71,7 +71,7 @@ type applyResult struct {
 }
 
 func newFSM(shard uint32, store kv.Store, m kv.StateMachine, f *fault, timers *diskmon.Timers) (*fsm, error) {
-	p, err := readPosition(store.Get, shard)
+	p, err := readAppliedRow(store.Get, shard)
 	if err != nil {
 		return nil, err
 	}
@@ -228,7 +228,7 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 // advanceClocks advances p.Now and p.Elapsed to the timestamps of e. If e was timestamped in one
 // Raft term but appended in another, p.Elapsed does not advance, because e.inTerm counts from the
 // start of the wrong term.
-func advanceClocks(p *snapshot.Position, term uint64, e logEntry) {
+func advanceClocks(p *snapshot.Applied, term uint64, e logEntry) {
 	p.Now = max(p.Now, e.wall)
 	switch {
 	case e.kind == kindOpenTerm:
@@ -238,7 +238,7 @@ func advanceClocks(p *snapshot.Position, term uint64, e logEntry) {
 	}
 }
 
-// writeBatch writes the state machine's changes and the position of the last applied Raft entry in
+// writeBatch writes the state machine's changes and the index of the last applied Raft entry in
 // one unsynced batch. It then makes the changes visible to readers.
 func (s *fsm) writeBatch() error {
 	b := s.store.NewBatch()
@@ -303,10 +303,10 @@ func (s *fsm) Apply(log *raft.Log) any { return s.ApplyBatch([]*raft.Log{log})[0
 
 // The following methods implement override.State.
 
-func (s *fsm) AppliedIndex() uint64       { return s.appliedIndex.Load() }
-func (s *fsm) Written() snapshot.Position { return *s.written.Load() }
-func (s *fsm) Fault() error               { return s.fault.get() }
-func (s *fsm) Fail(err error)             { s.fault.set(err) }
+func (s *fsm) AppliedIndex() uint64      { return s.appliedIndex.Load() }
+func (s *fsm) Written() snapshot.Applied { return *s.written.Load() }
+func (s *fsm) Fault() error              { return s.fault.get() }
+func (s *fsm) Fail(err error)            { s.fault.set(err) }
 
 func (s *fsm) ObserveLeader(applied uint64, before time.Time) {
 	s.freshness.addMark(freshnessMark{applied, before})

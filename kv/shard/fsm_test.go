@@ -54,7 +54,7 @@ func TestFSMWritesPositionWithBatch(t *testing.T) {
 	if r := got[2].(applyResult); !reflect.DeepEqual(r.results, []any{int64(1), int64(1), int64(2)}) || r.err != nil {
 		t.Errorf("response %+v", r)
 	}
-	p, err := readPosition(store.Get, 1)
+	p, err := readAppliedRow(store.Get, 1)
 	if err != nil || p.Index != 4 || p.Term != 2 || p.Now != 4000 || p.ConfigurationIndex != 1 || len(p.Configuration) == 0 {
 		t.Errorf("applied row %+v, %v", p, err)
 	}
@@ -110,7 +110,7 @@ func TestFSMStopsAfterFailure(t *testing.T) {
 					t.Errorf("response %d: %v", i, err)
 				}
 			}
-			if p, err := readPosition(store.Get, 1); err != nil || p.Index != 1 || s.appliedIndex.Load() != 1 {
+			if p, err := readAppliedRow(store.Get, 1); err != nil || p.Index != 1 || s.appliedIndex.Load() != 1 {
 				t.Errorf("written index %d, applied index %d, %v; want 1", p.Index, s.appliedIndex.Load(), err)
 			}
 			if s.fault.get() == nil || m.get("a") != 1 {

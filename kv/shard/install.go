@@ -27,7 +27,7 @@ func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 		Replaced: func() bool { return s.installsStarted.Load() != installs },
 	}
 	if out.View, err = s.store.NewSnapshot(); err == nil {
-		out.Position, err = readPosition(out.View.Get, s.shard)
+		out.Applied, err = readAppliedRow(out.View.Get, s.shard)
 	}
 	if err != nil {
 		return nil, errors.Join(err, out.Close())
@@ -83,16 +83,16 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	if err := s.fault.get(); err != nil {
 		return err
 	}
-	switch p := h.Position; {
+	switch p := h.Applied; {
 	case p.Index < s.applied.Index:
 		return fmt.Errorf("shard %v: restore: snapshot index %d is below applied index %d", kv.ShardName(s.shard), p.Index, s.applied.Index)
 	case p.Index == s.applied.Index:
 		return s.flushLocked() // Raft now assumes that the state is stored up to this index.
 	}
 	if err := s.install(h); err != nil {
-		return fmt.Errorf("shard %v: install snapshot at index %d: %w", kv.ShardName(s.shard), h.Position.Index, err)
+		return fmt.Errorf("shard %v: install snapshot at index %d: %w", kv.ShardName(s.shard), h.Applied.Index, err)
 	}
-	return s.reload(h.Position)
+	return s.reload(h.Applied)
 }
 
 // install atomically replaces the stored state with a received snapshot.
@@ -114,14 +114,14 @@ func (s *fsm) install(h snapshot.Handle) error {
 		v.BeforeReplace()
 	}
 	return in.Rows.Commit([]kv.Row{
-		{Key: stateRowKey(stateApplied, s.shard), Value: h.Position.Encode()},
-		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{h.Position.Index, h.Position.Term}.encode()},
+		{Key: stateRowKey(stateApplied, s.shard), Value: h.Applied.Encode()},
+		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{h.Applied.Index, h.Applied.Term}.encode()},
 	})
 }
 
 // reload resets the in-memory state after a snapshot has been installed in the store. Any error
 // stops the replica, because the in-memory state then no longer matches the store.
-func (s *fsm) reload(p snapshot.Position) error {
+func (s *fsm) reload(p snapshot.Applied) error {
 	s.applied, s.unwritten = p, 0
 	s.installedAt = installedRow{p.Index, p.Term}
 	s.written.Store(&p)

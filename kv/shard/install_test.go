@@ -32,10 +32,10 @@ func sendSnapshot(t *testing.T, from *fsm, to *fsm, change func([]byte) []byte) 
 	defer wg.Wait()
 	defer a.Close()
 	wg.Go(func() {
-		_ = to.ReceiveSnapshot(b, func() uint64 { return out.Position.Term }) // The sender reports the error.
+		_ = to.ReceiveSnapshot(b, func() uint64 { return out.Applied.Term }) // The sender reports the error.
 		b.Close()
 	})
-	handle, err := out.Send(&tamperingConn{Conn: a, change: change}, out.Position.Term, snapshot.Throttle{})
+	handle, err := out.Send(&tamperingConn{Conn: a, change: change}, out.Applied.Term, snapshot.Throttle{})
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func TestBeforeReplacePrecedesInstall(t *testing.T) {
 	to, m := newFilledFSM(t, 9)
 	var at uint64
 	to.machine = observingMachine{m, func() {
-		p, err := readPosition(to.store.Get, to.shard)
+		p, err := readAppliedRow(to.store.Get, to.shard)
 		if err != nil {
 			t.Error(err)
 		}

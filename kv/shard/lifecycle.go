@@ -36,7 +36,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		State: s.fsm, Log: s.log, Stable: n.stable, Timers: s.fsm.timers, Host: n.host, Throttle: n.throttle,
 		Notify: s.proposer.notify, OpenTerm: s.proposer.openTerm.Load, OnStored: s.queue.onStored,
 	}
-	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodePosition has validated it.
+	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodeApplied has validated it.
 	soleMember := len(members.Servers) == 1 && string(members.Servers[0].ID) == s.replica
 	if row.origin == replicaBootstrapping {
 		soleMember = true

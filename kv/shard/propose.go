@@ -40,7 +40,7 @@ type proposer struct {
 	// lock is a semaphore that guards the fields below. A worker holds it from taking commands until
 	// Raft has accepted them, which keeps them in order.
 	lock        chan struct{}
-	epoch       uint64       // incremented on each leadership change
+	leadership  uint64       // incremented on each leadership change
 	isLeader    bool         // whether Raft last reported this replica as the leader
 	termClock   *leaderClock // set when the leader proposes the term's first entry
 	open        bool         // whether the term's first entry has been applied
@@ -60,10 +60,10 @@ type proposer struct {
 
 // openTermResult is the outcome of proposing a new leader's first entry.
 type openTermResult struct {
-	epoch uint64
-	term  uint64
-	now   int64
-	err   error
+	leadership uint64
+	term       uint64
+	now        int64
+	err        error
 }
 
 // inflightEntry is a log entry that has no result yet. The goroutine that removes it from
@@ -115,13 +115,13 @@ func (p *proposer) becomeLeader() {
 	if p.open {
 		p.stepDown() // The queue must be closed while there is no term clock.
 	}
-	p.epoch++
+	p.leadership++
 	p.isLeader, p.open, p.termClock = true, false, nil
 	p.startClockSample()
 }
 
 func (p *proposer) startClockSample() {
-	sample := clockSample{epoch: p.epoch}
+	sample := clockSample{leadership: p.leadership}
 	p.awaiting.Go(func() {
 		sample.offset, sample.err = p.sampleClocks()
 		select {
@@ -135,7 +135,7 @@ func (p *proposer) startClockSample() {
 // entry. If that entry was already proposed, it adjusts the leader's clock instead.
 func (p *proposer) handleClockSample(sample clockSample) {
 	switch {
-	case sample.epoch != p.epoch || !p.isLeader:
+	case sample.leadership != p.leadership || !p.isLeader:
 	case sample.err != nil && p.termClock == nil:
 		p.retry.Reset(openTermRetryDelay)
 	case sample.err != nil: // Ignore the failure. The clocks are sampled again in a minute.
@@ -161,10 +161,10 @@ func (p *proposer) proposeOpenTerm(offset int64) {
 	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
 	// the FSM does not need the field for a term's first entry.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
-	epoch, future := p.epoch, p.apply(data)
+	leadership, future := p.leadership, p.apply(data)
 	p.awaiting.Go(func() {
 		r, err := p.await(future)
-		result := openTermResult{epoch: epoch, term: r.term, now: r.now, err: err}
+		result := openTermResult{leadership: leadership, term: r.term, now: r.now, err: err}
 		select {
 		case p.opened <- result:
 		case <-p.stop:
@@ -173,7 +173,7 @@ func (p *proposer) proposeOpenTerm(offset int64) {
 }
 
 func (p *proposer) handleOpenTerm(result openTermResult) {
-	if result.epoch != p.epoch || p.termClock == nil {
+	if result.leadership != p.leadership || p.termClock == nil {
 		return
 	}
 	if result.err != nil {
@@ -188,7 +188,7 @@ func (p *proposer) handleOpenTerm(result openTermResult) {
 }
 
 func (p *proposer) stepDown() {
-	p.epoch++
+	p.leadership++
 	p.isLeader, p.termClock, p.open = false, nil, false
 	p.openTerm.Store(0)
 	p.queue.close(kv.ErrNotLeader)

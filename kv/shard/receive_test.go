@@ -79,7 +79,7 @@ func (f receiveFixture) checkRestoreSucceeds(h snapshot.Handle) {
 
 func TestRestoreRequiresMatchingHandle(t *testing.T) {
 	f := newReceiveFixture(t)
-	unknown := snapshot.Handle{ID: 8, Position: f.from.applied}
+	unknown := snapshot.Handle{ID: 8, Applied: f.from.applied}
 	f.checkRestoreFails(unknown)
 	transfer := f.send(1, nil)
 	f.checkRestoreFails(unknown)

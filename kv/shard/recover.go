@@ -54,18 +54,18 @@ func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 // offlineReplica is a stopped replica whose log is open.
 type offlineReplica struct {
 	StoredReplica
-	log      *raftlog.Log
-	row      replicaRow
-	position snapshot.Position
+	log     *raftlog.Log
+	row     replicaRow
+	applied snapshot.Applied
 }
 
-// readOffline opens a stopped replica's log and reads its applied position. It changes nothing.
+// readOffline opens a stopped replica's log and reads its applied index. It changes nothing.
 func readOffline(state kv.Reader, logs *raftlog.Committer, id uint32) (*offlineReplica, error) {
 	row, err := readUsableReplica(state, id)
 	if err != nil {
 		return nil, err
 	}
-	at, err := readPosition(state.Get, id)
+	at, err := readAppliedRow(state.Get, id)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	if _, _, err := r.log.DiscardStale(installed.index, installed.term); err != nil {
 		return nil, err
 	}
-	if err := checkLog(id, r.log, r.row.origin, r.position, installed); err != nil {
+	if err := checkLog(id, r.log, r.row.origin, r.applied, installed); err != nil {
 		return nil, err
 	}
 	r.Replica = kv.ReplicaID(n.ID(), r.row.number)
@@ -99,7 +99,7 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 
 // readLog finds the last entry and the latest configuration.
 func (r *offlineReplica) readLog() error {
-	newest := r.position.Configuration
+	newest := r.applied.Configuration
 	err := r.forEachEntry(func(entry *raft.Log) error {
 		r.Term, r.LastIndex = entry.Term, entry.Index
 		if entry.Type == raft.LogConfiguration {
@@ -230,7 +230,7 @@ func (n *Node) adoptStateAsSnapshot(id uint32) error {
 	if err != nil {
 		return err
 	}
-	at := r.position
+	at := r.applied
 	if _, last := r.log.Bounds(); last >= at.Index {
 		return nil
 	}

@@ -42,25 +42,25 @@ type Applied struct {
 	Elapsed     int64 // clock that measures the request deduplication window, in µs
 }
 
-// ReadApplied returns the position of the last entry applied to the shard's state in r. It returns
+// ReadApplied returns the index of the last entry applied to the shard's state in r. It returns
 // the zero value if nothing has been applied.
 func ReadApplied(r kv.Reader, shard uint32) (Applied, error) {
-	p, err := readPosition(r.Get, shard)
+	p, err := readAppliedRow(r.Get, shard)
 	return Applied{Index: p.Index, Term: p.Term, Now: p.Now, Elapsed: p.Elapsed}, err
 }
 
-// readPosition reads a shard's last applied position using get, which is a store's Get or GetDurable.
-func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (snapshot.Position, error) {
+// readAppliedRow reads a shard's last applied index using get, which is a store's Get or GetDurable.
+func readAppliedRow(get func(dst, key []byte) ([]byte, error), shard uint32) (snapshot.Applied, error) {
 	b, err := get(nil, stateRowKey(stateApplied, shard))
 	if errors.Is(err, kv.ErrNotFound) {
-		return snapshot.Position{}, nil
+		return snapshot.Applied{}, nil
 	}
 	if err != nil {
-		return snapshot.Position{}, fmt.Errorf("shard %v: read the applied index: %w", kv.ShardName(shard), err)
+		return snapshot.Applied{}, fmt.Errorf("shard %v: read the applied index: %w", kv.ShardName(shard), err)
 	}
-	p, err := snapshot.DecodePosition(b)
+	p, err := snapshot.DecodeApplied(b)
 	if err != nil {
-		return snapshot.Position{}, fmt.Errorf("shard %v: %w", kv.ShardName(shard), err)
+		return snapshot.Applied{}, fmt.Errorf("shard %v: %w", kv.ShardName(shard), err)
 	}
 	return p, nil
 }

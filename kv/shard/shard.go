@@ -122,7 +122,7 @@ func (s *Shard) open(cfg Config) error {
 
 // checkLog verifies that the log is consistent with the applied state. A replica that lost entries
 // must not vote or lead, because it may have acknowledged them.
-func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.Position, installed installedRow) error {
+func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.Applied, installed installedRow) error {
 	first, last := log.Bounds()
 	switch {
 	case origin == replicaBootstrapping, origin == replicaJoined && last == 0 && at.Index == 0,

@@ -19,7 +19,7 @@ import (
 // the state store creates the replica.
 type pendingChild struct {
 	child uint32
-	at    snapshot.Position
+	at    snapshot.Applied
 }
 
 // handleEffects writes the applied changes to the state store immediately if the last entry split

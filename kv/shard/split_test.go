@@ -567,7 +567,7 @@ func TestMembershipChangeAfterSplitLeavesChildAlone(t *testing.T) {
 	tc.propose(1, "split")
 	tc.propose(childShard, "a")
 	tc.joinParent(tc.nodes[1])
-	at, err := readPosition(tc.nodes[0].state.Get, childShard)
+	at, err := readAppliedRow(tc.nodes[0].state.Get, childShard)
 	tc.must(err)
 	if c, err := raftlog.DecodeConfiguration(at.Configuration); err != nil || len(c.Servers) != 1 {
 		t.Errorf("the child's stored members are %v (%v), want only the first node", c.Servers, err)

@@ -110,7 +110,7 @@ func (s *Shard) durableIndex() uint64 {
 	if known := s.durable.Load(); known != nil && known.flushes == flushes {
 		return known.index
 	}
-	p, err := readPosition(s.node.cfg.State.GetDurable, s.id)
+	p, err := readAppliedRow(s.node.cfg.State.GetDurable, s.id)
 	if err == nil { // Ignore errors. The next write will report them.
 		s.durable.Store(&cachedDurableIndex{flushes, p.Index})
 	}

@@ -122,7 +122,7 @@ func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
 	if s.fault.get() != nil {
 		return nil // Keep the log of a failed replica for diagnosis.
 	}
-	p, err := readPosition(s.node.cfg.State.GetDurable, s.id)
+	p, err := readAppliedRow(s.node.cfg.State.GetDurable, s.id)
 	if err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 			keep = max(keep, last-m.LastIndex+joinEntries)
 		}
 	}
-	durable, err := readPosition(s.node.cfg.State.GetDurable, s.id)
+	durable, err := readAppliedRow(s.node.cfg.State.GetDurable, s.id)
 	if err == nil && durable.Index+keep < last { // Skip the flush if a recent one, perhaps for another shard, suffices.
 		if err = s.Flush(func() {}); err == nil {
 			err = s.node.cfg.State.Flush()

@@ -16,7 +16,7 @@ import (
 // A split is first recorded in the cluster map (StartSplit). The reconciler then sends split requests to
 // the original shard's leader until the new shard has elected a leader. Finally it assigns the slots to the
 // new shard (FinishSplit). Shards may learn the new slot ranges from the map or from each other, in any
-// order. Each range carries a generation number, and the higher one wins.
+// order. Each range carries a version, and the higher one wins.
 
 const splitPollInterval = 100 * time.Millisecond
 
@@ -107,11 +107,11 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 }
 
 // ShardDescriptors returns the slot range of every shard in the cluster map, along with its
-// generation number, which increases with each split.
+// version, which increases with each split.
 func ShardDescriptors(mp *catalog.Map) []graph.ShardDescriptor {
 	out := make([]graph.ShardDescriptor, 0, len(mp.Shards))
 	for _, s := range mp.Shards {
-		out = append(out, graph.ShardDescriptor{First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Gen: s.Gen})
+		out = append(out, graph.ShardDescriptor{First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Version: s.Version})
 	}
 	return out
 }

@@ -54,7 +54,7 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 func TestLookupsDuringSplit(t *testing.T) {
 	mp := &catalog.Map{Version: 5, Shards: []catalog.Shard{
 		{ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}, Splitting: &catalog.Split{At: 50, New: 2}},
-		{ID: 1, First: 100, Last: 4095, Gen: 3, Replicas: []catalog.Replica{{Node: "c"}}},
+		{ID: 1, First: 100, Last: 4095, Version: 3, Replicas: []catalog.Replica{{Node: "c"}}},
 	}}
 	maps := catalog.NewMapCache(mp)
 	m := &Member{cfg: Config{Maps: maps}}
@@ -65,7 +65,7 @@ func TestLookupsDuringSplit(t *testing.T) {
 		t.Errorf("replicas of an unknown shard = %v, want none", got)
 	}
 	claims := ShardDescriptors(mp)
-	if len(claims) != 2 || claims[1].Shard != 1 || claims[1].Gen != 3 || claims[1].First != 100 || claims[1].Last != 4095 {
+	if len(claims) != 2 || claims[1].Shard != 1 || claims[1].Version != 3 || claims[1].First != 100 || claims[1].Last != 4095 {
 		t.Errorf("descriptors do not match the map: %+v", claims)
 	}
 }

@@ -27,7 +27,7 @@ func (s SinkState) NeedsResume() bool { return s == SinkTrimmed || s == SinkRest
 type Sink struct {
 	Shard uint32
 	State SinkState
-	// Position is the change sequence number up to which the shard has been published.
+	// Position is the position up to which the shard has been published.
 	Position uint64
 	// Stalled is the time since the sink last made progress or found the destination up to date.
 	Stalled time.Duration

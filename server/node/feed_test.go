@@ -141,7 +141,7 @@ func (m *feedModel) request() *pb.GetVerticesRequest {
 	req := &pb.GetVerticesRequest{
 		Vertices: pb.NewVertexBatch(feedVertex("user:1")), Viewer: feedVertex(m.pick(5, "user")),
 		Counts: []*pb.ListKind{
-			{Type: "like", Direction: pb.Direction_IN}, {Type: "like"}, {Type: "like", PeerType: "comment"}, {Type: "liked_by"},
+			{Type: "like", Direction: pb.Direction_IN}, {Type: "like"}, {Type: "like", NeighborType: "comment"}, {Type: "liked_by"},
 			{Type: "liked_by", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN},
 			{Type: "friend"}, {Type: "friend", Direction: pb.Direction_IN},
 		},
@@ -173,7 +173,7 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 				if kind.Direction == pb.Direction_IN {
 					key[0], key[2] = key[2], key[0]
 				}
-				if key[0] == name && key[1] == kind.Type && strings.HasPrefix(key[2], kind.PeerType) {
+				if key[0] == name && key[1] == kind.Type && strings.HasPrefix(key[2], kind.NeighborType) {
 					want.Counts[j]++
 				}
 			}
@@ -218,20 +218,20 @@ func TestGetVerticesOnOneNode(t *testing.T) {
 
 	type request = pb.GetVerticesRequest
 	for want, change := range map[string]func(*request){
-		"vertices: has 1001":  func(r *request) { r.Vertices = r.Vertices.Append(r.Viewer) },
-		"11000 values":        func(r *request) { r.Metrics = slices.Repeat(r.Metrics, 7) },
-		"metrics: has 101":    func(r *request) { r.Vertices, r.Metrics = nil, slices.Repeat(r.Metrics, 101) },
-		"vertices.ids[3]":     func(r *request) { r.Vertices.Ids[3] = "" },
-		"vertices.types[0]":   func(r *request) { r.Vertices.Types[0] = "x" },
-		"vertices.types[4]":   func(r *request) { r.Vertices = feedPage("note", 4).Vertices.Append(feedVertex("x:1")) },
-		"counts[1].type":      func(r *request) { r.Counts[1].Type = "x" },
-		"counts[1].direction": func(r *request) { r.Counts[1].Direction = 0 },
-		"counts[0].peer_type": func(r *request) { r.Counts[0].PeerType = "note" },
-		"metrics[0]":          func(r *request) { r.Metrics[0] = "x" },
-		"viewer_edges[1]":     func(r *request) { r.ViewerEdges[1] = "x" },
-		"viewer.type: is":     func(r *request) { r.Viewer = nil },
-		"viewer.type: vertex": func(r *request) { r.Viewer.Type = "note" },
-		"consistency.token":   func(r *request) { r.Vertices, r.Consistency = nil, &pb.Consistency{Token: "x"} },
+		"vertices: has 1001":      func(r *request) { r.Vertices = r.Vertices.Append(r.Viewer) },
+		"11000 values":            func(r *request) { r.Metrics = slices.Repeat(r.Metrics, 7) },
+		"metrics: has 101":        func(r *request) { r.Vertices, r.Metrics = nil, slices.Repeat(r.Metrics, 101) },
+		"vertices.ids[3]":         func(r *request) { r.Vertices.Ids[3] = "" },
+		"vertices.types[0]":       func(r *request) { r.Vertices.Types[0] = "x" },
+		"vertices.types[4]":       func(r *request) { r.Vertices = feedPage("note", 4).Vertices.Append(feedVertex("x:1")) },
+		"counts[1].type":          func(r *request) { r.Counts[1].Type = "x" },
+		"counts[1].direction":     func(r *request) { r.Counts[1].Direction = 0 },
+		"counts[0].neighbor_type": func(r *request) { r.Counts[0].NeighborType = "note" },
+		"metrics[0]":              func(r *request) { r.Metrics[0] = "x" },
+		"viewer_edges[1]":         func(r *request) { r.ViewerEdges[1] = "x" },
+		"viewer.type: is":         func(r *request) { r.Viewer = nil },
+		"viewer.type: vertex":     func(r *request) { r.Viewer.Type = "note" },
+		"consistency.token":       func(r *request) { r.Vertices, r.Consistency = nil, &pb.Consistency{Token: "x"} },
 		"12000 values": func(r *request) {
 			r.Vertices, r.Counts = feedPage("user", 1000).Vertices, slices.Repeat([]*pb.ListKind{{Type: "like"}}, 6)
 		},

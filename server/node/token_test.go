@@ -68,7 +68,7 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 		counter   = `"counter": {"key": "k"}`
 	)
 	previous := call("Counters.Set", `{"counter": {"key": "earlier"}, "value": 1}`)
-	covers := func(a, b *graph.Token) bool { return a.Position(b.Seen[0].Slot) >= b.Seen[0].Pos }
+	covers := func(a, b *graph.Token) bool { return a.Position(b.Seen[0].Slot) >= b.Seen[0].Position }
 	obsolete := graph.Token{Timeline: previous.Timeline + 1, Seen: previous.Seen}
 	for _, w := range [][2]string{
 		{"Graph.AddEdge", `"edge": {` + edge + `}`}, {"Graph.UpdateEdge", `"edge": {` + edge + `}`},

@@ -119,7 +119,7 @@ func (m *variantModel) fill() {
 func (m *variantModel) randomList(windows bool) *pb.EdgeList {
 	l := &pb.EdgeList{Vertex: variantVertex("user", 1+m.rng.IntN(4)), Type: []string{"like", "like", "save", "pin"}[m.rng.IntN(4)]}
 	if m.rng.IntN(5) == 0 {
-		l.PeerType = "comment"
+		l.NeighborType = "comment"
 	}
 	if windows && m.rng.IntN(3) == 0 {
 		l.Window = &pb.Window{Since: proto.Int64(1 + m.rng.Int64N(2)), Until: proto.Int64(2 + m.rng.Int64N(3)), Allow1970: true}
@@ -140,7 +140,7 @@ func (m *variantModel) peers(order pb.Order, lists ...*pb.EdgeList) (out []strin
 	})
 	for _, e := range m.edges {
 		for _, l := range lists {
-			if strconv.Itoa(e.user) == l.Vertex.Id && e.edgeType == l.Type && e.dstType == cmp.Or(l.PeerType, e.dstType) &&
+			if strconv.Itoa(e.user) == l.Vertex.Id && e.edgeType == l.Type && e.dstType == cmp.Or(l.NeighborType, e.dstType) &&
 				(l.Window == nil || e.time >= *l.Window.Since && e.time < *l.Window.Until) {
 				out = append(out, e.peer())
 			}
@@ -164,10 +164,10 @@ func (m *variantModel) listAll(req *pb.ListEdgesRequest) (got []string, pages in
 
 func (m *variantModel) checkList(l *pb.EdgeList, order pb.Order, skip uint64, size int32) (pages int) {
 	want := m.peers(order, l)
-	req := &pb.ListEdgesRequest{Vertex: l.Vertex, Type: l.Type, PeerType: l.PeerType, Window: l.Window, Order: order, Skip: skip, PageSize: size}
+	req := &pb.ListEdgesRequest{Vertex: l.Vertex, Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Order: order, Skip: skip, PageSize: size}
 	got, pages := m.listAll(req)
 	m.equal(req, got, want[min(skip, uint64(len(want))):])
-	count, err := m.CountEdges(m.t.Context(), &pb.CountEdgesRequest{Vertex: l.Vertex, Type: l.Type, PeerType: l.PeerType, Window: l.Window, Consistency: m.fresh})
+	count, err := m.CountEdges(m.t.Context(), &pb.CountEdgesRequest{Vertex: l.Vertex, Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Consistency: m.fresh})
 	if err != nil || count.Count != uint64(len(want)) {
 		m.t.Fatalf("count of %v: got %v, %v; want %d", l, count, err, len(want))
 	}
@@ -209,7 +209,7 @@ func (m *variantModel) checkSets() {
 		return resp, err
 	})
 	m.equal(fmt.Sprint("intersection ", a, b), got, want)
-	if b.PeerType == "" {
+	if b.NeighborType == "" {
 		req := &pb.IntersectManyRequest{A: a, Vertices: pb.NewVertexBatch(a.Vertex, b.Vertex), Type: b.Type, Window: b.Window, Limit: 100, Consistency: m.fresh}
 		many, err := m.IntersectMany(ctx, req)
 		m.must(err)
@@ -225,7 +225,7 @@ func (m *variantModel) checkSets() {
 // checkTraversal finds the users who saved one of the newest peers of l. Albums cannot be saved.
 func (m *variantModel) checkTraversal(l *pb.EdgeList, limit int) {
 	req := &pb.TraverseRequest{Start: l.Vertex, Consistency: m.fresh, Steps: []*pb.Step{
-		{Type: l.Type, PeerType: l.PeerType, Window: l.Window, Limit: int32(limit)}, {Type: "save", Direction: pb.Direction_IN},
+		{Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Limit: int32(limit)}, {Type: "save", Direction: pb.Direction_IN},
 	}}
 	stream, err := m.Traverse(m.t.Context(), req)
 	m.must(err)
@@ -394,10 +394,10 @@ func TestDestinationTypeAddedWhilePagingAndWatching(t *testing.T) {
 	}), m.peers(pb.Order_NEWEST_FIRST, pins))
 
 	errorOf := func(_ any, err error) error { return err }
-	req.PeerType = "comment"
+	req.NeighborType = "comment"
 	for want, err := range map[string]error{
 		"page_token":            errorOf(m.ListEdges(ctx, req)),
-		"peer_type":             errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "save", PeerType: "album"})),
+		"neighbor_type":         errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "save", NeighborType: "album"})),
 		"like, save, pin)":      errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "unknown"})),
 		"opposite direction":    errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: variantVertex("album", 1), Type: "like"})),
 		"note, album, comment":  errorOf(m.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: req.Vertex, Type: "like", Dst: req.Vertex}})),

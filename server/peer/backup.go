@@ -58,7 +58,7 @@ func (k *backupServer) ReadSnapshot(ctx context.Context, req *peerv1.ReadSnapsho
 func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
 	x, err := k.local.ReadExport(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
 		snapshot.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
-		snapshot.ExportCursor{Row: req.GetRow(), Peer: req.GetPeer()})
+		snapshot.ExportCursor{Row: req.GetRow(), Neighbor: req.GetNeighbor()})
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportReq
 		Counters: mapSlice(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
 			return &peerv1.ExportedCounter{Counter: counterRefToProto(c.Counter), Value: counterValueToProto(c)}
 		}),
-		Row: x.Next.Row, Peer: x.Next.Peer, Done: x.Done,
+		Row: x.Next.Row, Neighbor: x.Next.Neighbor, Done: x.Done,
 	}, nil
 }
 
@@ -106,7 +106,7 @@ func (c *Client) ReadSnapshot(ctx context.Context, name snapshot.ID, after []byt
 // ReadExport implements BackupSource.
 func (c *Client) ReadExport(ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor) (snapshot.ExportPage, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
-		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row, Peer: from.Peer,
+		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row, Neighbor: from.Neighbor,
 	})
 	return snapshot.ExportPage{
 		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) snapshot.ExportedEdge {
@@ -116,6 +116,6 @@ func (c *Client) ReadExport(ctx context.Context, name snapshot.ID, q snapshot.Ex
 			v := e.GetValue()
 			return graph.CounterValue{Counter: counterRefFromProto(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
 		}),
-		Next: snapshot.ExportCursor{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
+		Next: snapshot.ExportCursor{Row: r.GetRow(), Neighbor: r.GetNeighbor()}, Done: r.GetDone(),
 	}, err
 }

@@ -36,7 +36,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		}
 		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
-			Timeline: head.Timeline, Head: head.Pos, SchemaRevision: head.SchemaRevision, Positions: positions,
+			Timeline: head.Timeline, Head: head.Position, SchemaRevision: head.SchemaRevision, Positions: positions,
 		}}, err
 	case *peerv1.Request_GetVertexStates:
 		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
@@ -104,7 +104,7 @@ func (c *Client) LastChanges(ctx context.Context, ro graph.ReadOptions, shard ui
 	}
 	last := res.GetLastChanges()
 	copy(at, last.GetPositions())
-	head := graph.ShardHead{Timeline: last.GetTimeline(), Pos: last.GetHead(), SchemaRevision: last.GetSchemaRevision()}
+	head := graph.ShardHead{Timeline: last.GetTimeline(), Position: last.GetHead(), SchemaRevision: last.GetSchemaRevision()}
 	return head, c.checkLen(len(last.GetPositions()), len(slots))
 }
 

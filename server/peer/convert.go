@@ -67,11 +67,11 @@ func quotaToProto(q *graph.Quota) *peerv1.Quota {
 }
 
 func edgeFromProto(e *peerv1.Edge) edgelist.Edge {
-	return edgelist.Edge{Peer: e.GetPeer(), Time: e.GetTime(), Props: e.GetProperties()}
+	return edgelist.Edge{Neighbor: e.GetNeighbor(), Time: e.GetTime(), Props: e.GetProperties()}
 }
 
 func edgeToProto(e edgelist.Edge) *peerv1.Edge {
-	return &peerv1.Edge{Peer: e.Peer, Time: e.Time, Properties: e.Props}
+	return &peerv1.Edge{Neighbor: e.Neighbor, Time: e.Time, Properties: e.Props}
 }
 
 func listKeyFromProto(l *peerv1.List) graph.ListKey {
@@ -142,7 +142,7 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 	return &peerv1.EditResult{
 		Before: &peerv1.CounterValue{Value: r.Before.Value, Exists: r.Before.Exists, ExpireAt: r.Before.ExpireAt},
-		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: r.Pos, Timeline: r.Timeline, Error: encodeError(r.Err),
+		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: r.Position, Timeline: r.Timeline, Error: encodeError(r.Err),
 	}
 }
 
@@ -156,7 +156,7 @@ func convertTypes[To, From graph.VertexType | uint32](types []From) []To {
 
 func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 	out := graph.ListRead{List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), Window: graph.AllTime(), Limit: int(r.GetLimit())}
-	out.PeerTypes, out.FromType = convertTypes[graph.VertexType](r.GetPeerTypes()), graph.VertexType(r.GetFromType())
+	out.NeighborTypes, out.FromType = convertTypes[graph.VertexType](r.GetNeighborTypes()), graph.VertexType(r.GetFromType())
 	if w := r.GetWindow(); w != nil {
 		out.Window = windowFromProto(w)
 	}
@@ -168,7 +168,7 @@ func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 
 func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 	out := &peerv1.ListRead{List: listKeyToProto(r.List), Order: uint32(r.Order), Limit: uint32(r.Limit)}
-	out.PeerTypes, out.FromType = convertTypes[uint32](r.PeerTypes), uint32(r.FromType)
+	out.NeighborTypes, out.FromType = convertTypes[uint32](r.NeighborTypes), uint32(r.FromType)
 	if !r.Window.IsAll() {
 		out.Window = windowToProto(r.Window)
 	}
@@ -180,12 +180,12 @@ func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 
 func listRunToProto(r graph.ListRun) *peerv1.ListRun {
 	return &peerv1.ListRun{
-		Peers: r.Peers, Times: deltaEncode(r.Times), PeerTypes: convertTypes[uint32](r.PeerTypes), More: r.More, Done: r.Done,
+		Neighbors: r.Neighbors, Times: deltaEncode(r.Times), NeighborTypes: convertTypes[uint32](r.NeighborTypes), More: r.More, Done: r.Done,
 	}
 }
 
-func foundPeersToProto(f graph.FoundPeers) *peerv1.FoundPeers {
-	return &peerv1.FoundPeers{At: deltaEncode(f.Indexes), Times: deltaEncode(f.Times)}
+func foundNeighborsToProto(f graph.FoundNeighbors) *peerv1.FoundNeighbors {
+	return &peerv1.FoundNeighbors{At: deltaEncode(f.Indexes), Times: deltaEncode(f.Times)}
 }
 
 // deltaEncode replaces each number with its difference from the previous one, in place.
@@ -218,13 +218,13 @@ func vertexJobFromProto(j *peerv1.VertexJob) graph.VertexJob {
 }
 
 func descriptorToProto(c graph.ShardDescriptor) *peerv1.ShardDescriptor {
-	return &peerv1.ShardDescriptor{First: uint32(c.First), Last: uint32(c.Last), Shard: c.Shard, Generation: c.Gen}
+	return &peerv1.ShardDescriptor{First: uint32(c.First), Last: uint32(c.Last), Shard: c.Shard, Version: c.Version}
 }
 
 func descriptorFromProto(c *peerv1.ShardDescriptor) graph.ShardDescriptor {
 	return graph.ShardDescriptor{
 		First: slotFromProto(c.GetFirst()), Last: slotFromProto(c.GetLast()),
-		Shard: c.GetShard(), Gen: c.GetGeneration(),
+		Shard: c.GetShard(), Version: c.GetVersion(),
 	}
 }
 
@@ -237,7 +237,7 @@ func fillRequestFromProto(w *peerv1.FillRequest) graph.FillRequest {
 			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
 			Type:   graph.EdgeType(w.GetType()), Dir: graph.Direction(w.GetDirection()),
 		},
-		MinPosition: w.GetMin(), First: w.GetFirst(), Span: w.GetSpan(), MinPeers: w.GetMinPeers(), Edges: int(w.GetEdges()),
+		MinPosition: w.GetMin(), First: w.GetFirst(), Span: w.GetSpan(), MinNeighbors: w.GetMinNeighbors(), Edges: int(w.GetEdges()),
 	}
 }
 
@@ -245,7 +245,7 @@ func fillRequestToProto(w graph.FillRequest) *peerv1.FillRequest {
 	return &peerv1.FillRequest{
 		Kind: uint32(w.Kind), VertexType: uint32(w.List.Vertex.Type), VertexId: w.List.Vertex.ID,
 		Type: uint32(w.List.Type), Direction: uint32(w.List.Dir),
-		Min: w.MinPosition, First: w.First, Span: w.Span, MinPeers: w.MinPeers, Edges: uint32(w.Edges),
+		Min: w.MinPosition, First: w.First, Span: w.Span, MinNeighbors: w.MinNeighbors, Edges: uint32(w.Edges),
 	}
 }
 
@@ -261,7 +261,7 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 	}
 	prev := int64(0)
 	for _, edge := range e.Edges {
-		out.Peers, out.Times = append(out.Peers, edge.Peer), append(out.Times, edge.Time-prev)
+		out.Neighbors, out.Times = append(out.Neighbors, edge.Neighbor), append(out.Times, edge.Time-prev)
 		prev = edge.Time
 	}
 	return out
@@ -281,14 +281,14 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 			return graph.ListCount{List: list, Count: l.GetCount()}
 		}),
 	}
-	if len(e.GetTimes()) != len(e.GetPeers()) || w.Kind == graph.FillPeers && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
+	if len(e.GetTimes()) != len(e.GetNeighbors()) || w.Kind == graph.FillNeighbors && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
 		return out, &remoteError{c.node, fmt.Sprintf("malformed cache fill response from a peer: inconsistent field lengths: %d vertex IDs, %d timestamps and %d bitmap bytes",
-			len(e.GetPeers()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost}
+			len(e.GetNeighbors()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost}
 	}
 	prev := int64(0)
-	for i, peer := range e.GetPeers() {
+	for i, neighbor := range e.GetNeighbors() {
 		prev += e.GetTimes()[i]
-		out.Edges = append(out.Edges, edgelist.Edge{Peer: peer, Time: prev})
+		out.Edges = append(out.Edges, edgelist.Edge{Neighbor: neighbor, Time: prev})
 	}
 	return out, nil
 }

@@ -14,13 +14,13 @@ func (c *Client) Lookup(
 ) (*graph.Token, error) {
 	n := len(qs)
 	req := &peerv1.LookupRequest{
-		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Peers: make([]uint64, n), Window: windowToProto(w),
+		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Neighbors: make([]uint64, n), Window: windowToProto(w),
 	}
 	for i := range qs {
 		q := &qs[i]
 		req.Selectors[i] = uint64(q.Kind) | uint64(q.List.Dir)<<8 | uint64(q.List.Vertex.Type)<<16 |
 			uint64(q.List.Type)<<32 | uint64(q.Metric)<<48
-		req.VertexIds[i], req.Peers[i] = q.List.Vertex.ID, q.Peer
+		req.VertexIds[i], req.Neighbors[i] = q.List.Vertex.ID, q.Neighbor
 		if q.Key != "" {
 			if req.Keys == nil {
 				req.Keys = map[uint32][]byte{}
@@ -44,14 +44,14 @@ func (c *Client) Lookup(
 
 func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *peerv1.LookupRequest) (*peerv1.Response, error) {
 	n := len(req.GetSelectors())
-	if len(req.GetVertexIds()) != n || len(req.GetPeers()) != n {
+	if len(req.GetVertexIds()) != n || len(req.GetNeighbors()) != n {
 		return nil, graph.Invalidf("selectors", "as many as vertex_ids and peers", "the list has %d elements", n)
 	}
 	qs, results := make([]graph.Lookup, n), make([]graph.LookupResult, n)
 	for i, s := range req.GetSelectors() {
 		vertex := graph.Vertex{Type: graph.VertexType(s >> 16), ID: req.VertexIds[i]}
 		qs[i] = graph.Lookup{
-			Kind: graph.LookupKind(s), Peer: req.Peers[i], Metric: graph.Metric(s >> 48), Key: string(req.Keys[uint32(i)]),
+			Kind: graph.LookupKind(s), Neighbor: req.Neighbors[i], Metric: graph.Metric(s >> 48), Key: string(req.Keys[uint32(i)]),
 			List: graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8)},
 		}
 	}

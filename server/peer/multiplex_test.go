@@ -132,8 +132,8 @@ func TestCancellationReachesServer(t *testing.T) {
 		"many ReadLists": func(ctx context.Context) (*graph.Token, error) {
 			return c.ReadLists(ctx, graph.ReadOptions{}, many, make([]graph.ListRun, len(many)))
 		},
-		"FindPeers": func(ctx context.Context) (*graph.Token, error) {
-			return c.FindPeers(ctx, graph.ReadOptions{}, []graph.ListKey{list}, []uint64{1}, make([]graph.FoundPeers, 1))
+		"FindNeighbors": func(ctx context.Context) (*graph.Token, error) {
+			return c.FindNeighbors(ctx, graph.ReadOptions{}, []graph.ListKey{list}, []uint64{1}, make([]graph.FoundNeighbors, 1))
 		},
 	} {
 		ctx, cancel := context.WithCancel(testCtx(t))
@@ -198,7 +198,7 @@ func (w *blockingReads) ReadLists(ctx context.Context, _ graph.ReadOptions, _ []
 	return w.block(ctx)
 }
 
-func (w *blockingReads) FindPeers(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundPeers) (*graph.Token, error) {
+func (w *blockingReads) FindNeighbors(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundNeighbors) (*graph.Token, error) {
 	return w.block(ctx)
 }
 

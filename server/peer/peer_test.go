@@ -75,22 +75,22 @@ func lookupOne(ctx context.Context, c *Client) (*graph.Token, error) {
 }
 
 func (e *fakeNode) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	return graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: testToken(1)}, e.record(ctx, []any{ro, q})
+	return graph.ListPage{Edges: []edgelist.Edge{{Neighbor: 1, Time: 2}}, Next: "n", Token: testToken(1)}, e.record(ctx, []any{ro, q})
 }
 
 func (e *fakeNode) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
-	runs[0] = graph.ListRun{Peers: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}
+	runs[0] = graph.ListRun{Neighbors: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}
 	return testToken(1), e.record(ctx, []any{ro, reads})
 }
 
-func (e *fakeNode) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (*graph.Token, error) {
-	found[0] = graph.FoundPeers{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}
-	return testToken(1), e.record(ctx, []any{ro, lists, peers})
+func (e *fakeNode) FindNeighbors(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors) (*graph.Token, error) {
+	found[0] = graph.FoundNeighbors{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}
+	return testToken(1), e.record(ctx, []any{ro, lists, neighbors})
 }
 
 func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 	return graph.ChangeRows{
-		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
+		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
 		Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
 	}, e.record(ctx, []any{want})
 }
@@ -107,7 +107,7 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 		res[i].EditResult = counter.EditResult{
 			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: int64(i), Outcome: counter.ConditionFailed, Changed: i == 0,
 		}
-		res[i].Pos, res[i].Timeline = 77, 78
+		res[i].Position, res[i].Timeline = 77, 78
 	}
 	res[0].Err = &graph.MovedError{Shard: 3, Leader: "b"}
 	return res, e.record(ctx, []any{es})
@@ -115,7 +115,7 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 
 func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
 	copy(at, []uint64{5, 1 << 60})
-	return graph.ShardHead{Timeline: 77, Pos: 9}, e.record(ctx, []any{ro, shard, slots})
+	return graph.ShardHead{Timeline: 77, Position: 9}, e.record(ctx, []any{ro, shard, slots})
 }
 
 // testFills returns a cache fill of each kind, followed by a zero Fill, which means that no data was returned.
@@ -128,7 +128,7 @@ func testFills() []graph.Fill {
 			Timeline: 77, Position: 5, Metrics: []graph.CounterValue{{Counter: graph.CounterRef{Vertex: note, Metric: 3}, Value: -4, Exists: true, ExpireAt: 8}},
 			Counts: []graph.ListCount{{List: graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, Count: 12}},
 		},
-		{Timeline: 77, Position: 6, Total: 3, Props: true, Edges: []edgelist.Edge{{Peer: 1 << 63, Time: 9}, {Peer: 3, Time: -2}}},
+		{Timeline: 77, Position: 6, Total: 3, Props: true, Edges: []edgelist.Edge{{Neighbor: 1 << 63, Time: 9}, {Neighbor: 3, Time: -2}}},
 		{Timeline: 77, Position: 7, Bits: bits},
 		{},
 	}
@@ -280,8 +280,8 @@ func TestCallsRoundTrip(t *testing.T) {
 	ms[0].Quota, edits[2].Quota = quota, quota
 	wants := []graph.FillRequest{
 		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, MinPosition: 4},
-		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillPeers, List: list, First: 1 << 63, Span: 16, MinPeers: 2},
-		{Kind: graph.FillPeers, List: list, Span: 16, MinPeers: 9},
+		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillNeighbors, List: list, First: 1 << 63, Span: 16, MinNeighbors: 2},
+		{Kind: graph.FillNeighbors, List: list, Span: 16, MinNeighbors: 9},
 	}
 	vertex := graph.Vertex{Type: 2, ID: 1 << 63}
 	reads := []graph.ListRead{
@@ -290,7 +290,7 @@ func TestCallsRoundTrip(t *testing.T) {
 	}
 	lookups := []graph.Lookup{
 		{Kind: graph.LookupCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 65535}, Type: 65534}, Metric: 65533},
-		{Kind: graph.LookupEdge, List: list, Peer: 1<<64 - 2},
+		{Kind: graph.LookupEdge, List: list, Neighbor: 1<<64 - 2},
 		graph.CounterLookup(graph.CounterRef{Key: "\xff\x00"}),
 	}
 	query := graph.ListQuery{List: list, Order: graph.IDAscending, PageSize: 5, PageToken: "p", Skip: 8, Window: graph.AllTime()}
@@ -313,22 +313,22 @@ func TestCallsRoundTrip(t *testing.T) {
 		{"ListEdges", func() ([]any, error) {
 			page, err := c.ListEdges(ctx, ro, query)
 			return []any{page}, err
-		}, []any{ro, query}, []any{graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: testToken(1)}}},
+		}, []any{ro, query}, []any{graph.ListPage{Edges: []edgelist.Edge{{Neighbor: 1, Time: 2}}, Next: "n", Token: testToken(1)}}},
 		{"ReadLists", func() ([]any, error) {
 			runs := make([]graph.ListRun, len(reads))
 			token, err := c.ReadLists(ctx, ro, reads, runs)
 			return []any{runs, token}, err
-		}, []any{ro, reads}, []any{[]graph.ListRun{{Peers: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}, {}}, testToken(1)}},
-		{"FindPeers", func() ([]any, error) {
-			found := make([]graph.FoundPeers, 2)
-			token, err := c.FindPeers(ctx, ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}, found)
+		}, []any{ro, reads}, []any{[]graph.ListRun{{Neighbors: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}, {}}, testToken(1)}},
+		{"FindNeighbors", func() ([]any, error) {
+			found := make([]graph.FoundNeighbors, 2)
+			token, err := c.FindNeighbors(ctx, ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}, found)
 			return []any{found, token}, err
-		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundPeers{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, testToken(1)}},
+		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundNeighbors{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, testToken(1)}},
 		{"ChangeRows", func() ([]any, error) {
 			rows, err := c.ChangeRows(ctx, graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second})
 			return []any{rows}, err
 		}, []any{graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second}}, []any{graph.ChangeRows{
-			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
+			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
 			Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
 		}}},
 		{"LookupIDs", func() ([]any, error) {
@@ -353,14 +353,14 @@ func TestCallsRoundTrip(t *testing.T) {
 				t.Errorf("EditCounters: %v", res[0].Err)
 			}
 			return []any{res[1]}, err
-		}, []any{edits}, []any{graph.EditResult{Pos: 77, Timeline: 78, EditResult: counter.EditResult{
+		}, []any{edits}, []any{graph.EditResult{Position: 77, Timeline: 78, EditResult: counter.EditResult{
 			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: 1, Outcome: counter.ConditionFailed,
 		}}}},
 		{"LastChanges", func() ([]any, error) {
 			at := make([]uint64, 2)
 			head, err := c.LastChanges(ctx, ro, 3, []graph.Slot{0, 4095}, at)
 			return []any{head, at}, err
-		}, []any{ro, uint32(3), []graph.Slot{0, 4095}}, []any{graph.ShardHead{Timeline: 77, Pos: 9}, []uint64{5, 1 << 60}}},
+		}, []any{ro, uint32(3), []graph.Slot{0, 4095}}, []any{graph.ShardHead{Timeline: 77, Position: 9}, []uint64{5, 1 << 60}}},
 		{"VertexJob", func() ([]any, error) {
 			job, err := c.VertexJob(ctx, graph.VertexHide, vertex)
 			return []any{job}, err

@@ -22,21 +22,21 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
 			List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), PageSize: int(r.GetPageSize()),
 			PageToken: r.GetPageToken(), Skip: r.GetSkip(), Window: windowFromProto(r.GetWindow()),
-			PeerTypes: convertTypes[graph.VertexType](r.GetPeerTypes()),
+			NeighborTypes: convertTypes[graph.VertexType](r.GetNeighborTypes()),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
 		return &peerv1.Response{Token: page.Token.Encode(), Page: &peerv1.EdgePage{
-			Edges: edges, NextPageToken: page.Next, PeerTypes: convertTypes[uint32](page.PeerTypes),
+			Edges: edges, NextPageToken: page.Next, NeighborTypes: convertTypes[uint32](page.NeighborTypes),
 		}}, err
 	case *peerv1.Request_ReadLists:
 		runs := make([]graph.ListRun, len(body.ReadLists.GetReads()))
 		token, err := local.ReadLists(ctx, ro, mapSlice(body.ReadLists.GetReads(), listReadFromProto), runs)
 		return &peerv1.Response{Token: token.Encode(), Runs: mapSlice(runs, listRunToProto)}, err
-	case *peerv1.Request_FindPeers:
-		r := body.FindPeers
-		found := make([]graph.FoundPeers, len(r.GetLists()))
-		token, err := local.FindPeers(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), r.GetPeers(), found)
-		return &peerv1.Response{Token: token.Encode(), Found: mapSlice(found, foundPeersToProto)}, err
+	case *peerv1.Request_FindNeighbors:
+		r := body.FindNeighbors
+		found := make([]graph.FoundNeighbors, len(r.GetLists()))
+		token, err := local.FindNeighbors(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), r.GetNeighbors(), found)
+		return &peerv1.Response{Token: token.Encode(), Found: mapSlice(found, foundNeighborsToProto)}, err
 	case *peerv1.Request_LookupIds:
 		return serveLookupIDs(ctx, local, ro.Level, body.LookupIds)
 	case *peerv1.Request_LookupStrings:
@@ -67,7 +67,7 @@ func (c *Client) token(res *peerv1.Response) (*graph.Token, error) {
 func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	req := &peerv1.ListEdgesRequest{
 		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
-		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window), PeerTypes: convertTypes[uint32](q.PeerTypes),
+		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window), NeighborTypes: convertTypes[uint32](q.NeighborTypes),
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {
@@ -75,10 +75,10 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	}
 	page := graph.ListPage{
 		Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(),
-		PeerTypes: convertTypes[graph.VertexType](res.GetPage().GetPeerTypes()),
+		NeighborTypes: convertTypes[graph.VertexType](res.GetPage().GetNeighborTypes()),
 	}
-	if page.Token, err = c.token(res); err == nil && len(q.PeerTypes) > 1 {
-		err = c.checkLen(len(page.PeerTypes), len(page.Edges))
+	if page.Token, err = c.token(res); err == nil && len(q.NeighborTypes) > 1 {
+		err = c.checkLen(len(page.NeighborTypes), len(page.Edges))
 	}
 	return page, err
 }
@@ -94,26 +94,26 @@ func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 		return nil, err
 	}
 	for i, r := range res.GetRuns() {
-		if err := c.checkLen(len(r.GetTimes()), len(r.GetPeers())); err != nil {
+		if err := c.checkLen(len(r.GetTimes()), len(r.GetNeighbors())); err != nil {
 			return nil, err
 		}
-		runs[i] = graph.ListRun{Peers: r.GetPeers(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone()}
-		if len(reads[i].PeerTypes) > 1 {
-			if err := c.checkLen(len(r.GetPeerTypes()), len(r.GetPeers())); err != nil {
+		runs[i] = graph.ListRun{Neighbors: r.GetNeighbors(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone()}
+		if len(reads[i].NeighborTypes) > 1 {
+			if err := c.checkLen(len(r.GetNeighborTypes()), len(r.GetNeighbors())); err != nil {
 				return nil, err
 			}
-			runs[i].PeerTypes = convertTypes[graph.VertexType](r.GetPeerTypes())
+			runs[i].NeighborTypes = convertTypes[graph.VertexType](r.GetNeighborTypes())
 		}
 	}
 	return c.token(res)
 }
 
-// FindPeers implements router.Service.
-func (c *Client) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (*graph.Token, error) {
-	req := &peerv1.FindPeersRequest{
-		Lists: mapSlice(lists, listKeyToProto), Peers: peers,
+// FindNeighbors implements router.Service.
+func (c *Client) FindNeighbors(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors) (*graph.Token, error) {
+	req := &peerv1.FindNeighborsRequest{
+		Lists: mapSlice(lists, listKeyToProto), Neighbors: neighbors,
 	}
-	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_FindPeers{FindPeers: req}})
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_FindNeighbors{FindNeighbors: req}})
 	if err != nil {
 		return nil, err
 	}
@@ -126,11 +126,11 @@ func (c *Client) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []gr
 			return nil, err
 		}
 		for _, k := range at {
-			if int(k) >= len(peers) {
-				return nil, c.checkLen(int(k)+1, len(peers))
+			if int(k) >= len(neighbors) {
+				return nil, c.checkLen(int(k)+1, len(neighbors))
 			}
 		}
-		found[i] = graph.FoundPeers{Indexes: at, Times: deltaDecode(f.GetTimes())}
+		found[i] = graph.FoundNeighbors{Indexes: at, Times: deltaDecode(f.GetTimes())}
 	}
 	return c.token(res)
 }

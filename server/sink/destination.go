@@ -64,9 +64,9 @@ type Checkpoint struct {
 	Start      Start  `json:"start"`
 	// Pending is true until the events that start the generation have been published.
 	Pending bool `json:"pending"`
-	// Since is the change sequence number at which the generation started.
+	// Since is the position at which the generation started.
 	Since uint64 `json:"since"`
-	// Position is the change sequence number up to which all events have been published.
+	// Position is the position up to which all events have been published.
 	Position uint64 `json:"position"`
 	// Schema is the graph.Schema.Revision at the start of the generation.
 	Schema uint64 `json:"schema"`

@@ -144,7 +144,7 @@ func edgeOf(s *graph.Schema, c *graph.Change) (e *Edge, err error) {
 	def, _ := s.EdgeTypeByID(c.List.Type)
 	e = &Edge{
 		Src: vertexName(s, c.List.Vertex, c.StringID), Type: def.Name,
-		Dst: vertexName(s, graph.Vertex{Type: def.To, ID: c.Edge.Peer}, c.PeerStringID), Time: c.Edge.Time,
+		Dst: vertexName(s, graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID), Time: c.Edge.Time,
 	}
 	if e.Properties, err = graph.DecodeProps(c.Edge.Props); err != nil || c.Kind != graph.EdgeUpdated {
 		return e, err

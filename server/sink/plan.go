@@ -64,7 +64,7 @@ func isLost(own *Checkpoint, timeline, seen uint64) bool {
 // hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.
 func hasWholeHistory(shard uint32, head *changelog.Batch) bool {
 	own := head.Owners.OfShard(shard)
-	return head.Floor == 0 && own != nil && own.Gen == 0
+	return head.Floor == 0 && own != nil && own.Version == 0
 }
 
 // checkContinues returns an error unless the change log continues where c ends.

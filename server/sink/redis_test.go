@@ -101,7 +101,7 @@ func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 			if c.Kind != graph.SlotsMoved && !new(watch.Filter).Matches(g.Meta().Schema(), &c) {
 				continue
 			}
-			out = append(out, fmt.Sprintf("%d %s %d %q %d", c.Position, kindNames[c.Kind], c.Edge.Peer, c.Counter.Key, c.Value))
+			out = append(out, fmt.Sprintf("%d %s %d %q %d", c.Position, kindNames[c.Kind], c.Edge.Neighbor, c.Counter.Key, c.Value))
 		}
 		after = rows.Through
 	}

@@ -67,7 +67,7 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 	for _, e := range page.Edges {
 		c := graph.Change{
 			Position: info.Position, CommitTime: info.Time, Kind: graph.EdgeAdded,
-			List: graph.ListKey{Type: e.Type}, Edge: edgelist.Edge{Peer: e.Dst, Time: e.Time, Props: e.Props},
+			List: graph.ListKey{Type: e.Type}, Edge: edgelist.Edge{Neighbor: e.Dst, Time: e.Time, Props: e.Props},
 		}
 		if schema.ChangeDropped(&c) {
 			continue

@@ -155,7 +155,7 @@ func (w *worker) head(ctx context.Context) (*changelog.Batch, error) {
 	return w.read(ctx, graph.ChangesNow)
 }
 
-// read returns the changes after a sequence number. It waits briefly if there are none.
+// read returns the changes after a position. It waits briefly if there are none.
 func (w *worker) read(ctx context.Context, after uint64) (*changelog.Batch, error) {
 	req := graph.ChangesRequest{Shard: w.shard, After: after, Wait: changeWait}
 	return changelog.Read(ctx, w.cfg.Source.ChangeRows, req, changelog.OutgoingLists)

@@ -160,14 +160,14 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 				k.Direction = pb.Direction_IN
 			}
 			if def, ok := s.EdgeTypeByID(h.Key.Type); ok {
-				k.Type, k.PeerType = def.Name, s.VariantLabel(h.Key.List())
+				k.Type, k.NeighborType = def.Name, s.VariantLabel(h.Key.List())
 				stringPeers = s.StringIDs(def.OppositeList(h.Key.List(), 0).Vertex.Type)
 			}
 		}
 		if h.Key.Kind == cache.KindChunk {
 			k.Kind = "chunk"
 			if !stringPeers {
-				k.FirstId = h.Key.Chunk * cache.ChunkPeers
+				k.FirstId = h.Key.Chunk * cache.ChunkNeighbors
 			}
 		}
 		out.Keys = append(out.Keys, k)

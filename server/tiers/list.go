@@ -32,7 +32,7 @@ func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.L
 			return graph.ListPage{}, false
 		}
 	}
-	pages := make([]cache.Page, max(1, len(q.PeerTypes)))
+	pages := make([]cache.Page, max(1, len(q.NeighborTypes)))
 	if !buildPageQueries(meta.Schema(), &q, from, pages) {
 		return graph.ListPage{}, false
 	}
@@ -55,18 +55,18 @@ func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCurso
 		page.Skip, page.Limit = 0, q.PageSize+int(min(q.Skip, math.MaxInt32-graph.MaxPageSize))
 	}
 	if from != nil {
-		page.From = &cache.Edge{Time: from.Time, Peer: from.ID}
+		page.From = &cache.Edge{Time: from.Time, Neighbor: from.ID}
 	}
 	for i := range qs {
 		qs[i] = cache.Page{List: q.List, Query: page}
 	}
-	for i, t := range q.PeerTypes {
+	for i, t := range q.NeighborTypes {
 		var err error
 		if qs[i].List, err = s.VariantList(q.List, t); err != nil {
 			return false
 		}
-		if from != nil && t < from.PeerType { // An edge with the cursor's time and ID is still to come.
-			qs[i].Query.From = &cache.Edge{Time: from.Time, Peer: from.ID + 1}
+		if from != nil && t < from.NeighborType { // An edge with the cursor's time and ID is still to come.
+			qs[i].Query.From = &cache.Edge{Time: from.Time, Neighbor: from.ID + 1}
 		}
 	}
 	return true
@@ -79,7 +79,7 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 	if len(results) == 1 { // The cache has applied q.Skip.
 		page.Edges = make([]edgelist.Edge, len(results[0].Edges))
 		for i, e := range results[0].Edges {
-			page.Edges[i] = edgelist.Edge{Peer: e.Peer, Time: e.Time}
+			page.Edges[i] = edgelist.Edge{Neighbor: e.Neighbor, Time: e.Time}
 		}
 		return page, results[0].More
 	}
@@ -89,20 +89,20 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 	}
 	skip := int(min(q.Skip, uint64(total)))
 	size := min(q.PageSize, total-skip)
-	page.Edges, page.PeerTypes = make([]edgelist.Edge, 0, size), make([]graph.VertexType, 0, size)
+	page.Edges, page.NeighborTypes = make([]edgelist.Edge, 0, size), make([]graph.VertexType, 0, size)
 	for n := range skip + size {
 		newest := -1
 		for i := range results {
 			if edges := results[i].Edges; len(edges) > 0 && (newest < 0 ||
-				cmp.Or(edges[0].Compare(results[newest].Edges[0]), cmp.Compare(q.PeerTypes[i], q.PeerTypes[newest])) > 0) {
+				cmp.Or(edges[0].Compare(results[newest].Edges[0]), cmp.Compare(q.NeighborTypes[i], q.NeighborTypes[newest])) > 0) {
 				newest = i
 			}
 		}
 		e := results[newest].Edges[0]
 		results[newest].Edges = results[newest].Edges[1:]
 		if n >= skip {
-			page.Edges = append(page.Edges, edgelist.Edge{Peer: e.Peer, Time: e.Time})
-			page.PeerTypes = append(page.PeerTypes, q.PeerTypes[newest])
+			page.Edges = append(page.Edges, edgelist.Edge{Neighbor: e.Neighbor, Time: e.Time})
+			page.NeighborTypes = append(page.NeighborTypes, q.NeighborTypes[newest])
 		}
 	}
 	return page, more || skip+size < total

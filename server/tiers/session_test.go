@@ -186,15 +186,15 @@ func TestReadResolvesPendingInverseWithoutAnotherRequest(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // Any further request fails.
-	pending := []graph.PendingInverse{{Src: 1, Pos: 5, Dst: 7}}
-	seen := []graph.SlotPosition{{Slot: 7, Pos: 9}}
+	pending := []graph.PendingInverse{{Src: 1, Position: 5, Dst: 7}}
+	seen := []graph.SlotPosition{{Slot: 7, Position: 9}}
 	for _, test := range []struct {
 		name     string
 		result   graph.Token
 		resolved bool
 	}{
 		{"read the slot", graph.Token{Seen: seen}, true},
-		{"read another slot", graph.Token{Seen: []graph.SlotPosition{{Slot: 8, Pos: 9}}}, false},
+		{"read another slot", graph.Token{Seen: []graph.SlotPosition{{Slot: 8, Position: 9}}}, false},
 		{"repeated the request's token", graph.Token{Seen: seen, Pending: pending}, false},
 		{"overflowed", graph.Token{Seen: seen, Overflow: true}, false},
 	} {

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/query"
 )
 
-// maxFilteredLookups limits the cache queries for one FindPeers call. Larger calls go to storage,
+// maxFilteredLookups limits the cache queries for one FindNeighbors call. Larger calls go to storage,
 // which searches a list for many sorted IDs in one pass.
 const maxFilteredLookups = 4096
 
@@ -28,7 +28,7 @@ func (r *Reader) IntersectMany(ctx context.Context, ro graph.ReadOptions, q quer
 }
 
 // filteringLister reads the lists of one intersection. It uses the cached bitmaps of long lists, such
-// as the likers of a popular note, to rule out peers. The remaining peers are looked up in storage,
+// as the likers of a popular note, to rule out neighbors. The remaining neighbors are looked up in storage,
 // because a bitmap has no edge times.
 type filteringLister struct {
 	query.Lister
@@ -54,9 +54,9 @@ func (f *filteringLister) Lookup(
 	return token, err
 }
 
-// FindPeers implements query.Lister.
-func (f *filteringLister) FindPeers(
-	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+// FindNeighbors implements query.Lister.
+func (f *filteringLister) FindNeighbors(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
 ) (*graph.Token, error) {
 	var long, short search
 	for i, l := range lists {
@@ -66,72 +66,72 @@ func (f *filteringLister) FindPeers(
 			short.add(l, &found[i])
 		}
 	}
-	candidates, cacheToken := f.candidates(ctx, ro, long.lists, peers)
-	if len(candidates) == len(peers) {
-		return f.Lister.FindPeers(ctx, ro, lists, peers, found)
+	candidates, cacheToken := f.candidates(ctx, ro, long.lists, neighbors)
+	if len(candidates) == len(neighbors) {
+		return f.Lister.FindNeighbors(ctx, ro, lists, neighbors, found)
 	}
-	longToken, err := long.run(ctx, f.Lister, ro, candidates, peers)
+	longToken, err := long.run(ctx, f.Lister, ro, candidates, neighbors)
 	if err != nil {
 		return nil, err
 	}
-	shortToken, err := short.run(ctx, f.Lister, ro, peers, peers)
+	shortToken, err := short.run(ctx, f.Lister, ro, neighbors, neighbors)
 	if err != nil {
 		return nil, err
 	}
 	return graph.MergeTokens(f.reader.Meta().Timeline(), cacheToken, longToken, shortToken)
 }
 
-// candidates returns the peers that may be in one of the lists, and a consistency token for the cache
+// candidates returns the neighbors that may be in one of the lists, and a consistency token for the cache
 // entries that rule out the others.
-func (f *filteringLister) candidates(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64) ([]uint64, *graph.Token) {
-	r, n := f.reader, len(lists)*len(peers)
+func (f *filteringLister) candidates(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64) ([]uint64, *graph.Token) {
+	r, n := f.reader, len(lists)*len(neighbors)
 	if n == 0 || n > maxFilteredLookups {
-		return peers, nil
+		return neighbors, nil
 	}
 	qs, results := make([]graph.Lookup, 0, n), make([]graph.LookupResult, n)
 	for _, l := range lists {
 		l, err := r.Meta().Schema().Resolve(l)
 		if err != nil {
-			return peers, nil
+			return neighbors, nil
 		}
-		for _, peer := range peers {
-			qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: l, Peer: peer})
+		for _, neighbor := range neighbors {
+			qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: l, Neighbor: neighbor})
 		}
 	}
 	token := r.cache.MayContain(ctx, ro, qs, results)
 	var candidates []uint64
 	for i := range qs {
 		if results[i].Found {
-			candidates = append(candidates, qs[i].Peer)
+			candidates = append(candidates, qs[i].Neighbor)
 		}
 	}
 	slices.Sort(candidates)
 	return slices.Compact(candidates), token
 }
 
-// search holds some of the lists of a FindPeers call and the locations of their results.
+// search holds some of the lists of a FindNeighbors call and the locations of their results.
 type search struct {
 	lists   []graph.ListKey
-	results []*graph.FoundPeers
+	results []*graph.FoundNeighbors
 }
 
-func (s *search) add(l graph.ListKey, result *graph.FoundPeers) {
+func (s *search) add(l graph.ListKey, result *graph.FoundNeighbors) {
 	s.lists, s.results = append(s.lists, l), append(s.results, result)
 }
 
-// run searches the lists for candidates, a subset of peers. The indexes in the results refer to peers.
-func (s *search) run(ctx context.Context, storage query.Lister, ro graph.ReadOptions, candidates, peers []uint64) (*graph.Token, error) {
+// run searches the lists for candidates, a subset of neighbors. The indexes in the results refer to neighbors.
+func (s *search) run(ctx context.Context, storage query.Lister, ro graph.ReadOptions, candidates, neighbors []uint64) (*graph.Token, error) {
 	if len(s.lists) == 0 || len(candidates) == 0 {
 		return nil, nil
 	}
-	found := make([]graph.FoundPeers, len(s.lists))
-	token, err := storage.FindPeers(ctx, ro, s.lists, candidates, found)
+	found := make([]graph.FoundNeighbors, len(s.lists))
+	token, err := storage.FindNeighbors(ctx, ro, s.lists, candidates, found)
 	if err != nil {
 		return nil, err
 	}
 	for i, f := range found {
 		for j, at := range f.Indexes {
-			index, _ := slices.BinarySearch(peers, candidates[at])
+			index, _ := slices.BinarySearch(neighbors, candidates[at])
 			f.Indexes[j] = uint32(index)
 		}
 		*s.results[i] = f

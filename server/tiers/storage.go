@@ -22,7 +22,7 @@ func (*Storage) SlotOf(v graph.Vertex) graph.Slot { return graph.SlotOf(v) }
 // Poll implements cache.Leaders.
 func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	return s.LastChanges(ctx, slots, func(slot graph.Slot, head graph.ShardHead, pos uint64) {
-		emit(slot, cache.Position{Timeline: head.Timeline, Number: pos}, head.Pos)
+		emit(slot, cache.Version{Timeline: head.Timeline, Position: pos}, head.Position)
 	})
 }
 
@@ -46,20 +46,20 @@ func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.En
 }
 
 func fillRequest(w *cache.Request) graph.FillRequest {
-	req := graph.FillRequest{List: w.Key.List(), MinPosition: w.Min.Number}
+	req := graph.FillRequest{List: w.Key.List(), MinPosition: w.Min.Position}
 	switch w.Key.Kind {
 	case cache.KindRow:
 		req.Kind = graph.FillCounts
 	case cache.KindWindow:
 		req.Kind, req.Edges = graph.FillNewest, cache.WindowEdges
 	case cache.KindChunk:
-		req.Kind, req.First, req.Span, req.MinPeers = graph.FillPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
+		req.Kind, req.First, req.Span, req.MinNeighbors = graph.FillNeighbors, w.Key.Chunk*cache.ChunkNeighbors, cache.ChunkNeighbors, cache.MinChunkEdges
 	}
 	return req
 }
 
 func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
-	e := cache.Entry{At: cache.Position{Timeline: x.Timeline, Number: x.Position}}
+	e := cache.Entry{At: cache.Version{Timeline: x.Timeline, Position: x.Position}}
 	switch kind {
 	case cache.KindRow:
 		e.Row = rowOf(x)
@@ -106,7 +106,7 @@ func rowOf(x *graph.Fill) *cache.Row {
 func windowOf(x *graph.Fill) *cache.Window {
 	w := &cache.Window{Edges: make([]cache.Edge, len(x.Edges)), Total: x.Total, HasProps: x.Props}
 	for i, e := range x.Edges {
-		w.Edges[len(x.Edges)-1-i] = cache.Edge{Time: e.Time, Peer: e.Peer}
+		w.Edges[len(x.Edges)-1-i] = cache.Edge{Time: e.Time, Neighbor: e.Neighbor}
 	}
 	if !w.Complete() {
 		w.Floor = w.Edges[0]

@@ -66,7 +66,7 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 	got := make([]cache.Entry, 1)
 	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.RowKey(graph.SlotOf(note), note)}}, got))
 	r := got[0].Row
-	if r == nil || got[0].At.Timeline != 77 || got[0].At.Number == 0 {
+	if r == nil || got[0].At.Timeline != 77 || got[0].At.Position == 0 {
 		t.Fatalf("%+v", got[0])
 	}
 	likes := cache.CountField(graph.ListKey{Type: 1, Dir: graph.In})
@@ -95,7 +95,7 @@ func TestLinearizableReadsAreCounted(t *testing.T) {
 func TestReadOfUnknownVariantIsRetryable(t *testing.T) {
 	g, _ := open(t)
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
-	_, listErr := g.ListEdges(t.Context(), graph.ReadOptions{}, graph.ListQuery{List: list, PeerTypes: []graph.VertexType{2, 9}})
+	_, listErr := g.ListEdges(t.Context(), graph.ReadOptions{}, graph.ListQuery{List: list, NeighborTypes: []graph.VertexType{2, 9}})
 	list.Type = 9
 	_, countErr := g.Lookup(t.Context(), graph.ReadOptions{}, []graph.Lookup{{Kind: graph.LookupCount, List: list}},
 		graph.AllTime(), make([]graph.LookupResult, 1))

@@ -70,10 +70,10 @@ func (p *subgraph) write(r *rand.Rand, s *clientSession) {
 
 // withEdge returns the list with the edge to peer set to the given time, or deleted if the time is
 // 0.
-func (s objectState) withEdge(peer uint64, at int64) objectState {
-	s.edges = slices.DeleteFunc(s.edges, func(e cache.Edge) bool { return e.Peer == peer })
+func (s objectState) withEdge(neighbor uint64, at int64) objectState {
+	s.edges = slices.DeleteFunc(s.edges, func(e cache.Edge) bool { return e.Neighbor == neighbor })
 	if at != 0 {
-		e := cache.Edge{Time: at, Peer: peer}
+		e := cache.Edge{Time: at, Neighbor: neighbor}
 		i, _ := slices.BinarySearchFunc(s.edges, e, cache.Edge.Compare)
 		s.edges = slices.Insert(s.edges, i, e)
 	}
@@ -297,7 +297,7 @@ func (rd *subgraphReader) pages(q *checkedRead) {
 				if s.dir == pb.Direction_IN {
 					peer = e.GetSrc().GetId()
 				}
-				got = append(got, cache.Edge{Time: e.GetTime(), Peer: pb.IntID(peer)})
+				got = append(got, cache.Edge{Time: e.GetTime(), Neighbor: pb.IntID(peer)})
 			}
 			req.PageToken, token = resp.GetNextPageToken(), resp.GetToken()
 			matches := func(st *objectState) bool {

@@ -34,8 +34,8 @@ type objectState struct {
 	acked time.Time // when the write was acknowledged; zero while it is in flight
 }
 
-func (s *objectState) has(peer uint64) bool {
-	return slices.ContainsFunc(s.edges, func(e cache.Edge) bool { return e.Peer == peer })
+func (s *objectState) has(neighbor uint64) bool {
+	return slices.ContainsFunc(s.edges, func(e cache.Edge) bool { return e.Neighbor == neighbor })
 }
 
 // count returns the number of edges with a time in [since, until).

@@ -26,7 +26,7 @@ func (o *cacheOracle) verifyQuiescent() {
 			kinds[k.Kind]++
 			want := o.stored(k, &e)
 			if err := e.Verify(&want); err != nil {
-				o.t.Errorf("%v in Redis, at %d: %v", k, e.At.Number, err)
+				o.t.Errorf("%v in Redis, at %d: %v", k, e.At.Position, err)
 			}
 		})
 		if err != nil {
@@ -94,7 +94,7 @@ func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objec
 		if s.dir == pb.Direction_IN {
 			peer = e.GetSrc().GetId()
 		}
-		st.edges = append(st.edges, cache.Edge{Time: e.GetTime(), Peer: pb.IntID(peer)})
+		st.edges = append(st.edges, cache.Edge{Time: e.GetTime(), Neighbor: pb.IntID(peer)})
 	}
 	return st
 }
@@ -118,8 +118,8 @@ func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 	if k.Kind == cache.KindChunk {
 		c := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
 		for _, e := range edges {
-			if e.Peer/cache.ChunkPeers == k.Chunk {
-				c.Set(e.Peer)
+			if e.Neighbor/cache.ChunkNeighbors == k.Chunk {
+				c.Set(e.Neighbor)
 			}
 		}
 		return cache.Entry{Chunk: c}
@@ -157,7 +157,7 @@ func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 				l.Dir, dir = graph.In, pb.Direction_IN
 			}
 			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir,
-				PeerType: o.schema.VertexTypeName(def.PeerType(l.Dir)), Consistency: linearizable})
+				NeighborType: o.schema.VertexTypeName(def.NeighborType(l.Dir)), Consistency: linearizable})
 			if err != nil || resp.GetCount() > math.MaxInt32 {
 				o.t.Fatal(resp, err)
 			}

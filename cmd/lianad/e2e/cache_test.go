@@ -75,7 +75,7 @@ func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 		if i < 0 {
 			s.merged.Seen = append(s.merged.Seen, p)
 		} else {
-			s.merged.Seen[i].Pos = max(s.merged.Seen[i].Pos, p.Pos)
+			s.merged.Seen[i].Position = max(s.merged.Seen[i].Position, p.Position)
 		}
 	}
 }

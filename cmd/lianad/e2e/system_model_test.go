@@ -59,7 +59,7 @@ func (l modelList) vertex() vertexName {
 func (l modelList) selector() *pb.ListKind {
 	switch {
 	case !l.in:
-		return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_OUT, PeerType: l.kind.to}
+		return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_OUT, NeighborType: l.kind.to}
 	case l.id%3 == 1 && !l.kind.symmetric:
 		return &pb.ListKind{Type: l.kind.inverse()}
 	}
@@ -352,7 +352,7 @@ func (m *systemModel) derivedCounters() map[counterName]int64 {
 			owner.kind.to = ""
 			sum := 0
 			for _, item := range v.peers(owner, nil).must {
-				sum += len(v.peersAt(item, modelList{kind: m.schema.edgeType(metric.sum), in: true}, nil).must)
+				sum += len(v.neighborsAt(item, modelList{kind: m.schema.edgeType(metric.sum), in: true}, nil).must)
 			}
 			values[counterName{vertex: owner.vertex(), metric: metric.name}] = int64(sum)
 		}
@@ -405,7 +405,7 @@ func (v modelView) counterValues(n counterName) []counterValue {
 type idBounds struct{ must, may []vertexName }
 
 func (v modelView) peers(l modelList, w *pb.Window) (b idBounds) {
-	for _, peer := range v.vertices(v.schema.peerTypes(l)...) {
+	for _, peer := range v.vertices(v.schema.neighborTypes(l)...) {
 		values := v.edgeValues(l, peer, w)
 		if slices.ContainsFunc(values, edgeValue.exists) {
 			b.may = append(b.may, peer)
@@ -417,9 +417,9 @@ func (v modelView) peers(l modelList, w *pb.Window) (b idBounds) {
 	return b
 }
 
-// peersAt returns the members of the list of owner that corresponds to l. The result is empty if the
+// neighborsAt returns the members of the list of owner that corresponds to l. The result is empty if the
 // type of owner has no such list.
-func (v modelView) peersAt(owner vertexName, l modelList, w *pb.Window) idBounds {
+func (v modelView) neighborsAt(owner vertexName, l modelList, w *pb.Window) idBounds {
 	if l.id = owner.id; l.in && !l.kind.symmetric {
 		l.kind.to = owner.kind
 	}
@@ -433,7 +433,7 @@ func (v modelView) peersAt(owner vertexName, l modelList, w *pb.Window) idBounds
 // may move between the pages of a paginated read.
 func (v modelView) stable(lists ...modelList) bool {
 	for _, l := range lists {
-		for _, peer := range v.vertices(v.schema.peerTypes(l)...) {
+		for _, peer := range v.vertices(v.schema.neighborTypes(l)...) {
 			if len(slices.Compact(v.edgeValues(l, peer, nil))) > 1 {
 				return false
 			}

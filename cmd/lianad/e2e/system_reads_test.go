@@ -99,7 +99,7 @@ func (c *systemClient) countEdges() error {
 	l, w := c.drawList(), c.drawWindow()
 	return c.read(l, func(ctx context.Context, d *daemon, v modelView) error {
 		k := l.selector()
-		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: w, Consistency: v.consistency})
+		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: w, Consistency: v.consistency})
 		return cmp.Or(err, v.peers(l, w).checkCount(l, resp.GetCount()))
 	})
 }
@@ -142,8 +142,8 @@ func (c *systemClient) listEdges() error {
 // unpackEdges moves the packed edges of a response, which may be nil, to resp.Edges.
 func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResponse {
 	p := resp.GetPacked()
-	for i, id := range p.GetPeerIds() {
-		e := &pb.Edge{Src: owner, Type: p.Type, Dst: &pb.Vertex{Type: p.PeerType, Id: pb.FormatID(id)}, Time: p.Times[i]}
+	for i, id := range p.GetNeighborIds() {
+		e := &pb.Edge{Src: owner, Type: p.Type, Dst: &pb.Vertex{Type: p.NeighborType, Id: pb.FormatID(id)}, Time: p.Times[i]}
 		if p.Incoming {
 			e.Src, e.Dst = e.Dst, e.Src
 		}
@@ -155,7 +155,7 @@ func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResp
 // checkList reads all pages of a list with the options in req, and compares the edges with the model.
 func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *pb.ListEdgesRequest) error {
 	k := l.selector()
-	req.Vertex, req.Type, req.Direction, req.PeerType, req.Consistency = l.vertex().ref(), k.Type, k.Direction, k.PeerType, v.consistency
+	req.Vertex, req.Type, req.Direction, req.NeighborType, req.Consistency = l.vertex().ref(), k.Type, k.Direction, k.NeighborType, v.consistency
 	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
 		resp, err := d.graph.ListEdges(ctx, req)
@@ -198,7 +198,7 @@ func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *p
 func (c *systemClient) drawListPair() (a, b modelList) {
 	for b = c.drawList(); ; {
 		a = drawFrom(c.rng, c.drawEdge().lists()...)
-		if slices.Contains(c.model.schema.peerTypes(b), c.model.schema.peerTypes(a)[0]) {
+		if slices.Contains(c.model.schema.neighborTypes(b), c.model.schema.neighborTypes(a)[0]) {
 			if !a.in {
 				a.kind.to = drawFrom(c.rng, "", a.kind.to)
 			}
@@ -209,7 +209,7 @@ func (c *systemClient) drawListPair() (a, b modelList) {
 
 func (l modelList) operand(w *pb.Window) *pb.EdgeList {
 	k := l.selector()
-	return &pb.EdgeList{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: w}
+	return &pb.EdgeList{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: w}
 }
 
 func setMemberIDs(members []*pb.SetMember) (ids []vertexName) {
@@ -276,7 +276,7 @@ func (c *systemClient) intersectMany() error {
 func (c *systemClient) traverse() error {
 	hops := []modelList{c.drawList()}
 	for depth := 1 + c.rng.Intn(3); len(hops) < depth; {
-		if l := c.drawList(); slices.Contains(c.model.schema.peerTypes(hops[len(hops)-1]), l.vertex().kind) {
+		if l := c.drawList(); slices.Contains(c.model.schema.neighborTypes(hops[len(hops)-1]), l.vertex().kind) {
 			hops = append(hops, l)
 		}
 	}
@@ -284,7 +284,7 @@ func (c *systemClient) traverse() error {
 	req := &pb.TraverseRequest{Start: start.ref()}
 	for _, l := range hops {
 		k := l.selector()
-		req.Steps = append(req.Steps, &pb.Step{Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: c.drawWindow()})
+		req.Steps = append(req.Steps, &pb.Step{Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: c.drawWindow()})
 	}
 	return c.read(hops, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency
@@ -299,7 +299,7 @@ func (c *systemClient) traverse() error {
 		for i, l := range hops {
 			var want idBounds
 			for _, from := range byDepth[i] {
-				want = want.union(v.peersAt(from, l, req.Steps[i].Window))
+				want = want.union(v.neighborsAt(from, l, req.Steps[i].Window))
 			}
 			err = cmp.Or(err, want.difference(idBounds{visited, visited}).check(fmt.Sprint("depth ", i+1), byDepth[i+1]))
 			visited = append(visited, byDepth[i+1]...)
@@ -336,7 +336,7 @@ func (c *systemClient) getVertices() error {
 			}
 			err = errors.Join(v.checkExists(own, edge.Exists), checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
 			for j, l := range lists {
-				err = errors.Join(err, v.peersAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, got.Counts[j]))
+				err = errors.Join(err, v.neighborsAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, got.Counts[j]))
 			}
 			for j, metric := range req.Metrics {
 				name, values := counterName{vertex: vertex, metric: metric}, []int64{}

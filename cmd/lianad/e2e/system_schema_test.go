@@ -129,8 +129,8 @@ func (s modelSchema) destinations(name string) (types []string) {
 
 func (s modelSchema) edgeType(name string) modelEdgeType { return s.variants(name)[0] }
 
-// peerTypes returns the vertex types that a list can contain.
-func (s modelSchema) peerTypes(l modelList) []string {
+// neighborTypes returns the vertex types that a list can contain.
+func (s modelSchema) neighborTypes(l modelList) []string {
 	switch {
 	case l.in:
 		return []string{l.kind.from}

@@ -69,7 +69,7 @@ func feed(r *http.Request, s *client.Session, me client.Vertex) (any, error) {
 }
 
 func myLikes(r *http.Request, s *client.Session, me client.Vertex) (any, error) {
-	list := client.List{Vertex: me, Type: "like", PeerType: "note"}
+	list := client.List{Vertex: me, Type: "like", NeighborType: "note"}
 	edges, next, err := s.ListEdges(r.Context(), list, client.Page{Size: 20, Token: r.FormValue("page")})
 	ids := make([]string, len(edges))
 	for i, e := range edges {

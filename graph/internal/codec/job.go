@@ -44,10 +44,10 @@ func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 // Running reports whether a job is still deleting, hiding or unhiding the vertex's edges.
 func (m *Mark) Running() bool { return m.State != graph.VertexHidden }
 
-// HasNotReached reports whether the job has yet to process the edge to peer in list l.
-func (m *Mark) HasNotReached(l graph.ListKey, peer uint64) bool {
+// HasNotReached reports whether the job has yet to process the edge to neighbor in list l.
+func (m *Mark) HasNotReached(l graph.ListKey, neighbor uint64) bool {
 	in := m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir
-	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Next <= peer)
+	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Next <= neighbor)
 }
 
 // RunningJob pairs a vertex with the progress of its unfinished delete, hide or unhide job.
@@ -60,7 +60,7 @@ type RunningJob struct {
 type JobCursor struct {
 	Type graph.EdgeType
 	Dir  graph.Direction
-	Next uint64 // lowest peer ID that has not been processed
+	Next uint64 // lowest neighbor ID that has not been processed
 }
 
 // HasNotPassed reports whether the cursor is before or inside list l.

@@ -36,7 +36,7 @@ const (
 	LocalTree        = 'b' // + list head key: marks an In list that is in tree form
 	LocalChange      = 'c' // + last position [8]: a change log row
 	LocalOutbox      = 'o' // + destination shard or SharedOutbox [4] + last position [8]: an outbox row
-	LocalStreams     = 's' // + peer shard / StreamsPerRow [4]: see EncodeStreams
+	LocalStreams     = 's' // + remote shard / StreamsPerRow [4]: see EncodeStreams
 )
 
 // LocalFamilies lists the key family bytes of all rows that belong to a shard itself rather than to
@@ -159,20 +159,20 @@ func AppendLocalKey(b []byte, shard uint32, family byte) []byte {
 // ChangeKeySize is the key length of a change log row.
 const ChangeKeySize = 2 + 4 + 1 + 8
 
-// ChangeKey appends the key of the change log row whose last sequence number is pos.
+// ChangeKey appends the key of the change log row whose last position is pos.
 func ChangeKey(b []byte, shard uint32, pos uint64) []byte {
 	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, LocalChange), pos)
 }
 
-// OutboxKey appends the key of the outbox row whose last record has sequence number pos.
+// OutboxKey appends the key of the outbox row whose last record has position pos.
 func OutboxKey(b []byte, shard, to uint32, pos uint64) []byte {
 	b = binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalOutbox), to)
 	return binary.BigEndian.AppendUint64(b, pos)
 }
 
-// StreamKey appends the key of the row that holds the state of a shard's stream to and from peer.
-func StreamKey(b []byte, shard, peer uint32) []byte {
-	return binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalStreams), peer/StreamsPerRow)
+// StreamKey appends the key of the row that holds the state of a shard's stream to and from remote.
+func StreamKey(b []byte, shard, remote uint32) []byte {
+	return binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalStreams), remote/StreamsPerRow)
 }
 
 // IsKnownKey reports whether k matches one of the key layouts.

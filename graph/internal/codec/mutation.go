@@ -91,7 +91,7 @@ type MutationEffect struct {
 	// Detail depends on Outcome. For RejectedQuota, it is when the quota resets, in Unix
 	// microseconds. For RejectedDegree, it is the maximum number of edges.
 	Detail int64
-	// Inverse holds the shard that stores the inverse edge, and the sequence number of the last outbox
+	// Inverse holds the shard that stores the inverse edge, and the position of the last outbox
 	// record for that shard, or 0 if there is none. In WaitBoth mode, even a write that changed nothing
 	// waits for that record, because an earlier, identical write may not have delivered its inverse
 	// edge yet. Inverse is not saved for retries.

@@ -7,7 +7,7 @@ import (
 
 // SharedOutbox is a reserved shard ID that marks the key of a shared outbox row. A shared row holds
 // the records that one Raft entry sends to all other shards, so the number of rows does not grow
-// with the number of shards. Its key ends with the highest position (change sequence number) in the
+// with the number of shards. Its key ends with the highest position in the
 // row.
 //
 //	shared row = repeated (destination shard | last position | "row of records")

@@ -14,7 +14,7 @@ import (
 //
 //	row    = version [1] | first position | ±commit time, in a change log | repeated record
 //	record = kind and flags [1] | position delta | vertex type | vertex ID | edge or value
-//	edge   = edge type | peer | ±time delta
+//	edge   = edge type | neighbor | ±time delta
 //	         | ±(old time - time)                  if RecUpdate
 //	         | "old properties"                    if RecUpdate, in a change log
 //	         | bits                                if RecHide or RecSync
@@ -83,11 +83,11 @@ const (
 // Record describes one change of an edge or counter. In a change log, List is the list that
 // changed. In an outbox, List is the list that the receiving shard must change.
 type Record struct {
-	Pos  uint64
-	Kind RecordKind
+	Position uint64
+	Kind     RecordKind
 
 	List     graph.ListKey
-	Peer     uint64
+	Neighbor uint64
 	Time     int64 // the edge's new time, or its former time for a delete
 	OldTime  int64 // for RecUpdate
 	Props    []byte
@@ -118,9 +118,9 @@ const (
 
 // RowWriter encodes records into a row. The zero value is ready to use.
 type RowWriter struct {
-	Buf  []byte
-	Pos  uint64
-	time int64
+	Buf      []byte
+	Position uint64
+	time     int64
 	// ChangeLog selects a change log row instead of an outbox row. Only a change log row holds
 	// CommitTime and Record.OldProps.
 	ChangeLog  bool
@@ -128,15 +128,15 @@ type RowWriter struct {
 }
 
 // Reset starts a new row and reuses the buffer.
-func (w *RowWriter) Reset() { w.Buf, w.Pos, w.time = w.Buf[:0], 0, 0 }
+func (w *RowWriter) Reset() { w.Buf, w.Position, w.time = w.Buf[:0], 0, 0 }
 
 // Empty reports whether the row has no records.
 func (w *RowWriter) Empty() bool { return len(w.Buf) == 0 }
 
-// Add appends a record. Records must be added in ascending order of Pos.
+// Add appends a record. Records must be added in ascending order of Position.
 func (w *RowWriter) Add(r *Record) {
 	if w.Empty() {
-		w.appendHeader(r.Pos)
+		w.appendHeader(r.Position)
 	}
 	head := byte(r.Kind)
 	if r.List.Dir == graph.In {
@@ -155,10 +155,10 @@ func (w *RowWriter) Add(r *Record) {
 		head |= flagDeleted
 	}
 	b := append(w.Buf, head)
-	b = binary.AppendUvarint(b, r.Pos-w.Pos)
+	b = binary.AppendUvarint(b, r.Position-w.Position)
 	b = binary.AppendUvarint(b, uint64(r.List.Vertex.Type))
 	b = binary.AppendUvarint(b, r.List.Vertex.ID)
-	w.Pos = r.Pos
+	w.Position = r.Position
 	if r.Kind.isEdge() {
 		w.Buf = w.appendEdge(b, r, head)
 		return
@@ -177,7 +177,7 @@ func (w *RowWriter) Add(r *Record) {
 }
 
 func (w *RowWriter) appendHeader(first uint64) {
-	w.Pos = first
+	w.Position = first
 	if !w.ChangeLog {
 		w.Buf = binary.AppendUvarint(append(w.Buf, outboxRowVersion), first)
 		return
@@ -188,7 +188,7 @@ func (w *RowWriter) appendHeader(first uint64) {
 
 func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
 	b = binary.AppendUvarint(b, uint64(r.List.Type))
-	b = binary.AppendUvarint(b, r.Peer)
+	b = binary.AppendUvarint(b, r.Neighbor)
 	b = binary.AppendVarint(b, r.Time-w.time)
 	w.time = r.Time
 	if r.Kind == RecUpdate {
@@ -221,11 +221,11 @@ func ReadRow(row []byte) RowReader {
 	r := RowReader{changeLog: len(row) > 0 && row[0] == changeLogRowVersion}
 	if !r.changeLog {
 		r.in = rowDecoder("record", outboxRowVersion, row)
-		r.Rec.Pos = r.in.Uvarint()
+		r.Rec.Position = r.in.Uvarint()
 		return r
 	}
 	r.in.Rest = row[1:]
-	r.Rec.Pos, r.CommitTime = r.in.Uvarint(), r.in.Varint()
+	r.Rec.Position, r.CommitTime = r.in.Uvarint(), r.in.Varint()
 	return r
 }
 
@@ -236,7 +236,7 @@ func (r *RowReader) Next() bool {
 	}
 	in := &r.in
 	head := in.Byte()
-	rec := Record{Kind: RecordKind(head & recKindMask), Pos: r.Rec.Pos + in.Uvarint()}
+	rec := Record{Kind: RecordKind(head & recKindMask), Position: r.Rec.Position + in.Uvarint()}
 	rec.List.Vertex = graph.Vertex{Type: graph.VertexType(in.Uint16()), ID: in.Uvarint()}
 	if head&flagIn != 0 {
 		rec.List.Dir = graph.In
@@ -245,7 +245,7 @@ func (r *RowReader) Next() bool {
 	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
 		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
 		rec.List.Type = graph.EdgeType(in.Uint16())
-		rec.Peer = in.Uvarint()
+		rec.Neighbor = in.Uvarint()
 		rec.Time = r.time + in.Varint()
 		r.time = rec.Time
 		if rec.Kind == RecUpdate {
@@ -283,13 +283,13 @@ func (r *RowReader) Next() bool {
 // Err returns the decoding error that stopped Next, if any.
 func (r *RowReader) Err() error { return r.in.Err }
 
-// ForEachChange calls fn for each change in row with a sequence number > after. The changes share
+// ForEachChange calls fn for each change in row with a position > after. The changes share
 // memory with row, and fn must not retain the pointer.
 func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (err error) {
 	r := ReadRow(row)
 	var c graph.Change
 	for r.Next() {
-		if r.Rec.Pos <= after {
+		if r.Rec.Position <= after {
 			continue
 		}
 		if c, err = changeOf(&r.Rec); err != nil {
@@ -302,35 +302,35 @@ func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (err error)
 }
 
 func changeOf(r *Record) (graph.Change, error) {
-	c := graph.Change{Position: r.Pos, List: r.List, Slot: graph.SlotOf(r.List.Vertex)}
+	c := graph.Change{Position: r.Position, List: r.List, Slot: graph.SlotOf(r.List.Vertex)}
 	switch r.Kind {
 	case RecAdd, RecDelete, RecUpdate:
 		c.Kind = [...]graph.ChangeKind{RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated}[r.Kind]
-		c.Edge, c.OldTime = edgelist.Edge{Peer: r.Peer, Time: r.Time, Props: r.Props}, r.OldTime
+		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
 		c.OldProps = r.OldProps
 	case RecSync:
-		c.Kind, c.Repair, c.Edge = graph.EdgeDeleted, true, edgelist.Edge{Peer: r.Peer, Time: r.Time}
+		c.Kind, c.Repair, c.Edge = graph.EdgeDeleted, true, edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 		if r.Bits == SyncVisible {
 			c.Kind, c.Edge.Props, c.OldTime, c.OldProps = graph.EdgeUpdated, r.Props, r.Time, r.Props
 		}
 	case RecRepaired:
-		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Peer: r.Peer, Time: r.Time}
+		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 	case RecCounter:
 		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
 		c.Slot, c.Value, c.Delta, c.Deleted, c.ExpireAt = c.Counter.Slot(), r.Value, r.Delta, r.Deleted, r.ExpireAt
 	case RecSplit:
 		c.Kind, c.Child, c.Slot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
 	default:
-		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Pos, r.Kind)
+		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Position, r.Kind)
 	}
 	return c, nil
 }
 
-// ForEachRecordAfter decodes row and calls fn for each record with Pos > cursor.
+// ForEachRecordAfter decodes row and calls fn for each record with Position > cursor.
 func ForEachRecordAfter(cursor uint64, row []byte, fn func(*Record)) error {
 	r := ReadRow(row)
 	for r.Next() {
-		if r.Rec.Pos > cursor {
+		if r.Rec.Position > cursor {
 			fn(&r.Rec)
 		}
 	}

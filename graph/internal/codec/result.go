@@ -11,15 +11,15 @@ import (
 // ExpireResult is the result of CmdExpire. More is set if the command reached its work limit.
 type ExpireResult struct{ More bool }
 
-// StreamPosition is a sequence number in the stream of outbox records that is sent to or received
+// StreamPosition is a position in the stream of outbox records that is sent to or received
 // from Shard.
 type StreamPosition struct {
-	Shard uint32
-	Pos   uint64
+	Shard    uint32
+	Position uint64
 }
 
-// DeliverResult is the result of a command sent by another shard or node. Cursor is the sequence
-// number up to which the receiver has applied the sender's records. Rejected, if not empty, says
+// DeliverResult is the result of a command sent by another shard or node. Cursor is the position
+// up to which the receiver has applied the sender's records. Rejected, if not empty, says
 // why nothing was applied.
 //
 // Cursor covers only the slots that the receiver owns. A receiver that has been split therefore sets

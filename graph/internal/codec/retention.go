@@ -10,12 +10,12 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// LogMark is a point at which the change log can be trimmed. The changes up to Pos were made no
+// LogMark is a point at which the change log can be trimmed. The changes up to Position were made no
 // later than Time, in Unix microseconds. Written is their total size in bytes.
 type LogMark struct {
-	Pos     uint64
-	Time    int64
-	Written uint64
+	Position uint64
+	Time     int64
+	Written  uint64
 }
 
 // LogRetention is the replicated retention state of a change log. The leader proposes the bounds,
@@ -54,7 +54,7 @@ func markInterval(b *graph.Retention) int64 {
 // exceedsBounds reports whether the changes up to m fall outside the retention limits and must be deleted.
 func (r *LogRetention) exceedsBounds(m LogMark, pos uint64, now int64) bool {
 	b := &r.Bounds
-	return b.Entries > 0 && pos-m.Pos >= b.Entries || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
+	return b.Entries > 0 && pos-m.Position >= b.Entries || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
 		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
 }
 
@@ -62,7 +62,7 @@ func (r *LogRetention) exceedsBounds(m LogMark, pos uint64, now int64) bool {
 // one is due and drops those outside the retention limits. It reports whether r.Marks changed.
 func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
-	if pos > last.Pos && (pos-last.Pos >= markSpacing(b.Entries, MinMarkEntries) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
+	if pos > last.Position && (pos-last.Position >= markSpacing(b.Entries, MinMarkEntries) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
 		now-last.Time >= markInterval(b)) {
 		r.Marks, changed = append(r.Marks, LogMark{pos, now, r.Written}), true
 	}
@@ -82,7 +82,7 @@ func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 	if len(r.Marks) > 1 {
 		at = r.Marks[1].Time + r.Bounds.Age.Microseconds()
 	}
-	if last := r.Marks[len(r.Marks)-1]; pos > last.Pos {
+	if last := r.Marks[len(r.Marks)-1]; pos > last.Position {
 		at = min(at, last.Time+markInterval(&r.Bounds))
 	}
 	return at

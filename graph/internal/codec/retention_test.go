@@ -51,12 +51,12 @@ func TestIdleLogIsTrimmedSoonAfterAgeLimit(t *testing.T) {
 		r := LogRetention{Bounds: graph.Retention{Entries: 1 << 20, Age: age}, Marks: []LogMark{{}}}
 		now := written.Microseconds()
 		r.Advance(1, now)
-		for step := 0; step < 2 && r.Marks[0].Pos == 0; step++ {
+		for step := 0; step < 2 && r.Marks[0].Position == 0; step++ {
 			now = r.NextTrimTime(1)
 			r.Advance(1, now)
 		}
-		if kept := time.Duration(now)*time.Microsecond - written; r.Marks[0].Pos != 1 || kept < age || kept > age+age/64 {
-			t.Errorf("change written at %v: floor = %d after %v, want 1 after %v to %v", written, r.Marks[0].Pos, kept, age, age+age/64)
+		if kept := time.Duration(now)*time.Microsecond - written; r.Marks[0].Position != 1 || kept < age || kept > age+age/64 {
+			t.Errorf("change written at %v: floor = %d after %v, want 1 after %v to %v", written, r.Marks[0].Position, kept, age, age+age/64)
 		}
 	}
 }

@@ -8,11 +8,11 @@ import (
 const ownersVersion = 1
 
 // EncodeOwners encodes a slot-to-shard map as a version byte, followed by the first slot, shard ID
-// and generation of each slot range.
+// and version of each slot range.
 func EncodeOwners(o graph.Owners) []byte {
 	b := []byte{ownersVersion}
 	for _, c := range o {
-		b = appendUvarints(b, uint64(c.First), uint64(c.Shard), uint64(c.Gen))
+		b = appendUvarints(b, uint64(c.First), uint64(c.Shard), uint64(c.Version))
 	}
 	return b
 }
@@ -22,7 +22,7 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	d := rowDecoder("owners", ownersVersion, b)
 	var o graph.Owners
 	for len(d.Rest) > 0 {
-		c := graph.ShardDescriptor{First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
+		c := graph.ShardDescriptor{First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Version: d.Uint32()}
 		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= graph.MaxShards {
 			d.Failf("slot ownership table: descriptor of shard %d is out of order or out of range", c.Shard)
 		} else if n > 0 {

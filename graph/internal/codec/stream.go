@@ -9,35 +9,35 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Stream tracks the delivery of outbox records in both directions between a shard and one peer
-// shard. Each record carries a position, which is a change sequence number of the sending shard.
+// Stream tracks the delivery of outbox records in both directions between a shard and one remote shard
+// shard. Each record carries a position of the sending shard.
 // All streams of a shard share an epoch, which restoring a backup increments.
 //
-// Invariant: Trimmed <= the peer's cursor <= Last.
+// Invariant: Trimmed <= the remote shard's cursor <= Last.
 type Stream struct {
-	Peer uint32
+	Remote uint32
 
-	// These fields track the records that this shard sends to the peer.
+	// These fields track the records that this shard sends to the remote shard.
 	Trimmed     uint64 // rows up to this position are acknowledged and may be deleted
 	Spilled     uint64 // rows up to this position are stored separately, later ones in shared rows; see Trim
 	Last        uint64 // position of the last record, but at least Reach
-	Reach       uint64 // position that the peer must acknowledge even if no record is there
+	Reach       uint64 // position that the remote shard must acknowledge even if no record is there
 	Predecessor Predecessor
 
-	// These fields track the records that this shard receives from the peer.
+	// These fields track the records that this shard receives from the remote shard.
 	HasCursor bool   // the cursor was set by a delivery or inherited in a split
 	Cursor    uint64 // all records up to this position are applied
 }
 
 // Predecessor keeps outbox records in order when the sending shard is split. A receiver rejects
-// records from the new shard until it has applied those from the parent (Shard) up to sequence
-// number Base. The zero value imposes no such condition.
+// records from the new shard until it has applied those from the parent (Shard) up to position
+// Base. The zero value imposes no such condition.
 type Predecessor struct {
 	Shard uint32
 	Base  uint64
 }
 
-// StreamsPerRow is the number of streams that are stored together in one row. Their peers have
+// StreamsPerRow is the number of streams that are stored together in one row. Their remote shards have
 // consecutive shard IDs. A busy shard changes nearly all of its streams between two writes to the
 // store, so one row per stream would be costly.
 const StreamsPerRow = 16
@@ -48,7 +48,7 @@ const streamVersion = 4
 // unused streams they have in memory, but they must write identical rows.
 //
 //	row    = version [1] | repeated stream
-//	stream = peer | trimmed | spilled | last | reach | predecessor shard | predecessor base | cursor
+//	stream = remote | trimmed | spilled | last | reach | predecessor shard | predecessor base | cursor
 //
 // The cursor is stored plus one, or as zero if HasCursor is false.
 func EncodeStreams(streams ...*Stream) []byte {
@@ -60,30 +60,30 @@ func EncodeStreams(streams ...*Stream) []byte {
 		} else if s.Last == 0 {
 			continue
 		}
-		b = appendUvarints(b, uint64(s.Peer), s.Trimmed, s.Spilled, s.Last, s.Reach, uint64(s.Predecessor.Shard), s.Predecessor.Base, cursor)
+		b = appendUvarints(b, uint64(s.Remote), s.Trimmed, s.Spilled, s.Last, s.Reach, uint64(s.Predecessor.Shard), s.Predecessor.Base, cursor)
 	}
 	return b
 }
 
-// DecodeStreams adds the streams of a row to dst, keyed by peer.
+// DecodeStreams adds the streams of a row to dst, keyed by remote shard.
 func DecodeStreams(dst map[uint32]*Stream, row []byte) error {
 	d := rowDecoder("stream", streamVersion, row)
 	for len(d.Rest) > 0 {
-		s := &Stream{Peer: d.Uint32(), Trimmed: d.Uvarint(), Spilled: d.Uvarint(), Last: d.Uvarint(), Reach: d.Uvarint()}
+		s := &Stream{Remote: d.Uint32(), Trimmed: d.Uvarint(), Spilled: d.Uvarint(), Last: d.Uvarint(), Reach: d.Uvarint()}
 		s.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
 		if cursor := d.Uvarint(); cursor > 0 {
 			s.HasCursor, s.Cursor = true, cursor-1
 		}
-		if s.Last > 0 && s.Peer >= graph.MaxShards {
-			d.Failf("stream row has the invalid destination shard %d", s.Peer)
+		if s.Last > 0 && s.Remote >= graph.MaxShards {
+			d.Failf("stream row has the invalid destination shard %d", s.Remote)
 		}
-		dst[s.Peer] = s
+		dst[s.Remote] = s
 	}
 	return d.Err
 }
 
-// ReadStreams returns the state of outbox delivery between shard id and each peer shard, keyed by
-// the peer's ID.
+// ReadStreams returns the state of outbox delivery between shard id and each remote shard, keyed by
+// the remote shard's ID.
 func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 	all := map[uint32]*Stream{}
 	span := kv.PrefixSpan(AppendLocalKey(nil, id, LocalStreams))
@@ -93,7 +93,7 @@ func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 	return all, nil
 }
 
-// A Delivery carries outbox rows from one shard to another. The rows continue from sequence number
+// A Delivery carries outbox rows from one shard to another. The rows continue from position
 // After, which lets the receiver detect a gap. A CmdDeliver holds one or more deliveries, which are
 // accepted or rejected independently. Its result is a []DeliverResult in the same order.
 type Delivery struct {
@@ -152,12 +152,12 @@ func DeliveryVersion(b []byte) (uint64, error) {
 	return version, err
 }
 
-// EncodeStreamEnd returns a command that reads the sequence number of the last outbox record
+// EncodeStreamEnd returns a command that reads the position of the last outbox record
 // addressed to the shard that owns slot. The command goes through the Raft log, so its result
 // covers all previously acknowledged writes.
 func EncodeStreamEnd(slot graph.Slot) []byte { return encode(CmdStreamEnd, slot) }
 
-// RecoveryGap is how many sequence numbers a shard skips when it is recovered from a single
+// RecoveryGap is how many positions a shard skips when it is recovered from a single
 // replica. Other shards may have applied records that this replica lost, and would drop new records
 // with the same numbers as duplicates.
 const RecoveryGap = 1 << 40

@@ -28,10 +28,10 @@ type UploadCommand struct {
 	graph.UploadID
 
 	// These fields are for UploadOpCheck and UploadOpBegin.
-	Source uint64
-	Types  []graph.EdgeType // for a bulk load
-	SeqNum uint64           // for a restore: the highest sequence number in the backup
-	Schema []byte           // for a restore: the schema to install with the rows
+	Source   uint64
+	Types    []graph.EdgeType // for a bulk load
+	Position uint64           // for a restore: the highest position in the backup
+	Schema   []byte           // for a restore: the schema to install with the rows
 
 	Part graph.UploadPart // for UploadOpStage
 }
@@ -62,7 +62,7 @@ type UploadState struct {
 // RestoreProgress is the part of an UploadState that only restores use.
 type RestoreProgress struct {
 	Epoch      uint64 // number of committed restores; deliveries from another epoch are rejected
-	SeqNum     uint64 // highest sequence number in the backup
+	Position   uint64 // highest position in the backup
 	Schema     []byte // schema to install with the rows
 	LastKey    []byte // key of the last row that was moved into place
 	LastActive int64  // log time of the client's last command
@@ -70,9 +70,9 @@ type RestoreProgress struct {
 
 // LoadProgress is the part of an UploadState that only bulk loads use.
 type LoadProgress struct {
-	FenceSeqNum uint64 // the shard's sequence number when it was fenced
-	NextSlot    uint16 // first slot whose staged rows an abort has not deleted yet, or one past the last
-	Totals      Totals // edges in the staged parts
+	FencePosition uint64 // the shard's position when it was fenced
+	NextSlot      uint16 // first slot whose staged rows an abort has not deleted yet, or one past the last
+	Totals        Totals // edges in the staged parts
 }
 
 const uploadVersion = 3

@@ -98,7 +98,7 @@ func ForwardLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map
 		Must(t, err)
 		keys = append(keys, l)
 		Must(t, view.ForEachEdge(context.Background(), list, func(e *edgelist.Edge) error {
-			edges[l] = append(edges[l], edgelist.Edge{Peer: e.Peer, Time: e.Time, Props: bytes.Clone(e.Props)})
+			edges[l] = append(edges[l], edgelist.Edge{Neighbor: e.Neighbor, Time: e.Time, Props: bytes.Clone(e.Props)})
 			return nil
 		}))
 	}
@@ -108,7 +108,7 @@ func ForwardLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map
 // WithoutProps returns a copy of edges without their properties.
 func WithoutProps(edges []edgelist.Edge) (out []edgelist.Edge) {
 	for _, e := range edges {
-		out = append(out, edgelist.Edge{Peer: e.Peer, Time: e.Time})
+		out = append(out, edgelist.Edge{Neighbor: e.Neighbor, Time: e.Time})
 	}
 	return out
 }

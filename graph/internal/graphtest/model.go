@@ -71,16 +71,16 @@ func (m Model) List(l graph.ListKey) []edgelist.Edge {
 			continue
 		}
 		if l.Dir == graph.Out && k.Src == l.Vertex.ID {
-			out = append(out, edgelist.Edge{Peer: k.Dst, Time: e.Time, Props: e.Props})
+			out = append(out, edgelist.Edge{Neighbor: k.Dst, Time: e.Time, Props: e.Props})
 		} else if l.Dir == graph.In && k.Dst == l.Vertex.ID {
-			out = append(out, edgelist.Edge{Peer: k.Src, Time: e.Time, Props: e.Props})
+			out = append(out, edgelist.Edge{Neighbor: k.Src, Time: e.Time, Props: e.Props})
 		}
 	}
 	slices.SortFunc(out, func(a, b edgelist.Edge) int {
 		if a.Time != b.Time {
 			return int(min(max(a.Time-b.Time, -1), 1))
 		}
-		return cmp.Compare(a.Peer, b.Peer)
+		return cmp.Compare(a.Neighbor, b.Neighbor)
 	})
 	return out
 }
@@ -88,7 +88,7 @@ func (m Model) List(l graph.ListKey) []edgelist.Edge {
 // SameEdges reports whether a and b contain equal edges in the same order.
 func SameEdges(a, b []edgelist.Edge) bool {
 	return slices.EqualFunc(a, b, func(x, y edgelist.Edge) bool {
-		return x.Peer == y.Peer && x.Time == y.Time && bytes.Equal(x.Props, y.Props)
+		return x.Neighbor == y.Neighbor && x.Time == y.Time && bytes.Equal(x.Props, y.Props)
 	})
 }
 

@@ -194,9 +194,9 @@ func TestCommandsAndRowsDoNotGrowWithPairsOfShards(t *testing.T) {
 		c.verify()
 		streams, err := codec.ReadStreams(c.store, 0)
 		graphtest.Must(t, err)
-		for _, peer := range all[1:] {
-			if s := streams[peer]; s == nil || s.Cursor == 0 || s.Last == 0 || s.Trimmed != s.Last {
-				t.Errorf("stored stream to shard %d = %+v, want a cursor and all records trimmed", peer, s)
+		for _, remote := range all[1:] {
+			if s := streams[remote]; s == nil || s.Cursor == 0 || s.Last == 0 || s.Trimmed != s.Last {
+				t.Errorf("stored stream to shard %d = %+v, want a cursor and all records trimmed", remote, s)
 			}
 		}
 	})

@@ -4,7 +4,7 @@
 // # Protocol
 //
 // The state machine stores outbox rows in the same batch as the writes that cause them. The records
-// from one shard to another form a [Stream]. Each record has a sequence number, called its position.
+// from one shard to another form a [Stream]. Each record has a position.
 // Positions are not consecutive, so each delivery also states the position that precedes it. The
 // receiver keeps a cursor, which is the last position that it applied. It ignores records up to the
 // cursor, rejects a delivery that would leave a gap, and always returns the cursor. After a

@@ -79,7 +79,7 @@ func (o *Outbox) Append(shared []byte) {
 		s := o.Stream(r.To)
 		if s == nil {
 			o.mu.Lock()
-			s = o.ensureStream(&codec.Stream{Peer: r.To})
+			s = o.ensureStream(&codec.Stream{Remote: r.To})
 			o.mu.Unlock()
 		}
 		s.dest.mu.Lock()
@@ -88,7 +88,7 @@ func (o *Outbox) Append(shared []byte) {
 	})
 }
 
-// Reroute makes the stream to shard st.Peer reload its rows from the store. It is called after a
+// Reroute makes the stream to shard st.Remote reload its rows from the store. It is called after a
 // shard split has changed the destination of queued records. Pending WaitAcked calls return ErrRerouted.
 func (o *Outbox) Reroute(st *codec.Stream, routesVersion uint64) {
 	o.mu.Lock()
@@ -102,7 +102,7 @@ func (o *Outbox) reload(st *codec.Stream, routesVersion uint64) {
 		s := o.ensureStream(st)
 		s.dest.mu.Lock()
 		defer s.dest.mu.Unlock()
-		s.reroutedUpTo, s.routesVersion, s.lastSlot = st.Last, routesVersion, o.lastSlotOf(st.Peer)
+		s.reroutedUpTo, s.routesVersion, s.lastSlot = st.Last, routesVersion, o.lastSlotOf(st.Remote)
 		s.reload(st)
 	}
 }
@@ -121,23 +121,23 @@ func (o *Outbox) lastSlotOf(shard uint32) graph.Slot {
 	return 0
 }
 
-// ensureStream returns the stream to shard st.Peer, creating it if needed. o.mu must be held.
+// ensureStream returns the stream to shard st.Remote, creating it if needed. o.mu must be held.
 func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
-	if s := o.Stream(st.Peer); s != nil {
+	if s := o.Stream(st.Remote); s != nil {
 		return s
 	}
 	s := &Stream{
-		dest: o.sender.destination(st.Peer), views: o.views, epoch: o.epoch, pred: st.Predecessor,
+		dest: o.sender.destination(st.Remote), views: o.views, epoch: o.epoch, pred: st.Predecessor,
 		trimmed: st.Trimmed, acked: st.Trimmed, stopped: !o.running,
 		// Set these fields before the stream is published, because a write can wait on it at once.
-		reroutedUpTo: st.Last, routesVersion: o.routes().Version, lastSlot: o.lastSlotOf(st.Peer),
+		reroutedUpTo: st.Last, routesVersion: o.routes().Version, lastSlot: o.lastSlotOf(st.Remote),
 	}
 	s.extend(st.Last, time.Now())
 	if o.running {
 		old := *o.streams.Load()
-		streams := make([]*Stream, max(len(old), int(st.Peer)+1))
+		streams := make([]*Stream, max(len(old), int(st.Remote)+1))
 		copy(streams, old)
-		streams[st.Peer] = s
+		streams[st.Remote] = s
 		o.streams.Store(&streams)
 	}
 	return s
@@ -190,8 +190,8 @@ func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 	return worst
 }
 
-// AckedUpTo reports whether all destination shards have acknowledged their records up to sequence
-// number pos.
+// AckedUpTo reports whether all destination shards have acknowledged their records up to position
+// pos.
 func (o *Outbox) AckedUpTo(pos uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -214,7 +214,7 @@ func (o *Outbox) trim() (t codec.Trim, end uint64) {
 	t = codec.Trim{Epoch: o.epoch, UpTo: math.MaxUint64}
 	o.forEachStream(func(s *Stream) {
 		if s.trimmed, end = s.acked, max(end, s.last); s.acked > 0 {
-			t.Acked = append(t.Acked, codec.StreamPosition{Shard: s.To(), Pos: s.acked})
+			t.Acked = append(t.Acked, codec.StreamPosition{Shard: s.To(), Position: s.acked})
 		}
 		if s.acked < s.last {
 			t.UpTo = min(t.UpTo, s.acked)

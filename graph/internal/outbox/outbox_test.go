@@ -20,7 +20,7 @@ func newTestStream() (*Outbox, testStream) {
 	sender.Close()
 	o := New(&view.Publisher{}, sender)
 	o.Start(0, nil)
-	return o, testStream{o.ensureStream(&codec.Stream{Peer: 1})}
+	return o, testStream{o.ensureStream(&codec.Stream{Remote: 1})}
 }
 
 // testStream adds locking to the unexported methods of a Stream.
@@ -100,7 +100,7 @@ func TestSplitReroutesWaiters(t *testing.T) {
 	for waiting := false; !waiting; time.Sleep(time.Millisecond) {
 		snd.locked(func() { waiting = snd.queue.rows[0].removed.c != nil })
 	}
-	o.Reroute(&codec.Stream{Peer: 1, Last: 5, Reach: 5}, 2)
+	o.Reroute(&codec.Stream{Remote: 1, Last: 5, Reach: 5}, 2)
 	if err := <-waits; !errors.Is(err, ErrRerouted) {
 		t.Errorf("existing waiter: got %v, want ErrRerouted", err)
 	}

@@ -44,7 +44,7 @@ func (p *deliveryProgress) leaderless() time.Duration {
 	return time.Since(p.leaderlessSince)
 }
 
-// extend updates the sequence number of the newest record to deliver.
+// extend updates the position of the newest record to deliver.
 func (s *Stream) extend(last uint64, now time.Time) {
 	if s.acked >= s.last {
 		s.progress.restart(now)

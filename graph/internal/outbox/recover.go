@@ -9,7 +9,7 @@ import (
 
 // probeIfRecovered makes an idle stream send an empty delivery to find out if the destination shard
 // has lost records. It does so once after each recovery of that shard from quorum loss. A recovery
-// is detected when the sequence numbers received from that shard jump by RecoveryGap.
+// is detected when the positions received from that shard jump by RecoveryGap.
 func (s *Stream) probeIfRecovered() {
 	if recoveries := s.views.Received(s.To()) / codec.RecoveryGap; s.sent > 0 && recoveries > s.probed {
 		s.probed, s.probe = recoveries, true

@@ -94,16 +94,16 @@ func (r *storeRead) run(views *view.Publisher) error {
 	})
 }
 
-// sliceRow extracts about maxBytes of records with sequence numbers > after from row. It also
-// returns the last sequence number included. Slicing is needed because a row can exceed the maximum
+// sliceRow extracts about maxBytes of records with positions > after from row. It also
+// returns the last position included. Slicing is needed because a row can exceed the maximum
 // command size if one log entry unhides many edges with properties.
 func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64, err error) {
 	var w codec.RowWriter
 	r := codec.ReadRow(row)
 	for len(w.Buf) < maxBytes && r.Next() {
-		if r.Rec.Pos > after {
+		if r.Rec.Position > after {
 			w.Add(&r.Rec)
 		}
 	}
-	return w.Buf, w.Pos, r.Err()
+	return w.Buf, w.Position, r.Err()
 }

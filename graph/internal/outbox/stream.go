@@ -45,7 +45,7 @@ type Stream struct {
 	remedy   func() // if non-nil, fixes the cause of a rejection; resume calls it without locks
 	probed   uint64 // number of receiver recoveries that probeIfRecovered has seen
 	// routesVersion is the version of the routes when the stream was created or last reloaded.
-	// Routing changes up to that version may have redirected records with sequence numbers up to
+	// Routing changes up to that version may have redirected records with positions up to
 	// reroutedUpTo to another shard.
 	reroutedUpTo, routesVersion uint64
 	// lastSlot is the highest slot that was routed to the receiver at that time. The stream keeps its

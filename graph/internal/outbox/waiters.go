@@ -12,7 +12,7 @@ import (
 // for. The caller must look up their destination shard again.
 var ErrRerouted = errors.New("a shard split may have redirected the outbox records to another shard")
 
-// WaitAcked waits until the receiver has applied all records up to sequence number pos. It returns
+// WaitAcked waits until the receiver has applied all records up to position pos. It returns
 // graph.ErrInversePending if ctx ends, the stream stops or the receiver is unavailable. It returns
 // ErrRerouted if a routing change newer than routesVersion may have redirected the records to
 // another shard.

@@ -9,15 +9,15 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// slotCounts holds the cached list lengths of one slot. To save memory, it stores one generation
+// slotCounts holds the cached list lengths of one slot. To save memory, it stores one version
 // for all of them instead of one for each.
 type slotCounts struct {
-	mu         sync.Mutex
-	generation uint64 // generation of the newest count
-	tables     []countTable
-	size       int // bytes
-	hits       uint64
-	_          [8]byte // pads the struct to a cache line
+	mu      sync.Mutex
+	version uint64 // version of the newest count
+	tables  []countTable
+	size    int // bytes
+	hits    uint64
+	_       [8]byte // pads the struct to a cache line
 }
 
 // ScanRows is the approximate number of stored rows that one scan for FillScan should read.
@@ -31,9 +31,9 @@ const (
 )
 
 // table returns the table for a kind of list. It returns nil if there is none, or if a reader with
-// the given generation must not see the slot's counts.
-func (s *slotCounts) table(kind, generation uint64) *countTable {
-	if Visible(s.generation, generation) {
+// the given version must not see the slot's counts.
+func (s *slotCounts) table(kind, version uint64) *countTable {
+	if Visible(s.version, version) {
 		for i := range s.tables {
 			if s.tables[i].kind == kind {
 				return &s.tables[i]
@@ -43,14 +43,14 @@ func (s *slotCounts) table(kind, generation uint64) *countTable {
 	return nil
 }
 
-// advance sets the slot's generation before a count is stored. It discards the existing counts if
-// they are not valid for that generation.
-func (s *slotCounts) advance(generation uint64) {
-	AssertForward(s.generation, generation)
-	if !Visible(s.generation, generation) {
+// advance sets the slot's version before a count is stored. It discards the existing counts if
+// they are not valid for that version.
+func (s *slotCounts) advance(version uint64) {
+	AssertForward(s.version, version)
+	if !Visible(s.version, version) {
 		s.tables = nil
 	}
-	s.generation = generation
+	s.version = version
 }
 
 // trim evicts counts until the slot uses at most limit bytes. It returns the change of s.size.
@@ -93,11 +93,11 @@ func (c *Cache) trimAndUnlock(s *slotCounts, k Key) {
 	}
 }
 
-// Count returns the length of a list for a reader whose snapshot has the given generation. head is
+// Count returns the length of a list for a reader whose snapshot has the given version. head is
 // the key of the list's head page.
-func (c *Cache) Count(head Key, generation uint64) (n uint64, known bool) {
+func (c *Cache) Count(head Key, version uint64) (n uint64, known bool) {
 	s := c.lockSlot(head)
-	if t := s.table(head.kind, generation); t != nil {
+	if t := s.table(head.kind, version); t != nil {
 		n, known = t.get(head.id)
 	}
 	if known {
@@ -109,24 +109,24 @@ func (c *Cache) Count(head Key, generation uint64) (n uint64, known bool) {
 
 // isAbsent reports whether a scan has shown that a head page does not exist. A cached count of 0 is
 // not enough to show this, because a list keeps its head page when it becomes empty.
-func (c *Cache) isAbsent(head Key, generation uint64) bool {
+func (c *Cache) isAbsent(head Key, version uint64) bool {
 	s := c.lockSlot(head)
 	defer s.mu.Unlock()
-	t := s.table(head.kind, generation)
+	t := s.table(head.kind, version)
 	return t != nil && head.id < t.scanned && !t.contains(head.id)
 }
 
 // FillCount is like Fill, but caches only the length of a list. If scan is true, the caller should
 // read ahead and pass the result to FillScan. The scan starts at the vertex ID from, and covers the
 // lists that have the same slot, vertex type, edge type and direction as head.
-func (c *Cache) FillCount(head Key, n, generation uint64, latest *atomic.Uint64) (from uint64, scan bool) {
+func (c *Cache) FillCount(head Key, n, version uint64, latest *atomic.Uint64) (from uint64, scan bool) {
 	s := c.lockSlot(head)
 	defer c.trimAndUnlock(s, head)
-	if latest.Load() != generation {
+	if latest.Load() != version {
 		return 0, false
 	}
-	s.advance(generation)
-	t := s.table(head.kind, generation)
+	s.advance(version)
+	t := s.table(head.kind, version)
 	if t == nil {
 		scans := c.slotLimit / cellBytes * maxRowsPerCell / ScanRows
 		s.tables = append(s.tables, countTable{kind: head.kind, seed: c.seed, scansLeft: scans})
@@ -146,14 +146,14 @@ type VertexCount struct{ ID, Count uint64 }
 
 // FillScan caches the result of a scan that FillCount requested. counts must include every stored
 // list that has a vertex ID in [from, to) and the same slot, types and direction as head.
-func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, generation uint64, latest *atomic.Uint64) {
+func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, version uint64, latest *atomic.Uint64) {
 	s := c.lockSlot(head)
 	defer c.trimAndUnlock(s, head)
-	t := s.table(head.kind, generation)
-	if latest.Load() != generation || t == nil || t.scanned != from {
+	t := s.table(head.kind, version)
+	if latest.Load() != version || t == nil || t.scanned != from {
 		return
 	}
-	s.advance(generation)
+	s.advance(version)
 	for _, vc := range counts {
 		t.set(vc.ID, vc.Count)
 	}
@@ -161,19 +161,19 @@ func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, genera
 }
 
 // replaceCount updates the cached count after a head page was written.
-func (c *Cache) replaceCount(head Key, page *edgelist.Page, generation uint64) {
+func (c *Cache) replaceCount(head Key, page *edgelist.Page, version uint64) {
 	n, ok := edgelist.CountFromHead(page)
 	if !ok {
 		n = UnknownCount
 	}
-	c.SetCount(head, n, generation)
+	c.SetCount(head, n, version)
 }
 
-// SetCount records a count that the state machine wrote at the given generation. It skips a key that
+// SetCount records a count that the state machine wrote at the given version. It skips a key that
 // is neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
-func (c *Cache) SetCount(head Key, n, generation uint64) {
+func (c *Cache) SetCount(head Key, n, version uint64) {
 	s := c.lockSlot(head)
-	s.advance(generation)
+	s.advance(version)
 	s.update(head, n)
 	c.trimAndUnlock(s, head)
 }
@@ -186,7 +186,7 @@ func (c *Cache) dropCount(head Key) {
 }
 
 func (s *slotCounts) update(head Key, n uint64) {
-	if t := s.table(head.kind, s.generation); t != nil && (head.id < t.scanned || t.contains(head.id)) {
+	if t := s.table(head.kind, s.version); t != nil && (head.id < t.scanned || t.contains(head.id)) {
 		t.set(head.id, n)
 	}
 }

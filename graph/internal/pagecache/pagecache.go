@@ -1,12 +1,12 @@
 // Package pagecache caches the pages and the lengths of edge lists for the shards of a node.
 //
 // A reader must not see a page that is newer than its snapshot. Each shard therefore gives every batch that
-// it writes a number, called a generation, and each cache entry records the generation at which its page
+// it writes a number, called a cache version, and each cache entry records the version at which its page
 // was written or read. Readers of older snapshots bypass the entry. Readers of newer snapshots can use it,
 // because the state machine replaces or evicts a changed page before it publishes a snapshot.
 //
-// When a replica opens or its state is replaced, it switches to an unused range of generations,
-// called an epoch. That invalidates its entries without affecting other shards.
+// When a replica opens or its state is replaced, it switches to an unused range of versions.
+// That invalidates its entries without affecting other shards.
 //
 // # Pages
 //
@@ -43,7 +43,7 @@ type Cache struct {
 	limit      int    // bytes of pages and counts
 	slotLimit  int    // bytes of counts per slot
 	seed       uint64 // hash seed, which keeps clients from choosing IDs with equal hashes
-	epochs     atomic.Uint64
+	ranges     atomic.Uint64
 	countBytes atomic.Int64
 	// A partition's lock is acquired before a slot's lock.
 	parts *[numPartitions]partition
@@ -52,7 +52,7 @@ type Cache struct {
 
 const (
 	numPartitions = 64
-	epochShift    = 40 // the low bits of a generation count batches, and the high bits are the epoch
+	rangeShift    = 40 // the low bits of a version count batches, and the high bits are the version range
 )
 
 // Key identifies a page. It is packed into three words because they hash faster than a padded
@@ -75,11 +75,11 @@ func New(bytes int) *Cache {
 	}
 }
 
-// NewEpoch reserves an unused range of generation numbers, called an epoch, and returns its first number.
-func (c *Cache) NewEpoch() uint64 { return c.epochs.Add(1) << epochShift }
+// NewRange reserves an unused range of versions and returns its first number.
+func (c *Cache) NewRange() uint64 { return c.ranges.Add(1) << rangeShift }
 
-// SameEpoch reports whether two generations belong to the same epoch.
-func SameEpoch(a, b uint64) bool { return a>>epochShift == b>>epochShift }
+// SameRange reports whether two versions belong to the same version range.
+func SameRange(a, b uint64) bool { return a>>rangeShift == b>>rangeShift }
 
 // MakeKey returns the key of a list page.
 func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
@@ -96,14 +96,14 @@ func StringIDKey(v graph.Vertex) Key {
 	return Key{id: v.ID, kind: uint64(v.Type)<<32 | noDirection}
 }
 
-// Visible reports whether a reader may use a cache entry. The arguments are their generations.
-func Visible(entry, reader uint64) bool { return entry <= reader && SameEpoch(entry, reader) }
+// Visible reports whether a reader may use a cache entry. The arguments are their versions.
+func Visible(entry, reader uint64) bool { return entry <= reader && SameRange(entry, reader) }
 
-// AssertForward panics if a cache entry is about to move to an earlier generation of its epoch. It does
+// AssertForward panics if a cache entry is about to move to an earlier version of its version range. It does
 // nothing unless package invariants is enabled.
 func AssertForward(from, to uint64) {
-	if invariants.Enabled && to < from && SameEpoch(from, to) {
-		panic(fmt.Sprintf("bug: a cache entry of generation %d is replaced by one of generation %d", from, to))
+	if invariants.Enabled && to < from && SameRange(from, to) {
+		panic(fmt.Sprintf("bug: a cache entry of version %d is replaced by one of version %d", from, to))
 	}
 }
 
@@ -118,26 +118,26 @@ func (c *Cache) partitionLimit() int {
 	return max(c.limit-int(c.countBytes.Load()), c.limit/3) / numPartitions
 }
 
-// Get returns a page for a reader whose snapshot has the given generation number. It returns (nil,
+// Get returns a page for a reader whose snapshot has the given version. It returns (nil,
 // false) on a miss and (nil, true) if the page is known not to exist.
-func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) {
-	return c.get(k, generation, true)
+func (c *Cache) Get(k Key, version uint64) (page *edgelist.Page, known bool) {
+	return c.get(k, version, true)
 }
 
 // GetForWrite is like Get, but does not affect WasRead. Only the shard's state machine calls it.
-func (c *Cache) GetForWrite(k Key, generation uint64) (page *edgelist.Page, known bool) {
-	return c.get(k, generation, false)
+func (c *Cache) GetForWrite(k Key, version uint64) (page *edgelist.Page, known bool) {
+	return c.get(k, version, false)
 }
 
-func (c *Cache) get(k Key, generation uint64, markRead bool) (page *edgelist.Page, known bool) {
+func (c *Cache) get(k Key, version uint64, markRead bool) (page *edgelist.Page, known bool) {
 	// Allocating can block on the garbage collector, so the page is decoded after unlocking.
 	var buf [maxEncoded]byte
 	n := 0
 	p, hash := c.lockPartition(k)
-	if e, ok := p.get(k, hash, markRead, c.partitionLimit()); ok && Visible(e.generation, generation) {
+	if e, ok := p.get(k, hash, markRead, c.partitionLimit()); ok && Visible(e.version, version) {
 		page, n, known = e.page, copy(buf[:], e.encoded), true
 	} else {
-		known = k.isHead() && c.isAbsent(k, generation)
+		known = k.isHead() && c.isAbsent(k, version)
 	}
 	if known {
 		p.hits++
@@ -152,33 +152,33 @@ func (c *Cache) get(k Key, generation uint64, markRead bool) (page *edgelist.Pag
 	return page, err == nil
 }
 
-// Fill caches a page that was read from the snapshot with the given generation number. It does
-// nothing if the shard has written a newer generation since, because the page may then be stale.
-func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
-	c.fill(entry{key: k, generation: generation, wasRead: true}, page, latest)
+// Fill caches a page that was read from the snapshot with the given version. It does
+// nothing if the shard has written a newer version since, because the page may then be stale.
+func (c *Cache) Fill(k Key, page *edgelist.Page, version uint64, latest *atomic.Uint64) {
+	c.fill(entry{key: k, version: version, wasRead: true}, page, latest)
 }
 
 // FillForWrite is like Fill, but WasRead remains false. Only the shard's state machine calls it.
-func (c *Cache) FillForWrite(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
-	c.fill(entry{key: k, generation: generation}, page, latest)
+func (c *Cache) FillForWrite(k Key, page *edgelist.Page, version uint64, latest *atomic.Uint64) {
+	c.fill(entry{key: k, version: version}, page, latest)
 }
 
 func (c *Cache) fill(e entry, page *edgelist.Page, latest *atomic.Uint64) {
 	p, hash := c.lockPartition(e.key)
 	defer p.mu.Unlock()
-	if latest.Load() == e.generation {
+	if latest.Load() == e.version {
 		p.putPage(e, hash, page, c.partitionLimit())
 	}
 }
 
-// Replace caches a page that was written at the given generation. Only the shard's state machine calls it.
-func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
+// Replace caches a page that was written at the given version. Only the shard's state machine calls it.
+func (c *Cache) Replace(k Key, page *edgelist.Page, version uint64) {
 	p, hash := c.lockPartition(k)
 	old, _ := p.peek(k, hash)
-	p.putPage(entry{key: k, generation: generation, wasRead: old.wasRead}, hash, page, c.partitionLimit())
+	p.putPage(entry{key: k, version: version, wasRead: old.wasRead}, hash, page, c.partitionLimit())
 	p.mu.Unlock()
 	if k.isHead() {
-		c.replaceCount(k, page, generation)
+		c.replaceCount(k, page, version)
 	}
 }
 
@@ -193,13 +193,13 @@ func (c *Cache) Drop(k Key) {
 	}
 }
 
-// WasRead reports whether the page is cached in the epoch of the given generation, and a reader has
+// WasRead reports whether the page is cached in the version range of the given version, and a reader has
 // used it since it entered the cache. It is false for a page that only writes have used.
-func (c *Cache) WasRead(k Key, generation uint64) bool {
+func (c *Cache) WasRead(k Key, version uint64) bool {
 	p, hash := c.lockPartition(k)
 	defer p.mu.Unlock()
 	e, ok := p.peek(k, hash)
-	return ok && e.wasRead && SameEpoch(e.generation, generation)
+	return ok && e.wasRead && SameRange(e.version, version)
 }
 
 // CacheStats holds the size and hit counts of a Cache.

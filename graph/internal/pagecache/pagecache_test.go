@@ -6,24 +6,24 @@ import (
 	"testing"
 )
 
-// A new epoch hides the cached pages of one shard and does not affect other shards.
-func TestEpochsIsolatePages(t *testing.T) {
+// A new versionRange hides the cached pages of one shard and does not affect other shards.
+func TestRangesIsolatePages(t *testing.T) {
 	c := New(1 << 20)
-	first, other := c.NewEpoch(), c.NewEpoch()
+	first, other := c.NewRange(), c.NewRange()
 	k, l := Key{id: 1}, Key{id: 2}
 	c.Replace(k, nil, first+3)
 	c.Replace(l, nil, other+3)
-	next := c.NewEpoch()
+	next := c.NewRange()
 	for _, v := range []struct {
 		what  string
 		k     Key
 		cut   uint64
 		known bool
 	}{
-		{"same generation", k, first + 3, true},
-		{"later generation", k, first + 9, true},
-		{"earlier generation", k, first + 2, false},
-		{"next epoch", k, next + 9, false},
+		{"same version", k, first + 3, true},
+		{"later version", k, first + 9, true},
+		{"earlier version", k, first + 2, false},
+		{"next versionRange", k, next + 9, false},
 		{"another shard", l, other + 9, true},
 	} {
 		if _, known := c.Get(v.k, v.cut); known != v.known {
@@ -31,7 +31,7 @@ func TestEpochsIsolatePages(t *testing.T) {
 		}
 	}
 	if c.WasRead(k, next) || !c.WasRead(l, other) {
-		t.Error("WasRead must be true only in the page's own epoch")
+		t.Error("WasRead must be true only in the page's own versionRange")
 	}
 }
 

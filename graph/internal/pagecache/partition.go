@@ -40,7 +40,7 @@ func (p *partition) peek(k Key, hash uint32) (entry, bool) {
 func (p *partition) putPage(e entry, hash uint32, page *edgelist.Page, limit int) {
 	if invariants.Enabled {
 		old, _ := p.peek(e.key, hash)
-		AssertForward(old.generation, e.generation)
+		AssertForward(old.version, e.version)
 	}
 	if page != nil {
 		if e.encoded = p.encoder.EncodeSmall(page, maxEncoded); e.encoded == nil {

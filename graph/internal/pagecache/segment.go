@@ -9,7 +9,7 @@ import (
 // segment is a set of cache entries that are evicted together. It stores them as records in large
 // byte slices, which the garbage collector does not scan. The zero value is empty.
 //
-//	record := key [24] | generation [8] | form [4] | was read [1] | encoded page
+//	record := key [24] | version [8] | form [4] | was read [1] | encoded page
 //
 // For a page that is cached in encoded form, the field form holds its length. For a decoded page,
 // it holds decodedFlag plus an index into the slice pages.
@@ -42,11 +42,11 @@ const (
 
 // entry is a cached page. If both page and encoded are empty, the page is known not to exist.
 type entry struct {
-	key        Key
-	generation uint64
-	page       *edgelist.Page
-	encoded    []byte
-	wasRead    bool // a reader has used this page or an earlier version of it
+	key     Key
+	version uint64
+	page    *edgelist.Page
+	encoded []byte
+	wasRead bool // a reader has used this page or an earlier version of it
 }
 
 func recordUnits(encodedBytes int) int {
@@ -65,7 +65,7 @@ func (s *segment) get(k Key, hash uint32, markRead bool) (entry, bool) {
 		return entry{}, false
 	}
 	b, le := s.record(addr), binary.LittleEndian
-	e := entry{key: Key{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}, generation: le.Uint64(b[24:])}
+	e := entry{key: Key{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}, version: le.Uint64(b[24:])}
 	if e.key != k {
 		return entry{}, false
 	}
@@ -103,7 +103,7 @@ func (s *segment) put(hash uint32, e *entry) {
 	le.PutUint64(b, e.key.id)
 	le.PutUint64(b[8:], e.key.kind)
 	le.PutUint64(b[16:], e.key.page)
-	le.PutUint64(b[24:], e.generation)
+	le.PutUint64(b[24:], e.version)
 	le.PutUint32(b[32:], form)
 	if b[wasReadAt] = 0; e.wasRead {
 		b[wasReadAt] = 1

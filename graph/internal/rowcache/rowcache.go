@@ -1,11 +1,11 @@
 // Package rowcache caches stored counter rows for the readers of all shards on a node.
 //
 // Rows are versioned like the pages of package pagecache. Each shard numbers the batches that it
-// writes to the store, and such a number is called a generation. A cached row records its
-// generation, and is valid for snapshots of that generation or later. To keep this true, a state
-// machine increments its generation before it writes a batch, and calls [Cache.Replace] for each
+// writes to the store, and such a number is called a cache version. A cached row records its
+// version, and is valid for snapshots of that version or later. To keep this true, a state
+// machine increments its version before it writes a batch, and calls [Cache.Replace] for each
 // row of the batch before it publishes the next snapshot. A replica whose state is replaced
-// switches to a new range of generations, which invalidates its rows.
+// switches to a new range of versions, which invalidates its rows.
 package rowcache
 
 import (
@@ -17,8 +17,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 )
 
-// generationBytes is the size of the generation that precedes each cached row.
-const generationBytes = 8
+// versionBytes is the size of the version that precedes each cached row.
+const versionBytes = 8
 
 // Cache maps row keys to encoded rows. An empty row records that the key does not exist. Keys and
 // rows must be shorter than 64 KiB. A Cache is safe for concurrent use.
@@ -37,36 +37,36 @@ func (c *Cache) lock(key []byte) (*bytecache.Stripe, uint64) {
 }
 
 // Get appends the cached row of key to dst. known is false unless the cache has a row that is valid
-// for a snapshot of the given generation.
-func (c *Cache) Get(dst, key []byte, generation uint64) (row []byte, known bool) {
+// for a snapshot of the given version.
+func (c *Cache) Get(dst, key []byte, version uint64) (row []byte, known bool) {
 	s, hash := c.lock(key)
 	defer s.Unlock()
 	value := s.Get(hash, key)
-	if value == nil || !pagecache.Visible(binary.LittleEndian.Uint64(value), generation) {
+	if value == nil || !pagecache.Visible(binary.LittleEndian.Uint64(value), version) {
 		return nil, false
 	}
-	return append(dst, value[generationBytes:]...), true
+	return append(dst, value[versionBytes:]...), true
 }
 
-// Fill caches a row that was read from a snapshot of the given generation. It does nothing unless
-// that is still the shard's latest generation, because a later batch may have changed the row.
-func (c *Cache) Fill(key, row []byte, generation uint64, latest *atomic.Uint64) {
+// Fill caches a row that was read from a snapshot of the given version. It does nothing unless
+// that is still the shard's latest version, because a later batch may have changed the row.
+func (c *Cache) Fill(key, row []byte, version uint64, latest *atomic.Uint64) {
 	s, hash := c.lock(key)
 	defer s.Unlock()
-	if latest.Load() == generation {
-		s.Put(hash, key, binary.LittleEndian.AppendUint64(make([]byte, 0, generationBytes), generation), row)
+	if latest.Load() == version {
+		s.Put(hash, key, binary.LittleEndian.AppendUint64(make([]byte, 0, versionBytes), version), row)
 	}
 }
 
-// Replace updates a cached row that the batch with the given generation writes. It ignores keys
+// Replace updates a cached row that the batch with the given version writes. It ignores keys
 // that are not cached, so that writes to unread counters do not evict useful rows.
-func (c *Cache) Replace(key, row []byte, generation uint64) {
+func (c *Cache) Replace(key, row []byte, version uint64) {
 	s, hash := c.lock(key)
 	defer s.Unlock()
-	if value := s.Peek(hash, key); len(value) == generationBytes+len(row) {
-		pagecache.AssertForward(binary.LittleEndian.Uint64(value), generation)
-		binary.LittleEndian.PutUint64(value, generation)
-		copy(value[generationBytes:], row)
+	if value := s.Peek(hash, key); len(value) == versionBytes+len(row) {
+		pagecache.AssertForward(binary.LittleEndian.Uint64(value), version)
+		binary.LittleEndian.PutUint64(value, version)
+		copy(value[versionBytes:], row)
 	} else if value != nil {
 		s.Delete(hash)
 	}

@@ -14,11 +14,11 @@ import (
 // the shard's state is replaced.
 func TestCacheMatchesSnapshots(t *testing.T) {
 	type snapshot struct {
-		generation uint64
-		rows       map[string]string
+		version uint64
+		rows    map[string]string
 	}
 	const maxBytes = 48 << 10
-	c, epochs, r := New(maxBytes), pagecache.New(1<<20), rand.New(rand.NewPCG(1, 1))
+	c, ranges, r := New(maxBytes), pagecache.New(1<<20), rand.New(rand.NewPCG(1, 1))
 	randomKey := func() []byte { return fmt.Append(nil, r.IntN(1500)) }
 	var latest atomic.Uint64
 	var snapshots []snapshot
@@ -26,7 +26,7 @@ func TestCacheMatchesSnapshots(t *testing.T) {
 	for batch := range 100 {
 		rows := map[string]string{}
 		if batch%25 == 0 {
-			latest.Store(epochs.NewEpoch())
+			latest.Store(ranges.NewRange())
 		} else {
 			maps.Copy(rows, snapshots[batch-1].rows)
 		}
@@ -39,9 +39,9 @@ func TestCacheMatchesSnapshots(t *testing.T) {
 		for range 1000 {
 			s, key := snapshots[max(0, batch-r.IntN(2))], randomKey()
 			want := s.rows[string(key)]
-			switch got, known := c.Get(nil, key, s.generation); {
+			switch got, known := c.Get(nil, key, s.version); {
 			case !known:
-				c.Fill(key, []byte(want), s.generation, &latest)
+				c.Fill(key, []byte(want), s.version, &latest)
 			case string(got) != want:
 				t.Fatalf("batch %d: row %s = %q, want %q", batch, key, got, want)
 			default:

@@ -107,7 +107,7 @@ func (bl *bulkLoader) begin(cmd *codec.UploadCommand) (rejected string) {
 		return "another bulk load is in progress; wait for it or run `liana import abort`"
 	}
 	bl.reset(cmd, graph.UploadDraining, bl.meta.clock.Now)
-	bl.Load = codec.LoadProgress{FenceSeqNum: bl.log.pos, NextSlot: uint16(bl.meta.own.First)}
+	bl.Load = codec.LoadProgress{FencePosition: bl.log.pos, NextSlot: uint16(bl.meta.own.First)}
 	bl.meta.bulk = bl.shared()
 	return ""
 }

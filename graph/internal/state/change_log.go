@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// changeLog gives each change a sequence number, called its position, and records the change for
+// changeLog gives each change a position, and records the change for
 // watchers and caches. The retention limits are replicated state, so replicas trim identically even
 // if their nodes are configured differently.
 type changeLog struct {
@@ -69,14 +69,14 @@ func (l *changeLog) write(b kv.Batch) error {
 
 func (l *changeLog) key(pos uint64) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
 
-// reserve allocates a sequence number without marking any slot as changed, for example to number an
+// reserve allocates a position without marking any slot as changed, for example to number an
 // outbox record.
 func (l *changeLog) reserve() uint64 {
 	l.pos++
 	return l.pos
 }
 
-// next allocates the next sequence number and records it as the slot's latest change.
+// next allocates the next position and records it as the slot's latest change.
 func (l *changeLog) next(slot graph.Slot, key graph.HotKey) uint64 {
 	l.pos++
 	l.activity.AddWrite(slot, key)
@@ -90,25 +90,25 @@ func (l *changeLog) reportFinished(job graph.FinishedJob, now int64) {
 	l.activity.AddFinishedJob(job)
 }
 
-// touch records the current sequence number as that of the slot's latest change.
+// touch records the current position as that of the slot's latest change.
 func (l *changeLog) touch(slot graph.Slot) {
 	if n := len(l.unpublished); n > 0 && l.unpublished[n-1].Slot == slot {
-		l.unpublished[n-1].Pos = l.pos
+		l.unpublished[n-1].Position = l.pos
 		return
 	}
-	l.unpublished = append(l.unpublished, graph.SlotPosition{Slot: slot, Pos: l.pos})
+	l.unpublished = append(l.unpublished, graph.SlotPosition{Slot: slot, Position: l.pos})
 }
 
-// append logs a change to data in the given slot and returns the change's sequence number.
+// append logs a change to data in the given slot and returns the change's position.
 func (l *changeLog) append(slot graph.Slot, rec codec.Record) uint64 {
-	rec.Pos = l.next(slot, graph.HotKey{Vertex: rec.List.Vertex, Key: rec.Key})
+	rec.Position = l.next(slot, graph.HotKey{Vertex: rec.List.Vertex, Key: rec.Key})
 	l.records.Add(&rec)
-	return rec.Pos
+	return rec.Position
 }
 
 func (l *changeLog) publishPositions(views *view.Publisher) {
 	for _, p := range l.unpublished {
-		views.SetLastChange(p.Slot, p.Pos)
+		views.SetLastChange(p.Slot, p.Position)
 	}
 	l.unpublished = l.unpublished[:0]
 }
@@ -118,7 +118,7 @@ func (l *changeLog) startEntry(now int64) { l.records.CommitTime = now }
 func (l *changeLog) finishEntry(now int64) {
 	l.finishRow()
 	if l.retention.Marks != nil && l.retention.Advance(l.pos, now) {
-		l.floor, l.retentionDirty = l.retention.Marks[0].Pos, true
+		l.floor, l.retentionDirty = l.retention.Marks[0].Position, true
 	}
 }
 
@@ -126,7 +126,7 @@ func (l *changeLog) finishRow() {
 	if l.records.Empty() {
 		return
 	}
-	row := view.LogRow{Last: l.records.Pos, Value: bytes.Clone(l.records.Buf)}
+	row := view.LogRow{Last: l.records.Position, Value: bytes.Clone(l.records.Buf)}
 	size := codec.ChangeKeySize + len(row.Value)
 	l.unwrittenBytes += size
 	if l.retention.Marks != nil {
@@ -140,7 +140,7 @@ func (l *changeLog) finishRow() {
 // are treated as if they were written now and had size zero.
 func (l *changeLog) setRetention(limits graph.Retention, now int64) {
 	if l.retention.Marks == nil {
-		l.retention.Marks = []codec.LogMark{{Pos: l.floor, Time: now}}
+		l.retention.Marks = []codec.LogMark{{Position: l.floor, Time: now}}
 	}
 	l.retention.Bounds, l.retentionDirty = limits, true
 }
@@ -149,15 +149,15 @@ func (l *changeLog) setRetention(limits graph.Retention, now int64) {
 func (l *changeLog) restartAt(pos uint64, now int64) {
 	l.pos, l.floor = pos, pos
 	if l.retention.Marks != nil {
-		l.retention.Marks = []codec.LogMark{{Pos: pos, Time: now, Written: l.retention.Written}}
+		l.retention.Marks = []codec.LogMark{{Position: pos, Time: now, Written: l.retention.Written}}
 		l.retentionDirty = true
 	}
 }
 
 // split logs that slots have moved to a child shard and returns the child's log. The child's
-// sequence numbers continue from the parent's, so clients' consistency tokens stay valid.
+// positions continue from the parent's, so clients' consistency tokens stay valid.
 func (l *changeLog) split(child shardRows, at graph.Slot, now int64) *changeLog {
-	l.records.Add(&codec.Record{Pos: l.reserve(), Kind: codec.RecSplit, Value: int64(child.shard)<<16 | int64(at)})
+	l.records.Add(&codec.Record{Position: l.reserve(), Kind: codec.RecSplit, Value: int64(child.shard)<<16 | int64(at)})
 	l.finishRow()
 	c := &changeLog{rows: child, timeline: l.timeline, storedFloor: l.pos, retention: l.retention}
 	c.retention.Written = 0

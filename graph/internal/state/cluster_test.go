@@ -169,7 +169,7 @@ func (s *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) c
 
 // trimCommand acknowledges one stream up to pos. It spills the other streams' rows up to there.
 func trimCommand(epoch uint64, to uint32, pos uint64) []byte {
-	return codec.Trim{Epoch: epoch, UpTo: pos, Acked: []codec.StreamPosition{{Shard: to, Pos: pos}}}.Encode()
+	return codec.Trim{Epoch: epoch, UpTo: pos, Acked: []codec.StreamPosition{{Shard: to, Position: pos}}}.Encode()
 }
 
 // owners returns the newest shard descriptors that any machine knows.
@@ -245,12 +245,12 @@ func (s *testCluster) verify() {
 	for k, e := range s.model {
 		def := graphtest.EdgeDef(k.Type)
 		for _, end := range []struct {
-			l    graph.ListKey
-			peer uint64
+			l        graph.ListKey
+			neighbor uint64
 		}{{def.ForwardList(k.Src), k.Dst}, {def.InverseList(k.Dst), k.Src}} {
 			list, err := s.view(end.l).List(end.l)
 			graphtest.Must(s.t, err)
-			if got, ok, err := list.Get(end.peer); err != nil || !ok || got.Time != e.Time {
+			if got, ok, err := list.Get(end.neighbor); err != nil || !ok || got.Time != e.Time {
 				s.t.Errorf("edge %+v in list %v: Get = %+v, %v, %v; want the model's edge", k, end.l, got, ok, err)
 			}
 		}

@@ -25,7 +25,7 @@ func (m *Machine) applyDeliver(body []byte) ([]codec.DeliverResult, error) {
 
 // applyDelivery applies a batch of records from another shard, skipping those that are already
 // applied. It rejects the batch if earlier records are missing. The result always carries the last
-// applied sequence number, from which the sender resumes.
+// applied position, from which the sender resumes.
 func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) {
 	s := m.streams.get(d.From)
 	if res, err := m.validateDelivery(d, s); err != nil || res.Rejected != "" {
@@ -33,13 +33,13 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 	}
 	for _, row := range d.Rows {
 		for r := codec.ReadRow(row); r.Next(); {
-			if r.Rec.Pos <= s.Cursor {
+			if r.Rec.Position <= s.Cursor {
 				continue
 			}
 			if err := m.applyRecord(&r.Rec); err != nil {
 				return codec.DeliverResult{}, err
 			}
-			m.streams.setCursor(s, r.Rec.Pos)
+			m.streams.setCursor(s, r.Rec.Position)
 		}
 	}
 	if !s.HasCursor || d.UpTo > s.Cursor {
@@ -64,7 +64,7 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 	for i := 0; i < len(d.Rows) && res.Rejected == ""; i++ {
 		r := codec.ReadRow(d.Rows[i])
 		for r.Next() {
-			if r.Rec.Pos > s.Cursor && !m.meta.serves(graph.SlotOf(r.Rec.List.Vertex)) {
+			if r.Rec.Position > s.Cursor && !m.meta.serves(graph.SlotOf(r.Rec.List.Vertex)) {
 				res.Rejected, res.Owners = "a delivered record belongs to a slot that the receiving shard does not serve", m.meta.owners
 			}
 		}
@@ -90,7 +90,7 @@ func (m *Machine) applyRecord(rec *codec.Record) error {
 	return kv.Corruptionf("unexpected record kind %d in a delivery", rec.Kind)
 }
 
-// applyStreamEnd returns the sequence number of the last outbox record addressed to the shard that
+// applyStreamEnd returns the position of the last outbox record addressed to the shard that
 // owns the requested slot. The query goes through the Raft log, so the result covers all previously
 // acknowledged writes.
 func (m *Machine) applyStreamEnd(slot graph.Slot) codec.DeliverResult {

@@ -61,9 +61,9 @@ func (dc *derivedCounters) split(child shardRows) *derivedCounters {
 	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
 }
 
-// edgeChanged updates the derived counters after an edge from peer was added to list l (delta 1) or
+// edgeChanged updates the derived counters after an edge from neighbor was added to list l (delta 1) or
 // removed from it (delta -1). Its reads reflect earlier operations in the same Raft entry.
-func (dc *derivedCounters) edgeChanged(l graph.ListKey, peer uint64, delta int64) error {
+func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta int64) error {
 	if l.Dir != graph.In || delta == 0 {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, peer uint64, delta int64
 			return err
 		}
 		if n > 0 {
-			dc.add(d, peer, delta*int64(n))
+			dc.add(d, neighbor, delta*int64(n))
 		}
 	}
 	return nil
@@ -97,7 +97,7 @@ func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta i
 	}
 	it := owners.w.Iter(edgelist.Query{Order: edgelist.ByID})
 	for it.Next() {
-		dc.add(d, it.Edge().Peer, delta)
+		dc.add(d, it.Edge().Neighbor, delta)
 	}
 	return owners.wrap(it.Err())
 }
@@ -120,7 +120,7 @@ func (dc *derivedCounters) finishEntry() error {
 		}
 		if shard, local := dc.meta.shardOf(c.Vertex); !local {
 			dc.streams.send(shard, &codec.Record{
-				Kind: codec.RecDerived, Pos: dc.log.reserve(), List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Value: delta,
+				Kind: codec.RecDerived, Position: dc.log.reserve(), List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Value: delta,
 			})
 		} else if err := dc.counters.addDerived(c, delta); err != nil {
 			return err

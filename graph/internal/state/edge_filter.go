@@ -48,14 +48,14 @@ const (
 )
 
 // position returns the word and the bits that represent an edge. list is the hash of its list.
-func (s *slotFilter) position(list, peer uint64) (word *uint64, mask uint64) {
-	h := graph.Mix64(list + peer)
+func (s *slotFilter) position(list, neighbor uint64) (word *uint64, mask uint64) {
+	h := graph.Mix64(list + neighbor)
 	return &s.bits[h>>32*uint64(len(s.bits))>>32], 1<<(h&63) | 1<<(h>>6&63) | 1<<(h>>12&63) | 1<<(h>>18&63)
 }
 
 // add adds an edge to the filter and reports whether it was certainly absent.
-func (s *slotFilter) add(list, peer uint64) bool {
-	word, mask := s.position(list, peer)
+func (s *slotFilter) add(list, neighbor uint64) bool {
+	word, mask := s.position(list, neighbor)
 	if *word&mask == mask {
 		return false
 	}
@@ -69,7 +69,7 @@ func (s *slotFilter) addList(key *graph.ListKey, list *edgelist.List) {
 	if !list.IsTree() {
 		it := list.Iter(edgelist.Query{})
 		for it.Next() { // Reading a single page cannot fail.
-			s.add(h, it.Edge().Peer)
+			s.add(h, it.Edge().Neighbor)
 		}
 	} else if !s.trees[h] {
 		s.trees[h] = true
@@ -85,8 +85,8 @@ func (s *slotFilter) discardIfFull() {
 }
 
 // addIfAbsent reports whether the filter proves that list l has at most one page and no edge to
-// peer. If so, it adds that edge to the filter. l must not be in listSet.opened.
-func (f *edgeFilter) addIfAbsent(l *graph.ListKey, peer uint64) bool {
+// neighbor. If so, it adds that edge to the filter. l must not be in listSet.opened.
+func (f *edgeFilter) addIfAbsent(l *graph.ListKey, neighbor uint64) bool {
 	slot := graph.SlotOf(l.Vertex)
 	s := f.slots[slot]
 	if s == nil {
@@ -100,7 +100,7 @@ func (f *edgeFilter) addIfAbsent(l *graph.ListKey, peer uint64) bool {
 		return false
 	}
 	h := hashList(l)
-	return !s.trees[h] && s.add(h, peer)
+	return !s.trees[h] && s.add(h, neighbor)
 }
 
 // listWritten adds the edges of a list that is being written to the store.

@@ -29,7 +29,7 @@ func (f forwardEdge) list() graph.ListKey        { return f.def.ForwardList(f.sr
 func (f forwardEdge) inverseList() graph.ListKey { return f.def.InverseList(f.dst) }
 
 func edgeOf(rec *codec.Record) edgelist.Edge {
-	return edgelist.Edge{Peer: rec.Peer, Time: rec.Time, Props: rec.Props}
+	return edgelist.Edge{Neighbor: rec.Neighbor, Time: rec.Time, Props: rec.Props}
 }
 
 // resolve looks up an edge's type. It returns false if the type is unknown or this shard does not
@@ -41,10 +41,10 @@ func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, b
 }
 
 func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
-	rec := codec.Record{Kind: codec.RecAdd, List: f.list(), Peer: f.dst, Time: e.Time, Props: e.Props}
+	rec := codec.Record{Kind: codec.RecAdd, List: f.list(), Neighbor: f.dst, Time: e.Time, Props: e.Props}
 	if ew.lists.canAddBlind(&rec) {
-		rec.Pos = ew.logRecord(&rec)
-		ew.lists.addBlind(&rec, rec.Pos)
+		rec.Position = ew.logRecord(&rec)
+		ew.lists.addBlind(&rec, rec.Position)
 		return graph.Changed, ew.sendInverse(f, rec)
 	}
 	l, err := ew.lists.open(rec.List)
@@ -89,12 +89,12 @@ func (ew *edgeWriter) delete(f forwardEdge) (graph.Outcome, error) {
 }
 
 func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) error {
-	rec.Peer = f.dst
-	rec.Pos = ew.logChange(l, rec)
+	rec.Neighbor = f.dst
+	rec.Position = ew.logChange(l, rec)
 	return ew.sendInverse(f, rec)
 }
 
-// logChange logs a change to l and returns the change's sequence number, which becomes the list's version.
+// logChange logs a change to l and returns the change's position, which becomes the list's version.
 func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
 	rec.List = l.key
 	pos := ew.logRecord(&rec)
@@ -102,7 +102,7 @@ func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
 	return pos
 }
 
-// logRecord logs a change, updates the shard's edge counts and returns the change's sequence number
+// logRecord logs a change, updates the shard's edge counts and returns the change's position
 // in this shard.
 func (ew *edgeWriter) logRecord(rec *codec.Record) uint64 {
 	ew.lists.totals.Add(rec.List, rec.Kind)
@@ -111,7 +111,7 @@ func (ew *edgeWriter) logRecord(rec *codec.Record) uint64 {
 
 // sendInverse passes a change of a forward edge to the shard of its inverse edge.
 func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
-	rec.List, rec.Peer, rec.OldProps = f.inverseList(), f.src, nil
+	rec.List, rec.Neighbor, rec.OldProps = f.inverseList(), f.src, nil
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
 	if local {
 		return ew.applyInverse(&rec)
@@ -144,11 +144,11 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 				return err
 			}
 			// Log the change although the list is corrupt. Whether a replica notices the corruption
-			// depends on its page cache, and all replicas must assign the same sequence numbers.
+			// depends on its page cache, and all replicas must assign the same positions.
 			ew.logRecord(rec)
 		}
 	}
-	if err := ew.derived.edgeChanged(rec.List, rec.Peer, visibleDelta(rec.Kind)); err != nil || rec.Kind != codec.RecAdd {
+	if err := ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind)); err != nil || rec.Kind != codec.RecAdd {
 		return err
 	}
 	return ew.enforceMark(rec)
@@ -174,7 +174,7 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	case codec.RecUpdate:
 		_, matched, err = l.w.Update(edgeOf(rec))
 	case codec.RecDelete:
-		_, matched, err = l.w.Delete(rec.Peer)
+		_, matched, err = l.w.Delete(rec.Neighbor)
 	}
 	if err == nil && matched {
 		ew.logChange(l, *rec)

@@ -21,7 +21,7 @@ func (m *Machine) Counters() *counter.State                     { return m.count
 func (m *Machine) CountList(l graph.ListKey) (uint64, error)    { return m.lists.count(l) }
 func (m *Machine) Recoveries() uint64                           { return m.meta.recoveries }
 func (m *Machine) Owns(s graph.Slot) bool                       { return m.meta.serves(s) }
-func (m *Machine) Stream(peer uint32) *codec.Stream             { return &m.streams.get(peer).Stream }
+func (m *Machine) Stream(remote uint32) *codec.Stream           { return &m.streams.get(remote).Stream }
 func (m *Machine) Streams() []*codec.Stream                     { return m.streams.states() }
 func (m *Machine) Marks() map[graph.Vertex]codec.Mark           { return m.marks.byVertex }
 func (m *Machine) VertexState(v graph.Vertex) graph.VertexState { return m.marks.state(v) }
@@ -36,7 +36,9 @@ func (m *Machine) HasBlindAdds(key graph.ListKey) bool {
 	return len(adds) > 0 && m.lists.opened[headKey(&key)] == nil
 }
 
-func (m *Machine) SetCursor(peer uint32, pos uint64) { m.streams.setCursor(m.streams.get(peer), pos) }
+func (m *Machine) SetCursor(remote uint32, pos uint64) {
+	m.streams.setCursor(m.streams.get(remote), pos)
+}
 
 func (m *Machine) IsHidden(def *graph.EdgeTypeDef, src, dst uint64) (bool, error) {
 	_, _, found, err := m.edges.getHidden(forwardEdge{def, src, dst})

@@ -38,7 +38,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("key change", codec.ChangeKey(nil, 3, 0x0102))
 	line("key outbox", codec.OutboxKey(nil, 3, 4, 0x0102))
 	line("key stream", codec.StreamKey(nil, 3, 40))
-	line("stream row", codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: 2}, &codec.Stream{Peer: 1}))
+	line("stream row", codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: 2}, &codec.Stream{Remote: 1}))
 	line("shared outbox row", codec.OutboxRow{To: 1, Last: 3, Records: []byte{4, 5}}.AppendTo(nil))
 
 	recs := sampleRecords()
@@ -73,7 +73,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd split", codec.Split{Child: 5, At: 700}.Encode())
 	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
 	line("lineage", f.Encode())
-	line("stream out", codec.EncodeStreams(&codec.Stream{Peer: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}))
+	line("stream out", codec.EncodeStreams(&codec.Stream{Remote: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}))
 	line("cmd trim", trimCommand(2, 1, 3))
 	inc := sampleIncrements()
 	line("cmd increment", inc)
@@ -102,7 +102,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
 	line("cmd recover", []byte{codec.CmdRecover})
 	line("cmd retain", codec.EncodeSetRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
-	log := codec.LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70, Marks: []codec.LogMark{{Pos: 3, Time: 1000, Written: 7}, {Pos: 300, Time: 1001, Written: 60}}}
+	log := codec.LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70, Marks: []codec.LogMark{{Position: 3, Time: 1000, Written: 7}, {Position: 300, Time: 1001, Written: 60}}}
 	line("retained", log.Encode())
 	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
@@ -133,20 +133,20 @@ func TestFormatsMatchGolden(t *testing.T) {
 func sampleRecords() []codec.Record {
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
 	return []codec.Record{
-		{Pos: 1000, Kind: codec.RecAdd, List: l, Peer: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
-		{Pos: 1001, Kind: codec.RecDelete, List: l, Peer: 1 << 63, Time: 1_700_000_000_000_005},
-		{Pos: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Peer: 3, Time: 5, OldTime: -9, OldProps: []byte("o")},
-		{Pos: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17, Delta: -20},
-		{Pos: 1007, Kind: codec.RecCounter, Key: "free", Value: 1 << 62},
-		{Pos: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},
-		{Pos: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, ExpireAt: 1_700_000_000_000_000},
-		{Pos: 1009, Kind: codec.RecDerived, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 4}}, Metric: 1, Value: 12},
+		{Position: 1000, Kind: codec.RecAdd, List: l, Neighbor: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
+		{Position: 1001, Kind: codec.RecDelete, List: l, Neighbor: 1 << 63, Time: 1_700_000_000_000_005},
+		{Position: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Neighbor: 3, Time: 5, OldTime: -9, OldProps: []byte("o")},
+		{Position: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17, Delta: -20},
+		{Position: 1007, Kind: codec.RecCounter, Key: "free", Value: 1 << 62},
+		{Position: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},
+		{Position: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, ExpireAt: 1_700_000_000_000_000},
+		{Position: 1009, Kind: codec.RecDerived, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 4}}, Metric: 1, Value: 12},
 	}
 }
 
 func sampleUploadCommand() codec.UploadCommand {
 	return codec.UploadCommand{
-		Op: codec.UploadOpStage, UploadID: loadID(1), Source: 5, Types: []graph.EdgeType{3, 4}, SeqNum: 300, Schema: []byte("s"),
+		Op: codec.UploadOpStage, UploadID: loadID(1), Source: 5, Types: []graph.EdgeType{3, 4}, Position: 300, Schema: []byte("s"),
 		Part: graph.UploadPart{Shard: 6, Index: 7, Last: true, Digest: 8, Rows: []byte{9}},
 	}
 }
@@ -157,8 +157,8 @@ func sampleUploadState() codec.UploadState {
 			UploadID: restoreID(2), Phase: graph.UploadCommitting, Active: true, Types: []graph.EdgeType{3, 4},
 			Source: 5, Time: 6, Parts: 7, Digest: 8, LastCommitted: 9,
 		},
-		Restore: codec.RestoreProgress{Epoch: 10, SeqNum: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12},
-		Load:    codec.LoadProgress{FenceSeqNum: 13, NextSlot: graph.NumSlots, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}},
+		Restore: codec.RestoreProgress{Epoch: 10, Position: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12},
+		Load:    codec.LoadProgress{FencePosition: 13, NextSlot: graph.NumSlots, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}},
 	}
 }
 
@@ -178,9 +178,9 @@ func sampleAdjustment() *codec.Adjustment {
 func repairRecords() []codec.Record {
 	at := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
 	return []codec.Record{
-		{Pos: 5, Kind: codec.RecSync, List: at, Peer: 9, Time: 44, Props: []byte("p"), Bits: codec.SyncVisible},
-		{Pos: 6, Kind: codec.RecSync, List: at, Peer: 9, Bits: codec.SyncAbsent},
-		{Pos: 7, Kind: codec.RecRepaired, List: at, Peer: 9, Time: 44},
+		{Position: 5, Kind: codec.RecSync, List: at, Neighbor: 9, Time: 44, Props: []byte("p"), Bits: codec.SyncVisible},
+		{Position: 6, Kind: codec.RecSync, List: at, Neighbor: 9, Bits: codec.SyncAbsent},
+		{Position: 7, Kind: codec.RecRepaired, List: at, Neighbor: 9, Time: 44},
 	}
 }
 
@@ -191,12 +191,12 @@ func sampleMark() *codec.Mark {
 func hiddenRecords() []codec.Record {
 	at, to := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 1}
 	return []codec.Record{
-		{Pos: 5, Kind: codec.RecRequestDelete, List: to, Peer: 7},
-		{Pos: 6, Kind: codec.RecRequestHide, List: to, Peer: 7},
-		{Pos: 7, Kind: codec.RecRequestShow, List: to, Peer: 7},
-		{Pos: 9, Kind: codec.RecHide, List: at, Peer: 9, Time: 1000, Bits: codec.HiddenBySource | codec.HiddenByDestination},
-		{Pos: 10, Kind: codec.RecShow, List: at, Peer: 9, Time: 1000, Props: []byte("p")},
-		{Pos: 300, Kind: codec.RecDeleteHidden, List: at, Peer: 9, Time: 1000},
+		{Position: 5, Kind: codec.RecRequestDelete, List: to, Neighbor: 7},
+		{Position: 6, Kind: codec.RecRequestHide, List: to, Neighbor: 7},
+		{Position: 7, Kind: codec.RecRequestShow, List: to, Neighbor: 7},
+		{Position: 9, Kind: codec.RecHide, List: at, Neighbor: 9, Time: 1000, Bits: codec.HiddenBySource | codec.HiddenByDestination},
+		{Position: 10, Kind: codec.RecShow, List: at, Neighbor: 9, Time: 1000, Props: []byte("p")},
+		{Position: 300, Kind: codec.RecDeleteHidden, List: at, Neighbor: 9, Time: 1000},
 	}
 }
 
@@ -229,14 +229,14 @@ func sampleToken() graph.Token {
 	t.RaiseFloor(1024, 2047, 300)
 	t.Observe(1, 100)
 	t.Observe(4095, 1<<40)
-	t.AddPending(graph.PendingInverse{Src: 3, Pos: 9, Dst: 4})
+	t.AddPending(graph.PendingInverse{Src: 3, Position: 9, Dst: 4})
 	return t
 }
 
 func TestRowsAndCommandsRoundTrip(t *testing.T) {
 	recs := append(sampleRecords(), hiddenRecords()...)
 	for i := range hiddenRecords() {
-		recs[len(sampleRecords())+i].Pos += 2000
+		recs[len(sampleRecords())+i].Position += 2000
 	}
 	w := codec.RowWriter{ChangeLog: true}
 	for i := range recs {

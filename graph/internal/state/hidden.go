@@ -58,11 +58,11 @@ func (ew *edgeWriter) deleteHidden(f forwardEdge) (graph.Outcome, error) {
 		return 0, hidden.wrap(err)
 	}
 	pos := ew.countHiddenChange(hidden, codec.RecDelete)
-	return graph.Changed, ew.sendInverse(f, codec.Record{Kind: codec.RecDeleteHidden, Pos: pos, Time: old.Time})
+	return graph.Changed, ew.sendInverse(f, codec.Record{Kind: codec.RecDeleteHidden, Position: pos, Time: old.Time})
 }
 
 // countHiddenChange updates the list version and the edge totals after a hidden list has changed.
-// It returns the change's sequence number but adds no record to the change log.
+// It returns the change's position but adds no record to the change log.
 func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint64 {
 	pos := ew.log.next(graph.SlotOf(l.key.Vertex), graph.HotKey{Vertex: l.key.Vertex})
 	l.w.SetVersion(pos)
@@ -91,7 +91,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	}
 	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: set &^ unset}
 	e.Props = append([]byte{rec.Bits}, e.Props...)
-	if rec.Pos, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, e); err != nil {
+	if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, e); err != nil {
 		return err
 	}
 	return ew.sendInverse(f, rec)
@@ -111,8 +111,8 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 		return nil
 	}
 	if bits == 0 {
-		rec := codec.Record{Kind: codec.RecShow, Peer: f.dst, Time: e.Time, Props: slices.Clone(e.Props[1:])}
-		if rec.Pos, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, edgeOf(&rec)); err != nil {
+		rec := codec.Record{Kind: codec.RecShow, Neighbor: f.dst, Time: e.Time, Props: slices.Clone(e.Props[1:])}
+		if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, edgeOf(&rec)); err != nil {
 			return err
 		}
 		return ew.sendInverse(f, rec)
@@ -127,11 +127,11 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 	}
 	// The destination vertex may have been unhidden while the request to hide this edge was in flight. Send a
 	// RecSync, so that the destination's shard rechecks the vertex and has the edge unhidden if necessary.
-	return ew.sendInverse(f, codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Pos: pos, Time: e.Time})
+	return ew.sendInverse(f, codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Position: pos, Time: e.Time})
 }
 
 // move moves edge e from the list of visible edges to the list of hidden edges (RecHide) or back
-// (RecShow). It returns the sequence number of the change.
+// (RecShow). It returns the position of the change.
 func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge) (uint64, error) {
 	visible, err := ew.lists.open(key)
 	if err != nil {
@@ -142,16 +142,16 @@ func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind co
 		return 0, err
 	}
 	from, to, hiddenChange := visible, hidden, codec.RecAdd
-	change := codec.Record{Kind: codec.RecDelete, Peer: e.Peer, Time: e.Time}
+	change := codec.Record{Kind: codec.RecDelete, Neighbor: e.Neighbor, Time: e.Time}
 	if kind == codec.RecShow {
 		from, to, hiddenChange = hidden, visible, codec.RecDelete
 		change.Kind, change.Props = codec.RecAdd, e.Props
 	}
-	if _, _, err := from.w.Delete(e.Peer); err != nil {
+	if _, _, err := from.w.Delete(e.Neighbor); err != nil {
 		return 0, from.wrap(err)
 	}
 	if inserted, err := to.w.Insert(e); err != nil || !inserted {
-		return 0, to.wrap(cmp.Or(err, kv.Corruptionf("the edge to %d is both visible and hidden", e.Peer)))
+		return 0, to.wrap(cmp.Or(err, kv.Corruptionf("the edge to %d is both visible and hidden", e.Neighbor)))
 	}
 	pos := ew.logChange(visible, change)
 	hidden.w.SetVersion(pos)
@@ -161,11 +161,11 @@ func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind co
 
 // moveInverse hides or unhides an inverse edge, or deletes a hidden one.
 func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
-	_, _, isVisible, err := ew.lists.get(rec.List, rec.Peer)
+	_, _, isVisible, err := ew.lists.get(rec.List, rec.Neighbor)
 	if err != nil {
 		return err
 	}
-	hidden, _, isHidden, err := ew.lists.get(rec.List.WithDir(graph.HiddenIn), rec.Peer)
+	hidden, _, isHidden, err := ew.lists.get(rec.List.WithDir(graph.HiddenIn), rec.Neighbor)
 	if err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 		return ew.repairMismatch(rec)
 	}
 	if rec.Kind == codec.RecDeleteHidden {
-		if _, _, err := hidden.w.Delete(rec.Peer); err != nil {
+		if _, _, err := hidden.w.Delete(rec.Neighbor); err != nil {
 			return hidden.wrap(err)
 		}
 		ew.countHiddenChange(hidden, codec.RecDelete)
@@ -182,7 +182,7 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 	if _, err := ew.move(rec.List, graph.HiddenIn, rec.Kind, edgeOf(rec)); err != nil {
 		return err
 	}
-	return ew.derived.edgeChanged(rec.List, rec.Peer, visibleDelta(rec.Kind))
+	return ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind))
 }
 
 // enforceMark is called after an inverse edge changes. It requests that the source's shard delete, hide or
@@ -192,14 +192,14 @@ func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
 	switch state := ew.marks.state(rec.List.Vertex); {
 	case state == graph.VertexDeleting:
-		return ew.request(codec.RecRequestDelete, rec.List, rec.Peer)
+		return ew.request(codec.RecRequestDelete, rec.List, rec.Neighbor)
 	case state.HidesEdges() && !hiddenByDst:
-		return ew.request(codec.RecRequestHide, rec.List, rec.Peer)
+		return ew.request(codec.RecRequestHide, rec.List, rec.Neighbor)
 	case !state.HidesEdges() && (hiddenByDst || rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden):
 		// The destination vertex is visible, but the edge is hidden. The vertex may have been
 		// unhidden after this shard requested to hide the edge, so send a request that undoes the
 		// earlier one.
-		return ew.request(codec.RecRequestShow, rec.List, rec.Peer)
+		return ew.request(codec.RecRequestShow, rec.List, rec.Neighbor)
 	}
 	return nil
 }
@@ -208,9 +208,9 @@ func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 // l.Vertex. The key l identifies the edge's inverse list.
 func (ew *edgeWriter) request(kind codec.RecordKind, l graph.ListKey, src uint64) error {
 	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
-	rec := codec.Record{Kind: kind, Pos: ew.log.reserve(), List: def.ForwardList(src), Peer: l.Vertex.ID}
+	rec := codec.Record{Kind: kind, Position: ew.log.reserve(), List: def.ForwardList(src), Neighbor: l.Vertex.ID}
 	if mark, ok := ew.marks.byVertex[l.Vertex]; ok {
-		mark.LastRequest = rec.Pos
+		mark.LastRequest = rec.Position
 		ew.marks.set(l.Vertex, mark)
 	}
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
@@ -224,9 +224,9 @@ func (ew *edgeWriter) request(kind codec.RecordKind, l graph.ListKey, src uint64
 func (ew *edgeWriter) applyRequest(rec *codec.Record) error {
 	def, ok := ew.meta.schema.EdgeTypeByID(rec.List.Type)
 	if !ok {
-		return kv.Corruptionf("record %d has unknown edge type %d", rec.Pos, rec.List.Type)
+		return kv.Corruptionf("record %d has unknown edge type %d", rec.Position, rec.List.Type)
 	}
-	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec.Kind, forwardEdge{def, rec.List.Vertex.ID, rec.Peer})
+	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec.Kind, forwardEdge{def, rec.List.Vertex.ID, rec.Neighbor})
 }
 
 // changeOnBehalfOf deletes, hides or unhides an edge because one of its two vertices is being

@@ -112,18 +112,18 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 		if mark.Cursor.Type != l.Type || mark.Cursor.Dir != l.Dir {
 			mark.Cursor = codec.JobCursor{Type: l.Type, Dir: l.Dir}
 		}
-		peers, err := jr.peersFrom(l, mark.Cursor.Next, remaining)
+		neighbors, err := jr.neighborsFrom(l, mark.Cursor.Next, remaining)
 		if err != nil {
 			return err
 		}
-		for _, peer := range peers {
-			if err := jr.processEdge(l, peer, mark.State); err != nil {
-				return fmt.Errorf("list %v, peer %d: %w", l, peer, err)
+		for _, neighbor := range neighbors {
+			if err := jr.processEdge(l, neighbor, mark.State); err != nil {
+				return fmt.Errorf("list %v, neighbor %d: %w", l, neighbor, err)
 			}
-			mark.Cursor.Next = peer + 1
+			mark.Cursor.Next = neighbor + 1
 			mark.Done++
 		}
-		if remaining -= len(peers); remaining == 0 {
+		if remaining -= len(neighbors); remaining == 0 {
 			mark.Scanned = false
 			break
 		}
@@ -138,9 +138,9 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	return nil
 }
 
-// peersFrom returns up to limit neighbor IDs from an edge list, in ascending order, starting with
+// neighborsFrom returns up to limit neighbor IDs from an edge list, in ascending order, starting with
 // the smallest ID >= first.
-func (jr *jobRunner) peersFrom(key graph.ListKey, first uint64, limit int) (peers []uint64, err error) {
+func (jr *jobRunner) neighborsFrom(key graph.ListKey, first uint64, limit int) (neighbors []uint64, err error) {
 	l, err := jr.lists.open(key)
 	if err != nil {
 		return nil, err
@@ -150,13 +150,13 @@ func (jr *jobRunner) peersFrom(key graph.ListKey, first uint64, limit int) (peer
 		q.From = &edgelist.Key{ID: first - 1}
 	}
 	it := l.w.Iter(q)
-	for len(peers) < limit && it.Next() {
-		peers = append(peers, it.Edge().Peer)
+	for len(neighbors) < limit && it.Next() {
+		neighbors = append(neighbors, it.Edge().Neighbor)
 	}
-	return peers, l.wrap(it.Err())
+	return neighbors, l.wrap(it.Err())
 }
 
-func (jr *jobRunner) processEdge(l graph.ListKey, peer uint64, state graph.VertexState) error {
+func (jr *jobRunner) processEdge(l graph.ListKey, neighbor uint64, state graph.VertexState) error {
 	request := codec.RecRequestShow
 	switch state {
 	case graph.VertexDeleting:
@@ -166,10 +166,10 @@ func (jr *jobRunner) processEdge(l graph.ListKey, peer uint64, state graph.Verte
 	}
 	def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
 	// For a symmetric edge type, the vertex with the smaller ID stores the authoritative copy of the edge.
-	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= peer {
-		return jr.edges.request(request, l, peer)
+	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= neighbor {
+		return jr.edges.request(request, l, neighbor)
 	}
-	return jr.edges.changeOnBehalfOf(codec.HiddenBySource, request, forwardEdge{def, l.Vertex.ID, peer})
+	return jr.edges.changeOnBehalfOf(codec.HiddenBySource, request, forwardEdge{def, l.Vertex.ID, neighbor})
 }
 
 // applyEnd ends a vertex's job if the work is complete. A delete job is complete only if the vertex

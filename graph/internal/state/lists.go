@@ -118,7 +118,7 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 	for _, e := range adds {
 		inserted, err := w.Insert(e)
 		if err == nil && !inserted {
-			ls.reportMismatch(&codec.Record{Kind: codec.RecAdd, List: key, Peer: e.Peer, Pos: version})
+			ls.reportMismatch(&codec.Record{Kind: codec.RecAdd, List: key, Neighbor: e.Neighbor, Position: version})
 			_, _, err = w.Update(e)
 		}
 		if err != nil {
@@ -158,12 +158,12 @@ func (ls *listSet) discard(key graph.ListKey) {
 	ls.discarded[key] = true
 }
 
-// get opens a list and looks up the edge to peer.
-func (ls *listSet) get(key graph.ListKey, peer uint64) (l *openList, e edgelist.Edge, found bool, err error) {
+// get opens a list and looks up the edge to neighbor.
+func (ls *listSet) get(key graph.ListKey, neighbor uint64) (l *openList, e edgelist.Edge, found bool, err error) {
 	if l, err = ls.open(key); err != nil {
 		return nil, e, false, err
 	}
-	e, found, err = l.w.Get(peer)
+	e, found, err = l.w.Get(neighbor)
 	return l, e, found, l.wrap(err)
 }
 
@@ -210,29 +210,29 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 	}
 	key := headKey(&rec.List)
 	// A blind add evicts the list from the page cache, which is a loss only if readers use the list.
-	if ls.opened[key] != nil || ls.discarded[rec.List] || ls.cache.WasRead(key, ls.views.Generation()) {
+	if ls.opened[key] != nil || ls.discarded[rec.List] || ls.cache.WasRead(key, ls.views.CacheVersion()) {
 		return false
 	}
 	if rec.List.Dir == graph.Out {
-		return ls.filter.addIfAbsent(&rec.List, rec.Peer) && ls.blind.allow(&rec.List)
+		return ls.filter.addIfAbsent(&rec.List, rec.Neighbor) && ls.blind.allow(&rec.List)
 	}
 	// A shard that was recovered after losing quorum may send the same edge twice. One merge
 	// operand cannot hold duplicates, so the second add must read the list.
 	adds, _ := ls.blindAdds(&rec.List)
-	return !slices.ContainsFunc(adds, func(e edgelist.Edge) bool { return e.Peer == rec.Peer }) && ls.blind.allow(&rec.List)
+	return !slices.ContainsFunc(adds, func(e edgelist.Edge) bool { return e.Neighbor == rec.Neighbor }) && ls.blind.allow(&rec.List)
 }
 
 // addBlind adds rec's edge to its list without reading the list, and sets the list's version to
 // pos. Call it only if canAddBlind returned true.
 func (ls *listSet) addBlind(rec *codec.Record, pos uint64) {
-	ls.unwritten.Add(view.BlindAdd{List: rec.List, Peer: rec.Peer, Time: rec.Time, Pos: pos})
+	ls.unwritten.Add(view.BlindAdd{List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time, Position: pos})
 }
 
 func (ls *listSet) reportMismatch(rec *codec.Record) {
 	ls.views.Mismatches.Add(1)
 	if ls.cfg.OnMismatch != nil {
-		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v, peer %d: delivered edge change %d (kind %d) did not match the inverse list's contents",
-			ls.rows.shard, rec.List, rec.Peer, rec.Pos, rec.Kind))
+		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v, neighbor %d: delivered edge change %d (kind %d) did not match the inverse list's contents",
+			ls.rows.shard, rec.List, rec.Neighbor, rec.Position, rec.Kind))
 	}
 }
 
@@ -349,7 +349,7 @@ func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
 	ls.edges = ls.edges[:0]
 	for _, ref := range refs {
 		a := &ls.unwritten.Adds()[ref.add]
-		ls.edges, version = append(ls.edges, edgelist.Edge{Peer: a.Peer, Time: a.Time}), a.Pos
+		ls.edges, version = append(ls.edges, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}), a.Position
 	}
 	if ls.buf, err = ls.scratch.AppendInsert(refs[0].appendKey(ls.buf[:0]), version, ls.edges); err != nil {
 		return err
@@ -377,15 +377,15 @@ func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 // updateCache applies a committed batch to the page cache. Call it before making the batch visible
 // to readers.
 func (ls *listSet) updateCache() {
-	generation := ls.views.Generation()
+	cacheVersion := ls.views.CacheVersion()
 	for _, p := range ls.writtenPages {
-		ls.cache.Replace(p.key, p.page, generation)
+		ls.cache.Replace(p.key, p.page, cacheVersion)
 	}
 	for _, key := range ls.stalePages {
 		ls.cache.Drop(key)
 	}
 	for v := range ls.unwritten.StringIDs() { // any order: the keys are distinct
-		ls.cache.SetCount(pagecache.StringIDKey(v), 1, generation)
+		ls.cache.SetCount(pagecache.StringIDKey(v), 1, cacheVersion)
 	}
 	reset(&ls.writtenPages)
 	reset(&ls.stalePages)

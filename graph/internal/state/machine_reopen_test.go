@@ -113,7 +113,7 @@ func replicatedState(m *state.Machine) string {
 	fmt.Fprintf(&b, "load %+v\n", m.Applied().Load)
 	for _, s := range m.Streams() {
 		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {
-			fmt.Fprintln(&b, "stream", s.Peer, "out", s.Trimmed, s.Spilled, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
+			fmt.Fprintln(&b, "stream", s.Remote, "out", s.Trimmed, s.Spilled, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
 		}
 	}
 	return b.String()
@@ -145,18 +145,18 @@ func (r *reopenTest) runSteps(n int) {
 	s := r.running
 	for range n {
 		ids := s.ids()
-		m, peer := s.machines[ids[r.rng.Intn(len(ids))]], ids[r.rng.Intn(len(ids))]
+		m, remote := s.machines[ids[r.rng.Intn(len(ids))]], ids[r.rng.Intn(len(ids))]
 		s.clockOffset += r.rng.Int63n(3 * time.Second.Microseconds())
 		if r.rng.Intn(4) == 0 {
 			graphtest.Commit(r.t, m)
-			if d := s.nextDelivery(m.Config().ID, peer, 1+r.rng.Intn(9)); d != nil && peer != m.Config().ID {
-				s.deliver(peer, d, true)
+			if d := s.nextDelivery(m.Config().ID, remote, 1+r.rng.Intn(9)); d != nil && remote != m.Config().ID {
+				s.deliver(remote, d, true)
 			}
 			continue
 		}
 		var cmds [][]byte
 		for want := 1 + r.rng.Intn(3); len(cmds) < want; {
-			if cmd := r.randomCommand(m, peer); cmd != nil {
+			if cmd := r.randomCommand(m, remote); cmd != nil {
 				cmds = append(cmds, cmd)
 			}
 		}
@@ -165,7 +165,7 @@ func (r *reopenTest) runSteps(n int) {
 }
 
 // randomCommand returns a command for m, or nil if the kind it drew is not applicable now.
-func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
+func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 	rng, s, view := r.rng, r.running, m.Views().Peek()
 	vertex := graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(12))}
 	ref := graph.CounterRef{Key: fmt.Sprint("key", rng.Intn(4))}
@@ -186,9 +186,9 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	case 4:
 		return []byte{codec.CmdExpire}
 	case 5:
-		return trimCommand(m.Epoch(), peer, s.acked[[2]uint32{m.Config().ID, peer}])
+		return trimCommand(m.Epoch(), remote, s.acked[[2]uint32{m.Config().ID, remote}])
 	case 6:
-		return codec.EncodeSetOwners(s.machines[peer].Applied().Owners)
+		return codec.EncodeSetOwners(s.machines[remote].Applied().Owners)
 	case 7:
 		if !r.restoring && len(s.machines) < 5 && rng.Intn(3) == 0 {
 			return codec.Split{Child: uint32(len(s.machines)), At: (m.Applied().Descriptor.First + m.Applied().Descriptor.Last) / 2}.Encode()
@@ -230,8 +230,8 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 			return []byte{codec.CmdRecover}
 		}
 	case 21:
-		if peer != m.Config().ID {
-			return codec.Skip{From: peer, Epoch: m.Epoch(), To: 1}.Encode()
+		if remote != m.Config().ID {
+			return codec.Skip{From: remote, Epoch: m.Epoch(), To: 1}.Encode()
 		}
 	case 27:
 		id := graph.StringID{Type: stringVertexType, Text: fmt.Sprint(rng.Intn(9)), Hash: uint64(rng.Intn(2)) << 63}
@@ -358,7 +358,7 @@ func (r *reopenTest) backupAndRestore() {
 	r.restoring = true
 	for _, op := range phases {
 		for _, id := range s.ids() {
-			c := codec.UploadCommand{Op: op, UploadID: restoreID(r.restores), SeqNum: position, Schema: schema, Part: lastPart(rows[id])}
+			c := codec.UploadCommand{Op: op, UploadID: restoreID(r.restores), Position: position, Schema: schema, Part: lastPart(rows[id])}
 			if rejected := s.applyRestore(id, c); rejected != "" {
 				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, rejected)
 			}

@@ -94,7 +94,7 @@ func TestInvalidCommandsStopShard(t *testing.T) {
 func deliveryEnd(cmd []byte) (last uint64) {
 	_ = codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error {
 		for _, row := range d.Rows {
-			_ = codec.ForEachRecordAfter(0, row, func(r *codec.Record) { last = r.Pos })
+			_ = codec.ForEachRecordAfter(0, row, func(r *codec.Record) { last = r.Position })
 		}
 		return nil
 	})
@@ -174,7 +174,7 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 		r := codec.ReadRow(row)
 		for r.Next() {
 		}
-		return r.Rec.Pos
+		return r.Rec.Position
 	}
 	send := func(from, to int, after uint64) codec.DeliverResult {
 		t.Helper()
@@ -217,7 +217,7 @@ func TestDeliveryWaitsForSchema(t *testing.T) {
 	defer m.Close()
 	_, dst := graphtest.CrossShardPair()
 	w := codec.RowWriter{}
-	w.Add(&codec.Record{Pos: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Peer: 1, Time: 1})
+	w.Add(&codec.Record{Position: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Neighbor: 1, Time: 1})
 	d := codec.Delivery{From: 0, SchemaVersion: 2, Rows: [][]byte{w.Buf}}
 	if r := graphtest.MustApply(t, m, 1, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" || r.Cursor != 0 {
 		t.Fatalf("delivery result = %+v, want a rejection", r)
@@ -241,7 +241,7 @@ func TestApplyRejectsUnownedSlots(t *testing.T) {
 		t.Errorf("mutation in another shard's slot: outcome = %d, want Failed", out)
 	}
 	w := codec.RowWriter{}
-	w.Add(&codec.Record{Pos: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Peer: src, Time: 1})
+	w.Add(&codec.Record{Position: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Neighbor: src, Time: 1})
 	d := codec.Delivery{From: 1, SchemaVersion: 1, Rows: [][]byte{w.Buf}}
 	if r := graphtest.MustApply(t, m, 2, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" || r.Cursor != 0 {
 		t.Errorf("delivery for another shard's slot: got %+v, want a rejection", r)
@@ -320,10 +320,10 @@ func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 		value, err := it.Value()
 		graphtest.Must(t, err)
 		for r := codec.ReadRow(value); r.Next(); {
-			if last != 0 && r.Rec.Pos != last+1 {
-				t.Fatalf("change %d follows change %d, want consecutive positions", r.Rec.Pos, last)
+			if last != 0 && r.Rec.Position != last+1 {
+				t.Fatalf("change %d follows change %d, want consecutive positions", r.Rec.Position, last)
 			}
-			last = r.Rec.Pos
+			last = r.Rec.Position
 			count++
 		}
 	}

@@ -119,8 +119,8 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos uint64, totals cod
 		md.lineage = &codec.Lineage{Root: own.Shard, First: own.First, Last: own.Last}
 	}
 	md.setOwners(md.owners.Merge([]graph.ShardDescriptor{
-		{First: own.First, Last: at - 1, Shard: own.Shard, Gen: own.Gen + 1},
-		{First: at, Last: own.Last, Shard: child.shard, Gen: own.Gen + 1},
+		{First: own.First, Last: at - 1, Shard: own.Shard, Version: own.Version + 1},
+		{First: at, Last: own.Last, Shard: child.shard, Version: own.Version + 1},
 	}))
 	lineage := *md.lineage
 	lineage.Base = totals

@@ -37,7 +37,7 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 		// not have been delivered yet.
 		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
 		if res[i].Inverse.Shard = shard; !local {
-			res[i].Inverse.Pos = ew.streams.get(shard).Last
+			res[i].Inverse.Position = ew.streams.get(shard).Last
 		}
 	}
 	return res, d.Finish()
@@ -77,7 +77,7 @@ func effectOf(outcome graph.Outcome, err error) (codec.MutationEffect, error) {
 }
 
 func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
-	e := edgelist.Edge{Peer: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
+	e := edgelist.Edge{Neighbor: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
 	limited := mu.Quota != nil || f.def.MaxOutDegree > 0
 	exists := false
 	if mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle || mu.Op == graph.OpAdd && limited { // Other writes skip this lookup.

@@ -34,7 +34,7 @@ func (m *Machine) applyRecover(body []byte) {
 	}
 }
 
-// extendAllStreams advances the last sequence number of every stream to another shard to the
+// extendAllStreams advances the last position of every stream to another shard to the
 // current change log position. After recovery from quorum loss, a receiver may have applied records
 // that this replica has lost, and so be past the stream's end. Such a stream could never be
 // trimmed, and vertex jobs and backups that wait for the trim would block.

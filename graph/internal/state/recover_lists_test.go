@@ -158,7 +158,7 @@ func runRandomListLoss(t *testing.T, seed int64) {
 		if l.Dir == graph.HiddenOut { // Hidden inverse edges have no properties to recover.
 			got = graphtest.WithoutProps(got)
 			for _, e := range original[l] {
-				if k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer}); s.model[k].Time == e.Time {
+				if k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor}); s.model[k].Time == e.Time {
 					s.model[k] = edgelist.Edge{Time: e.Time}
 				}
 			}

@@ -96,8 +96,8 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	if err != nil {
 		return err
 	}
-	rec.List, rec.Peer, rec.Time = f.list(), f.dst, e.Time
-	rec.Pos = ew.log.append(graph.SlotOf(rec.List.Vertex), rec)
+	rec.List, rec.Neighbor, rec.Time = f.list(), f.dst, e.Time
+	rec.Position = ew.log.append(graph.SlotOf(rec.List.Vertex), rec)
 	return ew.sendInverse(f, rec)
 }
 
@@ -133,7 +133,7 @@ func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
 	}
 	if changed {
 		// Log the repair, so that caches drop the data that they read while the list was wrong.
-		ew.log.append(graph.SlotOf(rec.List.Vertex), codec.Record{Kind: codec.RecRepaired, List: rec.List, Peer: rec.Peer, Time: rec.Time})
+		ew.log.append(graph.SlotOf(rec.List.Vertex), codec.Record{Kind: codec.RecRepaired, List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time})
 	}
 	if rec.Bits == codec.SyncAbsent {
 		return nil
@@ -143,12 +143,12 @@ func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
 
 // syncList makes a list contain e if want is true, and removes e otherwise.
 func (ew *edgeWriter) syncList(key graph.ListKey, e edgelist.Edge, want bool) (changed bool, err error) {
-	l, old, found, err := ew.lists.get(key, e.Peer)
+	l, old, found, err := ew.lists.get(key, e.Neighbor)
 	switch {
 	case err != nil:
 		return false, err
 	case found && !want:
-		_, _, err = l.w.Delete(e.Peer)
+		_, _, err = l.w.Delete(e.Neighbor)
 	case !found && want:
 		_, err = l.w.Insert(e)
 	case found && (old.Time != e.Time || !bytes.Equal(old.Props, e.Props)):

@@ -105,8 +105,8 @@ func TestAdjustmentsAreIdempotent(t *testing.T) {
 // duplicateAddDeliveries returns two deliveries that add the same edge, as if the source shard had
 // lost the edge between them.
 func duplicateAddDeliveries(l graph.ListKey, src uint64) (ds []codec.Delivery) {
-	for i, rec := range []codec.Record{{Pos: 5, Time: 7}, {Pos: 6, Time: 9}} {
-		rec.Kind, rec.List, rec.Peer = codec.RecAdd, l, src
+	for i, rec := range []codec.Record{{Position: 5, Time: 7}, {Position: 6, Time: 9}} {
+		rec.Kind, rec.List, rec.Neighbor = codec.RecAdd, l, src
 		w := codec.RowWriter{}
 		w.Add(&rec)
 		ds = append(ds, codec.Delivery{From: 0, SchemaVersion: 1, After: uint64(i) * 5, Rows: [][]byte{w.Buf}})
@@ -196,14 +196,14 @@ func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 			w.Add(&recs[i])
 		}
 		d := codec.Delivery{From: 0, SchemaVersion: 1, After: after, Rows: [][]byte{w.Buf}}
-		after = w.Pos
+		after = w.Position
 		graphtest.MustApply(t, m, int64(after+2), d.Encode())
 	}
 	var recs []codec.Record
 	for i := range uint64(600) { // These are enough edges to make the list a tree.
-		r := codec.Record{Kind: codec.RecAdd, List: in, Peer: i + 1, Time: int64(i + 1), Pos: 2*i + 1}
+		r := codec.Record{Kind: codec.RecAdd, List: in, Neighbor: i + 1, Time: int64(i + 1), Position: 2*i + 1}
 		h := r
-		h.Kind, h.Pos, h.Bits = codec.RecHide, r.Pos+1, codec.HiddenBySource
+		h.Kind, h.Position, h.Bits = codec.RecHide, r.Position+1, codec.HiddenBySource
 		recs = append(recs, r, h)
 	}
 	deliver(recs...)
@@ -217,5 +217,5 @@ func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 	}
 	graphtest.Must(t, errors.Join(it.Close(), b.Commit(kv.NoSync), b.Close()))
 	m.Views().Invalidate()
-	deliver(codec.Record{Kind: codec.RecDeleteHidden, List: in, Peer: 1, Time: 1, Pos: after + 1})
+	deliver(codec.Record{Kind: codec.RecDeleteHidden, List: in, Neighbor: 1, Time: 1, Position: after + 1})
 }

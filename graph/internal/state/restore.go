@@ -38,7 +38,7 @@ func (m restorer) begin(cmd *codec.UploadCommand) (rejected string) {
 	r := m.restore
 	r.discardStaged()
 	r.reset(cmd, graph.UploadStaging, m.meta.clock.Now)
-	r.Restore.SeqNum, r.Restore.Schema = cmd.SeqNum, bytes.Clone(cmd.Schema)
+	r.Restore.Position, r.Restore.Schema = cmd.Position, bytes.Clone(cmd.Schema)
 	return ""
 }
 
@@ -113,9 +113,9 @@ func (m *Machine) deleteOldData() {
 	m.derived.setBackfills(nil)
 	m.purge.set(nil)
 	m.bulk.cancel()
-	// Continue numbering changes above the highest sequence number of both the old data and the
+	// Continue numbering changes above the highest position of both the old data and the
 	// backup. No number is then reused, and the versions of restored lists keep increasing.
-	m.log.restartAt(max(m.log.pos, r.Restore.SeqNum)+1, m.meta.clock.Now)
+	m.log.restartAt(max(m.log.pos, r.Restore.Position)+1, m.meta.clock.Now)
 	if l := m.meta.lineage; l != nil {
 		// Clear Lineage.Base, the totals inherited in a split, because the restore recounts all
 		// edges.

@@ -109,7 +109,7 @@ func TestChildInheritsRetention(t *testing.T) {
 	}
 	s.split(0, 1, graphtest.HalfSlot)
 	for id, m := range s.machines {
-		if m.Applied().Retention.Bounds != (graph.Retention{Entries: 5000, Age: time.Hour}) || m.Applied().Retention.Marks[0].Pos != m.Applied().ChangeFloor {
+		if m.Applied().Retention.Bounds != (graph.Retention{Entries: 5000, Age: time.Hour}) || m.Applied().Retention.Marks[0].Position != m.Applied().ChangeFloor {
 			t.Errorf("shard %d: retention = %+v, want the parent's limits and a first mark at %d", id, m.Applied().Retention, m.Applied().ChangeFloor)
 		}
 	}

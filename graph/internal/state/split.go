@@ -27,7 +27,7 @@ type childShard struct {
 func (m *Machine) IsSplitCommand(cmd []byte) bool { return len(cmd) > 0 && cmd[0] == codec.CmdSplit }
 
 // WasSplit implements kv.Splitter.
-func (m *Machine) WasSplit() bool { return m.meta.own != nil && m.meta.own.Gen > 0 }
+func (m *Machine) WasSplit() bool { return m.meta.own != nil && m.meta.own.Version > 0 }
 
 // applySplit validates a split and schedules it for the end of the entry.
 func (m *Machine) applySplit(s codec.Split) (res codec.SplitResult) {

@@ -40,7 +40,7 @@ func (noOutbox) Reroute(*codec.Stream, uint64) {}
 // the number of shards.
 type streamSet struct {
 	rows    shardRows
-	streams map[uint32]*stream // by peer
+	streams map[uint32]*stream // by remote shard
 
 	sending  []*stream // streams that have records in the current entry
 	received []*stream // streams whose cursors are not published yet
@@ -68,30 +68,30 @@ const maxIdleRecordBytes = 256 << 10
 
 func (ss *streamSet) load() error {
 	stored, err := codec.ReadStreams(ss.rows.store, ss.rows.shard)
-	for peer, state := range stored { // any order: the streams are independent
-		s := ss.get(peer)
+	for remote, state := range stored { // any order: the streams are independent
+		s := ss.get(remote)
 		s.Stream, s.received, ss.received = *state, true, append(ss.received, s)
 	}
 	return err
 }
 
 // get returns the state of the update stream to and from the given shard, creating the state if necessary.
-func (ss *streamSet) get(peer uint32) *stream {
-	s := ss.streams[peer]
+func (ss *streamSet) get(remote uint32) *stream {
+	s := ss.streams[remote]
 	if s == nil {
 		if ss.streams == nil {
 			ss.streams = map[uint32]*stream{}
 		}
-		s = &stream{Stream: codec.Stream{Peer: peer}}
-		ss.streams[peer] = s
+		s = &stream{Stream: codec.Stream{Remote: remote}}
+		ss.streams[remote] = s
 	}
 	return s
 }
 
-// states returns all streams, ordered by peer.
+// states returns all streams, ordered by remote shard.
 func (ss *streamSet) states() (states []*codec.Stream) {
-	for _, peer := range slices.Sorted(maps.Keys(ss.streams)) {
-		states = append(states, &ss.streams[peer].Stream)
+	for _, remote := range slices.Sorted(maps.Keys(ss.streams)) {
+		states = append(states, &ss.streams[remote].Stream)
 	}
 	return states
 }
@@ -113,23 +113,23 @@ func (ss *streamSet) setCursor(s *stream, pos uint64) {
 	}
 }
 
-// extendTo sets the last sequence number of the stream to peer, and returns the stream. The
+// extendTo sets the last position of the stream to remote, and returns the stream. The
 // receiving shard is then advanced to pos even if no record has that number.
-func (ss *streamSet) extendTo(peer uint32, pos uint64) *stream {
-	s := ss.get(peer)
+func (ss *streamSet) extendTo(remote uint32, pos uint64) *stream {
+	s := ss.get(remote)
 	s.Last, s.Reach, ss.rerouted = pos, pos, append(ss.rerouted, s)
 	ss.markDirty(s)
 	return s
 }
 
 // send queues a record for delivery to the given shard.
-func (ss *streamSet) send(peer uint32, rec *codec.Record) {
-	s := ss.get(peer)
+func (ss *streamSet) send(remote uint32, rec *codec.Record) {
+	s := ss.get(remote)
 	if s.records.Empty() {
 		ss.sending = append(ss.sending, s)
 		ss.markDirty(s)
 	}
-	s.Last = rec.Pos
+	s.Last = rec.Position
 	s.records.Add(rec)
 }
 
@@ -145,8 +145,8 @@ func (ss *streamSet) finishEntry() {
 	}
 	row := codec.SharedRow{Value: make([]byte, 0, size)}
 	for _, s := range ss.sending {
-		row.Value = codec.OutboxRow{To: s.Peer, Last: s.records.Pos, Records: s.records.Buf}.AppendTo(row.Value)
-		row.Last = max(row.Last, s.records.Pos)
+		row.Value = codec.OutboxRow{To: s.Remote, Last: s.records.Position, Records: s.records.Buf}.AppendTo(row.Value)
+		row.Last = max(row.Last, s.records.Position)
 		if s.records.Reset(); cap(s.records.Buf)*len(ss.streams) > maxIdleRecordBytes {
 			s.records.Buf = nil
 		}
@@ -179,7 +179,7 @@ func (ss *streamSet) hasSharedUpTo(pos uint64) (found bool, err error) {
 	}
 	err = codec.ForEachOutboxRow(oldest, func(r codec.OutboxRow) {
 		records := codec.ReadRow(r.Records)
-		found = found || records.Next() && records.Rec.Pos <= pos
+		found = found || records.Next() && records.Rec.Position <= pos
 	})
 	return found, err
 }
@@ -189,12 +189,12 @@ func (ss *streamSet) applyTrim(t codec.Trim, epoch uint64) error {
 		return nil
 	}
 	for _, acked := range t.Acked {
-		if s := ss.get(acked.Shard); acked.Pos > s.Trimmed && acked.Pos <= s.Last {
+		if s := ss.get(acked.Shard); acked.Position > s.Trimmed && acked.Position <= s.Last {
 			if s.Spilled > s.Trimmed {
-				ss.deletes = append(ss.deletes, ss.span(s.Peer, 0, acked.Pos))
-				ss.spilled = slices.DeleteFunc(ss.spilled, func(r codec.OutboxRow) bool { return r.To == s.Peer && r.Last <= acked.Pos })
+				ss.deletes = append(ss.deletes, ss.span(s.Remote, 0, acked.Position))
+				ss.spilled = slices.DeleteFunc(ss.spilled, func(r codec.OutboxRow) bool { return r.To == s.Remote && r.Last <= acked.Position })
 			}
-			s.Trimmed = acked.Pos
+			s.Trimmed = acked.Position
 			ss.markDirty(s)
 		}
 	}
@@ -233,13 +233,13 @@ func (ss *streamSet) deleteShared(upTo uint64) error {
 // store.
 func (ss *streamSet) needsWrite() bool { return len(ss.spilled) > 0 }
 
-func (ss *streamSet) key(peer uint32, pos uint64) []byte {
-	return codec.OutboxKey(nil, ss.rows.shard, peer, pos)
+func (ss *streamSet) key(remote uint32, pos uint64) []byte {
+	return codec.OutboxKey(nil, ss.rows.shard, remote, pos)
 }
 
-// span returns the keys of the outbox rows for peer that end in (after, upTo].
-func (ss *streamSet) span(peer uint32, after, upTo uint64) kv.Span {
-	return kv.Span{Lower: ss.key(peer, after+1), Upper: append(ss.key(peer, upTo), 0)}
+// span returns the keys of the outbox rows for remote that end in (after, upTo].
+func (ss *streamSet) span(remote uint32, after, upTo uint64) kv.Span {
+	return kv.Span{Lower: ss.key(remote, after+1), Upper: append(ss.key(remote, upTo), 0)}
 }
 
 func (ss *streamSet) scan(span kv.Span, fn func(last uint64, row []byte) error) error {
@@ -264,7 +264,7 @@ func (ss *streamSet) write(b kv.Batch) error {
 	}
 	for _, s := range ss.dirty {
 		if s.dirty {
-			err = cmp.Or(err, ss.writeStreamRow(b, s.Peer))
+			err = cmp.Or(err, ss.writeStreamRow(b, s.Remote))
 		}
 	}
 	err = cmp.Or(err, ss.writeRows(b, ss.moved), ss.writeRows(b, ss.spilled))
@@ -272,16 +272,16 @@ func (ss *streamSet) write(b kv.Batch) error {
 	return err
 }
 
-// writeStreamRow writes the row that holds the stream of peer. Several streams share that row, so
+// writeStreamRow writes the row that holds the stream of remote. Several streams share that row, so
 // it clears the dirty flag of all of them.
-func (ss *streamSet) writeStreamRow(b kv.Batch, peer uint32) error {
+func (ss *streamSet) writeStreamRow(b kv.Batch, remote uint32) error {
 	states := make([]*codec.Stream, 0, codec.StreamsPerRow)
 	for i := range uint32(codec.StreamsPerRow) {
-		if s := ss.streams[peer-peer%codec.StreamsPerRow+i]; s != nil {
+		if s := ss.streams[remote-remote%codec.StreamsPerRow+i]; s != nil {
 			s.dirty, states = false, append(states, &s.Stream)
 		}
 	}
-	return b.Set(codec.StreamKey(nil, ss.rows.shard, peer), codec.EncodeStreams(states...))
+	return b.Set(codec.StreamKey(nil, ss.rows.shard, remote), codec.EncodeStreams(states...))
 }
 
 func (ss *streamSet) writeRows(b kv.Batch, rows []codec.OutboxRow) (err error) {
@@ -298,7 +298,7 @@ func (ss *streamSet) writeRows(b kv.Batch, rows []codec.OutboxRow) (err error) {
 func (ss *streamSet) publishCursors(views *view.Publisher) {
 	for _, s := range ss.received {
 		s.received = false
-		views.SetReceived(s.Peer, s.Cursor)
+		views.SetReceived(s.Remote, s.Cursor)
 	}
 	ss.received = ss.received[:0]
 }
@@ -324,9 +324,9 @@ func (ss *streamSet) notify(outbox OutboxListener, routes *view.Routes) {
 func (ss *streamSet) split(child shardRows) *streamSet {
 	c := &streamSet{rows: child}
 	for _, parent := range ss.states() {
-		s := c.get(parent.Peer)
+		s := c.get(parent.Remote)
 		if parent.Last > 0 {
-			c.extendTo(s.Peer, parent.Last)
+			c.extendTo(s.Remote, parent.Last)
 			s.Predecessor = codec.Predecessor{Shard: ss.rows.shard, Base: parent.Last}
 		}
 		if parent.HasCursor {
@@ -338,7 +338,7 @@ func (ss *streamSet) split(child shardRows) *streamSet {
 
 // reroute handles the split of a destination shard (parent) into new shards (children). It moves
 // each queued record whose slot now belongs to a child into that child's stream. The records keep
-// their sequence numbers, because each child resumes from the last number that the parent applied.
+// their positions, because each child resumes from the last number that the parent applied.
 func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owners) error {
 	from := ss.get(parent)
 	if from.Last == 0 {
@@ -386,7 +386,7 @@ func partitionRow(value []byte, owners graph.Owners) (parts []codec.OutboxRow, e
 		writers[to].Add(rec)
 	})
 	for _, to := range slices.Sorted(maps.Keys(writers)) {
-		parts = append(parts, codec.OutboxRow{To: to, Last: writers[to].Pos, Records: writers[to].Buf})
+		parts = append(parts, codec.OutboxRow{To: to, Last: writers[to].Position, Records: writers[to].Buf})
 	}
 	return parts, err
 }

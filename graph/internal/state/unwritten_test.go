@@ -48,7 +48,7 @@ func (em edgeModel) check(t *testing.T, v *view.View) {
 			}
 			for it := list.Iter(edgelist.Query{Order: edgelist.Order(id % 2)}); it.Next(); {
 				var key [2]uint64
-				key[side], key[1-side] = id, it.Edge().Peer
+				key[side], key[1-side] = id, it.Edge().Neighbor
 				got[key] = it.Edge().Time
 			}
 			n, _ := v.Count(listOf(id))

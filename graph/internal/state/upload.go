@@ -69,7 +69,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 	}
 	res.Owners, res.Detail = m.meta.owners, codec.EncodeUploadStatus(graph.UploadShard{
 		Upload:      u.Upload,
-		Draining:    u.Phase == graph.UploadDraining && !m.streams.trimmedUpTo(u.Load.FenceSeqNum),
+		Draining:    u.Phase == graph.UploadDraining && !m.streams.trimmedUpTo(u.Load.FencePosition),
 		Backfilling: len(m.derived.backfills) > 0,
 	})
 	return res, err

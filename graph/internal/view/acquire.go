@@ -11,11 +11,11 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Freshness specifies what a replica must have applied before it serves a read. Pos is the required
-// sequence number in the shard's own change log. Incoming gives, for each sending shard, the
-// sequence number of the last update required from that sender.
+// Freshness specifies what a replica must have applied before it serves a read. Position is the required
+// position in the shard's own change log. Incoming gives, for each sending shard, the
+// position of the last update required from that sender.
 type Freshness struct {
-	Pos      uint64
+	Position uint64
 	Incoming []codec.StreamPosition
 }
 
@@ -42,7 +42,7 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 	}
 	if maxWait == 0 {
 		return nil, fmt.Errorf("shard %d: the replica has not reached change log position %d: %w",
-			p.shard, f.Pos, graph.ErrNotFresh)
+			p.shard, f.Position, graph.ErrNotFresh)
 	}
 	ctx, step := calltrace.Start(ctx, "wait for position")
 	defer step.End()
@@ -56,9 +56,9 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("shard %d: waiting for change log position %d: %w", p.shard, f.Pos, ctx.Err())
+			return nil, fmt.Errorf("shard %d: waiting for change log position %d: %w", p.shard, f.Position, ctx.Err())
 		case <-timeout.C:
-			return nil, fmt.Errorf("shard %d: timed out waiting for change log position %d: %w", p.shard, f.Pos, graph.ErrNotFresh)
+			return nil, fmt.Errorf("shard %d: timed out waiting for change log position %d: %w", p.shard, f.Position, graph.ErrNotFresh)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shard %d: %w", p.shard, err)
 	}
-	if v.Position < f.Pos {
+	if v.Position < f.Position {
 		v.Release()
 		return nil, nil
 	}

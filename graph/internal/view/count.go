@@ -16,7 +16,7 @@ import (
 // storedCount returns the length that a list has in v.Snapshot. It adds no page to the cache.
 func (v *View) storedCount(l graph.ListKey) (uint64, error) {
 	p, head := v.publisher, pagecache.MakeKey(&l, edgelist.PageID{})
-	if n, known := p.cache.Count(head, v.generation); known {
+	if n, known := p.cache.Count(head, v.cacheVersion); known {
 		if invariants.Slow {
 			v.assertCount(l, n)
 		}
@@ -42,18 +42,18 @@ type rowCounter func(kv.Iterator) (n uint64, ok bool)
 // fillCount caches the count n for a key of vertex x, and prefetches other counts of the same kind.
 func (v *View) fillCount(key pagecache.Key, x graph.Vertex, n uint64, count rowCounter) {
 	p := v.publisher
-	if from, scan := p.cache.FillCount(key, n, v.generation, &p.generation); scan {
+	if from, scan := p.cache.FillCount(key, n, v.cacheVersion, &p.cacheVersion); scan {
 		// The scan is only a prefetch, so its error is ignored. A read of the corrupt row itself
 		// reports the error.
 		if counts, to, err := scanCounts(v.Snapshot, x, from, count); err == nil {
-			p.cache.FillScan(key, from, to, counts, v.generation, &p.generation)
+			p.cache.FillScan(key, from, to, counts, v.cacheVersion, &p.cacheVersion)
 		}
 	}
 }
 
 // readCount reads the length of a list from its head page.
 func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
-	if page, known := v.publisher.cache.Get(head, v.generation); known {
+	if page, known := v.publisher.cache.Get(head, v.cacheVersion); known {
 		if n, ok := edgelist.CountFromHead(page); ok {
 			if invariants.Slow {
 				v.assertCount(l, n)

@@ -23,7 +23,7 @@ type countFixture struct {
 	cache *pagecache.Cache
 	views *Publisher
 	lists []graph.ListKey
-	model map[graph.ListKey]uint64 // a list of length n has the peers 0 to n-1
+	model map[graph.ListKey]uint64 // a list of length n has the neighbors 0 to n-1
 }
 
 func newCountFixture(t *testing.T, cacheBytes int) *countFixture {
@@ -76,7 +76,7 @@ func (f *countFixture) resize(l graph.ListKey, n uint64, drop bool) {
 	opts.SplitEntries = 8
 	w, err := new(edgelist.Scratch).OpenWriter(&codec.UncachedSource{Key: l, Rows: f.store}, &opts)
 	for err == nil && w.Count() < n {
-		_, err = w.Insert(edgelist.Edge{Peer: w.Count()})
+		_, err = w.Insert(edgelist.Edge{Neighbor: w.Count()})
 	}
 	for err == nil && w.Count() > n {
 		_, _, err = w.Delete(w.Count() - 1)
@@ -90,7 +90,7 @@ func (f *countFixture) resize(l graph.ListKey, n uint64, drop bool) {
 		if drop {
 			f.cache.Drop(k)
 		} else {
-			f.cache.Replace(k, p, f.views.Generation())
+			f.cache.Replace(k, p, f.views.CacheVersion())
 		}
 	}
 	f.model[l] = n
@@ -159,7 +159,7 @@ func TestCountsNeedFewLookupsAndNoPages(t *testing.T) {
 	v := f.views.Peek()
 	for _, l := range f.lists {
 		f.checkCount(v, l, f.model[l])
-		if f.cache.WasRead(pagecache.MakeKey(&l, edgelist.PageID{}), v.generation) {
+		if f.cache.WasRead(pagecache.MakeKey(&l, edgelist.PageID{}), v.cacheVersion) {
 			t.Fatalf("counting list %v cached its page", l)
 		}
 	}

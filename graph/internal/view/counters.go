@@ -30,7 +30,7 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 	p := v.publisher
 	b, known := v.Overlay.Get(key, v.OverlayVersion)
 	if !known {
-		b, known = p.counters.Get(buf, key, v.generation)
+		b, known = p.counters.Get(buf, key, v.cacheVersion)
 		if invariants.Slow && known {
 			v.assertCounterRow(key, b)
 		}
@@ -52,10 +52,12 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 			return row, p.counterError(err, c)
 		}
 	}
-	p.counters.Fill(key, stored, v.generation, &p.generation)
+	p.counters.Fill(key, stored, v.cacheVersion, &p.cacheVersion)
 	return row, nil
 }
 
 // CounterRowWritten updates the cache of counter rows. The state machine calls it for each row of a
 // batch, between BeginWrite and Publish. A deleted row is empty.
-func (p *Publisher) CounterRowWritten(key, row []byte) { p.counters.Replace(key, row, p.Generation()) }
+func (p *Publisher) CounterRowWritten(key, row []byte) {
+	p.counters.Replace(key, row, p.CacheVersion())
+}

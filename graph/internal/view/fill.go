@@ -7,7 +7,7 @@ import (
 )
 
 // Fill reads the data for one cache entry into *fill. If req asks for a membership bitmap and the
-// list has fewer than req.MinPeers IDs in the requested range, Fill sets *fill to the zero value.
+// list has fewer than req.MinNeighbors IDs in the requested range, Fill sets *fill to the zero value.
 func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	*fill = graph.Fill{Timeline: v.Timeline, Position: v.Position}
 	if req.Kind == graph.FillCounts {
@@ -23,8 +23,8 @@ func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	switch req.Kind {
 	case graph.FillNewest:
 		err = fillNewest(fill, list, req.Edges)
-	case graph.FillPeers:
-		err = fillPeers(fill, list, req)
+	case graph.FillNeighbors:
+		err = fillNeighbors(fill, list, req)
 	default:
 		return graph.Invalidf("wants.kind", "1 for counts, 2 for newest edges or 3 for a membership bitmap",
 			"unknown kind of cache entry %d", req.Kind)
@@ -76,22 +76,22 @@ func fillNewest(fill *graph.Fill, l *edgelist.List, n int) error {
 	for len(fill.Edges) < n && it.Next() {
 		edge := it.Edge()
 		fill.Props = fill.Props || len(edge.Props) > 0
-		fill.Edges = append(fill.Edges, edgelist.Edge{Peer: edge.Peer, Time: edge.Time})
+		fill.Edges = append(fill.Edges, edgelist.Edge{Neighbor: edge.Neighbor, Time: edge.Time})
 	}
 	return it.Err()
 }
 
-func fillPeers(fill *graph.Fill, l *edgelist.List, req *graph.FillRequest) error {
+func fillNeighbors(fill *graph.Fill, l *edgelist.List, req *graph.FillRequest) error {
 	if req.Span == 0 {
 		*fill = graph.Fill{}
 		return nil
 	}
 	last := req.First + req.Span - 1
-	n, err := l.CountPeers(req.First, last)
+	n, err := l.CountNeighbors(req.First, last)
 	if err != nil {
 		return err
 	}
-	if n < req.MinPeers {
+	if n < req.MinNeighbors {
 		*fill = graph.Fill{}
 		return nil
 	}
@@ -101,8 +101,8 @@ func fillPeers(fill *graph.Fill, l *edgelist.List, req *graph.FillRequest) error
 		q.From = &edgelist.Key{ID: req.First - 1}
 	}
 	it := l.Iter(q)
-	for it.Next() && it.Edge().Peer <= last {
-		i := it.Edge().Peer - req.First
+	for it.Next() && it.Edge().Neighbor <= last {
+		i := it.Edge().Neighbor - req.First
 		fill.Bits[i/8] |= 0x80 >> (i % 8)
 	}
 	return it.Err()

@@ -38,7 +38,7 @@ func (p *Publisher) assertNext(v *View) {
 		old.assertChanges(p.asserted)
 	}
 	switch {
-	case !pagecache.SameEpoch(old.generation, v.generation):
+	case !pagecache.SameRange(old.cacheVersion, v.cacheVersion):
 		p.asserted = v.Position
 	case v.Snapshot == old.Snapshot:
 		p.asserted = old.Position
@@ -49,19 +49,19 @@ func (p *Publisher) assertNext(v *View) {
 
 // assertFollows asserts that the versions of v do not go backward from those of the previous view.
 func (v *View) assertFollows(old *View) {
-	if !pagecache.SameEpoch(old.generation, v.generation) {
+	if !pagecache.SameRange(old.cacheVersion, v.cacheVersion) {
 		return
 	}
-	if v.generation < old.generation || v.Position < old.Position || v.ChangeFloor < old.ChangeFloor {
-		v.failf("generation %d and floor %d follow generation %d, floor %d and position %d",
-			v.generation, v.ChangeFloor, old.generation, old.ChangeFloor, old.Position)
+	if v.cacheVersion < old.cacheVersion || v.Position < old.Position || v.ChangeFloor < old.ChangeFloor {
+		v.failf("cache version %d and floor %d follow cache version %d, floor %d and position %d",
+			v.cacheVersion, v.ChangeFloor, old.cacheVersion, old.ChangeFloor, old.Position)
 	}
 	if v.Snapshot != old.Snapshot {
 		return
 	}
-	if v.generation != old.generation || v.OverlayVersion <= old.OverlayVersion || len(v.UnwrittenLog) < len(old.UnwrittenLog) {
-		v.failf("generation %d, overlay %d and %d log rows follow %d, %d and %d on the same snapshot",
-			v.generation, v.OverlayVersion, len(v.UnwrittenLog), old.generation, old.OverlayVersion, len(old.UnwrittenLog))
+	if v.cacheVersion != old.cacheVersion || v.OverlayVersion <= old.OverlayVersion || len(v.UnwrittenLog) < len(old.UnwrittenLog) {
+		v.failf("cache version %d, overlay %d and %d log rows follow %d, %d and %d on the same snapshot",
+			v.cacheVersion, v.OverlayVersion, len(v.UnwrittenLog), old.cacheVersion, old.OverlayVersion, len(old.UnwrittenLog))
 		return
 	}
 	previous := old.Position
@@ -115,9 +115,9 @@ func (v *View) storedRow(key []byte) (row []byte, ok bool) {
 // The publisher calls it just before it replaces v. The overlays then hold newer versions, which v must not see.
 func (v *View) assertChanges(after uint64) {
 	type subject struct {
-		list    graph.ListKey
-		peer    uint64
-		counter graph.CounterRef
+		list     graph.ListKey
+		neighbor uint64
+		counter  graph.CounterRef
 	}
 	changes, err := v.Changes(max(after, v.ChangeFloor))
 	if err != nil || v.publisher.Fault() != nil || v.publisher.Mismatches.Load() > 0 {
@@ -128,7 +128,7 @@ func (v *View) assertChanges(after uint64) {
 		if c.Kind == graph.ListRepaired {
 			return
 		}
-		s := subject{c.List, c.Edge.Peer, c.Counter}
+		s := subject{c.List, c.Edge.Neighbor, c.Counter}
 		if c.Kind == graph.SlotsMoved || superseded[s] || !v.Serves(c.Slot) {
 			continue
 		}
@@ -173,7 +173,7 @@ func (v *View) assertEdgeChange(c *graph.Change) {
 	if err != nil {
 		return
 	}
-	e, found, err := list.Get(c.Edge.Peer)
+	e, found, err := list.Get(c.Edge.Neighbor)
 	matches := found && e.Time == c.Edge.Time && bytes.Equal(e.Props, c.Edge.Props)
 	if c.Kind == graph.EdgeDeleted {
 		matches = !found

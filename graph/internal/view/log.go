@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// scanRows calls fn with each row in [lower, upper) and the sequence number of the row's last
+// scanRows calls fn with each row in [lower, upper) and the position of the row's last
 // record. It stops if fn returns false or an error, and reports whether it scanned the whole range.
 func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (bool, error)) (bool, error) {
 	it, err := v.Snapshot.NewIter(kv.Span{Lower: lower, Upper: upper})
@@ -35,11 +35,11 @@ func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (b
 
 // LogRow is a change log row that has not been written to the store.
 type LogRow struct {
-	Last  uint64 // sequence number of the last record
+	Last  uint64 // position of the last record
 	Value []byte
 }
 
-// ChangeRows returns the change log rows for sequence numbers in (after, through]. It chooses
+// ChangeRows returns the change log rows for positions in (after, through]. It chooses
 // through so that the rows total at most about graph.MaxChangeBytes.
 func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
 	size := 0
@@ -62,7 +62,7 @@ func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, thr
 	return rows, v.Position, nil
 }
 
-// Changes decodes all changes with a sequence number > after, for assertions and tests.
+// Changes decodes all changes with a position > after, for assertions and tests.
 func (v *View) Changes(after uint64) (changes []graph.Change, err error) {
 	for err == nil && after < v.Position {
 		var rows [][]byte

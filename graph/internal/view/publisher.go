@@ -35,14 +35,14 @@ type Publisher struct {
 	// asserted is the position after which assertChanges checks the current view.
 	asserted uint64
 
-	view        atomic.Pointer[View]
-	routes      atomic.Pointer[Routes]
-	generation  atomic.Uint64                  // number of the last batch that was started; it versions cached pages
-	last        [graph.NumSlots]atomic.Uint64  // position of each slot's last change
-	received    [graph.MaxShards]atomic.Uint64 // cursor of the stream from each shard
-	changed     wait.Notifier
-	blockedFrom atomic.Uint32 // first slot whose reads wait for a split
-	isLeader    atomic.Bool
+	view         atomic.Pointer[View]
+	routes       atomic.Pointer[Routes]
+	cacheVersion atomic.Uint64                  // number of the last batch that was started; it versions cached pages
+	last         [graph.NumSlots]atomic.Uint64  // position of each slot's last change
+	received     [graph.MaxShards]atomic.Uint64 // cursor of the stream from each shard
+	changed      wait.Notifier
+	blockedFrom  atomic.Uint32 // first slot whose reads wait for a split
+	isLeader     atomic.Bool
 
 	fault   atomic.Pointer[error]
 	stopped atomic.Bool // the fault has stopped the replica
@@ -84,15 +84,15 @@ func (p *Publisher) IsLeader() bool { return p.isLeader.Load() }
 // SetLeader records whether the replica is the leader and has applied every acknowledged write.
 func (p *Publisher) SetLeader(leader bool) { p.isLeader.Store(leader) }
 
-// LastChange returns the sequence number of the last change to a slot. That change may not be
+// LastChange returns the position of the last change to a slot. That change may not be
 // visible in the current view yet.
 func (p *Publisher) LastChange(s graph.Slot) uint64 { return p.last[s].Load() }
 
-// SetLastChange records the sequence number of a slot's last change. The state machine calls it
+// SetLastChange records the position of a slot's last change. The state machine calls it
 // before publishing the change.
 func (p *Publisher) SetLastChange(s graph.Slot, pos uint64) { p.last[s].Store(pos) }
 
-// Received returns the sequence number up to which records sent by the given shard are visible in
+// Received returns the position up to which records sent by the given shard are visible in
 // the current view.
 func (p *Publisher) Received(from uint32) uint64 {
 	if from >= graph.MaxShards {
@@ -101,7 +101,7 @@ func (p *Publisher) Received(from uint32) uint64 {
 	return p.received[from].Load()
 }
 
-// SetReceived records the sequence number up to which this replica has applied the records sent by
+// SetReceived records the position up to which this replica has applied the records sent by
 // the given shard. The state machine calls it after publishing a view that includes them.
 func (p *Publisher) SetReceived(from uint32, cursor uint64) {
 	if from < graph.MaxShards {
@@ -110,11 +110,11 @@ func (p *Publisher) SetReceived(from uint32, cursor uint64) {
 }
 
 // HasReceived reports whether this replica has applied the required updates from other shards. Each
-// element of want names a sending shard and the sequence number, assigned by that sender, up to
+// element of want names a sending shard and the position, assigned by that sender, up to
 // which its updates must be visible here.
 func (p *Publisher) HasReceived(want []codec.StreamPosition) bool {
 	for _, w := range want {
-		if p.Received(w.Shard) < w.Pos {
+		if p.Received(w.Shard) < w.Position {
 			return false
 		}
 	}
@@ -140,20 +140,20 @@ func (p *Publisher) SetRoutes(o graph.Owners) {
 	p.routes.Store(next)
 }
 
-// Generation returns the number of the last storage write batch that the state machine started.
-func (p *Publisher) Generation() uint64 { return p.generation.Load() }
+// CacheVersion returns the number of the last storage write batch that the state machine started.
+func (p *Publisher) CacheVersion() uint64 { return p.cacheVersion.Load() }
 
-// BeginWrite increments the batch number (generation) before a batch is written. From then on,
+// BeginWrite increments the cache version before a batch is written. From then on,
 // pages read through older views may be out of date, so they do not enter the page cache.
-func (p *Publisher) BeginWrite() { p.generation.Add(1) }
+func (p *Publisher) BeginWrite() { p.cacheVersion.Add(1) }
 
 // Invalidate is called when the replica's state is being replaced. It invalidates the shard's
 // cached pages and counter rows, and makes existing views fail Validate.
-func (p *Publisher) Invalidate() { p.generation.Store(p.cache.NewEpoch()) }
+func (p *Publisher) Invalidate() { p.cacheVersion.Store(p.cache.NewRange()) }
 
 // Pages returns a source that reads the latest pages of a list from r through the page cache.
 func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
-	return &pageSource{key: l, cache: p.cache, read: r, generation: p.Generation(), latest: &p.generation}
+	return &pageSource{key: l, cache: p.cache, read: r, cacheVersion: p.CacheVersion(), latest: &p.cacheVersion}
 }
 
 // Publish makes v the current view and takes ownership of snap. A nonzero checkpoint is an ID under
@@ -186,7 +186,7 @@ func (p *Publisher) OldestOverlay() uint64 {
 }
 
 func (p *Publisher) install(v *View, checkpoint uint64) {
-	v.publisher, v.Shard, v.generation = p, p.shard, p.Generation()
+	v.publisher, v.Shard, v.cacheVersion = p, p.shard, p.CacheVersion()
 	if invariants.Enabled {
 		p.assertNext(v)
 	}

@@ -45,11 +45,11 @@ type pageVersion struct {
 // BlindAdd is an edge that was added without reading its list. It has no pointers, so the garbage
 // collector does not scan it.
 type BlindAdd struct {
-	List graph.ListKey
-	Peer uint64
-	Time int64
-	Pos  uint64 // sequence number of the change
-	prev int32  // 1 + the index of the previous BlindAdd in the same bucket, or 0
+	List     graph.ListKey
+	Neighbor uint64
+	Time     int64
+	Position uint64 // position of the change
+	prev     int32  // 1 + the index of the previous BlindAdd in the same bucket, or 0
 }
 
 // entryBytes estimates the memory of a map entry and the fixed-size value that it refers to.
@@ -119,11 +119,11 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 	}
 }
 
-// Add makes an edge visible to views whose Position is at least a.Pos.
+// Add makes an edge visible to views whose Position is at least a.Position.
 func (u *Unwritten) Add(a BlindAdd) {
-	if invariants.Enabled && (len(u.adds) > 0 && a.Pos <= u.adds[len(u.adds)-1].Pos ||
+	if invariants.Enabled && (len(u.adds) > 0 && a.Position <= u.adds[len(u.adds)-1].Position ||
 		u.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil) {
-		panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page", a.Pos, a.List))
+		panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page", a.Position, a.List))
 	}
 	u.bytes += entryBytes
 	u.markChanged(&a.List)
@@ -147,15 +147,15 @@ func (u *Unwritten) bucket(l *graph.ListKey) *int32 {
 // Adds returns all edges that were passed to Add, oldest first. The caller must not modify them.
 func (u *Unwritten) Adds() []BlindAdd { return u.adds }
 
-// AppendAdds appends to dst the edges that were added to l with sequence numbers up to pos. It also
+// AppendAdds appends to dst the edges that were added to l with positions up to pos. It also
 // returns the highest of those numbers.
 func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos uint64) (_ []edgelist.Edge, last uint64) {
 	if len(u.adds) == 0 {
 		return dst, 0
 	}
 	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
-		if a := &u.adds[i-1]; a.List == *l && a.Pos <= pos {
-			dst, last = append(dst, edgelist.Edge{Peer: a.Peer, Time: a.Time}), max(last, a.Pos)
+		if a := &u.adds[i-1]; a.List == *l && a.Position <= pos {
+			dst, last = append(dst, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}), max(last, a.Position)
 		}
 	}
 	return dst, last

@@ -26,9 +26,9 @@ type View struct {
 	UnwrittenLog   []LogRow
 	OverlayVersion uint64
 
-	generation uint64
-	Position   uint64 // position of the shard's last change
-	// ChangeFloor is the sequence number up to which the change log is trimmed.
+	cacheVersion uint64
+	Position     uint64 // position of the shard's last change
+	// ChangeFloor is the position up to which the change log is trimmed.
 	ChangeFloor uint64
 	Retention   codec.LogRetention
 	Totals      codec.Totals
@@ -87,7 +87,7 @@ func (v *View) WithOwners(s graph.Slot, err error) error {
 // Either event can remove rows even from open snapshots, so a reader must call Validate before
 // using the data that it read from the view.
 func (v *View) Validate() error {
-	if v.publisher.closed.Load() || !pagecache.SameEpoch(v.generation, v.publisher.Generation()) {
+	if v.publisher.closed.Load() || !pagecache.SameRange(v.cacheVersion, v.publisher.CacheVersion()) {
 		return fmt.Errorf("shard %d: the replica was replaced or closed during the read: %w", v.Shard, graph.ErrReplicaBehind)
 	}
 	return nil
@@ -102,7 +102,7 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 		return edgelist.Empty(), nil
 	}
 	p := v.publisher
-	list, err := edgelist.Open(&pageSource{view: v, key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})
+	list, err := edgelist.Open(&pageSource{view: v, key: l, cache: p.cache, read: v.Snapshot, cacheVersion: v.cacheVersion, latest: &p.cacheVersion})
 	if err != nil {
 		return nil, v.ListError(err, l)
 	}
@@ -161,7 +161,7 @@ func (v *View) StringID(x graph.Vertex) (string, error) {
 		return text, nil
 	}
 	key := pagecache.StringIDKey(x)
-	rows, known := v.publisher.cache.Count(key, v.generation)
+	rows, known := v.publisher.cache.Count(key, v.cacheVersion)
 	if known && rows == 0 {
 		if invariants.Slow {
 			v.assertNoStringID(x)
@@ -228,13 +228,13 @@ func tryRef(refs *atomic.Int64) bool {
 
 // pageSource reads the pages of one list through the cache.
 type pageSource struct {
-	view       *View // nil if the state machine is the reader
-	key        graph.ListKey
-	cache      *pagecache.Cache // nil in assertions
-	read       kv.Reader
-	generation uint64
-	latest     *atomic.Uint64
-	buf        [codec.HeadSize + codec.PageSuffix]byte
+	view         *View // nil if the state machine is the reader
+	key          graph.ListKey
+	cache        *pagecache.Cache // nil in assertions
+	read         kv.Reader
+	cacheVersion uint64
+	latest       *atomic.Uint64
+	buf          [codec.HeadSize + codec.PageSuffix]byte
 }
 
 // Page implements edgelist.Source.
@@ -263,7 +263,7 @@ func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	if invariants.Slow && s.cache == nil {
 		return codec.ReadPage(s.read, codec.AppendPageKey(nil, s.key, id))
 	}
-	if page, known := get(s.cache, k, s.generation); known {
+	if page, known := get(s.cache, k, s.cacheVersion); known {
 		if invariants.Slow {
 			s.assertPage(id, page)
 		}
@@ -273,6 +273,6 @@ func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	if err != nil {
 		return nil, err
 	}
-	fill(s.cache, k, page, s.generation, s.latest)
+	fill(s.cache, k, page, s.cacheVersion, s.latest)
 	return page, nil
 }

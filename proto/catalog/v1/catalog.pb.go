@@ -300,7 +300,7 @@ type Shard struct {
 	Replicas      []*Replica             `protobuf:"bytes,4,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	Moving        *Move                  `protobuf:"bytes,5,opt,name=moving,proto3" json:"moving,omitempty"`
 	Splitting     *Split                 `protobuf:"bytes,6,opt,name=splitting,proto3" json:"splitting,omitempty"`
-	Gen           uint32                 `protobuf:"varint,7,opt,name=gen,proto3" json:"gen,omitempty"`
+	Version       uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	Changed       uint64                 `protobuf:"varint,8,opt,name=changed,proto3" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -378,9 +378,9 @@ func (x *Shard) GetSplitting() *Split {
 	return nil
 }
 
-func (x *Shard) GetGen() uint32 {
+func (x *Shard) GetVersion() uint32 {
 	if x != nil {
-		return x.Gen
+		return x.Version
 	}
 	return 0
 }
@@ -1860,15 +1860,15 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x05state\x18\x06 \x01(\rR\x05state\x12\x12\n" +
 	"\x04zone\x18\a \x01(\tR\x04zone\x12\x14\n" +
 	"\x05level\x18\b \x01(\rR\x05level\x12\x18\n" +
-	"\achanged\x18\t \x01(\x04R\achanged\"\xf9\x01\n" +
+	"\achanged\x18\t \x01(\x04R\achanged\"\x81\x02\n" +
 	"\x05Shard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\rR\x04last\x12/\n" +
 	"\breplicas\x18\x04 \x03(\v2\x13.catalog.v1.ReplicaR\breplicas\x12(\n" +
 	"\x06moving\x18\x05 \x01(\v2\x10.catalog.v1.MoveR\x06moving\x12/\n" +
-	"\tsplitting\x18\x06 \x01(\v2\x11.catalog.v1.SplitR\tsplitting\x12\x10\n" +
-	"\x03gen\x18\a \x01(\rR\x03gen\x12\x18\n" +
+	"\tsplitting\x18\x06 \x01(\v2\x11.catalog.v1.SplitR\tsplitting\x12\x18\n" +
+	"\aversion\x18\a \x01(\rR\aversion\x12\x18\n" +
 	"\achanged\x18\b \x01(\x04R\achanged\"-\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x0e\n" +

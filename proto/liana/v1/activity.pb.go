@@ -1015,7 +1015,7 @@ type LongList struct {
 	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	Count     uint64    `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	// The destination type of an outgoing list, if the edge type has several. Each is stored separately.
-	PeerType      string `protobuf:"bytes,5,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	NeighborType  string `protobuf:"bytes,5,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1078,9 +1078,9 @@ func (x *LongList) GetCount() uint64 {
 	return 0
 }
 
-func (x *LongList) GetPeerType() string {
+func (x *LongList) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -1093,7 +1093,7 @@ type GetListShapeRequest struct {
 	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	// Selects only the edges whose other vertex has this type. The edges of each type are stored
 	// separately. By default, the response describes all of them together.
-	PeerType      string `protobuf:"bytes,4,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	NeighborType  string `protobuf:"bytes,4,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1149,9 +1149,9 @@ func (x *GetListShapeRequest) GetDirection() Direction {
 	return Direction_DIRECTION_UNSPECIFIED
 }
 
-func (x *GetListShapeRequest) GetPeerType() string {
+func (x *GetListShapeRequest) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -1375,18 +1375,18 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"l\n" +
 	"\x13ListLongestResponse\x12(\n" +
 	"\x05lists\x18\x01 \x03(\v2\x12.liana.v1.LongListR\x05lists\x12+\n" +
-	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xae\x01\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xb6\x01\n" +
 	"\bLongList\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\x12\x1b\n" +
-	"\tpeer_type\x18\x05 \x01(\tR\bpeerType\"\xa3\x01\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\x12#\n" +
+	"\rneighbor_type\x18\x05 \x01(\tR\fneighborType\"\xab\x01\n" +
 	"\x13GetListShapeRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
-	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x1b\n" +
-	"\tpeer_type\x18\x04 \x01(\tR\bpeerType\"\x94\x01\n" +
+	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
+	"\rneighbor_type\x18\x04 \x01(\tR\fneighborType\"\x94\x01\n" +
 	"\x14GetListShapeResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12%\n" +
 	"\x0eproperty_bytes\x18\x02 \x01(\x04R\rpropertyBytes\x12\x14\n" +

@@ -840,7 +840,7 @@ type ShardStatus struct {
 	Leader    bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
 	// The index of the last applied Raft log entry.
 	Applied uint64 `protobuf:"varint,5,opt,name=applied,proto3" json:"applied,omitempty"`
-	// The sequence number of the shard's latest change.
+	// The position of the shard's latest change.
 	Position uint64 `protobuf:"varint,6,opt,name=position,proto3" json:"position,omitempty"`
 	// The number of changes that are waiting for delivery to other shards.
 	OutboxPending uint64 `protobuf:"varint,7,opt,name=outbox_pending,json=outboxPending,proto3" json:"outbox_pending,omitempty"`

@@ -134,7 +134,7 @@ type BackupShard struct {
 	LastSlot  uint32                 `protobuf:"varint,3,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
 	// The ID of the node that holds the shard's snapshot.
 	Node string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
-	// The sequence number of the last change in the snapshot.
+	// The position of the last change in the snapshot.
 	Position uint64 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
 	// The shard's log time at the snapshot, in microseconds since the Unix epoch.
 	Time          int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`

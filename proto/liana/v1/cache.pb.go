@@ -133,8 +133,8 @@ type HotKey struct {
 	FirstId uint64 `protobuf:"varint,5,opt,name=first_id,json=firstId,proto3" json:"first_id,omitempty"`
 	// The number of reads on all gateways in roughly the last two seconds.
 	Reads uint64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
-	// See LongList.peer_type.
-	PeerType      string `protobuf:"bytes,7,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	// See LongList.neighbor_type.
+	NeighborType  string `protobuf:"bytes,7,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -211,9 +211,9 @@ func (x *HotKey) GetReads() uint64 {
 	return 0
 }
 
-func (x *HotKey) GetPeerType() string {
+func (x *HotKey) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -636,15 +636,15 @@ const file_liana_v1_cache_proto_rawDesc = "" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"h\n" +
 	"\x13ListHotKeysResponse\x12$\n" +
 	"\x04keys\x18\x01 \x03(\v2\x10.liana.v1.HotKeyR\x04keys\x12+\n" +
-	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xdb\x01\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xe3\x01\n" +
 	"\x06HotKey\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12(\n" +
 	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x04 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x19\n" +
 	"\bfirst_id\x18\x05 \x01(\x04R\afirstId\x12\x14\n" +
-	"\x05reads\x18\x06 \x01(\x04R\x05reads\x12\x1b\n" +
-	"\tpeer_type\x18\a \x01(\tR\bpeerType\"$\n" +
+	"\x05reads\x18\x06 \x01(\x04R\x05reads\x12#\n" +
+	"\rneighbor_type\x18\a \x01(\tR\fneighborType\"$\n" +
 	"\x10WarmCacheRequest\x12\x10\n" +
 	"\x03top\x18\x01 \x01(\rR\x03top\"f\n" +
 	"\x11WarmCacheResponse\x12\x10\n" +

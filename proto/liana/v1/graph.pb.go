@@ -1770,7 +1770,7 @@ type CountEdgesRequest struct {
 	Window      *Window      `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	PeerType      string `protobuf:"bytes,6,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	NeighborType  string `protobuf:"bytes,6,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1840,9 +1840,9 @@ func (x *CountEdgesRequest) GetConsistency() *Consistency {
 	return nil
 }
 
-func (x *CountEdgesRequest) GetPeerType() string {
+func (x *CountEdgesRequest) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -1907,7 +1907,7 @@ type ListKind struct {
 	Type      string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	PeerType      string `protobuf:"bytes,3,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	NeighborType  string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1956,9 +1956,9 @@ func (x *ListKind) GetDirection() Direction {
 	return Direction_DIRECTION_UNSPECIFIED
 }
 
-func (x *ListKind) GetPeerType() string {
+func (x *ListKind) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -2103,7 +2103,7 @@ type ListEdgesRequest struct {
 	Window      *Window      `protobuf:"bytes,8,opt,name=window,proto3" json:"window,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,9,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	PeerType string `protobuf:"bytes,10,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	NeighborType string `protobuf:"bytes,10,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	// Allows the server to return the page in `packed` instead of `edges`, which is faster. The server
 	// does so if the edges have no properties and their other vertices have one type with integer IDs.
 	AllowPacked   bool `protobuf:"varint,11,opt,name=allow_packed,json=allowPacked,proto3" json:"allow_packed,omitempty"`
@@ -2204,9 +2204,9 @@ func (x *ListEdgesRequest) GetConsistency() *Consistency {
 	return nil
 }
 
-func (x *ListEdgesRequest) GetPeerType() string {
+func (x *ListEdgesRequest) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -2289,17 +2289,17 @@ func (x *ListEdgesResponse) GetPacked() *PackedEdges {
 	return nil
 }
 
-// Edges without properties between the requested vertex and other vertices, called peers.
+// Edges without properties between the requested vertex and other vertices, called neighbors.
 type PackedEdges struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the edge type. It is never an inverse name.
 	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	// Whether the peers are the sources of the edges instead of their destinations.
+	// Whether the neighbors are the sources of the edges instead of their destinations.
 	Incoming bool `protobuf:"varint,2,opt,name=incoming,proto3" json:"incoming,omitempty"`
-	// The vertex type of the peers.
-	PeerType string `protobuf:"bytes,3,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
-	// The ID of each edge's peer.
-	PeerIds []uint64 `protobuf:"fixed64,4,rep,packed,name=peer_ids,json=peerIds,proto3" json:"peer_ids,omitempty"`
+	// The vertex type of the neighbors.
+	NeighborType string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	// The ID of each edge's neighbor.
+	NeighborIds []uint64 `protobuf:"fixed64,4,rep,packed,name=neighbor_ids,json=neighborIds,proto3" json:"neighbor_ids,omitempty"`
 	// The time of each edge in Unix microseconds.
 	Times         []int64 `protobuf:"fixed64,5,rep,packed,name=times,proto3" json:"times,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2350,16 +2350,16 @@ func (x *PackedEdges) GetIncoming() bool {
 	return false
 }
 
-func (x *PackedEdges) GetPeerType() string {
+func (x *PackedEdges) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
 
-func (x *PackedEdges) GetPeerIds() []uint64 {
+func (x *PackedEdges) GetNeighborIds() []uint64 {
 	if x != nil {
-		return x.PeerIds
+		return x.NeighborIds
 	}
 	return nil
 }
@@ -2787,21 +2787,21 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"K\n" +
 	"\x0fGetEdgeResponse\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x84\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x8c\x02\n" +
 	"\x11CountEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12(\n" +
 	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
-	"\vconsistency\x18\x05 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1b\n" +
-	"\tpeer_type\x18\x06 \x01(\tR\bpeerType\"@\n" +
+	"\vconsistency\x18\x05 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12#\n" +
+	"\rneighbor_type\x18\x06 \x01(\tR\fneighborType\"@\n" +
 	"\x12CountEdgesResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"n\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"v\n" +
 	"\bListKind\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
-	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x1b\n" +
-	"\tpeer_type\x18\x03 \x01(\tR\bpeerType\"\xd8\x01\n" +
+	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
+	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\"\xd8\x01\n" +
 	"\x16CountEdgesBatchRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12(\n" +
 	"\x05lists\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x05lists\x12(\n" +
@@ -2809,7 +2809,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"G\n" +
 	"\x17CountEdgesBatchResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x9d\x03\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xa5\x03\n" +
 	"\x10ListEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -2820,21 +2820,21 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\x12\x12\n" +
 	"\x04skip\x18\a \x01(\x04R\x04skip\x12(\n" +
 	"\x06window\x18\b \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
-	"\vconsistency\x18\t \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1b\n" +
-	"\tpeer_type\x18\n" +
-	" \x01(\tR\bpeerType\x12!\n" +
+	"\vconsistency\x18\t \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12#\n" +
+	"\rneighbor_type\x18\n" +
+	" \x01(\tR\fneighborType\x12!\n" +
 	"\fallow_packed\x18\v \x01(\bR\vallowPacked\"\xb6\x01\n" +
 	"\x11ListEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x122\n" +
 	"\x06packed\x18\x04 \x01(\v2\x15.liana.v1.PackedEdgesH\x00R\x06packed\x88\x01\x01B\t\n" +
-	"\a_packed\"\x8b\x01\n" +
+	"\a_packed\"\x9b\x01\n" +
 	"\vPackedEdges\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1a\n" +
-	"\bincoming\x18\x02 \x01(\bR\bincoming\x12\x1b\n" +
-	"\tpeer_type\x18\x03 \x01(\tR\bpeerType\x12\x19\n" +
-	"\bpeer_ids\x18\x04 \x03(\x06R\apeerIds\x12\x14\n" +
+	"\bincoming\x18\x02 \x01(\bR\bincoming\x12#\n" +
+	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\x12!\n" +
+	"\fneighbor_ids\x18\x04 \x03(\x06R\vneighborIds\x12\x14\n" +
 	"\x05times\x18\x05 \x03(\x10R\x05times\"\xb6\x02\n" +
 	"\x12GetVerticesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +

@@ -1513,10 +1513,10 @@ func (m *CountEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PeerType) > 0 {
-		i -= len(m.PeerType)
-		copy(dAtA[i:], m.PeerType)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PeerType)))
+	if len(m.NeighborType) > 0 {
+		i -= len(m.NeighborType)
+		copy(dAtA[i:], m.NeighborType)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborType)))
 		i--
 		dAtA[i] = 0x32
 	}
@@ -1640,10 +1640,10 @@ func (m *ListKind) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PeerType) > 0 {
-		i -= len(m.PeerType)
-		copy(dAtA[i:], m.PeerType)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PeerType)))
+	if len(m.NeighborType) > 0 {
+		i -= len(m.NeighborType)
+		copy(dAtA[i:], m.NeighborType)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborType)))
 		i--
 		dAtA[i] = 0x1a
 	}
@@ -1837,10 +1837,10 @@ func (m *ListEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x58
 	}
-	if len(m.PeerType) > 0 {
-		i -= len(m.PeerType)
-		copy(dAtA[i:], m.PeerType)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PeerType)))
+	if len(m.NeighborType) > 0 {
+		i -= len(m.NeighborType)
+		copy(dAtA[i:], m.NeighborType)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborType)))
 		i--
 		dAtA[i] = 0x52
 	}
@@ -2019,19 +2019,19 @@ func (m *PackedEdges) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x2a
 	}
-	if len(m.PeerIds) > 0 {
-		for iNdEx := len(m.PeerIds) - 1; iNdEx >= 0; iNdEx-- {
+	if len(m.NeighborIds) > 0 {
+		for iNdEx := len(m.NeighborIds) - 1; iNdEx >= 0; iNdEx-- {
 			i -= 8
-			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.PeerIds[iNdEx]))
+			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.NeighborIds[iNdEx]))
 		}
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PeerIds)*8))
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborIds)*8))
 		i--
 		dAtA[i] = 0x22
 	}
-	if len(m.PeerType) > 0 {
-		i -= len(m.PeerType)
-		copy(dAtA[i:], m.PeerType)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PeerType)))
+	if len(m.NeighborType) > 0 {
+		i -= len(m.NeighborType)
+		copy(dAtA[i:], m.NeighborType)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborType)))
 		i--
 		dAtA[i] = 0x1a
 	}
@@ -2953,7 +2953,7 @@ func (m *CountEdgesRequest) SizeVT() (n int) {
 		l = m.Consistency.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	l = len(m.PeerType)
+	l = len(m.NeighborType)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
@@ -2991,7 +2991,7 @@ func (m *ListKind) SizeVT() (n int) {
 	if m.Direction != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Direction))
 	}
-	l = len(m.PeerType)
+	l = len(m.NeighborType)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
@@ -3086,7 +3086,7 @@ func (m *ListEdgesRequest) SizeVT() (n int) {
 		l = m.Consistency.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	l = len(m.PeerType)
+	l = len(m.NeighborType)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
@@ -3138,12 +3138,12 @@ func (m *PackedEdges) SizeVT() (n int) {
 	if m.Incoming {
 		n += 2
 	}
-	l = len(m.PeerType)
+	l = len(m.NeighborType)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if len(m.PeerIds) > 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.PeerIds)*8)) + len(m.PeerIds)*8
+	if len(m.NeighborIds) > 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.NeighborIds)*8)) + len(m.NeighborIds)*8
 	}
 	if len(m.Times) > 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Times)*8)) + len(m.Times)*8
@@ -7417,7 +7417,7 @@ func (m *CountEdgesRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 6:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerType", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborType", wireType)
 			}
 			var stringLen uint64
 			for shift := uint(0); ; shift += 7 {
@@ -7445,7 +7445,7 @@ func (m *CountEdgesRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.PeerType = string(dAtA[iNdEx:postIndex])
+			m.NeighborType = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
@@ -7653,7 +7653,7 @@ func (m *ListKind) UnmarshalVT(dAtA []byte) error {
 			}
 		case 3:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerType", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborType", wireType)
 			}
 			var stringLen uint64
 			for shift := uint(0); ; shift += 7 {
@@ -7681,7 +7681,7 @@ func (m *ListKind) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.PeerType = string(dAtA[iNdEx:postIndex])
+			m.NeighborType = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
@@ -8336,7 +8336,7 @@ func (m *ListEdgesRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 10:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerType", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborType", wireType)
 			}
 			var stringLen uint64
 			for shift := uint(0); ; shift += 7 {
@@ -8364,7 +8364,7 @@ func (m *ListEdgesRequest) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.PeerType = string(dAtA[iNdEx:postIndex])
+			m.NeighborType = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		case 11:
 			if wireType != 0 {
@@ -8676,7 +8676,7 @@ func (m *PackedEdges) UnmarshalVT(dAtA []byte) error {
 			m.Incoming = bool(v != 0)
 		case 3:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerType", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborType", wireType)
 			}
 			var stringLen uint64
 			for shift := uint(0); ; shift += 7 {
@@ -8704,7 +8704,7 @@ func (m *PackedEdges) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.PeerType = string(dAtA[iNdEx:postIndex])
+			m.NeighborType = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		case 4:
 			if wireType == 1 {
@@ -8714,7 +8714,7 @@ func (m *PackedEdges) UnmarshalVT(dAtA []byte) error {
 				}
 				v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 				iNdEx += 8
-				m.PeerIds = append(m.PeerIds, v)
+				m.NeighborIds = append(m.NeighborIds, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -8743,8 +8743,8 @@ func (m *PackedEdges) UnmarshalVT(dAtA []byte) error {
 				}
 				var elementCount int
 				elementCount = packedLen / 8
-				if elementCount != 0 && len(m.PeerIds) == 0 {
-					m.PeerIds = make([]uint64, 0, elementCount)
+				if elementCount != 0 && len(m.NeighborIds) == 0 {
+					m.NeighborIds = make([]uint64, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint64
@@ -8753,10 +8753,10 @@ func (m *PackedEdges) UnmarshalVT(dAtA []byte) error {
 					}
 					v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 					iNdEx += 8
-					m.PeerIds = append(m.PeerIds, v)
+					m.NeighborIds = append(m.NeighborIds, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerIds", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborIds", wireType)
 			}
 		case 5:
 			if wireType == 1 {

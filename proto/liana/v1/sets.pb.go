@@ -137,7 +137,7 @@ type EdgeList struct {
 	// Restricts the edges to a time range. A UNION does not support it.
 	Window *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	PeerType      string `protobuf:"bytes,5,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	NeighborType  string `protobuf:"bytes,5,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -200,9 +200,9 @@ func (x *EdgeList) GetWindow() *Window {
 	return nil
 }
 
-func (x *EdgeList) GetPeerType() string {
+func (x *EdgeList) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -455,7 +455,7 @@ type IntersectManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
 	// 1 to 1,000 vertices. The fields type, direction and window select the list of each. To
-	// restrict the members to one vertex type, set a.peer_type.
+	// restrict the members to one vertex type, set a.neighbor_type.
 	Vertices *VertexBatch `protobuf:"bytes,2,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	// The name of an edge type in the schema.
 	Type      string    `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
@@ -669,13 +669,13 @@ var File_liana_v1_sets_proto protoreflect.FileDescriptor
 
 const file_liana_v1_sets_proto_rawDesc = "" +
 	"\n" +
-	"\x13liana/v1/sets.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xc2\x01\n" +
+	"\x13liana/v1/sets.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xca\x01\n" +
 	"\bEdgeList\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12(\n" +
-	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x1b\n" +
-	"\tpeer_type\x18\x05 \x01(\tR\bpeerType\"}\n" +
+	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x12#\n" +
+	"\rneighbor_type\x18\x05 \x01(\tR\fneighborType\"}\n" +
 	"\tSetMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\x06a_time\x18\x02 \x01(\x03H\x00R\x05aTime\x88\x01\x01\x12\x1a\n" +

@@ -48,10 +48,10 @@ func (m *EdgeList) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PeerType) > 0 {
-		i -= len(m.PeerType)
-		copy(dAtA[i:], m.PeerType)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PeerType)))
+	if len(m.NeighborType) > 0 {
+		i -= len(m.NeighborType)
+		copy(dAtA[i:], m.NeighborType)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborType)))
 		i--
 		dAtA[i] = 0x2a
 	}
@@ -519,7 +519,7 @@ func (m *EdgeList) SizeVT() (n int) {
 		l = m.Window.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	l = len(m.PeerType)
+	l = len(m.NeighborType)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
@@ -845,7 +845,7 @@ func (m *EdgeList) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 5:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerType", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborType", wireType)
 			}
 			var stringLen uint64
 			for shift := uint(0); ; shift += 7 {
@@ -873,7 +873,7 @@ func (m *EdgeList) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.PeerType = string(dAtA[iNdEx:postIndex])
+			m.NeighborType = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

@@ -121,7 +121,7 @@ type SinkShardStatus struct {
 	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	// The time since the destination was last known to be up to date.
 	LagSeconds float64 `protobuf:"fixed64,4,opt,name=lag_seconds,json=lagSeconds,proto3" json:"lag_seconds,omitempty"`
-	// The change sequence number up to which the shard has been published.
+	// The position up to which the shard has been published.
 	Position uint64 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
 	// Explains why the state is not publishing.
 	Message       string `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`

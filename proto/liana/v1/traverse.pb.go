@@ -88,7 +88,7 @@ type Step struct {
 	// The maximum number of edges to follow from each vertex, 1 to 100,000 (default 1,000).
 	Limit int32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	PeerType      string `protobuf:"bytes,6,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	NeighborType  string `protobuf:"bytes,6,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -158,9 +158,9 @@ func (x *Step) GetLimit() int32 {
 	return 0
 }
 
-func (x *Step) GetPeerType() string {
+func (x *Step) GetNeighborType() string {
 	if x != nil {
-		return x.PeerType
+		return x.NeighborType
 	}
 	return ""
 }
@@ -524,14 +524,14 @@ var File_liana_v1_traverse_proto protoreflect.FileDescriptor
 
 const file_liana_v1_traverse_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/traverse.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xd1\x01\n" +
+	"\x17liana/v1/traverse.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xd9\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12%\n" +
 	"\x05order\x18\x03 \x01(\x0e2\x0f.liana.v1.OrderR\x05order\x12(\n" +
 	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\x05R\x05limit\x12\x1b\n" +
-	"\tpeer_type\x18\x06 \x01(\tR\bpeerType\"\xe1\x01\n" +
+	"\x05limit\x18\x05 \x01(\x05R\x05limit\x12#\n" +
+	"\rneighbor_type\x18\x06 \x01(\tR\fneighborType\"\xe1\x01\n" +
 	"\x0fTraverseRequest\x12&\n" +
 	"\x05start\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x05start\x12$\n" +
 	"\x05steps\x18\x02 \x03(\v2\x0e.liana.v1.StepR\x05steps\x12\x14\n" +

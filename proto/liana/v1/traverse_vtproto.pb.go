@@ -48,10 +48,10 @@ func (m *Step) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PeerType) > 0 {
-		i -= len(m.PeerType)
-		copy(dAtA[i:], m.PeerType)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.PeerType)))
+	if len(m.NeighborType) > 0 {
+		i -= len(m.NeighborType)
+		copy(dAtA[i:], m.NeighborType)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborType)))
 		i--
 		dAtA[i] = 0x32
 	}
@@ -442,7 +442,7 @@ func (m *Step) SizeVT() (n int) {
 	if m.Limit != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Limit))
 	}
-	l = len(m.PeerType)
+	l = len(m.NeighborType)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
@@ -735,7 +735,7 @@ func (m *Step) UnmarshalVT(dAtA []byte) error {
 			}
 		case 6:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerType", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborType", wireType)
 			}
 			var stringLen uint64
 			for shift := uint(0); ; shift += 7 {
@@ -763,7 +763,7 @@ func (m *Step) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.PeerType = string(dAtA[iNdEx:postIndex])
+			m.NeighborType = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

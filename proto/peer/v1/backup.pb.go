@@ -518,7 +518,7 @@ type ReadExportRequest struct {
 	EdgeType uint32 `protobuf:"varint,4,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
 	// The cursor from the previous response.
 	Row           []byte `protobuf:"bytes,5,opt,name=row,proto3" json:"row,omitempty"`
-	Peer          uint64 `protobuf:"varint,6,opt,name=peer,proto3" json:"peer,omitempty"`
+	Neighbor      uint64 `protobuf:"varint,6,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -588,9 +588,9 @@ func (x *ReadExportRequest) GetRow() []byte {
 	return nil
 }
 
-func (x *ReadExportRequest) GetPeer() uint64 {
+func (x *ReadExportRequest) GetNeighbor() uint64 {
 	if x != nil {
-		return x.Peer
+		return x.Neighbor
 	}
 	return 0
 }
@@ -600,7 +600,7 @@ type ReadExportResponse struct {
 	Edges    []*ExportedEdge        `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
 	Counters []*ExportedCounter     `protobuf:"bytes,2,rep,name=counters,proto3" json:"counters,omitempty"`
 	Row      []byte                 `protobuf:"bytes,3,opt,name=row,proto3" json:"row,omitempty"`
-	Peer     uint64                 `protobuf:"varint,4,opt,name=peer,proto3" json:"peer,omitempty"`
+	Neighbor uint64                 `protobuf:"varint,4,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
 	// This is the last page.
 	Done          bool `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -658,9 +658,9 @@ func (x *ReadExportResponse) GetRow() []byte {
 	return nil
 }
 
-func (x *ReadExportResponse) GetPeer() uint64 {
+func (x *ReadExportResponse) GetNeighbor() uint64 {
 	if x != nil {
-		return x.Peer
+		return x.Neighbor
 	}
 	return 0
 }
@@ -845,19 +845,19 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\fR\x04last\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\fR\x06digest\x12\x18\n" +
-	"\acontent\x18\x05 \x01(\fR\acontent\"\xa0\x01\n" +
+	"\acontent\x18\x05 \x01(\fR\acontent\"\xa8\x01\n" +
 	"\x11ReadExportRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1a\n" +
 	"\bcounters\x18\x03 \x01(\bR\bcounters\x12\x1b\n" +
 	"\tedge_type\x18\x04 \x01(\rR\bedgeType\x12\x10\n" +
-	"\x03row\x18\x05 \x01(\fR\x03row\x12\x12\n" +
-	"\x04peer\x18\x06 \x01(\x04R\x04peer\"\xb1\x01\n" +
+	"\x03row\x18\x05 \x01(\fR\x03row\x12\x1a\n" +
+	"\bneighbor\x18\x06 \x01(\x04R\bneighbor\"\xb9\x01\n" +
 	"\x12ReadExportResponse\x12+\n" +
 	"\x05edges\x18\x01 \x03(\v2\x15.peer.v1.ExportedEdgeR\x05edges\x124\n" +
 	"\bcounters\x18\x02 \x03(\v2\x18.peer.v1.ExportedCounterR\bcounters\x12\x10\n" +
-	"\x03row\x18\x03 \x01(\fR\x03row\x12\x12\n" +
-	"\x04peer\x18\x04 \x01(\x04R\x04peer\x12\x12\n" +
+	"\x03row\x18\x03 \x01(\fR\x03row\x12\x1a\n" +
+	"\bneighbor\x18\x04 \x01(\x04R\bneighbor\x12\x12\n" +
 	"\x04done\x18\x05 \x01(\bR\x04done\"z\n" +
 	"\fExportedEdge\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x10\n" +

@@ -88,7 +88,7 @@ type Request struct {
 	//	*Request_Lookup
 	//	*Request_ListEdges
 	//	*Request_ReadLists
-	//	*Request_FindPeers
+	//	*Request_FindNeighbors
 	//	*Request_ReadFills
 	//	*Request_LookupIds
 	//	*Request_LookupStrings
@@ -199,10 +199,10 @@ func (x *Request) GetReadLists() *ReadListsRequest {
 	return nil
 }
 
-func (x *Request) GetFindPeers() *FindPeersRequest {
+func (x *Request) GetFindNeighbors() *FindNeighborsRequest {
 	if x != nil {
-		if x, ok := x.Body.(*Request_FindPeers); ok {
-			return x.FindPeers
+		if x, ok := x.Body.(*Request_FindNeighbors); ok {
+			return x.FindNeighbors
 		}
 	}
 	return nil
@@ -342,8 +342,8 @@ type Request_ReadLists struct {
 	ReadLists *ReadListsRequest `protobuf:"bytes,10,opt,name=read_lists,json=readLists,proto3,oneof"`
 }
 
-type Request_FindPeers struct {
-	FindPeers *FindPeersRequest `protobuf:"bytes,11,opt,name=find_peers,json=findPeers,proto3,oneof"`
+type Request_FindNeighbors struct {
+	FindNeighbors *FindNeighborsRequest `protobuf:"bytes,11,opt,name=find_neighbors,json=findNeighbors,proto3,oneof"`
 }
 
 type Request_ReadFills struct {
@@ -406,7 +406,7 @@ func (*Request_ListEdges) isRequest_Body() {}
 
 func (*Request_ReadLists) isRequest_Body() {}
 
-func (*Request_FindPeers) isRequest_Body() {}
+func (*Request_FindNeighbors) isRequest_Body() {}
 
 func (*Request_ReadFills) isRequest_Body() {}
 
@@ -447,7 +447,7 @@ type Response struct {
 	Lookup        *LookupResponse          `protobuf:"bytes,5,opt,name=lookup,proto3" json:"lookup,omitempty"`
 	Page          *EdgePage                `protobuf:"bytes,7,opt,name=page,proto3" json:"page,omitempty"`            // ListEdges
 	Runs          []*ListRun               `protobuf:"bytes,8,rep,name=runs,proto3" json:"runs,omitempty"`            // ReadLists
-	Found         []*FoundPeers            `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`          // FindPeers
+	Found         []*FoundNeighbors        `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`          // FindNeighbors
 	Fills         []*Fill                  `protobuf:"bytes,11,rep,name=fills,proto3" json:"fills,omitempty"`         // ReadFills
 	Mutations     []*MutationResult        `protobuf:"bytes,12,rep,name=mutations,proto3" json:"mutations,omitempty"` // Mutate
 	Ack           []byte                   `protobuf:"bytes,13,opt,name=ack,proto3" json:"ack,omitempty"`             // Deliver
@@ -535,7 +535,7 @@ func (x *Response) GetRuns() []*ListRun {
 	return nil
 }
 
-func (x *Response) GetFound() []*FoundPeers {
+func (x *Response) GetFound() []*FoundNeighbors {
 	if x != nil {
 		return x.Found
 	}
@@ -949,13 +949,13 @@ func (x *Quota) GetUtcOffsetSeconds() int64 {
 }
 
 // ShardDescriptor assigns an inclusive range of slots to a shard. If descriptors overlap, the
-// higher generation wins.
+// higher version wins.
 type ShardDescriptor struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	First         uint32                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
 	Last          uint32                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
 	Shard         uint32                 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	Generation    uint32                 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	Version       uint32                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1011,9 +1011,9 @@ func (x *ShardDescriptor) GetShard() uint32 {
 	return 0
 }
 
-func (x *ShardDescriptor) GetGeneration() uint32 {
+func (x *ShardDescriptor) GetVersion() uint32 {
 	if x != nil {
-		return x.Generation
+		return x.Version
 	}
 	return 0
 }
@@ -1570,7 +1570,7 @@ func (x *MutationResult) GetCreated() bool {
 
 type Edge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Peer          uint64                 `protobuf:"varint,1,opt,name=peer,proto3" json:"peer,omitempty"`
+	Neighbor      uint64                 `protobuf:"varint,1,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
 	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
 	Properties    []byte                 `protobuf:"bytes,3,opt,name=properties,proto3" json:"properties,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1607,9 +1607,9 @@ func (*Edge) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
-func (x *Edge) GetPeer() uint64 {
+func (x *Edge) GetNeighbor() uint64 {
 	if x != nil {
-		return x.Peer
+		return x.Neighbor
 	}
 	return 0
 }
@@ -1756,7 +1756,7 @@ type LookupRequest struct {
 	// and metric (16).
 	Selectors []uint64 `protobuf:"fixed64,1,rep,packed,name=selectors,proto3" json:"selectors,omitempty"`
 	VertexIds []uint64 `protobuf:"fixed64,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
-	Peers     []uint64 `protobuf:"varint,3,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	Neighbors []uint64 `protobuf:"varint,3,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
 	Window    *Window  `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	// The keys of counters that have one. The key of the map is the index of the lookup.
 	Keys          map[uint32][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -1808,9 +1808,9 @@ func (x *LookupRequest) GetVertexIds() []uint64 {
 	return nil
 }
 
-func (x *LookupRequest) GetPeers() []uint64 {
+func (x *LookupRequest) GetNeighbors() []uint64 {
 	if x != nil {
-		return x.Peers
+		return x.Neighbors
 	}
 	return nil
 }
@@ -1906,7 +1906,7 @@ type ListEdgesRequest struct {
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Skip          uint64                 `protobuf:"varint,5,opt,name=skip,proto3" json:"skip,omitempty"`
 	Window        *Window                `protobuf:"bytes,6,opt,name=window,proto3" json:"window,omitempty"`
-	PeerTypes     []uint32               `protobuf:"varint,7,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
+	NeighborTypes []uint32               `protobuf:"varint,7,rep,packed,name=neighbor_types,json=neighborTypes,proto3" json:"neighbor_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1983,9 +1983,9 @@ func (x *ListEdgesRequest) GetWindow() *Window {
 	return nil
 }
 
-func (x *ListEdgesRequest) GetPeerTypes() []uint32 {
+func (x *ListEdgesRequest) GetNeighborTypes() []uint32 {
 	if x != nil {
-		return x.PeerTypes
+		return x.NeighborTypes
 	}
 	return nil
 }
@@ -1994,7 +1994,7 @@ type EdgePage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Edges         []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	PeerTypes     []uint32               `protobuf:"varint,3,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
+	NeighborTypes []uint32               `protobuf:"varint,3,rep,packed,name=neighbor_types,json=neighborTypes,proto3" json:"neighbor_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2043,9 +2043,9 @@ func (x *EdgePage) GetNextPageToken() string {
 	return ""
 }
 
-func (x *EdgePage) GetPeerTypes() []uint32 {
+func (x *EdgePage) GetNeighborTypes() []uint32 {
 	if x != nil {
-		return x.PeerTypes
+		return x.NeighborTypes
 	}
 	return nil
 }
@@ -2112,7 +2112,7 @@ type ListRead struct {
 	// If absent, the read starts at the beginning of the list.
 	From          *Key     `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
 	Limit         uint32   `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
-	PeerTypes     []uint32 `protobuf:"varint,6,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
+	NeighborTypes []uint32 `protobuf:"varint,6,rep,packed,name=neighbor_types,json=neighborTypes,proto3" json:"neighbor_types,omitempty"`
 	FromType      uint32   `protobuf:"varint,7,opt,name=from_type,json=fromType,proto3" json:"from_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2183,9 +2183,9 @@ func (x *ListRead) GetLimit() uint32 {
 	return 0
 }
 
-func (x *ListRead) GetPeerTypes() []uint32 {
+func (x *ListRead) GetNeighborTypes() []uint32 {
 	if x != nil {
-		return x.PeerTypes
+		return x.NeighborTypes
 	}
 	return nil
 }
@@ -2242,13 +2242,13 @@ func (x *ReadListsRequest) GetReads() []*ListRead {
 }
 
 type ListRun struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Peers []uint64               `protobuf:"fixed64,1,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Neighbors []uint64               `protobuf:"fixed64,1,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
 	// Delta-encoded.
 	Times         []int64  `protobuf:"zigzag64,2,rep,packed,name=times,proto3" json:"times,omitempty"`
 	More          bool     `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	Done          bool     `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
-	PeerTypes     []uint32 `protobuf:"varint,5,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
+	NeighborTypes []uint32 `protobuf:"varint,5,rep,packed,name=neighbor_types,json=neighborTypes,proto3" json:"neighbor_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2283,9 +2283,9 @@ func (*ListRun) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
-func (x *ListRun) GetPeers() []uint64 {
+func (x *ListRun) GetNeighbors() []uint64 {
 	if x != nil {
-		return x.Peers
+		return x.Neighbors
 	}
 	return nil
 }
@@ -2311,36 +2311,36 @@ func (x *ListRun) GetDone() bool {
 	return false
 }
 
-func (x *ListRun) GetPeerTypes() []uint32 {
+func (x *ListRun) GetNeighborTypes() []uint32 {
 	if x != nil {
-		return x.PeerTypes
+		return x.NeighborTypes
 	}
 	return nil
 }
 
-type FindPeersRequest struct {
+type FindNeighborsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Lists []*List                `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
 	// In ascending order.
-	Peers         []uint64 `protobuf:"fixed64,2,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	Neighbors     []uint64 `protobuf:"fixed64,2,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FindPeersRequest) Reset() {
-	*x = FindPeersRequest{}
+func (x *FindNeighborsRequest) Reset() {
+	*x = FindNeighborsRequest{}
 	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FindPeersRequest) String() string {
+func (x *FindNeighborsRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FindPeersRequest) ProtoMessage() {}
+func (*FindNeighborsRequest) ProtoMessage() {}
 
-func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
+func (x *FindNeighborsRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2352,26 +2352,26 @@ func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FindPeersRequest.ProtoReflect.Descriptor instead.
-func (*FindPeersRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use FindNeighborsRequest.ProtoReflect.Descriptor instead.
+func (*FindNeighborsRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
-func (x *FindPeersRequest) GetLists() []*List {
+func (x *FindNeighborsRequest) GetLists() []*List {
 	if x != nil {
 		return x.Lists
 	}
 	return nil
 }
 
-func (x *FindPeersRequest) GetPeers() []uint64 {
+func (x *FindNeighborsRequest) GetNeighbors() []uint64 {
 	if x != nil {
-		return x.Peers
+		return x.Neighbors
 	}
 	return nil
 }
 
-type FoundPeers struct {
+type FoundNeighbors struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ascending indexes into the request's peers. Both fields are delta-encoded.
 	At            []uint32 `protobuf:"varint,1,rep,packed,name=at,proto3" json:"at,omitempty"`
@@ -2380,20 +2380,20 @@ type FoundPeers struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FoundPeers) Reset() {
-	*x = FoundPeers{}
+func (x *FoundNeighbors) Reset() {
+	*x = FoundNeighbors{}
 	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FoundPeers) String() string {
+func (x *FoundNeighbors) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FoundPeers) ProtoMessage() {}
+func (*FoundNeighbors) ProtoMessage() {}
 
-func (x *FoundPeers) ProtoReflect() protoreflect.Message {
+func (x *FoundNeighbors) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2405,19 +2405,19 @@ func (x *FoundPeers) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FoundPeers.ProtoReflect.Descriptor instead.
-func (*FoundPeers) Descriptor() ([]byte, []int) {
+// Deprecated: Use FoundNeighbors.ProtoReflect.Descriptor instead.
+func (*FoundNeighbors) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
-func (x *FoundPeers) GetAt() []uint32 {
+func (x *FoundNeighbors) GetAt() []uint32 {
 	if x != nil {
 		return x.At
 	}
 	return nil
 }
 
-func (x *FoundPeers) GetTimes() []int64 {
+func (x *FoundNeighbors) GetTimes() []int64 {
 	if x != nil {
 		return x.Times
 	}
@@ -3732,7 +3732,7 @@ type FillRequest struct {
 	Min           uint64                 `protobuf:"varint,6,opt,name=min,proto3" json:"min,omitempty"`
 	First         uint64                 `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`
 	Span          uint64                 `protobuf:"varint,8,opt,name=span,proto3" json:"span,omitempty"`
-	MinPeers      uint64                 `protobuf:"varint,9,opt,name=min_peers,json=minPeers,proto3" json:"min_peers,omitempty"`
+	MinNeighbors  uint64                 `protobuf:"varint,9,opt,name=min_neighbors,json=minNeighbors,proto3" json:"min_neighbors,omitempty"`
 	Edges         uint32                 `protobuf:"varint,10,opt,name=edges,proto3" json:"edges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3824,9 +3824,9 @@ func (x *FillRequest) GetSpan() uint64 {
 	return 0
 }
 
-func (x *FillRequest) GetMinPeers() uint64 {
+func (x *FillRequest) GetMinNeighbors() uint64 {
 	if x != nil {
-		return x.MinPeers
+		return x.MinNeighbors
 	}
 	return 0
 }
@@ -3848,7 +3848,7 @@ type Fill struct {
 	// The length of the whole list.
 	Total uint64 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
 	// The newest edges, newest first. The times are delta-encoded.
-	Peers      []uint64 `protobuf:"fixed64,6,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	Neighbors  []uint64 `protobuf:"fixed64,6,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
 	Times      []int64  `protobuf:"zigzag64,7,rep,packed,name=times,proto3" json:"times,omitempty"`
 	Properties bool     `protobuf:"varint,8,opt,name=properties,proto3" json:"properties,omitempty"`
 	// A bitmap of the peers that exist in the requested range.
@@ -3922,9 +3922,9 @@ func (x *Fill) GetTotal() uint64 {
 	return 0
 }
 
-func (x *Fill) GetPeers() []uint64 {
+func (x *Fill) GetNeighbors() []uint64 {
 	if x != nil {
-		return x.Peers
+		return x.Neighbors
 	}
 	return nil
 }
@@ -4082,7 +4082,7 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xa2\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xae\n" +
 	"\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
@@ -4094,9 +4094,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"list_edges\x18\t \x01(\v2\x19.peer.v1.ListEdgesRequestH\x00R\tlistEdges\x12:\n" +
 	"\n" +
 	"read_lists\x18\n" +
-	" \x01(\v2\x19.peer.v1.ReadListsRequestH\x00R\treadLists\x12:\n" +
-	"\n" +
-	"find_peers\x18\v \x01(\v2\x19.peer.v1.FindPeersRequestH\x00R\tfindPeers\x12:\n" +
+	" \x01(\v2\x19.peer.v1.ReadListsRequestH\x00R\treadLists\x12F\n" +
+	"\x0efind_neighbors\x18\v \x01(\v2\x1d.peer.v1.FindNeighborsRequestH\x00R\rfindNeighbors\x12:\n" +
 	"\n" +
 	"read_fills\x18\r \x01(\v2\x19.peer.v1.ReadFillsRequestH\x00R\treadFills\x12:\n" +
 	"\n" +
@@ -4119,15 +4118,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xab\x06\n" +
+	"\x04body\"\xaf\x06\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
 	"\x05error\x18= \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12/\n" +
 	"\x06lookup\x18\x05 \x01(\v2\x17.peer.v1.LookupResponseR\x06lookup\x12%\n" +
 	"\x04page\x18\a \x01(\v2\x11.peer.v1.EdgePageR\x04page\x12$\n" +
-	"\x04runs\x18\b \x03(\v2\x10.peer.v1.ListRunR\x04runs\x12)\n" +
-	"\x05found\x18\t \x03(\v2\x13.peer.v1.FoundPeersR\x05found\x12#\n" +
+	"\x04runs\x18\b \x03(\v2\x10.peer.v1.ListRunR\x04runs\x12-\n" +
+	"\x05found\x18\t \x03(\v2\x17.peer.v1.FoundNeighborsR\x05found\x12#\n" +
 	"\x05fills\x18\v \x03(\v2\r.peer.v1.FillR\x05fills\x125\n" +
 	"\tmutations\x18\f \x03(\v2\x17.peer.v1.MutationResultR\tmutations\x12\x10\n" +
 	"\x03ack\x18\r \x01(\fR\x03ack\x12)\n" +
@@ -4165,14 +4164,12 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
 	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
-	"\x12utc_offset_seconds\x18\x04 \x01(\x12R\x10utcOffsetSeconds\"q\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x12R\x10utcOffsetSeconds\"k\n" +
 	"\x0fShardDescriptor\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x14\n" +
-	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x1e\n" +
-	"\n" +
-	"generation\x18\x04 \x01(\rR\n" +
-	"generation\"S\n" +
+	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\rR\aversion\"S\n" +
 	"\bStringID\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x12\n" +
@@ -4215,9 +4212,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
 	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x18\n" +
-	"\acreated\x18\x04 \x01(\bR\acreated\"N\n" +
-	"\x04Edge\x12\x12\n" +
-	"\x04peer\x18\x01 \x01(\x04R\x04peer\x12\x12\n" +
+	"\acreated\x18\x04 \x01(\bR\acreated\"V\n" +
+	"\x04Edge\x12\x1a\n" +
+	"\bneighbor\x18\x01 \x01(\x04R\bneighbor\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1e\n" +
 	"\n" +
 	"properties\x18\x03 \x01(\fR\n" +
@@ -4230,12 +4227,12 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tdirection\x18\x04 \x01(\rR\tdirection\"4\n" +
 	"\x06Window\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\xfa\x01\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\x82\x02\n" +
 	"\rLookupRequest\x12\x1c\n" +
 	"\tselectors\x18\x01 \x03(\x06R\tselectors\x12\x1d\n" +
 	"\n" +
-	"vertex_ids\x18\x02 \x03(\x06R\tvertexIds\x12\x14\n" +
-	"\x05peers\x18\x03 \x03(\x04R\x05peers\x12'\n" +
+	"vertex_ids\x18\x02 \x03(\x06R\tvertexIds\x12\x1c\n" +
+	"\tneighbors\x18\x03 \x03(\x04R\tneighbors\x12'\n" +
 	"\x06window\x18\x04 \x01(\v2\x0f.peer.v1.WindowR\x06window\x124\n" +
 	"\x04keys\x18\x05 \x03(\v2 .peer.v1.LookupRequest.KeysEntryR\x04keys\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
@@ -4250,7 +4247,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xe3\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xeb\x01\n" +
 	"\x10ListEdgesRequest\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
@@ -4258,40 +4255,35 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x12\n" +
 	"\x04skip\x18\x05 \x01(\x04R\x04skip\x12'\n" +
-	"\x06window\x18\x06 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12\x1d\n" +
-	"\n" +
-	"peer_types\x18\a \x03(\rR\tpeerTypes\"v\n" +
+	"\x06window\x18\x06 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12%\n" +
+	"\x0eneighbor_types\x18\a \x03(\rR\rneighborTypes\"~\n" +
 	"\bEdgePage\x12#\n" +
 	"\x05edges\x18\x01 \x03(\v2\r.peer.v1.EdgeR\x05edges\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1d\n" +
-	"\n" +
-	"peer_types\x18\x03 \x03(\rR\tpeerTypes\")\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12%\n" +
+	"\x0eneighbor_types\x18\x03 \x03(\rR\rneighborTypes\")\n" +
 	"\x03Key\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x04R\x02id\"\xe0\x01\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\"\xe8\x01\n" +
 	"\bListRead\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12'\n" +
 	"\x06window\x18\x03 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12 \n" +
 	"\x04from\x18\x04 \x01(\v2\f.peer.v1.KeyR\x04from\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\rR\x05limit\x12\x1d\n" +
-	"\n" +
-	"peer_types\x18\x06 \x03(\rR\tpeerTypes\x12\x1b\n" +
+	"\x05limit\x18\x05 \x01(\rR\x05limit\x12%\n" +
+	"\x0eneighbor_types\x18\x06 \x03(\rR\rneighborTypes\x12\x1b\n" +
 	"\tfrom_type\x18\a \x01(\rR\bfromType\";\n" +
 	"\x10ReadListsRequest\x12'\n" +
-	"\x05reads\x18\x01 \x03(\v2\x11.peer.v1.ListReadR\x05reads\"|\n" +
-	"\aListRun\x12\x14\n" +
-	"\x05peers\x18\x01 \x03(\x06R\x05peers\x12\x14\n" +
+	"\x05reads\x18\x01 \x03(\v2\x11.peer.v1.ListReadR\x05reads\"\x8c\x01\n" +
+	"\aListRun\x12\x1c\n" +
+	"\tneighbors\x18\x01 \x03(\x06R\tneighbors\x12\x14\n" +
 	"\x05times\x18\x02 \x03(\x12R\x05times\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x12\n" +
-	"\x04done\x18\x04 \x01(\bR\x04done\x12\x1d\n" +
-	"\n" +
-	"peer_types\x18\x05 \x03(\rR\tpeerTypes\"M\n" +
-	"\x10FindPeersRequest\x12#\n" +
-	"\x05lists\x18\x01 \x03(\v2\r.peer.v1.ListR\x05lists\x12\x14\n" +
-	"\x05peers\x18\x02 \x03(\x06R\x05peers\"2\n" +
-	"\n" +
-	"FoundPeers\x12\x0e\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\x12%\n" +
+	"\x0eneighbor_types\x18\x05 \x03(\rR\rneighborTypes\"Y\n" +
+	"\x14FindNeighborsRequest\x12#\n" +
+	"\x05lists\x18\x01 \x03(\v2\r.peer.v1.ListR\x05lists\x12\x1c\n" +
+	"\tneighbors\x18\x02 \x03(\x06R\tneighbors\"6\n" +
+	"\x0eFoundNeighbors\x12\x0e\n" +
 	"\x02at\x18\x01 \x03(\rR\x02at\x12\x14\n" +
 	"\x05times\x18\x02 \x03(\x12R\x05times\"S\n" +
 	"\x11ChangeRowsRequest\x12\x14\n" +
@@ -4397,7 +4389,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04head\x18\x03 \x01(\x04R\x04head\x12'\n" +
 	"\x0fschema_revision\x18\x04 \x01(\x04R\x0eschemaRevision\">\n" +
 	"\x10ReadFillsRequest\x12*\n" +
-	"\x05fills\x18\x01 \x03(\v2\x14.peer.v1.FillRequestR\x05fills\"\x80\x02\n" +
+	"\x05fills\x18\x01 \x03(\v2\x14.peer.v1.FillRequestR\x05fills\"\x88\x02\n" +
 	"\vFillRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1f\n" +
 	"\vvertex_type\x18\x02 \x01(\rR\n" +
@@ -4407,17 +4399,17 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tdirection\x18\x05 \x01(\rR\tdirection\x12\x10\n" +
 	"\x03min\x18\x06 \x01(\x04R\x03min\x12\x14\n" +
 	"\x05first\x18\a \x01(\x04R\x05first\x12\x12\n" +
-	"\x04span\x18\b \x01(\x04R\x04span\x12\x1b\n" +
-	"\tmin_peers\x18\t \x01(\x04R\bminPeers\x12\x14\n" +
+	"\x04span\x18\b \x01(\x04R\x04span\x12#\n" +
+	"\rmin_neighbors\x18\t \x01(\x04R\fminNeighbors\x12\x14\n" +
 	"\x05edges\x18\n" +
-	" \x01(\rR\x05edges\"\x8a\x02\n" +
+	" \x01(\rR\x05edges\"\x92\x02\n" +
 	"\x04Fill\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12)\n" +
 	"\ametrics\x18\x03 \x03(\v2\x0f.peer.v1.MetricR\ametrics\x12)\n" +
 	"\alengths\x18\x04 \x03(\v2\x0f.peer.v1.LengthR\alengths\x12\x14\n" +
-	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x14\n" +
-	"\x05peers\x18\x06 \x03(\x06R\x05peers\x12\x14\n" +
+	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x1c\n" +
+	"\tneighbors\x18\x06 \x03(\x06R\tneighbors\x12\x14\n" +
 	"\x05times\x18\a \x03(\x12R\x05times\x12\x1e\n" +
 	"\n" +
 	"properties\x18\b \x01(\bR\n" +
@@ -4479,8 +4471,8 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*ListRead)(nil),                // 26: peer.v1.ListRead
 	(*ReadListsRequest)(nil),        // 27: peer.v1.ReadListsRequest
 	(*ListRun)(nil),                 // 28: peer.v1.ListRun
-	(*FindPeersRequest)(nil),        // 29: peer.v1.FindPeersRequest
-	(*FoundPeers)(nil),              // 30: peer.v1.FoundPeers
+	(*FindNeighborsRequest)(nil),    // 29: peer.v1.FindNeighborsRequest
+	(*FoundNeighbors)(nil),          // 30: peer.v1.FoundNeighbors
 	(*ChangeRowsRequest)(nil),       // 31: peer.v1.ChangeRowsRequest
 	(*ChangeRowsResponse)(nil),      // 32: peer.v1.ChangeRowsResponse
 	(*SplitOrigin)(nil),             // 33: peer.v1.SplitOrigin
@@ -4514,7 +4506,7 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	21, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
 	23, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
 	27, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	29, // 5: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	29, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
 	50, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	11, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	12, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
@@ -4532,7 +4524,7 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	22, // 20: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
 	24, // 21: peer.v1.Response.page:type_name -> peer.v1.EdgePage
 	28, // 22: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	30, // 23: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	30, // 23: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
 	52, // 24: peer.v1.Response.fills:type_name -> peer.v1.Fill
 	17, // 25: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
 	38, // 26: peer.v1.Response.edits:type_name -> peer.v1.EditResult
@@ -4561,7 +4553,7 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	20, // 49: peer.v1.ListRead.window:type_name -> peer.v1.Window
 	25, // 50: peer.v1.ListRead.from:type_name -> peer.v1.Key
 	26, // 51: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	19, // 52: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	19, // 52: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
 	8,  // 53: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
 	33, // 54: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
 	37, // 55: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
@@ -4593,7 +4585,7 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_Lookup)(nil),
 		(*Request_ListEdges)(nil),
 		(*Request_ReadLists)(nil),
-		(*Request_FindPeers)(nil),
+		(*Request_FindNeighbors)(nil),
 		(*Request_ReadFills)(nil),
 		(*Request_LookupIds)(nil),
 		(*Request_LookupStrings)(nil),

@@ -160,15 +160,15 @@ func (m *Request_ReadLists) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	}
 	return len(dAtA) - i, nil
 }
-func (m *Request_FindPeers) MarshalToVT(dAtA []byte) (int, error) {
+func (m *Request_FindNeighbors) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *Request_FindPeers) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *Request_FindNeighbors) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	i := len(dAtA)
-	if m.FindPeers != nil {
-		size, err := m.FindPeers.MarshalToSizedBufferVT(dAtA[:i])
+	if m.FindNeighbors != nil {
+		size, err := m.FindNeighbors.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
 			return 0, err
 		}
@@ -1081,8 +1081,8 @@ func (m *ShardDescriptor) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Generation != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Generation))
+	if m.Version != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Version))
 		i--
 		dAtA[i] = 0x20
 	}
@@ -1643,8 +1643,8 @@ func (m *Edge) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x10
 	}
-	if m.Peer != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Peer))
+	if m.Neighbor != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Neighbor))
 		i--
 		dAtA[i] = 0x8
 	}
@@ -1804,14 +1804,14 @@ func (m *LookupRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x22
 	}
-	if len(m.Peers) > 0 {
+	if len(m.Neighbors) > 0 {
 		var pksize2 int
-		for _, num := range m.Peers {
+		for _, num := range m.Neighbors {
 			pksize2 += protohelpers.SizeOfVarint(uint64(num))
 		}
 		i -= pksize2
 		j1 := i
-		for _, num := range m.Peers {
+		for _, num := range m.Neighbors {
 			for num >= 1<<7 {
 				dAtA[j1] = uint8(uint64(num)&0x7f | 0x80)
 				num >>= 7
@@ -1980,14 +1980,14 @@ func (m *ListEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		var pksize2 int
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			pksize2 += protohelpers.SizeOfVarint(uint64(num))
 		}
 		i -= pksize2
 		j1 := i
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			for num >= 1<<7 {
 				dAtA[j1] = uint8(uint64(num)&0x7f | 0x80)
 				num >>= 7
@@ -2075,14 +2075,14 @@ func (m *EdgePage) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		var pksize2 int
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			pksize2 += protohelpers.SizeOfVarint(uint64(num))
 		}
 		i -= pksize2
 		j1 := i
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			for num >= 1<<7 {
 				dAtA[j1] = uint8(uint64(num)&0x7f | 0x80)
 				num >>= 7
@@ -2195,14 +2195,14 @@ func (m *ListRead) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x38
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		var pksize2 int
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			pksize2 += protohelpers.SizeOfVarint(uint64(num))
 		}
 		i -= pksize2
 		j1 := i
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			for num >= 1<<7 {
 				dAtA[j1] = uint8(uint64(num)&0x7f | 0x80)
 				num >>= 7
@@ -2333,14 +2333,14 @@ func (m *ListRun) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		var pksize2 int
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			pksize2 += protohelpers.SizeOfVarint(uint64(num))
 		}
 		i -= pksize2
 		j1 := i
-		for _, num := range m.PeerTypes {
+		for _, num := range m.NeighborTypes {
 			for num >= 1<<7 {
 				dAtA[j1] = uint8(uint64(num)&0x7f | 0x80)
 				num >>= 7
@@ -2394,19 +2394,19 @@ func (m *ListRun) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x12
 	}
-	if len(m.Peers) > 0 {
-		for iNdEx := len(m.Peers) - 1; iNdEx >= 0; iNdEx-- {
+	if len(m.Neighbors) > 0 {
+		for iNdEx := len(m.Neighbors) - 1; iNdEx >= 0; iNdEx-- {
 			i -= 8
-			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Peers[iNdEx]))
+			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Neighbors[iNdEx]))
 		}
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Peers)*8))
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Neighbors)*8))
 		i--
 		dAtA[i] = 0xa
 	}
 	return len(dAtA) - i, nil
 }
 
-func (m *FindPeersRequest) MarshalVT() (dAtA []byte, err error) {
+func (m *FindNeighborsRequest) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -2419,12 +2419,12 @@ func (m *FindPeersRequest) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *FindPeersRequest) MarshalToVT(dAtA []byte) (int, error) {
+func (m *FindNeighborsRequest) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *FindPeersRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *FindNeighborsRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -2436,12 +2436,12 @@ func (m *FindPeersRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.Peers) > 0 {
-		for iNdEx := len(m.Peers) - 1; iNdEx >= 0; iNdEx-- {
+	if len(m.Neighbors) > 0 {
+		for iNdEx := len(m.Neighbors) - 1; iNdEx >= 0; iNdEx-- {
 			i -= 8
-			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Peers[iNdEx]))
+			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Neighbors[iNdEx]))
 		}
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Peers)*8))
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Neighbors)*8))
 		i--
 		dAtA[i] = 0x12
 	}
@@ -2460,7 +2460,7 @@ func (m *FindPeersRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *FoundPeers) MarshalVT() (dAtA []byte, err error) {
+func (m *FoundNeighbors) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -2473,12 +2473,12 @@ func (m *FoundPeers) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *FoundPeers) MarshalToVT(dAtA []byte) (int, error) {
+func (m *FoundNeighbors) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *FoundPeers) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *FoundNeighbors) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -3757,8 +3757,8 @@ func (m *FillRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x50
 	}
-	if m.MinPeers != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MinPeers))
+	if m.MinNeighbors != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MinNeighbors))
 		i--
 		dAtA[i] = 0x48
 	}
@@ -3873,12 +3873,12 @@ func (m *Fill) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x3a
 	}
-	if len(m.Peers) > 0 {
-		for iNdEx := len(m.Peers) - 1; iNdEx >= 0; iNdEx-- {
+	if len(m.Neighbors) > 0 {
+		for iNdEx := len(m.Neighbors) - 1; iNdEx >= 0; iNdEx-- {
 			i -= 8
-			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Peers[iNdEx]))
+			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Neighbors[iNdEx]))
 		}
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Peers)*8))
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Neighbors)*8))
 		i--
 		dAtA[i] = 0x32
 	}
@@ -4100,14 +4100,14 @@ func (m *Request_ReadLists) SizeVT() (n int) {
 	}
 	return n
 }
-func (m *Request_FindPeers) SizeVT() (n int) {
+func (m *Request_FindNeighbors) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
 	var l int
 	_ = l
-	if m.FindPeers != nil {
-		l = m.FindPeers.SizeVT()
+	if m.FindNeighbors != nil {
+		l = m.FindNeighbors.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	} else {
 		n += 3
@@ -4522,8 +4522,8 @@ func (m *ShardDescriptor) SizeVT() (n int) {
 	if m.Shard != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Shard))
 	}
-	if m.Generation != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Generation))
+	if m.Version != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Version))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4727,8 +4727,8 @@ func (m *Edge) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.Peer != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Peer))
+	if m.Neighbor != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Neighbor))
 	}
 	if m.Time != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Time))
@@ -4791,9 +4791,9 @@ func (m *LookupRequest) SizeVT() (n int) {
 	if len(m.VertexIds) > 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.VertexIds)*8)) + len(m.VertexIds)*8
 	}
-	if len(m.Peers) > 0 {
+	if len(m.Neighbors) > 0 {
 		l = 0
-		for _, e := range m.Peers {
+		for _, e := range m.Neighbors {
 			l += protohelpers.SizeOfVarint(uint64(e))
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
@@ -4878,9 +4878,9 @@ func (m *ListEdgesRequest) SizeVT() (n int) {
 		l = m.Window.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		l = 0
-		for _, e := range m.PeerTypes {
+		for _, e := range m.NeighborTypes {
 			l += protohelpers.SizeOfVarint(uint64(e))
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
@@ -4905,9 +4905,9 @@ func (m *EdgePage) SizeVT() (n int) {
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		l = 0
-		for _, e := range m.PeerTypes {
+		for _, e := range m.NeighborTypes {
 			l += protohelpers.SizeOfVarint(uint64(e))
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
@@ -4956,9 +4956,9 @@ func (m *ListRead) SizeVT() (n int) {
 	if m.Limit != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Limit))
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		l = 0
-		for _, e := range m.PeerTypes {
+		for _, e := range m.NeighborTypes {
 			l += protohelpers.SizeOfVarint(uint64(e))
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
@@ -4992,8 +4992,8 @@ func (m *ListRun) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if len(m.Peers) > 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Peers)*8)) + len(m.Peers)*8
+	if len(m.Neighbors) > 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Neighbors)*8)) + len(m.Neighbors)*8
 	}
 	if len(m.Times) > 0 {
 		l = 0
@@ -5008,9 +5008,9 @@ func (m *ListRun) SizeVT() (n int) {
 	if m.Done {
 		n += 2
 	}
-	if len(m.PeerTypes) > 0 {
+	if len(m.NeighborTypes) > 0 {
 		l = 0
-		for _, e := range m.PeerTypes {
+		for _, e := range m.NeighborTypes {
 			l += protohelpers.SizeOfVarint(uint64(e))
 		}
 		n += 1 + protohelpers.SizeOfVarint(uint64(l)) + l
@@ -5019,7 +5019,7 @@ func (m *ListRun) SizeVT() (n int) {
 	return n
 }
 
-func (m *FindPeersRequest) SizeVT() (n int) {
+func (m *FindNeighborsRequest) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -5031,14 +5031,14 @@ func (m *FindPeersRequest) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if len(m.Peers) > 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Peers)*8)) + len(m.Peers)*8
+	if len(m.Neighbors) > 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Neighbors)*8)) + len(m.Neighbors)*8
 	}
 	n += len(m.unknownFields)
 	return n
 }
 
-func (m *FoundPeers) SizeVT() (n int) {
+func (m *FoundNeighbors) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -5551,8 +5551,8 @@ func (m *FillRequest) SizeVT() (n int) {
 	if m.Span != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Span))
 	}
-	if m.MinPeers != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.MinPeers))
+	if m.MinNeighbors != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.MinNeighbors))
 	}
 	if m.Edges != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Edges))
@@ -5588,8 +5588,8 @@ func (m *Fill) SizeVT() (n int) {
 	if m.Total != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Total))
 	}
-	if len(m.Peers) > 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Peers)*8)) + len(m.Peers)*8
+	if len(m.Neighbors) > 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Neighbors)*8)) + len(m.Neighbors)*8
 	}
 	if len(m.Times) > 0 {
 		l = 0
@@ -5891,7 +5891,7 @@ func (m *Request) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 11:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field FindPeers", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field FindNeighbors", wireType)
 			}
 			var msglen int
 			for shift := uint(0); ; shift += 7 {
@@ -5918,16 +5918,16 @@ func (m *Request) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			if oneof, ok := m.Body.(*Request_FindPeers); ok {
-				if err := oneof.FindPeers.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+			if oneof, ok := m.Body.(*Request_FindNeighbors); ok {
+				if err := oneof.FindNeighbors.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 					return err
 				}
 			} else {
-				v := &FindPeersRequest{}
+				v := &FindNeighborsRequest{}
 				if err := v.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 					return err
 				}
-				m.Body = &Request_FindPeers{FindPeers: v}
+				m.Body = &Request_FindNeighbors{FindNeighbors: v}
 			}
 			iNdEx = postIndex
 		case 13:
@@ -6700,7 +6700,7 @@ func (m *Response) UnmarshalVT(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Found = append(m.Found, &FoundPeers{})
+			m.Found = append(m.Found, &FoundNeighbors{})
 			if err := m.Found[len(m.Found)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
@@ -8026,9 +8026,9 @@ func (m *ShardDescriptor) UnmarshalVT(dAtA []byte) error {
 			}
 		case 4:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Generation", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Version", wireType)
 			}
-			m.Generation = 0
+			m.Version = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -8038,7 +8038,7 @@ func (m *ShardDescriptor) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Generation |= uint32(b&0x7F) << shift
+				m.Version |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -9241,9 +9241,9 @@ func (m *Edge) UnmarshalVT(dAtA []byte) error {
 		switch fieldNum {
 		case 1:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Peer", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Neighbor", wireType)
 			}
-			m.Peer = 0
+			m.Neighbor = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -9253,7 +9253,7 @@ func (m *Edge) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Peer |= uint64(b&0x7F) << shift
+				m.Neighbor |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -9699,7 +9699,7 @@ func (m *LookupRequest) UnmarshalVT(dAtA []byte) error {
 						break
 					}
 				}
-				m.Peers = append(m.Peers, v)
+				m.Neighbors = append(m.Neighbors, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -9734,8 +9734,8 @@ func (m *LookupRequest) UnmarshalVT(dAtA []byte) error {
 					}
 				}
 				elementCount = count
-				if elementCount != 0 && len(m.Peers) == 0 {
-					m.Peers = make([]uint64, 0, elementCount)
+				if elementCount != 0 && len(m.Neighbors) == 0 {
+					m.Neighbors = make([]uint64, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint64
@@ -9753,10 +9753,10 @@ func (m *LookupRequest) UnmarshalVT(dAtA []byte) error {
 							break
 						}
 					}
-					m.Peers = append(m.Peers, v)
+					m.Neighbors = append(m.Neighbors, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field Peers", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Neighbors", wireType)
 			}
 		case 4:
 			if wireType != 2 {
@@ -10526,7 +10526,7 @@ func (m *ListEdgesRequest) UnmarshalVT(dAtA []byte) error {
 						break
 					}
 				}
-				m.PeerTypes = append(m.PeerTypes, v)
+				m.NeighborTypes = append(m.NeighborTypes, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -10561,8 +10561,8 @@ func (m *ListEdgesRequest) UnmarshalVT(dAtA []byte) error {
 					}
 				}
 				elementCount = count
-				if elementCount != 0 && len(m.PeerTypes) == 0 {
-					m.PeerTypes = make([]uint32, 0, elementCount)
+				if elementCount != 0 && len(m.NeighborTypes) == 0 {
+					m.NeighborTypes = make([]uint32, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint32
@@ -10580,10 +10580,10 @@ func (m *ListEdgesRequest) UnmarshalVT(dAtA []byte) error {
 							break
 						}
 					}
-					m.PeerTypes = append(m.PeerTypes, v)
+					m.NeighborTypes = append(m.NeighborTypes, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerTypes", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborTypes", wireType)
 			}
 		default:
 			iNdEx = preIndex
@@ -10719,7 +10719,7 @@ func (m *EdgePage) UnmarshalVT(dAtA []byte) error {
 						break
 					}
 				}
-				m.PeerTypes = append(m.PeerTypes, v)
+				m.NeighborTypes = append(m.NeighborTypes, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -10754,8 +10754,8 @@ func (m *EdgePage) UnmarshalVT(dAtA []byte) error {
 					}
 				}
 				elementCount = count
-				if elementCount != 0 && len(m.PeerTypes) == 0 {
-					m.PeerTypes = make([]uint32, 0, elementCount)
+				if elementCount != 0 && len(m.NeighborTypes) == 0 {
+					m.NeighborTypes = make([]uint32, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint32
@@ -10773,10 +10773,10 @@ func (m *EdgePage) UnmarshalVT(dAtA []byte) error {
 							break
 						}
 					}
-					m.PeerTypes = append(m.PeerTypes, v)
+					m.NeighborTypes = append(m.NeighborTypes, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerTypes", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborTypes", wireType)
 			}
 		default:
 			iNdEx = preIndex
@@ -11081,7 +11081,7 @@ func (m *ListRead) UnmarshalVT(dAtA []byte) error {
 						break
 					}
 				}
-				m.PeerTypes = append(m.PeerTypes, v)
+				m.NeighborTypes = append(m.NeighborTypes, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -11116,8 +11116,8 @@ func (m *ListRead) UnmarshalVT(dAtA []byte) error {
 					}
 				}
 				elementCount = count
-				if elementCount != 0 && len(m.PeerTypes) == 0 {
-					m.PeerTypes = make([]uint32, 0, elementCount)
+				if elementCount != 0 && len(m.NeighborTypes) == 0 {
+					m.NeighborTypes = make([]uint32, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint32
@@ -11135,10 +11135,10 @@ func (m *ListRead) UnmarshalVT(dAtA []byte) error {
 							break
 						}
 					}
-					m.PeerTypes = append(m.PeerTypes, v)
+					m.NeighborTypes = append(m.NeighborTypes, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerTypes", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborTypes", wireType)
 			}
 		case 7:
 			if wireType != 0 {
@@ -11303,7 +11303,7 @@ func (m *ListRun) UnmarshalVT(dAtA []byte) error {
 				}
 				v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 				iNdEx += 8
-				m.Peers = append(m.Peers, v)
+				m.Neighbors = append(m.Neighbors, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -11332,8 +11332,8 @@ func (m *ListRun) UnmarshalVT(dAtA []byte) error {
 				}
 				var elementCount int
 				elementCount = packedLen / 8
-				if elementCount != 0 && len(m.Peers) == 0 {
-					m.Peers = make([]uint64, 0, elementCount)
+				if elementCount != 0 && len(m.Neighbors) == 0 {
+					m.Neighbors = make([]uint64, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint64
@@ -11342,10 +11342,10 @@ func (m *ListRun) UnmarshalVT(dAtA []byte) error {
 					}
 					v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 					iNdEx += 8
-					m.Peers = append(m.Peers, v)
+					m.Neighbors = append(m.Neighbors, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field Peers", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Neighbors", wireType)
 			}
 		case 2:
 			if wireType == 0 {
@@ -11482,7 +11482,7 @@ func (m *ListRun) UnmarshalVT(dAtA []byte) error {
 						break
 					}
 				}
-				m.PeerTypes = append(m.PeerTypes, v)
+				m.NeighborTypes = append(m.NeighborTypes, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -11517,8 +11517,8 @@ func (m *ListRun) UnmarshalVT(dAtA []byte) error {
 					}
 				}
 				elementCount = count
-				if elementCount != 0 && len(m.PeerTypes) == 0 {
-					m.PeerTypes = make([]uint32, 0, elementCount)
+				if elementCount != 0 && len(m.NeighborTypes) == 0 {
+					m.NeighborTypes = make([]uint32, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint32
@@ -11536,10 +11536,10 @@ func (m *ListRun) UnmarshalVT(dAtA []byte) error {
 							break
 						}
 					}
-					m.PeerTypes = append(m.PeerTypes, v)
+					m.NeighborTypes = append(m.NeighborTypes, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field PeerTypes", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborTypes", wireType)
 			}
 		default:
 			iNdEx = preIndex
@@ -11563,7 +11563,7 @@ func (m *ListRun) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *FindPeersRequest) UnmarshalVT(dAtA []byte) error {
+func (m *FindNeighborsRequest) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -11586,10 +11586,10 @@ func (m *FindPeersRequest) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: FindPeersRequest: wiretype end group for non-group")
+			return fmt.Errorf("proto: FindNeighborsRequest: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: FindPeersRequest: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: FindNeighborsRequest: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -11634,7 +11634,7 @@ func (m *FindPeersRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 				iNdEx += 8
-				m.Peers = append(m.Peers, v)
+				m.Neighbors = append(m.Neighbors, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -11663,8 +11663,8 @@ func (m *FindPeersRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				var elementCount int
 				elementCount = packedLen / 8
-				if elementCount != 0 && len(m.Peers) == 0 {
-					m.Peers = make([]uint64, 0, elementCount)
+				if elementCount != 0 && len(m.Neighbors) == 0 {
+					m.Neighbors = make([]uint64, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint64
@@ -11673,10 +11673,10 @@ func (m *FindPeersRequest) UnmarshalVT(dAtA []byte) error {
 					}
 					v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 					iNdEx += 8
-					m.Peers = append(m.Peers, v)
+					m.Neighbors = append(m.Neighbors, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field Peers", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Neighbors", wireType)
 			}
 		default:
 			iNdEx = preIndex
@@ -11700,7 +11700,7 @@ func (m *FindPeersRequest) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *FoundPeers) UnmarshalVT(dAtA []byte) error {
+func (m *FoundNeighbors) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -11723,10 +11723,10 @@ func (m *FoundPeers) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: FoundPeers: wiretype end group for non-group")
+			return fmt.Errorf("proto: FoundNeighbors: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: FoundPeers: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: FoundNeighbors: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
@@ -14958,9 +14958,9 @@ func (m *FillRequest) UnmarshalVT(dAtA []byte) error {
 			}
 		case 9:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field MinPeers", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field MinNeighbors", wireType)
 			}
-			m.MinPeers = 0
+			m.MinNeighbors = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -14970,7 +14970,7 @@ func (m *FillRequest) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.MinPeers |= uint64(b&0x7F) << shift
+				m.MinNeighbors |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -15169,7 +15169,7 @@ func (m *Fill) UnmarshalVT(dAtA []byte) error {
 				}
 				v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 				iNdEx += 8
-				m.Peers = append(m.Peers, v)
+				m.Neighbors = append(m.Neighbors, v)
 			} else if wireType == 2 {
 				var packedLen int
 				for shift := uint(0); ; shift += 7 {
@@ -15198,8 +15198,8 @@ func (m *Fill) UnmarshalVT(dAtA []byte) error {
 				}
 				var elementCount int
 				elementCount = packedLen / 8
-				if elementCount != 0 && len(m.Peers) == 0 {
-					m.Peers = make([]uint64, 0, elementCount)
+				if elementCount != 0 && len(m.Neighbors) == 0 {
+					m.Neighbors = make([]uint64, 0, elementCount)
 				}
 				for iNdEx < postIndex {
 					var v uint64
@@ -15208,10 +15208,10 @@ func (m *Fill) UnmarshalVT(dAtA []byte) error {
 					}
 					v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
 					iNdEx += 8
-					m.Peers = append(m.Peers, v)
+					m.Neighbors = append(m.Neighbors, v)
 				}
 			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field Peers", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Neighbors", wireType)
 			}
 		case 7:
 			if wireType == 0 {

@@ -88,11 +88,11 @@ func (s *activityService) ListFinishedJobs(ctx context.Context, req *pb.ListFini
 
 func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
 	type key struct {
-		vertexType string
-		id         string
-		edgeType   string
-		peerType   string
-		direction  pb.Direction
+		vertexType   string
+		id           string
+		edgeType     string
+		neighborType string
+		direction    pb.Direction
 	}
 	var lists []*pb.LongList
 	own, unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
@@ -102,7 +102,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	}
 	longest := map[key]*pb.LongList{} // Several replicas report the same list.
 	for _, l := range append(lists, own.GetLists()...) {
-		k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetPeerType(), l.GetDirection()}
+		k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetNeighborType(), l.GetDirection()}
 		if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
 			longest[k] = l
 		}
@@ -111,7 +111,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *pb.LongList) int {
 		return cmp.Or(cmp.Compare(b.GetCount(), a.GetCount()), cmp.Compare(a.GetVertex().GetId(), b.GetVertex().GetId()),
 			cmp.Compare(a.GetType(), b.GetType()), cmp.Compare(a.GetDirection(), b.GetDirection()),
-			cmp.Compare(a.GetPeerType(), b.GetPeerType()))
+			cmp.Compare(a.GetNeighborType(), b.GetNeighborType()))
 	})
 	out.Lists = out.Lists[:min(len(out.Lists), int(cmp.Or(req.GetLimit(), defaultLongest)))]
 	return out, nil

@@ -113,7 +113,7 @@ func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequ
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
 			Vertex: enc.vertex(l.List.Vertex),
-			Type:   def.Name, Direction: encodeDirection(l.List.Dir), PeerType: enc.VariantLabel(l.List), Count: l.Count,
+			Type:   def.Name, Direction: encodeDirection(l.List.Dir), NeighborType: enc.VariantLabel(l.List), Count: l.Count,
 		})
 	}
 	return out, enc.flush(ctx)

@@ -255,7 +255,7 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	out.Edge = &pb.Edge{
 		Type: def.Name, Time: c.Edge.Time, Properties: props,
 		Src: sc.encodeChangedVertex(c.List.Vertex, c.StringID),
-		Dst: sc.encodeChangedVertex(graph.Vertex{Type: def.To, ID: c.Edge.Peer}, c.PeerStringID),
+		Dst: sc.encodeChangedVertex(graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID),
 	}
 	return out, nil
 }

@@ -49,7 +49,7 @@ func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
 		t.Errorf("longest names: %d edges, up to %d bytes, %v", n, worst, err)
 	}
 	edges, err := idCodec{}.encoder(long, 1).encodePage(&pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)}, longDef, graph.Out,
-		graph.ListPage{Edges: []edgelist.Edge{{Peer: graph.MaxID, Time: -1}}})
+		graph.ListPage{Edges: []edgelist.Edge{{Neighbor: graph.MaxID, Time: -1}}})
 	if err != nil {
 		t.Fatal(err)
 	}

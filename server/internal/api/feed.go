@@ -124,7 +124,7 @@ func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, k
 	}
 	variants := def.Select(viewer.Type, dir, 0)
 	if len(variants) == 0 {
-		allowed := slices.Compact(graph.PeerTypes(def.Variants(), graph.In-dir))
+		allowed := slices.Compact(graph.NeighborTypes(def.Variants(), graph.In-dir))
 		return graph.Invalidf("viewer.type", p.sc.VertexTypeNames(allowed), "vertex type %q has no %q edges", p.sc.VertexTypeName(viewer.Type), name)
 	}
 	for _, variant := range variants {
@@ -175,7 +175,7 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 	}
 	before := len(p.batch.qs)
 	for row, v := range p.vertices {
-		for _, variant := range k.def.Select(v.Type, k.dir, k.peer) {
+		for _, variant := range k.def.Select(v.Type, k.dir, k.neighbor) {
 			p.add(row, column, graph.CountLookup(variant, k.dir, v.ID))
 		}
 	}

@@ -218,7 +218,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		return nil, err
 	}
 	page, err := s.backend.ListEdges(ctx, session.ReadOptions, graph.ListQuery{
-		List: list.ListKey, PeerTypes: list.mergedTypes(), Order: order, PageSize: size, PageToken: req.GetPageToken(),
+		List: list.ListKey, NeighborTypes: list.mergedTypes(), Order: order, PageSize: size, PageToken: req.GetPageToken(),
 		Skip: req.GetSkip(), Window: window,
 	})
 	if err != nil {
@@ -243,21 +243,21 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 
 // packPage converts a page to the packed form. It returns nil if that form cannot represent the page.
 func (sc schemaCodec) packPage(def *graph.EdgeTypeDef, dir graph.Direction, page *graph.ListPage) *pb.PackedEdges {
-	peerType := def.PeerType(dir)
-	if len(page.PeerTypes) > 0 {
-		peerType = page.PeerTypes[0]
+	neighborType := def.NeighborType(dir)
+	if len(page.NeighborTypes) > 0 {
+		neighborType = page.NeighborTypes[0]
 	}
-	if sc.StringIDs(peerType) ||
-		slices.ContainsFunc(page.PeerTypes, func(t graph.VertexType) bool { return t != peerType }) ||
+	if sc.StringIDs(neighborType) ||
+		slices.ContainsFunc(page.NeighborTypes, func(t graph.VertexType) bool { return t != neighborType }) ||
 		slices.ContainsFunc(page.Edges, func(e edgelist.Edge) bool { return len(e.Props) > 0 }) {
 		return nil
 	}
 	packed := &pb.PackedEdges{
-		Type: def.Name, Incoming: dir == graph.In, PeerType: sc.VertexTypeName(peerType),
-		PeerIds: make([]uint64, len(page.Edges)), Times: make([]int64, len(page.Edges)),
+		Type: def.Name, Incoming: dir == graph.In, NeighborType: sc.VertexTypeName(neighborType),
+		NeighborIds: make([]uint64, len(page.Edges)), Times: make([]int64, len(page.Edges)),
 	}
 	for i := range page.Edges {
-		packed.PeerIds[i], packed.Times[i] = page.Edges[i].Peer, page.Edges[i].Time
+		packed.NeighborIds[i], packed.Times[i] = page.Edges[i].Neighbor, page.Edges[i].Time
 	}
 	return packed
 }
@@ -301,21 +301,21 @@ func (sc schemaCodec) maxVertexBytes(t graph.VertexType) int {
 func (enc *encoder) encodePage(
 	owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page graph.ListPage,
 ) ([]*pb.Edge, error) {
-	peerType := def.PeerType(dir)
+	neighborType := def.NeighborType(dir)
 	edges := make([]*pb.Edge, len(page.Edges))
 	messages := make([]pb.Edge, len(page.Edges))
-	peers := make([]pb.Vertex, len(page.Edges))
+	neighbors := make([]pb.Vertex, len(page.Edges))
 	for i, e := range page.Edges {
-		if len(page.PeerTypes) > 0 {
-			peerType = page.PeerTypes[i]
+		if len(page.NeighborTypes) > 0 {
+			neighborType = page.NeighborTypes[i]
 		}
 		props, err := graph.DecodeProps(e.Props)
 		if err != nil {
 			return nil, err
 		}
-		enc.setVertex(&peers[i], graph.Vertex{Type: peerType, ID: e.Peer})
+		enc.setVertex(&neighbors[i], graph.Vertex{Type: neighborType, ID: e.Neighbor})
 		m := &messages[i]
-		m.Src, m.Dst = owner, &peers[i]
+		m.Src, m.Dst = owner, &neighbors[i]
 		if dir == graph.In {
 			m.Src, m.Dst = m.Dst, m.Src
 		}

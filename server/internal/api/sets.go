@@ -67,7 +67,7 @@ func (sc schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide
 	if err != nil {
 		return query.SetSide{}, prefixField(field, err)
 	}
-	return query.SetSide{List: list.ListKey, PeerType: list.peer, Window: window}, nil
+	return query.SetSide{List: list.ListKey, NeighborType: list.neighbor, Window: window}, nil
 }
 
 // maxMemberBytes limits the encoded size of the vertices in a set operation's response, so that the

@@ -55,7 +55,7 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 		if err != nil {
 			return q, prefixField(elementPath("steps", i), err)
 		}
-		step := query.Step{Type: kind.def.ID, Dir: kind.dir, PeerType: kind.peer, Limit: int(st.GetLimit())}
+		step := query.Step{Type: kind.def.ID, Dir: kind.dir, NeighborType: kind.neighbor, Limit: int(st.GetLimit())}
 		if step.Window, err = decodeWindow(st.GetWindow()); err != nil {
 			return q, prefixField(elementPath("steps", i), err)
 		}

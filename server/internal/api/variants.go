@@ -24,7 +24,7 @@ func (sc schemaCodec) decodeVariant(field string, def *graph.EdgeTypeDef, dstTyp
 }
 
 func (sc schemaCodec) destinationNames(def *graph.EdgeTypeDef) string {
-	return sc.VertexTypeNames(graph.PeerTypes(def.Variants(), graph.Out))
+	return sc.VertexTypeNames(graph.NeighborTypes(def.Variants(), graph.Out))
 }
 
 func endpointTypeError(field, side string, def *graph.EdgeTypeDef, got, allowed string) error {
@@ -37,16 +37,16 @@ func endpointTypeError(field, side string, def *graph.EdgeTypeDef, got, allowed 
 // listKind selects which edges of a vertex to read, by edge type, direction and, optionally, the
 // type of the other vertex.
 type listKind struct {
-	def  *graph.EdgeTypeDef
-	dir  graph.Direction
-	peer graph.VertexType // 0 selects all types
+	def      *graph.EdgeTypeDef
+	dir      graph.Direction
+	neighbor graph.VertexType // 0 selects all types
 }
 
 // listKindRequest is a request message that selects a vertex's edges by type and direction.
 type listKindRequest interface {
 	GetType() string
 	GetDirection() pb.Direction
-	GetPeerType() string
+	GetNeighborType() string
 }
 
 func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error) {
@@ -56,10 +56,10 @@ func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error
 	if k.def, k.dir, err = sc.decodeDirectedType("type", req.GetType(), k.dir); err != nil {
 		return k, err
 	}
-	if name := req.GetPeerType(); name != "" {
-		if k.peer, _ = sc.VertexType(name); k.peer == 0 || len(k.def.Select(0, k.dir, k.peer)) == 0 {
-			allowed := slices.Compact(graph.PeerTypes(k.def.Variants(), k.dir))
-			return k, endpointTypeError("peer_type", "peer", k.def, name, sc.VertexTypeNames(allowed))
+	if name := req.GetNeighborType(); name != "" {
+		if k.neighbor, _ = sc.VertexType(name); k.neighbor == 0 || len(k.def.Select(0, k.dir, k.neighbor)) == 0 {
+			allowed := slices.Compact(graph.NeighborTypes(k.def.Variants(), k.dir))
+			return k, endpointTypeError("neighbor_type", "neighbor", k.def, name, sc.VertexTypeNames(allowed))
 		}
 	}
 	return k, nil
@@ -72,18 +72,18 @@ type edgeList struct {
 	// with the lowest ID, which stays the same if the schema adds or reorders destination types. The
 	// key must be stable because page tokens depend on it.
 	graph.ListKey
-	peer     graph.VertexType // see listKind
+	neighbor graph.VertexType // see listKind
 	variants []*graph.EdgeTypeDef
 }
 
 // selectList returns the edge list of v that k selects. If vertices of v's type cannot have such
 // edges, it returns a validation error for the field vertex.type.
 func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
-	variants, err := sc.SelectVariants(k.def, v.Type, k.dir, k.peer)
+	variants, err := sc.SelectVariants(k.def, v.Type, k.dir, k.neighbor)
 	if err != nil {
 		return edgeList{}, err
 	}
-	l := edgeList{ListKey: graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir}, peer: k.peer, variants: variants}
+	l := edgeList{ListKey: graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir}, neighbor: k.neighbor, variants: variants}
 	for _, def := range variants[1:] {
 		l.Type = min(l.Type, def.ID)
 	}
@@ -104,12 +104,12 @@ func sumCounts(results []graph.LookupResult) (sum uint64) {
 	return sum
 }
 
-// mergedTypes returns the value of graph.ListQuery.PeerTypes for reading l: the destination vertex types
+// mergedTypes returns the value of graph.ListQuery.NeighborTypes for reading l: the destination vertex types
 // whose separately stored lists must be merged. It returns nil only if l can never span several types.
 // Having just one type now is not enough, because a schema change could add another during pagination.
 func (l *edgeList) mergedTypes() []graph.VertexType {
-	if l.Dir == graph.In || l.peer != 0 || l.variants[0].Symmetric {
+	if l.Dir == graph.In || l.neighbor != 0 || l.variants[0].Symmetric {
 		return nil
 	}
-	return graph.PeerTypes(l.variants, l.Dir)
+	return graph.NeighborTypes(l.variants, l.Dir)
 }

@@ -49,7 +49,7 @@ type listDetail struct {
 }
 
 type edgeRow struct {
-	Peer       *pb.Vertex
+	Neighbor   *pb.Vertex
 	Link       string
 	Time       int64
 	Properties map[string]string
@@ -211,11 +211,11 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		return nil, err
 	}
 	for _, e := range page.GetEdges() {
-		peer := e.GetDst()
+		neighbor := e.GetDst()
 		if l.Direction == pb.Direction_IN {
-			peer = e.GetSrc()
+			neighbor = e.GetSrc()
 		}
-		out.Edges = append(out.Edges, edgeRow{peer, exploreLink(peer), e.GetTime(), e.GetProperties()})
+		out.Edges = append(out.Edges, edgeRow{neighbor, exploreLink(neighbor), e.GetTime(), e.GetProperties()})
 	}
 	if req.GetPageToken() != "" {
 		out.First = exploreLink(v, "list", name, "order", q.Get("order"))

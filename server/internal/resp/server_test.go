@@ -95,7 +95,7 @@ func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 			return nil, err
 		}
 		s.pos++
-		out[i] = graph.EditResult{EditResult: r, Pos: s.pos}
+		out[i] = graph.EditResult{EditResult: r, Position: s.pos}
 		if r.Outcome == counter.Overflow {
 			out[i].Err = graph.ErrOverflow
 		}

@@ -86,7 +86,7 @@ func (d *Dir) repairLog(problems []error) error {
 }
 
 // recoverReplicaLogs appends recovery commands to each replica's Raft log. The commands prevent the
-// reuse of change sequence numbers and cluster map versions from lost entries, which clients,
+// reuse of positions and cluster map versions from lost entries, which clients,
 // caches and other nodes may have seen.
 func (d *Dir) recoverReplicaLogs() error {
 	stored, err := d.stores.Shards.Replicas()

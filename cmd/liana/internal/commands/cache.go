@@ -47,18 +47,18 @@ func printHotKeys(w io.Writer, resp *lianav1.ListHotKeysResponse) {
 	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
-// formatStoredList describes an edge list by its edge type, direction and optional peer type, such
+// formatStoredList describes an edge list by its edge type, direction and optional neighbor type, such
 // as "like in" or "like out to comment".
-func formatStoredList(edgeType string, dir lianav1.Direction, peerType string) string {
+func formatStoredList(edgeType string, dir lianav1.Direction, neighborType string) string {
 	text := edgeType + " " + strings.ToLower(dir.String())
-	if peerType != "" {
-		text += " to " + peerType
+	if neighborType != "" {
+		text += " to " + neighborType
 	}
 	return text
 }
 
 func formatHotKey(k *lianav1.HotKey) string {
-	list := formatStoredList(k.GetType(), k.GetDirection(), k.GetPeerType())
+	list := formatStoredList(k.GetType(), k.GetDirection(), k.GetNeighborType())
 	switch k.GetKind() {
 	case "window":
 		return "window of " + list

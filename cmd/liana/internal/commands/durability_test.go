@@ -45,7 +45,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	const undoneUser, newUser = 1 << 40, 1<<40 + 1
 	model.out[undoneUser] = nil
 	nodes[0].retry(fmt.Sprintf("edge add user:%d like note:%d", uint64(undoneUser), notes[0]))
-	nodes[0].retry(fmt.Sprintf("edge delete user:%d like note:%d", users[1], model.out[users[1]][0].peer))
+	nodes[0].retry(fmt.Sprintf("edge delete user:%d like note:%d", users[1], model.out[users[1]][0].neighbor))
 	liana("--addr", nodes[2].addr, "restore", backups, "--yes", "--scratch", t.TempDir()).expect(t, 0)
 
 	// The first writes all have the same source vertex. When the nodes crash, inverse edges have
@@ -62,7 +62,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	for n, node := range nodes {
 		node.kill()
 		for i := 2 + n; i < len(users); i += 20 {
-			model.delete(users[i], model.out[users[i]][0].peer)
+			model.delete(users[i], model.out[users[i]][0].neighbor)
 			model.add(users[i-1], notes[i%len(notes)])
 		}
 		model.send(t, nodes[(n+1)%len(nodes)])
@@ -90,24 +90,24 @@ type likeModel struct {
 }
 
 func (m *likeModel) add(user, note uint64) {
-	if slices.ContainsFunc(m.out[user], func(e entry) bool { return e.peer == note }) {
+	if slices.ContainsFunc(m.out[user], func(e entry) bool { return e.neighbor == note }) {
 		return
 	}
 	m.now++
-	insert := func(list []entry, peer uint64) []entry {
+	insert := func(list []entry, neighbor uint64) []entry {
 		at := 0
 		for at < len(list) && list[at].time > m.now {
 			at++
 		}
-		return slices.Insert(list, at, entry{peer, m.now})
+		return slices.Insert(list, at, entry{neighbor, m.now})
 	}
 	m.out[user], m.in[note] = insert(m.out[user], note), insert(m.in[note], user)
 	m.pending = append(m.pending, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "like", SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(note), Time: m.now})
 }
 
 func (m *likeModel) delete(user, note uint64) {
-	m.out[user] = slices.DeleteFunc(m.out[user], func(e entry) bool { return e.peer == note })
-	m.in[note] = slices.DeleteFunc(m.in[note], func(e entry) bool { return e.peer == user })
+	m.out[user] = slices.DeleteFunc(m.out[user], func(e entry) bool { return e.neighbor == note })
+	m.in[note] = slices.DeleteFunc(m.in[note], func(e entry) bool { return e.neighbor == user })
 	m.pending = append(m.pending, &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: "like", SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(note)})
 }
 

@@ -59,12 +59,12 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	var in bool
 	var window cli.WindowFlags
-	var peerType string
+	var neighborType string
 	cmd := &cobra.Command{
 		Use:   "count VERTEX TYPE",
 		Short: "Count the edges of a vertex, optionally within a time range",
 		Example: `  liana edge count note:7 like --in
-  liana edge count user:42 like --peer-type comment
+  liana edge count user:42 like --neighbor-type comment
   liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -73,7 +73,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			request := &lianav1.CountEdgesRequest{
-				Vertex: vertex, Type: args[1], Direction: direction(in), PeerType: peerType,
+				Vertex: vertex, Type: args[1], Direction: direction(in), NeighborType: neighborType,
 				Consistency: flags.consistency,
 			}
 			if request.Window, err = window.Window(time.Now()); err != nil {
@@ -88,7 +88,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	}
 	flags.register(cmd)
 	addDirectionFlag(cmd, &in)
-	addPeerTypeFlag(cmd, &peerType)
+	addNeighborTypeFlag(cmd, &neighborType)
 	addWindowFlags(cmd, &window)
 	return cmd
 }

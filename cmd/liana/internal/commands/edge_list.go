@@ -26,13 +26,13 @@ type listFlags struct {
 	limit                             int64
 	skip                              uint64
 	window                            cli.WindowFlags
-	pageToken, peerType               string
+	pageToken, neighborType           string
 }
 
 func (f *listFlags) register(cmd *cobra.Command) {
 	f.readFlags.register(cmd)
 	addDirectionFlag(cmd, &f.in)
-	addPeerTypeFlag(cmd, &f.peerType)
+	addNeighborTypeFlag(cmd, &f.neighborType)
 	addWindowFlags(cmd, &f.window)
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
 	cmd.Flags().BoolVar(&f.byID, "by-id", false, "sort by the ID of the vertex at the other end of each edge instead of by time")
@@ -62,7 +62,7 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 	}
 	request := &lianav1.ListEdgesRequest{
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
-		Skip: f.skip, PageToken: f.pageToken, PeerType: f.peerType, Consistency: f.consistency,
+		Skip: f.skip, PageToken: f.pageToken, NeighborType: f.neighborType, Consistency: f.consistency,
 	}
 	request.Window, err = f.window.Window(time.Now())
 	return request, err
@@ -88,7 +88,7 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 		Short: "List the edges of a vertex, newest first",
 		Example: `  liana edge list note:7 like --in --limit 10
   liana edge list user:42 like --oldest --since -30d
-  liana edge list user:42 like --peer-type comment
+  liana edge list user:42 like --neighbor-type comment
   liana edge list note:7 like --in --all -o json`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -65,8 +65,8 @@ func addDirectionFlag(cmd *cobra.Command, in *bool) {
 	cmd.Flags().BoolVar(in, "in", false, "use incoming edges (default: outgoing)")
 }
 
-func addPeerTypeFlag(cmd *cobra.Command, peerType *string) {
-	cmd.Flags().StringVar(peerType, "peer-type", "", "include only edges that connect to a vertex of this type, such as comment (default: all types)")
+func addNeighborTypeFlag(cmd *cobra.Command, neighborType *string) {
+	cmd.Flags().StringVar(neighborType, "neighbor-type", "", "include only edges that connect to a vertex of this type, such as comment (default: all types)")
 }
 
 func addWindowFlags(cmd *cobra.Command, f *cli.WindowFlags) {

@@ -93,11 +93,11 @@ func (m *bulkModel) compare(ctx context.Context, conn *grpc.ClientConn, vertex s
 	page, err := client.ListEdges(ctx, &lianav1.ListEdgesRequest{Vertex: v, Type: "like", Direction: dir, PageSize: pageSize})
 	var got []string
 	for _, e := range page.GetEdges() {
-		peer := e.Src
+		neighbor := e.Src
 		if dir == lianav1.Direction_OUT {
-			peer = e.Dst
+			neighbor = e.Dst
 		}
-		got = append(got, peer.Type+":"+peer.Id)
+		got = append(got, neighbor.Type+":"+neighbor.Id)
 	}
 	if want = want[:min(len(want), pageSize)]; err != nil || !slices.Equal(got, want) {
 		return fmt.Errorf("got list %v and error %v, want %v", got, err, want)

@@ -63,8 +63,8 @@ func generatedRatings(t *testing.T) string {
 
 // entry is an expected edge in a vertex's edge list: the vertex at the other end and the edge's time.
 type entry struct {
-	peer uint64
-	time int64
+	neighbor uint64
+	time     int64
 }
 
 // lists maps each vertex ID to its expected edges, newest first.
@@ -92,7 +92,7 @@ func readRatings(t *testing.T, file string) (out, in lists) {
 	for _, all := range []lists{out, in} {
 		for _, l := range all {
 			slices.SortFunc(l, func(a, b entry) int {
-				return cmp.Or(cmp.Compare(b.time, a.time), cmp.Compare(b.peer, a.peer))
+				return cmp.Or(cmp.Compare(b.time, a.time), cmp.Compare(b.neighbor, a.neighbor))
 			})
 		}
 	}
@@ -191,12 +191,12 @@ func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, 
 			return err
 		}
 		for _, e := range page.Edges {
-			peer := e.Dst
+			neighbor := e.Dst
 			if d == lianav1.Direction_IN {
-				peer = e.Src
+				neighbor = e.Src
 			}
-			if at >= len(want) || peer.Id != lianav1.FormatID(want[at].peer) || e.Time != want[at].time {
-				return fmt.Errorf("%v: entry %d has ID %d and time %d, which does not match the file", v, at, lianav1.IntID(peer.Id), e.Time)
+			if at >= len(want) || neighbor.Id != lianav1.FormatID(want[at].neighbor) || e.Time != want[at].time {
+				return fmt.Errorf("%v: entry %d has ID %d and time %d, which does not match the file", v, at, lianav1.IntID(neighbor.Id), e.Time)
 			}
 			at++
 		}

@@ -66,7 +66,7 @@ func TestUsageErrors(t *testing.T) {
 		"edge add user:1 like note:1 --wait maybe":             "--wait: want both or forward",
 		"edge add user:1 like note:1 --prop x":                 "--prop: want name=value",
 		"edge add user:1 like note:1 --nonsense":               "unknown flag",
-		"traverse user:1 follow like --peer-type note":         "one element per step",
+		"traverse user:1 follow like --neighbor-type note":     "one element per step",
 		"edge get user:1 like note:1 --token a --linearizable": "cannot be used together",
 		"edge list user:1 like --limit 0":                      "--limit: want 1 or more",
 		"edge list user:1 like --limit -1":                     "--limit: want 1 or more",

@@ -16,14 +16,14 @@ import (
 // setFlags are the flags of commands that combine two edge lists.
 type setFlags struct {
 	readFlags
-	window              cli.WindowFlags
-	pageToken, peerType string
-	limit, maxEdges     int32
+	window                  cli.WindowFlags
+	pageToken, neighborType string
+	limit, maxEdges         int32
 }
 
 func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	f.readFlags.register(cmd)
-	addPeerTypeFlag(cmd, &f.peerType)
+	addNeighborTypeFlag(cmd, &f.neighborType)
 	cmd.Flags().Int32Var(&f.limit, "limit", 0, limit)
 	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "maximum number of edges to scan, up to 1000000 (default 100000)")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
@@ -48,7 +48,7 @@ vertices for the second list, each of their lists is intersected with the first.
 
 ` + edgeListHelp,
 		Example: `  liana intersect user:42 follow note:7 like:in
-  liana intersect user:42 like user:43 like --peer-type comment
+  liana intersect user:42 like user:43 like --neighbor-type comment
   liana intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
 		Args: cobra.MinimumNArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -103,7 +103,7 @@ func (f *setFlags) parseList(vertex, kind string) (*lianav1.EdgeList, error) {
 		err = cli.Usagef("TYPE: want TYPE or TYPE:in, such as like:in, got %q", kind)
 	}
 	dir = cmp.Or(dir, lianav1.Direction_OUT)
-	return &lianav1.EdgeList{Vertex: v, Type: edgeType, Direction: dir, PeerType: f.peerType}, err
+	return &lianav1.EdgeList{Vertex: v, Type: edgeType, Direction: dir, NeighborType: f.neighborType}, err
 }
 
 // parseLists parses the arguments VERTEX TYPE VERTEX [VERTEX...] TYPE, and the flags that apply to

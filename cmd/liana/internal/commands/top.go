@@ -100,7 +100,7 @@ func (t topSnapshot) print(w io.Writer) {
 	}
 	fmt.Fprintln(w, "\nLENGTH\tVERTEX\tEDGES")
 	for _, l := range t.Longest.Msg.GetLists() {
-		fmt.Fprintf(w, "%d\t%s\t%s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()), formatStoredList(l.GetType(), l.GetDirection(), l.GetPeerType()))
+		fmt.Fprintf(w, "%d\t%s\t%s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()), formatStoredList(l.GetType(), l.GetDirection(), l.GetNeighborType()))
 	}
 	t.printJobs(w)
 }

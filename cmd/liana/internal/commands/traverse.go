@@ -16,7 +16,7 @@ import (
 
 type traverseFlags struct {
 	readFlags
-	peerTypes              []string
+	neighborTypes          []string
 	oldest                 bool
 	window                 cli.WindowFlags
 	depth, limit, maxEdges int32
@@ -35,7 +35,7 @@ maximum number of edges to follow per vertex (default 1000). The last step repea
 If a step reaches several vertex types, the next step continues from those that have its edge type.`,
 		Example: `  liana traverse user:42 follow --depth 2
   liana traverse user:42 follow like:50 --limit 500
-  liana traverse user:42 follow like --peer-type user,comment
+  liana traverse user:42 follow like --neighbor-type user,comment
   liana traverse user:42 like like:in --since -7d -o json`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -48,7 +48,7 @@ If a step reaches several vertex types, the next step continues from those that 
 	}
 	flags.register(cmd)
 	addWindowFlags(cmd, &flags.window)
-	cmd.Flags().StringSliceVar(&flags.peerTypes, "peer-type", nil,
+	cmd.Flags().StringSliceVar(&flags.neighborTypes, "neighbor-type", nil,
 		"comma-separated vertex types to visit, one per step, such as user,comment; an empty entry allows any type")
 	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "follow each vertex's oldest edges first (default: newest first)")
 	cmd.Flags().Int32Var(&flags.depth, "depth", 0, "maximum depth, up to 16 (default: the number of steps)")
@@ -69,8 +69,8 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 	if err != nil {
 		return nil, err
 	}
-	if n := len(f.peerTypes); n != 0 && n != len(args[1:]) {
-		return nil, cli.Usagef("--peer-type: want one element per step (%d), got %d", len(args[1:]), n)
+	if n := len(f.neighborTypes); n != 0 && n != len(args[1:]) {
+		return nil, cli.Usagef("--neighbor-type: want one element per step (%d), got %d", len(args[1:]), n)
 	}
 	for i, text := range args[1:] {
 		step, err := parseStep(text)
@@ -78,8 +78,8 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 			return nil, err
 		}
 		step.Window = window
-		if len(f.peerTypes) > 0 {
-			step.PeerType = f.peerTypes[i]
+		if len(f.neighborTypes) > 0 {
+			step.NeighborType = f.neighborTypes[i]
 		}
 		if f.oldest {
 			step.Order = lianav1.Order_OLDEST_FIRST

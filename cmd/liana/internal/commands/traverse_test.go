@@ -90,18 +90,18 @@ func TestCommandsWithSeveralDestinationTypes(t *testing.T) {
 	run("edge add user:1 like comment:8")
 	results := regexp.MustCompile(`(note|comment):\d|\b(yes|no)\b|^\d+`)
 	for line, want := range map[string]string{
-		"edge has user:1 like note:8 comment:8 note:7 comment:7":    "note:8 no comment:8 yes note:7 yes comment:7 no",
-		"edge has comment:8 liked_by user:2 user:1":                 "no yes",
-		"edge list user:1 like":                                     "comment:8 note:7",
-		"edge list user:1 like --peer-type note":                    "note:7",
-		"edge count user:1 like":                                    "2",
-		"edge count user:1 like --peer-type comment":                "1",
-		"edge count comment:8 like --in":                            "1",
-		"traverse user:1 like published:in":                         "comment:8 note:7",
-		"traverse user:1 like like:in --peer-type comment,":         "comment:8",
-		"difference user:1 like user:1 favorite":                    "comment:8 note:7",
-		"union user:2 like user:1 like --peer-type comment":         "comment:8",
-		"intersect user:1 like user:1 user:2 like --peer-type note": "note:7",
+		"edge has user:1 like note:8 comment:8 note:7 comment:7":        "note:8 no comment:8 yes note:7 yes comment:7 no",
+		"edge has comment:8 liked_by user:2 user:1":                     "no yes",
+		"edge list user:1 like":                                         "comment:8 note:7",
+		"edge list user:1 like --neighbor-type note":                    "note:7",
+		"edge count user:1 like":                                        "2",
+		"edge count user:1 like --neighbor-type comment":                "1",
+		"edge count comment:8 like --in":                                "1",
+		"traverse user:1 like published:in":                             "comment:8 note:7",
+		"traverse user:1 like like:in --neighbor-type comment,":         "comment:8",
+		"difference user:1 like user:1 favorite":                        "comment:8 note:7",
+		"union user:2 like user:1 like --neighbor-type comment":         "comment:8",
+		"intersect user:1 like user:1 user:2 like --neighbor-type note": "note:7",
 	} {
 		if out := run(line + " --linearizable"); strings.Join(results.FindAllString(out, -1), " ") != want {
 			t.Errorf("%s printed\n%swant %s", line, out, want)

@@ -76,7 +76,7 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 		if dir == 0 && name != text {
 			return nil, cli.Usagef("--count: want TYPE[:in|out[:PEER_TYPE]], such as like:in, got %q", text)
 		}
-		req.Counts = append(req.Counts, &lianav1.ListKind{Type: name, Direction: dir, PeerType: strings.Join(rest, ":")})
+		req.Counts = append(req.Counts, &lianav1.ListKind{Type: name, Direction: dir, NeighborType: strings.Join(rest, ":")})
 	}
 	if f.viewer != "" {
 		req.Viewer, err = cli.ParseVertex("--viewer", f.viewer)

@@ -35,7 +35,7 @@ automatically if the server restarts or the connection is lost.
 
 --resume-file saves a resume token in a file, so that the next run continues where this one
 stopped. Changes may be repeated but are never skipped. To detect duplicates, use each change's
-hash slot and position (the change sequence number that its shard assigned).
+hash slot and position (the position that its shard assigned).
 
 --snapshot first prints all existing edges as EDGE_ADDED changes without a position, and then
 all changes since it started. Applying the lines in order produces an exact copy.

@@ -24,7 +24,7 @@ type delimitedReader struct {
 	fields    [][]byte
 }
 
-func newDelimitedReader(data io.Reader, d dialect, s Selection, at Position, in *input, names []string) *delimitedReader {
+func newDelimitedReader(data io.Reader, d dialect, s Selection, at Bookmark, in *input, names []string) *delimitedReader {
 	if s.Verbatim {
 		d.nulls, d.unknownEscapes = nil, false
 	}

@@ -42,11 +42,11 @@ type Options struct {
 	Gzip bool
 }
 
-// Position is a boundary between two records.
-type Position struct {
-	// Offset counts the bytes of decompressed UTF-8 text before the position. It is 0 for Parquet.
+// Bookmark is a boundary between two records.
+type Bookmark struct {
+	// Offset counts the bytes of decompressed UTF-8 text before the bookmark. It is 0 for Parquet.
 	Offset int64 `json:"offset"`
-	// Line counts the lines or Parquet rows before the position.
+	// Line counts the lines or Parquet rows before the bookmark.
 	Line uint64 `json:"line"`
 }
 
@@ -58,8 +58,8 @@ type Record struct {
 	Fields [][]byte
 	// Text identifies the record in error reports.
 	Text []byte
-	// After is the position at which the next record starts.
-	After Position
+	// After is the bookmark at which the next record starts.
+	After Bookmark
 }
 
 // RecordError reports an invalid record. Reading can continue after it.
@@ -158,7 +158,7 @@ func (f *File) detect(opts Options) (err error) {
 	d := f.dialect
 	d.nulls = nil
 	var first Record
-	err = newRecordReader(f.in.sample(d.terminator), d, Position{}).next(&first)
+	err = newRecordReader(f.in.sample(d.terminator), d, Bookmark{}).next(&first)
 	if errors.Is(err, io.EOF) && f.in.complete && !f.Empty {
 		return fmt.Errorf("no rows were read from %s, because each line is a comment or has no values; "+
 			"if the comments are data, use --comment none", f.in.name)
@@ -173,14 +173,14 @@ func (f *File) detect(opts Options) (err error) {
 // it does not consume standard input, for which the reader may end before the input does.
 func (f *File) Sample(s Selection) (Reader, error) {
 	if f.Seekable() {
-		return f.Read(s, Position{})
+		return f.Read(s, Bookmark{})
 	}
-	return f.textReader(f.in.sample(f.terminator()), s, Position{}), nil
+	return f.textReader(f.in.sample(f.terminator()), s, Bookmark{}), nil
 }
 
-// Read returns a reader that starts at the given position, and invalidates earlier readers. Unless
-// the file is seekable, Read may be called only once, with the zero position.
-func (f *File) Read(s Selection, at Position) (Reader, error) {
+// Read returns a reader that starts at the given bookmark, and invalidates earlier readers. Unless
+// the file is seekable, Read may be called only once, with the zero bookmark.
+func (f *File) Read(s Selection, at Bookmark) (Reader, error) {
 	if f.Format == Parquet {
 		return f.parquet.read(s.Columns, at.Line)
 	}
@@ -200,7 +200,7 @@ func (f *File) terminator() byte {
 	return f.dialect.terminator
 }
 
-func (f *File) textReader(data io.Reader, s Selection, at Position) Reader {
+func (f *File) textReader(data io.Reader, s Selection, at Bookmark) Reader {
 	if f.Format == JSONLines {
 		return newJSONReader(newLineReader(data, '\n', at), s, f.Names, f.in.encoding)
 	}

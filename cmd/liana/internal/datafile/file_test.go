@@ -34,7 +34,7 @@ func openTemp(t *testing.T, content string, opts Options) (*File, error) {
 }
 
 // readFile describes the records after a position. It selects the named columns, or all of them.
-func readFile(t *testing.T, f *File, at Position, names ...string) (records []string, ends []Position) {
+func readFile(t *testing.T, f *File, at Bookmark, names ...string) (records []string, ends []Bookmark) {
 	t.Helper()
 	s := Selection{Width: len(f.Names)}
 	if names == nil {
@@ -75,7 +75,7 @@ func checkRecords(t *testing.T, f *File, want []string, names ...string) {
 	matches := func(got, want string) bool {
 		return got == want || strings.HasPrefix(want, "rejected: ") && strings.HasPrefix(got, "rejected: ") && strings.Contains(got, want[10:])
 	}
-	got, ends := readFile(t, f, Position{}, names...)
+	got, ends := readFile(t, f, Bookmark{}, names...)
 	if !slices.EqualFunc(got, want, matches) {
 		t.Fatalf("got  %q\nwant %q", got, want)
 	}
@@ -240,7 +240,7 @@ func TestParquetTypes(t *testing.T) {
 		"local": "2017-07-14T02:40:01.25", "date": "2017-07-14", "spark": "2017-07-14T00:00:01Z",
 		"tags.list.element": fmt.Sprintf("column %q is part of a list or map, which is not supported; flatten it first", "tags.list.element"),
 	} {
-		if got, _ := readFile(t, f, Position{}, name); got[0] != want {
+		if got, _ := readFile(t, f, Bookmark{}, name); got[0] != want {
 			t.Errorf("%s: got %q, want %q", name, got[0], want)
 		}
 	}

@@ -29,7 +29,7 @@ func walkKeys(object jsonObject, prefix string, depth int, visit func(name strin
 // jsonNames returns the sorted keys of the objects in sample, including nested keys.
 func jsonNames(sample io.Reader) []string {
 	names := make(map[string]bool)
-	for lines := newLineReader(sample, '\n', Position{}); ; {
+	for lines := newLineReader(sample, '\n', Bookmark{}); ; {
 		next, err := lines.next()
 		if err != nil {
 			return slices.Sorted(maps.Keys(names))

@@ -18,23 +18,23 @@ type line struct {
 	// ending is the terminator and any carriage returns before it.
 	ending []byte
 	number uint64
-	// after holds the file position at which the next line starts.
-	after Position
+	// after holds the file bookmark at which the next line starts.
+	after Bookmark
 	// tooLong is set if the line exceeds MaxRecordBytes. The text is then incomplete.
 	tooLong bool
 }
 
-// lineReader reads lines and tracks their positions.
+// lineReader reads lines and tracks their bookmarks.
 type lineReader struct {
 	r          *bufio.Reader
 	terminator byte
-	pos        Position
+	bookmark   Bookmark
 	pushedBack []line // stack of lines passed to unread
 	buf        []byte
 }
 
-func newLineReader(r io.Reader, terminator byte, at Position) *lineReader {
-	return &lineReader{r: bufio.NewReaderSize(r, 1<<16), terminator: terminator, pos: at}
+func newLineReader(r io.Reader, terminator byte, at Bookmark) *lineReader {
+	return &lineReader{r: bufio.NewReaderSize(r, 1<<16), terminator: terminator, bookmark: at}
 }
 
 // next returns the next line, or io.EOF. Its text is valid until the following call.
@@ -48,12 +48,12 @@ func (l *lineReader) next() (line, error) {
 	if err != nil && !(errors.Is(err, io.EOF) && len(text) > 0) {
 		return line{}, err
 	}
-	l.pos.Line++
+	l.bookmark.Line++
 	end := len(text)
 	for end > 0 && (text[end-1] == l.terminator || text[end-1] == '\r') {
 		end--
 	}
-	out := line{text: text[:end], ending: text[end:], number: l.pos.Line, after: l.pos, tooLong: tooLong}
+	out := line{text: text[:end], ending: text[end:], number: l.bookmark.Line, after: l.bookmark, tooLong: tooLong}
 	if out.number == 1 {
 		out.text = bytes.TrimPrefix(out.text, []byte(byteOrderMark))
 	}
@@ -63,14 +63,14 @@ func (l *lineReader) next() (line, error) {
 // read consumes input through the next terminator. It discards data beyond MaxRecordBytes.
 func (l *lineReader) read() (text []byte, tooLong bool, err error) {
 	text, err = l.r.ReadSlice(l.terminator)
-	l.pos.Offset += int64(len(text))
+	l.bookmark.Offset += int64(len(text))
 	if !errors.Is(err, bufio.ErrBufferFull) {
 		return text, false, err
 	}
 	l.buf = append(l.buf[:0], text...)
 	for errors.Is(err, bufio.ErrBufferFull) {
 		text, err = l.r.ReadSlice(l.terminator)
-		l.pos.Offset += int64(len(text))
+		l.bookmark.Offset += int64(len(text))
 		if len(l.buf)+len(text) > MaxRecordBytes {
 			tooLong = true
 		} else {

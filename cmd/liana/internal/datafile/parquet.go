@@ -131,7 +131,7 @@ func (r *parquetReader) Next(out *Record) error {
 		}
 	}
 	r.number++
-	*out = Record{Number: r.number, Fields: r.fields, Text: r.text, After: Position{Line: r.number}}
+	*out = Record{Number: r.number, Fields: r.fields, Text: r.text, After: Bookmark{Line: r.number}}
 	return nil
 }
 

@@ -23,7 +23,7 @@ type recordReader struct {
 	start   int
 }
 
-func newRecordReader(data io.Reader, d dialect, at Position) *recordReader {
+func newRecordReader(data io.Reader, d dialect, at Bookmark) *recordReader {
 	r := &recordReader{dialect: d, lines: newLineReader(data, d.terminator, at), scratch: []byte{}}
 	if d.delimiter != whitespace {
 		r.separator = []byte(d.delimiter)

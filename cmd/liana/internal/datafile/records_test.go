@@ -13,7 +13,7 @@ import (
 
 // readAll reads file from the given position, and returns a description and the end position of
 // each record.
-func readAll(file string, at Position, delimiter string) (texts []string, ends []Position) {
+func readAll(file string, at Bookmark, delimiter string) (texts []string, ends []Bookmark) {
 	d := dialect{terminator: '\n', delimiter: delimiter, quoting: quoteCSV}
 	switch delimiter {
 	case "::":
@@ -41,7 +41,7 @@ func readAll(file string, at Position, delimiter string) (texts []string, ends [
 // checkResume verifies that reading can resume after any record with the same results.
 func checkResume(t *testing.T, file, delimiter string) {
 	t.Helper()
-	texts, ends := readAll(file, Position{}, delimiter)
+	texts, ends := readAll(file, Bookmark{}, delimiter)
 	for i, end := range ends {
 		if rest, _ := readAll(file, end, delimiter); fmt.Sprint(rest) != fmt.Sprint(texts[i+1:]) {
 			t.Fatalf("file %q after record %d (%+v): got\n%s\nwant\n%s", file, i, end, rest, texts[i+1:])
@@ -105,7 +105,7 @@ func TestReadsEncodingCSVOutput(t *testing.T) {
 		if err := w.WriteAll(want); err != nil {
 			t.Fatal(err)
 		}
-		texts, _ := readAll(file.String(), Position{}, ",")
+		texts, _ := readAll(file.String(), Bookmark{}, ",")
 		if len(texts) != len(want) {
 			t.Fatalf("%q: got %q", file.String(), texts)
 		}

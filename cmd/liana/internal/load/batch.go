@@ -26,10 +26,10 @@ type Batch struct {
 	LastRow uint64
 	// Warnings maps each warning to the number of rows that it applies to.
 	Warnings map[string]uint64
-	// Position is the place in the source, such as a file offset, at which to resume reading after
+	// Bookmark is the place in the source, such as a file offset, at which to resume reading after
 	// this batch. Fraction is the share of the source that has
 	// been read, or -1 if that is unknown.
-	Position json.RawMessage
+	Bookmark json.RawMessage
 	Fraction float64
 }
 

@@ -1,6 +1,6 @@
 // Package load writes a sequence of batches to Liana over one StreamMutations call.
 //
-// Batches complete strictly in order, so one position in the source is enough to resume. Edge
+// Batches complete strictly in order, so one bookmark in the source is enough to resume. Edge
 // writes are idempotent, so unacknowledged batches are resent after a failure. If a resent edge had
 // already been written, it is counted as existing instead of created. If the server rejects a
 // batch, the loader isolates the invalid rows with unary calls and continues on a new stream.

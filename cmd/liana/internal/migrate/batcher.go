@@ -46,7 +46,7 @@ func isRowError(err error) bool {
 }
 
 // rowReader returns rows until io.EOF. A row is valid until the next call. If next returns a
-// *rowError, the row's number, text and position are still set.
+// *rowError, the row's number, text and bookmark are still set.
 type rowReader interface {
 	next(ctx context.Context) (row, error)
 	// fraction returns the share of the source that has been read, or -1 if it is unknown.
@@ -64,7 +64,7 @@ type batcher struct {
 	// allow that many rows before it reads the next batch. Waiting after the read would delay rows
 	// that are ready to be sent.
 	lastRows int
-	pos      any    // position after the last batched row
+	bookmark any    // bookmark after the last batched row
 	err      error  // read error, deferred until the rows before it are returned
 	texts    []byte // unused part of the buffer into which keepText copies rows
 }
@@ -119,7 +119,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		}
 		b.Rows++
 		b.LastRow = row.number
-		s.pos = row.after
+		s.bookmark = row.after
 	}
 	return s.finish(b)
 }
@@ -133,7 +133,7 @@ func (s *batcher) finish(b *load.Batch) (*load.Batch, error) {
 	s.lastRows = int(b.Rows)
 	b.Fraction = s.rows.fraction()
 	var err error
-	if b.Position, err = json.Marshal(s.pos); err != nil {
+	if b.Bookmark, err = json.Marshal(s.bookmark); err != nil {
 		return nil, fmt.Errorf("encoding the import checkpoint after a batch of %d rows: %w", b.Rows, err)
 	}
 	return b, nil

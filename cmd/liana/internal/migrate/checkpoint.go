@@ -20,7 +20,7 @@ type Counts struct {
 // Balanced reports whether the created, existing and rejected rows add up to the number of rows read.
 func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Rejected }
 
-// checkpoint is the content of a progress file. All rows before Position have been imported or rejected.
+// checkpoint is the content of a progress file. All rows before Bookmark have been imported or rejected.
 type checkpoint struct {
 	Source  string `json:"source"`
 	Mapping string `json:"mapping"`
@@ -29,17 +29,17 @@ type checkpoint struct {
 	// Token is a consistency token from the start of the import. It is used to detect a restore from
 	// a backup, after which the cluster rejects the token.
 	Token string `json:"token,omitempty"`
-	// Position is where to resume reading, in a format specific to the source. Nil means the start.
-	Position json.RawMessage `json:"position,omitempty"`
+	// Bookmark is where to resume reading, in a format specific to the source. Nil means the start.
+	Bookmark json.RawMessage `json:"bookmark,omitempty"`
 	Counts   Counts          `json:"counts"`
 	// Types, if not nil, lists the edge types for which the source is read in separate passes. Pass
-	// is the index of the type to which Position refers.
+	// is the index of the type to which Bookmark refers.
 	Types []string `json:"types,omitempty"`
 	Pass  int      `json:"pass,omitempty"`
-	// LastRow is the number of the last row before Position.
+	// LastRow is the number of the last row before Bookmark.
 	LastRow  uint64            `json:"last_row"`
 	Warnings map[string]uint64 `json:"warnings,omitempty"`
-	// RejectsSize is the size in bytes that the --rejects file had when the import reached Position.
+	// RejectsSize is the size in bytes that the --rejects file had when the import reached Bookmark.
 	RejectsSize int64 `json:"rejects_size"`
 }
 
@@ -73,15 +73,15 @@ func loadCheckpoint(name string) (*checkpoint, error) {
 	return c, nil
 }
 
-// decodePosition decodes a source position from a checkpoint. Nil decodes to the zero value.
-func decodePosition[T any](encoded json.RawMessage) (pos T, err error) {
+// decodeBookmark decodes a source bookmark from a checkpoint. Nil decodes to the zero value.
+func decodeBookmark[T any](encoded json.RawMessage) (bookmark T, err error) {
 	if encoded == nil {
-		return pos, nil
+		return bookmark, nil
 	}
-	if err := json.Unmarshal(encoded, &pos); err != nil {
-		return pos, fmt.Errorf("invalid position in the progress file (use --no-resume to start over): %w", err)
+	if err := json.Unmarshal(encoded, &bookmark); err != nil {
+		return bookmark, fmt.Errorf("invalid bookmark in the progress file (use --no-resume to start over): %w", err)
 	}
-	return pos, nil
+	return bookmark, nil
 }
 
 // saveInterval is the time between checkpoints. After a crash, the rows since the last checkpoint

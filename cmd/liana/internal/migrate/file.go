@@ -163,9 +163,9 @@ func (f *dataFile) baseInfo(settings any) sourceInfo {
 	return info
 }
 
-// records returns a reader that resumes at a position from a checkpoint.
+// records returns a reader that resumes at a bookmark from a checkpoint.
 func (f *dataFile) records(after json.RawMessage) (fileRecords, error) {
-	at, err := decodePosition[datafile.Position](after)
+	at, err := decodeBookmark[datafile.Bookmark](after)
 	if err != nil {
 		return fileRecords{}, err
 	}

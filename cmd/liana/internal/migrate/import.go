@@ -71,8 +71,8 @@ type Target struct {
 type Source interface {
 	io.Closer
 	info() sourceInfo
-	// rows returns a reader that resumes at the given position, which comes from a previously read
-	// row. A nil position means the start. pageRows is a hint for how many rows to fetch at once.
+	// rows returns a reader that resumes at the given bookmark, which comes from a previously read
+	// row. A nil bookmark means the start. pageRows is a hint for how many rows to fetch at once.
 	rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error)
 }
 
@@ -183,7 +183,7 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		// size so that each sleep lasts about 100 ms.
 		batchRows = min(batchRows, max(1, opts.Rate/10))
 	}
-	rows, err := source.rows(ctx, r.checkpoint.Position, batchRows)
+	rows, err := source.rows(ctx, r.checkpoint.Bookmark, batchRows)
 	if err != nil {
 		return err
 	}

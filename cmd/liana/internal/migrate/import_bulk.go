@@ -29,7 +29,7 @@ const (
 
 // wantsBulk reports whether the import should try a bulk load.
 func (r *importer) wantsBulk(opts ImportOptions) bool {
-	return opts.Mode == "bulk" || opts.Mode != "online" && r.source.size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Position == nil
+	return opts.Mode == "bulk" || opts.Mode != "online" && r.source.size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Bookmark == nil
 }
 
 // beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.

@@ -25,7 +25,7 @@ func (r *importer) loadSource(ctx context.Context, source Source, opts ImportOpt
 			return err
 		}
 		r.checkpoint.Pass++
-		r.checkpoint.Position, r.checkpoint.LastRow = nil, 0
+		r.checkpoint.Bookmark, r.checkpoint.LastRow = nil, 0
 		if err := r.save(); err != nil {
 			return err
 		}
@@ -41,7 +41,7 @@ func (r *importer) findTypes(ctx context.Context, source Source) (types []string
 		return nil, cli.Usagef("--mode: a bulk load reads its input once for each edge type, so it needs a file; " +
 			"to load one type from a stream, use --type, --from and --to")
 	}
-	if r.checkpoint.Position != nil {
+	if r.checkpoint.Bookmark != nil {
 		return nil, cli.Usagef("--mode: the interrupted import of this file used ordinary writes; resume it with --mode online")
 	}
 	rows, err := source.rows(ctx, nil, 0)

@@ -158,7 +158,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	if r.stopped {
 		return nil
 	}
-	r.checkpoint.Position, r.checkpoint.Counts = b.Position, r.counts
+	r.checkpoint.Bookmark, r.checkpoint.Counts = b.Bookmark, r.counts
 	r.checkpoint.LastRow = b.LastRow
 	for text, times := range b.Warnings { // any order: addition is commutative
 		if r.checkpoint.Warnings == nil {

@@ -150,10 +150,10 @@ func (s *redisSource) part(index int) sourcePart {
 	return part
 }
 
-// redisPosition records where a Redis scan resumes and how many collection members it has read.
-type redisPosition struct {
+// redisBookmark records where a Redis scan resumes and how many collection members it has read.
+type redisBookmark struct {
 	Members  uint64              `json:"members"`
-	Position *rediskeys.Position `json:"position"`
+	Bookmark *rediskeys.Bookmark `json:"bookmark"`
 }
 
 func (s *redisSource) patterns() []rediskeys.Pattern {
@@ -165,11 +165,11 @@ func (s *redisSource) patterns() []rediskeys.Pattern {
 }
 
 func (s *redisSource) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
-	at, err := decodePosition[redisPosition](after)
+	at, err := decodeBookmark[redisBookmark](after)
 	if err != nil {
 		return nil, err
 	}
-	return &redisRows{opts: s.opts, members: at.Members, reader: s.client.Read(s.patterns(), at.Position)}, nil
+	return &redisRows{opts: s.opts, members: at.Members, reader: s.client.Read(s.patterns(), at.Bookmark)}, nil
 }
 
 // redisRows returns one row per collection member or counter.
@@ -197,7 +197,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			continue
 		}
 		r.members++
-		out := row{number: r.members, after: redisPosition{r.members, item.After},
+		out := row{number: r.members, after: redisBookmark{r.members, item.After},
 			text: []byte(item.Key + " " + item.Member), vanished: item.Vanished}
 		switch {
 		case item.Err != nil:

@@ -168,18 +168,18 @@ func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []strin
 	return []string{fmt.Sprintf("the %s differ in %s, so some may not be edges of this type; %s", rows, quoteAll(names), remedy)}
 }
 
-// tablePosition is the key of the last row read, and the number of rows read.
-type tablePosition struct {
+// tableBookmark is the key of the last row read, and the number of rows read.
+type tableBookmark struct {
 	Rows uint64       `json:"rows"`
 	Key  sqltable.Key `json:"key"`
 }
 
 func (s *tableSource) rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error) {
-	at, err := decodePosition[tablePosition](after)
+	at, err := decodeBookmark[tableBookmark](after)
 	if err != nil {
 		return nil, err
 	}
-	r := &tableRows{table: s.Table, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), pos: at}
+	r := &tableRows{table: s.Table, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
 	r.estimate, err = s.Estimate(ctx)
 	return r, err
 }
@@ -193,7 +193,7 @@ type tableRows struct {
 	// timeColumn is the index of the column with the "time" role, or -1.
 	timeColumn int
 
-	pos      tablePosition
+	bookmark tableBookmark
 	page     []sqltable.Row
 	lastPage bool
 	text     bytes.Buffer
@@ -204,7 +204,7 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 		if r.lastPage {
 			return row{}, io.EOF
 		}
-		page, err := r.table.Page(ctx, r.pos.Key, r.pageRows)
+		page, err := r.table.Page(ctx, r.bookmark.Key, r.pageRows)
 		if err != nil {
 			return row{}, err
 		}
@@ -215,8 +215,8 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 	}
 	read := r.page[0]
 	r.page = r.page[1:]
-	r.pos = tablePosition{r.pos.Rows + 1, read.Key}
-	out := row{number: r.pos.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.pos}
+	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Key}
+	out := row{number: r.bookmark.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.bookmark}
 	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
 		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
 		out.warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s", r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
@@ -246,5 +246,5 @@ func (r *tableRows) fraction() float64 {
 	if r.estimate == 0 {
 		return -1
 	}
-	return min(float64(r.pos.Rows)/float64(r.estimate), 1)
+	return min(float64(r.bookmark.Rows)/float64(r.estimate), 1)
 }

@@ -116,7 +116,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		v.report.Counts++
 	}
 	resp, err := v.target.Graph.CountEdges(ctx,
-		&lianav1.CountEdgesRequest{Vertex: vertex, Type: m.name, Direction: l.direction, PeerType: m.peer(l.direction).name,
+		&lianav1.CountEdgesRequest{Vertex: vertex, Type: m.name, Direction: l.direction, NeighborType: m.neighbor(l.direction).name,
 			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if err != nil || resp.GetCount() == want {
 		return nil, err
@@ -131,12 +131,12 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		v.report.SkippedCounts++
 		return nil, nil
 	}
-	return &Difference{"count", fmt.Sprintf("%s %s %s (%s)", cli.FormatVertex(vertex), m.name, l.direction, m.peer(l.direction).name),
+	return &Difference{"count", fmt.Sprintf("%s %s %s (%s)", cli.FormatVertex(vertex), m.name, l.direction, m.neighbor(l.direction).name),
 		strconv.FormatUint(want, 10), strconv.FormatUint(resp.GetCount(), 10)}, nil
 }
 
-// peer returns the type of the neighbors in a list with direction d.
-func (t comparedType) peer(d lianav1.Direction) endpoint {
+// neighbor returns the type of the neighbors in a list with direction d.
+func (t comparedType) neighbor(d lianav1.Direction) endpoint {
 	if d == lianav1.Direction_IN {
 		return t.from
 	}
@@ -162,13 +162,13 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 			return nil, err
 		}
 		for _, text := range neighbors {
-			peer, err := m.peer(d).parseID(text, false)
+			neighbor, err := m.neighbor(d).parseID(text, false)
 			switch {
-			case err != nil, m.symmetric && peer == l.id:
+			case err != nil, m.symmetric && neighbor == l.id:
 			case d == lianav1.Direction_IN:
-				edges = append(edges, v.canonicalID(l.typeIndex, peer, l.id))
+				edges = append(edges, v.canonicalID(l.typeIndex, neighbor, l.id))
 			default:
-				edges = append(edges, v.canonicalID(l.typeIndex, l.id, peer))
+				edges = append(edges, v.canonicalID(l.typeIndex, l.id, neighbor))
 			}
 		}
 	}

@@ -28,14 +28,14 @@ type Item struct {
 	Vanished bool
 	// Err is set if the key could not be read, for example because it has the wrong type.
 	Err error
-	// After is the position from which to resume after this item. Resuming may repeat earlier
+	// After is the bookmark from which to resume after this item. Resuming may repeat earlier
 	// items.
-	After *Position
+	After *Bookmark
 }
 
-// Position is the progress of a Reader. Its cursors become invalid if the Redis server restarts or
+// Bookmark is the progress of a Reader. Its cursors become invalid if the Redis server restarts or
 // is replaced.
-type Position struct {
+type Bookmark struct {
 	// Only, if non-nil, lists the Redis Cluster hash slots to rescan because they moved. Nil means all slots.
 	Only slotMap `json:"only,omitempty"`
 	// Slots records the owner of each hash slot at the start of this round. A round is one pass over all nodes.
@@ -56,28 +56,28 @@ type Reader struct {
 	client   *Client
 	patterns []Pattern
 	// only, if non-nil, is the one element of patterns whose keys are read.
-	only    *Pattern
-	pos     Position
-	started bool
-	nodes   []*redis.Client
+	only     *Pattern
+	bookmark Bookmark
+	started  bool
+	nodes    []*redis.Client
 
 	// page holds the keys from the latest SCAN reply that have not been fully read. They are
 	// processed last to first.
 	page                []*keyScan
-	pageStart, nextPage Position
+	pageStart, nextPage Bookmark
 	// lastPage is set if the current node has no more pages.
 	lastPage bool
 	items    []Item
 }
 
-// Read returns a Reader that starts at the given position, or at the beginning if the position is nil.
-func (c *Client) Read(patterns []Pattern, from *Position) *Reader {
+// Read returns a Reader that starts at the given bookmark, or at the beginning if the bookmark is nil.
+func (c *Client) Read(patterns []Pattern, from *Bookmark) *Reader {
 	r := &Reader{client: c, patterns: patterns}
 	if len(patterns) == 1 {
 		r.only = &patterns[0]
 	}
 	if from != nil {
-		r.pos, r.started = *from, from.RunID != "" || len(from.Done) > 0
+		r.bookmark, r.started = *from, from.RunID != "" || len(from.Done) > 0
 	}
 	return r
 }
@@ -123,8 +123,8 @@ func (r *Reader) fill(ctx context.Context) error {
 }
 
 // emit converts the chunk of members in v to items. A scan cannot resume in the middle of a chunk,
-// so every item but the last gets the start of the chunk as its resume position.
-func (r *Reader) emit(v *keyScan, before, after *Position) {
+// so every item but the last gets the start of the chunk as its resume bookmark.
+func (r *Reader) emit(v *keyScan, before, after *Bookmark) {
 	item := Item{Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Vanished: v.vanished, Err: v.err, After: after}
 	if v.vanished || v.err != nil {
 		r.items = []Item{item}
@@ -163,18 +163,18 @@ func (r *Reader) readPage(ctx context.Context) error {
 	if err != nil {
 		return r.handleNodeError(ctx, err)
 	}
-	if slices.Contains(r.pos.Done, run) {
+	if slices.Contains(r.bookmark.Done, run) {
 		r.nodes = r.nodes[1:]
 		return nil
 	}
-	if r.pos.RunID != run {
-		stale := r.pos.Cursor != 0 // The cursor came from a previous Redis process, so discard this page.
+	if r.bookmark.RunID != run {
+		stale := r.bookmark.Cursor != 0 // The cursor came from a previous Redis process, so discard this page.
 		r.restartNode(run)
 		if stale {
 			return nil
 		}
 	}
-	r.pageStart, r.nextPage = r.pos, r.pos
+	r.pageStart, r.nextPage = r.bookmark, r.bookmark
 	if r.lastPage = cursor == 0; !r.lastPage {
 		r.nextPage.Cursor, r.nextPage.Key, r.nextPage.MemberCursor = cursor, "", 0
 	}
@@ -184,7 +184,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 			r.page = append(r.page, v)
 		}
 	}
-	r.pos = r.nextPage
+	r.bookmark = r.nextPage
 	if len(r.page) == 0 {
 		return nil
 	}
@@ -193,10 +193,10 @@ func (r *Reader) readPage(ctx context.Context) error {
 
 // restartNode resets the scan of the current node to the beginning, and records the node's new run_id.
 func (r *Reader) restartNode(run string) {
-	if r.pos.RunID != "" {
+	if r.bookmark.RunID != "" {
 		r.client.logf("Redis at %s has restarted or been replaced; rescanning its keys", r.nodes[0].Options().Addr)
 	}
-	r.pos.RunID, r.pos.Cursor, r.pos.Key, r.pos.MemberCursor, r.lastPage = run, 0, "", 0, false
+	r.bookmark.RunID, r.bookmark.Cursor, r.bookmark.Key, r.bookmark.MemberCursor, r.lastPage = run, 0, "", 0, false
 }
 
 // finishNode marks the current Redis node as fully scanned. If the node restarted during the scan,
@@ -210,12 +210,12 @@ func (r *Reader) finishNode(ctx context.Context) error {
 	if err != nil {
 		return r.handleNodeError(ctx, err)
 	}
-	if run := runID(info); run != r.pos.RunID {
+	if run := runID(info); run != r.bookmark.RunID {
 		r.restartNode(run)
 		return nil
 	}
-	r.pos.Done = append(slices.Clone(r.pos.Done), r.pos.RunID)
-	r.pos.RunID, r.pos.Cursor, r.pos.Key, r.pos.MemberCursor, r.lastPage = "", 0, "", 0, false
+	r.bookmark.Done = append(slices.Clone(r.bookmark.Done), r.bookmark.RunID)
+	r.bookmark.RunID, r.bookmark.Cursor, r.bookmark.Key, r.bookmark.MemberCursor, r.lastPage = "", 0, "", 0, false
 	r.nodes = r.nodes[1:]
 	return nil
 }
@@ -232,7 +232,7 @@ func runID(info *redis.StringCmd) string {
 
 // match returns the scan state for key, or nil if the key should be skipped.
 func (r *Reader) match(key string) *keyScan {
-	if r.pos.Only != nil && !r.pos.Only.has(slotOf(key)) {
+	if r.bookmark.Only != nil && !r.bookmark.Only.has(slotOf(key)) {
 		return nil
 	}
 	// A string ID can contain any text, so "likes:{id}" also matches the keys of "likes:video:{id}".
@@ -246,8 +246,8 @@ func (r *Reader) match(key string) *keyScan {
 	if best == nil || r.only != nil && r.only != &r.patterns[best.pattern] {
 		return nil
 	}
-	if key == r.pos.Key {
-		best.cursor = r.pos.MemberCursor
+	if key == r.bookmark.Key {
+		best.cursor = r.bookmark.MemberCursor
 	}
 	return best
 }
@@ -262,7 +262,7 @@ func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, r
 	}
 	err = r.client.pipeline(ctx, node, func(pipe redis.Pipeliner) {
 		info = pipe.Info(ctx, "server")
-		scan = pipe.Scan(ctx, r.pos.Cursor, match, keysPerScan)
+		scan = pipe.Scan(ctx, r.bookmark.Cursor, match, keysPerScan)
 	})
 	if err == nil {
 		keys, cursor, err = scan.Result()
@@ -273,11 +273,11 @@ func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, r
 // handleNodeError starts a new pass over all nodes if a cluster node stays down, because a replica
 // may have taken over its keys.
 func (r *Reader) handleNodeError(ctx context.Context, err error) error {
-	if r.client.cluster == nil || ctx.Err() != nil || !isTransient(err) || r.pos.Round >= maxRounds {
+	if r.client.cluster == nil || ctx.Err() != nil || !isTransient(err) || r.bookmark.Round >= maxRounds {
 		return err
 	}
 	r.client.logf("%s is unreachable (%v); rescanning the Redis cluster", r.nodes[0].Options().Addr, err)
-	return r.startRound(ctx, r.pos.Only)
+	return r.startRound(ctx, r.bookmark.Only)
 }
 
 // startRound starts a scan of all Redis nodes. A non-nil slot map restricts the scan to those hash slots.
@@ -286,7 +286,7 @@ func (r *Reader) startRound(ctx context.Context, only slotMap) error {
 	if err != nil {
 		return err
 	}
-	r.pos = Position{Only: only, Slots: slots, Round: r.pos.Round + 1}
+	r.bookmark = Bookmark{Only: only, Slots: slots, Round: r.bookmark.Round + 1}
 	r.started, r.nodes, r.lastPage = true, nil, false
 	return nil
 }
@@ -301,15 +301,15 @@ func (r *Reader) finishRound(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	moved := r.pos.Slots.changed(now)
-	if r.pos.Slots == nil || len(moved) == 0 {
+	moved := r.bookmark.Slots.changed(now)
+	if r.bookmark.Slots == nil || len(moved) == 0 {
 		return io.EOF
 	}
-	if r.pos.Round >= maxRounds {
+	if r.bookmark.Round >= maxRounds {
 		return errors.New("the Redis cluster slots keep moving; " +
 			"run the same command again after resharding has finished")
 	}
-	if err := wait.Sleep(ctx, min(time.Duration(r.pos.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
+	if err := wait.Sleep(ctx, min(time.Duration(r.bookmark.Round)*100*time.Millisecond, 2*time.Second)); err != nil {
 		return err
 	}
 	r.client.logf("Redis cluster slots have moved; rescanning their keys")

@@ -20,7 +20,7 @@ type caller struct {
 
 	exists   []bool
 	counts   []uint64
-	page     []target.Peer
+	page     []target.Neighbor
 	positive int64 // lookups that found an edge, plus writes that changed one
 	total    int64 // all lookups and writes
 }

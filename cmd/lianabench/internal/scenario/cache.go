@@ -171,12 +171,12 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 // cacheCallers is the number of concurrent readers.
 const cacheCallers = 16
 
-// positionPollDelay gives a gateway time to fetch the shards' latest change sequence numbers. The
+// positionPollDelay gives a gateway time to fetch the shards' latest positions. The
 // gateway needs them to check that cached entries are fresh, and bypasses the cache until it has them.
 const positionPollDelay = time.Second
 
 // warm fills the caches by reading all data several times. The first pass only makes the gateway
-// fetch the sequence numbers that it needs to check freshness. Later passes populate Redis and then
+// fetch the positions that it needs to check freshness. Later passes populate Redis and then
 // the gateway's in-memory cache.
 func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	for range 4 {

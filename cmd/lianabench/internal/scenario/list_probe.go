@@ -30,7 +30,7 @@ type prober struct {
 	pids         []int
 	probes       int
 	large, small *probedList
-	page         []target.Peer
+	page         []target.Neighbor
 }
 
 const (

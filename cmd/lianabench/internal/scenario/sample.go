@@ -49,11 +49,11 @@ func newSample(likes workload.Source, ids workload.IDs, users, notes int) (*samp
 
 // record notes that a like was added (delta 1) or deleted (delta -1).
 func (s *sample) record(e workload.Edge, delta int) {
-	update := func(l target.List, peer uint64) {
+	update := func(l target.List, neighbor uint64) {
 		if edges := s.lists[l]; edges != nil {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			edges[peer] = expectedEdge{balance: edges[peer].balance + delta, time: e.Time}
+			edges[neighbor] = expectedEdge{balance: edges[neighbor].balance + delta, time: e.Time}
 		}
 	}
 	update(target.List{Vertex: e.Src}, e.Dst)
@@ -109,7 +109,7 @@ func verifyList(ctx context.Context, session target.Session, list target.List, e
 			ok := want.balance == 1 && (want.time == 0 || want.time == got.Time)
 			if fromEnd := total - 1 - skip - i; fromEnd < older.edges {
 				e := older.star.Edge(fromEnd)
-				ok = got == target.Peer{ID: e.Src, Time: e.Time}
+				ok = got == target.Neighbor{ID: e.Src, Time: e.Time}
 			}
 			if !ok || seen[got.ID] || i > 0 && got.Time > page[i-1].Time {
 				return fmt.Errorf("edge %+v at offset %d is unexpected, repeated or out of order", got, skip+i)

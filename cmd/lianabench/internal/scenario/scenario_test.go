@@ -180,8 +180,8 @@ func (incorrectSession) CountEdges(_ context.Context, _ bool, _ []uint64, n []ui
 	n[0] = 7
 	return nil
 }
-func (incorrectSession) ListNewest(_ context.Context, _ target.List, _, _ int, page []target.Peer) ([]target.Peer, error) {
-	return append(page, target.Peer{ID: 1}), nil
+func (incorrectSession) ListNewest(_ context.Context, _ target.List, _, _ int, page []target.Neighbor) ([]target.Neighbor, error) {
+	return append(page, target.Neighbor{ID: 1}), nil
 }
 func (incorrectSession) CountWindow(context.Context, target.List, int64, int64) (uint64, error) {
 	return 0, nil

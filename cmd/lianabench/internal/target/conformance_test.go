@@ -202,11 +202,11 @@ func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.
 	ctx := t.Context()
 	likers := List{Vertex: 10, In: true}
 	page, err := c.ListNewest(ctx, likers, 0, 3, nil)
-	checkPage(t, "newest", page, err, Peer{119, at(119)}, Peer{118, at(118)}, Peer{117, at(117)})
+	checkPage(t, "newest", page, err, Neighbor{119, at(119)}, Neighbor{118, at(118)}, Neighbor{117, at(117)})
 	page, err = c.ListNewest(ctx, likers, 117, 5, page[:0])
-	checkPage(t, "last page", page, err, Peer{2, at(2)}, Peer{1, at(0)})
+	checkPage(t, "last page", page, err, Neighbor{2, at(2)}, Neighbor{1, at(0)})
 	page, err = c.ListNewest(ctx, List{Vertex: 1}, 1, 1, nil)
-	checkPage(t, "user's list", page, err, Peer{11, at(201)})
+	checkPage(t, "user's list", page, err, Neighbor{11, at(201)})
 	page, err = c.ListNewest(ctx, List{Vertex: 777}, 0, 10, nil)
 	checkPage(t, "empty list", page, err)
 
@@ -220,10 +220,10 @@ func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.
 	changed, err = c.UpdateEdge(ctx, edge(120, 10, 300))
 	checkChanged(t, "update of an absent edge", changed, false, err)
 	page, err = c.ListNewest(ctx, likers, 0, 2, nil)
-	checkPage(t, "after an update", page, err, Peer{5, at(300)}, Peer{119, at(119)})
+	checkPage(t, "after an update", page, err, Neighbor{5, at(300)}, Neighbor{119, at(119)})
 }
 
-func checkPage(t *testing.T, label string, got []Peer, err error, want ...Peer) {
+func checkPage(t *testing.T, label string, got []Neighbor, err error, want ...Neighbor) {
 	t.Helper()
 	if err != nil {
 		t.Fatalf("%s: %v", label, err)

@@ -175,7 +175,7 @@ func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	texts, packed := s.ids.batch(ids)
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
 		Vertices: &lianav1.VertexBatch{Types: []string{s.vertexOf(List{In: in}).GetType()}, Ids: texts, PackedIds: packed},
-		Lists:    []*lianav1.ListKind{{Type: likeType, Direction: direction(in), PeerType: peerType(in)}}, Consistency: s.consistency,
+		Lists:    []*lianav1.ListKind{{Type: likeType, Direction: direction(in), NeighborType: neighborType(in)}}, Consistency: s.consistency,
 	})
 	if err != nil {
 		return err
@@ -194,9 +194,9 @@ func (s *lianaSession) vertexOf(l List) *lianav1.Vertex {
 	return s.ids.user(l.Vertex)
 }
 
-// peerType returns the vertex type by which to filter a list. A user's likes are restricted to
+// neighborType returns the vertex type by which to filter a list. A user's likes are restricted to
 // notes, because the other benchmarked systems store only likes of notes.
-func peerType(in bool) string {
+func neighborType(in bool) string {
 	if in {
 		return ""
 	}
@@ -210,34 +210,34 @@ func direction(in bool) lianav1.Direction {
 	return lianav1.Direction_OUT
 }
 
-func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
+func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
 	r, err := s.graph.ListEdges(ctx, &lianav1.ListEdgesRequest{
-		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In), Order: lianav1.Order_NEWEST_FIRST,
+		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In), Order: lianav1.Order_NEWEST_FIRST,
 		PageSize: int32(limit), Skip: uint64(skip), AllowPacked: true, Consistency: s.consistency,
 	})
 	if err != nil {
 		return page, err
 	}
-	for i, id := range r.GetPacked().GetPeerIds() {
-		page = append(page, Peer{ID: id, Time: r.GetPacked().GetTimes()[i]})
+	for i, id := range r.GetPacked().GetNeighborIds() {
+		page = append(page, Neighbor{ID: id, Time: r.GetPacked().GetTimes()[i]})
 	}
 	for _, e := range r.GetEdges() {
-		peer := e.GetDst()
+		neighbor := e.GetDst()
 		if l.In {
-			peer = e.GetSrc()
+			neighbor = e.GetSrc()
 		}
-		id, err := s.ids.parse(peer.GetId())
+		id, err := s.ids.parse(neighbor.GetId())
 		if err != nil {
 			return page, err
 		}
-		page = append(page, Peer{ID: id, Time: e.GetTime()})
+		page = append(page, Neighbor{ID: id, Time: e.GetTime()})
 	}
 	return page, nil
 }
 
 func (s *lianaSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
 	r, err := s.graph.CountEdges(ctx, &lianav1.CountEdgesRequest{
-		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In),
+		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In),
 		Window: &lianav1.Window{Since: &since, Until: &until}, Consistency: s.consistency,
 	})
 	return r.GetCount(), err

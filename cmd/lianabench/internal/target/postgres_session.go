@@ -141,7 +141,7 @@ func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64,
 	return rows.Err()
 }
 
-func (s *postgresSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
+func (s *postgresSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
 	if !s.lists {
 		return page, errNoLists
 	}
@@ -160,7 +160,7 @@ func (s *postgresSession) ListNewest(ctx context.Context, l List, skip, limit in
 		if err := rows.Scan(&id, &at); err != nil {
 			return page, err
 		}
-		page = append(page, Peer{ID: uint64(id), Time: at.UnixMicro()})
+		page = append(page, Neighbor{ID: uint64(id), Time: at.UnixMicro()})
 	}
 	return page, rows.Err()
 }

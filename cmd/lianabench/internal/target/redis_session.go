@@ -200,7 +200,7 @@ func (s *redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	return nil
 }
 
-func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
+func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
 	if !s.mode.lists {
 		return page, errNoLists
 	}
@@ -231,7 +231,7 @@ func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 		if err != nil {
 			return page, err
 		}
-		page = append(page, Peer{ID: uint64(id), Time: at})
+		page = append(page, Neighbor{ID: uint64(id), Time: at})
 	}
 	return page, nil
 }

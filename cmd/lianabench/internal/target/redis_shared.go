@@ -114,7 +114,7 @@ func sortedSetKey(l List) string {
 	return redisKey("u:", l.Vertex)
 }
 
-func (s *sharedRedisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
+func (s *sharedRedisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
 	if !s.lists {
 		return page, errNoLists
 	}
@@ -125,7 +125,7 @@ func (s *sharedRedisSession) ListNewest(ctx context.Context, l List, skip, limit
 		if err != nil {
 			return page, err
 		}
-		page = append(page, Peer{ID: id, Time: int64(m.Score)})
+		page = append(page, Neighbor{ID: id, Time: int64(m.Score)})
 	}
 	return page, err
 }

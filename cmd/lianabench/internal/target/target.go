@@ -55,7 +55,7 @@ type Session interface {
 	// in is false, it counts the likes that user ids[i] has given instead.
 	CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error
 	// ListNewest appends up to limit edges to page, newest first, starting at offset skip.
-	ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error)
+	ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error)
 	Close() error
 }
 
@@ -71,8 +71,8 @@ type List struct {
 	In     bool
 }
 
-// Peer is an entry of a list. Time is in Unix microseconds.
-type Peer struct {
+// Neighbor is an entry of a list. Time is in Unix microseconds.
+type Neighbor struct {
 	ID   uint64
 	Time int64
 }

@@ -35,9 +35,9 @@ func (l *Likes) Next() Edge {
 
 // Star generates the likes of one note, oldest first.
 type Star struct {
-	Center uint64
-	peers  Space
-	base   int
+	Center    uint64
+	neighbors Space
+	base      int
 }
 
 // starStep is the average time between consecutive edges in microseconds. A list of 100 million
@@ -49,12 +49,12 @@ const starStep = 200_000
 func NewStar(center int, ids IDs) Star {
 	// Space.ID does not shuffle indexes beyond the size of the Space. A Space of size 1 therefore
 	// gives the neighbors sequential IDs, unless IDs are scattered.
-	return Star{Center: ids.Space(1).ID(center + 1), peers: ids.Space(1), base: (center + 1) << 28}
+	return Star{Center: ids.Space(1).ID(center + 1), neighbors: ids.Space(1), base: (center + 1) << 28}
 }
 
 // Edge returns edge i.
 func (s Star) Edge(i int) Edge {
-	return Edge{Src: s.peers.ID(s.base + i), Dst: s.Center, Time: s.Time(i)}
+	return Edge{Src: s.neighbors.ID(s.base + i), Dst: s.Center, Time: s.Time(i)}
 }
 
 // Time returns the time of edge i in Unix microseconds. Times increase with i. They include jitter,

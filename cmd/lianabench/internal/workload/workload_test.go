@@ -301,14 +301,14 @@ func TestLikesAndStars(t *testing.T) {
 	}
 	for _, kind := range []string{"dense", "scattered"} {
 		a, b := NewStar(0, mustIDs(t, kind)), NewStar(1, mustIDs(t, kind))
-		peers := map[uint64]bool{a.Center: true, b.Center: true}
+		neighbors := map[uint64]bool{a.Center: true, b.Center: true}
 		for i := range 1000 {
 			for _, s := range []Star{a, b} {
 				e := s.Edge(i)
-				if e.Dst != s.Center || peers[e.Src] || e.Time != s.Time(i) {
+				if e.Dst != s.Center || neighbors[e.Src] || e.Time != s.Time(i) {
 					t.Fatalf("%s: edge %d is %+v", kind, i, e)
 				}
-				peers[e.Src] = true
+				neighbors[e.Src] = true
 			}
 		}
 	}

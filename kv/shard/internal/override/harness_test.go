@@ -100,7 +100,7 @@ func (f *fixture) must(err error) {
 
 // setSnapshot gives the replica a snapshot and discards a log that does not match it.
 func (f *fixture) setSnapshot(index, term uint64) {
-	f.a.state.written.Store(&snapshot.Position{
+	f.a.state.written.Store(&snapshot.Applied{
 		Index: index, Term: term, Configuration: raft.EncodeConfiguration(testMembers()), ConfigurationIndex: 1,
 	})
 	_, err := f.snapshots.Create(raft.SnapshotVersionMax, index, term, testMembers(), 1, f.a)
@@ -184,7 +184,7 @@ type peer struct {
 
 func (f *fixture) newPeer(id string) *peer {
 	p := &peer{id: id, state: &fakeState{store: kvtest.NewMem(nil)}}
-	p.state.written.Store(&snapshot.Position{})
+	p.state.written.Store(&snapshot.Applied{})
 	p.host = transport.NewHost(transport.Config{
 		NodeID: kv.NodeOf(id), HeartbeatTimeout: testTimeout, Logger: slog.New(slog.DiscardHandler), Dial: f.dial,
 		Clock:      func() (time.Time, time.Duration) { return time.Now(), 0 },
@@ -334,7 +334,7 @@ func (d delayedByte) Read([]byte) (int, error) {
 type fakeState struct {
 	raft.MockFSM
 	store    kv.Store
-	written  atomic.Pointer[snapshot.Position]
+	written  atomic.Pointer[snapshot.Applied]
 	split    atomic.Bool
 	fault    atomic.Pointer[error]
 	receiver snapshot.Receiver
@@ -345,7 +345,7 @@ func testSpans() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte{1})} 
 func (s *fakeState) ApplyBatch(logs []*raft.Log) []any { return make([]any, len(logs)) }
 func (s *fakeState) Restore(io.ReadCloser) error       { return nil }
 func (s *fakeState) AppliedIndex() uint64              { return s.Written().Index }
-func (s *fakeState) Written() snapshot.Position        { return *s.written.Load() }
+func (s *fakeState) Written() snapshot.Applied         { return *s.written.Load() }
 func (s *fakeState) WasSplit() bool                    { return s.split.Load() }
 func (s *fakeState) MaySplit(*raftlog.Log) bool        { return false }
 func (s *fakeState) ObserveLeader(uint64, time.Time)   {}
@@ -362,7 +362,7 @@ func (s *fakeState) Fault() error {
 func (s *fakeState) OpenSnapshot() (*snapshot.Outgoing, error) {
 	view, err := s.store.NewSnapshot()
 	return &snapshot.Outgoing{
-		View: view, Parts: testSpans(), Position: s.Written(), Pin: new(snapshot.Pins).Add(0), Replaced: func() bool { return false },
+		View: view, Parts: testSpans(), Applied: s.Written(), Pin: new(snapshot.Pins).Add(0), Replaced: func() bool { return false },
 	}, err
 }
 

@@ -278,7 +278,7 @@ func TestSlowSnapshot(t *testing.T) {
 		f.start()
 		send := func() { f.b.install(5, 2, 4*time.Second) }
 		if !f.unmodified {
-			f.b.state.written.Store(&snapshot.Position{Index: 5, Term: 2})
+			f.b.state.written.Store(&snapshot.Applied{Index: 5, Term: 2})
 			out, err := f.b.state.OpenSnapshot()
 			f.must(err)
 			conn, err := f.b.conns.Dial(f.t.Context(), idA, transport.ForSnapshot)

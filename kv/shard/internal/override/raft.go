@@ -21,8 +21,8 @@ import (
 type State interface {
 	raft.BatchingFSM
 	AppliedIndex() uint64
-	// Written returns the position of the last log entry whose effects are written to the state store.
-	Written() snapshot.Position
+	// Written returns the index of the last log entry whose effects are written to the state store.
+	Written() snapshot.Applied
 	// WasSplit reports whether the state store already reflects a split of this shard. MaySplit reports
 	// whether the Raft log may contain a split command that the state store does not reflect yet.
 	WasSplit() bool

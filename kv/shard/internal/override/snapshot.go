@@ -103,7 +103,7 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{meta}, err
 }
 
-func stateMeta(p snapshot.Position) (*raft.SnapshotMeta, error) {
+func stateMeta(p snapshot.Applied) (*raft.SnapshotMeta, error) {
 	members, err := raftlog.DecodeConfiguration(p.Configuration)
 	return &raft.SnapshotMeta{
 		Version: raft.SnapshotVersionMax, ID: stateSnapshotID, Index: p.Index, Term: p.Term,
@@ -138,7 +138,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	if err != nil {
 		return nil, nil, err
 	}
-	meta, err := stateMeta(out.Position)
+	meta, err := stateMeta(out.Applied)
 	if err != nil {
 		return nil, nil, errors.Join(err, out.Close())
 	}

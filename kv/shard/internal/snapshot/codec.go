@@ -60,8 +60,8 @@ type header struct {
 
 // Handle identifies a transferred snapshot.
 type Handle struct {
-	ID       uint64 // chosen at random for each transfer
-	Position Position
+	ID      uint64 // chosen at random for each transfer
+	Applied Applied
 }
 
 func (h header) encode() []byte {
@@ -70,7 +70,7 @@ func (h header) encode() []byte {
 	for _, key := range [][]byte{h.data.Lower, h.data.Upper} {
 		b = append(append(b, byte(len(key))), key...) // Span bounds are shorter than 256 bytes.
 	}
-	return append(b, h.Position.Encode()...)
+	return append(b, h.Applied.Encode()...)
 }
 
 func decodeHeader(b []byte) (h header, err error) {
@@ -87,13 +87,13 @@ func decodeHeader(b []byte) (h header, err error) {
 		n := 1 + int(d.Rest[0])
 		*key, d.Rest = d.Rest[1:n], d.Rest[n:]
 	}
-	h.Position, err = DecodePosition(d.Rest)
+	h.Applied, err = DecodeApplied(d.Rest)
 	return h, err
 }
 
 // Encode returns the encoding described in the package comment.
 func (h Handle) Encode() []byte {
-	return append(binary.BigEndian.AppendUint64([]byte{handleVersion}, h.ID), h.Position.Encode()...)
+	return append(binary.BigEndian.AppendUint64([]byte{handleVersion}, h.ID), h.Applied.Encode()...)
 }
 
 // DecodeHandle decodes a handle. The result aliases b.
@@ -103,7 +103,7 @@ func DecodeHandle(b []byte) (h Handle, err error) {
 	}
 	d := wire.Decoder{Rest: b[1:]}
 	h.ID = d.Fixed64()
-	h.Position, err = DecodePosition(d.Rest)
+	h.Applied, err = DecodeApplied(d.Rest)
 	return h, err
 }
 

@@ -34,9 +34,9 @@ func (c *scriptedConn) SetWriteDeadline(t time.Time) error { return nil }
 
 func testSpan() kv.Span { return kv.Span{Lower: []byte{1, 2}, Upper: []byte{3}} }
 
-func testPosition() Position {
+func testPosition() Applied {
 	members := raft.Configuration{Servers: []raft.Server{{ID: "n1-00000000000000ff", Address: "n1-00000000000000ff"}}}
-	return Position{Index: 300, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
+	return Applied{Index: 300, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
 		ConfigurationIndex: 6, Configuration: raft.EncodeConfiguration(members)}
 }
 

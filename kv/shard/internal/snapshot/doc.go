@@ -11,9 +11,9 @@
 // fixed-size integers are big-endian.
 //
 //	block:     n [4] | CRC-32C [4] | content [n]
-//	header:    version [1] | ID [8] | term [8] | n [1] | start key [n] | n [1] | end key [n] | position
+//	header:    version [1] | ID [8] | term [8] | n [1] | start key [n] | n [1] | end key [n] | applied
 //	row:       n uvarint | key [n] | n uvarint | value [n]
 //	response:  code [1] | n [1] | reason for rejection [n]
-//	handle:    version [1] | ID [8] | position
-//	position:  version [1] | Index, Term, Now, Elapsed, TermBase, ConfigurationIndex [8 each] | Configuration
+//	handle:    version [1] | ID [8] | applied
+//	applied:   version [1] | Index, Term, Now, Elapsed, TermBase, ConfigurationIndex [8 each] | Configuration
 package snapshot

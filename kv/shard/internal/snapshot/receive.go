@@ -115,9 +115,9 @@ func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) err
 	switch now := term(); {
 	case h.term < now:
 		return fmt.Errorf("snapshot is from term %d, but the current term is %d", h.term, now)
-	case h.Position.Index < applied:
-		return fmt.Errorf("snapshot index %d is below applied index %d", h.Position.Index, applied)
-	case h.Position.Index == applied:
+	case h.Applied.Index < applied:
+		return fmt.Errorf("snapshot index %d is below applied index %d", h.Applied.Index, applied)
+	case h.Applied.Index == applied:
 		return respondAndWait(conn, codeUpToDate)
 	}
 	in := &Incoming{header: h, conn: conn, validateKey: target.ValidateKey}

@@ -11,10 +11,10 @@ import (
 
 // Outgoing is a snapshot that is ready to be sent.
 type Outgoing struct {
-	View     kv.Snapshot // closed as soon as the rows have been sent
-	Parts    kv.SpanSet
-	Position Position
-	Pin      *Pin
+	View    kv.Snapshot // closed as soon as the rows have been sent
+	Parts   kv.SpanSet
+	Applied Applied
+	Pin     *Pin
 	// Replaced reports whether the sending replica has started to install another snapshot since View
 	// was opened. Installing one removes rows even from an open View, so the rows that were sent may
 	// be incomplete.
@@ -39,7 +39,7 @@ func (o *Outgoing) closeView() error {
 // Send transfers the snapshot over conn. term is the sending leader's Raft term. The returned
 // handle is valid until conn is closed.
 func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, error) {
-	h := header{Handle{rand.Uint64(), o.Position}, term, o.Parts.Data}
+	h := header{Handle{rand.Uint64(), o.Applied}, term, o.Parts.Data}
 	w := newBlockWriter(conn, throttle.wait)
 	w.buf = append(w.buf, h.encode()...)
 	if err := w.flush(); err != nil {

@@ -16,7 +16,7 @@ import (
 // Restorer begins a restore in all shards.
 type Restorer interface {
 	Schema() *graph.Schema
-	BeginRestore(ctx context.Context, seqNum uint64, schema []byte) ([]graph.UploadShard, error)
+	BeginRestore(ctx context.Context, position uint64, schema []byte) ([]graph.UploadShard, error)
 }
 
 // BeginRestore starts a restore. See graph.Schema.Restored for its effect on the schema.

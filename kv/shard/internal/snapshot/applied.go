@@ -8,12 +8,12 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-const positionVersion = 1
+const appliedVersion = 1
 
-// Position identifies the last Raft log entry applied to a shard's state. It also holds the Raft
+// Applied identifies the last Raft log entry applied to a shard's state. It also holds the Raft
 // configuration and the shard's timestamps as of that entry. The zero value means that nothing has
 // been applied.
-type Position struct {
+type Applied struct {
 	Index, Term uint64
 	Now         int64 // log time, µs
 	Elapsed     int64 // clock that measures the request deduplication window, µs
@@ -26,8 +26,8 @@ type Position struct {
 }
 
 // Encode returns the encoding described in the package comment.
-func (p Position) Encode() []byte {
-	b := append(make([]byte, 0, 49+len(p.Configuration)), positionVersion)
+func (p Applied) Encode() []byte {
+	b := append(make([]byte, 0, 49+len(p.Configuration)), appliedVersion)
 	for _, v := range []uint64{
 		p.Index, p.Term, uint64(p.Now), uint64(p.Elapsed), uint64(p.TermBase), p.ConfigurationIndex,
 	} {
@@ -36,17 +36,17 @@ func (p Position) Encode() []byte {
 	return append(b, p.Configuration...)
 }
 
-// DecodePosition decodes a position. The result aliases b.
-func DecodePosition(b []byte) (Position, error) {
-	if len(b) == 0 || b[0] != positionVersion {
-		return Position{}, kv.Corruptionf("applied index record of %d bytes has an unknown version", len(b))
+// DecodeApplied decodes the result of Applied.Encode. The result aliases b.
+func DecodeApplied(b []byte) (Applied, error) {
+	if len(b) == 0 || b[0] != appliedVersion {
+		return Applied{}, kv.Corruptionf("applied index record of %d bytes has an unknown version", len(b))
 	}
 	d := wire.Decoder{Rest: b[1:]}
-	p := Position{Index: d.Fixed64(), Term: d.Fixed64()}
+	p := Applied{Index: d.Fixed64(), Term: d.Fixed64()}
 	p.Now, p.Elapsed, p.TermBase = int64(d.Fixed64()), int64(d.Fixed64()), int64(d.Fixed64())
 	p.ConfigurationIndex = d.Fixed64()
 	if d.Err != nil || min(p.Now, p.Elapsed, p.TermBase) < 0 {
-		return Position{}, kv.Corruptionf("applied index record of %d bytes is truncated or has a negative timestamp", len(b))
+		return Applied{}, kv.Corruptionf("applied index record of %d bytes is truncated or has a negative timestamp", len(b))
 	}
 	p.Configuration = d.Rest
 	_, err := raftlog.DecodeConfiguration(p.Configuration)
