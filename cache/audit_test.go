@@ -23,14 +23,14 @@ func (s *auditStorage) Load(_ context.Context, reqs []Request, got []Entry) erro
 	}
 	for i := range reqs {
 		got[i] = s.entry
-		got[i].At = Version{1, s.last.Load() + 5}
+		got[i].At = Version{1, graph.Position(s.last.Load() + 5)}
 	}
 	return nil
 }
 
 func (s *auditStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	for _, slot := range slots {
-		emit(slot, Version{1, s.last.Load()}, 0)
+		emit(slot, Version{1, graph.Position(s.last.Load())}, 0)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func TestAuditorSkipsChangedSlots(t *testing.T) {
 	moving := &auditStorage{entry: row(2)}
 	moving.onLoad = func() { moving.last.Add(1) }
 	for name, s := range map[string]*auditStorage{"before the audit": {entry: row(2)}, "during the audit": moving} {
-		at := uint64(7)
+		at := graph.Position(7)
 		if s == moving {
 			at = 1 << 40
 		}
@@ -108,7 +108,7 @@ func TestAuditorSkipsChangedSlots(t *testing.T) {
 }
 
 // runAudit audits the cached entry for one second of simulated time.
-func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint64) (equal, wrong, skipped uint64) {
+func runAudit(t *testing.T, cached Entry, at graph.Position, s *auditStorage, last uint64) (equal, wrong, skipped uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		s.last.Store(last)
 		cached.At = Version{1, at}

@@ -31,8 +31,8 @@ func (e Edge) Compare(o Edge) int {
 // number belongs to. Each restore from backup starts a new timeline, and positions on different
 // timelines are not comparable. Timeline 0 means unset.
 type Version struct {
-	Timeline uint64
-	Position uint64
+	Timeline graph.Timeline
+	Position graph.Position
 }
 
 // Covers reports whether p has the same Timeline as required and an equal or higher Number.

@@ -21,7 +21,7 @@ func (c *entryTable) recountBytes() (bytes int64) {
 
 func TestEntryTableReturnsLatestPut(t *testing.T) {
 	r, now := rand.New(rand.NewPCG(1, 1)), time.Now()
-	c, last, found := newEntryTable(30_000), map[Key]uint64{}, 0
+	c, last, found := newEntryTable(30_000), map[Key]graph.Position{}, 0
 	for n := range uint64(20_000) {
 		k := RowKey(graph.Slot(r.IntN(4)), graph.Vertex{Type: 1, ID: r.Uint64N(400)})
 		switch item := c.get(&k); {
@@ -31,7 +31,7 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 			found++
 		}
 		e := row(make([]Field, r.IntN(30))...)
-		e.At.Position, last[k] = n, n
+		e.At.Position, last[k] = graph.Position(n), graph.Position(n)
 		c.put(k, e, now)
 		if c.bytes.Load() > c.maxBytes || c.bytes.Load() != c.recountBytes() {
 			t.Fatalf("size = %d, want at most %d and equal to the recount %d", c.bytes.Load(), c.maxBytes, c.recountBytes())

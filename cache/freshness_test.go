@@ -39,7 +39,7 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 	return nil
 }
 
-func (g *blockingSource) set(number uint64, release chan struct{}) {
+func (g *blockingSource) set(number graph.Position, release chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.at, g.release = Version{1, number}, release
@@ -51,7 +51,7 @@ func (g *blockingSource) count() int {
 	return g.loads
 }
 
-func requestAt(number uint64) []Request {
+func requestAt(number graph.Position) []Request {
 	return []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, number}}}
 }
 
@@ -129,7 +129,7 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 		g := &blockingSource{}
 		g.set(10, nil)
 		h := NewMemoryTier(g, NewTopK(8, 1), 1, 1<<16, 0)
-		load := func(number uint64) Version {
+		load := func(number graph.Position) Version {
 			got := make([]Entry, 1)
 			if err := h.Load(t.Context(), requestAt(number), got); err != nil {
 				t.Fatal(err)
@@ -180,10 +180,10 @@ func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 			t.Error("cache is usable before the first poll")
 		}
 		for i := range uint64(20) {
-			p.record(5, time.Now(), Version{1, 100 + i}, 0)
+			p.record(5, time.Now(), Version{1, graph.Position(100 + i)}, 0)
 			time.Sleep(250 * time.Millisecond)
 			at, ok := requiredPosition(p, 5)
-			if want := 100 + max(i, 3) - 3; !ok || at.Position != want {
+			if want := 100 + max(i, 3) - 3; !ok || at.Position != graph.Position(want) {
 				t.Errorf("after poll %d: got position %d, %v; want %d", i, at.Position, ok, want)
 			}
 		}
@@ -227,7 +227,7 @@ type countingLeaders struct {
 func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	n := l.poller.Add(1)
 	for _, s := range slots {
-		emit(s, Version{1, uint64(n)}, 0)
+		emit(s, Version{1, graph.Position(n)}, 0)
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 		if n < 40 || n > 43 {
 			t.Errorf("got %d polls in 10s, want 40 to 43", n)
 		}
-		if at, ok := requiredPosition(p, 7); !ok || uint64(n)-at.Position > 4 {
+		if at, ok := requiredPosition(p, 7); !ok || graph.Position(n)-at.Position > 4 {
 			t.Errorf("got position %+v, %v after %d polls; want one of the last five", at, ok, n)
 		}
 		time.Sleep(time.Minute)
@@ -342,7 +342,7 @@ type partialLeaders struct{ calls atomic.Int64 }
 
 func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
 	l.calls.Add(1)
-	emit(1, Version{1, uint64(time.Now().UnixMilli())}, 0)
+	emit(1, Version{1, graph.Position(time.Now().UnixMilli())}, 0)
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -17,7 +17,7 @@ const maxPollHistory = 8
 type poll struct {
 	sent monoTime
 	at   Version
-	head uint64 // see PollFunc
+	head graph.Position // see PollFunc
 }
 
 // monoTime is the monotonic time since the Poller was created, plus 1 ns so that zero can mean
@@ -56,7 +56,7 @@ func NewPoller(bound time.Duration) *Poller {
 }
 
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
-func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head uint64) {
+func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head graph.Position) {
 	sent := p.toMono(sentAt)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -143,7 +143,7 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Version, bool) {
 // positionAtFloor returns the slot's change log position from the oldest poll at which the whole shard had
 // reached floor, a position required by a consistency token. Cache entries are compared with this result
 // instead of floor, because an up-to-date entry of a rarely written slot can be far behind floor.
-func (s *slotPolls) positionAtFloor(floor uint64) (Version, bool) {
+func (s *slotPolls) positionAtFloor(floor graph.Position) (Version, bool) {
 	for _, p := range s.history[:s.n] {
 		if p.head >= floor {
 			return p.at, true
@@ -205,7 +205,7 @@ func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, slots, func(s graph.Slot, at Version, head uint64) { p.record(s, sent, at, head) })
+	return leaders.Poll(ctx, slots, func(s graph.Slot, at Version, head graph.Position) { p.record(s, sent, at, head) })
 }
 
 // Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next

@@ -133,10 +133,10 @@ type scratch struct {
 }
 
 type queryState struct {
-	min        Version // oldest position at which a cache entry may serve the query
-	floor      uint64  // the token's floor for the query's slot
-	hash       uint64  // hash of the chunk key, for LookupExists
-	request    int     // index into reqs, or -1
+	min        Version        // oldest position at which a cache entry may serve the query
+	floor      graph.Position // the token's floor for the query's slot
+	hash       uint64         // hash of the chunk key, for LookupExists
+	request    int            // index into reqs, or -1
 	slot       graph.Slot
 	chunkFirst bool // look up the list's Chunk before its Window
 	tryOther   bool // the query may be served by the other kind of entry (Window or Chunk)
@@ -193,7 +193,7 @@ func (b *batch) setMinPositions(t *graph.Token) {
 	timeline, bypassed := b.r.storage.Timeline(), uint64(0)
 	for i := range b.states {
 		state := &b.states[i]
-		other := func(timeline uint64) bool { return timeline != 0 && timeline != state.min.Timeline }
+		other := func(timeline graph.Timeline) bool { return timeline != 0 && timeline != state.min.Timeline }
 		// Only storage can wait for an inverse edge that another shard may not have delivered yet.
 		pending := slices.ContainsFunc(t.Pending, func(p graph.PendingInverse) bool { return p.Dst == state.slot })
 		if state.bypass = state.bypass || pending || other(t.Timeline) || other(timeline); state.bypass {

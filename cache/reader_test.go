@@ -76,7 +76,7 @@ type listStorage struct {
 	edges    int
 	chunks   bool
 	idShift  int // spreads the neighbor IDs
-	timeline uint64
+	timeline graph.Timeline
 	requests map[Kind]int
 	level    graph.ReadLevel // of the last Lookup call
 }
@@ -109,7 +109,7 @@ func (l *listStorage) Lookup(
 }
 
 func (*listStorage) SlotOf(graph.Vertex) graph.Slot { return 0 }
-func (l *listStorage) Timeline() uint64             { return l.timeline }
+func (l *listStorage) Timeline() graph.Timeline     { return l.timeline }
 
 // hasNeighbor looks up a neighbor in the list of vertex 0.
 func hasNeighbor(t *testing.T, r *Reader, ro graph.ReadOptions, neighbor uint64) (*graph.Token, error) {
@@ -141,7 +141,7 @@ func TestOverflowedTokenBypassesCache(t *testing.T) {
 func TestTokenMinPosition(t *testing.T) {
 	for _, c := range []struct {
 		token graph.Token
-		want  uint64 // position of the entry that serves the read, or 0 if storage serves it
+		want  graph.Position // position of the entry that serves the read, or 0 if storage serves it
 	}{
 		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Position: 9}, {Slot: 0, Position: 4}}}, 4},
 		{graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 3, Position: 9}}}, 1},
@@ -187,7 +187,7 @@ func TestReadFallsBackWhenLoadFails(t *testing.T) {
 // covers may then belong to other types.
 func TestReadSkipsEntriesOfOtherTimeline(t *testing.T) {
 	for timeline, want := range map[uint64]int{1: 0, 2: 1} {
-		l := &listStorage{edges: 5, timeline: timeline, requests: map[Kind]int{}}
+		l := &listStorage{edges: 5, timeline: graph.Timeline(timeline), requests: map[Kind]int{}}
 		poller := NewPoller(time.Hour)
 		poller.record(0, time.Now(), Version{1, 1}, 0)
 		_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{}, 2)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"hash/maphash"
 	"sync"
+
+	"github.com/lianadb/liana/graph"
 )
 
 const flightStripes = 64
@@ -24,7 +26,7 @@ type flightStripe struct {
 
 // flight is a load in progress. Its entry and failed fields are valid once done is closed.
 type flight struct {
-	timeline uint64
+	timeline graph.Timeline
 	done     chan struct{}
 	entry    Entry
 	failed   bool

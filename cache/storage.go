@@ -37,7 +37,7 @@ type Storage interface {
 	// SlotOf returns the slot of a vertex.
 	SlotOf(v graph.Vertex) graph.Slot
 	// Timeline returns the timeline whose type IDs the queries use, or 0 if any timeline will do.
-	Timeline() uint64
+	Timeline() graph.Timeline
 }
 
 // WindowEdges is the maximum number of a list's newest edges that a Window caches.
@@ -53,7 +53,7 @@ const (
 
 // PollFunc receives the result of polling one slot. The argument at is the slot's change log position, and
 // head is a position that the whole shard has reached. The slot has no changes in the range (at, head].
-type PollFunc func(slot graph.Slot, at Version, head uint64)
+type PollFunc func(slot graph.Slot, at Version, head graph.Position)
 
 // Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {

@@ -16,7 +16,7 @@ const warmBatch = MaxWindows
 func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]Version, error) {
 	var mu sync.Mutex
 	at := make(map[graph.Slot]Version, len(slots))
-	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Version, _ uint64) {
+	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Version, _ graph.Position) {
 		mu.Lock()
 		defer mu.Unlock()
 		at[s] = p

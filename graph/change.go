@@ -30,7 +30,7 @@ const (
 type Change struct {
 	// Position is the change's position in its shard. The numbers increase but may have
 	// gaps.
-	Position uint64
+	Position Position
 	Kind     ChangeKind
 	Slot     Slot // of List or Counter; for SlotsMoved, the first slot of the new shard
 	// CommitTime is the time that the shard's leader assigned to the change's Raft log entry, in
@@ -66,9 +66,9 @@ type Change struct {
 
 // ChangeBounds is the range of positions (Floor, Last] that a shard's change log retains.
 type ChangeBounds struct {
-	Timeline    uint64
+	Timeline    Timeline
 	Descriptor  *ShardDescriptor // the slots that the shard currently owns, or nil
-	Floor, Last uint64
+	Floor, Last Position
 }
 
 // Covers checks that s declares the edge type or metric that c refers to, and returns ErrNotFresh
@@ -109,7 +109,7 @@ type ChangeLogSize struct {
 // ChangesRequest selects a part of a shard's change log.
 type ChangesRequest struct {
 	Shard uint32
-	After uint64        // exclusive start position, or ChangesNow
+	After Position      // exclusive start position, or ChangesNow
 	Wait  time.Duration // how long to wait if there is no change yet
 }
 
@@ -122,15 +122,15 @@ const MaxChangeBytes = 128 << 10
 
 // ChangeRows holds encoded change log rows and the shard's metadata, all read from one consistent view.
 type ChangeRows struct {
-	Timeline uint64
+	Timeline Timeline
 	Owners   Owners       // the owners of all slots, as known to the shard
 	Origin   *SplitOrigin // nil unless a split created the shard
 	// Floor is the position up to which the log has been trimmed. Rows is empty if the
 	// requested start position is less than Floor.
-	Floor uint64
+	Floor Position
 	// Through is the last position that this response covers. Rows includes every requested
 	// change up to that number.
-	Through uint64
+	Through Position
 	Rows    [][]byte // the first row may include changes before the requested position
 }
 

@@ -57,10 +57,10 @@ type EditResult struct {
 	counter.EditResult
 	// Position is a position in the shard's change log, or 0 if unknown. A replica that has reached
 	// Position has applied the edit.
-	Position uint64
+	Position Position
 	// Timeline is the ID of the cluster history that Position belongs to, or 0 if unknown. Restoring a
 	// backup starts a new history.
-	Timeline uint64
+	Timeline Timeline
 	Err      error
 }
 

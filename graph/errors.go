@@ -79,7 +79,7 @@ var (
 // TrimmedError reports that a read starts before the oldest change that a shard retains.
 type TrimmedError struct {
 	Shard             uint32
-	Requested, Oldest uint64 // positions; changes after Oldest are available
+	Requested, Oldest Position // positions; changes after Oldest are available
 }
 
 func (e *TrimmedError) Error() string {

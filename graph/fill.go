@@ -26,8 +26,8 @@ const (
 // FillRequest requests the data for one cache entry.
 type FillRequest struct {
 	Kind        FillKind
-	List        ListKey // FillCounts uses only the vertex
-	MinPosition uint64  // the shard must have reached this position
+	List        ListKey  // FillCounts uses only the vertex
+	MinPosition Position // the shard must have reached this position
 	// First and Span select the neighbor IDs in [First, First+Span) when Kind is FillNeighbors. Span is a
 	// multiple of 8. No data is returned if the list has fewer than MinNeighbors neighbors in that range.
 	First              uint64
@@ -37,8 +37,8 @@ type FillRequest struct {
 
 // Fill is the data for one cache entry, read from a single view of a shard.
 type Fill struct {
-	Timeline uint64 // 0 if the fill was omitted
-	Position uint64 // the shard's change log position when the data was read
+	Timeline Timeline // 0 if the fill was omitted
+	Position Position // the shard's change log position when the data was read
 
 	Metrics []CounterValue // for FillCounts
 	Counts  []ListCount    // for FillCounts

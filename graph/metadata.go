@@ -15,16 +15,16 @@ type Metadata struct {
 	schema        atomic.Pointer[Schema]
 	owners        atomic.Pointer[Owners]
 	timeline      atomic.Uint64
-	firstTimeline uint64 // the timeline before any restore
+	firstTimeline Timeline // the timeline before any restore
 	pageKey       []byte
 	clock         func() time.Time
 }
 
 // NewMetadata returns a Metadata that has no schema yet. timeline is the one with which the cluster
 // was created. The clock is used to validate client timestamps.
-func NewMetadata(timeline uint64, o Owners, pageKey []byte, clock func() time.Time) *Metadata {
+func NewMetadata(timeline Timeline, o Owners, pageKey []byte, clock func() time.Time) *Metadata {
 	md := &Metadata{firstTimeline: timeline, pageKey: pageKey, clock: clock}
-	md.timeline.Store(timeline)
+	md.timeline.Store(uint64(timeline))
 	md.owners.Store(&o)
 	return md
 }
@@ -54,13 +54,13 @@ func (md *Metadata) ObserveSchema(s *Schema) {
 
 // Timeline returns the ID of the cluster's current history. Restoring a backup changes the ID.
 // Every consistency token carries it, so that tokens from before the restore can be rejected.
-func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
+func (md *Metadata) Timeline() Timeline { return Timeline(md.timeline.Load()) }
 
 // ObserveTimeline sets the node's timeline to timeline if that ID is newer. Each restore
 // from a backup creates a new ID.
-func (md *Metadata) ObserveTimeline(timeline uint64) {
-	for current := md.timeline.Load(); timeline != current && consistency.TimelineAfter(timeline, current); current = md.timeline.Load() {
-		if md.timeline.CompareAndSwap(current, timeline) {
+func (md *Metadata) ObserveTimeline(timeline Timeline) {
+	for current := md.timeline.Load(); timeline != Timeline(current) && consistency.TimelineAfter(timeline, Timeline(current)); current = md.timeline.Load() {
+		if md.timeline.CompareAndSwap(current, uint64(timeline)) {
 			return
 		}
 	}
@@ -69,7 +69,7 @@ func (md *Metadata) ObserveTimeline(timeline uint64) {
 // CheckTimeline compares t with the node's timeline. It returns nil if
 // they match, the retryable ErrNotFresh if t comes from a restore that this node has not learned of
 // yet, and ErrOldTimeline otherwise.
-func (md *Metadata) CheckTimeline(t uint64) error {
+func (md *Metadata) CheckTimeline(t Timeline) error {
 	switch current := md.Timeline(); {
 	case t == current:
 		return nil
@@ -81,7 +81,7 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 
 // RequireTimeline returns the retryable ErrNotFresh unless t equals the node's timeline,
 // which changes when a backup is restored.
-func (md *Metadata) RequireTimeline(t uint64) error {
+func (md *Metadata) RequireTimeline(t Timeline) error {
 	if t != md.Timeline() {
 		return fmt.Errorf("the cluster was restored from a backup during the request: %w", ErrNotFresh)
 	}

@@ -120,5 +120,5 @@ func validateDescriptors(descriptors []ShardDescriptor) error {
 // at the time of the split. The new shard's history up to Base is in the parent's change log.
 type SplitOrigin struct {
 	Parent uint32
-	Base   uint64
+	Base   Position
 }

@@ -11,29 +11,29 @@ import (
 // For each hash slot, it remembers the latest position that a connection has seen. Unlike a
 // Token, a Session has no limit on the number of slots that it tracks. It is not safe for concurrent use.
 type Session struct {
-	timeline uint64
-	sparse   map[Slot]uint64
-	dense    *[NumSlots]uint64 // replaces the sparse map once that holds denseThreshold slots
+	timeline Timeline
+	sparse   map[Slot]Position
+	dense    *[NumSlots]Position // replaces the sparse map once that holds denseThreshold slots
 	// rest accumulates the tokens passed to Join, except for their Timeline and Seen fields, which
 	// the session stores separately.
 	rest Token
 }
 
 // NewSession returns an empty session. timeline is the timeline from Metadata.Timeline.
-func NewSession(timeline uint64) *Session {
-	return &Session{timeline: timeline, sparse: map[Slot]uint64{}}
+func NewSession(timeline Timeline) *Session {
+	return &Session{timeline: timeline, sparse: map[Slot]Position{}}
 }
 
 // ValidFor reports whether the session's timeline is at least as new as timeline. Each
 // restore from a backup creates a new ID.
-func (s *Session) ValidFor(timeline uint64) bool {
+func (s *Session) ValidFor(timeline Timeline) bool {
 	return s.timeline == timeline || consistency.TimelineAfter(s.timeline, timeline)
 }
 
 // advance resets the session if the given timeline is newer than the session's, which
 // means that a backup was restored. It reports whether the session now has that ID. The given ID
 // can also be older, because a session can learn of a restore before the node that serves it does.
-func (s *Session) advance(timeline uint64) bool {
+func (s *Session) advance(timeline Timeline) bool {
 	if timeline != 0 && timeline != s.timeline && consistency.TimelineAfter(timeline, s.timeline) {
 		*s = *NewSession(timeline)
 	}
@@ -57,7 +57,7 @@ func (s *Session) ObserveEdit(c *CounterRef, r *EditResult) {
 // denseThreshold is the number of slots at which a session switches from a map to an array.
 const denseThreshold = 512
 
-func (s *Session) observe(slot Slot, pos uint64) {
+func (s *Session) observe(slot Slot, pos Position) {
 	if s.dense != nil {
 		s.dense[slot] = max(s.dense[slot], pos)
 		return
@@ -66,14 +66,14 @@ func (s *Session) observe(slot Slot, pos uint64) {
 	if len(s.sparse) < denseThreshold {
 		return
 	}
-	s.dense = new([NumSlots]uint64)
+	s.dense = new([NumSlots]Position)
 	for slot, pos := range s.sparse { // any order
 		s.dense[slot] = pos
 	}
 	s.sparse = nil
 }
 
-func (s *Session) position(slot Slot) uint64 {
+func (s *Session) position(slot Slot) Position {
 	if s.dense != nil {
 		return s.dense[slot]
 	}

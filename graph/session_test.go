@@ -21,7 +21,7 @@ func TestSession(t *testing.T) {
 		t.Errorf("token of a new session = %v, want none", got)
 	}
 	for i := range refs {
-		s.ObserveEdit(&refs[i], &graph.EditResult{Position: uint64(i + 1)})
+		s.ObserveEdit(&refs[i], &graph.EditResult{Position: graph.Position(i + 1)})
 		s.ObserveEdit(&refs[i], &graph.EditResult{Position: 1})
 	}
 	tok, err := graph.ParseToken(s.TokenFor(nil, counterLookups(refs[40:42])).Encode())
@@ -56,12 +56,12 @@ func TestSessionCoversLongPipelinesWithFloors(t *testing.T) {
 		s, refs := graph.NewSession(7), make([]graph.CounterRef, 500)
 		for i := range refs {
 			refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
-			s.ObserveEdit(&refs[i], &graph.EditResult{Position: uint64(i) << 30})
+			s.ObserveEdit(&refs[i], &graph.EditResult{Position: graph.Position(uint64(i) << 30)})
 		}
 		tok, err := graph.ParseToken(s.TokenFor(graph.InitialOwners(shards), counterLookups(refs)).Encode())
 		graphtest.Must(t, err)
 		for i := range refs {
-			if got, want := tok.Floor(refs[i].Slot()), uint64(i)<<30; tok.Overflow || got < want {
+			if got, want := tok.Floor(refs[i].Slot()), uint64(i)<<30; tok.Overflow || got < graph.Position(want) {
 				t.Fatalf("%d shards: floor = %d, overflow = %t; want at least %d and no overflow", shards, got, tok.Overflow, want)
 			}
 		}

@@ -13,6 +13,10 @@ type (
 	// Token is a decoded consistency token. Tokens are text only on the network. A function must not
 	// modify a token that it is given, and its caller owns the token that it returns.
 	Token = consistency.Token
+	// Position numbers the changes of a shard.
+	Position = consistency.Position
+	// Timeline identifies the history that a Position belongs to.
+	Timeline = consistency.Timeline
 	// SlotPosition pairs a slot with a position in its shard's change log.
 	SlotPosition = consistency.SlotPosition
 	// PendingInverse identifies an edge write that may not have reached the destination vertex's
@@ -32,7 +36,7 @@ func ParseToken(text string) (*Token, error) {
 // MergeTokens returns a consistency token that combines the requirements of all the given tokens, which
 // may be nil. It returns ErrOldTimeline if they have different timelines, for example because a backup was
 // restored between them. The result has the given timeline only if all tokens are empty.
-func MergeTokens(timeline uint64, tokens ...*Token) (*Token, error) {
+func MergeTokens(timeline Timeline, tokens ...*Token) (*Token, error) {
 	if len(tokens) == 1 {
 		return tokens[0], nil
 	}
@@ -60,7 +64,7 @@ func (s *Schema) StampToken(t *Token) {
 // SchemaSource is a node that can bring its schema up to date.
 type SchemaSource interface {
 	Schema() *Schema
-	Timeline() uint64
+	Timeline() Timeline
 	// SyncSchema fetches the cluster's current schema, which takes a round trip.
 	SyncSchema(ctx context.Context) error
 }
@@ -85,4 +89,8 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 // ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
 // is restored, and Position is the position of the shard's last change. SchemaRevision identifies
 // the schema that the shard has applied.
-type ShardHead struct{ Timeline, Position, SchemaRevision uint64 }
+type ShardHead struct {
+	Timeline       Timeline
+	Position       Position
+	SchemaRevision uint64
+}

@@ -66,7 +66,7 @@ func (f *fakeBackend) hook(set func(*fakeBackend)) {
 
 func (f *fakeBackend) token() *graph.Token {
 	f.calls++
-	return &graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Position: uint64(f.calls)}}}
+	return &graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Position: graph.Position(f.calls)}}}
 }
 
 func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Token, _ bool) {
@@ -227,8 +227,8 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 	return out, nil
 }
 
-func (f *fakeBackend) Owners() graph.Owners { return graph.InitialOwners(2) }
-func (f *fakeBackend) Timeline() uint64     { return 7 }
+func (f *fakeBackend) Owners() graph.Owners     { return graph.InitialOwners(2) }
+func (f *fakeBackend) Timeline() graph.Timeline { return 7 }
 
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 

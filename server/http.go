@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/grpc/codes"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/console"
@@ -159,14 +160,14 @@ type readyzResponse struct {
 }
 
 type readyzShard struct {
-	ID            uint32 `json:"id"`
-	State         string `json:"state"`
-	Leader        bool   `json:"leader"`
-	Applied       uint64 `json:"applied"`
-	Position      uint64 `json:"position"`
-	OutboxPending uint64 `json:"outbox_pending"`
-	Fault         string `json:"fault,omitempty"`
-	DiskSlow      string `json:"disk_slow,omitempty"` // describes the disk problem, if any
+	ID            uint32         `json:"id"`
+	State         string         `json:"state"`
+	Leader        bool           `json:"leader"`
+	Applied       uint64         `json:"applied"`
+	Position      graph.Position `json:"position"`
+	OutboxPending uint64         `json:"outbox_pending"`
+	Fault         string         `json:"fault,omitempty"`
+	DiskSlow      string         `json:"disk_slow,omitempty"` // describes the disk problem, if any
 }
 
 func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {

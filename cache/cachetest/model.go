@@ -36,11 +36,11 @@ type Model struct {
 	SharedPositions bool
 
 	mu       sync.Mutex
-	timeline uint64
+	timeline graph.Timeline
 	shards   []*shard
 	lists    map[graph.ListKey]map[uint64]edgeValue
 	metrics  map[graph.Vertex]map[graph.Metric]cache.Field
-	last     map[graph.Slot]uint64
+	last     map[graph.Slot]graph.Position
 	history  map[graph.ListKey][]version
 	values   map[metricKey][]version
 	loads    int
@@ -54,9 +54,9 @@ type edgeValue struct {
 
 type shard struct {
 	graph.ShardDescriptor
-	counter uint64
+	counter graph.Position
 	log     []graph.Change
-	floor   uint64 // changes up to this position have been trimmed
+	floor   graph.Position // changes up to this position have been trimmed
 }
 
 type metricKey struct {
@@ -78,7 +78,7 @@ func NewModel(slots int) *Model {
 	m := &Model{
 		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
 		lists: map[graph.ListKey]map[uint64]edgeValue{}, metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
-		last: map[graph.Slot]uint64{}, history: map[graph.ListKey][]version{}, values: map[metricKey][]version{},
+		last: map[graph.Slot]graph.Position{}, history: map[graph.ListKey][]version{}, values: map[metricKey][]version{},
 	}
 	m.shards = []*shard{{ShardDescriptor: graph.ShardDescriptor{Shard: 1, Last: graph.Slot(slots - 1)}}}
 	return m
@@ -102,7 +102,7 @@ func (m *Model) Apply(cs ...graph.Change) []graph.Change {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var applied []graph.Change
-	entry := map[uint32]uint64{}
+	entry := map[uint32]graph.Position{}
 	for _, c := range cs {
 		c.Slot = m.SlotOf(c.List.Vertex)
 		if !m.mutate(&c) {
@@ -397,8 +397,8 @@ func (m *Model) Trim(keep uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, sh := range m.shards {
-		if sh.counter > keep {
-			sh.floor = max(sh.floor, sh.counter-keep)
+		if sh.counter > graph.Position(keep) {
+			sh.floor = max(sh.floor, sh.counter-graph.Position(keep))
 		}
 		sh.log = slices.DeleteFunc(sh.log, func(c graph.Change) bool { return c.Position <= sh.floor })
 	}
@@ -458,7 +458,7 @@ func (m *Model) Restore(b Backup, r *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.Bugs.RestoreKeepsTimeline {
-		m.timeline = r.Uint64() | 1
+		m.timeline = graph.Timeline(r.Uint64() | 1)
 	}
 	m.lists, m.metrics, m.last, m.shards = b.m.lists, b.m.metrics, b.m.last, b.m.shards
 	now := time.Now()

@@ -99,7 +99,7 @@ func describe(q *Query) string {
 	return fmt.Sprintf("query kind %d on list %v, neighbor %d, metric %d, page %+v", q.Kind, q.List, q.Neighbor, q.Metric, q.Page)
 }
 
-func numberOf(t *graph.Token, s graph.Slot) uint64 {
+func numberOf(t *graph.Token, s graph.Slot) graph.Position {
 	for _, p := range t.Seen {
 		if p.Slot == s {
 			return p.Position
@@ -124,7 +124,7 @@ func (m *Model) withinBound(inv *Invocation, states []version, i int) bool {
 }
 
 // covers reports whether state i includes all changes up to the given position.
-func covers(states []version, i int, timeline, number uint64) bool {
+func covers(states []version, i int, timeline graph.Timeline, number graph.Position) bool {
 	if number == 0 || timeline == 0 || i+1 == len(states) {
 		return true
 	}

@@ -142,7 +142,7 @@ func (r *Reader) readPages(ctx context.Context, opt Options, batch []int, qs []Q
 // lookupStorage implements cache.Storage.
 type lookupStorage struct{ Storage }
 
-func (lookupStorage) Timeline() uint64 { return 0 }
+func (lookupStorage) Timeline() graph.Timeline { return 0 }
 
 func (s lookupStorage) Lookup(
 	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, w graph.Window, found []graph.LookupResult,

@@ -44,8 +44,8 @@ type slotState struct {
 	// needsReset is set if entries may have missed changes during a Redis Cluster migration.
 	needsReset   bool
 	header       slotHeader
-	readThrough  uint64 // changes up to this position have been sent to Redis
-	lastUncached uint64 // position of the last change to a counter with a string key, which is never cached
+	readThrough  graph.Position // changes up to this position have been sent to Redis
+	lastUncached graph.Position // position of the last change to a counter with a string key, which is never cached
 	advancedAt   time.Time
 	checkedAt    time.Time      // when the header field was last seen to match Redis
 	pending      []graph.Change // used only during push
@@ -69,7 +69,7 @@ func (s *shardFeeder) sync(ctx context.Context, b graph.ChangeBounds, start time
 }
 
 // isSynced reports whether Redis has all changes up to the given position.
-func (s *shardFeeder) isSynced(to uint64) bool {
+func (s *shardFeeder) isSynced(to graph.Position) bool {
 	for i := range s.slots {
 		if sl := &s.slots[i]; !sl.known || sl.readThrough < to {
 			return false
@@ -165,7 +165,7 @@ func (s *shardFeeder) recordFailure(i int, err, first error) error {
 
 // pushLog reads the shard's change log up to position last and applies the changes in Redis. It
 // starts at the position of the slot that is furthest behind.
-func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
+func (s *shardFeeder) pushLog(ctx context.Context, last graph.Position) error {
 	s.After = last
 	for i := range s.slots {
 		if s.slots[i].known {
@@ -224,7 +224,7 @@ func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
 // buildPushes returns the script calls that apply cs to slot i and set the slot's applied position
 // to the value of through. The calls must run in order, because each one checks for the slot header
 // that the previous one wrote.
-func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through uint64) (calls []call) {
+func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through graph.Position) (calls []call) {
 	header := s.slots[i].header
 	for len(cs) > 0 {
 		part, to := changelog.Cut(cs, maxPushChanges, through)
@@ -252,7 +252,7 @@ func invalidatesSlot(c graph.Change) bool {
 
 // pushCall builds a call of push.lua that applies cs to slot i. The argument to is the new change
 // log position to store in the slot's header.
-func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []graph.Change) call {
+func (s *shardFeeder) pushCall(i int, header slotHeader, to graph.Position, cs []graph.Change) call {
 	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxWindowEdges, s.cfg.MinWindowEdges)}
 	ops := groupOpsByEntry(cs)
 	for _, o := range ops {
@@ -306,7 +306,7 @@ func (s *shardFeeder) countSuccess(c *call) {
 
 // advanceIdleSlots records in Redis that the slots with no pending changes are up to date as of the
 // given change log position. It does so on the first sync and periodically afterward.
-func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
+func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to graph.Position) error {
 	var calls []call
 	var indexes []int
 	now := time.Now()

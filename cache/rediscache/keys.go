@@ -54,13 +54,13 @@ func appendTag(b []byte, s graph.Slot) []byte {
 
 const tagSize = len(keyVersion) + len("{123}")
 
-func headerKey(timeline uint64, s graph.Slot) string {
+func headerKey(timeline graph.Timeline, s graph.Slot) string {
 	var stack [32]byte
 	return string(appendHeaderKey(stack[:0], timeline, s))
 }
 
-func appendHeaderKey(b []byte, timeline uint64, s graph.Slot) []byte {
-	return appendNumber(append(appendTag(b, s), ':'), timeline)
+func appendHeaderKey(b []byte, timeline graph.Timeline, s graph.Slot) []byte {
+	return appendNumber(append(appendTag(b, s), ':'), uint64(timeline))
 }
 
 func entryKey(g nonce, k *cache.Key) string {
@@ -118,7 +118,7 @@ func (n *keyBuilder) reset(keys int) {
 	n.text, n.keys = make([]byte, 0, keys*typical), slices.Grow(n.keys[:0], keys)
 }
 
-func (n *keyBuilder) addHeader(timeline uint64, s graph.Slot) {
+func (n *keyBuilder) addHeader(timeline graph.Timeline, s graph.Slot) {
 	n.add(appendHeaderKey(n.text, timeline, s))
 }
 
@@ -137,11 +137,11 @@ func leaseKey(g nonce, k *cache.Key) string {
 }
 
 // parseHeaderKey is the inverse of headerKey. It returns false for any other key.
-func parseHeaderKey(text string) (timeline uint64, s graph.Slot, ok bool) {
+func parseHeaderKey(text string) (timeline graph.Timeline, s graph.Slot, ok bool) {
 	if len(text) <= tagSize {
 		return 0, 0, false
 	}
-	s, timeline = slotOfKey(text), parseNumber(text[tagSize+1:])
+	s, timeline = slotOfKey(text), graph.Timeline(parseNumber(text[tagSize+1:]))
 	return timeline, s, headerKey(timeline, s) == text
 }
 

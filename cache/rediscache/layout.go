@@ -29,13 +29,13 @@ const (
 // entries. applied is the change log position through which those entries are up to date.
 type slotHeader struct {
 	nonce   nonce
-	applied uint64
+	applied graph.Position
 }
 
 func (h slotHeader) encode() string {
 	var b [slotHeaderSize]byte
 	binary.BigEndian.PutUint64(b[:], uint64(h.nonce))
-	binary.BigEndian.PutUint64(b[8:], h.applied)
+	binary.BigEndian.PutUint64(b[8:], uint64(h.applied))
 	return string(b[:])
 }
 
@@ -43,7 +43,7 @@ func decodeHeader(b []byte) (slotHeader, error) {
 	if len(b) != slotHeaderSize {
 		return slotHeader{}, corruptf("slot header has invalid length %d", len(b))
 	}
-	h := slotHeader{nonce(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
+	h := slotHeader{nonce(binary.BigEndian.Uint64(b)), graph.Position(binary.BigEndian.Uint64(b[8:]))}
 	if h.applied > cache.MaxPosition || h.nonce>>nonceBits != 0 {
 		return slotHeader{}, corruptf("slot header position %d or nonce %x is out of range", h.applied, uint64(h.nonce))
 	}
@@ -66,7 +66,7 @@ func decodeEdge(b []byte) cache.Edge {
 // encodeEntry returns the Redis value for e.
 func encodeEntry(e *cache.Entry) string {
 	b := make([]byte, 0, windowHeader+cache.ChunkBytes)
-	b = binary.BigEndian.AppendUint64(b, e.At.Position)
+	b = binary.BigEndian.AppendUint64(b, uint64(e.At.Position))
 	switch {
 	case e.Row != nil:
 		b = append(b, e.Row.Bytes...)
@@ -117,7 +117,7 @@ func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 	if len(b) < numberSize {
 		return e, corruptf("entry has invalid length %d", len(b))
 	}
-	e.At.Position = binary.BigEndian.Uint64(b)
+	e.At.Position = graph.Position(binary.BigEndian.Uint64(b))
 	if e.At.Position > cache.MaxPosition {
 		return e, corruptf("entry's change log position %d is out of range", e.At.Position)
 	}
@@ -194,7 +194,7 @@ const (
 )
 
 func appendWindowOp(b []byte, c *graph.Change) []byte {
-	b = binary.BigEndian.AppendUint64(b, c.Position)
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
 	kind, old := byte(opAdd), cache.Edge{}
 	switch c.Kind {
 	case graph.EdgeDeleted:
@@ -207,7 +207,7 @@ func appendWindowOp(b []byte, c *graph.Change) []byte {
 }
 
 func appendRowOp(b []byte, c *graph.Change) []byte {
-	b = binary.BigEndian.AppendUint64(b, c.Position)
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
 	mode, field, value := byte(rowSet), cache.MetricField(c.Counter.Metric), cache.FieldOf(c.Value)
 	switch {
 	case c.Kind == graph.EdgeAdded:
@@ -225,7 +225,7 @@ func appendRowOp(b []byte, c *graph.Change) []byte {
 }
 
 func appendChunkOp(b []byte, c *graph.Change) []byte {
-	b = binary.BigEndian.AppendUint64(b, c.Position)
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
 	b = binary.BigEndian.AppendUint16(b, uint16(c.Edge.Neighbor%cache.ChunkNeighbors))
 	if c.Kind == graph.EdgeAdded {
 		return append(b, 1)

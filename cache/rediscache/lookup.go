@@ -47,13 +47,13 @@ type lookupBuffers struct {
 // slotID identifies a slot header.
 type slotID struct {
 	slot     graph.Slot
-	timeline uint64
+	timeline graph.Timeline
 }
 
 // slotGroup is a linked list of the requests that share a slot header.
 type slotGroup struct {
 	id         slotID
-	min        uint64 // highest minimum position of the requests
+	min        graph.Position // highest minimum position of the requests
 	nonce      nonce
 	nonceKnown bool
 	skipHeader bool
@@ -64,9 +64,9 @@ type slotGroup struct {
 	numKeys    int // how many keys of that MGET belong to this group
 
 	// lookup.decodeGroup sets the following fields from the Redis reply.
-	headerRead  bool   // the slot header was read, so gen and minEntryPos are current
-	minEntryPos uint64 // lowest position stored in the fetched entries
-	needsHeader bool   // an entry appeared stale because the slot header was not fetched
+	headerRead  bool           // the slot header was read, so gen and minEntryPos are current
+	minEntryPos graph.Position // lowest position stored in the fetched entries
+	needsHeader bool           // an entry appeared stale because the slot header was not fetched
 	retry       bool
 }
 
@@ -204,7 +204,7 @@ func (l *lookup) decodeGroup(g *slotGroup, values [][]byte) {
 }
 
 // decodeValue decodes the entry for request i. It also returns the position stored in the entry.
-func (l *lookup) decodeValue(i int, header slotHeader, value []byte) (entryPos uint64, m outcome) {
+func (l *lookup) decodeValue(i int, header slotHeader, value []byte) (entryPos graph.Position, m outcome) {
 	if value == nil {
 		return 0, absent
 	}

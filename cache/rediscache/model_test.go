@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
 )
 
 // Sizes of the encoded push operations.
@@ -107,7 +108,7 @@ func (r *modelRedis) call(c *call) reply {
 	panic("bug: no such script")
 }
 
-func bigEndian(s string) uint64 { return binary.BigEndian.Uint64([]byte(s)) }
+func bigEndian(s string) graph.Position { return graph.Position(binary.BigEndian.Uint64([]byte(s))) }
 
 func (r *modelRedis) push(c *call) reply {
 	p, ok := r.keys[c.keys[0]]

@@ -15,8 +15,8 @@ type entryOps struct {
 }
 
 // pushArgs returns the fixed leading arguments of the push script.
-func pushArgs(header slotHeader, to uint64, maxEdges, minEdges int) []string {
-	return []string{header.encode(), encodeNumber(to), strconv.Itoa(maxEdges), strconv.Itoa(minEdges)}
+func pushArgs(header slotHeader, to graph.Position, maxEdges, minEdges int) []string {
+	return []string{header.encode(), encodeNumber(uint64(to)), strconv.Itoa(maxEdges), strconv.Itoa(minEdges)}
 }
 
 // groupOpsByEntry converts changes to operations and groups them by entry.

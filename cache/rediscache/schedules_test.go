@@ -478,7 +478,7 @@ func TestInvalidateSlot(t *testing.T) {
 }
 
 func TestHugePositionsAreNotCached(t *testing.T) {
-	c, far := newModelRedis(), uint64(math.MaxUint64/4)
+	c, far := newModelRedis(), graph.Position(math.MaxUint64/4)
 	l := cachetest.Like(1)
 	tier := newTier(testTierConfig(), c, fixedSource(cache.Version{Timeline: 1, Position: far}))
 	c.keys[headerKey(1, 1)] = slotHeader{3, 5}.encode()

@@ -22,10 +22,10 @@ type callGenerator struct {
 	r    *rand.Rand
 	slot graph.Slot
 	gens [2]nonce
-	at   uint64 // position of the last change
+	at   graph.Position // position of the last change
 }
 
-func (s *callGenerator) number() uint64 { return max(3, s.at) - s.r.Uint64N(3) }
+func (s *callGenerator) number() graph.Position { return max(3, s.at) - graph.Position(s.r.Uint64N(3)) }
 
 func (s *callGenerator) nonce() nonce { return s.gens[s.r.IntN(8)/7] }
 
@@ -40,7 +40,7 @@ func (s *callGenerator) list() graph.ListKey {
 }
 
 func (s *callGenerator) change() graph.Change {
-	s.at += s.r.Uint64N(3)
+	s.at += graph.Position(s.r.Uint64N(3))
 	e := s.edge()
 	c := graph.Change{
 		Kind: graph.ChangeKind(1 + s.r.IntN(4)), Position: s.at, Slot: s.slot, List: s.list(), OldTime: s.edge().Time,
@@ -55,7 +55,7 @@ func (s *callGenerator) change() graph.Change {
 
 // entry returns a random entry at or shortly after the last change.
 func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
-	e := cache.Entry{At: cache.Version{Position: s.at + 2 - min(s.at, s.r.Uint64N(3))}}
+	e := cache.Entry{At: cache.Version{Position: s.at + 2 - min(s.at, graph.Position(s.r.Uint64N(3)))}}
 	switch kind {
 	case cache.KindRow:
 		e.Row = cache.NewRow()
@@ -115,7 +115,7 @@ func (s *callGenerator) next(now []byte) call {
 		from = p.applied
 	}
 	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot}, cfg: &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg}
-	return sh.pushCall(0, slotHeader{p.nonce, from}, s.at+s.r.Uint64N(2), cs)
+	return sh.pushCall(0, slotHeader{p.nonce, from}, s.at+graph.Position(s.r.Uint64N(2)), cs)
 }
 
 func ptr[T any](v T) *T { return &v }
@@ -219,7 +219,7 @@ func TestScriptsAreReloaded(t *testing.T) {
 	for i := range 3 {
 		must(t, c.ScriptFlush(ctx).Err())
 		calls := []call{
-			{scriptInit, []string{headerKey(1, 5)}, []string{slotHeader{3, uint64(i)}.encode()}},
+			{scriptInit, []string{headerKey(1, 5)}, []string{slotHeader{3, graph.Position(i)}.encode()}},
 			{scriptLease, []string{fmt.Sprint("x", i)}, []string{"1000"}},
 			{keys: []string{headerKey(1, 5)}},
 		}

@@ -677,7 +677,7 @@ func (s *sim) compare() error {
 				if !ok {
 					continue
 				}
-				if err := s.compareEntry(&k, v, p.applied, last.Position); err != nil {
+				if err := s.compareEntry(&k, v, uint64(p.applied), last.Position); err != nil {
 					return fmt.Errorf("final state of %v: %w", k, err)
 				}
 			}
@@ -698,12 +698,12 @@ func (s *sim) keys(slot graph.Slot) (out []cache.Key) {
 	return out
 }
 
-func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
+func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position) error {
 	e, err := decodeEntry(k.Kind, []byte(v))
 	if err != nil {
 		return err
 	}
-	if max(e.At.Position, h) < last {
+	if max(e.At.Position, graph.Position(h)) < last {
 		return nil // Readers would reject this entry as stale.
 	}
 	want := s.m.Entry(k)

@@ -16,13 +16,13 @@ type slotHints struct {
 }
 
 type slotHint struct {
-	timeline uint64
+	timeline graph.Timeline
 	nonce    nonce
 	readAt   time.Duration // when the header was read, relative to slotHints.start
 	// minEntryPos is the lowest change log position among the entries returned by the last lookup
 	// that fetched the slot header. stalePos is the position required by the last lookup that skipped
 	// the header and got a cache miss as a result.
-	minEntryPos, stalePos uint64
+	minEntryPos, stalePos graph.Position
 }
 
 // maxHeaderAge is how long lookups may go without rereading a slot header. It bounds the time to
@@ -32,11 +32,13 @@ const maxHeaderAge = time.Second
 // canSkipHeader reports whether a lookup is likely to succeed without fetching the slot header. The
 // header is unnecessary if the change log position stored in each entry is at least min, which is
 // true if the slot has not changed since the entries were written.
-func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
+func (k *slotHint) canSkipHeader(min graph.Position, now time.Duration) bool {
 	return k.minEntryPos >= min && k.stalePos != min && now-k.readAt < maxHeaderAge
 }
 
-func (k *slotHint) matches(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
+func (k *slotHint) matches(timeline graph.Timeline) bool {
+	return k.timeline == timeline && timeline != 0
+}
 
 // apply sets gen, nonceKnown and skipHeader in each group from the hint for its slot.
 func (s *slotHints) apply(groups []slotGroup) {

@@ -172,7 +172,7 @@ const invalidateTimeout = 5 * time.Second
 
 // InvalidateSlot invalidates all entries of a slot by changing the nonce used to build
 // their Redis keys. It does nothing if Redis has no header for the slot.
-func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot graph.Slot) error {
+func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
 	key := headerKey(timeline, slot)

@@ -17,7 +17,7 @@ const scanCount = 256
 // Walk calls emit for every entry on server that has not been invalidated. Each entry has the
 // position that Tier.Load would report. Walk scans the keyspace twice and is intended for tests.
 func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.Entry)) error {
-	w := walker{server, emit, map[slotNonce]uint64{}}
+	w := walker{server, emit, map[slotNonce]graph.Timeline{}}
 	for _, visit := range []func(context.Context, string) error{w.visitHeader, w.visitEntry} {
 		if err := w.scan(ctx, visit); err != nil {
 			return err
@@ -31,7 +31,7 @@ type walker struct {
 	emit   func(cache.Key, cache.Entry)
 	// timelines maps the nonce in an entry's key to the entry's cache.Version.Timeline. It
 	// is built from the slot headers, because entry keys do not include the timeline.
-	timelines map[slotNonce]uint64
+	timelines map[slotNonce]graph.Timeline
 }
 
 type slotNonce struct {

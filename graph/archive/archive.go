@@ -69,7 +69,7 @@ func (a *Archive) Check(ctx context.Context, progress func(check.Progress)) (che
 
 // Schema returns the newest schema of any shard in encoded form, and the highest position
 // that any shard has reached.
-func (a *Archive) Schema() (schema []byte, last uint64, err error) {
+func (a *Archive) Schema() (schema []byte, last graph.Position, err error) {
 	var s *graph.Schema
 	for id := range a.shards { // any order: computes maximums
 		encoded, err := codec.ReadLocal(a.store, id, codec.LocalSchema)

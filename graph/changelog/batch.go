@@ -16,7 +16,7 @@ type Source func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error
 type Batch struct {
 	graph.ChangeRows
 	Shard   uint32
-	After   uint64
+	After   graph.Position
 	Changes []graph.Change // in order; they share memory with Rows
 }
 
@@ -38,7 +38,7 @@ func Read(ctx context.Context, source Source, req graph.ChangesRequest, lists Li
 	}
 	b := &Batch{ChangeRows: rows, Shard: req.Shard, After: req.After}
 	if lists == AllLists { // Most positions have one change, but the log can have large gaps.
-		b.Changes = make([]graph.Change, 0, min(b.Through-b.After, uint64(b.Size())))
+		b.Changes = make([]graph.Change, 0, min(b.Through-b.After, graph.Position(b.Size())))
 	}
 	for _, row := range rows.Rows {
 		if err := codec.ForEachChange(row, req.After, func(c *graph.Change) {
@@ -55,7 +55,7 @@ func Read(ctx context.Context, source Source, req graph.ChangesRequest, lists Li
 // Cut returns about limit changes from the start of changes, which end at the position
 // through. It also returns the position at which that part ends. It never separates changes
 // with the same position, because a reader could not resume between them.
-func Cut(changes []graph.Change, limit int, through uint64) (part []graph.Change, end uint64) {
+func Cut(changes []graph.Change, limit int, through graph.Position) (part []graph.Change, end graph.Position) {
 	for n := limit; n < len(changes); n++ {
 		if end = changes[n-1].Position; end != changes[n].Position {
 			return changes[:n], end

@@ -35,9 +35,9 @@ const NoEnd = math.MaxUint64
 // Cursor records that the changes of the slots [First, Last] have been read up to the position
 // After.
 type Cursor struct {
-	Timeline    uint64
+	Timeline    graph.Timeline
 	First, Last graph.Slot
-	After       uint64
+	After       graph.Position
 }
 
 // Covers reports whether the slot is in the cursor's range.
@@ -61,7 +61,7 @@ func (c *Cursor) Check(b *Batch) error {
 //
 // If end is NoEnd, the shard must still own all slots of the cursor. Otherwise the cursor would
 // pass positions that the new owner uses too. After an error, the cursor has not moved.
-func (c *Cursor) Advance(b *Batch, end uint64) (from, to int, err error) {
+func (c *Cursor) Advance(b *Batch, end graph.Position) (from, to int, err error) {
 	own := b.Owners.OfShard(b.Shard)
 	if end == NoEnd && b.Timeline == c.Timeline && !(own.Owns(c.First) && own.Owns(c.Last)) {
 		return 0, 0, ErrSplit
@@ -91,7 +91,7 @@ func (c Cursor) Divide(owners graph.Owners) (parts []Cursor) {
 // split that created owner. originOf returns the split that created a shard, or nil.
 func (c *Cursor) Locate(
 	owner uint32, originOf func(shard uint32) (*graph.SplitOrigin, error),
-) (shard uint32, end uint64, err error) {
+) (shard uint32, end graph.Position, err error) {
 	for shard, end = owner, NoEnd; ; {
 		origin, err := originOf(shard)
 		if err != nil || origin == nil || c.After >= origin.Base {

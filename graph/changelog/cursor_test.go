@@ -39,7 +39,7 @@ func (c *cluster) split(at graph.Slot) {
 }
 
 // read returns the first few changes of a shard that follow a position.
-func (c *cluster) read(shard uint32, after uint64) *Batch {
+func (c *cluster) read(shard uint32, after graph.Position) *Batch {
 	b := *c.logs[shard]
 	b.Shard, b.Owners = shard, c.owners
 	unread := slices.DeleteFunc(slices.Clone(b.Changes), func(c graph.Change) bool { return c.Position <= after })
@@ -53,7 +53,7 @@ func TestCursorsFollowSplits(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		c := &cluster{graph.InitialOwners(1), []*Batch{{}}}
 		known, cursors := c.owners, []Cursor{{Last: graph.NumSlots - 1}}
-		var got, want [16][]uint64
+		var got, want [16][]graph.Position
 		step := func(i int) {
 			cursors = slices.Replace(cursors, i, i+1, cursors[i].Divide(known)...)
 			at := &cursors[i]
@@ -114,8 +114,8 @@ func TestCursorDoesNotSkipChanges(t *testing.T) {
 
 func TestCutKeepsEqualSequenceNumbersTogether(t *testing.T) {
 	changes := []graph.Change{{Position: 1}, {Position: 2}, {Position: 2}, {Position: 4}}
-	for limit, want := range map[int][2]uint64{1: {1, 1}, 2: {3, 2}, 3: {3, 2}, 4: {4, 9}} {
-		if part, end := Cut(changes, limit, 9); [2]uint64{uint64(len(part)), end} != want {
+	for limit, want := range map[int][2]graph.Position{1: {1, 1}, 2: {3, 2}, 3: {3, 2}, 4: {4, 9}} {
+		if part, end := Cut(changes, limit, 9); [2]graph.Position{graph.Position(len(part)), end} != want {
 			t.Errorf("limit %d: got %d changes up to %d, want %v", limit, len(part), end, want)
 		}
 	}

@@ -115,8 +115,8 @@ func (h *hasher) addSpan(ctx context.Context, span kv.Span) (err error) {
 			if err != nil {
 				return err
 			}
-			h.addUint64(meta.Timeline)
-			h.addUint64(meta.Position)
+			h.addUint64(uint64(meta.Timeline))
+			h.addUint64(uint64(meta.Position))
 		default:
 			value, err := it.Value()
 			if err != nil {

@@ -208,7 +208,7 @@ func (c *Comparison) reportEdge(e suspect) {
 // WaitForDeliveries waits until every outbox record that the shards had queued for each other
 // before the call has been delivered.
 func WaitForDeliveries(ctx context.Context, src Source, shards []uint32) error {
-	sent := map[uint32]map[uint32]uint64{}
+	sent := map[uint32]map[uint32]graph.Position{}
 	for _, id := range shards {
 		obs, err := src.ObserveEdges(ctx, id, 0, nil)
 		if err != nil {

@@ -34,10 +34,10 @@ func newComparison(src Source) *Comparison {
 
 // observed returns a shard's response with one edge entry, its slot's position and the positions of
 // the streams to and from the other shard.
-func observed(content, slot, sent, received uint64, other uint32) Observation {
+func observed(content uint64, slot, sent, received graph.Position, other uint32) Observation {
 	return Observation{
 		Entries: []EntryState{{Hash: content, Time: int64(content), Before: slot, After: slot}},
-		Sent:    map[uint32]uint64{other: sent}, Received: map[uint32]uint64{other: received},
+		Sent:    map[uint32]graph.Position{other: sent}, Received: map[uint32]graph.Position{other: received},
 	}
 }
 
@@ -77,7 +77,7 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 
 func alwaysChanging() (out []Observation) {
 	for i := range uint64(maxRechecks + 2) {
-		out = append(out, observed(7, i, i, 0, 2))
+		out = append(out, observed(7, graph.Position(i), graph.Position(i), 0, 2))
 	}
 	return out
 }

@@ -52,15 +52,15 @@ type DerivedRequest struct {
 	// instead of its own counters. Received then gives, for each remote shard, the position of the
 	// last outbox record that was delivered there. The counts exclude the updates in later records.
 	Outgoing bool
-	Received map[uint32]uint64
+	Received map[uint32]graph.Position
 }
 
 // DerivedParts is the response to a DerivedRequest. All its fields are read from the same snapshot
 // of the shard.
 type DerivedParts struct {
 	Parts    []DerivedPart
-	Received map[uint32]uint64 // last outbox position applied, by sending shard
-	Slots    int               // number of slots that the shard owns
+	Received map[uint32]graph.Position // last outbox position applied, by sending shard
+	Slots    int                       // number of slots that the shard owns
 	// Retry reports that Parts is empty and the comparison must start over. It is set if the outbox
 	// records after the positions in DerivedRequest.Received have been deleted, if this replica has
 	// not reached those positions yet, or if the response would be too large.
@@ -149,13 +149,13 @@ func (c *Comparison) findWrongDerived(ctx context.Context, buckets []uint32) (wr
 // diffDerived makes one attempt to find the derived counters whose stored values differ from their edge counts.
 func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (diff derivedSums, conclusive bool, err error) {
 	diff = derivedSums{}
-	cursors := map[uint32]map[uint32]uint64{} // by receiver, then sender
+	cursors := map[uint32]map[uint32]graph.Position{} // by receiver, then sender
 	for _, outgoing := range []bool{false, true} {
 		slots := 0
 		for _, id := range c.Shards {
 			req := DerivedRequest{Shard: id, Seed: c.Seed, Buckets: buckets, Outgoing: outgoing}
 			if outgoing {
-				req.Received = map[uint32]uint64{}
+				req.Received = map[uint32]graph.Position{}
 				for _, to := range c.Shards {
 					req.Received[to] = cursors[to][id]
 				}

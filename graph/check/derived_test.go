@@ -49,7 +49,7 @@ func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c.author.own.Received = map[uint32]uint64{1: 77}
+			c.author.own.Received = map[uint32]graph.Position{1: 77}
 			for _, s := range []*derivedStub{c.notes, c.author} {
 				s.own.Slots, s.others.Slots = graph.NumSlots/2, graph.NumSlots/2
 			}

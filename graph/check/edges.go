@@ -76,7 +76,7 @@ type EntryState struct {
 	Time int64  // the edge's time in Unix microseconds
 	// Before and After hold the position of the last change to the entry's slot, sampled
 	// before and after the edge was read. If they are equal, the slot did not change in between.
-	Before, After uint64
+	Before, After graph.Position
 	// Moved reports that the edge could not be read, because the shard does not serve its hash slot
 	// or its edge type was dropped.
 	Moved bool
@@ -84,8 +84,8 @@ type EntryState struct {
 
 // An Observation holds the state of some edges and of outbox delivery, read from one snapshot of a shard.
 type Observation struct {
-	Entries        []EntryState      // in request order
-	Sent, Received map[uint32]uint64 // position of the last outbox record, by remote shard
+	Entries        []EntryState              // in request order
+	Sent, Received map[uint32]graph.Position // position of the last outbox record, by remote shard
 }
 
 // SumEdges implements [Source].
@@ -125,7 +125,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	}
 	obs := &Observation{Entries: make([]EntryState, len(entries))}
 	locations := make([]location, len(entries))
-	var latest uint64
+	var latest graph.Position
 	for i, e := range entries {
 		if obs.Entries[i].Moved = schema.EdgeTypeDropped(e.Type); obs.Entries[i].Moved {
 			continue

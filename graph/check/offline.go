@@ -133,7 +133,7 @@ func (h offlineHost) forEachUndelivered(fn func(*codec.Record)) error {
 			return err
 		}
 		for _, to := range slices.Sorted(maps.Keys(streams)) {
-			var cursor uint64
+			var cursor graph.Position
 			if receiver := h[to]; receiver != nil {
 				cursor = receiver.Views().Received(v.Shard)
 			}

@@ -100,8 +100,8 @@ func forEachEntry(ctx context.Context, v *view.View, skip map[graph.ListKey]bool
 
 // forEachOutboxRecord calls fn with each outbox record that is addressed to the given shard and has
 // a position greater than after.
-func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.Record)) error {
-	err := v.ScanOutbox(to, after, func(row []byte, _ uint64) (bool, error) {
+func forEachOutboxRecord(v *view.View, to uint32, after graph.Position, fn func(*codec.Record)) error {
+	err := v.ScanOutbox(to, after, func(row []byte, _ graph.Position) (bool, error) {
 		return true, codec.ForEachRecordAfter(after, row, fn)
 	})
 	if err != nil {
@@ -112,8 +112,8 @@ func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.R
 
 // streamPositions returns the positions of the last outbox records sent to and received from
 // each other shard.
-func streamPositions(streams map[uint32]*codec.Stream) (sent, received map[uint32]uint64) {
-	sent, received = map[uint32]uint64{}, map[uint32]uint64{}
+func streamPositions(streams map[uint32]*codec.Stream) (sent, received map[uint32]graph.Position) {
+	sent, received = map[uint32]graph.Position{}, map[uint32]graph.Position{}
 	for remote, s := range streams { // any order: fills maps
 		sent[remote], received[remote] = s.Last, s.Cursor
 	}

@@ -48,23 +48,23 @@ func (t *Token) encode() string {
 	if t.Undelivered {
 		b[1] |= tokenUndelivered
 	}
-	b = binary.BigEndian.AppendUint64(b, t.Timeline)
+	b = binary.BigEndian.AppendUint64(b, uint64(t.Timeline))
 	b = binary.AppendUvarint(b, uint64(len(t.Seen)))
 	for _, s := range t.Seen {
 		b = binary.AppendUvarint(b, uint64(s.Slot))
-		b = binary.AppendUvarint(b, s.Position)
+		b = binary.AppendUvarint(b, uint64(s.Position))
 	}
 	b = binary.AppendUvarint(b, uint64(len(t.Pending)))
 	for _, p := range t.Pending {
 		b = binary.AppendUvarint(b, uint64(p.Src))
-		b = binary.AppendUvarint(b, p.Position)
+		b = binary.AppendUvarint(b, uint64(p.Position))
 		b = binary.AppendUvarint(b, uint64(p.Dst))
 	}
 	b = binary.AppendUvarint(b, uint64(len(t.Floors)))
 	var previous Slot
 	for _, f := range t.Floors {
 		b = binary.AppendUvarint(b, uint64(f.First-previous))
-		b = binary.AppendUvarint(b, f.Position)
+		b = binary.AppendUvarint(b, uint64(f.Position))
 		previous = f.First
 	}
 	if t.SchemaRevision != 0 {
@@ -112,12 +112,12 @@ func Parse(text string) (*Token, error) {
 	}
 	d := wire.Decoder{Rest: body}
 	flags := d.Byte()
-	t := &Token{Timeline: d.Fixed64(), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0}
+	t := &Token{Timeline: Timeline(d.Fixed64()), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
-		t.Seen = append(slices.Grow(t.Seen, min(n, MaxSlots)), SlotPosition{DecodeSlot(&d), d.Uvarint()})
+		t.Seen = append(slices.Grow(t.Seen, min(n, MaxSlots)), SlotPosition{DecodeSlot(&d), Position(d.Uvarint())})
 	}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
-		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), DecodeSlot(&d)})
+		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), Position(d.Uvarint()), DecodeSlot(&d)})
 	}
 	var first Slot
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
@@ -125,7 +125,7 @@ func Parse(text string) (*Token, error) {
 		if first += step; first >= numSlots || step == 0 && len(t.Floors) > 0 {
 			d.Failf("the token's slot range starting at slot %d is out of order or out of range", first)
 		}
-		t.Floors = append(t.Floors, Floor{first, d.Uvarint()})
+		t.Floors = append(t.Floors, Floor{first, Position(d.Uvarint())})
 	}
 	if flags&tokenHasSchema != 0 {
 		t.SchemaRevision = d.Uvarint()

@@ -13,11 +13,11 @@ import (
 // rule makes it safe to widen the range or raise Position without knowing which shards own the slots.
 type Floor struct {
 	First    Slot
-	Position uint64
+	Position Position
 }
 
 // Floor returns the Position of the entry in t.Floors whose range contains slot, or 0 if there is none.
-func (t *Token) Floor(slot Slot) uint64 {
+func (t *Token) Floor(slot Slot) Position {
 	i, found := slices.BinarySearchFunc(t.Floors, slot, func(f Floor, s Slot) int { return cmp.Compare(f.First, s) })
 	switch {
 	case found:
@@ -29,7 +29,7 @@ func (t *Token) Floor(slot Slot) uint64 {
 }
 
 // RaiseFloor updates t.Floors so that t.Floor returns at least pos for every slot in [first, last].
-func (t *Token) RaiseFloor(first, last Slot, pos uint64) {
+func (t *Token) RaiseFloor(first, last Slot, pos Position) {
 	floors := []Floor{{first, pos}, {last + 1, 0}}
 	if last+1 == numSlots {
 		floors = floors[:1]
@@ -43,7 +43,7 @@ func maxFloors(a, b []Floor) []Floor {
 		return a
 	}
 	out := make([]Floor, 0, len(a)+len(b))
-	var posA, posB, previous uint64
+	var posA, posB, previous Position
 	for len(a)+len(b) > 0 {
 		slot := Slot(numSlots)
 		if len(a) > 0 {
@@ -66,7 +66,7 @@ func maxFloors(a, b []Floor) []Floor {
 // differ least. floors must have at least two entries.
 func coarsen(floors []Floor) []Floor {
 	gap := func(i int) uint64 {
-		return max(floors[i].Position, floors[i-1].Position) - min(floors[i].Position, floors[i-1].Position)
+		return uint64(max(floors[i].Position, floors[i-1].Position) - min(floors[i].Position, floors[i-1].Position))
 	}
 	joins := make([]int, len(floors)-1)
 	for i := range joins {

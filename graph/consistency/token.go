@@ -27,11 +27,19 @@ const (
 // Slot is a hash slot: 0 to 4,095.
 type Slot uint16
 
+// A Position numbers the changes of a shard in the order in which they were applied. It is not a Raft
+// index. Positions increase but may have gaps, and they are comparable only within one Timeline.
+type Position uint64
+
+// A Timeline identifies one history of a cluster's data. A restore from a backup reuses positions, so it
+// starts a new timeline. Zero means that the timeline is unknown.
+type Timeline uint64
+
 // Token is a decoded consistency token. It lists the latest position that
 // a client has seen for each slot, and the inverse edges that were still pending when the client's
 // writes returned. A read with the token reflects all of those changes.
 type Token struct {
-	Timeline uint64
+	Timeline Timeline
 	// SchemaRevision is the oldest schema with which a read may resolve its names, or 0 for any schema.
 	SchemaRevision uint64
 	// Overflow is set if an entry was dropped because Seen or Pending was full. It is unknown which
@@ -52,7 +60,7 @@ type Token struct {
 // that owns the slot. In a Token, it means that reads of Slot must reflect all changes up to Position.
 type SlotPosition struct {
 	Slot     Slot
-	Position uint64
+	Position Position
 }
 
 // PendingInverse records that shard Src has yet to deliver an inverse edge to slot Dst. Reads of
@@ -61,13 +69,13 @@ type SlotPosition struct {
 // inherits the record of received updates.
 type PendingInverse struct {
 	Src      uint32
-	Position uint64
+	Position Position
 	Dst      Slot
 }
 
 // Observe records that the client has seen the changes of slot up to position pos. It sets
 // Overflow if the token has no room for another slot.
-func (t *Token) Observe(slot Slot, pos uint64) {
+func (t *Token) Observe(slot Slot, pos Position) {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
 			t.Seen[i].Position = max(t.Seen[i].Position, pos)
@@ -98,7 +106,7 @@ func (t *Token) AddPending(p PendingInverse) {
 
 // Position returns the position that reads of slot must reflect, or 0 if the token
 // does not list the slot.
-func (t *Token) Position(slot Slot) uint64 {
+func (t *Token) Position(slot Slot) Position {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
 			return t.Seen[i].Position

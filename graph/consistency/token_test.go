@@ -29,7 +29,7 @@ func roundTrip(t *testing.T, token *Token) *Token {
 func TestMergeKeepsEveryRequirement(t *testing.T) {
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		var want [numSlots]uint64
+		var want [numSlots]Position
 		var pending []PendingInverse
 		merged := &Token{}
 		for range seed * 8 {
@@ -37,16 +37,16 @@ func TestMergeKeepsEveryRequirement(t *testing.T) {
 			slot, pos := Slot(rng.IntN(numSlots)), rng.Uint64()>>(seed%4*16)
 			switch rng.IntN(16) {
 			case 0:
-				next.Observe(slot, pos)
-				want[slot] = max(want[slot], pos)
+				next.Observe(slot, Position(pos))
+				want[slot] = max(want[slot], Position(pos))
 			case 1:
-				next.AddPending(PendingInverse{rng.Uint32(), pos, slot})
+				next.AddPending(PendingInverse{rng.Uint32(), Position(pos), slot})
 				pending = append(pending, next.Pending...)
 			default:
 				last := min(slot+Slot(rng.IntN(40)), numSlots-1)
-				next.RaiseFloor(slot, last, pos)
+				next.RaiseFloor(slot, last, Position(pos))
 				for s := slot; s <= last; s++ {
-					want[s] = max(want[s], pos)
+					want[s] = max(want[s], Position(pos))
 				}
 			}
 			merged.Merge(&next)
@@ -71,7 +71,7 @@ func TestLargestTokenFitsInCookie(t *testing.T) {
 		token.AddPending(PendingInverse{math.MaxUint32, math.MaxUint64, s})
 	}
 	for s := range Slot(numSlots) {
-		token.Floors = append(token.Floors, Floor{s, math.MaxUint64 - uint64(s)})
+		token.Floors = append(token.Floors, Floor{s, Position(math.MaxUint64 - uint64(s))})
 	}
 	if got := roundTrip(t, token); !got.Overflow || !got.Undelivered || got.Timeline != 7 {
 		t.Errorf("got %+v, want an overflowed token with undelivered edges", got)
@@ -101,7 +101,7 @@ func TestParseRejectsInvalidFloors(t *testing.T) {
 }
 
 func TestTracker(t *testing.T) {
-	token := func(timeline uint64, slots ...Slot) string {
+	token := func(timeline Timeline, slots ...Slot) string {
 		token := Token{Timeline: timeline}
 		for _, s := range slots {
 			token.Observe(s, 1)

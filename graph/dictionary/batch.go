@@ -10,7 +10,7 @@ import (
 // Batch resolves the string IDs of one request together. It is not safe for concurrent use.
 type Batch struct {
 	dict     *Dictionary
-	timeline uint64
+	timeline graph.Timeline
 	internal []uint64 // one per call to Add
 	misses   []miss
 }
@@ -52,7 +52,7 @@ func (b *Batch) cached(id graph.StringID) (graph.Vertex, bool) {
 
 // Timeline returns the timeline for which the batch's integer IDs are valid. Restoring a
 // backup changes it.
-func (b *Batch) Timeline() uint64 { return b.timeline }
+func (b *Batch) Timeline() graph.Timeline { return b.timeline }
 
 // IDs returns the internal IDs in the order of the calls to Add.
 func (b *Batch) IDs() []uint64 { return b.internal }

@@ -17,7 +17,7 @@ type cache struct {
 }
 
 type timelineCache struct {
-	timeline uint64
+	timeline graph.Timeline
 	*bytecache.Cache
 }
 
@@ -31,7 +31,7 @@ func (c *cache) keyOf(v graph.Vertex) (key [10]byte, hash uint64) {
 
 // get returns the string ID of v, or "" if it is not cached. It does not allocate if the result
 // equals expected.
-func (c *cache) get(timeline uint64, v graph.Vertex, expected string) string {
+func (c *cache) get(timeline graph.Timeline, v graph.Vertex, expected string) string {
 	current := c.current.Load()
 	if current == nil || current.timeline != timeline {
 		return ""
@@ -47,7 +47,7 @@ func (c *cache) get(timeline uint64, v graph.Vertex, expected string) string {
 }
 
 // put caches the string ID of v. It discards the entries of any other timeline.
-func (c *cache) put(timeline uint64, v graph.Vertex, text string) {
+func (c *cache) put(timeline graph.Timeline, v graph.Vertex, text string) {
 	current := c.current.Load()
 	for ; current == nil || current.timeline != timeline; current = c.current.Load() {
 		c.current.CompareAndSwap(current, &timelineCache{timeline, bytecache.New(c.maxBytes)})

@@ -69,7 +69,7 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 // Strings returns the string IDs of vertices. timeline is the timeline at the time they were
 // read. A vertex that is not in the dictionary, such as a placeholder or one whose entry was lost, yields
 // "" instead of an error, so that it cannot make a whole list unreadable or block a change stream.
-func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []graph.Vertex) ([]string, error) {
+func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, vertices []graph.Vertex) ([]string, error) {
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {
 		texts[i] = d.texts.get(timeline, v, "")
@@ -96,7 +96,7 @@ func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []gr
 }
 
 // AnnotateChanges fills in the string vertex IDs in each change that concerns a forward edge or a counter.
-func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error {
+func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline graph.Timeline, changes []graph.Change) error {
 	schema := d.meta.Schema()
 	var vertices []graph.Vertex
 	var targets []*string

@@ -161,7 +161,7 @@ func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 
 func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	c, model, timeline := newCache(512<<10), map[graph.Vertex]string{}, uint64(1)
+	c, model, timeline := newCache(512<<10), map[graph.Vertex]string{}, graph.Timeline(1)
 	vertex := func() graph.Vertex { return graph.Vertex{Type: graph.VertexType(rng.IntN(2)), ID: rng.Uint64N(2000)} }
 	for i := range 50_000 {
 		if i%20_000 == 0 {

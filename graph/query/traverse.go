@@ -109,7 +109,7 @@ func Traverse(
 // traversal is the state of a running TraverseQuery.
 type traversal struct {
 	lister   Lister
-	timeline uint64
+	timeline graph.Timeline
 	ro       graph.ReadOptions
 	q        TraverseQuery
 	emit     func([]Reached) error

@@ -93,7 +93,7 @@ func (s *Set) Activity() *view.Activity { return &s.activity }
 
 // LastChange returns the position of the last change to slot in this node's replica of shard
 // id. It returns 0 if the node has no such replica.
-func (s *Set) LastChange(id uint32, slot graph.Slot) uint64 {
+func (s *Set) LastChange(id uint32, slot graph.Slot) graph.Position {
 	if r := s.Get(id); r != nil {
 		return r.Views.LastChange(slot)
 	}

@@ -26,7 +26,8 @@ type Status struct {
 	// "no leader", "starting" or "failed".
 	State             string
 	Leader            bool
-	Applied, Position uint64
+	Applied           uint64
+	Position          graph.Position
 	Reads             uint64 // reads served since the replica was opened
 	OutboxPending     uint64 // unacknowledged outbox rows
 	InverseMismatches uint64 // delivered records that did not match their inverse list

@@ -56,7 +56,7 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit Posit
 
 // PositionFunc receives pos, the position of the last change to slot s. head identifies the
 // state of the shard that was read. The slot has no changes in the range (pos, head.Position].
-type PositionFunc func(s graph.Slot, head graph.ShardHead, pos uint64)
+type PositionFunc func(s graph.Slot, head graph.ShardHead, pos graph.Position)
 
 func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []graph.Slot, emit PositionFunc) error {
 	byShard := map[uint32][]graph.Slot{}
@@ -88,7 +88,7 @@ func (r *Router) lastChangesOf(
 	retries := newRetrier(r.cfg.Timeout)
 	for {
 		node := r.chooseNode(id, retries.attempt, readKind(ro))
-		positions := make([]uint64, len(slots))
+		positions := make([]graph.Position, len(slots))
 		head, err := r.lastChangesAt(ctx, node, ro, id, slots, positions)
 		if err != nil || ro.Level == graph.Linearizable { // Otherwise a follower may have responded.
 			r.observeResponse(id, node, err)
@@ -111,7 +111,7 @@ func (r *Router) lastChangesOf(
 }
 
 func (r *Router) lastChangesAt(
-	ctx context.Context, node string, ro graph.ReadOptions, id uint32, slots []graph.Slot, positions []uint64,
+	ctx context.Context, node string, ro graph.ReadOptions, id uint32, slots []graph.Slot, positions []graph.Position,
 ) (head graph.ShardHead, err error) {
 	s, err := r.service(node)
 	if err != nil {
@@ -139,7 +139,7 @@ func (r *Router) Watch(ctx context.Context, q watch.Query, emit func(watch.Batch
 // restore has installed. It takes a round trip. Ordinary reads and writes do not need it, because
 // their own responses carry a newer schema.
 func (r *Router) SyncSchema(ctx context.Context) error {
-	return r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, graph.ShardHead, uint64) {})
+	return r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, graph.ShardHead, graph.Position) {})
 }
 
 // schemaPollInterval is the time between the checks of AwaitSchema.
@@ -154,7 +154,7 @@ func (r *Router) AwaitSchema(ctx context.Context, revision uint64) error {
 			slots = append(slots, desc.First, desc.Last) // The last slot reveals a split.
 		}
 		var behind atomic.Bool
-		err := r.LastChanges(ctx, slots, func(_ graph.Slot, head graph.ShardHead, _ uint64) {
+		err := r.LastChanges(ctx, slots, func(_ graph.Slot, head graph.ShardHead, _ graph.Position) {
 			if head.SchemaRevision < revision {
 				behind.Store(true)
 			}

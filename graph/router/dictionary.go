@@ -21,21 +21,21 @@ func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
 
 func (d dictionaryStore) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {
 	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), ids, graph.StringID.Slot,
-		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (uint64, error) {
+		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
 			return s.LookupIDs(ctx, level, ids, internal)
 		})
 }
 
 func (d dictionaryStore) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error) {
 	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), vertices, graph.SlotOf,
-		func(ctx context.Context, s Service, vertices []graph.Vertex, texts []string) (uint64, error) {
+		func(ctx context.Context, s Service, vertices []graph.Vertex, texts []string) (graph.Timeline, error) {
 			return s.LookupStrings(ctx, level, vertices, texts)
 		})
 }
 
 func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([]uint64, error) {
 	return routeDictionary(ctx, d.router, kindWrite, ids, graph.StringID.Slot,
-		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (uint64, error) {
+		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
 			timeline, err := s.InternIDs(ctx, ids, internal)
 			if graph.IsOutcomeUnknown(err) {
 				// Report a retryable error. Adding IDs to the dictionary is idempotent, and the write that
@@ -49,7 +49,7 @@ func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([
 // routeDictionary is like routeBatch, but for requests to the dictionary of string IDs. call must
 // return the timeline that it read from, which is an ID that changes when a backup is restored.
 func routeDictionary[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, slotOf func(I) graph.Slot,
-	call func(context.Context, Service, []I, []R) (uint64, error),
+	call func(context.Context, Service, []I, []R) (graph.Timeline, error),
 ) ([]R, error) {
 	results := make([]R, len(items))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(items[i])) }

@@ -22,13 +22,13 @@ type Service interface {
 	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
 	// These methods access the dictionary of string IDs. Their uint64 result is the timeline, an ID
 	// that changes when a backup is restored.
-	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error)
-	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error)
-	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (uint64, error)
+	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (graph.Timeline, error)
+	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (graph.Timeline, error)
+	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error)
 	// ChangeRows reads the change log of a shard.
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 	// Caches call LastChanges to validate entries and ReadFills to load them.
-	LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error)
+	LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error)
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }
 

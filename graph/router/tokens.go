@@ -158,7 +158,7 @@ func (r *Router) resolveOverflow(ctx context.Context, t *graph.Token) {
 func (r *Router) positionsAfter(ctx context.Context, level graph.ReadLevel, t *graph.Token, slots []graph.Slot) []graph.SlotPosition {
 	var mu sync.Mutex
 	positions := make([]graph.SlotPosition, 0, len(slots))
-	_ = r.lastChanges(ctx, graph.ReadOptions{Level: level, Token: t}, slots, func(s graph.Slot, head graph.ShardHead, pos uint64) {
+	_ = r.lastChanges(ctx, graph.ReadOptions{Level: level, Token: t}, slots, func(s graph.Slot, head graph.ShardHead, pos graph.Position) {
 		mu.Lock()
 		defer mu.Unlock()
 		if head.Timeline == t.Timeline {

@@ -45,15 +45,15 @@ type ID struct {
 // Info describes a pinned snapshot.
 type Info struct {
 	Owners      []graph.ShardDescriptor // owners of all slots, as known to the shard
-	Position    uint64
+	Position    graph.Position
 	Time        int64  // the shard's Raft log timestamp, in Unix microseconds
 	Schema      uint64 // schema version
-	Timeline    uint64
+	Timeline    graph.Timeline
 	Backfilling bool // a derived counter is being backfilled
 	// These maps hold positions of outbox records, keyed by the ID of the other shard. Queued
 	// is the last record queued for that shard, Trimmed is the last one removed from the outbox, and
 	// Received is the last one applied from that shard.
-	Queued, Trimmed, Received map[uint32]uint64
+	Queued, Trimmed, Received map[uint32]graph.Position
 }
 
 // A Block holds consecutive rows of a snapshot. An empty block marks the end of the snapshot.
@@ -198,7 +198,7 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 	info := Info{
 		Owners: v.Owners, Position: v.Position, Time: v.Now,
 		Schema: v.Schema.Version, Timeline: v.Timeline, Backfilling: len(v.Backfills) > 0,
-		Queued: map[uint32]uint64{}, Trimmed: map[uint32]uint64{}, Received: map[uint32]uint64{},
+		Queued: map[uint32]graph.Position{}, Trimmed: map[uint32]graph.Position{}, Received: map[uint32]graph.Position{},
 	}
 	for id, s := range streams {
 		info.Queued[id], info.Trimmed[id], info.Received[id] = s.Last, s.Trimmed, s.Cursor

@@ -12,7 +12,7 @@ import (
 // LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the
 // ID of StringID.Placeholder. LookupIDs returns the timeline for which the
 // results are valid.
-func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error) {
+func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
 	return readDictionary(ctx, r, level, ids, graph.StringID.Slot, func(i int, v *view.View) error {
 		vertex, found, err := ids[i].Probe(v.StringID)
 		if !found {
@@ -25,7 +25,7 @@ func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []gra
 
 // LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none. It returns
 // the timeline for which the results are valid.
-func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error) {
+func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (graph.Timeline, error) {
 	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {
 			return fmt.Errorf("the request uses an outdated schema and refers to a vertex type that has been dropped: %w", graph.ErrNotFresh)
@@ -37,7 +37,7 @@ func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, verti
 
 func readDictionary[T any](
 	ctx context.Context, r *Reader, level graph.ReadLevel, items []T, slotOf func(T) graph.Slot, read func(int, *view.View) error,
-) (timeline uint64, err error) {
+) (timeline graph.Timeline, err error) {
 	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
 		return 0, err
 	}
@@ -62,7 +62,7 @@ func readDictionary[T any](
 // InternIDs is like LookupIDs, but assigns integer IDs to unknown strings. A string gets a
 // placeholder ID only if hash collisions leave no free integer for it. InternIDs is idempotent. A
 // failed call may have assigned some IDs.
-func (w *Writer) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (timeline uint64, err error) {
+func (w *Writer) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (timeline graph.Timeline, err error) {
 	if err := graph.ValidateBatchSize("ids", len(ids)); err != nil {
 		return 0, err
 	}

@@ -78,7 +78,7 @@ func (d *drainer) poll(ctx context.Context) bool {
 	return true
 }
 
-func (d *drainer) query(ctx context.Context, shard uint32, pos uint64) (codec.DeliverResult, error) {
+func (d *drainer) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
 	defer cancel()
 	return d.execute(ctx, shard, codec.EncodeDrain(pos))

@@ -13,7 +13,7 @@ import (
 // fakeOutboxes answers drain queries. Each query advances its clock by a second.
 type fakeOutboxes struct {
 	owners            graph.Owners
-	position, drained [3]uint64 // by shard
+	position, drained [3]graph.Position // by shard
 	err               error
 	queries           int
 	clock             time.Time
@@ -22,7 +22,7 @@ type fakeOutboxes struct {
 func (f *fakeOutboxes) execute(_ context.Context, shard uint32, cmd []byte) (codec.DeliverResult, error) {
 	f.queries, f.clock = f.queries+1, f.clock.Add(time.Second)
 	res := codec.DeliverResult{Cursor: f.position[shard], Owners: f.owners}
-	if pos, _ := codec.Decode[uint64](cmd[1:]); pos > f.drained[shard] {
+	if pos, _ := codec.Decode[uint64](cmd[1:]); graph.Position(pos) > f.drained[shard] {
 		res.Rejected = "records remain"
 	}
 	return res, f.err

@@ -60,7 +60,7 @@ type jobWait struct {
 	// round is the drain round that a deletion waits for, or 0. It is valid while the job's
 	// codec.Mark.LastRequest equals lastRequest.
 	round       int
-	lastRequest uint64
+	lastRequest graph.Position
 }
 
 func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, transport *replica.Transport) *jobWorker {

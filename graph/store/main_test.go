@@ -17,7 +17,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // lastChange returns the position of the last change to a slot.
-func lastChange(node *storetest.Node, slot graph.Slot) uint64 {
+func lastChange(node *storetest.Node, slot graph.Slot) graph.Position {
 	return node.Store.Replicas.LastChange(node.Store.Meta().ShardOf(slot), slot)
 }
 

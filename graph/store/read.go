@@ -76,7 +76,7 @@ type readTxn struct {
 	reader *Reader
 	level  graph.ReadLevel
 	tokens []*graph.Token
-	minPos uint64 // minimum shard position to read at, even if no token requires it
+	minPos graph.Position // minimum shard position to read at, even if no token requires it
 	// awaitAllInverses is set if a consistency token had no room to list its undelivered inverse edges. Each
 	// shard being read must then first apply all updates that other shards have queued for it.
 	awaitAllInverses bool
@@ -257,7 +257,7 @@ func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required
 // on the position that the client has seen. The shard may never reach that bound, so a
 // replica that is behind it calls ReadIndex instead of waiting. The result is the minimum position
 // that the read's view must have, or 0.
-func (tx *readTxn) reachFloor(ctx context.Context, rep *replica.Replica, slot graph.Slot) (floor uint64, err error) {
+func (tx *readTxn) reachFloor(ctx context.Context, rep *replica.Replica, slot graph.Slot) (floor graph.Position, err error) {
 	for _, t := range tx.tokens {
 		floor = max(floor, t.Floor(slot))
 	}

@@ -41,7 +41,7 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 // slots[i]. It reads the shard at the consistency given by opts. The bounds account for all of the
 // shard's changes through head.Position.
 func (r *Reader) LastChanges(
-	ctx context.Context, opts graph.ReadOptions, id uint32, slots []graph.Slot, positions []uint64,
+	ctx context.Context, opts graph.ReadOptions, id uint32, slots []graph.Slot, positions []graph.Position,
 ) (head graph.ShardHead, err error) {
 	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {

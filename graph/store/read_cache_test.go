@@ -152,16 +152,19 @@ func TestLastChanges(t *testing.T) {
 	}
 }
 
-func lastChanges(t *testing.T, r *router.Router, slots ...graph.Slot) map[graph.Slot]uint64 {
+func lastChanges(t *testing.T, r *router.Router, slots ...graph.Slot) map[graph.Slot]graph.Position {
 	t.Helper()
 	type slotResult struct {
-		slot          graph.Slot
-		timeline, pos uint64
+		slot     graph.Slot
+		timeline graph.Timeline
+		pos      graph.Position
 	}
 	emitted := make(chan slotResult, len(slots))
-	graphtest.Must(t, r.LastChanges(context.Background(), slots, func(s graph.Slot, head graph.ShardHead, pos uint64) { emitted <- slotResult{s, head.Timeline, pos} }))
+	graphtest.Must(t, r.LastChanges(context.Background(), slots, func(s graph.Slot, head graph.ShardHead, pos graph.Position) {
+		emitted <- slotResult{s, head.Timeline, pos}
+	}))
 	close(emitted)
-	got := map[graph.Slot]uint64{}
+	got := map[graph.Slot]graph.Position{}
 	for s := range emitted {
 		if s.timeline != 77 {
 			t.Errorf("timeline %d", s.timeline)
@@ -183,7 +186,7 @@ func TestLastChangesWithUnreachableShard(t *testing.T) {
 		slots = append(slots, s)
 	}
 	var emitted atomic.Int64
-	err := pair.Routers[0].LastChanges(ctx, slots, func(graph.Slot, graph.ShardHead, uint64) {
+	err := pair.Routers[0].LastChanges(ctx, slots, func(graph.Slot, graph.ShardHead, graph.Position) {
 		if emitted.Add(1) == graph.NumSlots/2 { // All reachable shards have responded.
 			cancel()
 		}
@@ -202,7 +205,7 @@ func TestLastChangesAfterARecovery(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 2 * codec.RecoveryGap} })
 	node.Add(node.EdgeType("like"), 1, 2, 3)
 	old := lastChange(node, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
-	slots, at := []graph.Slot{0, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.NumSlots - 1}, make([]uint64, 3)
+	slots, at := []graph.Slot{0, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.NumSlots - 1}, make([]graph.Position, 3)
 	recoverShard(node, 0)
 	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 0, slots, at)
 	graphtest.Must(t, err)
@@ -225,7 +228,7 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 			t.Fatal("the child has no leader")
 		}
 	}
-	at := make([]uint64, 1)
+	at := make([]graph.Position, 1)
 	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 0, []graph.Slot{3000}, at)
 	var moved *graph.MovedError
 	if !errors.As(err, &moved) || len(moved.Owners) != 2 {

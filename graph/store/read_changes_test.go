@@ -22,7 +22,7 @@ import (
 )
 
 // readChanges calls emit for all changes of a shard after a position, and returns the last one read.
-func readChanges(node *storetest.Node, shard uint32, after uint64, emit func(*graph.Change)) (uint64, error) {
+func readChanges(node *storetest.Node, shard uint32, after graph.Position, emit func(*graph.Change)) (graph.Position, error) {
 	for {
 		b, err := node.Store.ReadChanges(context.Background(), graph.ChangesRequest{Shard: shard, After: after})
 		if err != nil {
@@ -43,7 +43,7 @@ func readChanges(node *storetest.Node, shard uint32, after uint64, emit func(*gr
 type logReader struct {
 	lists    map[graph.ListKey]map[uint64]edgelist.Edge
 	counters map[graph.CounterRef]int64
-	through  map[uint32]uint64
+	through  map[uint32]graph.Position
 }
 
 // follow reads the log of each shard to its end.
@@ -140,7 +140,7 @@ func TestChangeLogReproducesState(t *testing.T) {
 			rng := rand.New(rand.NewSource(seed))
 			node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 + 2*int(seed) })
 			types := []graph.EdgeType{node.EdgeType("like"), node.EdgeType("published")}
-			f := &logReader{map[graph.ListKey]map[uint64]edgelist.Edge{}, map[graph.CounterRef]int64{}, map[uint32]uint64{}}
+			f := &logReader{map[graph.ListKey]map[uint64]edgelist.Edge{}, map[graph.CounterRef]int64{}, map[uint32]graph.Position{}}
 			ctx := context.Background()
 			for step := range 60 {
 				batch := make([]graph.Mutation, 1+rng.Intn(30))
@@ -187,17 +187,17 @@ func TestChangeLogResumesAtAnyPosition(t *testing.T) {
 	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "a"}, Kind: counter.Add, Value: 1}, {Counter: graph.CounterRef{Key: "b"}, Kind: counter.Add, Value: 1}, {Counter: graph.CounterRef{Key: "c"}, Kind: counter.Add, Value: 1}}, "")
 	graphtest.Must(t, err)
 	node.Add(node.EdgeType("like"), 1, 2, 3)
-	var all []uint64
+	var all []graph.Position
 	end, err := readChanges(node, 0, 0, func(c *graph.Change) { all = append(all, c.Position) })
 	graphtest.Must(t, err)
 	if len(all) != 5 {
 		t.Fatalf("got changes at positions %d, want 5 changes", all)
 	}
-	for after := uint64(0); after <= end; after++ {
-		var got []uint64
+	for after := graph.Position(0); after <= end; after++ {
+		var got []graph.Position
 		_, err := readChanges(node, 0, after, func(c *graph.Change) { got = append(got, c.Position) })
 		graphtest.Must(t, err)
-		want := slices.DeleteFunc(slices.Clone(all), func(p uint64) bool { return p <= after })
+		want := slices.DeleteFunc(slices.Clone(all), func(p graph.Position) bool { return p <= after })
 		if !slices.Equal(got, want) {
 			t.Errorf("after position %d: got %d, want %d", after, got, want)
 		}

@@ -30,7 +30,7 @@ type reconciler struct {
 	replicas        *replica.Set
 	nodeID          string
 	log             *slog.Logger
-	initialTimeline uint64
+	initialTimeline graph.Timeline
 	initialShards   int
 	retention       graph.Retention
 

@@ -30,13 +30,13 @@ func nthIDInShard(t graph.VertexType, shard uint32, n int) uint64 {
 // newNodeWithLostLog returns a node whose stream from shard 0 to shard 1 is acknowledged and
 // trimmed. It then writes the row that change returns, to simulate a shard that lost the end of its
 // log.
-func newNodeWithLostLog(t *testing.T, change func(node *storetest.Node, cursor uint64) (key, row []byte)) *storetest.Node {
+func newNodeWithLostLog(t *testing.T, change func(node *storetest.Node, cursor graph.Position) (key, row []byte)) *storetest.Node {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
 	like := node.EdgeType("like")
 	for i := range 20 {
 		node.Add(like, nthIDInShard(1, 0, i+1), nthIDInShard(2, 1, 1), int64(i+1))
 	}
-	var cursor uint64
+	var cursor graph.Position
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		cursor = storedStream(node, 1, 0).Cursor
 		if trimmed := storedStream(node, 0, 1).Trimmed; trimmed == cursor {
@@ -102,7 +102,7 @@ func tryAdd(node *storetest.Node, n int, within time.Duration) bool {
 // recovered, and then resumes after the gap.
 func TestRecoveredReceiverSkipsGap(t *testing.T) {
 	t.Parallel()
-	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor uint64) (key, row []byte) {
+	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor graph.Position) (key, row []byte) {
 
 		return codec.StreamKey(nil, 1, 0), codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: cursor - 5})
 	})
@@ -125,7 +125,7 @@ func TestRecoveredReceiverSkipsGap(t *testing.T) {
 // positions, or the receiver would drop new records as duplicates.
 func TestRecoveredSenderDoesNotReusePositions(t *testing.T) {
 	t.Parallel()
-	advanceReceiver := func(node *storetest.Node, cursor uint64) (key, row []byte) {
+	advanceReceiver := func(node *storetest.Node, cursor graph.Position) (key, row []byte) {
 
 		return codec.StreamKey(nil, 1, 0), codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: cursor + 500})
 	}
@@ -172,8 +172,8 @@ func TestDeliveryWithNewerSchemaIsRejected(t *testing.T) {
 // Even an idle outbox stream must advance a recovered receiver's cursor, because repairs wait for all streams.
 func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 	t.Parallel()
-	var want uint64
-	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor uint64) (key, row []byte) {
+	var want graph.Position
+	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor graph.Position) (key, row []byte) {
 		want = cursor
 
 		return codec.StreamKey(nil, 1, 0), codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: cursor - 5})

@@ -32,7 +32,7 @@ func restoredSchema(node *storetest.Node, encoded []byte) []byte {
 }
 
 // beginRestore begins a restore of a backup with the given schema.
-func beginRestore(node *storetest.Node, position uint64, schema []byte) (graph.UploadID, []graph.UploadShard) {
+func beginRestore(node *storetest.Node, position graph.Position, schema []byte) (graph.UploadID, []graph.UploadShard) {
 	node.T.Helper()
 	shards, err := node.Store.Uploader.BeginRestore(context.Background(), position, restoredSchema(node, schema))
 	graphtest.Must(node.T, err)

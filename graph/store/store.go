@@ -38,7 +38,7 @@ type Config struct {
 	Schema *graph.Schema
 	// Timeline is the initial, random ID of the cluster's data history. Restoring a backup changes
 	// the ID. Tokens carry it, so that tokens from before a restore can be rejected.
-	Timeline uint64
+	Timeline graph.Timeline
 	// PageKey signs page tokens. It must have at least 16 bytes.
 	PageKey []byte
 	// CacheBytes limits the cache of decoded pages. The default is 128 MiB.

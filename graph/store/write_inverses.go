@@ -15,7 +15,7 @@ import (
 // the destination vertex's shard.
 type inverseEdge struct {
 	from, to uint32
-	pos      uint64 // position that the stream must reach, or 0 if there is nothing to wait for
+	pos      graph.Position // position that the stream must reach, or 0 if there is nothing to wait for
 }
 
 // checkBacklogs returns graph.ErrBacklogged if any of the edges' outbox streams exceeds

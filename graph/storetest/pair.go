@@ -99,7 +99,7 @@ func (l link) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph
 	return res, callErr
 }
 
-func (l link) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
+func (l link) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error) {
 	if err := l.pair.failure(); err != nil {
 		return graph.ShardHead{}, err
 	}

@@ -69,7 +69,7 @@ type feed struct {
 	changed wait.Notifier
 	mu      sync.Mutex
 	started bool
-	head    uint64 // position up to which the shard was read
+	head    graph.Position // position up to which the shard was read
 	// batches holds the most recent changes without gaps, up to the position in head.
 	batches []*changeBatch
 	size    int
@@ -120,7 +120,7 @@ func (f *feed) update(b *changeBatch, err error) {
 
 // dropTrimmed removes the batches that the change log no longer holds. Otherwise an old resume
 // token could read deleted data from the buffer of a quiet shard long after the log's age limit.
-func (f *feed) dropTrimmed(floor uint64) {
+func (f *feed) dropTrimmed(floor graph.Position) {
 	for len(f.batches) > 0 && f.batches[0].Through <= floor {
 		f.dropOldest()
 	}
@@ -134,7 +134,7 @@ func (f *feed) dropOldest() {
 
 // next returns the batch that holds the first change with a position > after. It blocks
 // until there is such a change.
-func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
+func (f *feed) next(ctx context.Context, after graph.Position) (*changeBatch, error) {
 	for {
 		changed := f.changed.Changed()
 		b, behind, err := f.lookup(after)
@@ -164,7 +164,7 @@ func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 
 // lookup returns the buffered batch that holds the first change with a position > after. The
 // result behind is true if that change is older than the buffer.
-func (f *feed) lookup(after uint64) (b *changeBatch, behind bool, err error) {
+func (f *feed) lookup(after graph.Position) (b *changeBatch, behind bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil && !graph.CanRetryRead(f.err) && !errors.Is(f.err, context.Canceled) {

@@ -26,7 +26,7 @@ func TestConversionErrorIsNotCached(t *testing.T) {
 // A quiet shard never fills the buffer, so only trimming removes its old changes.
 func TestFeedDropsTrimmedChanges(t *testing.T) {
 	f := &feed{started: true}
-	update := func(after uint64, rows graph.ChangeRows) {
+	update := func(after graph.Position, rows graph.ChangeRows) {
 		f.update(&changeBatch{Batch: &changelog.Batch{ChangeRows: rows, After: after}, size: 1}, nil)
 	}
 	update(0, graph.ChangeRows{Through: 5})

@@ -27,7 +27,7 @@ type Hub struct {
 // An Annotator fills in the string IDs of the vertices in changes. The timeline argument identifies
 // the data history that the changes belong to.
 type Annotator interface {
-	AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error
+	AnnotateChanges(ctx context.Context, timeline graph.Timeline, changes []graph.Change) error
 }
 
 // NewHub returns a Hub that calls the read function to fetch changes. Canceling ctx stops the Hub's
@@ -174,7 +174,7 @@ func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken,
 // oldestPosition returns the earliest position from which a shard's slots can be watched. If
 // the shard was created by a split and still has its entire change log, the search continues in the
 // parent shard's log.
-func (h *Hub) oldestPosition(ctx context.Context, head *changeBatch) (uint64, error) {
+func (h *Hub) oldestPosition(ctx context.Context, head *changeBatch) (graph.Position, error) {
 	for head.Origin != nil && head.Floor == head.Origin.Base {
 		parent, err := h.head(ctx, head.Origin.Parent)
 		if err != nil || parent.Floor >= head.Floor {

@@ -21,10 +21,10 @@ const (
 
 func (t resumeToken) Encode() string {
 	b := []byte{watchTokenVersion}
-	b = binary.BigEndian.AppendUint64(b, t[0].Timeline)
+	b = binary.BigEndian.AppendUint64(b, uint64(t[0].Timeline))
 	for _, p := range t {
 		b = binary.AppendUvarint(b, uint64(p.Last-p.First)+1)
-		b = binary.AppendUvarint(b, p.After)
+		b = binary.AppendUvarint(b, uint64(p.After))
 	}
 	return consistency.EncodeText(b)
 }
@@ -49,7 +49,7 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 			return nil, invalid("the token's slot ranges are malformed")
 		}
 		t = append(t, changelog.Cursor{
-			Timeline: timeline, First: graph.Slot(next), Last: graph.Slot(next + n - 1), After: pos,
+			Timeline: graph.Timeline(timeline), First: graph.Slot(next), Last: graph.Slot(next + n - 1), After: graph.Position(pos),
 		})
 		next += n
 	}

@@ -36,7 +36,7 @@ type Query struct {
 
 // Timeline returns the ID of the data history that the resume token belongs to, or false if the
 // query has no valid token. That ID changes when a backup is restored.
-func (q *Query) Timeline() (uint64, bool) {
+func (q *Query) Timeline() (graph.Timeline, bool) {
 	t, err := parseResumeToken(q.Token)
 	if err != nil || t == nil {
 		return 0, false

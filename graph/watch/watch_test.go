@@ -27,14 +27,14 @@ type replay struct {
 	mu         sync.Mutex
 	edges      graphtest.Model
 	counters   map[graph.CounterRef]int64
-	last       map[graph.Slot]uint64
+	last       map[graph.Slot]graph.Position
 	token      string
 	changes    int
 	heartbeats int
 }
 
 func newReplay(t testing.TB) *replay {
-	return &replay{t: t, edges: graphtest.Model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]uint64{}}
+	return &replay{t: t, edges: graphtest.Model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]graph.Position{}}
 }
 
 func (f *replay) applyBatch(w watch.Batch) error {

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"maps"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -39,8 +38,8 @@ func (k *backupServer) PinSnapshot(ctx context.Context, req *peerv1.PinSnapshotR
 		return nil, err
 	}
 	return &peerv1.PinSnapshotResponse{
-		Owners: mapSlice(f.Owners, descriptorToProto), Position: f.Position, Time: f.Time,
-		Sent: f.Queued, Trimmed: f.Trimmed, Received: f.Received, SchemaVersion: f.Schema, Timeline: f.Timeline, Backfilling: f.Backfilling,
+		Owners: mapSlice(f.Owners, descriptorToProto), Position: uint64(f.Position), Time: f.Time,
+		Sent: convertValues[uint64](f.Queued), Trimmed: convertValues[uint64](f.Trimmed), Received: convertValues[uint64](f.Received), SchemaVersion: f.Schema, Timeline: uint64(f.Timeline), Backfilling: f.Backfilling,
 	}, nil
 }
 
@@ -83,9 +82,9 @@ func (c *Client) PauseWrites(ctx context.Context, backup uint64, d time.Duration
 func (c *Client) PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.Info, error) {
 	r, err := callUnary(ctx, c, false, c.backup.PinSnapshot, &peerv1.PinSnapshotRequest{Backup: name.Backup, Shard: name.Shard})
 	return snapshot.Info{
-		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: r.GetPosition(), Time: r.GetTime(),
-		Queued: maps.Clone(r.GetSent()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
-		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Backfilling: r.GetBackfilling(),
+		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: graph.Position(r.GetPosition()), Time: r.GetTime(),
+		Queued: convertValues[graph.Position](r.GetSent()), Trimmed: convertValues[graph.Position](r.GetTrimmed()), Received: convertValues[graph.Position](r.GetReceived()),
+		Schema: r.GetSchemaVersion(), Timeline: graph.Timeline(r.GetTimeline()), Backfilling: r.GetBackfilling(),
 	}, err
 }
 

@@ -81,9 +81,9 @@ func (a *checkServer) ObserveEdges(ctx context.Context, req *peerv1.ObserveEdges
 		return nil, err
 	}
 	return &peerv1.ObserveEdgesResponse{
-		Sent: seen.Sent, Received: seen.Received,
+		Sent: convertValues[uint64](seen.Sent), Received: convertValues[uint64](seen.Received),
 		Entries: mapSlice(seen.Entries, func(e check.EntryState) *peerv1.EntryState {
-			return &peerv1.EntryState{Hash: e.Hash, Time: e.Time, Before: e.Before, After: e.After, Moved: e.Moved}
+			return &peerv1.EntryState{Hash: e.Hash, Time: e.Time, Before: uint64(e.Before), After: uint64(e.After), Moved: e.Moved}
 		}),
 	}, nil
 }
@@ -95,12 +95,12 @@ func (a *checkServer) SumDerived(ctx context.Context, req *peerv1.SumRequest) (*
 
 func (a *checkServer) FindDerived(ctx context.Context, req *peerv1.FindDerivedRequest) (*peerv1.FindDerivedResponse, error) {
 	found, err := a.local.FindDerived(withCallerPriority(ctx), check.DerivedRequest{
-		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetBuckets(), Outgoing: req.GetOutgoing(), Received: req.GetReceived(),
+		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetBuckets(), Outgoing: req.GetOutgoing(), Received: convertValues[graph.Position](req.GetReceived()),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &peerv1.FindDerivedResponse{Parts: mapSlice(found.Parts, derivedPartToProto), Received: found.Received, Retry: found.Retry, Slots: uint32(found.Slots)}, nil
+	return &peerv1.FindDerivedResponse{Parts: mapSlice(found.Parts, derivedPartToProto), Received: convertValues[uint64](found.Received), Retry: found.Retry, Slots: uint32(found.Slots)}, nil
 }
 
 func (a *checkServer) MarkCorrupt(ctx context.Context, req *peerv1.MarkCorruptRequest) (*peerv1.MarkCorruptResponse, error) {
@@ -146,9 +146,9 @@ func (c *Client) ObserveEdges(ctx context.Context, shard uint32, seed uint64, en
 		return nil, err
 	}
 	return &check.Observation{
-		Sent: r.GetSent(), Received: r.GetReceived(),
+		Sent: convertValues[graph.Position](r.GetSent()), Received: convertValues[graph.Position](r.GetReceived()),
 		Entries: mapSlice(r.GetEntries(), func(e *peerv1.EntryState) check.EntryState {
-			return check.EntryState{Hash: e.GetHash(), Time: e.GetTime(), Before: e.GetBefore(), After: e.GetAfter(), Moved: e.GetMoved()}
+			return check.EntryState{Hash: e.GetHash(), Time: e.GetTime(), Before: graph.Position(e.GetBefore()), After: graph.Position(e.GetAfter()), Moved: e.GetMoved()}
 		}),
 	}, c.checkLen(len(r.GetEntries()), len(entries))
 }
@@ -162,12 +162,12 @@ func (c *Client) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]u
 // FindDerived implements Checker.
 func (c *Client) FindDerived(ctx context.Context, req check.DerivedRequest) (*check.DerivedParts, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindDerived, &peerv1.FindDerivedRequest{
-		Shard: req.Shard, Seed: req.Seed, Buckets: req.Buckets, Outgoing: req.Outgoing, Received: req.Received,
+		Shard: req.Shard, Seed: req.Seed, Buckets: req.Buckets, Outgoing: req.Outgoing, Received: convertValues[uint64](req.Received),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &check.DerivedParts{Parts: mapSlice(r.GetParts(), derivedPartFromProto), Received: r.GetReceived(), Retry: r.GetRetry(), Slots: int(r.GetSlots())}, nil
+	return &check.DerivedParts{Parts: mapSlice(r.GetParts(), derivedPartFromProto), Received: convertValues[graph.Position](r.GetReceived()), Retry: r.GetRetry(), Slots: int(r.GetSlots())}, nil
 }
 
 // MarkCorrupt implements Checker.

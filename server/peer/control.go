@@ -18,25 +18,25 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_ChangeRows:
 		r := body.ChangeRows
 		wait := durationFromMicros(r.GetWait(), maxChangeWait)
-		rows, err := local.ChangeRows(ctx, graph.ChangesRequest{Shard: r.GetShard(), After: r.GetAfter(), Wait: wait})
+		rows, err := local.ChangeRows(ctx, graph.ChangesRequest{Shard: r.GetShard(), After: graph.Position(r.GetAfter()), Wait: wait})
 		out := &peerv1.ChangeRowsResponse{
-			Timeline: rows.Timeline, Owners: mapSlice(rows.Owners, descriptorToProto),
-			Floor: rows.Floor, Through: rows.Through, Rows: rows.Rows,
+			Timeline: uint64(rows.Timeline), Owners: mapSlice(rows.Owners, descriptorToProto),
+			Floor: uint64(rows.Floor), Through: uint64(rows.Through), Rows: rows.Rows,
 		}
 		if rows.Origin != nil {
-			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: rows.Origin.Base}
+			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: uint64(rows.Origin.Base)}
 		}
 		return &peerv1.Response{ChangeRows: out}, err
 	case *peerv1.Request_LastChanges:
 		r := body.LastChanges
-		positions := make([]uint64, len(r.GetSlots()))
+		positions := make([]graph.Position, len(r.GetSlots()))
 		ro, err := readOptionsFromProto(req.GetOptions())
 		if err != nil {
 			return nil, err
 		}
 		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
-			Timeline: head.Timeline, Head: head.Position, SchemaRevision: head.SchemaRevision, Positions: positions,
+			Timeline: uint64(head.Timeline), Head: uint64(head.Position), SchemaRevision: head.SchemaRevision, Positions: convertAll[uint64](positions),
 		}}, err
 	case *peerv1.Request_GetVertexStates:
 		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
@@ -77,7 +77,7 @@ func (c *Client) control(ctx context.Context, req *peerv1.Request) (*peerv1.Resp
 // ChangeRows implements router.Service.
 func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.ChangeRows, error) {
 	req := &peerv1.ChangeRowsRequest{
-		Shard: q.Shard, After: q.After, Wait: uint64(q.Wait.Microseconds()),
+		Shard: q.Shard, After: uint64(q.After), Wait: uint64(q.Wait.Microseconds()),
 	}
 	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_ChangeRows{ChangeRows: req}})
 	if err != nil {
@@ -85,17 +85,17 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 	}
 	rows := res.GetChangeRows()
 	out := graph.ChangeRows{
-		Timeline: rows.GetTimeline(), Owners: mapSlice(rows.GetOwners(), descriptorFromProto),
-		Floor: rows.GetFloor(), Through: rows.GetThrough(), Rows: rows.GetRows(),
+		Timeline: graph.Timeline(rows.GetTimeline()), Owners: mapSlice(rows.GetOwners(), descriptorFromProto),
+		Floor: graph.Position(rows.GetFloor()), Through: graph.Position(rows.GetThrough()), Rows: rows.GetRows(),
 	}
 	if b := rows.GetOrigin(); b != nil {
-		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: b.GetBase()}
+		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: graph.Position(b.GetBase())}
 	}
 	return out, nil
 }
 
 // LastChanges implements router.Service.
-func (c *Client) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
+func (c *Client) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error) {
 	req := &peerv1.LastChangesRequest{Shard: shard, Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) })}
 	res, err := c.callUnbatched(ctx, false,
 		&peerv1.Request{Class: peerv1.Request_CONTROL, Options: readOptionsToProto(ro), Body: &peerv1.Request_LastChanges{LastChanges: req}})
@@ -103,8 +103,8 @@ func (c *Client) LastChanges(ctx context.Context, ro graph.ReadOptions, shard ui
 		return graph.ShardHead{}, err
 	}
 	last := res.GetLastChanges()
-	copy(at, last.GetPositions())
-	head := graph.ShardHead{Timeline: last.GetTimeline(), Position: last.GetHead(), SchemaRevision: last.GetSchemaRevision()}
+	copy(at, convertAll[graph.Position](last.GetPositions()))
+	head := graph.ShardHead{Timeline: graph.Timeline(last.GetTimeline()), Position: graph.Position(last.GetHead()), SchemaRevision: last.GetSchemaRevision()}
 	return head, c.checkLen(len(last.GetPositions()), len(slots))
 }
 

@@ -142,21 +142,30 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 	return &peerv1.EditResult{
 		Before: &peerv1.CounterValue{Value: r.Before.Value, Exists: r.Before.Exists, ExpireAt: r.Before.ExpireAt},
-		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: r.Position, Timeline: r.Timeline, Error: encodeError(r.Err),
+		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: uint64(r.Position), Timeline: uint64(r.Timeline), Error: encodeError(r.Err),
 	}
 }
 
-// convertTypes converts vertex types to or from their protobuf representation.
-func convertTypes[To, From graph.VertexType | uint32](types []From) []To {
-	if len(types) == 0 {
+// convertAll converts numbers, such as vertex types, to or from their protobuf representation.
+func convertAll[To, From ~uint16 | ~uint32 | ~uint64](numbers []From) []To {
+	return mapSlice(numbers, func(n From) To { return To(n) })
+}
+
+// convertValues is like convertAll for the positions in a map by shard.
+func convertValues[To, From ~uint64](positions map[uint32]From) map[uint32]To {
+	if positions == nil {
 		return nil
 	}
-	return mapSlice(types, func(t From) To { return To(t) })
+	out := make(map[uint32]To, len(positions))
+	for shard, p := range positions { // any order: fills a map
+		out[shard] = To(p)
+	}
+	return out
 }
 
 func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 	out := graph.ListRead{List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), Window: graph.AllTime(), Limit: int(r.GetLimit())}
-	out.NeighborTypes, out.FromType = convertTypes[graph.VertexType](r.GetNeighborTypes()), graph.VertexType(r.GetFromType())
+	out.NeighborTypes, out.FromType = convertAll[graph.VertexType](r.GetNeighborTypes()), graph.VertexType(r.GetFromType())
 	if w := r.GetWindow(); w != nil {
 		out.Window = windowFromProto(w)
 	}
@@ -168,7 +177,7 @@ func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 
 func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 	out := &peerv1.ListRead{List: listKeyToProto(r.List), Order: uint32(r.Order), Limit: uint32(r.Limit)}
-	out.NeighborTypes, out.FromType = convertTypes[uint32](r.NeighborTypes), uint32(r.FromType)
+	out.NeighborTypes, out.FromType = convertAll[uint32](r.NeighborTypes), uint32(r.FromType)
 	if !r.Window.IsAll() {
 		out.Window = windowToProto(r.Window)
 	}
@@ -180,7 +189,7 @@ func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 
 func listRunToProto(r graph.ListRun) *peerv1.ListRun {
 	return &peerv1.ListRun{
-		Neighbors: r.Neighbors, Times: deltaEncode(r.Times), NeighborTypes: convertTypes[uint32](r.NeighborTypes), More: r.More, Done: r.Done,
+		Neighbors: r.Neighbors, Times: deltaEncode(r.Times), NeighborTypes: convertAll[uint32](r.NeighborTypes), More: r.More, Done: r.Done,
 	}
 }
 
@@ -237,7 +246,7 @@ func fillRequestFromProto(w *peerv1.FillRequest) graph.FillRequest {
 			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
 			Type:   graph.EdgeType(w.GetType()), Dir: graph.Direction(w.GetDirection()),
 		},
-		MinPosition: w.GetMin(), First: w.GetFirst(), Span: w.GetSpan(), MinNeighbors: w.GetMinNeighbors(), Edges: int(w.GetEdges()),
+		MinPosition: graph.Position(w.GetMin()), First: w.GetFirst(), Span: w.GetSpan(), MinNeighbors: w.GetMinNeighbors(), Edges: int(w.GetEdges()),
 	}
 }
 
@@ -245,13 +254,13 @@ func fillRequestToProto(w graph.FillRequest) *peerv1.FillRequest {
 	return &peerv1.FillRequest{
 		Kind: uint32(w.Kind), VertexType: uint32(w.List.Vertex.Type), VertexId: w.List.Vertex.ID,
 		Type: uint32(w.List.Type), Direction: uint32(w.List.Dir),
-		Min: w.MinPosition, First: w.First, Span: w.Span, MinNeighbors: w.MinNeighbors, Edges: uint32(w.Edges),
+		Min: uint64(w.MinPosition), First: w.First, Span: w.Span, MinNeighbors: w.MinNeighbors, Edges: uint32(w.Edges),
 	}
 }
 
 func fillToProto(e graph.Fill) *peerv1.Fill {
 	out := &peerv1.Fill{
-		Timeline: e.Timeline, Position: e.Position, Total: e.Total, Properties: e.Props, Bits: e.Bits,
+		Timeline: uint64(e.Timeline), Position: uint64(e.Position), Total: e.Total, Properties: e.Props, Bits: e.Bits,
 		Metrics: mapSlice(e.Metrics, func(m graph.CounterValue) *peerv1.Metric {
 			return &peerv1.Metric{Metric: uint32(m.Counter.Metric), Value: m.Value, Exists: m.Exists, ExpireAt: m.ExpireAt}
 		}),
@@ -271,7 +280,7 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 // of one cache entry.
 func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill, error) {
 	out := graph.Fill{
-		Timeline: e.GetTimeline(), Position: e.GetPosition(), Total: e.GetTotal(), Props: e.GetProperties(), Bits: e.GetBits(),
+		Timeline: graph.Timeline(e.GetTimeline()), Position: graph.Position(e.GetPosition()), Total: e.GetTotal(), Props: e.GetProperties(), Bits: e.GetBits(),
 		Metrics: mapSlice(e.GetMetrics(), func(m *peerv1.Metric) graph.CounterValue {
 			ref := graph.CounterRef{Vertex: w.List.Vertex, Metric: graph.Metric(m.GetMetric())}
 			return graph.CounterValue{Counter: ref, Value: m.GetValue(), Exists: m.GetExists(), ExpireAt: m.GetExpireAt()}

@@ -47,7 +47,7 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*callmux.MaxRequestBytes)); return err },
 		"read":           func() error { _, err := lookupOne(ctx, c); return err },
 		"cache poll": func() error {
-			_, err := c.LastChanges(ctx, graph.ReadOptions{}, 1, make([]graph.Slot, 2), make([]uint64, 2))
+			_, err := c.LastChanges(ctx, graph.ReadOptions{}, 1, make([]graph.Slot, 2), make([]graph.Position, 2))
 			return err
 		},
 		"vertex states": func() error {

@@ -36,7 +36,7 @@ func (*sourceEcho) Lookup(
 		return nil, fmt.Errorf("%w: %d", graph.ErrNoEdge, src)
 	}
 	results[0].Found = src%2 == 0
-	return testToken(src), nil
+	return testToken(graph.Timeline(src)), nil
 }
 
 func TestBatchedResponsesReachTheirCallers(t *testing.T) {
@@ -52,7 +52,7 @@ func TestBatchedResponsesReachTheirCallers(t *testing.T) {
 				token, err := c.Lookup(ctx, graph.ReadOptions{}, qs, graph.AllTime(), exists)
 				switch {
 				case src%7 == 0 && errors.Is(err, graph.ErrNoEdge):
-				case src%7 == 0 || err != nil || token.Timeline != src || exists[0].Found != (src%2 == 0):
+				case src%7 == 0 || err != nil || token.Timeline != graph.Timeline(src) || exists[0].Found != (src%2 == 0):
 					t.Errorf("wrong response for source %d: %v, %v, %v", src, exists[0], token, err)
 				}
 			}

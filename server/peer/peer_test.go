@@ -67,7 +67,7 @@ func (e *fakeNode) Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.
 	return testToken(1), e.record(ctx, []any{ro, qs, w})
 }
 
-func testToken(timeline uint64) *graph.Token { return &graph.Token{Timeline: timeline} }
+func testToken(timeline graph.Timeline) *graph.Token { return &graph.Token{Timeline: timeline} }
 
 // lookupOne sends a small read.
 func lookupOne(ctx context.Context, c *Client) (*graph.Token, error) {
@@ -113,8 +113,8 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 	return res, e.record(ctx, []any{es})
 }
 
-func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
-	copy(at, []uint64{5, 1 << 60})
+func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error) {
+	copy(at, []graph.Position{5, 1 << 60})
 	return graph.ShardHead{Timeline: 77, Position: 9}, e.record(ctx, []any{ro, shard, slots})
 }
 
@@ -335,17 +335,17 @@ func TestCallsRoundTrip(t *testing.T) {
 			out := make([]uint64, 1)
 			timeline, err := c.LookupIDs(ctx, graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
 			return []any{timeline, out[0]}, err
-		}, []any{graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{uint64(78), uint64(graph.MaxID)}},
+		}, []any{graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{graph.Timeline(78), uint64(graph.MaxID)}},
 		{"LookupStrings", func() ([]any, error) {
 			out := make([]string, 1)
 			timeline, err := c.LookupStrings(ctx, graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}, out)
 			return []any{timeline, out[0]}, err
-		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{uint64(78), "alice"}},
+		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{graph.Timeline(78), "alice"}},
 		{"InternIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
 			timeline, err := c.InternIDs(graph.WithSchemaRevision(ctx, 5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
 			return []any{timeline, out[0]}, err
-		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{uint64(78), uint64(graph.MaxID)}},
+		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{graph.Timeline(78), uint64(graph.MaxID)}},
 		{"EditCounters", func() ([]any, error) {
 			res, err := c.EditCounters(ctx, edits)
 			var moved *graph.MovedError
@@ -357,7 +357,7 @@ func TestCallsRoundTrip(t *testing.T) {
 			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: 1, Outcome: counter.ConditionFailed,
 		}}}},
 		{"LastChanges", func() ([]any, error) {
-			at := make([]uint64, 2)
+			at := make([]graph.Position, 2)
 			head, err := c.LastChanges(ctx, ro, 3, []graph.Slot{0, 4095}, at)
 			return []any{head, at}, err
 		}, []any{ro, uint32(3), []graph.Slot{0, 4095}}, []any{graph.ShardHead{Timeline: 77, Position: 9}, []uint64{5, 1 << 60}}},
@@ -591,13 +591,13 @@ func (e *fakeNode) MarkCorrupt(ctx context.Context, shard uint32, reason string)
 }
 
 func testDerivedRequest() check.DerivedRequest {
-	return check.DerivedRequest{Shard: 8, Seed: 6, Buckets: []uint32{1, 2}, Outgoing: true, Received: map[uint32]uint64{4: 5}}
+	return check.DerivedRequest{Shard: 8, Seed: 6, Buckets: []uint32{1, 2}, Outgoing: true, Received: map[uint32]graph.Position{4: 5}}
 }
 
 func testParts() *check.DerivedParts {
 	return &check.DerivedParts{
 		Parts:    []check.DerivedPart{{Owner: graph.Vertex{Type: 1, ID: 1 << 63}, Metric: 2, Sum: -3, Value: 4}},
-		Received: map[uint32]uint64{4: 5, 6: 7}, Retry: true, Slots: 9,
+		Received: map[uint32]graph.Position{4: 5, 6: 7}, Retry: true, Slots: 9,
 	}
 }
 
@@ -625,7 +625,7 @@ func testEntries() []check.Entry {
 func testObservation() *check.Observation {
 	return &check.Observation{
 		Entries: []check.EntryState{{Hash: 1 << 63, Time: 9, Before: 2, After: 3}, {Moved: true}},
-		Sent:    map[uint32]uint64{1: 2}, Received: map[uint32]uint64{4: 5, 6: 7},
+		Sent:    map[uint32]graph.Position{1: 2}, Received: map[uint32]graph.Position{4: 5, 6: 7},
 	}
 }
 

@@ -22,11 +22,11 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
 			List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), PageSize: int(r.GetPageSize()),
 			PageToken: r.GetPageToken(), Skip: r.GetSkip(), Window: windowFromProto(r.GetWindow()),
-			NeighborTypes: convertTypes[graph.VertexType](r.GetNeighborTypes()),
+			NeighborTypes: convertAll[graph.VertexType](r.GetNeighborTypes()),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
 		return &peerv1.Response{Token: page.Token.Encode(), Page: &peerv1.EdgePage{
-			Edges: edges, NextPageToken: page.Next, NeighborTypes: convertTypes[uint32](page.NeighborTypes),
+			Edges: edges, NextPageToken: page.Next, NeighborTypes: convertAll[uint32](page.NeighborTypes),
 		}}, err
 	case *peerv1.Request_ReadLists:
 		runs := make([]graph.ListRun, len(body.ReadLists.GetReads()))
@@ -67,7 +67,7 @@ func (c *Client) token(res *peerv1.Response) (*graph.Token, error) {
 func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	req := &peerv1.ListEdgesRequest{
 		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
-		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window), NeighborTypes: convertTypes[uint32](q.NeighborTypes),
+		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window), NeighborTypes: convertAll[uint32](q.NeighborTypes),
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {
@@ -75,7 +75,7 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	}
 	page := graph.ListPage{
 		Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(),
-		NeighborTypes: convertTypes[graph.VertexType](res.GetPage().GetNeighborTypes()),
+		NeighborTypes: convertAll[graph.VertexType](res.GetPage().GetNeighborTypes()),
 	}
 	if page.Token, err = c.token(res); err == nil && len(q.NeighborTypes) > 1 {
 		err = c.checkLen(len(page.NeighborTypes), len(page.Edges))
@@ -102,7 +102,7 @@ func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 			if err := c.checkLen(len(r.GetNeighborTypes()), len(r.GetNeighbors())); err != nil {
 				return nil, err
 			}
-			runs[i].NeighborTypes = convertTypes[graph.VertexType](r.GetNeighborTypes())
+			runs[i].NeighborTypes = convertAll[graph.VertexType](r.GetNeighborTypes())
 		}
 	}
 	return c.token(res)

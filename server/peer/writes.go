@@ -86,7 +86,7 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 				Before: counterValueFromProto(r.GetBefore()), Value: r.GetValue(),
 				Outcome: counter.Outcome(r.GetOutcome()), Changed: r.GetChanged(),
 			},
-			Position: r.GetPosition(), Timeline: r.GetTimeline(), Err: decodeError(c.node, r.GetError()),
+			Position: graph.Position(r.GetPosition()), Timeline: graph.Timeline(r.GetTimeline()), Err: decodeError(c.node, r.GetError()),
 		}
 	}), nil
 }

@@ -122,7 +122,7 @@ func (a *attempt) schema() (*graph.Schema, error) {
 
 // publishChanges waits for the next part of the change log and publishes it, but not beyond the
 // position last.
-func (a *attempt) publishChanges(ctx context.Context, last uint64) error {
+func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error {
 	readAt := time.Now()
 	b, err := a.read(ctx, a.at.Position)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 )
 
@@ -26,15 +27,15 @@ type Writer interface {
 	// MarkStarted records that the Writer's shard, which was split off the given parent, has stored a
 	// checkpoint in the timeline. The record must exist as long as the parent's checkpoint does. A
 	// destination that cannot lose the events and checkpoint of only one shard need not store it.
-	MarkStarted(ctx context.Context, parent uint32, timeline uint64) error
+	MarkStarted(ctx context.Context, parent uint32, timeline graph.Timeline) error
 	// Started reports whether the destination has the record of MarkStarted.
-	Started(ctx context.Context, parent uint32, timeline uint64) (bool, error)
+	Started(ctx context.Context, parent uint32, timeline graph.Timeline) (bool, error)
 	// LastGeneration returns the highest generation number of any shard, including the shards of
 	// earlier clusters, or 0 if there is none.
-	LastGeneration(ctx context.Context) (uint64, error)
+	LastGeneration(ctx context.Context) (Generation, error)
 	// Trimmed reports whether events of the given generation have been removed, for example by a
 	// retention limit. It must be the generation of the last call to Publish.
-	Trimmed(ctx context.Context, generation uint64) (bool, error)
+	Trimmed(ctx context.Context, generation Generation) (bool, error)
 	// Publish stores the events in order, and then the checkpoint. It may postpone storing a
 	// checkpoint in which only Position has changed. Even without events, it eventually detects that
 	// the destination has lost data or that another Writer has taken over, and returns ErrConflict.
@@ -45,6 +46,9 @@ type Writer interface {
 // ErrConflict means that the destination no longer has the state that a Writer expects. The worker
 // reads the checkpoint again.
 var ErrConflict = errors.New("the destination was changed by another writer or has lost data")
+
+// A Generation numbers a run of events without gaps. See the package comment.
+type Generation uint64
 
 // Start says how a generation begins.
 type Start string
@@ -59,15 +63,15 @@ const (
 // Checkpoint records how far a shard has been published.
 type Checkpoint struct {
 	// Timeline identifies the cluster and its last restore. Positions are valid in no other timeline.
-	Timeline   uint64 `json:"timeline,string"`
-	Generation uint64 `json:"generation"`
-	Start      Start  `json:"start"`
+	Timeline   graph.Timeline `json:"timeline,string"`
+	Generation Generation     `json:"generation"`
+	Start      Start          `json:"start"`
 	// Pending is true until the events that start the generation have been published.
 	Pending bool `json:"pending"`
 	// Since is the position at which the generation started.
-	Since uint64 `json:"since"`
+	Since graph.Position `json:"since"`
 	// Position is the position up to which all events have been published.
-	Position uint64 `json:"position"`
+	Position graph.Position `json:"position"`
 	// Schema is the graph.Schema.Revision at the start of the generation.
 	Schema uint64 `json:"schema"`
 	// Deleted is true if the shard has been published, but its events were deleted together with

@@ -85,12 +85,14 @@ func (e *Event) OrderingKey() string {
 
 // sequencer assigns IDs to the events of one generation.
 type sequencer struct {
-	timeline, generation uint64
-	position, index      uint64 // of the last event
+	timeline   graph.Timeline
+	generation Generation
+	position   graph.Position
+	index      uint64 // of the last event
 }
 
 // next returns an event that follows the previous one.
-func (s *sequencer) next(kind Kind, position uint64, slot graph.Slot) Event {
+func (s *sequencer) next(kind Kind, position graph.Position, slot graph.Slot) Event {
 	if position != s.position {
 		s.position, s.index = position, 0
 	}
@@ -98,12 +100,12 @@ func (s *sequencer) next(kind Kind, position uint64, slot graph.Slot) Event {
 	return Event{
 		// The slot makes the ID unique, because all shards use the same positions.
 		ID:   fmt.Sprintf("%016x-%016x-%010x-%03x", s.generation, position, s.index, uint16(slot)),
-		Kind: kind, Timeline: strconv.FormatUint(s.timeline, 16), Slot: slot,
+		Kind: kind, Timeline: strconv.FormatUint(uint64(s.timeline), 16), Slot: slot,
 	}
 }
 
 // control returns a control message for all slots of a shard.
-func (s *sequencer) control(kind Kind, position uint64, slots *graph.ShardDescriptor) []Event {
+func (s *sequencer) control(kind Kind, position graph.Position, slots *graph.ShardDescriptor) []Event {
 	e := s.next(kind, position, slots.First)
 	e.LastSlot = new(slots.Last)
 	return []Event{e}

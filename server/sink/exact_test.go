@@ -302,7 +302,7 @@ func TestRestoreIntoFewerShards(t *testing.T) {
 		must(t, err)
 		_, err = w.Checkpoint(t.Context(), 2)
 		must(t, err)
-		ahead := uint64(time.Now().Add(time.Hour).UnixMicro())
+		ahead := sink.Generation(time.Now().Add(time.Hour).UnixMicro())
 		must(t, w.Publish(t.Context(), nil, sink.Checkpoint{Timeline: 1, Generation: ahead, Start: sink.StartSnapshot, Pending: true}))
 		w.Close()
 		old := newModel(t, 3, 1)

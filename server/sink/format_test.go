@@ -35,7 +35,7 @@ func TestFormats(t *testing.T) {
 		if c.Slot = graph.SlotOf(c.List.Vertex); c.Kind == graph.CounterChanged {
 			c.Slot = c.Counter.Slot()
 		}
-		e := s.next(kindOf(c.Kind), uint64(i+1), c.Slot)
+		e := s.next(kindOf(c.Kind), graph.Position(i+1), c.Slot)
 		if err := e.describe(schema, &c); err != nil {
 			t.Fatal(err)
 		}

@@ -116,7 +116,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	if err != nil {
 		return err
 	}
-	a.generation = max(last+1, a.seen+1, uint64(time.Now().UnixMicro()))
+	a.generation = max(last+1, a.seen+1, Generation(time.Now().UnixMicro()))
 	a.position, a.index, a.snapshotBatches = 0, 0, 0
 	pending := Checkpoint{Timeline: a.timeline, Generation: a.generation, Start: start, Pending: true, Schema: schema.Revision()}
 	if err := a.publish(ctx, nil, pending); err != nil {
@@ -142,7 +142,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 }
 
 // finishStart publishes the last events that start a generation at the given position.
-func (a *attempt) finishStart(ctx context.Context, events []Event, position uint64) error {
+func (a *attempt) finishStart(ctx context.Context, events []Event, position graph.Position) error {
 	next := a.at
 	next.Pending, next.Since, next.Position = false, position, position
 	if err := a.publish(ctx, events, next); err != nil {

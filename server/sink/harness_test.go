@@ -190,7 +190,7 @@ type model struct {
 	data sinktest.Data
 }
 
-func newModel(t *testing.T, shards int, timeline uint64) *model {
+func newModel(t *testing.T, shards int, timeline graph.Timeline) *model {
 	schema, err := graph.ParseSchema([]byte(modelSchema))
 	must(t, err)
 	n := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards, c.Timeline = schema, shards, timeline })

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 )
 
@@ -15,12 +16,12 @@ var errWaiting = errors.New("the parent shard has not published its changes up t
 // checkpointReader is the part of a Writer that plan uses.
 type checkpointReader interface {
 	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
-	Started(ctx context.Context, parent uint32, timeline uint64) (bool, error)
+	Started(ctx context.Context, parent uint32, timeline graph.Timeline) (bool, error)
 }
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
 // a new generation. seen is the last generation that the worker has published, or 0.
-func plan(ctx context.Context, r checkpointReader, shard uint32, head *changelog.Batch, start Start, seen uint64) (Checkpoint, error) {
+func plan(ctx context.Context, r checkpointReader, shard uint32, head *changelog.Batch, start Start, seen Generation) (Checkpoint, error) {
 	own, err := r.Checkpoint(ctx, shard)
 	switch {
 	case err != nil:
@@ -54,7 +55,7 @@ func plan(ctx context.Context, r checkpointReader, shard uint32, head *changelog
 
 // isLost reports whether the destination has lost the shard's last generation. Consumers may have
 // seen that generation, and would then drop the events of any earlier one.
-func isLost(own *Checkpoint, timeline, seen uint64) bool {
+func isLost(own *Checkpoint, timeline graph.Timeline, seen Generation) bool {
 	if own == nil {
 		return seen > 0
 	}

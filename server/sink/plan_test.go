@@ -17,11 +17,13 @@ func (m checkpointMap) Checkpoint(_ context.Context, shard uint32) (*Checkpoint,
 	return m[shard], nil
 }
 
-func (checkpointMap) Started(context.Context, uint32, uint64) (bool, error) { return false, nil }
+func (checkpointMap) Started(context.Context, uint32, graph.Timeline) (bool, error) {
+	return false, nil
+}
 
 func TestPlan(t *testing.T) {
 	const current, other = 1, 2
-	at := func(timeline, generation, since, position uint64) *Checkpoint {
+	at := func(timeline graph.Timeline, generation Generation, since, position graph.Position) *Checkpoint {
 		return &Checkpoint{Timeline: timeline, Generation: generation, Start: StartNow, Since: since, Position: position}
 	}
 	pending := func(start Start) *Checkpoint {

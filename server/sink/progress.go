@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -18,7 +19,8 @@ type progress struct {
 	caughtUpAt time.Time
 	// These are the furthest points that any attempt has reached. Repeating earlier work is not
 	// progress, or a worker that always fails at the same event would never appear stalled.
-	position, snapshotBatches uint64
+	position        graph.Position
+	snapshotBatches uint64
 }
 
 // setState records what the worker is doing, and the reason if it cannot publish. Waiting for a parent
@@ -49,7 +51,7 @@ func (p *progress) setMissing(err error) {
 }
 
 // started records that a new generation continues with the change log at the given position.
-func (p *progress) started(position uint64) {
+func (p *progress) started(position graph.Position) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.state, p.err, p.position, p.snapshotBatches, p.advancedAt = health.SinkPublishing, nil, position, 0, time.Now()
@@ -57,7 +59,7 @@ func (p *progress) started(position uint64) {
 
 // published records that the change log has been published up to the given position. If caughtUpAt
 // is not zero, the log ended there at that time.
-func (p *progress) published(position uint64, caughtUpAt time.Time) {
+func (p *progress) published(position graph.Position, caughtUpAt time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if position > p.position || !caughtUpAt.IsZero() {
@@ -72,7 +74,7 @@ func (p *progress) report(shard uint32) health.Sink {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h := health.Sink{
-		Shard: shard, State: p.state, Position: p.position, Err: p.err,
+		Shard: shard, State: p.state, Position: uint64(p.position), Err: p.err,
 		Stalled: time.Since(p.advancedAt), Lag: time.Since(p.caughtUpAt),
 	}
 	if h.State == health.SinkPublishing && p.missing != nil {

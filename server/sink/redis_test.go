@@ -85,7 +85,7 @@ var kindNames = map[graph.ChangeKind]string{
 // expectedEntries formats a shard's change log, one string per expected stream entry.
 func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 	t.Helper()
-	for after := uint64(0); ; {
+	for after := graph.Position(0); ; {
 		rows, err := g.ReadChanges(t.Context(), graph.ChangesRequest{Shard: id, After: after})
 		if err != nil {
 			t.Fatal(err)
@@ -431,7 +431,7 @@ type droppingSource struct {
 	drop func()
 }
 
-func (d droppingSource) AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error {
+func (d droppingSource) AnnotateChanges(ctx context.Context, timeline graph.Timeline, changes []graph.Change) error {
 	d.drop()
 	return d.Source.AnnotateChanges(ctx, timeline, changes)
 }

@@ -48,7 +48,7 @@ type worker struct {
 	cancel          context.CancelFunc
 	progress        progress
 	written, failed prometheus.Counter
-	seen            uint64 // the generation of the last successful call to Publish
+	seen            Generation // the generation of the last successful call to Publish
 
 	mu        sync.Mutex
 	queued    *resumeRequest     // for the next attempt
@@ -120,7 +120,7 @@ func (w *worker) run(ctx context.Context) {
 }
 
 // waitAfter reports the error that ended an attempt, and waits until the next attempt is due.
-func (w *worker) waitAfter(ctx context.Context, err error, timeline uint64) {
+func (w *worker) waitAfter(ctx context.Context, err error, timeline graph.Timeline) {
 	if ctx.Err() != nil {
 		return
 	}
@@ -156,7 +156,7 @@ func (w *worker) head(ctx context.Context) (*changelog.Batch, error) {
 }
 
 // read returns the changes after a position. It waits briefly if there are none.
-func (w *worker) read(ctx context.Context, after uint64) (*changelog.Batch, error) {
+func (w *worker) read(ctx context.Context, after graph.Position) (*changelog.Batch, error) {
 	req := graph.ChangesRequest{Shard: w.shard, After: after, Wait: changeWait}
 	return changelog.Read(ctx, w.cfg.Source.ChangeRows, req, changelog.OutgoingLists)
 }

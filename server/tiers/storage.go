@@ -21,7 +21,7 @@ func (*Storage) SlotOf(v graph.Vertex) graph.Slot { return graph.SlotOf(v) }
 
 // Poll implements cache.Leaders.
 func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
-	return s.LastChanges(ctx, slots, func(slot graph.Slot, head graph.ShardHead, pos uint64) {
+	return s.LastChanges(ctx, slots, func(slot graph.Slot, head graph.ShardHead, pos graph.Position) {
 		emit(slot, cache.Version{Timeline: head.Timeline, Position: pos}, head.Position)
 	})
 }
@@ -115,4 +115,4 @@ func windowOf(x *graph.Fill) *cache.Window {
 }
 
 // Timeline implements cache.Storage.
-func (s *Storage) Timeline() uint64 { return s.Meta().Timeline() }
+func (s *Storage) Timeline() graph.Timeline { return s.Meta().Timeline() }

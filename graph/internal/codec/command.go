@@ -77,18 +77,18 @@ func DecodeGuard(b []byte) (revision uint64, cmd []byte, err error) {
 
 // initCommand is the body of a CmdInit.
 type initCommand struct {
-	Timeline uint64
+	Timeline graph.Timeline
 	Schema   []byte
 	Shards   uint16 // initial number of shards
 }
 
 // EncodeInit returns the command that initializes a shard or updates its schema.
-func EncodeInit(timeline uint64, s *graph.Schema, shards int) []byte {
+func EncodeInit(timeline graph.Timeline, s *graph.Schema, shards int) []byte {
 	return encode(CmdInit, initCommand{timeline, s.Encode(), uint16(shards)})
 }
 
 // DecodeInit decodes the body of an init command.
-func DecodeInit(b []byte) (timeline uint64, s *graph.Schema, shards int, err error) {
+func DecodeInit(b []byte) (timeline graph.Timeline, s *graph.Schema, shards int, err error) {
 	c, err := Decode[initCommand](b)
 	if err == nil {
 		s, err = graph.DecodeSchema(c.Schema)

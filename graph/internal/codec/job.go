@@ -17,7 +17,7 @@ type Mark struct {
 	Total, Done uint64
 	// LastRequest is 0, or a position that covers all requests and inverse edges that the job has
 	// queued for other shards.
-	LastRequest uint64
+	LastRequest graph.Position
 	Cursor      JobCursor
 }
 

@@ -160,14 +160,14 @@ func AppendLocalKey(b []byte, shard uint32, family byte) []byte {
 const ChangeKeySize = 2 + 4 + 1 + 8
 
 // ChangeKey appends the key of the change log row whose last position is pos.
-func ChangeKey(b []byte, shard uint32, pos uint64) []byte {
-	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, LocalChange), pos)
+func ChangeKey(b []byte, shard uint32, pos graph.Position) []byte {
+	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, LocalChange), uint64(pos))
 }
 
 // OutboxKey appends the key of the outbox row whose last record has position pos.
-func OutboxKey(b []byte, shard, to uint32, pos uint64) []byte {
+func OutboxKey(b []byte, shard, to uint32, pos graph.Position) []byte {
 	b = binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalOutbox), to)
-	return binary.BigEndian.AppendUint64(b, pos)
+	return binary.BigEndian.AppendUint64(b, uint64(pos))
 }
 
 // StreamKey appends the key of the row that holds the state of a shard's stream to and from remote.

@@ -1,11 +1,15 @@
 package codec
 
+import (
+	"github.com/lianadb/liana/graph"
+)
+
 // Meta is the row that every batch of a shard writes.
 type Meta struct {
-	Timeline    uint64
-	Position    uint64 // position of the last change
-	ChangeFloor uint64 // the change log is trimmed up to this position
-	ChangeBytes uint64 // total size of all rows ever added to the change log
+	Timeline    graph.Timeline
+	Position    graph.Position // position of the last change
+	ChangeFloor graph.Position // the change log is trimmed up to this position
+	ChangeBytes uint64         // total size of all rows ever added to the change log
 }
 
 const metaVersion = 3

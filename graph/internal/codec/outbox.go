@@ -15,20 +15,20 @@ const SharedOutbox = graph.MaxShards
 
 // A SharedRow is a shared outbox row and the highest position in it.
 type SharedRow struct {
-	Last  uint64
+	Last  graph.Position
 	Value []byte
 }
 
 // An OutboxRow holds the records that one Raft entry sends to shard To.
 type OutboxRow struct {
 	To      uint32
-	Last    uint64 // position of the last record
-	Records []byte // see ReadRow
+	Last    graph.Position // position of the last record
+	Records []byte         // see ReadRow
 }
 
 // AppendTo appends r to a shared outbox row.
 func (r OutboxRow) AppendTo(shared []byte) []byte {
-	return wire.AppendBytes(appendUvarints(shared, uint64(r.To), r.Last), r.Records)
+	return wire.AppendBytes(appendUvarints(shared, uint64(r.To), uint64(r.Last)), r.Records)
 }
 
 // ForEachOutboxRow calls fn with each destination's part of a shared outbox row. The records that
@@ -36,7 +36,7 @@ func (r OutboxRow) AppendTo(shared []byte) []byte {
 func ForEachOutboxRow(shared []byte, fn func(OutboxRow)) error {
 	d := wire.Decoder{Rest: shared}
 	for len(d.Rest) > 0 {
-		if r := (OutboxRow{d.Uint32(), d.Uvarint(), d.Bytes()}); d.Err == nil {
+		if r := (OutboxRow{d.Uint32(), graph.Position(d.Uvarint()), d.Bytes()}); d.Err == nil {
 			fn(r)
 		}
 	}
@@ -45,12 +45,12 @@ func ForEachOutboxRow(shared []byte, fn func(OutboxRow)) error {
 
 // Trim is the command that deletes acknowledged outbox records, for all destinations at once.
 type Trim struct {
-	Epoch uint64
+	Epoch Epoch
 	// UpTo is the position up to which shared rows are deleted. If a destination has not
 	// acknowledged its part of such a row, that part is first copied to a separate row for that
 	// destination. This is called spilling. It ensures that one unavailable shard does not prevent
 	// the deletion of the records for other shards.
-	UpTo uint64
+	UpTo graph.Position
 	// Acked holds the position that each destination has acknowledged.
 	Acked []StreamPosition
 }
@@ -61,4 +61,4 @@ func (t Trim) Encode() []byte { return encode(CmdTrim, t) }
 // EncodeDrain returns a command that tests whether a shard has delivered and deleted its outbox
 // records up to pos. It changes nothing. Its result is a DeliverResult that holds the shard's
 // position and slot owners, and that is rejected if such records or rows of dropped types remain.
-func EncodeDrain(pos uint64) []byte { return encode(CmdDrain, pos) }
+func EncodeDrain(pos graph.Position) []byte { return encode(CmdDrain, pos) }

@@ -83,7 +83,7 @@ const (
 // Record describes one change of an edge or counter. In a change log, List is the list that
 // changed. In an outbox, List is the list that the receiving shard must change.
 type Record struct {
-	Position uint64
+	Position graph.Position
 	Kind     RecordKind
 
 	List     graph.ListKey
@@ -119,7 +119,7 @@ const (
 // RowWriter encodes records into a row. The zero value is ready to use.
 type RowWriter struct {
 	Buf      []byte
-	Position uint64
+	Position graph.Position
 	time     int64
 	// ChangeLog selects a change log row instead of an outbox row. Only a change log row holds
 	// CommitTime and Record.OldProps.
@@ -155,7 +155,7 @@ func (w *RowWriter) Add(r *Record) {
 		head |= flagDeleted
 	}
 	b := append(w.Buf, head)
-	b = binary.AppendUvarint(b, r.Position-w.Position)
+	b = binary.AppendUvarint(b, uint64(r.Position-w.Position))
 	b = binary.AppendUvarint(b, uint64(r.List.Vertex.Type))
 	b = binary.AppendUvarint(b, r.List.Vertex.ID)
 	w.Position = r.Position
@@ -176,13 +176,13 @@ func (w *RowWriter) Add(r *Record) {
 	}
 }
 
-func (w *RowWriter) appendHeader(first uint64) {
+func (w *RowWriter) appendHeader(first graph.Position) {
 	w.Position = first
 	if !w.ChangeLog {
-		w.Buf = binary.AppendUvarint(append(w.Buf, outboxRowVersion), first)
+		w.Buf = binary.AppendUvarint(append(w.Buf, outboxRowVersion), uint64(first))
 		return
 	}
-	w.Buf = binary.AppendUvarint(append(w.Buf, changeLogRowVersion), first)
+	w.Buf = binary.AppendUvarint(append(w.Buf, changeLogRowVersion), uint64(first))
 	w.Buf = binary.AppendVarint(w.Buf, w.CommitTime)
 }
 
@@ -221,11 +221,11 @@ func ReadRow(row []byte) RowReader {
 	r := RowReader{changeLog: len(row) > 0 && row[0] == changeLogRowVersion}
 	if !r.changeLog {
 		r.in = rowDecoder("record", outboxRowVersion, row)
-		r.Rec.Position = r.in.Uvarint()
+		r.Rec.Position = graph.Position(r.in.Uvarint())
 		return r
 	}
 	r.in.Rest = row[1:]
-	r.Rec.Position, r.CommitTime = r.in.Uvarint(), r.in.Varint()
+	r.Rec.Position, r.CommitTime = graph.Position(r.in.Uvarint()), r.in.Varint()
 	return r
 }
 
@@ -236,7 +236,7 @@ func (r *RowReader) Next() bool {
 	}
 	in := &r.in
 	head := in.Byte()
-	rec := Record{Kind: RecordKind(head & recKindMask), Position: r.Rec.Position + in.Uvarint()}
+	rec := Record{Kind: RecordKind(head & recKindMask), Position: r.Rec.Position + graph.Position(in.Uvarint())}
 	rec.List.Vertex = graph.Vertex{Type: graph.VertexType(in.Uint16()), ID: in.Uvarint()}
 	if head&flagIn != 0 {
 		rec.List.Dir = graph.In
@@ -285,7 +285,7 @@ func (r *RowReader) Err() error { return r.in.Err }
 
 // ForEachChange calls fn for each change in row with a position > after. The changes share
 // memory with row, and fn must not retain the pointer.
-func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (err error) {
+func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) (err error) {
 	r := ReadRow(row)
 	var c graph.Change
 	for r.Next() {
@@ -327,7 +327,7 @@ func changeOf(r *Record) (graph.Change, error) {
 }
 
 // ForEachRecordAfter decodes row and calls fn for each record with Position > cursor.
-func ForEachRecordAfter(cursor uint64, row []byte, fn func(*Record)) error {
+func ForEachRecordAfter(cursor graph.Position, row []byte, fn func(*Record)) error {
 	r := ReadRow(row)
 	for r.Next() {
 		if r.Rec.Position > cursor {

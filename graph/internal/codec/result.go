@@ -15,7 +15,7 @@ type ExpireResult struct{ More bool }
 // from Shard.
 type StreamPosition struct {
 	Shard    uint32
-	Position uint64
+	Position graph.Position
 }
 
 // DeliverResult is the result of a command sent by another shard or node. Cursor is the position
@@ -25,7 +25,7 @@ type StreamPosition struct {
 // Cursor covers only the slots that the receiver owns. A receiver that has been split therefore sets
 // Owners in the first result of every CmdDeliver.
 type DeliverResult struct {
-	Cursor   uint64
+	Cursor   graph.Position
 	Rejected string
 	Owners   graph.Owners // set if the sender's slot owners may be out of date
 	Detail   []byte       // for CmdUpload, see EncodeUploadStatus
@@ -49,7 +49,7 @@ func EncodeDeliverResults(results ...DeliverResult) (b []byte) {
 		if r.Owners != nil {
 			owners = EncodeOwners(r.Owners)
 		}
-		b = wire.AppendBytes(wire.AppendBytes(binary.AppendUvarint(b, r.Cursor), r.Rejected), owners)
+		b = wire.AppendBytes(wire.AppendBytes(binary.AppendUvarint(b, uint64(r.Cursor)), r.Rejected), owners)
 		b = wire.AppendBytes(b, r.Detail)
 	}
 	return b
@@ -58,7 +58,7 @@ func EncodeDeliverResults(results ...DeliverResult) (b []byte) {
 // DecodeDeliverResults is the inverse of EncodeDeliverResults. It requires at least one result.
 func DecodeDeliverResults(b []byte) (results []DeliverResult, err error) {
 	for d := (wire.Decoder{Rest: b}); len(d.Rest) > 0 || results == nil; {
-		r := DeliverResult{Cursor: d.Uvarint(), Rejected: string(d.Bytes())}
+		r := DeliverResult{Cursor: graph.Position(d.Uvarint()), Rejected: string(d.Bytes())}
 		owners := d.Bytes()
 		r.Detail = append(r.Detail, d.Bytes()...)
 		if err = d.Err; err == nil && len(owners) > 0 {

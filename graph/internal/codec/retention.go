@@ -13,7 +13,7 @@ import (
 // LogMark is a point at which the change log can be trimmed. The changes up to Position were made no
 // later than Time, in Unix microseconds. Written is their total size in bytes.
 type LogMark struct {
-	Position uint64
+	Position graph.Position
 	Time     int64
 	Written  uint64
 }
@@ -52,17 +52,17 @@ func markInterval(b *graph.Retention) int64 {
 }
 
 // exceedsBounds reports whether the changes up to m fall outside the retention limits and must be deleted.
-func (r *LogRetention) exceedsBounds(m LogMark, pos uint64, now int64) bool {
+func (r *LogRetention) exceedsBounds(m LogMark, pos graph.Position, now int64) bool {
 	b := &r.Bounds
-	return b.Entries > 0 && pos-m.Position >= b.Entries || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
+	return b.Entries > 0 && pos-m.Position >= graph.Position(b.Entries) || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
 		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
 }
 
 // Advance updates r.Marks, the points at which the change log can be trimmed. It adds a point if
 // one is due and drops those outside the retention limits. It reports whether r.Marks changed.
-func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
+func (r *LogRetention) Advance(pos graph.Position, now int64) (changed bool) {
 	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
-	if pos > last.Position && (pos-last.Position >= markSpacing(b.Entries, MinMarkEntries) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
+	if pos > last.Position && (pos-last.Position >= graph.Position(markSpacing(b.Entries, MinMarkEntries)) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
 		now-last.Time >= markInterval(b)) {
 		r.Marks, changed = append(r.Marks, LogMark{pos, now, r.Written}), true
 	}
@@ -74,7 +74,7 @@ func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 
 // NextTrimTime returns the time at which Advance will next change r.Marks, assuming no further
 // writes. It returns counter.Never if there is no such time.
-func (r *LogRetention) NextTrimTime(pos uint64) int64 {
+func (r *LogRetention) NextTrimTime(pos graph.Position) int64 {
 	if r.Bounds.Age == 0 || len(r.Marks) == 0 {
 		return counter.Never
 	}

@@ -18,15 +18,15 @@ type Stream struct {
 	Remote uint32
 
 	// These fields track the records that this shard sends to the remote shard.
-	Trimmed     uint64 // rows up to this position are acknowledged and may be deleted
-	Spilled     uint64 // rows up to this position are stored separately, later ones in shared rows; see Trim
-	Last        uint64 // position of the last record, but at least Reach
-	Reach       uint64 // position that the remote shard must acknowledge even if no record is there
+	Trimmed     graph.Position // rows up to this position are acknowledged and may be deleted
+	Spilled     graph.Position // rows up to this position are stored separately, later ones in shared rows; see Trim
+	Last        graph.Position // position of the last record, but at least Reach
+	Reach       graph.Position // position that the remote shard must acknowledge even if no record is there
 	Predecessor Predecessor
 
 	// These fields track the records that this shard receives from the remote shard.
-	HasCursor bool   // the cursor was set by a delivery or inherited in a split
-	Cursor    uint64 // all records up to this position are applied
+	HasCursor bool           // the cursor was set by a delivery or inherited in a split
+	Cursor    graph.Position // all records up to this position are applied
 }
 
 // Predecessor keeps outbox records in order when the sending shard is split. A receiver rejects
@@ -34,7 +34,7 @@ type Stream struct {
 // Base. The zero value imposes no such condition.
 type Predecessor struct {
 	Shard uint32
-	Base  uint64
+	Base  graph.Position
 }
 
 // StreamsPerRow is the number of streams that are stored together in one row. Their remote shards have
@@ -54,13 +54,13 @@ const streamVersion = 4
 func EncodeStreams(streams ...*Stream) []byte {
 	b := append(make([]byte, 0, 1+20*len(streams)), streamVersion)
 	for _, s := range streams {
-		cursor := uint64(0)
+		cursor := graph.Position(0)
 		if s.HasCursor {
 			cursor = s.Cursor + 1
 		} else if s.Last == 0 {
 			continue
 		}
-		b = appendUvarints(b, uint64(s.Remote), s.Trimmed, s.Spilled, s.Last, s.Reach, uint64(s.Predecessor.Shard), s.Predecessor.Base, cursor)
+		b = appendUvarints(b, uint64(s.Remote), uint64(s.Trimmed), uint64(s.Spilled), uint64(s.Last), uint64(s.Reach), uint64(s.Predecessor.Shard), uint64(s.Predecessor.Base), uint64(cursor))
 	}
 	return b
 }
@@ -69,10 +69,10 @@ func EncodeStreams(streams ...*Stream) []byte {
 func DecodeStreams(dst map[uint32]*Stream, row []byte) error {
 	d := rowDecoder("stream", streamVersion, row)
 	for len(d.Rest) > 0 {
-		s := &Stream{Remote: d.Uint32(), Trimmed: d.Uvarint(), Spilled: d.Uvarint(), Last: d.Uvarint(), Reach: d.Uvarint()}
-		s.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
+		s := &Stream{Remote: d.Uint32(), Trimmed: graph.Position(d.Uvarint()), Spilled: graph.Position(d.Uvarint()), Last: graph.Position(d.Uvarint()), Reach: graph.Position(d.Uvarint())}
+		s.Predecessor = Predecessor{d.Uint32(), graph.Position(d.Uvarint())}
 		if cursor := d.Uvarint(); cursor > 0 {
-			s.HasCursor, s.Cursor = true, cursor-1
+			s.HasCursor, s.Cursor = true, graph.Position(cursor-1)
 		}
 		if s.Last > 0 && s.Remote >= graph.MaxShards {
 			d.Failf("stream row has the invalid destination shard %d", s.Remote)
@@ -98,9 +98,9 @@ func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 // accepted or rejected independently. Its result is a []DeliverResult in the same order.
 type Delivery struct {
 	From          uint32
-	Epoch         uint64
-	After         uint64
-	UpTo          uint64 // if not 0, the stream has no other records up to this position
+	Epoch         Epoch
+	After         graph.Position
+	UpTo          graph.Position // if not 0, the stream has no other records up to this position
 	Predecessor   Predecessor
 	SchemaVersion uint64 // minimum schema version needed to apply the rows
 	Rows          [][]byte
@@ -112,7 +112,7 @@ func (v *Delivery) Encode() []byte { return v.AppendTo([]byte{CmdDeliver}) }
 // AppendTo appends v to a CmdDeliver.
 func (v *Delivery) AppendTo(cmd []byte) []byte {
 	cmd = appendUvarints(cmd,
-		v.SchemaVersion, uint64(v.From), v.Epoch, v.After, v.UpTo, uint64(v.Predecessor.Shard), v.Predecessor.Base, uint64(len(v.Rows)))
+		v.SchemaVersion, uint64(v.From), uint64(v.Epoch), uint64(v.After), uint64(v.UpTo), uint64(v.Predecessor.Shard), uint64(v.Predecessor.Base), uint64(len(v.Rows)))
 	for _, r := range v.Rows {
 		cmd = wire.AppendBytes(cmd, r)
 	}
@@ -128,8 +128,8 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 	}
 	d, v := wire.Decoder{Rest: b}, &buf.Delivery
 	for v.Rows = buf.rows[:0]; ; v.Rows = v.Rows[:0] {
-		v.SchemaVersion, v.From, v.Epoch, v.After, v.UpTo = d.Uvarint(), d.Uint32(), d.Uvarint(), d.Uvarint(), d.Uvarint()
-		v.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
+		v.SchemaVersion, v.From, v.Epoch, v.After, v.UpTo = d.Uvarint(), d.Uint32(), Epoch(d.Uvarint()), graph.Position(d.Uvarint()), graph.Position(d.Uvarint())
+		v.Predecessor = Predecessor{d.Uint32(), graph.Position(d.Uvarint())}
 		for n := d.Count(); n > 0 && d.Err == nil; n-- {
 			v.Rows = append(v.Rows, d.Bytes())
 		}
@@ -168,9 +168,12 @@ const RecoveryGap = 1 << 40
 // check finds the missing inverse edges.
 type Skip struct {
 	From       uint32
-	Epoch      uint64
-	Cursor, To uint64
+	Epoch      Epoch
+	Cursor, To graph.Position
 }
 
 // Encode returns the command encoded for the Raft log.
 func (s Skip) Encode() []byte { return encode(CmdSkip, s) }
+
+// An Epoch counts the restores that a shard has applied. A shard rejects a delivery from another epoch.
+type Epoch uint64

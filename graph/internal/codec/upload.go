@@ -30,7 +30,7 @@ type UploadCommand struct {
 	// These fields are for UploadOpCheck and UploadOpBegin.
 	Source   uint64
 	Types    []graph.EdgeType // for a bulk load
-	Position uint64           // for a restore: the highest position in the backup
+	Position graph.Position   // for a restore: the highest position in the backup
 	Schema   []byte           // for a restore: the schema to install with the rows
 
 	Part graph.UploadPart // for UploadOpStage
@@ -61,18 +61,18 @@ type UploadState struct {
 
 // RestoreProgress is the part of an UploadState that only restores use.
 type RestoreProgress struct {
-	Epoch      uint64 // number of committed restores; deliveries from another epoch are rejected
-	Position   uint64 // highest position in the backup
-	Schema     []byte // schema to install with the rows
-	LastKey    []byte // key of the last row that was moved into place
-	LastActive int64  // log time of the client's last command
+	Epoch      Epoch          // number of committed restores; deliveries from another epoch are rejected
+	Position   graph.Position // highest position in the backup
+	Schema     []byte         // schema to install with the rows
+	LastKey    []byte         // key of the last row that was moved into place
+	LastActive int64          // log time of the client's last command
 }
 
 // LoadProgress is the part of an UploadState that only bulk loads use.
 type LoadProgress struct {
-	FencePosition uint64 // the shard's position when it was fenced
-	NextSlot      uint16 // first slot whose staged rows an abort has not deleted yet, or one past the last
-	Totals        Totals // edges in the staged parts
+	FencePosition graph.Position // the shard's position when it was fenced
+	NextSlot      uint16         // first slot whose staged rows an abort has not deleted yet, or one past the last
+	Totals        Totals         // edges in the staged parts
 }
 
 const uploadVersion = 3

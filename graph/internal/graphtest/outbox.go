@@ -18,12 +18,12 @@ func OutboxTo(t *testing.T, m *state.Machine, to uint32) [][]byte {
 }
 
 // OutboxAfter is like OutboxTo, but returns only the rows that end after the given position.
-func OutboxAfter(t *testing.T, m *state.Machine, to uint32, after uint64) (rows [][]byte) {
+func OutboxAfter(t *testing.T, m *state.Machine, to uint32, after graph.Position) (rows [][]byte) {
 	t.Helper()
 	v, err := m.Views().Acquire()
 	Must(t, err)
 	defer v.Release()
-	Must(t, v.ScanOutbox(to, after, func(row []byte, _ uint64) (bool, error) {
+	Must(t, v.ScanOutbox(to, after, func(row []byte, _ graph.Position) (bool, error) {
 		rows = append(rows, slices.Clone(row))
 		return true, nil
 	}))

@@ -3,6 +3,8 @@ package outbox
 import (
 	"slices"
 	"time"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // Backlog returns the size of the unacknowledged rows and the age of the oldest one.
@@ -23,7 +25,7 @@ type backlog struct {
 
 // rowGroup summarizes consecutive unacknowledged rows.
 type rowGroup struct {
-	last  uint64
+	last  graph.Position
 	bytes int
 	rows  int
 	at    time.Time
@@ -37,7 +39,7 @@ const groupInterval = 100 * time.Millisecond
 // maxGroupBytes limits the size of a rowGroup.
 const maxGroupBytes = 64 << 10
 
-func (b *backlog) add(last uint64, size int, now time.Time) {
+func (b *backlog) add(last graph.Position, size int, now time.Time) {
 	b.bytes += size
 	if n := len(b.groups); n > 0 {
 		if g := &b.groups[n-1]; now.Sub(g.at) < groupInterval && g.bytes+size <= maxGroupBytes {
@@ -48,7 +50,7 @@ func (b *backlog) add(last uint64, size int, now time.Time) {
 	b.groups = append(b.groups, rowGroup{last, size, 1, now})
 }
 
-func (b *backlog) removeUpTo(pos uint64) {
+func (b *backlog) removeUpTo(pos graph.Position) {
 	n := 0
 	for ; n < len(b.groups) && b.groups[n].last <= pos; n++ {
 		b.bytes -= b.groups[n].bytes
@@ -58,7 +60,7 @@ func (b *backlog) removeUpTo(pos uint64) {
 
 // replaceUpTo replaces the totals of the rows up to position pos with counted, which holds the
 // result of counting those rows again.
-func (b *backlog) replaceUpTo(pos uint64, counted backlog) {
+func (b *backlog) replaceUpTo(pos graph.Position, counted backlog) {
 	b.removeUpTo(pos)
 	*b = backlog{groups: append(counted.groups, b.groups...), bytes: counted.bytes + b.bytes}
 }

@@ -21,11 +21,11 @@ type Outbox struct {
 
 	mu      sync.Mutex // serializes changes to streams and guards the other fields
 	running bool
-	epoch   uint64
+	epoch   codec.Epoch
 	streams atomic.Pointer[[]*Stream] // copy-on-write and indexed by destination; unused elements are nil
 	// lastTrim is the last periodic trim command, and lastEnd is the outbox's last position at that time.
 	lastTrim codec.Trim
-	lastEnd  uint64
+	lastEnd  graph.Position
 }
 
 // New returns an outbox that reads its rows from the shard snapshots that views publishes. It sends
@@ -38,7 +38,7 @@ func New(views *view.Publisher, sender *Sender) *Outbox {
 
 // Start resumes each stream at its oldest stored row. A stream skips the rows that its receiver
 // reports as applied. Start must not be called while the outbox is running.
-func (o *Outbox) Start(epoch uint64, streams []*codec.Stream) {
+func (o *Outbox) Start(epoch codec.Epoch, streams []*codec.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.running, o.epoch, o.lastTrim, o.lastEnd = true, epoch, codec.Trim{}, 0
@@ -192,7 +192,7 @@ func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 
 // AckedUpTo reports whether all destination shards have acknowledged their records up to position
 // pos.
-func (o *Outbox) AckedUpTo(pos uint64) bool {
+func (o *Outbox) AckedUpTo(pos graph.Position) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	acked := true
@@ -210,7 +210,7 @@ func (o *Outbox) Trim() codec.Trim {
 
 // trim returns a command that deletes the shared rows that all their destinations have
 // acknowledged. It also returns the position of the outbox's last record. o.mu must be held.
-func (o *Outbox) trim() (t codec.Trim, end uint64) {
+func (o *Outbox) trim() (t codec.Trim, end graph.Position) {
 	t = codec.Trim{Epoch: o.epoch, UpTo: math.MaxUint64}
 	o.forEachStream(func(s *Stream) {
 		if s.trimmed, end = s.acked, max(end, s.last); s.acked > 0 {

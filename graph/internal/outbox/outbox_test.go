@@ -32,11 +32,11 @@ func (s testStream) locked(fn func()) {
 	fn()
 }
 
-func (s testStream) push(last uint64, row []byte) {
+func (s testStream) push(last graph.Position, row []byte) {
 	s.locked(func() { s.Stream.push(last, row, time.Now()) })
 }
-func (s testStream) ack(pos uint64) { s.locked(func() { s.Stream.ack(pos, time.Now()) }) }
-func (s testStream) fail(err error) { s.locked(func() { s.Stream.fail(err) }) }
+func (s testStream) ack(pos graph.Position) { s.locked(func() { s.Stream.ack(pos, time.Now()) }) }
+func (s testStream) fail(err error)         { s.locked(func() { s.Stream.fail(err) }) }
 
 // The sender's memory use must stay small while a receiver is down for hours.
 func TestBacklogGroupsRows(t *testing.T) {
@@ -44,7 +44,7 @@ func TestBacklogGroupsRows(t *testing.T) {
 	row := make([]byte, 50)
 	const rows = 1_000_000
 	for i := range uint64(rows) {
-		s.push(i+1, row)
+		s.push(graph.Position(i+1), row)
 	}
 	n := 0
 	for _, r := range s.backlog.groups {
@@ -73,7 +73,7 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 		expect("first change after an idle hour", false, false)
 		for pos := range uint64(5) {
 			time.Sleep(outboxStuckAfter / 2)
-			s.ack(pos + 1)
+			s.ack(graph.Position(pos + 1))
 		}
 		expect("slow progress", false, false)
 		s.fail(graph.ErrUnreachable)

@@ -45,7 +45,7 @@ func (p *deliveryProgress) leaderless() time.Duration {
 }
 
 // extend updates the position of the newest record to deliver.
-func (s *Stream) extend(last uint64, now time.Time) {
+func (s *Stream) extend(last graph.Position, now time.Time) {
 	if s.acked >= s.last {
 		s.progress.restart(now)
 	}

@@ -1,6 +1,10 @@
 package outbox
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+)
 
 // A rowQueue holds the oldest unacknowledged rows of a stream in memory.
 type rowQueue struct {
@@ -10,12 +14,12 @@ type rowQueue struct {
 }
 
 type queuedRow struct {
-	last    uint64
+	last    graph.Position
 	records []byte
 	removed signal // notified when the row leaves the queue, to wake the writers that wait for it
 }
 
-func (q *rowQueue) push(last uint64, records []byte) {
+func (q *rowQueue) push(last graph.Position, records []byte) {
 	q.rows = append(q.rows, queuedRow{last: last, records: records})
 	q.bytes += len(records)
 	q.unsentBytes += len(records)
@@ -32,7 +36,7 @@ func (q *rowQueue) takeUnsent() *queuedRow {
 }
 
 // removeUpTo removes the rows that end at or before pos.
-func (q *rowQueue) removeUpTo(pos uint64) {
+func (q *rowQueue) removeUpTo(pos graph.Position) {
 	n := 0
 	for ; n < len(q.rows) && q.rows[n].last <= pos; n++ {
 		if n == q.sent {
@@ -52,7 +56,7 @@ const maxIdleRows = 16
 
 // find returns the first row that ends at or after pos, or nil. It searches backward, because
 // writers wait for recent rows.
-func (q *rowQueue) find(pos uint64) (r *queuedRow) {
+func (q *rowQueue) find(pos graph.Position) (r *queuedRow) {
 	for i := len(q.rows) - 1; i >= 0 && q.rows[i].last >= pos; i-- {
 		r = &q.rows[i]
 	}

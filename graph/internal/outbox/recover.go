@@ -11,7 +11,7 @@ import (
 // has lost records. It does so once after each recovery of that shard from quorum loss. A recovery
 // is detected when the positions received from that shard jump by RecoveryGap.
 func (s *Stream) probeIfRecovered() {
-	if recoveries := s.views.Received(s.To()) / codec.RecoveryGap; s.sent > 0 && recoveries > s.probed {
+	if recoveries := uint64(s.views.Received(s.To()) / codec.RecoveryGap); s.sent > 0 && recoveries > s.probed {
 		s.probed, s.probe = recoveries, true
 		s.advance()
 	}
@@ -19,7 +19,7 @@ func (s *Stream) probeIfRecovered() {
 
 // handleLostRecords handles a receiver that lost acknowledged records while recovering from quorum
 // loss. It makes the receiver skip the records that this shard has deleted, and resends the others.
-func (s *Stream) handleLostRecords(cursor uint64) {
+func (s *Stream) handleLostRecords(cursor graph.Position) {
 	s.acked, s.backlog.stale = max(cursor, s.trimmed), true
 	if cursor >= s.trimmed {
 		s.fail(fmt.Errorf("shard %d lost acknowledged records; resending them", s.To()))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 )
@@ -56,7 +57,7 @@ func (s *Stream) resume() {
 // the oldest ones if there are too many to hold in memory.
 type storeRead struct {
 	to                 uint32
-	after, upTo, reach uint64
+	after, upTo, reach graph.Position
 	recount            bool      // whether to also count all rows in the range, for the backlog
 	since              time.Time // stored rows have no timestamp, so they are assumed to be this old
 
@@ -76,7 +77,7 @@ func (r *storeRead) run(views *view.Publisher) error {
 	if r.upTo > max(v.Position, r.reach) {
 		return fmt.Errorf("shard %d has not published outbox position %d", v.Shard, r.upTo)
 	}
-	return v.ScanOutbox(r.to, r.after, func(row []byte, last uint64) (more bool, err error) {
+	return v.ScanOutbox(r.to, r.after, func(row []byte, last graph.Position) (more bool, err error) {
 		if last > r.upTo {
 			return false, nil
 		}
@@ -97,7 +98,7 @@ func (r *storeRead) run(views *view.Publisher) error {
 // sliceRow extracts about maxBytes of records with positions > after from row. It also
 // returns the last position included. Slicing is needed because a row can exceed the maximum
 // command size if one log entry unhides many edges with properties.
-func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64, err error) {
+func sliceRow(row []byte, after graph.Position, maxBytes int) (part []byte, last graph.Position, err error) {
 	var w codec.RowWriter
 	r := codec.ReadRow(row)
 	for len(w.Buf) < maxBytes && r.Next() {

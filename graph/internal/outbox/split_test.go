@@ -27,7 +27,7 @@ func (c *cluster) splitAtVertex(parent uint32, v graph.Vertex) uint32 {
 // newSplitCluster returns a cluster in which shard 0 has an undelivered record for shard 1, and
 // the record's position. Shard 1 has been split, so shard 2 now owns the record's slot. The routing
 // table of shard 0 does not include the split.
-func newSplitCluster(t *testing.T) (c *cluster, pos uint64) {
+func newSplitCluster(t *testing.T) (c *cluster, pos graph.Position) {
 	c = newCluster(t, 2)
 	note := graph.Vertex{Type: 2, ID: c.vertex(2, 1)}
 	c.toggle(0, 1, 1)
@@ -37,7 +37,7 @@ func newSplitCluster(t *testing.T) (c *cluster, pos uint64) {
 
 // pollAck returns the result of WaitAcked for a write that was applied before any split. It returns
 // graph.ErrInversePending instead of blocking.
-func (c *cluster) pollAck(from, to uint32, pos uint64) error {
+func (c *cluster) pollAck(from, to uint32, pos graph.Position) error {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	cancel()
 	return c.outboxes[from].Stream(to).WaitAcked(ctx, pos, 0)

@@ -18,16 +18,16 @@ import (
 type Stream struct {
 	dest  *destination
 	views *view.Publisher // views of the sending shard
-	epoch uint64
+	epoch codec.Epoch
 	pred  codec.Predecessor
 
 	// Invariant: trimmed <= acked <= sent <= loaded.
-	trimmed uint64 // rows up to this position may be deleted
-	acked   uint64
-	sent    uint64
-	loaded  uint64 // queue holds all rows in (acked, loaded]; later rows must be read from the store
-	last    uint64 // position of the last published row
-	reach   uint64 // see codec.Stream.Reach
+	trimmed graph.Position // rows up to this position may be deleted
+	acked   graph.Position
+	sent    graph.Position
+	loaded  graph.Position // queue holds all rows in (acked, loaded]; later rows must be read from the store
+	last    graph.Position // position of the last published row
+	reach   graph.Position // see codec.Stream.Reach
 	queue   rowQueue
 	backlog backlog
 	changed signal // wakes the writers that wait for a row that is not in queue
@@ -47,7 +47,8 @@ type Stream struct {
 	// routesVersion is the version of the routes when the stream was created or last reloaded.
 	// Routing changes up to that version may have redirected records with positions up to
 	// reroutedUpTo to another shard.
-	reroutedUpTo, routesVersion uint64
+	reroutedUpTo  graph.Position
+	routesVersion uint64
 	// lastSlot is the highest slot that was routed to the receiver at that time. The stream keeps its
 	// own copy, because new routes are published before Reroute discards the queued rows.
 	lastSlot graph.Slot
@@ -57,7 +58,7 @@ type Stream struct {
 func (s *Stream) To() uint32 { return s.dest.shard }
 
 // push adds the next row. If the queue is full, the row is read from the store later.
-func (s *Stream) push(last uint64, records []byte, now time.Time) {
+func (s *Stream) push(last graph.Position, records []byte, now time.Time) {
 	if last <= s.last {
 		return // The row was already stored when the stream was started or rerouted.
 	}
@@ -149,7 +150,7 @@ func (s *Stream) handleResult(r *codec.DeliverResult, now time.Time) {
 	s.fail(fmt.Errorf("delivery from shard %d to %d was rejected: %s", s.views.Shard(), s.To(), r.Rejected))
 }
 
-func (s *Stream) ack(cursor uint64, now time.Time) {
+func (s *Stream) ack(cursor graph.Position, now time.Time) {
 	s.unavailable = false
 	s.progress.responded()
 	if cursor <= s.acked {

@@ -16,7 +16,7 @@ var ErrRerouted = errors.New("a shard split may have redirected the outbox recor
 // graph.ErrInversePending if ctx ends, the stream stops or the receiver is unavailable. It returns
 // ErrRerouted if a routing change newer than routesVersion may have redirected the records to
 // another shard.
-func (s *Stream) WaitAcked(ctx context.Context, pos, routesVersion uint64) error {
+func (s *Stream) WaitAcked(ctx context.Context, pos graph.Position, routesVersion uint64) error {
 	for {
 		s.dest.mu.Lock()
 		changed, err := s.poll(pos, routesVersion)
@@ -34,7 +34,7 @@ func (s *Stream) WaitAcked(ctx context.Context, pos, routesVersion uint64) error
 
 // poll is the non-blocking part of WaitAcked. If the result is not known yet, it returns a channel
 // that is closed when the caller should poll again.
-func (s *Stream) poll(pos, routesVersion uint64) (<-chan struct{}, error) {
+func (s *Stream) poll(pos graph.Position, routesVersion uint64) (<-chan struct{}, error) {
 	switch {
 	case pos <= s.reroutedUpTo && routesVersion < s.routesVersion:
 		return nil, ErrRerouted

@@ -13,7 +13,7 @@ import (
 // for all of them instead of one for each.
 type slotCounts struct {
 	mu      sync.Mutex
-	version uint64 // version of the newest count
+	version Version // version of the newest count
 	tables  []countTable
 	size    int // bytes
 	hits    uint64
@@ -32,7 +32,7 @@ const (
 
 // table returns the table for a kind of list. It returns nil if there is none, or if a reader with
 // the given version must not see the slot's counts.
-func (s *slotCounts) table(kind, version uint64) *countTable {
+func (s *slotCounts) table(kind uint64, version Version) *countTable {
 	if Visible(s.version, version) {
 		for i := range s.tables {
 			if s.tables[i].kind == kind {
@@ -45,7 +45,7 @@ func (s *slotCounts) table(kind, version uint64) *countTable {
 
 // advance sets the slot's version before a count is stored. It discards the existing counts if
 // they are not valid for that version.
-func (s *slotCounts) advance(version uint64) {
+func (s *slotCounts) advance(version Version) {
 	AssertForward(s.version, version)
 	if !Visible(s.version, version) {
 		s.tables = nil
@@ -95,7 +95,7 @@ func (c *Cache) trimAndUnlock(s *slotCounts, k Key) {
 
 // Count returns the length of a list for a reader whose snapshot has the given version. head is
 // the key of the list's head page.
-func (c *Cache) Count(head Key, version uint64) (n uint64, known bool) {
+func (c *Cache) Count(head Key, version Version) (n uint64, known bool) {
 	s := c.lockSlot(head)
 	if t := s.table(head.kind, version); t != nil {
 		n, known = t.get(head.id)
@@ -109,7 +109,7 @@ func (c *Cache) Count(head Key, version uint64) (n uint64, known bool) {
 
 // isAbsent reports whether a scan has shown that a head page does not exist. A cached count of 0 is
 // not enough to show this, because a list keeps its head page when it becomes empty.
-func (c *Cache) isAbsent(head Key, version uint64) bool {
+func (c *Cache) isAbsent(head Key, version Version) bool {
 	s := c.lockSlot(head)
 	defer s.mu.Unlock()
 	t := s.table(head.kind, version)
@@ -119,10 +119,10 @@ func (c *Cache) isAbsent(head Key, version uint64) bool {
 // FillCount is like Fill, but caches only the length of a list. If scan is true, the caller should
 // read ahead and pass the result to FillScan. The scan starts at the vertex ID from, and covers the
 // lists that have the same slot, vertex type, edge type and direction as head.
-func (c *Cache) FillCount(head Key, n, version uint64, latest *atomic.Uint64) (from uint64, scan bool) {
+func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Uint64) (from uint64, scan bool) {
 	s := c.lockSlot(head)
 	defer c.trimAndUnlock(s, head)
-	if latest.Load() != version {
+	if Version(latest.Load()) != version {
 		return 0, false
 	}
 	s.advance(version)
@@ -146,11 +146,11 @@ type VertexCount struct{ ID, Count uint64 }
 
 // FillScan caches the result of a scan that FillCount requested. counts must include every stored
 // list that has a vertex ID in [from, to) and the same slot, types and direction as head.
-func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, version uint64, latest *atomic.Uint64) {
+func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, version Version, latest *atomic.Uint64) {
 	s := c.lockSlot(head)
 	defer c.trimAndUnlock(s, head)
 	t := s.table(head.kind, version)
-	if latest.Load() != version || t == nil || t.scanned != from {
+	if Version(latest.Load()) != version || t == nil || t.scanned != from {
 		return
 	}
 	s.advance(version)
@@ -161,7 +161,7 @@ func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, versio
 }
 
 // replaceCount updates the cached count after a head page was written.
-func (c *Cache) replaceCount(head Key, page *edgelist.Page, version uint64) {
+func (c *Cache) replaceCount(head Key, page *edgelist.Page, version Version) {
 	n, ok := edgelist.CountFromHead(page)
 	if !ok {
 		n = UnknownCount
@@ -171,7 +171,7 @@ func (c *Cache) replaceCount(head Key, page *edgelist.Page, version uint64) {
 
 // SetCount records a count that the state machine wrote at the given version. It skips a key that
 // is neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
-func (c *Cache) SetCount(head Key, n, version uint64) {
+func (c *Cache) SetCount(head Key, n uint64, version Version) {
 	s := c.lockSlot(head)
 	s.advance(version)
 	s.update(head, n)

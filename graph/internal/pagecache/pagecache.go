@@ -75,11 +75,14 @@ func New(bytes int) *Cache {
 	}
 }
 
+// A Version numbers the batches that a replica writes to the store. See the package comment.
+type Version uint64
+
 // NewRange reserves an unused range of versions and returns its first number.
-func (c *Cache) NewRange() uint64 { return c.ranges.Add(1) << rangeShift }
+func (c *Cache) NewRange() Version { return Version(c.ranges.Add(1) << rangeShift) }
 
 // SameRange reports whether two versions belong to the same version range.
-func SameRange(a, b uint64) bool { return a>>rangeShift == b>>rangeShift }
+func SameRange(a, b Version) bool { return a>>rangeShift == b>>rangeShift }
 
 // MakeKey returns the key of a list page.
 func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
@@ -97,11 +100,11 @@ func StringIDKey(v graph.Vertex) Key {
 }
 
 // Visible reports whether a reader may use a cache entry. The arguments are their versions.
-func Visible(entry, reader uint64) bool { return entry <= reader && SameRange(entry, reader) }
+func Visible(entry, reader Version) bool { return entry <= reader && SameRange(entry, reader) }
 
 // AssertForward panics if a cache entry is about to move to an earlier version of its version range. It does
 // nothing unless package invariants is enabled.
-func AssertForward(from, to uint64) {
+func AssertForward(from, to Version) {
 	if invariants.Enabled && to < from && SameRange(from, to) {
 		panic(fmt.Sprintf("bug: a cache entry of version %d is replaced by one of version %d", from, to))
 	}
@@ -120,16 +123,16 @@ func (c *Cache) partitionLimit() int {
 
 // Get returns a page for a reader whose snapshot has the given version. It returns (nil,
 // false) on a miss and (nil, true) if the page is known not to exist.
-func (c *Cache) Get(k Key, version uint64) (page *edgelist.Page, known bool) {
+func (c *Cache) Get(k Key, version Version) (page *edgelist.Page, known bool) {
 	return c.get(k, version, true)
 }
 
 // GetForWrite is like Get, but does not affect WasRead. Only the shard's state machine calls it.
-func (c *Cache) GetForWrite(k Key, version uint64) (page *edgelist.Page, known bool) {
+func (c *Cache) GetForWrite(k Key, version Version) (page *edgelist.Page, known bool) {
 	return c.get(k, version, false)
 }
 
-func (c *Cache) get(k Key, version uint64, markRead bool) (page *edgelist.Page, known bool) {
+func (c *Cache) get(k Key, version Version, markRead bool) (page *edgelist.Page, known bool) {
 	// Allocating can block on the garbage collector, so the page is decoded after unlocking.
 	var buf [maxEncoded]byte
 	n := 0
@@ -154,25 +157,25 @@ func (c *Cache) get(k Key, version uint64, markRead bool) (page *edgelist.Page, 
 
 // Fill caches a page that was read from the snapshot with the given version. It does
 // nothing if the shard has written a newer version since, because the page may then be stale.
-func (c *Cache) Fill(k Key, page *edgelist.Page, version uint64, latest *atomic.Uint64) {
+func (c *Cache) Fill(k Key, page *edgelist.Page, version Version, latest *atomic.Uint64) {
 	c.fill(entry{key: k, version: version, wasRead: true}, page, latest)
 }
 
 // FillForWrite is like Fill, but WasRead remains false. Only the shard's state machine calls it.
-func (c *Cache) FillForWrite(k Key, page *edgelist.Page, version uint64, latest *atomic.Uint64) {
+func (c *Cache) FillForWrite(k Key, page *edgelist.Page, version Version, latest *atomic.Uint64) {
 	c.fill(entry{key: k, version: version}, page, latest)
 }
 
 func (c *Cache) fill(e entry, page *edgelist.Page, latest *atomic.Uint64) {
 	p, hash := c.lockPartition(e.key)
 	defer p.mu.Unlock()
-	if latest.Load() == e.version {
+	if Version(latest.Load()) == e.version {
 		p.putPage(e, hash, page, c.partitionLimit())
 	}
 }
 
 // Replace caches a page that was written at the given version. Only the shard's state machine calls it.
-func (c *Cache) Replace(k Key, page *edgelist.Page, version uint64) {
+func (c *Cache) Replace(k Key, page *edgelist.Page, version Version) {
 	p, hash := c.lockPartition(k)
 	old, _ := p.peek(k, hash)
 	p.putPage(entry{key: k, version: version, wasRead: old.wasRead}, hash, page, c.partitionLimit())
@@ -195,7 +198,7 @@ func (c *Cache) Drop(k Key) {
 
 // WasRead reports whether the page is cached in the version range of the given version, and a reader has
 // used it since it entered the cache. It is false for a page that only writes have used.
-func (c *Cache) WasRead(k Key, version uint64) bool {
+func (c *Cache) WasRead(k Key, version Version) bool {
 	p, hash := c.lockPartition(k)
 	defer p.mu.Unlock()
 	e, ok := p.peek(k, hash)

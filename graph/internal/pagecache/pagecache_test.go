@@ -17,7 +17,7 @@ func TestRangesIsolatePages(t *testing.T) {
 	for _, v := range []struct {
 		what  string
 		k     Key
-		cut   uint64
+		cut   Version
 		known bool
 	}{
 		{"same version", k, first + 3, true},

@@ -43,7 +43,7 @@ const (
 // entry is a cached page. If both page and encoded are empty, the page is known not to exist.
 type entry struct {
 	key     Key
-	version uint64
+	version Version
 	page    *edgelist.Page
 	encoded []byte
 	wasRead bool // a reader has used this page or an earlier version of it
@@ -65,7 +65,7 @@ func (s *segment) get(k Key, hash uint32, markRead bool) (entry, bool) {
 		return entry{}, false
 	}
 	b, le := s.record(addr), binary.LittleEndian
-	e := entry{key: Key{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}, version: le.Uint64(b[24:])}
+	e := entry{key: Key{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}, version: Version(le.Uint64(b[24:]))}
 	if e.key != k {
 		return entry{}, false
 	}
@@ -103,7 +103,7 @@ func (s *segment) put(hash uint32, e *entry) {
 	le.PutUint64(b, e.key.id)
 	le.PutUint64(b[8:], e.key.kind)
 	le.PutUint64(b[16:], e.key.page)
-	le.PutUint64(b[24:], e.version)
+	le.PutUint64(b[24:], uint64(e.version))
 	le.PutUint32(b[32:], form)
 	if b[wasReadAt] = 0; e.wasRead {
 		b[wasReadAt] = 1

@@ -38,11 +38,11 @@ func (c *Cache) lock(key []byte) (*bytecache.Stripe, uint64) {
 
 // Get appends the cached row of key to dst. known is false unless the cache has a row that is valid
 // for a snapshot of the given version.
-func (c *Cache) Get(dst, key []byte, version uint64) (row []byte, known bool) {
+func (c *Cache) Get(dst, key []byte, version pagecache.Version) (row []byte, known bool) {
 	s, hash := c.lock(key)
 	defer s.Unlock()
 	value := s.Get(hash, key)
-	if value == nil || !pagecache.Visible(binary.LittleEndian.Uint64(value), version) {
+	if value == nil || !pagecache.Visible(pagecache.Version(binary.LittleEndian.Uint64(value)), version) {
 		return nil, false
 	}
 	return append(dst, value[versionBytes:]...), true
@@ -50,22 +50,22 @@ func (c *Cache) Get(dst, key []byte, version uint64) (row []byte, known bool) {
 
 // Fill caches a row that was read from a snapshot of the given version. It does nothing unless
 // that is still the shard's latest version, because a later batch may have changed the row.
-func (c *Cache) Fill(key, row []byte, version uint64, latest *atomic.Uint64) {
+func (c *Cache) Fill(key, row []byte, version pagecache.Version, latest *atomic.Uint64) {
 	s, hash := c.lock(key)
 	defer s.Unlock()
-	if latest.Load() == version {
-		s.Put(hash, key, binary.LittleEndian.AppendUint64(make([]byte, 0, versionBytes), version), row)
+	if pagecache.Version(latest.Load()) == version {
+		s.Put(hash, key, binary.LittleEndian.AppendUint64(make([]byte, 0, versionBytes), uint64(version)), row)
 	}
 }
 
 // Replace updates a cached row that the batch with the given version writes. It ignores keys
 // that are not cached, so that writes to unread counters do not evict useful rows.
-func (c *Cache) Replace(key, row []byte, version uint64) {
+func (c *Cache) Replace(key, row []byte, version pagecache.Version) {
 	s, hash := c.lock(key)
 	defer s.Unlock()
 	if value := s.Peek(hash, key); len(value) == versionBytes+len(row) {
-		pagecache.AssertForward(binary.LittleEndian.Uint64(value), version)
-		binary.LittleEndian.PutUint64(value, version)
+		pagecache.AssertForward(pagecache.Version(binary.LittleEndian.Uint64(value)), version)
+		binary.LittleEndian.PutUint64(value, uint64(version))
 		copy(value[versionBytes:], row)
 	} else if value != nil {
 		s.Delete(hash)

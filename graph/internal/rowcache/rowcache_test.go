@@ -14,7 +14,7 @@ import (
 // the shard's state is replaced.
 func TestCacheMatchesSnapshots(t *testing.T) {
 	type snapshot struct {
-		version uint64
+		version pagecache.Version
 		rows    map[string]string
 	}
 	const maxBytes = 48 << 10
@@ -26,15 +26,15 @@ func TestCacheMatchesSnapshots(t *testing.T) {
 	for batch := range 100 {
 		rows := map[string]string{}
 		if batch%25 == 0 {
-			latest.Store(ranges.NewRange())
+			latest.Store(uint64(ranges.NewRange()))
 		} else {
 			maps.Copy(rows, snapshots[batch-1].rows)
 		}
-		snapshots = append(snapshots, snapshot{latest.Add(1), rows})
+		snapshots = append(snapshots, snapshot{pagecache.Version(latest.Add(1)), rows})
 		for range 200 {
 			key, row := randomKey(), fmt.Sprint(10 + r.IntN(90))[:r.IntN(3)]
 			rows[string(key)] = row
-			c.Replace(key, []byte(row), latest.Load())
+			c.Replace(key, []byte(row), pagecache.Version(latest.Load()))
 		}
 		for range 1000 {
 			s, key := snapshots[max(0, batch-r.IntN(2))], randomKey()

@@ -16,16 +16,16 @@ type changeLog struct {
 	rows     shardRows
 	activity *view.Activity
 
-	timeline  uint64
-	pos       uint64             // last position assigned
-	floor     uint64             // changes up to this position are trimmed
+	timeline  graph.Timeline
+	pos       graph.Position     // last position assigned
+	floor     graph.Position     // changes up to this position are trimmed
 	retention codec.LogRetention // Marks is nil until the leader has proposed limits
 
 	records        codec.RowWriter // records of the current entry
 	unwritten      []view.LogRow   // shared with views, so rows are only appended
 	unwrittenBytes int
 	unpublished    []graph.SlotPosition
-	storedFloor    uint64
+	storedFloor    graph.Position
 	retentionDirty bool
 }
 
@@ -67,17 +67,17 @@ func (l *changeLog) write(b kv.Batch) error {
 	return b.DeleteRange(kv.Span{Lower: l.key(0), Upper: l.key(l.floor + 1)})
 }
 
-func (l *changeLog) key(pos uint64) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
+func (l *changeLog) key(pos graph.Position) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
 
 // reserve allocates a position without marking any slot as changed, for example to number an
 // outbox record.
-func (l *changeLog) reserve() uint64 {
+func (l *changeLog) reserve() graph.Position {
 	l.pos++
 	return l.pos
 }
 
 // next allocates the next position and records it as the slot's latest change.
-func (l *changeLog) next(slot graph.Slot, key graph.HotKey) uint64 {
+func (l *changeLog) next(slot graph.Slot, key graph.HotKey) graph.Position {
 	l.pos++
 	l.activity.AddWrite(slot, key)
 	l.touch(slot)
@@ -100,7 +100,7 @@ func (l *changeLog) touch(slot graph.Slot) {
 }
 
 // append logs a change to data in the given slot and returns the change's position.
-func (l *changeLog) append(slot graph.Slot, rec codec.Record) uint64 {
+func (l *changeLog) append(slot graph.Slot, rec codec.Record) graph.Position {
 	rec.Position = l.next(slot, graph.HotKey{Vertex: rec.List.Vertex, Key: rec.Key})
 	l.records.Add(&rec)
 	return rec.Position
@@ -146,7 +146,7 @@ func (l *changeLog) setRetention(limits graph.Retention, now int64) {
 }
 
 // restartAt discards all logged changes and continues numbering changes after pos.
-func (l *changeLog) restartAt(pos uint64, now int64) {
+func (l *changeLog) restartAt(pos graph.Position, now int64) {
 	l.pos, l.floor = pos, pos
 	if l.retention.Marks != nil {
 		l.retention.Marks = []codec.LogMark{{Position: pos, Time: now, Written: l.retention.Written}}

@@ -24,7 +24,7 @@ type testCluster struct {
 	t           *testing.T
 	store       kv.Store
 	machines    map[uint32]*state.Machine
-	acked       map[[2]uint32]uint64 // acknowledged position by {sender, receiver}
+	acked       map[[2]uint32]graph.Position // acknowledged position by {sender, receiver}
 	index       uint64
 	model       graphtest.Model
 	smallPages  bool  // whether lists become trees after a few edges
@@ -34,7 +34,7 @@ type testCluster struct {
 }
 
 func newTestCluster(t *testing.T, numShards int) *testCluster {
-	s := &testCluster{t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{}, acked: map[[2]uint32]uint64{}, model: graphtest.Model{}}
+	s := &testCluster{t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{}, acked: map[[2]uint32]graph.Position{}, model: graphtest.Model{}}
 	for i := range numShards {
 		s.machines[uint32(i)] = graphtest.OpenInitialized(t, s.store, uint32(i), uint32(numShards))
 	}
@@ -168,7 +168,7 @@ func (s *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) c
 }
 
 // trimCommand acknowledges one stream up to pos. It spills the other streams' rows up to there.
-func trimCommand(epoch uint64, to uint32, pos uint64) []byte {
+func trimCommand(epoch codec.Epoch, to uint32, pos graph.Position) []byte {
 	return codec.Trim{Epoch: epoch, UpTo: pos, Acked: []codec.StreamPosition{{Shard: to, Position: pos}}}.Encode()
 }
 

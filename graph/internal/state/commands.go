@@ -84,7 +84,7 @@ var commands = [256]command{
 	codec.CmdStreamEnd: decoded(deferrable|fromPeers, func(m *Machine, c graph.Slot) (any, error) {
 		return m.applyStreamEnd(c), nil
 	}),
-	codec.CmdDrain: decoded(deferrable|fromPeers, func(m *Machine, c uint64) (any, error) {
+	codec.CmdDrain: decoded(deferrable|fromPeers, func(m *Machine, c graph.Position) (any, error) {
 		return m.applyDrain(c)
 	}),
 	codec.CmdSkip: decoded(fromPeers, func(m *Machine, c codec.Skip) (any, error) {

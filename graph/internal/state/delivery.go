@@ -99,7 +99,7 @@ func (m *Machine) applyStreamEnd(slot graph.Slot) codec.DeliverResult {
 }
 
 // applyDrain answers the query that codec.EncodeDrain describes.
-func (m *Machine) applyDrain(pos uint64) (codec.DeliverResult, error) {
+func (m *Machine) applyDrain(pos graph.Position) (codec.DeliverResult, error) {
 	res := codec.DeliverResult{Cursor: m.log.pos, Owners: m.meta.owners}
 	stored, err := m.streams.hasSharedUpTo(pos)
 	if stored || !m.streams.trimmedUpTo(pos) {

@@ -95,16 +95,16 @@ func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) e
 }
 
 // logChange logs a change to l and returns the change's position, which becomes the list's version.
-func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
+func (ew *edgeWriter) logChange(l *openList, rec codec.Record) graph.Position {
 	rec.List = l.key
 	pos := ew.logRecord(&rec)
-	l.w.SetVersion(pos)
+	l.w.SetVersion(uint64(pos))
 	return pos
 }
 
 // logRecord logs a change, updates the shard's edge counts and returns the change's position
 // in this shard.
-func (ew *edgeWriter) logRecord(rec *codec.Record) uint64 {
+func (ew *edgeWriter) logRecord(rec *codec.Record) graph.Position {
 	ew.lists.totals.Add(rec.List, rec.Kind)
 	return ew.log.append(graph.SlotOf(rec.List.Vertex), *rec)
 }

@@ -25,7 +25,7 @@ func (m *Machine) Stream(remote uint32) *codec.Stream           { return &m.stre
 func (m *Machine) Streams() []*codec.Stream                     { return m.streams.states() }
 func (m *Machine) Marks() map[graph.Vertex]codec.Mark           { return m.marks.byVertex }
 func (m *Machine) VertexState(v graph.Vertex) graph.VertexState { return m.marks.state(v) }
-func (m *Machine) Epoch() uint64                                { return m.restore.epoch() }
+func (m *Machine) Epoch() codec.Epoch                           { return m.restore.epoch() }
 func (m *Machine) RestorePhase() graph.UploadPhase              { return m.restore.Phase }
 func (m *Machine) RestoreRow() []byte                           { return m.restore.Encode() }
 func (m *Machine) ApplyCommand(cmd []byte) (any, error)         { return m.applyCommand(cmd) }
@@ -36,7 +36,7 @@ func (m *Machine) HasBlindAdds(key graph.ListKey) bool {
 	return len(adds) > 0 && m.lists.opened[headKey(&key)] == nil
 }
 
-func (m *Machine) SetCursor(remote uint32, pos uint64) {
+func (m *Machine) SetCursor(remote uint32, pos graph.Position) {
 	m.streams.setCursor(m.streams.get(remote), pos)
 }
 

@@ -63,9 +63,9 @@ func (ew *edgeWriter) deleteHidden(f forwardEdge) (graph.Outcome, error) {
 
 // countHiddenChange updates the list version and the edge totals after a hidden list has changed.
 // It returns the change's position but adds no record to the change log.
-func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint64 {
+func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) graph.Position {
 	pos := ew.log.next(graph.SlotOf(l.key.Vertex), graph.HotKey{Vertex: l.key.Vertex})
-	l.w.SetVersion(pos)
+	l.w.SetVersion(uint64(pos))
 	ew.lists.totals.Add(l.key, kind)
 	return pos
 }
@@ -132,7 +132,7 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 
 // move moves edge e from the list of visible edges to the list of hidden edges (RecHide) or back
 // (RecShow). It returns the position of the change.
-func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge) (uint64, error) {
+func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge) (graph.Position, error) {
 	visible, err := ew.lists.open(key)
 	if err != nil {
 		return 0, err
@@ -154,7 +154,7 @@ func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind co
 		return 0, to.wrap(cmp.Or(err, kv.Corruptionf("the edge to %d is both visible and hidden", e.Neighbor)))
 	}
 	pos := ew.logChange(visible, change)
-	hidden.w.SetVersion(pos)
+	hidden.w.SetVersion(uint64(pos))
 	ew.lists.totals.Add(hidden.key, hiddenChange)
 	return pos, nil
 }

@@ -48,7 +48,7 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 		res.Rejected = fmt.Errorf("shard %d already runs %d jobs: %w", jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
 		return res, nil
 	}
-	mark := codec.Mark{State: next, Job: jr.log.reserve(), StartTime: jr.meta.clock.Now, LastRequest: old.LastRequest}
+	mark := codec.Mark{State: next, Job: uint64(jr.log.reserve()), StartTime: jr.meta.clock.Now, LastRequest: old.LastRequest}
 	for _, l := range listsToScan(schema, v, next) {
 		n, err := jr.lists.count(l)
 		if err != nil {

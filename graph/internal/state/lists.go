@@ -124,7 +124,7 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 		if err != nil {
 			return nil, l.wrap(err)
 		}
-		w.SetVersion(version)
+		w.SetVersion(uint64(version))
 	}
 	l.w, l.headBytes = w, w.HeadMemSize()
 	ls.headBytes += l.headBytes
@@ -143,7 +143,7 @@ func (ls *listSet) touch(l *openList) {
 // blindAdds returns the edges that were added to a list without reading it and are not in the store
 // yet. It also returns the list's version. The list must not be open. The edges are valid until the
 // next call.
-func (ls *listSet) blindAdds(key *graph.ListKey) (edges []edgelist.Edge, version uint64) {
+func (ls *listSet) blindAdds(key *graph.ListKey) (edges []edgelist.Edge, version graph.Position) {
 	if ls.discarded[*key] {
 		return nil, 0
 	}
@@ -224,7 +224,7 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 
 // addBlind adds rec's edge to its list without reading the list, and sets the list's version to
 // pos. Call it only if canAddBlind returned true.
-func (ls *listSet) addBlind(rec *codec.Record, pos uint64) {
+func (ls *listSet) addBlind(rec *codec.Record, pos graph.Position) {
 	ls.unwritten.Add(view.BlindAdd{List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time, Position: pos})
 }
 
@@ -349,7 +349,7 @@ func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
 	ls.edges = ls.edges[:0]
 	for _, ref := range refs {
 		a := &ls.unwritten.Adds()[ref.add]
-		ls.edges, version = append(ls.edges, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}), a.Position
+		ls.edges, version = append(ls.edges, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}), uint64(a.Position)
 	}
 	if ls.buf, err = ls.scratch.AppendInsert(refs[0].appendKey(ls.buf[:0]), version, ls.edges); err != nil {
 		return err

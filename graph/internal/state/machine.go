@@ -34,7 +34,7 @@ type Config struct {
 	OnSplit func(child uint32)
 	// OnTimeline is called before new state becomes visible to readers. It receives the cluster
 	// history ID, which changes when a backup is restored.
-	OnTimeline func(timeline uint64)
+	OnTimeline func(timeline graph.Timeline)
 	// OnSchema is called with the shard's schema before state that depends on it becomes visible to readers.
 	OnSchema func(*graph.Schema)
 	// OnCorrupt is called when the replica detects corruption or another storage failure. The
@@ -87,7 +87,7 @@ type entryState struct {
 
 // batchState describes the Raft entries that have been applied but not yet written to the store.
 type batchState struct {
-	startPos   uint64
+	startPos   graph.Position
 	startTime  int64
 	deferrable bool        // all commands are deferrable
 	checkpoint uint64      // checkpoint ID under which to keep the next view, or 0

@@ -212,7 +212,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		}
 	case 14:
 		if rng.Intn(2) == 0 {
-			return codec.EncodeDrain(rng.Uint64() % (view.Position + 1))
+			return codec.EncodeDrain(graph.Position(rng.Uint64()) % (view.Position + 1))
 		}
 		return codec.EncodeStreamEnd(graph.SlotOf(vertex))
 	case 15:
@@ -344,7 +344,7 @@ func (r *reopenTest) backupAndRestore() {
 	s := r.running
 	s.drain()
 	r.compareStores()
-	rows, position := map[uint32][]byte{}, uint64(0)
+	rows, position := map[uint32][]byte{}, graph.Position(0)
 	for id, m := range s.machines {
 		rows[id], position = restorableRows(r.t, s.store, m.Applied().Descriptor), max(position, m.Applied().Position)
 	}

@@ -91,7 +91,7 @@ func TestInvalidCommandsStopShard(t *testing.T) {
 }
 
 // deliveryEnd returns the position of the last record in a delivery.
-func deliveryEnd(cmd []byte) (last uint64) {
+func deliveryEnd(cmd []byte) (last graph.Position) {
 	_ = codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error {
 		for _, row := range d.Rows {
 			_ = codec.ForEachRecordAfter(0, row, func(r *codec.Record) { last = r.Position })
@@ -127,7 +127,7 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	o := outbox.New(a.Views(), sender)
 	o.Start(0, []*codec.Stream{st})
 	defer o.Stop()
-	sent, parts, size := uint64(0), 0, 0
+	sent, parts, size := graph.Position(0), 0, 0
 	for ; sent < st.Last; parts++ {
 		cmd := <-commands
 		last := deliveryEnd(cmd)
@@ -170,13 +170,13 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	if len(rows) != 6 {
 		t.Fatalf("got %d outbox rows, want 6", len(rows))
 	}
-	last := func(row []byte) uint64 {
+	last := func(row []byte) graph.Position {
 		r := codec.ReadRow(row)
 		for r.Next() {
 		}
 		return r.Rec.Position
 	}
-	send := func(from, to int, after uint64) codec.DeliverResult {
+	send := func(from, to int, after graph.Position) codec.DeliverResult {
 		t.Helper()
 		d := codec.Delivery{From: 0, After: after, SchemaVersion: 1, Rows: rows[from:to]}
 		return graphtest.MustApply(t, b, 10, d.Encode())[0].([]codec.DeliverResult)[0]
@@ -315,7 +315,7 @@ func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 	it, err := v.Snapshot.NewIter(kv.PrefixSpan(codec.AppendLocalKey(nil, 0, codec.LocalChange)))
 	graphtest.Must(t, err)
 	defer it.Close()
-	last, count := uint64(0), uint64(0)
+	last, count := graph.Position(0), uint64(0)
 	for ok := it.First(); ok; ok = it.Next() {
 		value, err := it.Value()
 		graphtest.Must(t, err)

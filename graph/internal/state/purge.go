@@ -53,7 +53,7 @@ func (p *purger) start(since uint64) {
 	if p.running != nil {
 		since = min(since, p.running.Since)
 	}
-	p.set(&codec.Purge{Job: p.log.reserve(), Since: since})
+	p.set(&codec.Purge{Job: uint64(p.log.reserve()), Since: since})
 }
 
 // applyStep deletes the rows listed in one purge command. It ignores the command as a duplicate

@@ -86,6 +86,6 @@ func (m *Machine) ReplaceList(key graph.ListKey, edges []edgelist.Edge) error {
 			return err
 		}
 	}
-	l.w.SetVersion(m.log.pos)
+	l.w.SetVersion(uint64(m.log.pos))
 	return nil
 }

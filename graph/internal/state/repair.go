@@ -68,7 +68,7 @@ func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
 	if err != nil {
 		return err
 	}
-	l.w.SetVersion(ew.log.append(graph.SlotOf(key.Vertex), codec.Record{Kind: codec.RecRepaired, List: key}))
+	l.w.SetVersion(uint64(ew.log.append(graph.SlotOf(key.Vertex), codec.Record{Kind: codec.RecRepaired, List: key})))
 	return nil
 }
 
@@ -156,6 +156,6 @@ func (ew *edgeWriter) syncList(key graph.ListKey, e edgelist.Edge, want bool) (c
 	default:
 		return false, nil
 	}
-	l.w.SetVersion(ew.log.pos + 1) // syncInverse logs the change at this position.
+	l.w.SetVersion(uint64(ew.log.pos + 1)) // syncInverse logs the change at this position.
 	return true, l.wrap(err)
 }

@@ -109,7 +109,7 @@ func duplicateAddDeliveries(l graph.ListKey, src uint64) (ds []codec.Delivery) {
 		rec.Kind, rec.List, rec.Neighbor = codec.RecAdd, l, src
 		w := codec.RowWriter{}
 		w.Add(&rec)
-		ds = append(ds, codec.Delivery{From: 0, SchemaVersion: 1, After: uint64(i) * 5, Rows: [][]byte{w.Buf}})
+		ds = append(ds, codec.Delivery{From: 0, SchemaVersion: 1, After: graph.Position(uint64(i) * 5), Rows: [][]byte{w.Buf}})
 	}
 	return ds
 }
@@ -189,7 +189,7 @@ func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 	m, err := state.Open(cfg, pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer m.Close()
-	after := uint64(0)
+	after := graph.Position(0)
 	deliver := func(recs ...codec.Record) {
 		w := codec.RowWriter{}
 		for i := range recs {
@@ -201,7 +201,7 @@ func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 	}
 	var recs []codec.Record
 	for i := range uint64(600) { // These are enough edges to make the list a tree.
-		r := codec.Record{Kind: codec.RecAdd, List: in, Neighbor: i + 1, Time: int64(i + 1), Position: 2*i + 1}
+		r := codec.Record{Kind: codec.RecAdd, List: in, Neighbor: i + 1, Time: int64(i + 1), Position: graph.Position(2*i + 1)}
 		h := r
 		h.Kind, h.Position, h.Bits = codec.RecHide, r.Position+1, codec.HiddenBySource
 		recs = append(recs, r, h)

@@ -133,7 +133,7 @@ func (m *Machine) adoptRow(row *kv.Row) error {
 			return err
 		}
 		if mark.Running() { // A job ID is a position in the job's shard, so assign a new one.
-			mark.Job, mark.LastRequest = m.log.reserve(), 0
+			mark.Job, mark.LastRequest = uint64(m.log.reserve()), 0
 			row.Value = mark.Encode()
 		}
 	} else if l, page, isList := codec.ParseListKey(key); isList && len(page) == 0 {

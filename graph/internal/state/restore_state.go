@@ -28,7 +28,7 @@ type restoreState struct {
 }
 
 // epoch returns the delivery epoch, which is the number of committed restores.
-func (r *restoreState) epoch() uint64 { return r.Restore.Epoch }
+func (r *restoreState) epoch() codec.Epoch { return r.Restore.Epoch }
 
 // staging reports whether a restore is active and the shard may still abort it.
 func (r *restoreState) staging() bool { return r.Active && r.Phase < graph.UploadPrepared }

@@ -14,8 +14,9 @@ import (
 
 // loggedEntry records the position, size and time of a change log row.
 type loggedEntry struct {
-	pos, bytes uint64
-	at         int64
+	pos   graph.Position
+	bytes uint64
+	at    int64
 }
 
 // The change log must keep every change that is within all retention limits. It may exceed a limit only
@@ -34,7 +35,7 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 			defer func() { m.Close() }()
 			now, n := int64(1e9), uint64(0)
 			var history []loggedEntry
-			prevFloor := uint64(0) // position up to which earlier limits trimmed the log
+			prevFloor := graph.Position(0) // position up to which earlier limits trimmed the log
 			for i := range steps {
 				if i%(steps/len(bounds)) == 0 {
 					prevFloor = m.Applied().ChangeFloor
@@ -66,7 +67,7 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 
 // verifyRetention checks which entries of history the change log has trimmed, and that the log
 // tracks its size correctly.
-func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prevFloor uint64, now int64) {
+func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prevFloor graph.Position, now int64) {
 	t.Helper()
 	b := m.Applied().Retention.Bounds
 	var bytes uint64 // total size of the entries newer than e
@@ -74,7 +75,7 @@ func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prev
 		e := history[i]
 		exceedsLimits := func(slack uint64) bool {
 			entries, size, age := m.Applied().Position-e.pos, bytes, uint64(now-e.at)
-			return b.Entries > 0 && entries >= b.Entries+slack*2*codec.MinMarkEntries || b.Bytes > 0 && size >= b.Bytes+slack*2*codec.MinMarkBytes ||
+			return b.Entries > 0 && entries >= graph.Position(b.Entries+slack*2*codec.MinMarkEntries) || b.Bytes > 0 && size >= b.Bytes+slack*2*codec.MinMarkBytes ||
 				b.Age > 0 && age >= uint64(b.Age.Microseconds())+slack*5_000_000
 		}
 		switch trimmed := e.pos <= m.Applied().ChangeFloor; {

@@ -19,7 +19,7 @@ import (
 type OutboxListener interface {
 	// Start is called when the replica becomes the leader. streams describes the update stream to
 	// each other shard.
-	Start(epoch uint64, streams []*codec.Stream)
+	Start(epoch codec.Epoch, streams []*codec.Stream)
 	// Stop is called when the replica stops leading or its streams are discarded.
 	Stop()
 	// Append is called with each new shared outbox row, once the row is visible to readers.
@@ -30,10 +30,10 @@ type OutboxListener interface {
 
 type noOutbox struct{}
 
-func (noOutbox) Start(uint64, []*codec.Stream) {}
-func (noOutbox) Stop()                         {}
-func (noOutbox) Append([]byte)                 {}
-func (noOutbox) Reroute(*codec.Stream, uint64) {}
+func (noOutbox) Start(codec.Epoch, []*codec.Stream) {}
+func (noOutbox) Stop()                              {}
+func (noOutbox) Append([]byte)                      {}
+func (noOutbox) Reroute(*codec.Stream, uint64)      {}
 
 // streamSet tracks the ordered streams of updates that this shard exchanges with each other shard.
 // Applying a Raft entry visits only the streams that the entry uses, so its cost does not grow with
@@ -54,7 +54,7 @@ type streamSet struct {
 	moved   []codec.OutboxRow // stored rows that a split rewrites; nil records delete the row
 	deletes []kv.Span
 
-	sharedFloor uint64 // stored shared rows up to this position are deleted, or their deletion is pending
+	sharedFloor graph.Position // stored shared rows up to this position are deleted, or their deletion is pending
 }
 
 type stream struct {
@@ -105,7 +105,7 @@ func (ss *streamSet) markDirty(s *stream) {
 	}
 }
 
-func (ss *streamSet) setCursor(s *stream, pos uint64) {
+func (ss *streamSet) setCursor(s *stream, pos graph.Position) {
 	s.Cursor, s.HasCursor = pos, true
 	ss.markDirty(s)
 	if !s.received {
@@ -115,7 +115,7 @@ func (ss *streamSet) setCursor(s *stream, pos uint64) {
 
 // extendTo sets the last position of the stream to remote, and returns the stream. The
 // receiving shard is then advanced to pos even if no record has that number.
-func (ss *streamSet) extendTo(remote uint32, pos uint64) *stream {
+func (ss *streamSet) extendTo(remote uint32, pos graph.Position) *stream {
 	s := ss.get(remote)
 	s.Last, s.Reach, ss.rerouted = pos, pos, append(ss.rerouted, s)
 	ss.markDirty(s)
@@ -156,13 +156,13 @@ func (ss *streamSet) finishEntry() {
 
 // trimmedUpTo reports whether all outbox records up to pos have been trimmed, which implies that
 // their receivers have applied them.
-func (ss *streamSet) trimmedUpTo(pos uint64) bool {
+func (ss *streamSet) trimmedUpTo(pos graph.Position) bool {
 	return !slices.ContainsFunc(ss.states(), func(s *codec.Stream) bool { return s.Trimmed < min(pos, s.Last) })
 }
 
 // hasSharedUpTo reports whether a shared row has a record up to pos. Such a row can outlive the
 // acknowledgment of that record, because it also holds records for other shards.
-func (ss *streamSet) hasSharedUpTo(pos uint64) (found bool, err error) {
+func (ss *streamSet) hasSharedUpTo(pos graph.Position) (found bool, err error) {
 	it, err := ss.rows.store.NewIter(ss.span(codec.SharedOutbox, ss.sharedFloor, math.MaxUint64))
 	if err != nil {
 		return false, err
@@ -184,7 +184,7 @@ func (ss *streamSet) hasSharedUpTo(pos uint64) (found bool, err error) {
 	return found, err
 }
 
-func (ss *streamSet) applyTrim(t codec.Trim, epoch uint64) error {
+func (ss *streamSet) applyTrim(t codec.Trim, epoch codec.Epoch) error {
 	if t.Epoch != epoch {
 		return nil
 	}
@@ -203,7 +203,7 @@ func (ss *streamSet) applyTrim(t codec.Trim, epoch uint64) error {
 
 // deleteShared deletes the shared outbox rows up to a position. It first copies any unacknowledged
 // records in them to separate rows for their destinations. See codec.Trim.
-func (ss *streamSet) deleteShared(upTo uint64) error {
+func (ss *streamSet) deleteShared(upTo graph.Position) error {
 	spill := func(r codec.OutboxRow) {
 		if s := ss.get(r.To); r.Last > s.Trimmed {
 			s.Spilled, r.Records = r.Last, bytes.Clone(r.Records)
@@ -215,7 +215,7 @@ func (ss *streamSet) deleteShared(upTo uint64) error {
 	if upTo <= floor {
 		return nil
 	}
-	err := ss.scan(ss.span(codec.SharedOutbox, floor, upTo), func(last uint64, row []byte) error {
+	err := ss.scan(ss.span(codec.SharedOutbox, floor, upTo), func(last graph.Position, row []byte) error {
 		ss.sharedFloor = last
 		return codec.ForEachOutboxRow(row, spill)
 	})
@@ -233,22 +233,22 @@ func (ss *streamSet) deleteShared(upTo uint64) error {
 // store.
 func (ss *streamSet) needsWrite() bool { return len(ss.spilled) > 0 }
 
-func (ss *streamSet) key(remote uint32, pos uint64) []byte {
+func (ss *streamSet) key(remote uint32, pos graph.Position) []byte {
 	return codec.OutboxKey(nil, ss.rows.shard, remote, pos)
 }
 
 // span returns the keys of the outbox rows for remote that end in (after, upTo].
-func (ss *streamSet) span(remote uint32, after, upTo uint64) kv.Span {
+func (ss *streamSet) span(remote uint32, after, upTo graph.Position) kv.Span {
 	return kv.Span{Lower: ss.key(remote, after+1), Upper: append(ss.key(remote, upTo), 0)}
 }
 
-func (ss *streamSet) scan(span kv.Span, fn func(last uint64, row []byte) error) error {
+func (ss *streamSet) scan(span kv.Span, fn func(last graph.Position, row []byte) error) error {
 	return ss.rows.scan(span, func(it kv.Iterator) error {
 		row, err := it.Value()
 		if err != nil {
 			return err
 		}
-		return fn(binary.BigEndian.Uint64(it.Key()[len(it.Key())-8:]), row)
+		return fn(graph.Position(binary.BigEndian.Uint64(it.Key()[len(it.Key())-8:])), row)
 	})
 }
 
@@ -365,7 +365,7 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 		spilled = append(spilled, parts...)
 	}
 	ss.spilled = spilled
-	return ss.scan(ss.span(parent, from.Trimmed, math.MaxUint64), func(last uint64, row []byte) error {
+	return ss.scan(ss.span(parent, from.Trimmed, math.MaxUint64), func(last graph.Position, row []byte) error {
 		parts, err := partitionRow(row, owners)
 		if err != nil || len(parts) == 1 && parts[0].To == parent {
 			return err

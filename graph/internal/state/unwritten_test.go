@@ -131,7 +131,7 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 		if rng.Intn(25) == 0 {
 			v, err := m.Views().Acquire()
 			graphtest.Must(t, err)
-			want, after := maps.Clone(model), v.Position-min(v.Position, uint64(rng.Intn(100)))
+			want, after := maps.Clone(model), v.Position-min(v.Position, graph.Position(rng.Intn(100)))
 			wantRows, _, err := eager.Views().Peek().ChangeRows(t.Context(), after)
 			graphtest.Must(t, err)
 			pending = append(pending, func() {

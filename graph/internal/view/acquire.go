@@ -15,7 +15,7 @@ import (
 // position in the shard's own change log. Incoming gives, for each sending shard, the
 // position of the last update required from that sender.
 type Freshness struct {
-	Position uint64
+	Position graph.Position
 	Incoming []codec.StreamPosition
 }
 

@@ -113,7 +113,7 @@ func (v *View) storedRow(key []byte) (row []byte, ok bool) {
 
 // assertChanges asserts that v shows the result of each change that its log has after the given position.
 // The publisher calls it just before it replaces v. The overlays then hold newer versions, which v must not see.
-func (v *View) assertChanges(after uint64) {
+func (v *View) assertChanges(after graph.Position) {
 	type subject struct {
 		list     graph.ListKey
 		neighbor uint64
@@ -179,8 +179,8 @@ func (v *View) assertEdgeChange(c *graph.Change) {
 		matches = !found
 	}
 	// An empty list has no version, and a repair record does not change the list.
-	tooOld := list.Count() > 0 && !c.Repair && list.Version() < c.Position
-	if err == nil && (!matches || tooOld || list.Version() > v.Position) {
+	tooOld := list.Count() > 0 && !c.Repair && graph.Position(list.Version()) < c.Position
+	if err == nil && (!matches || tooOld || graph.Position(list.Version()) > v.Position) {
 		v.failf("list %v has version %d and edge %+v (found: %t), but the last change of that edge is %+v",
 			c.List, list.Version(), e, found, *c)
 	}

@@ -14,7 +14,7 @@ import (
 
 // scanRows calls fn with each row in [lower, upper) and the position of the row's last
 // record. It stops if fn returns false or an error, and reports whether it scanned the whole range.
-func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (bool, error)) (bool, error) {
+func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last graph.Position) (bool, error)) (bool, error) {
 	it, err := v.Snapshot.NewIter(kv.Span{Lower: lower, Upper: upper})
 	if err != nil {
 		return false, err
@@ -26,7 +26,7 @@ func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (b
 			return false, err
 		}
 		k := it.Key()
-		if more, err := fn(row, binary.BigEndian.Uint64(k[len(k)-8:])); !more || err != nil {
+		if more, err := fn(row, graph.Position(binary.BigEndian.Uint64(k[len(k)-8:]))); !more || err != nil {
 			return false, err
 		}
 	}
@@ -35,15 +35,15 @@ func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (b
 
 // LogRow is a change log row that has not been written to the store.
 type LogRow struct {
-	Last  uint64 // position of the last record
+	Last  graph.Position // position of the last record
 	Value []byte
 }
 
 // ChangeRows returns the change log rows for positions in (after, through]. It chooses
 // through so that the rows total at most about graph.MaxChangeBytes.
-func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
+func (v *View) ChangeRows(ctx context.Context, after graph.Position) (rows [][]byte, through graph.Position, err error) {
 	size := 0
-	add := func(row []byte, last uint64) (more bool, err error) {
+	add := func(row []byte, last graph.Position) (more bool, err error) {
 		rows, size, after = append(rows, slices.Clone(row)), size+len(row), last
 		return size < graph.MaxChangeBytes, ctx.Err()
 	}
@@ -63,7 +63,7 @@ func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, thr
 }
 
 // Changes decodes all changes with a position > after, for assertions and tests.
-func (v *View) Changes(after uint64) (changes []graph.Change, err error) {
+func (v *View) Changes(after graph.Position) (changes []graph.Change, err error) {
 	for err == nil && after < v.Position {
 		var rows [][]byte
 		from := after
@@ -77,7 +77,7 @@ func (v *View) Changes(after uint64) (changes []graph.Change, err error) {
 
 // ChangeLogSize returns the size of the retained change log.
 func (v *View) ChangeLogSize() graph.ChangeLogSize {
-	out := graph.ChangeLogSize{Entries: v.Position - v.ChangeFloor}
+	out := graph.ChangeLogSize{Entries: uint64(v.Position - v.ChangeFloor)}
 	if len(v.Retention.Marks) == 0 || out.Entries == 0 {
 		return out
 	}

@@ -1,17 +1,18 @@
 package view
 
 import (
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
 // ScanOutbox calls fn, in order, with the outbox rows for one destination shard that end after the
 // given position. It stops if fn returns false or an error. A row is valid only during the call.
 // Rows that the destination has already acknowledged may have been deleted.
-func (v *View) ScanOutbox(to uint32, after uint64, fn func(row []byte, last uint64) (bool, error)) error {
-	scan := func(prefix uint32, fn func([]byte, uint64) (bool, error)) (bool, error) {
+func (v *View) ScanOutbox(to uint32, after graph.Position, fn func(row []byte, last graph.Position) (bool, error)) error {
+	scan := func(prefix uint32, fn func([]byte, graph.Position) (bool, error)) (bool, error) {
 		return v.scanRows(codec.OutboxKey(nil, v.Shard, prefix, after+1), codec.OutboxKey(nil, v.Shard, prefix+1, 0), fn)
 	}
-	visitShared := func(shared []byte, _ uint64) (bool, error) {
+	visitShared := func(shared []byte, _ graph.Position) (bool, error) {
 		var part codec.OutboxRow
 		err := codec.ForEachOutboxRow(shared, func(r codec.OutboxRow) {
 			if r.To == to {

@@ -33,7 +33,7 @@ type Publisher struct {
 
 	overlays []*View // views since the last write that may be in use, oldest first
 	// asserted is the position after which assertChanges checks the current view.
-	asserted uint64
+	asserted graph.Position
 
 	view         atomic.Pointer[View]
 	routes       atomic.Pointer[Routes]
@@ -86,26 +86,26 @@ func (p *Publisher) SetLeader(leader bool) { p.isLeader.Store(leader) }
 
 // LastChange returns the position of the last change to a slot. That change may not be
 // visible in the current view yet.
-func (p *Publisher) LastChange(s graph.Slot) uint64 { return p.last[s].Load() }
+func (p *Publisher) LastChange(s graph.Slot) graph.Position { return graph.Position(p.last[s].Load()) }
 
 // SetLastChange records the position of a slot's last change. The state machine calls it
 // before publishing the change.
-func (p *Publisher) SetLastChange(s graph.Slot, pos uint64) { p.last[s].Store(pos) }
+func (p *Publisher) SetLastChange(s graph.Slot, pos graph.Position) { p.last[s].Store(uint64(pos)) }
 
 // Received returns the position up to which records sent by the given shard are visible in
 // the current view.
-func (p *Publisher) Received(from uint32) uint64 {
+func (p *Publisher) Received(from uint32) graph.Position {
 	if from >= graph.MaxShards {
 		return 0
 	}
-	return p.received[from].Load()
+	return graph.Position(p.received[from].Load())
 }
 
 // SetReceived records the position up to which this replica has applied the records sent by
 // the given shard. The state machine calls it after publishing a view that includes them.
-func (p *Publisher) SetReceived(from uint32, cursor uint64) {
+func (p *Publisher) SetReceived(from uint32, cursor graph.Position) {
 	if from < graph.MaxShards {
-		p.received[from].Store(cursor)
+		p.received[from].Store(uint64(cursor))
 	}
 }
 
@@ -141,7 +141,7 @@ func (p *Publisher) SetRoutes(o graph.Owners) {
 }
 
 // CacheVersion returns the number of the last storage write batch that the state machine started.
-func (p *Publisher) CacheVersion() uint64 { return p.cacheVersion.Load() }
+func (p *Publisher) CacheVersion() pagecache.Version { return pagecache.Version(p.cacheVersion.Load()) }
 
 // BeginWrite increments the cache version before a batch is written. From then on,
 // pages read through older views may be out of date, so they do not enter the page cache.
@@ -149,7 +149,7 @@ func (p *Publisher) BeginWrite() { p.cacheVersion.Add(1) }
 
 // Invalidate is called when the replica's state is being replaced. It invalidates the shard's
 // cached pages and counter rows, and makes existing views fail Validate.
-func (p *Publisher) Invalidate() { p.cacheVersion.Store(p.cache.NewRange()) }
+func (p *Publisher) Invalidate() { p.cacheVersion.Store(uint64(p.cache.NewRange())) }
 
 // Pages returns a source that reads the latest pages of a list from r through the page cache.
 func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {

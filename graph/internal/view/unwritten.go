@@ -48,8 +48,8 @@ type BlindAdd struct {
 	List     graph.ListKey
 	Neighbor uint64
 	Time     int64
-	Position uint64 // position of the change
-	prev     int32  // 1 + the index of the previous BlindAdd in the same bucket, or 0
+	Position graph.Position // position of the change
+	prev     int32          // 1 + the index of the previous BlindAdd in the same bucket, or 0
 }
 
 // entryBytes estimates the memory of a map entry and the fixed-size value that it refers to.
@@ -149,7 +149,7 @@ func (u *Unwritten) Adds() []BlindAdd { return u.adds }
 
 // AppendAdds appends to dst the edges that were added to l with positions up to pos. It also
 // returns the highest of those numbers.
-func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos uint64) (_ []edgelist.Edge, last uint64) {
+func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos graph.Position) (_ []edgelist.Edge, last graph.Position) {
 	if len(u.adds) == 0 {
 		return dst, 0
 	}
@@ -166,7 +166,7 @@ func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos uint64
 // page.
 func (u *Unwritten) find(
 	v *View, l *graph.ListKey, id edgelist.PageID, buf []edgelist.Edge,
-) (page *edgelist.Page, found bool, adds []edgelist.Edge, last uint64) {
+) (page *edgelist.Page, found bool, adds []edgelist.Edge, last graph.Position) {
 	u.mu.RLock()
 	defer u.mu.RUnlock()
 	for p := u.pages[pagecache.MakeKey(l, id)]; p != nil; p = p.prev {

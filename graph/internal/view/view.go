@@ -26,10 +26,10 @@ type View struct {
 	UnwrittenLog   []LogRow
 	OverlayVersion uint64
 
-	cacheVersion uint64
-	Position     uint64 // position of the shard's last change
+	cacheVersion pagecache.Version
+	Position     graph.Position // position of the shard's last change
 	// ChangeFloor is the position up to which the change log is trimmed.
-	ChangeFloor uint64
+	ChangeFloor graph.Position
 	Retention   codec.LogRetention
 	Totals      codec.Totals
 	Now         int64 // timestamp of the last log entry, in Unix microseconds
@@ -57,7 +57,7 @@ type View struct {
 	Outbox []codec.SharedRow
 
 	Schema   *graph.Schema
-	Timeline uint64
+	Timeline graph.Timeline
 	refs     atomic.Int64 // includes the publisher's reference
 }
 
@@ -198,11 +198,11 @@ func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 // snapshot is a storage snapshot that is shared by all views between two batch writes.
 type snapshot struct {
 	kv.Snapshot
-	position uint64 // position of the last stored change
+	position graph.Position // position of the last stored change
 	refs     atomic.Int64
 }
 
-func newSnapshot(snap kv.Snapshot, position uint64) *snapshot {
+func newSnapshot(snap kv.Snapshot, position graph.Position) *snapshot {
 	s := &snapshot{Snapshot: snap, position: position}
 	s.refs.Store(1)
 	return s
@@ -232,7 +232,7 @@ type pageSource struct {
 	key          graph.ListKey
 	cache        *pagecache.Cache // nil in assertions
 	read         kv.Reader
-	cacheVersion uint64
+	cacheVersion pagecache.Version
 	latest       *atomic.Uint64
 	buf          [codec.HeadSize + codec.PageSuffix]byte
 }
@@ -251,7 +251,7 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	if err != nil || len(adds) == 0 {
 		return page, err
 	}
-	return edgelist.WithInserts(page, last, adds)
+	return edgelist.WithInserts(page, uint64(last), adds)
 }
 
 func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {

@@ -50,7 +50,7 @@ func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*
 	for _, st := range s.backend.Status() {
 		resp.Shards = append(resp.Shards, &pb.ShardStatus{
 			Id: st.ID, FirstSlot: uint32(st.FirstSlot), LastSlot: uint32(st.LastSlot), Leader: st.Leader,
-			Applied: st.Applied, Position: st.Position, OutboxPending: st.OutboxPending, Fault: rpcerr.FirstLine(st.Fault),
+			Applied: st.Applied, Position: uint64(st.Position), OutboxPending: st.OutboxPending, Fault: rpcerr.FirstLine(st.Fault),
 			Backfills: encodeBackfills(schema, st.Backfills), Health: report.ShardState(st.ID).String(),
 		})
 	}

@@ -50,7 +50,7 @@ type graphBackend interface {
 type LocalBackend interface {
 	Schema() *graph.Schema
 	// Timeline returns the ID of the data history that consistency tokens refer to. Restoring a backup changes it.
-	Timeline() uint64
+	Timeline() graph.Timeline
 	replicaInspector
 	activityInspector
 }

@@ -125,7 +125,7 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 	var trimmed *graph.TrimmedError
 	if errors.As(err, &trimmed) {
 		pairs = append(pairs, "shard", strconv.FormatUint(uint64(trimmed.Shard), 10),
-			"oldest_position", strconv.FormatUint(trimmed.Oldest, 10))
+			"oldest_position", strconv.FormatUint(uint64(trimmed.Oldest), 10))
 	}
 	return pairs
 }
@@ -237,7 +237,7 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	if err := sc.Covers(c); err != nil {
 		return nil, err
 	}
-	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot), Position: c.Position, CommitTime: c.CommitTime}
+	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot), Position: uint64(c.Position), CommitTime: c.CommitTime}
 	if c.Kind == graph.CounterChanged {
 		out.Counter, out.Value, out.Delta = sc.encodeCounter(c.Counter, c.StringID), c.Value, c.Delta
 		out.Deleted, out.ExpireAt = c.Deleted, c.ExpireAt

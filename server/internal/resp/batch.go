@@ -15,7 +15,7 @@ type Backend interface {
 	SyncSchema(ctx context.Context) error
 	// Timeline returns an ID that changes whenever a backup is restored. A consistency token is valid
 	// only for the timeline in which it was issued.
-	Timeline() uint64
+	Timeline() graph.Timeline
 	// Owners returns the assignment of slots to shards, which may be out of date.
 	Owners() graph.Owners
 	// EditCounters applies the edits of each shard atomically and in order. An error means that

@@ -30,7 +30,7 @@ type fakeBackend struct {
 
 	mu     sync.Mutex
 	state  *counter.State
-	pos    uint64
+	pos    graph.Position
 	calls  [][]graph.CounterEdit // arguments of each EditCounters call
 	reads  int                   // number of Lookup calls
 	tokens []string              // token of each Lookup call
@@ -58,9 +58,9 @@ func (s *fakeBackend) withLock(set func()) {
 	set()
 }
 
-func (s *fakeBackend) Schema() *graph.Schema { return s.schema.Load() }
-func (s *fakeBackend) Owners() graph.Owners  { return graph.InitialOwners(2) }
-func (s *fakeBackend) Timeline() uint64      { return 7 }
+func (s *fakeBackend) Schema() *graph.Schema    { return s.schema.Load() }
+func (s *fakeBackend) Owners() graph.Owners     { return graph.InitialOwners(2) }
+func (s *fakeBackend) Timeline() graph.Timeline { return 7 }
 
 func refOf(c graph.CounterRef) counter.Ref {
 	r := counter.Ref{Slot: uint16(c.Slot()), Row: []byte("k" + c.Key)}

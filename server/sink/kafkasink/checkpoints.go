@@ -81,7 +81,7 @@ type checkpointLog struct {
 
 	next           int64                 // the first offset that has not been read
 	latest         map[uint32]checkpoint // by shard
-	lastGeneration uint64                // of all checkpoints, including those of earlier event topics
+	lastGeneration sink.Generation       // of all checkpoints, including those of earlier event topics
 }
 
 // checkpoint is a record of the checkpoint topic.
@@ -189,7 +189,7 @@ func (l *checkpointLog) offsets(ctx context.Context, topic topicInfo, timestamp 
 
 func (l *checkpointLog) apply(r *kgo.Record) error {
 	if generation, err := strconv.ParseUint(path.Base(string(r.Key)), 10, 64); err == nil {
-		l.lastGeneration = max(l.lastGeneration, generation)
+		l.lastGeneration = max(l.lastGeneration, sink.Generation(generation))
 	}
 	key, ok := strings.CutPrefix(string(r.Key), l.keyPrefix)
 	if !ok || r.Value == nil {
@@ -230,7 +230,7 @@ func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoin
 		}
 	}
 	header, _ := json.Marshal(offsets) // Encoding integers cannot fail.
-	record := func(generation uint64, value []byte) *kgo.Record {
+	record := func(generation sink.Generation, value []byte) *kgo.Record {
 		return &kgo.Record{
 			Topic: l.checkpoints.name, Key: fmt.Appendf(nil, "%s%d/%d", l.keyPrefix, shard, generation), Value: value,
 			Headers: []kgo.RecordHeader{{Key: offsetsHeader, Value: header}},

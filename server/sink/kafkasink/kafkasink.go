@@ -33,6 +33,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/sink"
 )
 
@@ -131,18 +132,18 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 }
 
 // MarkStarted stores nothing, because all shards share the same two topics.
-func (w *writer) MarkStarted(context.Context, uint32, uint64) error { return nil }
+func (w *writer) MarkStarted(context.Context, uint32, graph.Timeline) error { return nil }
 
-func (w *writer) Started(context.Context, uint32, uint64) (bool, error) { return false, nil }
+func (w *writer) Started(context.Context, uint32, graph.Timeline) (bool, error) { return false, nil }
 
-func (w *writer) LastGeneration(ctx context.Context) (uint64, error) {
+func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err := w.log.refresh(ctx)
 	return w.log.lastGeneration, err
 }
 
-func (w *writer) Trimmed(ctx context.Context, generation uint64) (bool, error) {
+func (w *writer) Trimmed(ctx context.Context, generation sink.Generation) (bool, error) {
 	c := w.log.latest[w.shard]
 	if c.Generation != generation {
 		return false, nil // The next call to Publish detects the conflict.

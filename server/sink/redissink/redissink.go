@@ -151,22 +151,22 @@ func (w *writer) childKey(parent uint32) string {
 	return fmt.Sprintf("%s:child:%d:{%s}", w.Prefix, w.shard, w.keys(parent)[0])
 }
 
-func (w *writer) MarkStarted(ctx context.Context, parent uint32, timeline uint64) error {
+func (w *writer) MarkStarted(ctx context.Context, parent uint32, timeline graph.Timeline) error {
 	if err := w.Client.Set(ctx, w.childKey(parent), timeline, 0).Err(); err != nil {
 		return fmt.Errorf("write the Redis key %s: %w", w.childKey(parent), err)
 	}
 	return nil
 }
 
-func (w *writer) Started(ctx context.Context, parent uint32, timeline uint64) (bool, error) {
+func (w *writer) Started(ctx context.Context, parent uint32, timeline graph.Timeline) (bool, error) {
 	stored, err := w.Client.Get(ctx, w.childKey(parent)).Result()
 	if err != nil && !errors.Is(err, redis.Nil) {
 		return false, fmt.Errorf("read the Redis key %s: %w", w.childKey(parent), err)
 	}
-	return stored == strconv.FormatUint(timeline, 10), nil
+	return stored == strconv.FormatUint(uint64(timeline), 10), nil
 }
 
-func (w *writer) LastGeneration(ctx context.Context) (uint64, error) {
+func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
 	// Shard IDs can have gaps, and SCAN would have to visit all keys of all servers.
 	pipe, values := w.Client.Pipeline(), make([]*redis.StringCmd, graph.MaxShards)
 	for shard := range values {
@@ -189,7 +189,7 @@ func (w *writer) LastGeneration(ctx context.Context) (uint64, error) {
 	return last, nil
 }
 
-func (w *writer) Trimmed(ctx context.Context, generation uint64) (bool, error) {
+func (w *writer) Trimmed(ctx context.Context, generation sink.Generation) (bool, error) {
 	s, err := w.read(ctx, w.shard)
 	if err != nil || s.last.generation != generation {
 		return false, err
@@ -220,14 +220,17 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 }
 
 // entryID is a Redis stream ID.
-type entryID struct{ generation, number uint64 }
+type entryID struct {
+	generation sink.Generation
+	number     uint64
+}
 
 func (i entryID) String() string {
-	return strconv.FormatUint(i.generation, 10) + "-" + strconv.FormatUint(i.number, 10)
+	return strconv.FormatUint(uint64(i.generation), 10) + "-" + strconv.FormatUint(i.number, 10)
 }
 
 // next returns the ID for an event of the given generation in a stream whose last ID is i.
-func (i entryID) next(generation uint64) entryID {
+func (i entryID) next(generation sink.Generation) entryID {
 	if generation > i.generation {
 		return entryID{generation, 1}
 	}
@@ -236,7 +239,8 @@ func (i entryID) next(generation uint64) entryID {
 
 func parseID(text string) (i entryID, err error) {
 	generation, number, _ := strings.Cut(text, "-")
-	if i.generation, err = strconv.ParseUint(generation, 10, 64); err == nil {
+	g, err := strconv.ParseUint(generation, 10, 64)
+	if i.generation = sink.Generation(g); err == nil {
 		i.number, err = strconv.ParseUint(number, 10, 64)
 	}
 	return i, err

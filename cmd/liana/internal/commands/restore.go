@@ -154,7 +154,7 @@ func runRestore(
 		}
 	}
 	started, err := env.Uploads().BeginRestore(ctx,
-		&lianav1.BeginRestoreRequest{Schema: schema, Position: position, Level: m.FeatureLevel, SlotBytes: sizes})
+		&lianav1.BeginRestoreRequest{Schema: schema, Position: uint64(position), Level: m.FeatureLevel, SlotBytes: sizes})
 	if err != nil {
 		return nil, err
 	}

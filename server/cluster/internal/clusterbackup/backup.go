@@ -145,7 +145,7 @@ func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate
 			if err == nil {
 				err = validate(s.Id, states[i])
 			}
-			errs[i], s.Position, s.Time = err, states[i].Position, states[i].Time
+			errs[i], s.Position, s.Time = err, uint64(states[i].Position), states[i].Time
 		})
 	}
 	wg.Wait()

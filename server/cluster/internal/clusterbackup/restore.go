@@ -16,7 +16,7 @@ import (
 // Restorer begins a restore in all shards.
 type Restorer interface {
 	Schema() *graph.Schema
-	BeginRestore(ctx context.Context, position uint64, schema []byte) ([]graph.UploadShard, error)
+	BeginRestore(ctx context.Context, position graph.Position, schema []byte) ([]graph.UploadShard, error)
 }
 
 // BeginRestore starts a restore. See graph.Schema.Restored for its effect on the schema.
@@ -48,7 +48,7 @@ func (c *Coordinator) BeginRestore(
 		if err != nil {
 			return nil, nil, err
 		}
-		shards, err := c.shards.BeginRestore(ctx, req.GetPosition(), encoded)
+		shards, err := c.shards.BeginRestore(ctx, graph.Position(req.GetPosition()), encoded)
 		if err == nil {
 			res := &pb.BeginRestoreResponse{SchemaChanges: restored.DiffByName(current), RevokedGrants: revoked}
 			return res, shards, nil
