@@ -27,15 +27,14 @@ func (e Edge) Compare(o Edge) int {
 	return 0
 }
 
-// Position is a position in a shard's change log. Timeline identifies the history that the
-// number belongs to. Each restore from backup starts a new timeline, and positions on different
-// timelines are not comparable. Timeline 0 means unset.
+// Version identifies the changes that an entry includes. Positions of different timelines are not
+// comparable. Timeline 0 means unset.
 type Version struct {
 	Timeline graph.Timeline
 	Position graph.Position
 }
 
-// Covers reports whether p has the same Timeline as required and an equal or higher Number.
+// Covers reports whether p has the same Timeline as required and an equal or higher Position.
 func (p Version) Covers(required Version) bool {
 	return p.Timeline == required.Timeline && p.Position >= required.Position
 }

@@ -28,7 +28,7 @@ const (
 // Change is a decoded change log record. Writing an edge changes the edge lists of both its source
 // and its destination. Each of the two changes is logged by the shard that stores that list.
 type Change struct {
-	// Position is the change's position in its shard. The numbers increase but may have
+	// Position orders the changes of a shard. Positions increase but may have
 	// gaps.
 	Position Position
 	Kind     ChangeKind
@@ -56,7 +56,7 @@ type Change struct {
 	// itself is not logged.
 	ExpireAt int64
 
-	// StringID and NeighborStringID are the string IDs of the changed vertex and of Edge.Peer, if those
+	// StringID and NeighborStringID are the string IDs of the changed vertex and of Edge.Neighbor, if those
 	// vertex types use string IDs. They are not stored in the log. The dictionary package fills them
 	// in before the change is sent to a watch or sink.
 	StringID, NeighborStringID string

@@ -55,10 +55,10 @@ type CounterEdit struct {
 // edit took effect.
 type EditResult struct {
 	counter.EditResult
-	// Position is a position in the shard's change log, or 0 if unknown. A replica that has reached
+	// Position locates the edit in the shard's change log, or 0 if unknown. A replica that has reached
 	// Position has applied the edit.
 	Position Position
-	// Timeline is the ID of the cluster history that Position belongs to, or 0 if unknown. Restoring a
+	// Timeline is the one that Position belongs to, or 0 if unknown. Restoring a
 	// backup starts a new history.
 	Timeline Timeline
 	Err      error

@@ -13,14 +13,14 @@ type FillKind uint8
 const (
 	FillCounts    FillKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
 	FillNewest                        // the newest edges of a list
-	FillNeighbors                     // a membership bitmap for a range of peer IDs
+	FillNeighbors                     // a membership bitmap for a range of neighbor IDs
 )
 
 // These limits apply to fills, which are reads that populate cache entries.
 const (
 	MaxFills     = 1000    // fills per request
 	maxFillEdges = 1000    // edges per FillNewest
-	MaxFillSpan  = 1 << 15 // peer IDs per FillNeighbors
+	MaxFillSpan  = 1 << 15 // neighbor IDs per FillNeighbors
 )
 
 // FillRequest requests the data for one cache entry.
@@ -47,7 +47,7 @@ type Fill struct {
 	Edges []edgelist.Edge // for FillNewest, newest first and without properties
 	Props bool            // whether any element of Edges has properties in storage
 
-	Bits []byte // for FillNeighbors; bit i, most significant first, is peer First+i
+	Bits []byte // for FillNeighbors; bit i, most significant first, is neighbor First+i
 }
 
 // ValidateFills checks a batch of cache fill requests against the limits.
@@ -60,7 +60,7 @@ func ValidateFills(reqs []FillRequest) error {
 		wraps := req.First+req.Span < req.First && req.First+req.Span != 0
 		if req.Span > MaxFillSpan || req.Span%8 != 0 || wraps || req.Edges < 0 || req.Edges > maxFillEdges {
 			return Invalidf(fmt.Sprintf("wants[%d]", i), "a span that is a multiple of 8 up to 32768, and up to 1000 edges",
-				"invalid cache fill request: span of %d peer IDs starting at ID %d, edge limit %d", req.Span, req.First, req.Edges)
+				"invalid cache fill request: span of %d neighbor IDs starting at ID %d, edge limit %d", req.Span, req.First, req.Edges)
 		}
 	}
 	return nil

@@ -86,7 +86,7 @@ type ListPage struct {
 	Edges []edgelist.Edge
 	Next  string
 	Token *Token
-	// NeighborTypes[i] is the vertex type of Edges[i].Peer. It is set only if the query requested more
+	// NeighborTypes[i] is the vertex type of Edges[i].Neighbor. It is set only if the query requested more
 	// than one type.
 	NeighborTypes []VertexType
 }
@@ -110,11 +110,11 @@ type ListRead struct {
 	FromType      VertexType
 }
 
-// ListRun is the result of a ListRead. Times[i] is the time of the edge to Peers[i].
+// ListRun is the result of a ListRead. Times[i] is the time of the edge to Neighbors[i].
 type ListRun struct {
 	Neighbors []uint64
 	Times     []int64
-	// NeighborTypes[i] is the vertex type of Peers[i]. It is set only if the read requested more than one type.
+	// NeighborTypes[i] is the vertex type of Neighbors[i]. It is set only if the read requested more than one type.
 	NeighborTypes []VertexType
 	// More is true if a limit ended the read before the end of the list.
 	More bool
@@ -133,5 +133,5 @@ type FoundNeighbors struct {
 // Limits on requests that read several lists.
 const (
 	MaxRunEdges = 1 << 16 // edges per response
-	MaxSearches = 1 << 18 // lists × peers per request
+	MaxSearches = 1 << 18 // lists × neighbors per request
 )

@@ -7,7 +7,7 @@ type LookupKind uint8
 const (
 	LookupCount   LookupKind = iota + 1 // the number of edges in List
 	LookupCounter                       // the value of a counter; see CounterLookup
-	LookupExists                        // whether List contains Peer
+	LookupExists                        // whether List contains Neighbor
 	LookupEdge                          // like LookupExists, but also reads the time and properties
 )
 

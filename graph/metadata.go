@@ -66,9 +66,9 @@ func (md *Metadata) ObserveTimeline(timeline Timeline) {
 	}
 }
 
-// CheckTimeline compares t with the node's timeline. It returns nil if
-// they match, the retryable ErrNotFresh if t comes from a restore that this node has not learned of
-// yet, and ErrOldTimeline otherwise.
+// CheckTimeline compares t with the node's timeline. It returns nil if they match, the retryable
+// ErrNotFresh if t comes from a restore that this node has not learned of yet, and ErrOldTimeline
+// otherwise.
 func (md *Metadata) CheckTimeline(t Timeline) error {
 	switch current := md.Timeline(); {
 	case t == current:

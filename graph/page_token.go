@@ -12,7 +12,7 @@ import (
 // not exist anymore, and the consistency token of the first page, so that later pages are at least
 // as fresh. The encoding is bound to the query and signed with the cluster's key:
 //
-//	base64url( version [1] | query hash [8] | time [8] | ID [8] | peer type [2]
+//	base64url( version [1] | query hash [8] | time [8] | ID [8] | neighbor type [2]
 //	           | consistency token | MAC [12] )
 type PageCursor struct {
 	Time         int64
@@ -95,7 +95,7 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
-		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, peer type, direction, order or window")
+		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, neighbor type, direction, order or window")
 	}
 	first, err := ParseToken(string(body[cursorHeaderSize:]))
 	return &PageCursor{

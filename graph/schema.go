@@ -108,7 +108,7 @@ func (d *EdgeTypeDef) InverseList(dst uint64) ListKey {
 }
 
 // OppositeList returns the key of the list that stores the other copy of an edge. Both endpoints
-// store the edge: l's vertex in l, and peer in the returned list.
+// store the edge: l's vertex in l, and neighbor in the returned list.
 func (d *EdgeTypeDef) OppositeList(l ListKey, neighbor uint64) ListKey {
 	switch l.Dir {
 	case In:

@@ -19,7 +19,7 @@ type Session struct {
 	rest Token
 }
 
-// NewSession returns an empty session. timeline is the timeline from Metadata.Timeline.
+// NewSession returns an empty session. Pass the result of Metadata.Timeline.
 func NewSession(timeline Timeline) *Session {
 	return &Session{timeline: timeline, sparse: map[Slot]Position{}}
 }

@@ -87,7 +87,7 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 }
 
 // ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
-// is restored, and Position is the position of the shard's last change. SchemaRevision identifies
+// is restored, and Position is that of the shard's last change. SchemaRevision identifies
 // the schema that the shard has applied.
 type ShardHead struct {
 	Timeline       Timeline

@@ -256,16 +256,16 @@ func ValidateOrder(o Order, w Window) error {
 	return ValidateWindow(w)
 }
 
-// ValidateSearch checks the size of a FindNeighbors request, and that its peer IDs are sorted.
+// ValidateSearch checks the size of a FindNeighbors request, and that its neighbor IDs are sorted.
 func ValidateSearch(lists []ListKey, neighbors []uint64) error {
 	if err := ValidateBatchSize("lists", len(lists)); err != nil {
 		return err
 	}
 	if len(lists)*len(neighbors) > MaxSearches || len(neighbors) > MaxRunEdges {
-		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxSearches/len(lists), len(lists)), "got %d", len(neighbors))
+		return Invalidf("neighbors", fmt.Sprintf("at most %d with %d lists", MaxSearches/len(lists), len(lists)), "got %d", len(neighbors))
 	}
 	if !slices.IsSorted(neighbors) {
-		return Invalidf("peers", "IDs in ascending order", "the peer IDs are not sorted")
+		return Invalidf("neighbors", "IDs in ascending order", "the neighbor IDs are not sorted")
 	}
 	return nil
 }

@@ -15,8 +15,8 @@ func (d *EdgeTypeDef) NeighborType(dir Direction) VertexType {
 }
 
 // Select returns the definitions of this edge type, one per destination type, that apply to a
-// vertex of type owner in direction dir. If peer is not 0, it returns only those whose other
-// endpoint has vertex type peer. The caller must not modify the result.
+// vertex of type owner in direction dir. If neighbor is not 0, it returns only those whose other
+// endpoint has vertex type neighbor. The caller must not modify the result.
 func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, neighbor VertexType) []*EdgeTypeDef {
 	from, to := owner, neighbor
 	if dir == In {
@@ -54,7 +54,7 @@ func NeighborTypes(variants []*EdgeTypeDef, dir Direction) []VertexType {
 }
 
 // VariantList returns the key of the list that has the same vertex, edge type name and direction as
-// l, but holds edges to or from vertices of type peer.
+// l, but holds edges to or from vertices of type neighbor.
 func (s *Schema) VariantList(l ListKey, neighbor VertexType) (ListKey, error) {
 	if def, ok := s.EdgeTypeByID(l.Type); ok {
 		if variants := def.Select(l.Vertex.Type, l.Dir, neighbor); len(variants) == 1 {

@@ -9,9 +9,9 @@
 // and the nonce always has eight digits.
 //
 //	l2{<slot>}:<timeline>                       slot header
-//	l2{<slot>}<gen>c<type>.<id>                 row
-//	l2{<slot>}<gen>l<type>.<id>><edge>          window ('>' outgoing, '<' incoming)
-//	l2{<slot>}<gen>b<type>.<id>><edge>.<chunk>  chunk
+//	l2{<slot>}<nonce>c<type>.<id>                 row
+//	l2{<slot>}<nonce>l<type>.<id>><edge>          window ('>' outgoing, '<' incoming)
+//	l2{<slot>}<nonce>b<type>.<id>><edge>.<chunk>  chunk
 //	<entry key>:x                               lease for loading the entry
 //
 // # Values

@@ -36,8 +36,8 @@ type FeederConfig struct {
 	IdleAdvanceInterval time.Duration
 	// Timeout limits each round trip to Redis. The default is 500 ms.
 	Timeout time.Duration
-	// Rand generates the nonce that is part of the Redis keys of a slot's
-	// entries. The default is rand.Uint64.
+	// Rand generates the nonce that is part of the Redis keys of a slot's entries. The default is
+	// rand.Uint64.
 	Rand func() uint64
 	// MaxWindowEdges and MinWindowEdges bound the length of a cached edge list. A longer list is
 	// trimmed. A shorter one is removed from the cache unless it holds all of the stored list's

@@ -25,7 +25,7 @@ const (
 	maxWindowSize     = windowHeader + partialHeaderSize + edgeSize*4*cache.WindowEdges
 )
 
-// slotHeader is the per-slot metadata in Redis. gen is the ID in the keys of the slot's valid
+// slotHeader is the per-slot metadata in Redis. nonce is the ID in the keys of the slot's valid
 // entries. applied is the change log position through which those entries are up to date.
 type slotHeader struct {
 	nonce   nonce

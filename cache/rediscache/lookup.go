@@ -64,7 +64,7 @@ type slotGroup struct {
 	numKeys    int // how many keys of that MGET belong to this group
 
 	// lookup.decodeGroup sets the following fields from the Redis reply.
-	headerRead  bool           // the slot header was read, so gen and minEntryPos are current
+	headerRead  bool           // the slot header was read, so nonce and minEntryPos are current
 	minEntryPos graph.Position // lowest position stored in the fetched entries
 	needsHeader bool           // an entry appeared stale because the slot header was not fetched
 	retry       bool

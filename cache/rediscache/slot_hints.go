@@ -40,7 +40,7 @@ func (k *slotHint) matches(timeline graph.Timeline) bool {
 	return k.timeline == timeline && timeline != 0
 }
 
-// apply sets gen, nonceKnown and skipHeader in each group from the hint for its slot.
+// apply sets nonce, nonceKnown and skipHeader in each group from the hint for its slot.
 func (s *slotHints) apply(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()

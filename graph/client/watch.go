@@ -56,7 +56,7 @@ type Change struct {
 	Deleted      bool
 	// ExpireAt is zero if the counter does not expire. The expiration itself is not reported.
 	ExpireAt time.Time
-	// Slot is the hash slot of the source vertex or counter. Position is a position that
+	// Slot is the hash slot of the source vertex or counter. Position is a number that
 	// orders the slot's changes.
 	Slot     uint32
 	Position uint64

@@ -8,9 +8,10 @@ import (
 // A Floor stands in for the positions of a range of slots, from First up to the next Floor's
 // First. A replica that has reached Position has every change that the client saw in those slots.
 //
-// Unlike in a SlotPosition, Position is only an upper bound. The range may span several shards, and some may
-// never reach Position. A replica that is behind Position must therefore read linearizably instead of waiting. This
-// rule makes it safe to widen the range or raise Position without knowing which shards own the slots.
+// Unlike in a SlotPosition, Position is only an upper bound. The range may span several shards, and
+// some may never reach Position. A replica that is behind Position must therefore read linearizably
+// instead of waiting. This rule makes it safe to widen the range or raise Position without knowing
+// which shards own the slots.
 type Floor struct {
 	First    Slot
 	Position Position

@@ -35,9 +35,9 @@ type Position uint64
 // starts a new timeline. Zero means that the timeline is unknown.
 type Timeline uint64
 
-// Token is a decoded consistency token. It lists the latest position that
-// a client has seen for each slot, and the inverse edges that were still pending when the client's
-// writes returned. A read with the token reflects all of those changes.
+// Token is a decoded consistency token. It lists the latest position that a client has seen for each
+// slot, and the inverse edges that were still pending when the client's writes returned. A read with
+// the token reflects all of those changes.
 type Token struct {
 	Timeline Timeline
 	// SchemaRevision is the oldest schema with which a read may resolve its names, or 0 for any schema.

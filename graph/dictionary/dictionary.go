@@ -66,7 +66,7 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 	return graph.StringID{Type: t, Text: text, Hash: d.hash(t, text)}
 }
 
-// Strings returns the string IDs of vertices. timeline is the timeline at the time they were
+// Strings returns the string IDs of vertices. timeline must be the one in which they were
 // read. A vertex that is not in the dictionary, such as a placeholder or one whose entry was lost, yields
 // "" instead of an error, so that it cannot make a whole list unreadable or block a change stream.
 func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, vertices []graph.Vertex) ([]string, error) {

@@ -46,10 +46,10 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 	}
 }
 
-// LastChanges reads the position of each slot's last change from the
-// leader of the slot's shard. Positions are comparable only within a timeline, an ID that changes
-// when a backup is restored. LastChanges calls emit concurrently as responses arrive, so an
-// unavailable shard does not delay the others.
+// LastChanges reads the position of each slot's last change from the leader of the slot's shard.
+// Positions are comparable only within a timeline, an ID that changes when a backup is restored.
+// LastChanges calls emit concurrently as responses arrive, so an unavailable shard does not delay the
+// others.
 func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit PositionFunc) error {
 	return r.lastChanges(ctx, graph.ReadOptions{Level: graph.Linearizable}, slots, emit)
 }

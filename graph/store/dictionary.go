@@ -9,9 +9,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the
-// ID of StringID.Placeholder. LookupIDs returns the timeline for which the
-// results are valid.
+// LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the ID
+// of StringID.Placeholder. LookupIDs returns the timeline for which the results are valid.
 func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
 	return readDictionary(ctx, r, level, ids, graph.StringID.Slot, func(i int, v *view.View) error {
 		vertex, found, err := ids[i].Probe(v.StringID)

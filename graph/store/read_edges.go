@@ -183,8 +183,8 @@ func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.Li
 	return tx.mergeError(&it, key)
 }
 
-// FindNeighbors sets found[i] to the subset of the neighbor IDs in neighbors that lists[i] contains. neighbors
-// must be in ascending order.
+// FindNeighbors sets found[i] to the subset of the neighbor IDs in neighbors that lists[i] contains.
+// neighbors must be in ascending order.
 func (r *Reader) FindNeighbors(
 	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
 ) (*graph.Token, error) {

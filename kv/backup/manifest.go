@@ -31,7 +31,7 @@ type Shard struct {
 	ID        uint32 `json:"id"`
 	FirstSlot uint16 `json:"first_slot"`
 	LastSlot  uint16 `json:"last_slot"`
-	// Position is the position of the shard's last change. Time is the shard's clock, which the
+	// Position is that of the shard's last change. Time is the shard's clock, which the
 	// leader assigns through the Raft log, in microseconds since the Unix epoch.
 	Position uint64 `json:"position"`
 	Time     int64  `json:"time"`

@@ -27,7 +27,7 @@ func (s SinkState) NeedsResume() bool { return s == SinkTrimmed || s == SinkRest
 type Sink struct {
 	Shard uint32
 	State SinkState
-	// Position is the position up to which the shard has been published.
+	// The shard has been published up to Position.
 	Position uint64
 	// Stalled is the time since the sink last made progress or found the destination up to date.
 	Stalled time.Duration

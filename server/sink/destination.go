@@ -70,7 +70,7 @@ type Checkpoint struct {
 	Pending bool `json:"pending"`
 	// Since is the position at which the generation started.
 	Since graph.Position `json:"since"`
-	// Position is the position up to which all events have been published.
+	// All events up to Position have been published.
 	Position graph.Position `json:"position"`
 	// Schema is the graph.Schema.Revision at the start of the generation.
 	Schema uint64 `json:"schema"`

@@ -6,9 +6,8 @@ import (
 )
 
 // SharedOutbox is a reserved shard ID that marks the key of a shared outbox row. A shared row holds
-// the records that one Raft entry sends to all other shards, so the number of rows does not grow
-// with the number of shards. Its key ends with the highest position in the
-// row.
+// the records that one Raft entry sends to all other shards, so the number of rows does not grow with
+// the number of shards. Its key ends with the highest position in the row.
 //
 //	shared row = repeated (destination shard | last position | "row of records")
 const SharedOutbox = graph.MaxShards

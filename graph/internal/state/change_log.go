@@ -9,9 +9,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// changeLog gives each change a position, and records the change for
-// watchers and caches. The retention limits are replicated state, so replicas trim identically even
-// if their nodes are configured differently.
+// changeLog gives each change a position, and records the change for watchers and caches. The
+// retention limits are replicated state, so replicas trim identically even if their nodes are
+// configured differently.
 type changeLog struct {
 	rows     shardRows
 	activity *view.Activity

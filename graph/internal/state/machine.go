@@ -32,8 +32,8 @@ type Config struct {
 	OnOwnersChanged func(graph.Owners)
 	// OnSplit is called once a split has written the initial state of the new shard.
 	OnSplit func(child uint32)
-	// OnTimeline is called before new state becomes visible to readers. It receives the cluster
-	// history ID, which changes when a backup is restored.
+	// OnTimeline is called before new state becomes visible to readers. It receives the
+	// timeline, which changes when a backup is restored.
 	OnTimeline func(timeline graph.Timeline)
 	// OnSchema is called with the shard's schema before state that depends on it becomes visible to readers.
 	OnSchema func(*graph.Schema)

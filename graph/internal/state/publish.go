@@ -54,7 +54,7 @@ func (m *Machine) mustWrite() bool {
 		return true
 	}
 	return m.bufferFull() || counters.CacheFull() ||
-		max(uint64(m.log.pos-m.batch.startPos), m.counters.pendingRows()) >= maxUnwrittenChanges ||
+		max(int(m.log.pos-m.batch.startPos), m.counters.pendingRows()) >= maxUnwrittenChanges ||
 		m.meta.clock.Now-m.batch.startTime >= maxUnwrittenTime.Microseconds()
 }
 

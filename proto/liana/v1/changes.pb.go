@@ -313,7 +313,7 @@ type Change struct {
 	ExpireAt int64 `protobuf:"varint,7,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// The hash slot of the source vertex or counter, 0 to 4095.
 	Slot uint32 `protobuf:"varint,8,opt,name=slot,proto3" json:"slot,omitempty"`
-	// A sequence number that increases within a slot, even across splits. Counter changes from the
+	// A number that increases within a slot, even across splits. Counter changes from the
 	// same Raft log entry share a position.
 	Position uint64 `protobuf:"varint,9,opt,name=position,proto3" json:"position,omitempty"`
 	// The time at which the shard's leader logged the change, in Unix microseconds.

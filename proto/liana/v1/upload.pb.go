@@ -128,7 +128,7 @@ type BeginRestoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The schema, encoded as it is in the rows of the backup.
 	Schema []byte `protobuf:"bytes,1,opt,name=schema,proto3" json:"schema,omitempty"`
-	// An upper bound on the change sequence numbers in the backup.
+	// An upper bound on the positions in the backup.
 	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
 	// The feature level that is required to read the rows.
 	Level uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`

@@ -27,8 +27,7 @@ type Batch struct {
 	// Warnings maps each warning to the number of rows that it applies to.
 	Warnings map[string]uint64
 	// Bookmark is the place in the source, such as a file offset, at which to resume reading after
-	// this batch. Fraction is the share of the source that has
-	// been read, or -1 if that is unknown.
+	// this batch. Fraction is the share of the source that has been read, or -1 if that is unknown.
 	Bookmark json.RawMessage
 	Fraction float64
 }
