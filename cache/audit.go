@@ -179,7 +179,8 @@ func (w *Window) verify(stored *Window) error {
 	}
 	if older := stored.Edges[:len(stored.Edges)-n]; !w.Complete() && len(w.Edges) == n && len(older) > 0 {
 		if next := older[len(older)-1]; next.Compare(w.Floor) >= 0 {
-			return fmt.Errorf("cached list should contain every edge from %v to the newest, but is missing edge %v", w.Floor, next)
+			return fmt.Errorf("cached list should contain every edge from %v to the newest, but is missing edge %v",
+				w.Floor, next)
 		}
 	}
 	return nil

@@ -108,7 +108,9 @@ func TestAuditorSkipsChangedSlots(t *testing.T) {
 }
 
 // runAudit audits the cached entry for one second of simulated time.
-func runAudit(t *testing.T, cached Entry, at graph.Position, s *auditStorage, last uint64) (equal, wrong, skipped uint64) {
+func runAudit(
+	t *testing.T, cached Entry, at graph.Position, s *auditStorage, last uint64,
+) (equal, wrong, skipped uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		s.last.Store(last)
 		cached.At = Version{1, at}
@@ -125,7 +127,8 @@ func runAudit(t *testing.T, cached Entry, at graph.Position, s *auditStorage, la
 			}
 		})
 		for ctx.Err() == nil {
-			if err := a.Load(ctx, []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, 5}}}, make([]Entry, 1)); err != nil {
+			if err := a.Load(ctx, []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, 5}}},
+				make([]Entry, 1)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Millisecond)

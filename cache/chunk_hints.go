@@ -29,7 +29,8 @@ func (h *chunkHints) preferChunk(hash uint64) bool { return h.cell(hash).Load() 
 // observe uses e, the entry that a HasEdge query just loaded, to record whether later queries
 // should try the bitmap (Chunk) first. hash is the hash of the Chunk's key.
 func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
-	if kind == KindWindow && (e.IsZero() || len(e.Window.Edges) < minLongWindowEdges && e.Window.Complete() || !e.Window.isDense()) {
+	if kind == KindWindow && (e.IsZero() || len(e.Window.Edges) < minLongWindowEdges && e.Window.Complete() ||
+		!e.Window.isDense()) {
 		return
 	}
 	cell := h.cell(hash)

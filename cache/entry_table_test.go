@@ -34,7 +34,8 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 		e.At.Position, last[k] = graph.Position(n), graph.Position(n)
 		c.put(k, e, now)
 		if c.bytes.Load() > c.maxBytes || c.bytes.Load() != c.recountBytes() {
-			t.Fatalf("size = %d, want at most %d and equal to the recount %d", c.bytes.Load(), c.maxBytes, c.recountBytes())
+			t.Fatalf("size = %d, want at most %d and equal to the recount %d",
+				c.bytes.Load(), c.maxBytes, c.recountBytes())
 		}
 	}
 	if found < 1000 {

@@ -361,7 +361,8 @@ func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if age := time.Now().UnixMilli() - int64(results[0].min.Position); l.calls.Load() > 25 || age < 750 {
-			t.Errorf("got %d polls in 5s and an effective bound of %d ms, want at most 25 and at least 750", l.calls.Load(), age)
+			t.Errorf("got %d polls in 5s and an effective bound of %d ms, want at most 25 and at least 750",
+				l.calls.Load(), age)
 		}
 		cancel()
 		run.Wait()

@@ -41,7 +41,10 @@ const memoryTTL = 10 * time.Second
 // A nonzero loadTimeout limits each load from next; see FallbackTimeout. Loading an entry needs the
 // shard leader. If the leader is down, the timeout leaves time to query a follower instead.
 func NewMemoryTier(next Source, top *TopK, admitAfter, maxBytes uint64, loadTimeout time.Duration) *MemoryTier {
-	m := &MemoryTier{flights: NewSingleFlight(next), top: top, now: time.Now, reads: new(readCounter), admitAfter: admitAfter, loadTimeout: loadTimeout}
+	m := &MemoryTier{
+		flights: NewSingleFlight(next), top: top, now: time.Now, reads: new(readCounter), admitAfter: admitAfter,
+		loadTimeout: loadTimeout,
+	}
 	if maxBytes > 0 {
 		m.table = newEntryTable(maxBytes)
 	}

@@ -37,7 +37,8 @@ type Poller struct {
 
 	mu    sync.Mutex
 	slots [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
-	wake  chan struct{}                                             // triggers a poll when a read needs a slot that is not being polled
+	// Triggers a poll when a read needs a slot that is not being polled.
+	wake chan struct{}
 }
 
 const slotsPerBlock = 64

@@ -22,7 +22,9 @@ func TestNeighborSetMatchesLinearSearch(t *testing.T) {
 		for i := uint64(8); len(neighbors) > 1 && i < 1000; i++ {
 			w.Edges, w.Total = append(w.Edges, Edge{Time: int64(i), Neighbor: i << (i % 50)}), w.Total+1
 		}
-		probes := []uint64{0, 1, 2, 7, 1 << 53, 1<<53 + 1, 1 << 63, 1<<63 + 1, math.MaxUint64, math.MaxUint64 - 1, 9 << 9, 9 << 10}
+		probes := []uint64{
+			0, 1, 2, 7, 1 << 53, 1<<53 + 1, 1 << 63, 1<<63 + 1, math.MaxUint64, math.MaxUint64 - 1, 9 << 9, 9 << 10,
+		}
 		read := func() (found []bool) {
 			for _, p := range probes {
 				f, known := w.has(p)
@@ -39,7 +41,8 @@ func TestNeighborSetMatchesLinearSearch(t *testing.T) {
 		}
 		for i, f := range read() {
 			if f != first[i] {
-				t.Errorf("%d edges, neighbor %d: set returned %v, linear search returned %v", len(w.Edges), probes[i], f, first[i])
+				t.Errorf("%d edges, neighbor %d: set returned %v, linear search returned %v",
+					len(w.Edges), probes[i], f, first[i])
 			}
 		}
 		w.Total++
@@ -57,8 +60,13 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 		var reqs []Request
 		indexes := map[Key]int{}
 		for range n {
-			l := graph.ListKey{Vertex: graph.Vertex{Type: graph.VertexType(r.IntN(2)), ID: r.Uint64N(4)}, Type: graph.EdgeType(r.IntN(2)), Dir: graph.Direction(r.IntN(2))}
-			k := []Key{RowKey(graph.Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkNeighbors)}[r.IntN(3)]
+			l := graph.ListKey{
+				Vertex: graph.Vertex{Type: graph.VertexType(r.IntN(2)), ID: r.Uint64N(4)},
+				Type:   graph.EdgeType(r.IntN(2)), Dir: graph.Direction(r.IntN(2)),
+			}
+			k := []Key{
+				RowKey(graph.Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkNeighbors),
+			}[r.IntN(3)]
 			index, known := x.findOrAdd(reqs, &k)
 			if old, exists := indexes[k]; known != exists || known && index != old || !known && index != len(reqs) {
 				t.Fatalf("findOrAdd(%v) = %d, %v with %d requests; want known = %v", k, index, known, len(reqs), exists)
@@ -132,7 +140,8 @@ func TestFallbackKeepsReadLevel(t *testing.T) {
 func TestOverflowedTokenBypassesCache(t *testing.T) {
 	l, poller := &listStorage{edges: 5, requests: map[Kind]int{}}, NewPoller(time.Hour)
 	poller.record(0, time.Now(), Version{1, 1}, 0)
-	_, err := hasNeighbor(t, NewReader(l, l, poller), graph.ReadOptions{Token: &graph.Token{Timeline: 1, Overflow: true}}, 2)
+	_, err := hasNeighbor(t, NewReader(l, l, poller),
+		graph.ReadOptions{Token: &graph.Token{Timeline: 1, Overflow: true}}, 2)
 	if err != nil || l.requests[0] != 1 || l.requests[KindWindow] != 0 {
 		t.Errorf("got requests %v and error %v, want only a storage read", l.requests, err)
 	}
@@ -215,11 +224,14 @@ func TestReadUsesPartialLoad(t *testing.T) {
 	poller.record(0, time.Now(), Version{1, 1}, 0)
 	var qs []graph.Lookup
 	for id := range uint64(10) {
-		qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Neighbor: 2})
+		qs = append(qs, graph.Lookup{
+			Kind: graph.LookupExists, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Neighbor: 2,
+		})
 	}
 	results := make([]graph.LookupResult, len(qs))
 	r := NewReader(l, NewSingleFlight(partialSource{l}), poller)
-	if _, err := r.Lookup(t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results); err != nil || l.requests[0] != 5 || !results[1].Found {
+	_, err := r.Lookup(t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results)
+	if err != nil || l.requests[0] != 5 || !results[1].Found {
 		t.Errorf("got %d storage reads, error %v; want 5, nil", l.requests[0], err)
 	}
 }
@@ -232,10 +244,12 @@ func TestLongListsPreferChunks(t *testing.T) {
 		chunks bool
 		want   map[Kind]int
 	}{
-		"short":             {minLongWindowEdges - 1, true, map[Kind]int{KindWindow: 1000}},
-		"long":              {minLongWindowEdges, true, map[Kind]int{KindWindow: 1, KindChunk: 999}},
-		"longer":            {WindowEdges + 1, true, map[Kind]int{KindWindow: 1, KindChunk: 1000}},
-		"long and sparse":   {minLongWindowEdges, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000 / chunkRetryInterval}},
+		"short":  {minLongWindowEdges - 1, true, map[Kind]int{KindWindow: 1000}},
+		"long":   {minLongWindowEdges, true, map[Kind]int{KindWindow: 1, KindChunk: 999}},
+		"longer": {WindowEdges + 1, true, map[Kind]int{KindWindow: 1, KindChunk: 1000}},
+		"long and sparse": {
+			minLongWindowEdges, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000 / chunkRetryInterval},
+		},
 		"longer and sparse": {WindowEdges + 1, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000, 0: 1000}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -282,7 +296,8 @@ func TestHotSetAgesWithReadsNotTime(t *testing.T) {
 			top.touchKey(RowKey(1, graph.Vertex{Type: 1, ID: step.id}))
 		}
 		now = now.Add(time.Hour)
-		if recent, set := top.Top(1), top.HotSet(1); len(recent) != 0 || len(set) != 1 || set[0].Key.Vertex.ID != step.hottest {
+		recent, set := top.Top(1), top.HotSet(1)
+		if len(recent) != 0 || len(set) != 1 || set[0].Key.Vertex.ID != step.hottest {
 			t.Errorf("an hour after %+v: recent keys = %v, hot set = %v", step, recent, set)
 		}
 	}
@@ -328,7 +343,8 @@ func TestLoadLeavesTimeForFallback(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					defer cancel()
 					start := time.Now()
-					if err := h.Load(ctx, make([]Request, 1), make([]Entry, 1)); err == nil || time.Since(start) != want {
+					err := h.Load(ctx, make([]Request, 1), make([]Entry, 1))
+					if err == nil || time.Since(start) != want {
 						t.Errorf("with timeout %v, Load took %v and returned %v", timeout, time.Since(start), err)
 					}
 				})

@@ -74,7 +74,9 @@ func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, re
 // loadOrJoin waits for the entries that other callers are already loading, and loads the rest in
 // one call. It returns the indexes of the requests for which another caller's load failed or was
 // stale. If shared is nil, every request may use another caller's load.
-func (f *SingleFlight) loadOrJoin(ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool) (retry []int, err error) {
+func (f *SingleFlight) loadOrJoin(
+	ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool,
+) (retry []int, err error) {
 	var own, joined []int
 	var flights, others []*flight
 	for j, i := range remaining {

@@ -46,7 +46,8 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 		in := dir == graph.In
 		q := cachetest.Query{Kind: cachetest.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Neighbor: 7}
 		read := func() (reads int) {
-			if _, err := r.Read(t.Context(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1)); err != nil {
+			_, err := r.Read(t.Context(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
+			if err != nil {
 				t.Fatal(err)
 			}
 			_, reads = m.Calls()

@@ -41,7 +41,8 @@ func TestMemoryTierStats(t *testing.T) {
 	load := func(id uint64, times int) {
 		k := cache.RowKey(graph.Slot(id), cachetest.Like(id).Vertex)
 		for range times {
-			if err := h.Load(t.Context(), []cache.Request{{Key: k, Min: m.Last(k.Slot)}}, make([]cache.Entry, 1)); err != nil {
+			err := h.Load(t.Context(), []cache.Request{{Key: k, Min: m.Last(k.Slot)}}, make([]cache.Entry, 1))
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

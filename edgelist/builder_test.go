@@ -29,7 +29,10 @@ func TestBuilderBuildsValidListsOfEveryLength(t *testing.T) {
 			var err error
 			edges, keys := make([]Edge, n), make([]Key, n)
 			for i := range edges {
-				edges[i] = Edge{Neighbor: uint64(3 * i), Time: rng.Int64N(40), Props: bytes.Repeat([]byte{byte(i)}, MaxProps>>rng.UintN(12))}
+				edges[i] = Edge{
+					Neighbor: uint64(3 * i), Time: rng.Int64N(40),
+					Props: bytes.Repeat([]byte{byte(i)}, MaxProps>>rng.UintN(12)),
+				}
 				keys[i], err = Key{edges[i].Time, edges[i].Neighbor}, errors.Join(err, b.Add(edges[i]))
 			}
 			if slices.SortFunc(keys, ByTime.compare); b.IsTree() {
@@ -42,12 +45,14 @@ func TestBuilderBuildsValidListsOfEveryLength(t *testing.T) {
 			}
 			s, err := Check(pages, func() ([]PageID, error) { return slices.Collect(maps.Keys(pages)), nil })
 			if err != nil || s.Count != uint64(n) || s.Version != 9 ||
-				s.MaxLeafEntries > opt.SplitEntries || s.MaxBranchEntries > opt.MaxChildren || s.MaxPageBytes > opt.MaxPageBytes {
+				s.MaxLeafEntries > opt.SplitEntries || s.MaxBranchEntries > opt.MaxChildren ||
+				s.MaxPageBytes > opt.MaxPageBytes {
 				t.Fatalf("%d edges: got %+v and error %v", n, s, err)
 			}
 			list, _ := Open(pages)
 			for _, want := range edges {
-				if got, ok, err := list.Get(want.Neighbor); !ok || got.Time != want.Time || !bytes.Equal(got.Props, want.Props) {
+				got, ok, err := list.Get(want.Neighbor)
+				if !ok || got.Time != want.Time || !bytes.Equal(got.Props, want.Props) {
 					t.Fatalf("%d edges: got %v and error %v, want %v", n, got, err, want)
 				}
 			}

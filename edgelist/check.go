@@ -80,7 +80,8 @@ func (c *checker) checkPage(id PageID, p *Page) error {
 	*largest = max(*largest, rows.n)
 	switch {
 	case rows.n != p.live || propBytes != p.propBytes:
-		return corruptf("page %s: has %d entries and %d property bytes, expected %d and %d", id, rows.n, propBytes, p.live, p.propBytes)
+		return corruptf("page %s: has %d entries and %d property bytes, expected %d and %d",
+			id, rows.n, propBytes, p.live, p.propBytes)
 	case size > maxPageBytes:
 		return corruptf("page %s: size %d exceeds the limit of %d bytes", id, size, maxPageBytes)
 	case size > p.sizeBound():
@@ -138,7 +139,8 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	for i := range rows.n {
 		k := rows.keyAt(o, i)
 		if o.compare(k, lower) < 0 || upper != nil && o.compare(k, *upper) >= 0 {
-			return 0, corruptf("page %s: entry %d (id %d, time %d) is outside the page's key range", id, i, k.ID, k.Time)
+			return 0, corruptf("page %s: entry %d (id %d, time %d) is outside the page's key range",
+				id, i, k.ID, k.Time)
 		}
 	}
 	if level == 0 {

@@ -19,7 +19,8 @@ func TestCheckDetectsCorruption(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 100 {
-			if _, err := w.Insert(Edge{Neighbor: uint64(10 + i), Time: int64(1000 - i), Props: []byte("p")}); err != nil {
+			_, err := w.Insert(Edge{Neighbor: uint64(10 + i), Time: int64(1000 - i), Props: []byte("p")})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -49,25 +50,41 @@ func TestCheckDetectsCorruption(t *testing.T) {
 		t.Fatalf("no page of kind %d", k)
 	}
 	for want, corrupt := range map[string]func(m *pageMap, head *Page){
-		"the head records":             func(_ *pageMap, head *Page) { head.tree.count++ },
-		"the head's totals":            func(_ *pageMap, head *Page) { head.tree.withProps-- },
-		"bytes of properties":          func(_ *pageMap, head *Page) { head.tree.propBytes++ },
-		"at height":                    func(_ *pageMap, head *Page) { head.tree.roots[ByTime].height-- },
-		"never allocated":              func(_ *pageMap, head *Page) { head.tree.nextPage = uint64(head.tree.roots[ByID].num) },
-		"is orphaned":                  func(m *pageMap, _ *Page) { m.pages[PageID{ByTime, 9999}] = m.pages[PageID{}] },
-		"is missing":                   func(m *pageMap, head *Page) { delete(m.pages, PageID{ByID, head.tree.roots[ByID].num}) },
-		"outside the page's key range": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colID][0] = 1 }) },
+		"the head records":    func(_ *pageMap, head *Page) { head.tree.count++ },
+		"the head's totals":   func(_ *pageMap, head *Page) { head.tree.withProps-- },
+		"bytes of properties": func(_ *pageMap, head *Page) { head.tree.propBytes++ },
+		"at height":           func(_ *pageMap, head *Page) { head.tree.roots[ByTime].height-- },
+		"never allocated": func(_ *pageMap, head *Page) {
+			head.tree.nextPage = uint64(head.tree.roots[ByID].num)
+		},
+		"is orphaned": func(m *pageMap, _ *Page) { m.pages[PageID{ByTime, 9999}] = m.pages[PageID{}] },
+		"is missing": func(m *pageMap, head *Page) {
+			delete(m.pages, PageID{ByID, head.tree.roots[ByID].num})
+		},
+		"outside the page's key range": func(m *pageMap, _ *Page) {
+			editPage(m, kindIDLeaf, func(r *table) { r.cols[colID][0] = 1 })
+		},
 		"are out of order": func(m *pageMap, _ *Page) {
 			editPage(m, kindTimeLeaf, func(r *table) { slices.Reverse(r.cols[colTime]) })
 		},
-		"the branch records":            func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colCount][1]++ }) },
-		"edges, ":                       func(m *pageMap, _ *Page) { editPage(m, kindTimeLeaf, func(r *table) { *r = r.slice(1, r.n) }) },
-		"missing from the by-time tree": func(m *pageMap, _ *Page) { editPage(m, kindIDLeaf, func(r *table) { r.cols[colTime][1] = 5 }) },
+		"the branch records": func(m *pageMap, _ *Page) {
+			editPage(m, kindIDBranch, func(r *table) { r.cols[colCount][1]++ })
+		},
+		"edges, ": func(m *pageMap, _ *Page) {
+			editPage(m, kindTimeLeaf, func(r *table) { *r = r.slice(1, r.n) })
+		},
+		"missing from the by-time tree": func(m *pageMap, _ *Page) {
+			editPage(m, kindIDLeaf, func(r *table) { r.cols[colTime][1] = 5 })
+		},
 		"is used twice": func(m *pageMap, _ *Page) {
 			editPage(m, kindIDBranch, func(r *table) { r.cols[colChild][1] = r.cols[colChild][0] })
 		},
-		"does not match the parent's": func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { r.cols[colID][0]++ }) },
-		"branch has only one child":   func(m *pageMap, _ *Page) { editPage(m, kindIDBranch, func(r *table) { *r = r.slice(0, 1) }) },
+		"does not match the parent's": func(m *pageMap, _ *Page) {
+			editPage(m, kindIDBranch, func(r *table) { r.cols[colID][0]++ })
+		},
+		"branch has only one child": func(m *pageMap, _ *Page) {
+			editPage(m, kindIDBranch, func(r *table) { *r = r.slice(0, 1) })
+		},
 	} {
 		m, head := build()
 		pages := func() ([]PageID, error) { return slices.Collect(maps.Keys(m.pages)), nil }
@@ -106,7 +123,9 @@ func TestMissingOrWrongKindPagesAreCorruption(t *testing.T) {
 		_, errs["has"] = l.Has(1)
 		_, _, errs["get"] = l.Get(1)
 		_, errs["window"] = l.CountWindow(1, 1<<60)
-		for _, q := range []Query{{}, {Descending: true}, {Skip: 5}, {Order: ByTime}, {Order: ByTime, Skip: 3, Descending: true}} {
+		for _, q := range []Query{
+			{}, {Descending: true}, {Skip: 5}, {Order: ByTime}, {Order: ByTime, Skip: 3, Descending: true},
+		} {
 			it := l.Iter(q)
 			if it.Next() {
 				t.Errorf("query %+v returned an edge, want an error", q)

@@ -18,7 +18,9 @@ func seedPages(tb testing.TB) (pages, operands [][]byte) {
 			tb.Fatal(err)
 		}
 		for range 1 + i%3 {
-			if _, err := w.Insert(Edge{Neighbor: rng.Uint64N(200), Time: rng.Int64N(99) - 9, Props: randBytes(rng, rng.IntN(4))}); err != nil {
+			if _, err := w.Insert(Edge{
+				Neighbor: rng.Uint64N(200), Time: rng.Int64N(99) - 9, Props: randBytes(rng, rng.IntN(4)),
+			}); err != nil {
 				tb.Fatal(err)
 			}
 			if _, _, err := w.Delete(rng.Uint64N(200)); err != nil {

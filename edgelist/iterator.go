@@ -145,7 +145,8 @@ func (it *Iterator) seek(g gap) error {
 		var r row
 		c := p.after(g.key)
 		if !c.prev(&r) {
-			return corruptf("%s tree: branch page at height %d has no child for id %d, time %d", it.q.Order, level, g.key.ID, g.key.Time)
+			return corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
+				it.q.Order, level, g.key.ID, g.key.Time)
 		}
 		if !it.q.Descending {
 			c.next(&r)
@@ -168,7 +169,8 @@ func (it *Iterator) seekRank(rank uint64) error {
 		var c cursor
 		c, rank = p.childAtRank(rank)
 		if !c.next(&r) {
-			return corruptf("%s tree: branch page at height %d has no child for the edge at index %d", it.q.Order, level, rank)
+			return corruptf("%s tree: branch page at height %d has no child for the edge at index %d",
+				it.q.Order, level, rank)
 		}
 		if it.q.Descending {
 			c.prev(&r)
@@ -222,7 +224,8 @@ func (it *Iterator) step() (bool, error) {
 			return false, err
 		}
 		at := gap{key: r.key(it.q.Order)}
-		if it.q.Descending && at.compare(it.q.Order, it.lo) < 0 || !it.q.Descending && at.compare(it.q.Order, it.hi) >= 0 {
+		if it.q.Descending && at.compare(it.q.Order, it.lo) < 0 ||
+			!it.q.Descending && at.compare(it.q.Order, it.hi) >= 0 {
 			return false, nil
 		}
 		if it.q.Order == ByID && !it.q.contains(r.time) {

@@ -131,7 +131,9 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 		}
 	}
 	if upto < below {
-		return 0, corruptf("inconsistent counts: the list has only %d edges before time %d, but %d before the earlier time %d", upto, until, below, since)
+		return 0,
+			corruptf("inconsistent counts: the list has only %d edges before time %d, "+
+				"but %d before the earlier time %d", upto, until, below, since)
 	}
 	return upto - below, nil
 }
@@ -150,7 +152,9 @@ func (l *List) CountNeighbors(first, last uint64) (uint64, error) {
 		return 0, err
 	}
 	if upto < below {
-		return 0, corruptf("inconsistent counts: the list has only %d edges with neighbor ID <= %d, but %d with neighbor ID < %d", upto, last, below, first)
+		return 0,
+			corruptf("inconsistent counts: the list has only %d edges with neighbor ID <= %d, "+
+				"but %d with neighbor ID < %d", upto, last, below, first)
 	}
 	return upto - below, nil
 }
@@ -166,7 +170,8 @@ func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 		var r row
 		c := p.after(k)
 		if !c.prev(&r) {
-			return nil, corruptf("%s tree: branch page at height %d has no child for id %d, time %d", o, level, k.ID, k.Time)
+			return nil, corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
+				o, level, k.ID, k.Time)
 		}
 		p, err = l.loadNode(o, r.child, level-1)
 	}

@@ -106,7 +106,8 @@ func TestResultsAreIndependentOfOptions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		edges := slices.Concat(collect(t, l, Query{}, math.MaxInt), collect(t, l, Query{Order: ByTime, Descending: true, Skip: 3}, math.MaxInt))
+		edges := slices.Concat(collect(t, l, Query{}, math.MaxInt),
+			collect(t, l, Query{Order: ByTime, Descending: true, Skip: 3}, math.MaxInt))
 		if i == 0 {
 			first = edges
 		}
@@ -296,7 +297,10 @@ func TestCostIsLogarithmic(t *testing.T) {
 	mid := &Key{Time: arrivalTime(n / 2), ID: scatteredID(n / 2)}
 	cost("has", 1+path, func(l *List) error { _, err := l.Has(scatteredID(77)); return err })
 	cost("count", 1, func(l *List) error { l.Count(); return nil })
-	cost("window", 1+2*path, func(l *List) error { _, err := l.CountWindow(arrivalTime(5), arrivalTime(n-5)); return err })
+	cost("window", 1+2*path, func(l *List) error {
+		_, err := l.CountWindow(arrivalTime(5), arrivalTime(n-5))
+		return err
+	})
 	for _, o := range []Order{ByID, ByTime} {
 		for _, desc := range []bool{false, true} {
 			// The 20 results may span two leaves.

@@ -62,7 +62,8 @@ func TestPageReleasesReplacedProperties(t *testing.T) {
 	const updates = 60
 	for i := range updates {
 		for _, neighbor := range []uint64{7, 200, 7} {
-			if _, ok, err := w.Update(Edge{Neighbor: neighbor, Time: int64(i), Props: props(i + int(neighbor))}); !ok || err != nil {
+			_, ok, err := w.Update(Edge{Neighbor: neighbor, Time: int64(i), Props: props(i + int(neighbor))})
+			if !ok || err != nil {
 				t.Fatal(ok, err)
 			}
 		}

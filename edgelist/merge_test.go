@@ -35,7 +35,10 @@ func TestMergeMatchesModel(t *testing.T) {
 			parts = append(parts, openPart(t, pages, uint16(tag)))
 		}
 		for range 100 {
-			q := Query{Order: Order(rng.IntN(2)), Descending: rng.IntN(2) == 0, Skip: rng.Uint64N(2) * rng.Uint64N(uint64(len(all))+2)}
+			q := Query{
+				Order: Order(rng.IntN(2)), Descending: rng.IntN(2) == 0,
+				Skip: rng.Uint64N(2) * rng.Uint64N(uint64(len(all))+2),
+			}
 			from := taggedKey{randomKey(), uint16(rng.IntN(5))}
 			if rng.IntN(2) == 0 {
 				q.From = &from.Key
@@ -95,7 +98,8 @@ func TestMergeNamesCorruptList(t *testing.T) {
 	clear(damaged.pages)
 	for _, parts := range [][]Part{{a, b}, {b, a}, {b}} {
 		for skip := range uint64(2) {
-			if it := Merge(parts, Query{Skip: skip}, 0); it.Next() || !errors.Is(it.Err(), ErrCorrupt) || it.Tag() != 2 {
+			it := Merge(parts, Query{Skip: skip}, 0)
+			if it.Next() || !errors.Is(it.Err(), ErrCorrupt) || it.Tag() != 2 {
 				t.Errorf("skip %d: got %v in list %d, want ErrCorrupt in list 2", skip, it.Err(), it.Tag())
 			}
 		}

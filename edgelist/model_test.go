@@ -70,7 +70,8 @@ func compareEdges(t testing.TB, what string, got, want []Edge) {
 	if !slices.EqualFunc(got, want, sameEdge) {
 		for i := range min(len(got), len(want)) {
 			if !sameEdge(got[i], want[i]) {
-				t.Fatalf("%s: edge %d is %.80v, want %.80v (of %d, want %d)", what, i, got[i], want[i], len(got), len(want))
+				t.Fatalf("%s: edge %d is %.80v, want %.80v (of %d, want %d)",
+					what, i, got[i], want[i], len(got), len(want))
 			}
 		}
 		t.Fatalf("%s: %d edges, want %d", what, len(got), len(want))
@@ -317,7 +318,8 @@ func (r *modelRun) finish() {
 	if s.Count != uint64(len(r.model)) {
 		r.t.Fatalf("Check counted %d edges, want %d", s.Count, len(r.model))
 	}
-	if s.MaxLeafEntries > r.opt.SplitEntries || s.MaxPageBytes > r.opt.MaxPageBytes || s.MaxBranchEntries > r.opt.MaxChildren {
+	if s.MaxLeafEntries > r.opt.SplitEntries || s.MaxPageBytes > r.opt.MaxPageBytes ||
+		s.MaxBranchEntries > r.opt.MaxChildren {
 		r.t.Fatalf("pages exceed the limits %+v: %+v", r.opt, s)
 	}
 }

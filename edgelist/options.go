@@ -39,11 +39,14 @@ func (o Options) Validate() error {
 		return fmt.Errorf("edgelist: MaxDeltas %d: must be 1 to %d", o.MaxDeltas, maxSplitEntries)
 	case o.MaxPageBytes < 4*(MaxProps+leafRowBytes+propsRowBytes+pageOverhead) || o.MaxPageBytes > maxPageBytes:
 		// A page must hold four maximum-size edges so that it can always be split.
-		return fmt.Errorf("edgelist: MaxPageBytes %d: must be %d to %d", o.MaxPageBytes, 4*(MaxProps+leafRowBytes+propsRowBytes+pageOverhead), maxPageBytes)
+		return fmt.Errorf("edgelist: MaxPageBytes %d: must be %d to %d",
+			o.MaxPageBytes, 4*(MaxProps+leafRowBytes+propsRowBytes+pageOverhead), maxPageBytes)
 	case o.MaxChildren*branchRowBytes+pageOverhead > o.MaxPageBytes:
-		return fmt.Errorf("edgelist: MaxChildren %d: a full branch could exceed MaxPageBytes %d", o.MaxChildren, o.MaxPageBytes)
+		return fmt.Errorf("edgelist: MaxChildren %d: a full branch could exceed MaxPageBytes %d",
+			o.MaxChildren, o.MaxPageBytes)
 	case o.SplitEntries*leafRowBytes+pageOverhead > o.MaxPageBytes:
-		return fmt.Errorf("edgelist: SplitEntries %d: a full leaf could exceed MaxPageBytes %d", o.SplitEntries, o.MaxPageBytes)
+		return fmt.Errorf("edgelist: SplitEntries %d: a full leaf could exceed MaxPageBytes %d",
+			o.SplitEntries, o.MaxPageBytes)
 	}
 	return nil
 }

@@ -122,7 +122,9 @@ func (t *treeHead) decode(r *reader) error {
 		t.roots[o] = root{num: uint32(num), height: uint8(height)}
 	}
 	if t.nextPage > 1<<32 || t.withProps > t.count {
-		return corruptf("head page has an invalid next page number (%d) or edge count (%d with properties, %d in total)", t.nextPage, t.withProps, t.count)
+		return corruptf(
+			"head page has an invalid next page number (%d) or edge count (%d with properties, %d in total)",
+			t.nextPage, t.withProps, t.count)
 	}
 	return nil
 }

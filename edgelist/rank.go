@@ -69,7 +69,8 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 		var r row
 		c := p.after(g.key)
 		if !c.prev(&r) {
-			return 0, corruptf("%s tree: branch page at height %d has no child for id %d, time %d", o, level, g.key.ID, g.key.Time)
+			return 0, corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
+				o, level, g.key.ID, g.key.Time)
 		}
 		before += c.edgesBefore()
 		p, err = l.loadNode(o, r.child, level-1)

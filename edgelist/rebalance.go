@@ -33,7 +33,8 @@ func (w *Writer) descend(o Order, k Key) (location, error) {
 		c := p.after(k)
 		last := c.baseIdx == p.n && c.deltaIdx == len(p.deltas)
 		if !c.prev(&r) {
-			return location{}, corruptf("%s tree: branch page at height %d has no child for id %d, time %d", o, level, k.ID, k.Time)
+			return location{}, corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
+				o, level, k.ID, k.Time)
 		}
 		p, err = w.loadNode(o, r.child, level-1)
 		w.path = append(w.path, pathStep{

@@ -75,7 +75,8 @@ func (s *script) checkShape(stats Stats) {
 		s.t.Fatal(err)
 	}
 	got, err := l.Shape()
-	if err != nil || got.Tree != stats.Tree || got.Trees != stats.Trees || got.Count != stats.Count || got.Pages() != stats.Pages {
+	if err != nil || got.Tree != stats.Tree || got.Trees != stats.Trees || got.Count != stats.Count ||
+		got.Pages() != stats.Pages {
 		s.t.Errorf("Shape = %+v (%d pages), %v; want it to match %+v", got, got.Pages(), err, stats)
 	}
 }
@@ -144,7 +145,8 @@ func (s *script) show() string {
 		fmt.Fprintf(&b, "packed version=%d %s", s.w.Version(), describe(s.w.head))
 		return b.String()
 	}
-	fmt.Fprintf(&b, "tree version=%d count=%d props=%d/%dB next=%d\n", t.version, t.count, t.withProps, t.propBytes, t.nextPage)
+	fmt.Fprintf(&b, "tree version=%d count=%d props=%d/%dB next=%d\n",
+		t.version, t.count, t.withProps, t.propBytes, t.nextPage)
 	for o := range t.roots {
 		s.draw(&b, Order(o), t.roots[o].num, t.roots[o].height, 1)
 	}

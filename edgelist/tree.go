@@ -99,7 +99,8 @@ func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
 		at := parent.find(k)
 		r, ok := parent.get(at)
 		if !ok {
-			return corruptf("%s tree: branch page %d has no entry for its child page %d", o, w.path[depth-1].num, w.path[depth].num)
+			return corruptf("%s tree: branch page %d has no entry for its child page %d",
+				o, w.path[depth-1].num, w.path[depth].num)
 		}
 		parent.drop(at, k)
 		r.id, r.time = sep.ID, sep.Time
@@ -207,7 +208,8 @@ func (w *Writer) buildBranches(o Order, top []row) error {
 func (w *Writer) demote() error {
 	t := w.head.tree
 	if t.count > uint64(w.opt.SplitEntries/2) ||
-		uint64(sizeBound(kindPacked, int(t.count), 0))+t.count*propsRowBytes+t.propBytes > uint64(w.opt.MaxPageBytes/2) {
+		uint64(sizeBound(kindPacked, int(t.count), 0))+t.count*propsRowBytes+
+			t.propBytes > uint64(w.opt.MaxPageBytes/2) {
 		return nil
 	}
 	rows := &w.rows

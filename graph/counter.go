@@ -77,7 +77,8 @@ func EditsToken(es []CounterEdit, results []EditResult) (*Token, error) {
 			t = &Token{Timeline: r.Timeline}
 		}
 		if r.Timeline != t.Timeline {
-			return nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", kv.ErrOutcomeUnknown)
+			return nil, fmt.Errorf("the cluster was restored from a backup during the request: %w",
+				kv.ErrOutcomeUnknown)
 		}
 		t.Observe(es[i].Counter.Slot(), r.Position)
 	}

@@ -83,8 +83,10 @@ type TrimmedError struct {
 }
 
 func (e *TrimmedError) Error() string {
-	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log starts after position %d, because a bulk load "+
-		"added edges without logging them or because older changes expired; start again from a snapshot", e.Shard, e.Requested, e.Oldest)
+	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log starts after position %d, "+
+		"because a bulk load "+
+		"added edges without logging them or because older changes expired; start again from a snapshot",
+		e.Shard, e.Requested, e.Oldest)
 }
 
 // Unwrap returns ErrTrimmed.
@@ -151,7 +153,8 @@ func IsWrongReplica(err error) bool {
 // CanRetryWrite reports whether a write that failed with err certainly changed nothing and may
 // succeed on another node.
 func CanRetryWrite(err error) bool {
-	return err != nil && (IsWrongReplica(err) || errors.Is(err, ErrUnreachable) && !errors.Is(err, kv.ErrOutcomeUnknown))
+	return err != nil && (IsWrongReplica(err) ||
+		errors.Is(err, ErrUnreachable) && !errors.Is(err, kv.ErrOutcomeUnknown))
 }
 
 // CanRetryRead reports whether a read that failed with err may succeed on another node.

@@ -59,8 +59,10 @@ func ValidateFills(reqs []FillRequest) error {
 		req := &reqs[i]
 		wraps := req.First+req.Span < req.First && req.First+req.Span != 0
 		if req.Span > MaxFillSpan || req.Span%8 != 0 || wraps || req.Edges < 0 || req.Edges > maxFillEdges {
-			return Invalidf(fmt.Sprintf("wants[%d]", i), "a span that is a multiple of 8 up to 32768, and up to 1000 edges",
-				"invalid cache fill request: span of %d neighbor IDs starting at ID %d, edge limit %d", req.Span, req.First, req.Edges)
+			return Invalidf(fmt.Sprintf("wants[%d]", i),
+				"a span that is a multiple of 8 up to 32768, and up to 1000 edges",
+				"invalid cache fill request: span of %d neighbor IDs starting at ID %d, edge limit %d",
+				req.Span, req.First, req.Edges)
 		}
 	}
 	return nil

@@ -59,7 +59,8 @@ func (md *Metadata) Timeline() Timeline { return Timeline(md.timeline.Load()) }
 // ObserveTimeline sets the node's timeline to timeline if that ID is newer. Each restore
 // from a backup creates a new ID.
 func (md *Metadata) ObserveTimeline(timeline Timeline) {
-	for current := md.timeline.Load(); timeline != Timeline(current) && consistency.TimelineAfter(timeline, Timeline(current)); current = md.timeline.Load() {
+	for current := md.timeline.Load(); timeline != Timeline(current) &&
+		consistency.TimelineAfter(timeline, Timeline(current)); current = md.timeline.Load() {
 		if md.timeline.CompareAndSwap(current, uint64(timeline)) {
 			return
 		}

@@ -110,7 +110,8 @@ func (o Owners) OlderThan(descriptors []ShardDescriptor) bool {
 func validateDescriptors(descriptors []ShardDescriptor) error {
 	for _, d := range descriptors {
 		if d.First > d.Last || d.Last >= NumSlots || d.Shard >= MaxShards {
-			return fmt.Errorf("invalid descriptor for shard %d with slots %d to %d: %w", d.Shard, d.First, d.Last, kv.ErrCorruption)
+			return fmt.Errorf("invalid descriptor for shard %d with slots %d to %d: %w",
+				d.Shard, d.First, d.Last, kv.ErrCorruption)
 		}
 	}
 	return nil

@@ -95,7 +95,8 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
-		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, neighbor type, direction, order or window")
+		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, neighbor type, " +
+			"direction, order or window")
 	}
 	first, err := ParseToken(string(body[cursorHeaderSize:]))
 	return &PageCursor{

@@ -34,7 +34,8 @@ type LimitError struct {
 
 func (e *LimitError) Error() string {
 	if e.ResetAt == 0 {
-		return fmt.Sprintf("the source vertex has reached the max_out_degree of %d for edge type %q; delete an edge first",
+		return fmt.Sprintf(
+			"the source vertex has reached the max_out_degree of %d for edge type %q; delete an edge first",
 			e.Limit, e.Name)
 	}
 	// Put the quota's name last, so that truncating a long message does not cut off the limit or the
@@ -74,7 +75,8 @@ func validateEdgeQuota(field func(string) string, def *EdgeTypeDef, m *Mutation)
 	case m.Quota == nil:
 		return nil
 	case !m.Op.MayAdd():
-		return Invalidf(field("quota"), "only with ADD or UPSERT", "only operations that add edges can use a quota; omit the quota field")
+		return Invalidf(field("quota"), "only with ADD or UPSERT",
+			"only operations that add edges can use a quota; omit the quota field")
 	case def.Symmetric:
 		return Invalidf(field("quota"), "only with a directed edge type",
 			"a quota belongs to the source vertex, but symmetric edge type %q has no source", def.Name)

@@ -33,7 +33,8 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 		next.namesSince = next.Version
 	}
 	if saved := file.source.Version; saved != 0 && saved != s.Version && next.RenamesOrDrops(s) {
-		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d, and the file would rename or drop %s; "+
+		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d, "+
+			"and the file would rename or drop %s; "+
 			"start again from `liana schema show`, or update the version in the file",
 			saved, s.Version, next.describe(next.retired[len(s.retired)].declaration))
 	}
@@ -120,7 +121,8 @@ func (s *Schema) settingsByName() map[string][]setting {
 func appendChanges(lines []string, subject string, before, after []setting) []string {
 	for i, was := range before {
 		if now := after[i]; now != was {
-			lines = append(lines, fmt.Sprintf("~ change %s: %s %s -> %s", subject, now.key, cmp.Or(was.value, "unset"), cmp.Or(now.value, "unset")))
+			lines = append(lines, fmt.Sprintf("~ change %s: %s %s -> %s",
+				subject, now.key, cmp.Or(was.value, "unset"), cmp.Or(now.value, "unset")))
 		}
 	}
 	return lines
@@ -151,7 +153,10 @@ func (s *Schema) settings(d declaration, latest *Schema) []setting {
 		}
 	case kindMetric:
 		m, _ := s.MetricByID(d.Vertex, Metric(d.ID))
-		return []setting{settingIf(m.HasMin(), "min", m.Min), settingIf(m.HasMax(), "max", m.Max), settingIf(m.Derived, "derived", true)}
+		return []setting{
+			settingIf(m.HasMin(), "min", m.Min), settingIf(m.HasMax(), "max", m.Max),
+			settingIf(m.Derived, "derived", true),
+		}
 	}
 	return []setting{{"ids", s.vertexByID[VertexType(d.ID)].idKind()}}
 }

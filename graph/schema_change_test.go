@@ -46,10 +46,12 @@ func TestSchemaDiffAndRoundTrip(t *testing.T) {
 	for want, edits := range map[string][]string{
 		"":                                  {followLine, "", "edges:\n", "edges:\n" + followLine},
 		"+ add vertex type tag: ids string": {"vertices:", "vertices:\n- {name: tag, ids: string}"},
-		"+ add edge type follow (to note): from user":                    {"to: user", "to: [user, note]"},
-		"~ rename edge type follow (to user) -> fan":                     {"follow", "fan, renamed_from: follow"},
-		"~ rename edge type follow (to user) -> sub":                     {"follow", "sub, id: 3"},
-		"~ rename vertex type user -> member":                            {"name: user", "name: member, renamed_from: user", "user", "member"},
+		"+ add edge type follow (to note): from user": {"to: user", "to: [user, note]"},
+		"~ rename edge type follow (to user) -> fan":  {"follow", "fan, renamed_from: follow"},
+		"~ rename edge type follow (to user) -> sub":  {"follow", "sub, id: 3"},
+		"~ rename vertex type user -> member": {
+			"name: user", "name: member, renamed_from: user", "user", "member",
+		},
 		"~ rename metric note.views -> seen":                             {"views", "seen, renamed_from: views"},
 		"~ change metric note.views: max unset -> 9":                     {"views", "views, max: 9"},
 		"+ add metric note.seen; - drop metric note.views":               {"views", "seen"},
@@ -72,22 +74,49 @@ func TestSchemaDiffAndRoundTrip(t *testing.T) {
 
 func TestSchemaErrorsNameTheProblem(t *testing.T) {
 	for want, edits := range map[string][]string{
-		`line 4: vertices[2]: unknown key "color" (allowed: name, renamed_from, id, ids, metrics)`: {"name: clip", "name: clip, color: red"},
-		"to: must be a single value or a list":                                                     {"to: user", "to: {a: b}"},
-		"metrics: must be a list":                                                                  {"[{name: views}]", "views"},
-		"must be a mapping (allowed keys: sum, over)":                                              {"{sum: like, over: wrote}", "true"},
-		"max_out_degree: must be a positive":                                                       {"follow", "follow, max_out_degree: 1.5"},
-		"symmetric edge type cannot have a limit":                                                  {"follow", "pal, symmetric: true, max_out_degree: 5"},
-		"note must stay first":                                                                     {"[note, clip]", "[clip, note]"},
-		"listed twice":                                                                             {"[note, clip]", "[note, note]"},
-		`has no type or metric named "folow"`:                                                      {"follow", "fan, renamed_from: folow"},
-		`the name "wrote" is in use`:                                                               {followLine, "", "name: wrote", "name: wrote, renamed_from: follow"},
-		"two declarations":                                                                         {"{name: views}", "{name: views}, {name: seen, renamed_from: views}"},
-		"cannot change from 3 to 9":                                                                {"follow", "follow, id: 9"},
-		"edges[like].inverse":                                                                      {"liked_by", "follow"},
-		`must keep its "sum" and "over"`:                                                           {"sum: like, over: wrote", "sum: wrote, over: like"},
-		"based on version 7":                                                                       {followLine, "version: 7"},
-		"exactly one YAML document":                                                                {followLine, "---\n" + followLine},
+		`line 4: vertices[2]: unknown key "color" (allowed: name, renamed_from, id, ids, metrics)`: {
+			"name: clip", "name: clip, color: red",
+		},
+		"to: must be a single value or a list": {"to: user",
+			"to: {a: b}"},
+		"metrics: must be a list": {"[{name: views}]",
+			"views"},
+		"must be a mapping (allowed keys: sum, over)": {
+			"{sum: like, over: wrote}", "true",
+		},
+		"max_out_degree: must be a positive": {
+			"follow", "follow, max_out_degree: 1.5",
+		},
+		"symmetric edge type cannot have a limit": {
+			"follow", "pal, symmetric: true, max_out_degree: 5",
+		},
+		"note must stay first": {
+			"[note, clip]", "[clip, note]",
+		},
+		"listed twice": {
+			"[note, clip]", "[note, note]",
+		},
+		`has no type or metric named "folow"`: {
+			"follow", "fan, renamed_from: folow",
+		},
+		`the name "wrote" is in use`: {
+			followLine, "", "name: wrote", "name: wrote, renamed_from: follow",
+		},
+		"two declarations": {
+			"{name: views}", "{name: views}, {name: seen, renamed_from: views}",
+		},
+		"cannot change from 3 to 9": {"follow",
+			"follow, id: 9"},
+		"edges[like].inverse": {"liked_by",
+			"follow"},
+		`must keep its "sum" and "over"`: {
+			"sum: like, over: wrote", "sum: wrote, over: like",
+		},
+		"based on version 7": {followLine,
+			"version: 7"},
+		"exactly one YAML document": {
+			followLine, "---\n" + followLine,
+		},
 	} {
 		file, err := editedSchema(edits...)
 		if err == nil {
@@ -101,12 +130,14 @@ func TestSchemaErrorsNameTheProblem(t *testing.T) {
 
 func TestDroppedIDsAreNotReused(t *testing.T) {
 	dropped := applyFile(t, schemaFile(t), followLine, "", "[note, clip]", "clip")
-	if like, _ := dropped.EdgeType("like"); !like.HasVariant(1) || like.HasVariant(3) || !dropped.ChangesDefaultDestination(schemaFile(t)) {
+	like, _ := dropped.EdgeType("like")
+	if !like.HasVariant(1) || like.HasVariant(3) || !dropped.ChangesDefaultDestination(schemaFile(t)) {
 		t.Error("like does not remember its dropped first variant")
 	}
 	for _, name := range []string{"follow", "follow, id: 3"} {
 		s := applyFile(t, dropped, "follow", name, "[note, clip]", "clip")
-		if def, _ := s.EdgeType("follow"); def.ID != 6 || s.EdgeNameByIdentity(identity(schemaFile(t), "follow")) != "" ||
+		def, _ := s.EdgeType("follow")
+		if def.ID != 6 || s.EdgeNameByIdentity(identity(schemaFile(t), "follow")) != "" ||
 			s.EdgeNameByIdentity(identity(schemaFile(t), "like")) != "like" {
 			t.Errorf("the new follow type continues the dropped one: %s", s.Encode())
 		}
@@ -119,7 +150,8 @@ func TestSwitchOfIDsRecreatesTypes(t *testing.T) {
 		edit := []string{"name: " + name, "name: " + name + ", ids: string"}
 		next := applyFile(t, base, edit...)
 		old, _ := base.VertexType(name)
-		if now, _ := next.VertexType(name); !next.VertexTypeDropped(old) || !next.StringIDs(now) || next.ChangesDefaultDestination(base) {
+		now, _ := next.VertexType(name)
+		if !next.VertexTypeDropped(old) || !next.StringIDs(now) || next.ChangesDefaultDestination(base) {
 			t.Errorf("%s was not recreated in place: %s", name, next.Encode())
 		}
 		for _, e := range base.EdgeTypes() {

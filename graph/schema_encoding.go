@@ -117,7 +117,9 @@ func DecodeSchema(b []byte) (*Schema, error) {
 }
 
 func (s *Schema) doc() schemaDoc {
-	doc := schemaDoc{Version: s.Version, Restores: s.Restores, NamesSince: s.namesSince, Cluster: s.cluster, Retired: s.retired}
+	doc := schemaDoc{
+		Version: s.Version, Restores: s.Restores, NamesSince: s.namesSince, Cluster: s.cluster, Retired: s.retired,
+	}
 	for _, v := range s.vertices {
 		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID), IDs: v.idKind()}
 		for _, m := range v.Metrics {
@@ -129,7 +131,10 @@ func (s *Schema) doc() schemaDoc {
 		if e != e.variants[0] {
 			continue
 		}
-		ed := edgeDoc{Name: e.Name, From: s.VertexTypeName(e.From), Inverse: e.Inverse, Symmetric: e.Symmetric, MaxOutDegree: e.MaxOutDegree}
+		ed := edgeDoc{
+			Name: e.Name, From: s.VertexTypeName(e.From), Inverse: e.Inverse, Symmetric: e.Symmetric,
+			MaxOutDegree: e.MaxOutDegree,
+		}
 		for _, v := range e.variants {
 			ed.ID, ed.To = append(ed.ID, uint32(v.ID)), append(ed.To, s.VertexTypeName(v.To))
 		}

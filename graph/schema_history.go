@@ -137,7 +137,9 @@ func (s *Schema) DroppedSince(version uint64) (descriptions []string) {
 // DroppedOnlyEdgesSince reports whether nothing other than edge types was dropped after the given
 // schema version.
 func (s *Schema) DroppedOnlyEdgesSince(version uint64) bool {
-	return !slices.ContainsFunc(s.retired, func(r retiredName) bool { return r.Dropped && r.Version > version && r.Kind != kindEdge })
+	return !slices.ContainsFunc(s.retired, func(r retiredName) bool {
+		return r.Dropped && r.Version > version && r.Kind != kindEdge
+	})
 }
 
 // currentEdgeName returns the present name of the edge type that had the given name in an earlier

@@ -23,10 +23,12 @@ func TestRevisionIsRejectedOnlyIfNamesChanged(t *testing.T) {
 		next     *graph.Schema
 		rejected bool
 	}{
-		"addition":        {applyFile(t, base, "to: user", "to: [user, note]"), false},
-		"limit":           {applyFile(t, base, "to: user", "to: user, max_out_degree: 3"), false},
-		"new inverse":     {applyFile(t, base, "to: user", "to: user, inverse: fan"), false},
-		"moved inverse":   {applyFile(t, base, ", inverse: liked_by", "", "to: user", "to: user, inverse: liked_by"), true},
+		"addition":    {applyFile(t, base, "to: user", "to: [user, note]"), false},
+		"limit":       {applyFile(t, base, "to: user", "to: user, max_out_degree: 3"), false},
+		"new inverse": {applyFile(t, base, "to: user", "to: user, inverse: fan"), false},
+		"moved inverse": {
+			applyFile(t, base, ", inverse: liked_by", "", "to: user", "to: user, inverse: liked_by"), true,
+		},
 		"drop":            {applyFile(t, base, followLine, ""), true},
 		"rename":          {applyFile(t, base, "follow", "fan, renamed_from: follow"), true},
 		"metric's rename": {applyFile(t, base, "views", "reads, renamed_from: views"), true},
@@ -55,7 +57,8 @@ func TestRestoredSchemaHasBackupSettings(t *testing.T) {
 	got := strings.Join(restored.DiffByName(current), "\n")
 	for _, want := range []string{
 		"~ change metric note.views: min unset -> 0", "~ change metric user.total: sum like -> wrote",
-		"~ change edge type like (to note): inverse liked_by -> fan", "~ change edge type like (to clip): max_out_degree unset -> 1",
+		"~ change edge type like (to note): inverse liked_by -> fan",
+		"~ change edge type like (to clip): max_out_degree unset -> 1",
 		"+ add edge type block (to user)", "- drop edge type follow (to user)",
 	} {
 		if !strings.Contains(got, want) {

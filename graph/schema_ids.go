@@ -53,21 +53,25 @@ func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, err
 	switch {
 	case sp.byName[name] != 0:
 		if renamedFrom != name && sp.byName[renamedFrom] != 0 && !sp.wasNamed(name, renamedFrom) {
-			return "", schemaErrorf("%s.renamed_from: the name %q is in use by another type or metric; rename or drop that one in a separate change first", path, name)
+			return "", schemaErrorf("%s.renamed_from: the name %q is in use by another type or metric; "+
+				"rename or drop that one in a separate change first", path, name)
 		}
 		current = name
 	case sp.byName[renamedFrom] != 0:
 		current = renamedFrom
 	case renamedFrom != "" && !sp.initial:
-		return "", schemaErrorf("%s.renamed_from: the current schema has no type or metric named %q; correct the name or remove renamed_from", path, renamedFrom)
+		return "", schemaErrorf("%s.renamed_from: the current schema has no type or metric named %q; "+
+			"correct the name or remove renamed_from", path, renamedFrom)
 	case current == "":
 		return "", nil
 	}
 	if dropped := sp.byID[id] == "" && sp.former[id] != nil; id != 0 && !dropped && sp.byID[id] != current {
-		return "", schemaErrorf("%s.id: cannot change from %d to %d; omit id to keep the current ID", path, sp.byName[current], id)
+		return "", schemaErrorf("%s.id: cannot change from %d to %d; omit id to keep the current ID",
+			path, sp.byName[current], id)
 	}
 	if sp.matched[current] {
-		return "", schemaErrorf("%s: two declarations refer to the existing type or metric %q; to reuse its name, rename it in a separate change first", path, current)
+		return "", schemaErrorf("%s: two declarations refer to the existing type or metric %q; to reuse its name, "+
+			"rename it in a separate change first", path, current)
 	}
 	sp.matched[current] = true
 	return current, nil
@@ -95,7 +99,8 @@ func (sp *idSpace) allocate(path string, requested uint32) (uint32, error) {
 			return id, nil
 		}
 	}
-	return 0, schemaErrorf("%s: cannot assign a numeric ID to this type or metric: all %d IDs have been used, and the IDs of dropped ones cannot be reused", path, sp.limit)
+	return 0, schemaErrorf("%s: cannot assign a numeric ID to this type or metric: all %d IDs have been used, "+
+		"and the IDs of dropped ones cannot be reused", path, sp.limit)
 }
 
 // assign returns the existing ID of a vertex type or metric, or allocates an ID if it is new.
@@ -113,7 +118,10 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	if err := source.validateSize(); err != nil {
 		return nil, err
 	}
-	doc := schemaDoc{Version: source.Version, Retired: s.retired, Vertices: slices.Clone(source.Vertices), Edges: slices.Clone(source.Edges)}
+	doc := schemaDoc{
+		Version: source.Version, Retired: s.retired, Vertices: slices.Clone(source.Vertices),
+		Edges: slices.Clone(source.Edges),
+	}
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)
 	if err != nil {
 		return nil, err
@@ -142,7 +150,9 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 // assignVertexIDs fills in the vertex type IDs in docs and returns them by name. A type that
 // switches between integer and string vertex IDs cannot keep its data, so it gets a new type ID in
 // docs. For such a type, both ids and recreated hold the old type ID.
-func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, recreated map[VertexType]bool, err error) {
+func (s *Schema) assignVertexIDs(
+	docs []vertexDoc,
+) (ids map[string]VertexType, recreated map[VertexType]bool, err error) {
 	sp := s.newIDSpace(namespace{Kind: kindVertex}, MaxTypeID)
 	for _, v := range s.vertices {
 		sp.addCurrent(v.Name, uint32(v.ID))
@@ -222,7 +232,8 @@ func (s *Schema) checkEdgeChange(old *EdgeTypeDef, e edgeDoc, vertexIDs map[stri
 	_, existed := old.Variant(vertexIDs[e.To[0]])
 	if !existed || slices.ContainsFunc(e.To[1:], func(to string) bool { return vertexIDs[to] == old.To }) {
 		return schemaErrorf("edges[%s].to: %s must stay first, because it is the default destination type; "+
-			"list other types after it, or, if you renamed that vertex type, set renamed_from on its entry under vertices", e.Name, s.VertexTypeName(old.To))
+			"list other types after it, or, if you renamed that vertex type, "+
+			"set renamed_from on its entry under vertices", e.Name, s.VertexTypeName(old.To))
 	}
 	return nil
 }
@@ -248,7 +259,8 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 			continue
 		}
 		if old.Derived != (m.Derived != nil) {
-			return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead", path)
+			return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead",
+				path)
 		}
 		recompute := false
 		for _, d := range s.derived {
@@ -258,7 +270,9 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 			if sum, over := keptEdges[d.Sum], keptEdges[d.Over]; sum == "" || over == "" {
 				recompute = true
 			} else if *m.Derived != (derivedDoc{sum, over}) {
-				return schemaErrorf(`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`, path)
+				return schemaErrorf(
+					`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`,
+					path)
 			}
 		}
 		// The metric is derived from an edge type that is being dropped, so its stored values are

@@ -15,7 +15,8 @@ func TestSchemaSuccessor(t *testing.T) {
 		graphtest.Must(t, err)
 		return s
 	}
-	one, two := parse("{name: x, id: 1, from: a, to: a}"), parse("{name: x, id: 1, from: a, to: a}, {name: y, id: 2, from: a, to: a}")
+	one, two := parse("{name: x, id: 1, from: a, to: a}"),
+		parse("{name: x, id: 1, from: a, to: a}, {name: y, id: 2, from: a, to: a}")
 	other := parse("{name: x, id: 1, from: a, to: a}, {name: z, id: 2, from: a, to: a}")
 	current, err := one.Successor(two)
 	graphtest.Must(t, err)
@@ -36,20 +37,24 @@ func TestSchemaSuccessor(t *testing.T) {
 
 func TestInvalidSchemasAreRejected(t *testing.T) {
 	for i, text := range []string{
-		"", "a: 1", "vertices: []", "vertices: [{name: user, id: 1}]\nedges: [{name: like, id: 1, from: user, to: note}]",
+		"", "a: 1", "vertices: []",
+		"vertices: [{name: user, id: 1}]\nedges: [{name: like, id: 1, from: user, to: note}]",
 		"vertices: [{name: User, id: 1}]\nedges: [{name: like, id: 1, from: User, to: User}]",
 		"vertices: [{name: user, id: 0}]\nedges: [{name: like, id: 1, from: user, to: user}]",
 		"vertices: [{name: user, id: 1, colour: red}]\nedges: [{name: like, id: 1, from: user, to: user}]",
 		"vertices: [{name: user, id: 1}, {name: user, id: 2}]\nedges: [{name: like, id: 1, from: user, to: user}]",
 		"vertices: [{name: user, id: 1, ids: thick}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 65}]}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 1, derived: {sum: like, over: like}}]}]\nedges: [{name: like, id: 1, from: user, to: user}]",
+		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 65}]}]\nedges: [{name: like, id: 1, from: " +
+			"user, to: user}]",
+		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 1, derived: {sum: like, over: like}}]}]\nedges: " +
+			"[{name: like, id: 1, from: user, to: user}]",
 	} {
 		if _, err := graph.ParseSchema([]byte(text)); !errors.Is(err, graph.ErrSchema) {
 			t.Errorf("schema %d: got %v, want ErrSchema", i, err)
 		}
 	}
-	if s, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML())); err != nil || fmt.Sprint(s.YAML()) != graph.DefaultSchema().YAML() {
+	s, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML()))
+	if err != nil || fmt.Sprint(s.YAML()) != graph.DefaultSchema().YAML() {
 		t.Errorf("the default schema does not round-trip: %v", err)
 	}
 }

@@ -23,7 +23,8 @@ var ErrSchema = errors.New("schema")
 
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
-		Version: max(doc.Version, 1), Restores: doc.Restores, namesSince: doc.NamesSince, cluster: doc.Cluster, source: doc,
+		Version: max(doc.Version, 1), Restores: doc.Restores, namesSince: doc.NamesSince, cluster: doc.Cluster,
+		source:        doc,
 		edgeByInverse: map[string]*EdgeTypeDef{}, edgeNameByIdentity: map[uint64]string{},
 		vertexByName: map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
 		edgeByName: map[string]*EdgeTypeDef{}, edgeByID: map[EdgeType]*EdgeTypeDef{},
@@ -62,7 +63,8 @@ func (doc *schemaDoc) validateSize() error {
 	variants := 0
 	for _, e := range doc.Edges {
 		if len(e.To) == 0 || len(e.To) > maxDestinations {
-			return schemaErrorf("edges[%s].to: has %d vertex types (allowed: 1 to %d)", e.Name, len(e.To), maxDestinations)
+			return schemaErrorf("edges[%s].to: has %d vertex types (allowed: 1 to %d)",
+				e.Name, len(e.To), maxDestinations)
 		}
 		variants += len(e.To)
 	}
@@ -72,7 +74,8 @@ func (doc *schemaDoc) validateSize() error {
 	}
 	for _, v := range doc.Vertices {
 		if len(v.Metrics) > maxMetrics {
-			return schemaErrorf("vertices[%s].metrics: has %d metrics (allowed: at most %d)", v.Name, len(v.Metrics), maxMetrics)
+			return schemaErrorf("vertices[%s].metrics: has %d metrics (allowed: at most %d)",
+				v.Name, len(v.Metrics), maxMetrics)
 		}
 	}
 	return nil
@@ -88,7 +91,8 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 		return err
 	}
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
-		return fmt.Errorf("%w: %s: the name or id %d is already in use by another vertex type; both must be unique", ErrSchema, path, v.ID)
+		return fmt.Errorf("%w: %s: the name or id %d is already in use by another vertex type; both must be unique",
+			ErrSchema, path, v.ID)
 	}
 	if v.IDs != "" && v.IDs != "integer" && v.IDs != "string" {
 		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: integer, string)", ErrSchema, path, v.IDs)
@@ -117,7 +121,8 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 	}
 	for _, o := range d.Metrics {
 		if o.Name == m.Name || o.ID == Metric(m.ID) {
-			return nil, fmt.Errorf("%w: %s: the name or id %d is already in use by another metric of this vertex type; both must be unique", ErrSchema, path, m.ID)
+			return nil, fmt.Errorf("%w: %s: the name or id %d is already in use by another metric of this vertex "+
+				"type; both must be unique", ErrSchema, path, m.ID)
 		}
 	}
 	md := &MetricDef{ID: Metric(m.ID), Name: m.Name, Min: math.MinInt64, Max: math.MaxInt64, Derived: m.Derived != nil}
@@ -131,7 +136,8 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 		return nil, fmt.Errorf("%w: %s: a derived metric cannot have min or max", ErrSchema, path)
 	}
 	if md.Min > 0 || md.Max < 0 {
-		return nil, fmt.Errorf("%w: %s: min must be at most 0 and max at least 0, because counters start at 0", ErrSchema, path)
+		return nil, fmt.Errorf("%w: %s: min must be at most 0 and max at least 0, because counters start at 0",
+			ErrSchema, path)
 	}
 	return md, nil
 }
@@ -143,11 +149,14 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 	case !ok:
 		return schemaErrorf("%s.from: unknown vertex type %q; declare it under vertices", path, e.From)
 	case len(e.ID) != len(e.To):
-		return schemaErrorf("%s.id: got %d numeric edge type IDs, want %d (one for each destination type listed in \"to\")", path, len(e.ID), len(e.To))
+		return schemaErrorf(
+			"%s.id: got %d numeric edge type IDs, want %d (one for each destination type listed in \"to\")",
+			path, len(e.ID), len(e.To))
 	case e.Symmetric && (len(e.To) > 1 || e.To[0] != e.From):
 		return schemaErrorf(`%s: a symmetric edge type needs the same vertex type in "from" and "to"`, path)
 	case e.Symmetric && e.MaxOutDegree != 0:
-		return schemaErrorf("%s.max_out_degree: a symmetric edge type cannot have a limit, because its edges have no direction", path)
+		return schemaErrorf(
+			"%s.max_out_degree: a symmetric edge type cannot have a limit, because its edges have no direction", path)
 	}
 	origin := cmp.Or(e.Origin, uint64(e.ID[0]))
 	identity := cmp.Or(e.Identity, origin)
@@ -163,9 +172,11 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		case slices.Contains(e.To[:i], name):
 			return schemaErrorf("%s.to: vertex type %q is listed twice", path, name)
 		case s.edgeByInverse[e.Name] != nil:
-			return schemaErrorf("edges[%s].inverse: %q is already the name of an edge type", s.edgeByInverse[e.Name].Name, e.Name)
+			return schemaErrorf("edges[%s].inverse: %q is already the name of an edge type",
+				s.edgeByInverse[e.Name].Name, e.Name)
 		case s.edgeByName[e.Name] != nil || s.edgeByID[id] != nil:
-			return schemaErrorf("%s: the name or id %d is already in use by another edge type; both must be unique", path, id)
+			return schemaErrorf("%s: the name or id %d is already in use by another edge type; both must be unique",
+				path, id)
 		}
 		variants[i] = &EdgeTypeDef{
 			ID: id, Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric,
@@ -193,7 +204,8 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	sum, over := s.edgeByName[m.Derived.Sum], s.edgeByName[m.Derived.Over]
 	switch {
 	case sum == nil || over == nil:
-		return fmt.Errorf(`%w: %s: "sum" and "over" must name edge types that are declared under edges`, ErrSchema, path)
+		return fmt.Errorf(`%w: %s: "sum" and "over" must name edge types that are declared under edges`,
+			ErrSchema, path)
 	case sum.Symmetric || over.Symmetric:
 		return fmt.Errorf(`%w: %s: "sum" and "over" must not be symmetric edge types`, ErrSchema, path)
 	case sum == over:
@@ -209,7 +221,9 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 		}
 	}
 	if over.From != VertexType(v.ID) || len(s.derived) == before {
-		return schemaErrorf(`%s: the "over" edge type must have "from: %s" and share a destination type with the "sum" edge type`, path, v.Name)
+		return schemaErrorf(
+			`%s: the "over" edge type must have "from: %s" and share a destination type with the "sum" edge type`,
+			path, v.Name)
 	}
 	return nil
 }

@@ -29,7 +29,8 @@ func TestSession(t *testing.T) {
 	if tok.Overflow || len(tok.Seen) != 2 || tok.Position(refs[41].Slot()) != 42 || tok.Timeline != timeline {
 		t.Errorf("token for two counters = %+v, want exactly their positions", tok)
 	}
-	if tok, err = graph.ParseToken(s.Token().Encode()); err != nil || !tok.Overflow || len(tok.Seen) != graph.MaxTokenSlots {
+	tok, err = graph.ParseToken(s.Token().Encode())
+	if err != nil || !tok.Overflow || len(tok.Seen) != graph.MaxTokenSlots {
 		t.Errorf("token for all counters = %+v, %v; want a full token with overflow", tok, err)
 	}
 	if got := s.TokenFor(nil, counterLookups([]graph.CounterRef{{Key: "elsewhere"}})); got != nil {
@@ -37,7 +38,8 @@ func TestSession(t *testing.T) {
 	}
 	other := graph.NewSession(timeline)
 	graphtest.Must(t, other.Join(s.Token()))
-	if tok, err = graph.ParseToken(other.TokenFor(nil, counterLookups(refs[:1])).Encode()); err != nil || !tok.Overflow {
+	tok, err = graph.ParseToken(other.TokenFor(nil, counterLookups(refs[:1])).Encode())
+	if err != nil || !tok.Overflow {
 		t.Errorf("after joining an overflowed token: got %+v, %v; want overflow", tok, err)
 	}
 	if err := graph.NewSession(8).Join(s.Token()); !errors.Is(err, graph.ErrOldTimeline) {
@@ -62,7 +64,8 @@ func TestSessionCoversLongPipelinesWithFloors(t *testing.T) {
 		graphtest.Must(t, err)
 		for i := range refs {
 			if got, want := tok.Floor(refs[i].Slot()), uint64(i)<<30; tok.Overflow || got < graph.Position(want) {
-				t.Fatalf("%d shards: floor = %d, overflow = %t; want at least %d and no overflow", shards, got, tok.Overflow, want)
+				t.Fatalf("%d shards: floor = %d, overflow = %t; want at least %d and no overflow",
+					shards, got, tok.Overflow, want)
 			}
 		}
 	}
@@ -82,7 +85,8 @@ func TestMergeTokens(t *testing.T) {
 	if err != nil || got.Encode() != b.Encode() || a.Position(1) != 5 {
 		t.Errorf("MergeTokens = %+v, %v and left %+v; want %+v and unchanged arguments", got, err, a, b)
 	}
-	if _, err := graph.MergeTokens(77, a, &graph.Token{Timeline: 78, Seen: a.Seen}); !errors.Is(err, graph.ErrOldTimeline) {
+	_, err = graph.MergeTokens(77, a, &graph.Token{Timeline: 78, Seen: a.Seen})
+	if !errors.Is(err, graph.ErrOldTimeline) {
 		t.Errorf("tokens of two timelines: got %v, want ErrOldTimeline", err)
 	}
 }

@@ -83,7 +83,8 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 	if t.SchemaRevision <= node.Schema().Revision() {
 		return nil
 	}
-	return fmt.Errorf("this node does not have the schema that the consistency token requires yet: %w", cmp.Or(err, ErrNotFresh))
+	return fmt.Errorf("this node does not have the schema that the consistency token requires yet: %w",
+		cmp.Or(err, ErrNotFresh))
 }
 
 // ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup

@@ -22,7 +22,8 @@ func ValidateID(field string, id uint64) error {
 // in Unix microseconds.
 func validateTime(field string, t, now int64) error {
 	if t < 0 || t > now+maxClockAhead {
-		return Invalidf(field, "microseconds since 1970, at most 5 minutes in the future, or 0 for now", "time %d is out of range", t)
+		return Invalidf(field, "microseconds since 1970, at most 5 minutes in the future, or 0 for now",
+			"time %d is out of range", t)
 	}
 	return nil
 }
@@ -40,10 +41,12 @@ func ValidateTimeUnit(field string, t int64, allow1970 bool) error {
 	const limit = "microseconds since 1970, in the years 1971 to 9999"
 	switch {
 	case t >= StartOf10000:
-		return Invalidf(field, limit, "%d microseconds is after the year 9999; if it is in nanoseconds, divide it by 1000", t)
+		return Invalidf(field, limit,
+			"%d microseconds is after the year 9999; if it is in nanoseconds, divide it by 1000", t)
 	case t < StartOf1971 && t != 0 && !allow1970:
-		return Invalidf(field, limit, "%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000, "+
-			"or set allow1970 if the time is correct", t)
+		return Invalidf(field, limit,
+			"%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000, "+
+				"or set allow1970 if the time is correct", t)
 	}
 	return nil
 }
@@ -110,7 +113,8 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 	}
 	if def.Symmetric {
 		if m.Src == m.Dst {
-			return Invalidf(field("dst_id"), "an ID other than src_id", "symmetric edge type %s cannot connect a vertex to itself", def.Name)
+			return Invalidf(field("dst_id"), "an ID other than src_id",
+				"symmetric edge type %s cannot connect a vertex to itself", def.Name)
 		}
 		m.Src, m.Dst = min(m.Src, m.Dst), max(m.Src, m.Dst)
 	}
@@ -125,7 +129,8 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 		return Invalidf(field("op"), "ADD, DELETE, UPDATE or UPSERT", "unknown operation %d", m.Op)
 	}
 	if len(m.Props) > MaxProps {
-		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", len(m.Props))
+		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes",
+			len(m.Props))
 	}
 	return validateEdgeQuota(field, def, m)
 }
@@ -155,7 +160,8 @@ func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 		want = def.To
 	}
 	if l.Vertex.Type != want {
-		return l, Invalidf("vertex.type", s.VertexTypeName(want), "%s edges in direction %s cannot be read from a vertex of type %s",
+		return l, Invalidf("vertex.type", s.VertexTypeName(want),
+			"%s edges in direction %s cannot be read from a vertex of type %s",
 			def.Name, l.Dir, s.VertexTypeName(l.Vertex.Type))
 	}
 	if def.Symmetric {
@@ -177,7 +183,8 @@ func ValidateWindow(w Window) error {
 func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
-			return Invalidf(field+".key", fmt.Sprintf("a key of 1 to %d bytes, with the vertex and metric unset", MaxCounterKey),
+			return Invalidf(field+".key", fmt.Sprintf("a key of 1 to %d bytes, with the vertex and metric unset",
+				MaxCounterKey),
 				"got %d bytes", len(c.Key))
 		}
 		return nil
@@ -262,7 +269,8 @@ func ValidateSearch(lists []ListKey, neighbors []uint64) error {
 		return err
 	}
 	if len(lists)*len(neighbors) > MaxSearches || len(neighbors) > MaxRunEdges {
-		return Invalidf("neighbors", fmt.Sprintf("at most %d with %d lists", MaxSearches/len(lists), len(lists)), "got %d", len(neighbors))
+		return Invalidf("neighbors", fmt.Sprintf("at most %d with %d lists", MaxSearches/len(lists), len(lists)),
+			"got %d", len(neighbors))
 	}
 	if !slices.IsSorted(neighbors) {
 		return Invalidf("neighbors", "IDs in ascending order", "the neighbor IDs are not sorted")
@@ -273,7 +281,8 @@ func ValidateSearch(lists []ListKey, neighbors []uint64) error {
 // NormalizeListQuery validates the paging options of q and fills in the default page size.
 func NormalizeListQuery(q *ListQuery) error {
 	if q.PageSize < 0 || q.PageSize > MaxPageSize {
-		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for the default of %d", MaxPageSize, DefaultPageSize), "got %d", q.PageSize)
+		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for the default of %d", MaxPageSize, DefaultPageSize),
+			"got %d", q.PageSize)
 	}
 	if q.PageSize == 0 {
 		q.PageSize = DefaultPageSize

@@ -68,7 +68,9 @@ func (s *Schema) VariantList(l ListKey, neighbor VertexType) (ListKey, error) {
 
 // SelectVariants is like def.Select, but returns an error if nothing matches, because an empty result would
 // hide the client's mistake. The error names the request field vertex.type or neighbor_type.
-func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Direction, neighbor VertexType) ([]*EdgeTypeDef, error) {
+func (s *Schema) SelectVariants(
+	def *EdgeTypeDef, owner VertexType, dir Direction, neighbor VertexType,
+) ([]*EdgeTypeDef, error) {
 	if variants := def.Select(owner, dir, neighbor); len(variants) > 0 {
 		return variants, nil
 	}

@@ -72,7 +72,8 @@ func (s Span) Empty() bool {
 // Overlaps reports whether the two spans intersect.
 func (s Span) Overlaps(other Span) bool {
 	return !s.Empty() && !other.Empty() &&
-		(s.Upper == nil || bytes.Compare(other.Lower, s.Upper) < 0) && (other.Upper == nil || bytes.Compare(s.Lower, other.Upper) < 0)
+		(s.Upper == nil || bytes.Compare(other.Lower, s.Upper) < 0) && (other.Upper == nil ||
+		bytes.Compare(s.Lower, other.Upper) < 0)
 }
 
 // PrefixSpan returns the span of all keys that begin with prefix.

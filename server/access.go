@@ -93,7 +93,8 @@ func isForwarded(headers map[string][]string) bool {
 	const family = "x-forwarded-"
 	for name := range headers { // any order: one match is enough
 		if len(name) > len(family) && strings.EqualFold(name[:len(family)], family) ||
-			strings.EqualFold(name, "forwarded") || strings.EqualFold(name, "via") || strings.EqualFold(name, "x-real-ip") {
+			strings.EqualFold(name, "forwarded") || strings.EqualFold(name, "via") ||
+			strings.EqualFold(name, "x-real-ip") {
 			return true
 		}
 	}
@@ -114,7 +115,9 @@ const maxSchemaAttempts = 3
 // invoke checks the edge types of a unary call and handles it. The names in req may turn out to have
 // changed their meaning, either during the call or before it, if this node had missed a schema change.
 // In both cases the node has the new schema when the handler returns, and invoke starts over.
-func (c *interceptor) invoke(ctx context.Context, method string, caller *auth.Caller, req any, handle grpc.UnaryHandler) (any, error) {
+func (c *interceptor) invoke(
+	ctx context.Context, method string, caller *auth.Caller, req any, handle grpc.UnaryHandler,
+) (any, error) {
 	if caller == nil {
 		return handle(ctx, req)
 	}
@@ -144,7 +147,8 @@ func (c *interceptor) invoke(ctx context.Context, method string, caller *auth.Ca
 // checkEdgeTypes returns an error unless the caller's key is restricted to types that cover req.
 func checkEdgeTypes(caller *auth.Caller, schema *graph.Schema, req any) error {
 	if m, ok := req.(interface{ GetMetrics() []string }); ok && len(m.GetMetrics()) > 0 {
-		return caller.CheckEdgeTypes(nil, schema.EdgeNameByIdentity) // Metrics are forbidden even if the request also reads allowed edges.
+		// Metrics are forbidden even if the request also reads allowed edges.
+		return caller.CheckEdgeTypes(nil, schema.EdgeNameByIdentity)
 	}
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {

@@ -37,7 +37,9 @@ func newKeyring(t *testing.T, s *Server) *keyring {
 	k.read, k.write = add(auth.Key{Name: "reader", Role: auth.Read}), add(auth.Key{Name: "writer", Role: auth.Write})
 	like, _ := graph.DefaultSchema().EdgeType("like")
 	k.admin = add(auth.Key{Name: "ops", Role: auth.Admin})
-	k.likes = add(auth.Key{Name: "likes", Role: auth.Write, Grants: []auth.Grant{{Identity: like.Identity(), Name: like.Name}}})
+	k.likes = add(auth.Key{
+		Name: "likes", Role: auth.Write, Grants: []auth.Grant{{Identity: like.Identity(), Name: like.Name}},
+	})
 	k.install(t, s)
 	return k
 }
@@ -97,7 +99,8 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 	for name, edge := range got {
 		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && name != "VertexBatch.types" &&
 			!strings.HasSuffix(name, ".vertex_type") &&
-			!strings.HasSuffix(name, ".neighbor_type") && !strings.HasSuffix(name, ".dst_type") && !strings.HasSuffix(name, ".src_type")
+			!strings.HasSuffix(name, ".neighbor_type") && !strings.HasSuffix(name, ".dst_type") &&
+			!strings.HasSuffix(name, ".src_type")
 		if edge != want {
 			t.Errorf("isEdgeType(%s) = %v, want the opposite", name, edge)
 		}
@@ -185,10 +188,14 @@ func TestHTTPEnforcesRoles(t *testing.T) {
 		none, read, admin, likes, wrong int
 	}{
 		{"/healthz", 200, 200, 200, 200, 200}, {"/readyz", 200, 200, 200, 200, 200}, {"/docs", 200, 200, 200, 200, 200},
-		{"/metrics", 401, 200, 200, 403, 401}, {"/debug/pprof/", 401, 403, 200, 403, 401}, {"/debug/pprof/cmdline", 401, 403, 200, 403, 401},
-		{"/v1/vertices/note/7/edges/like?direction=IN", 401, 200, 200, 200, 401}, {"/v1/schema", 401, 200, 200, 403, 401},
+		{"/metrics", 401, 200, 200, 403, 401}, {"/debug/pprof/", 401, 403, 200, 403, 401},
+		{"/debug/pprof/cmdline", 401, 403, 200, 403, 401},
+		{"/v1/vertices/note/7/edges/like?direction=IN", 401, 200, 200, 200, 401},
+		{"/v1/schema", 401, 200, 200, 403, 401},
 	} {
-		for secret, want := range map[string]int{"": c.none, k.read: c.read, k.admin: c.admin, k.likes: c.likes, "wrong": c.wrong} {
+		for secret, want := range map[string]int{
+			"": c.none, k.read: c.read, k.admin: c.admin, k.likes: c.likes, "wrong": c.wrong,
+		} {
 			if got := get(c.path, secret); got != want {
 				t.Errorf("%s with %q: %d, want %d", c.path, secret, got, want)
 			}
@@ -207,7 +214,9 @@ func TestRevokingKeyEndsItsStreams(t *testing.T) {
 	}
 	send := func(sequence uint64) error {
 		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: pb.FormatID(sequence)}
-		if err := stream.Send(&pb.StreamMutationsRequest{Sequence: sequence, Mutations: []*pb.Mutation{m}}); err != nil && err != io.EOF {
+		if err := stream.Send(&pb.StreamMutationsRequest{
+			Sequence: sequence, Mutations: []*pb.Mutation{m},
+		}); err != nil && err != io.EOF {
 			return err
 		}
 		_, err := stream.Recv()
@@ -230,7 +239,9 @@ func TestRevokingKeyEndsItsStreams(t *testing.T) {
 // remote clients.
 func TestProxiedRequestsAreNotLocal(t *testing.T) {
 	r := newTestEnv(t, nil)
-	for _, name := range []string{"X-Forwarded-For", "Forwarded", "Via", "X-Real-Ip", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+	for _, name := range []string{
+		"X-Forwarded-For", "Forwarded", "Via", "X-Real-Ip", "X-Forwarded-Host", "X-Forwarded-Proto",
+	} {
 		for _, path := range []string{"/v1/schema", "/metrics", "/console/"} {
 			if got := doHTTP(t, r.Server, "GET", path, "", name, "for=10.0.0.1"); got.code != 401 {
 				t.Errorf("%s with header %s: got status %d, want 401", path, name, got.code)

@@ -23,7 +23,9 @@ type mirrorPeer struct {
 	local pb.ActivityServer
 }
 
-func (o mirrorPeer) GetActivity(ctx context.Context, req *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
+func (o mirrorPeer) GetActivity(
+	ctx context.Context, req *pb.GetActivityRequest, _ ...grpc.CallOption,
+) (*pb.GetActivityResponse, error) {
 	r, err := o.local.GetActivity(ctx, req)
 	if err == nil {
 		r.Nodes[0].Node = "b"
@@ -31,19 +33,27 @@ func (o mirrorPeer) GetActivity(ctx context.Context, req *pb.GetActivityRequest,
 	return r, err
 }
 
-func (o mirrorPeer) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest, _ ...grpc.CallOption) (*pb.GetHeatMapResponse, error) {
+func (o mirrorPeer) GetHeatMap(
+	ctx context.Context, req *pb.GetHeatMapRequest, _ ...grpc.CallOption,
+) (*pb.GetHeatMapResponse, error) {
 	return o.local.GetHeatMap(ctx, req)
 }
 
-func (o mirrorPeer) ListFinishedJobs(context.Context, *pb.ListFinishedJobsRequest, ...grpc.CallOption) (*pb.ListFinishedJobsResponse, error) {
+func (o mirrorPeer) ListFinishedJobs(
+	context.Context, *pb.ListFinishedJobsRequest, ...grpc.CallOption,
+) (*pb.ListFinishedJobsResponse, error) {
 	return &pb.ListFinishedJobsResponse{Jobs: []*pb.FinishedJob{{Id: "job of b", EndTime: time.Now().UnixMicro()}}}, nil
 }
 
-func (o mirrorPeer) ListLongest(ctx context.Context, req *pb.ListLongestRequest, _ ...grpc.CallOption) (*pb.ListLongestResponse, error) {
+func (o mirrorPeer) ListLongest(
+	ctx context.Context, req *pb.ListLongestRequest, _ ...grpc.CallOption,
+) (*pb.ListLongestResponse, error) {
 	return o.local.ListLongest(ctx, req)
 }
 
-func (o mirrorPeer) GetListShape(context.Context, *pb.GetListShapeRequest, ...grpc.CallOption) (*pb.GetListShapeResponse, error) {
+func (o mirrorPeer) GetListShape(
+	context.Context, *pb.GetListShapeRequest, ...grpc.CallOption,
+) (*pb.GetListShapeResponse, error) {
 	return &pb.GetListShapeResponse{Count: 55}, nil
 }
 
@@ -82,7 +92,8 @@ func TestActivityMergesAllNodes(t *testing.T) {
 	}) {
 		t.Errorf("got the points %v, want one with reads and no writes", node.GetPoints())
 	}
-	if m := node.GetMethods(); len(m) == 0 || m[0].GetMethod() != "liana.v1.Graph/HasEdge" || !node.GetReady() || node.GetMemoryBytes() == 0 {
+	m := node.GetMethods()
+	if len(m) == 0 || m[0].GetMethod() != "liana.v1.Graph/HasEdge" || !node.GetReady() || node.GetMemoryBytes() == 0 {
 		t.Errorf("node: %v", node)
 	}
 	heat, err := c.GetHeatMap(testCtx(t), &pb.GetHeatMapRequest{Minutes: 2})
@@ -101,7 +112,9 @@ func TestActivityMergesAllNodes(t *testing.T) {
 		t.Errorf("ListLongest = %v, %v; want one incoming list", longest, err)
 	}
 	for id, want := range map[uint64]uint64{7: 1234, 8: 55} { // Only the peer has the second list.
-		shape, err := c.GetListShape(testCtx(t), &pb.GetListShapeRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(id)}, Type: "like", Direction: pb.Direction_IN})
+		shape, err := c.GetListShape(testCtx(t), &pb.GetListShapeRequest{
+			Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(id)}, Type: "like", Direction: pb.Direction_IN,
+		})
 		if err != nil || shape.GetCount() != want {
 			t.Errorf("note %d: %v, %v", id, shape, err)
 		}
@@ -152,7 +165,8 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 
 	c := pb.NewActivityClient(r.conn)
 	resp, err := c.GetActivity(ctx, &pb.GetActivityRequest{})
-	if err != nil || len(resp.GetNodes()) != 1 || len(resp.GetLastKnown()) != 1 || len(resp.GetLastKnown()[0].GetPoints()) == 0 {
+	if err != nil || len(resp.GetNodes()) != 1 || len(resp.GetLastKnown()) != 1 ||
+		len(resp.GetLastKnown()[0].GetPoints()) == 0 {
 		t.Errorf("GetActivity = %v, %v; want the points of b as last known", resp, err)
 	}
 	heat, err := c.GetHeatMap(ctx, &pb.GetHeatMapRequest{})
@@ -160,7 +174,8 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 	for _, v := range heat.GetHotVertices() {
 		names[v.GetKey()+v.GetVertex().GetId()] = true
 	}
-	if want := map[string]bool{"only on b": true, "7": true, "invalid \uFFFD": true}; err != nil || !maps.Equal(names, want) {
+	want := map[string]bool{"only on b": true, "7": true, "invalid \uFFFD": true}
+	if err != nil || !maps.Equal(names, want) {
 		t.Errorf("got hot vertices %v, %v; want %v", names, err, want)
 	}
 	jobs, err := c.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})

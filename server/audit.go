@@ -55,7 +55,9 @@ func (a *auditLog) close() {
 
 // auditCall records a finished admin call or a failed authentication. req is nil if the call was
 // rejected before its request was read.
-func (c *interceptor) auditCall(ctx context.Context, method string, caller *auth.Caller, req any, start time.Time, err error) {
+func (c *interceptor) auditCall(
+	ctx context.Context, method string, caller *auth.Caller, req any, start time.Time, err error,
+) {
 	if !isLianaMethod(method) {
 		return
 	}
@@ -72,7 +74,9 @@ func (c *interceptor) logAuthFailure(method, from, reason string) {
 	c.log.Warn("authentication failed", "method", method, "peer", from, "reason", reason)
 }
 
-func (a *auditLog) write(method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code) {
+func (a *auditLog) write(
+	method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code,
+) {
 	var attrs []any
 	if code == codes.PermissionDenied {
 		if !a.denials.Allow() {

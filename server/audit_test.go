@@ -22,10 +22,12 @@ func TestAdminCallsAreAudited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
 	r := newTestEnv(t, func(c *Config) { c.AuditFile = path })
 	k := newKeyring(t, r.Server)
-	if _, err := r.admin.PutSchema(withKey(testCtx(t), k.read), &pb.PutSchemaRequest{Yaml: "x"}); status.Code(err) != codes.PermissionDenied {
+	if _, err := r.admin.PutSchema(withKey(testCtx(t), k.read),
+		&pb.PutSchemaRequest{Yaml: "x"}); status.Code(err) != codes.PermissionDenied {
 		t.Fatal(err)
 	}
-	if _, err := r.admin.PutSchema(withKey(testCtx(t), k.admin), &pb.PutSchemaRequest{Yaml: strings.Repeat("x", 1000)}); err == nil {
+	if _, err := r.admin.PutSchema(withKey(testCtx(t), k.admin),
+		&pb.PutSchemaRequest{Yaml: strings.Repeat("x", 1000)}); err == nil {
 		t.Fatal("PutSchema accepted an invalid schema")
 	}
 	if _, err := r.admin.GetSchema(withKey(testCtx(t), k.admin), &pb.GetSchemaRequest{}); err != nil {
@@ -33,7 +35,8 @@ func TestAdminCallsAreAudited(t *testing.T) {
 	}
 	// A user may pass the whole secret instead of the key ID by mistake.
 	keys := pb.NewAuthClient(r.conn)
-	if _, err := keys.RevokeKey(withKey(testCtx(t), k.admin), &pb.RevokeKeyRequest{Id: k.read}); err == nil || strings.Contains(err.Error(), k.read) {
+	if _, err := keys.RevokeKey(withKey(testCtx(t), k.admin), &pb.RevokeKeyRequest{Id: k.read}); err == nil ||
+		strings.Contains(err.Error(), k.read) {
 		t.Fatalf("RevokeKey with a secret: got %v, want an error that hides the secret", err)
 	}
 	stream, err := r.admin.ExportEdges(withKey(testCtx(t), k.admin), &pb.ExportEdgesRequest{Type: "like"})
@@ -87,12 +90,14 @@ func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 	const requested = 100
 	start := time.Now()
 	for range requested {
-		if got := doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline", "", "Authorization", "Bearer "+k.read); got.code != 403 {
+		got := doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline", "", "Authorization", "Bearer "+k.read)
+		if got.code != 403 {
 			t.Fatal(got.code)
 		}
 	}
 	seconds := int(time.Since(start)/time.Second) + 2
-	if got := doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline?x=1", "", "Authorization", "Bearer "+k.admin); got.code != 200 {
+	got := doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline?x=1", "", "Authorization", "Bearer "+k.admin)
+	if got.code != 200 {
 		t.Fatal(got.code)
 	}
 	var text string
@@ -101,7 +106,8 @@ func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 		text = string(b)
 		return strings.Contains(text, `"caller":"ops (`)
 	})
-	if !strings.Contains(text, `"method":"GET /debug/pprof/cmdline"`) || !strings.Contains(text, `"request":"x=1","code":"OK"`) {
+	if !strings.Contains(text, `"method":"GET /debug/pprof/cmdline"`) ||
+		!strings.Contains(text, `"request":"x=1","code":"OK"`) {
 		t.Error(text)
 	}
 	if n := strings.Count(text, "PermissionDenied"); n == 0 || n > maxDenialsPerSecond*seconds {

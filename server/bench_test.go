@@ -101,7 +101,9 @@ func hasEdges100(b *testing.B, secret string, keys ...auth.Key) {
 		dsts[i] = uint64(i + 1)
 	}
 	inParallel(b, func(i uint64) error {
-		_, err := c.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs([]uint64{i}), DstIds: pb.FormatIDs(dsts)})
+		_, err := c.HasEdges(ctx, &pb.HasEdgesRequest{
+			Type: "like", SrcIds: pb.FormatIDs([]uint64{i}), DstIds: pb.FormatIDs(dsts),
+		})
 		return err
 	})
 }

@@ -24,7 +24,10 @@ func addLargeLikes(t *testing.T, r *testEnv, src uint64, n int) {
 	for from := 0; from < n; from += 3000 {
 		req := &pb.MutateEdgesRequest{Allow1970: true}
 		for i := from; i < min(n, from+3000); i++ {
-			req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(uint64(i + 1)), Time: int64(i + 1), Properties: props})
+			req.Mutations = append(req.Mutations, &pb.Mutation{
+				Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(uint64(i + 1)),
+				Time: int64(i + 1), Properties: props,
+			})
 		}
 		if _, err := r.graph.MutateEdges(testCtx(t), req); err != nil {
 			t.Fatal(err)
@@ -80,7 +83,8 @@ func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
 		got = append(got, m.Changes...)
 	}
 	for i, x := range got {
-		if x.Edge.Src.Id != "8" || x.Kind != pb.ChangeKind_EDGE_ADDED || len(x.Edge.Properties["p"]) != 1000 || i > 0 && x.Position <= got[i-1].Position {
+		if x.Edge.Src.Id != "8" || x.Kind != pb.ChangeKind_EDGE_ADDED || len(x.Edge.Properties["p"]) != 1000 ||
+			i > 0 && x.Position <= got[i-1].Position {
 			t.Errorf("unexpected change %d after resuming: %v", i, x)
 		}
 	}
@@ -116,7 +120,9 @@ func TestStopEndsWatchesWithResumeToken(t *testing.T) {
 // A watcher that stops reading is disconnected with a resume token. It delays neither writes nor
 // other watchers.
 func TestStalledWatcherIsDisconnected(t *testing.T) {
-	r, ctx := serveBackend(t, openGraph(t), func(cfg *Config) { cfg.Limits.RequestTimeout = 10 * time.Second }), longCtx(t)
+	r, ctx := serveBackend(t, openGraph(t), func(cfg *Config) {
+		cfg.Limits.RequestTimeout = 10 * time.Second
+	}), longCtx(t)
 	const healthy, rounds, changes = 100, 3, 300 // Each round fills a flow control window.
 	stalled, err := pb.NewChangesClient(dial(t, r.Server)).Watch(ctx, &pb.WatchRequest{HeartbeatMs: 100})
 	if err != nil {
@@ -194,7 +200,8 @@ func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
 	if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)}); err != nil {
 		t.Fatal(err)
 	}
-	old, err := graph.ParseSchema([]byte("{vertices: [{name: user, id: 1}], edges: [{name: follow, id: 2, from: user, to: user}]}"))
+	old, err := graph.ParseSchema(
+		[]byte("{vertices: [{name: user, id: 1}], edges: [{name: follow, id: 2, from: user, to: user}]}"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -59,7 +59,8 @@ func (c Config) newAuthenticator() (*auth.Authenticator, error) {
 	text, err := os.ReadFile(c.Auth.AdminKeyFile)
 	secret := strings.TrimSpace(string(text))
 	if err == nil && (len(secret) < auth.MinAdminSecretLen || strings.ContainsAny(secret, " \t\r\n")) {
-		err = fmt.Errorf("%s must contain a single secret of at least %d characters", c.Auth.AdminKeyFile, auth.MinAdminSecretLen)
+		err = fmt.Errorf("%s must contain a single secret of at least %d characters",
+			c.Auth.AdminKeyFile, auth.MinAdminSecretLen)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("auth.admin_key_file: %w", err)
@@ -139,7 +140,8 @@ func (h HTTPConfig) validate() error {
 		u, err := url.Parse(o)
 		if o != "*" && (err != nil || u.Host == "" || o != u.Scheme+"://"+u.Host) {
 			errs = append(errs, fmt.Errorf(
-				"http.cors_origins: invalid origin %q; use * or a URL without a path, such as https://app.example.com", o))
+				"http.cors_origins: invalid origin %q; use * or a URL without a path, such as https://app.example.com",
+				o))
 		}
 	}
 	for _, n := range h.hosts() {
@@ -198,8 +200,10 @@ func (c Config) validateAddrs() error {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %q is not host:port, such as 127.0.0.1:7400: %w", a.field, a.addr, err))
 		case a.field != "peer_addr" && !c.Insecure && c.TLS.Cert == "" && !auth.IsLoopback(host):
-			errs = append(errs, fmt.Errorf("%s: %s can be reached from other machines; configure a TLS certificate (see docs/security.md),"+
-				" listen on 127.0.0.1, or use --insecure on a trusted network", a.field, a.addr))
+			errs = append(errs,
+				fmt.Errorf("%s: %s can be reached from other machines; "+
+					"configure a TLS certificate (see docs/security.md),"+
+					" listen on 127.0.0.1, or use --insecure on a trusted network", a.field, a.addr))
 		case port != 0 && taken[a.addr] != "":
 			errs = append(errs, fmt.Errorf("%s: %s is already used by %s", a.field, a.addr, taken[a.addr]))
 		}
@@ -242,7 +246,8 @@ func (c Config) validateRanges() error {
 	l := c.Limits
 	var callBytesErr error
 	if l.MaxCallBytes < l.MaxMessageBytes {
-		callBytesErr = fmt.Errorf("limits.max_call_bytes: %d is less than limits.max_message_bytes (allowed: %d or more)",
+		callBytesErr = fmt.Errorf(
+			"limits.max_call_bytes: %d is less than limits.max_message_bytes (allowed: %d or more)",
 			l.MaxCallBytes, l.MaxMessageBytes)
 	}
 	return errors.Join(

@@ -55,7 +55,8 @@ func TestValidateNamesTheField(t *testing.T) {
 	}
 	both := Defaults()
 	both.GRPCAddr, both.StopTimeout = "x", 0
-	if err := both.Validate(); !strings.Contains(err.Error(), "grpc_addr") || !strings.Contains(err.Error(), "stop_timeout") {
+	err := both.Validate()
+	if !strings.Contains(err.Error(), "grpc_addr") || !strings.Contains(err.Error(), "stop_timeout") {
 		t.Errorf("got %v, want both invalid fields", err)
 	}
 	remote := Defaults()

@@ -10,7 +10,9 @@ import (
 
 // These methods are stubs. The corresponding RPCs are tested with a real graph.
 
-func (f *fakeBackend) Traverse(ctx context.Context, opts graph.ReadOptions, _ query.TraverseQuery, _ func([]query.Reached) error) (query.TraverseResult, error) {
+func (f *fakeBackend) Traverse(
+	ctx context.Context, opts graph.ReadOptions, _ query.TraverseQuery, _ func([]query.Reached) error,
+) (query.TraverseResult, error) {
 	return query.TraverseResult{}, f.read(ctx)
 }
 
@@ -18,7 +20,9 @@ func (f *fakeBackend) Combine(ctx context.Context, opts graph.ReadOptions, _ que
 	return query.SetPage{}, f.read(ctx)
 }
 
-func (f *fakeBackend) IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error) {
+func (f *fakeBackend) IntersectMany(
+	ctx context.Context, opts graph.ReadOptions, q query.ManyQuery,
+) ([]query.ManyResult, *graph.Token, error) {
 	return make([]query.ManyResult, len(q.Lists)), nil, f.read(ctx)
 }
 

@@ -73,14 +73,19 @@ func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Toke
 	session.Merge(result)
 }
 
-func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
+func (f *fakeBackend) Mutate(
+	ctx context.Context, ms []graph.Mutation, _ graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	f.mu.Lock()
 	hook := f.onMutate
 	f.mu.Unlock()
 	for i, m := range ms {
-		err := cmp.Or(checkID(fmt.Sprintf("mutations[%d].src_id", i), m.Src), checkID(fmt.Sprintf("mutations[%d].dst_id", i), m.Dst))
+		err := cmp.Or(checkID(fmt.Sprintf("mutations[%d].src_id", i), m.Src),
+			checkID(fmt.Sprintf("mutations[%d].dst_id", i), m.Dst))
 		if err == nil && m.Time < 0 {
-			err = &graph.InvalidError{Field: fmt.Sprintf("mutations[%d].time", i), Limit: "0 or more", Msg: "before 1970"}
+			err = &graph.InvalidError{
+				Field: fmt.Sprintf("mutations[%d].time", i), Limit: "0 or more", Msg: "before 1970",
+			}
 		}
 		if err != nil {
 			return nil, nil, err
@@ -171,7 +176,9 @@ func (f *fakeBackend) list(l graph.ListKey, w graph.Window) []edgelist.Edge {
 	return out
 }
 
-func (f *fakeBackend) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
+func (f *fakeBackend) ListEdges(
+	ctx context.Context, opts graph.ReadOptions, q graph.ListQuery,
+) (graph.ListPage, error) {
 	if err := f.read(ctx); err != nil {
 		return graph.ListPage{}, err
 	}
@@ -181,7 +188,9 @@ func (f *fakeBackend) ListEdges(ctx context.Context, opts graph.ReadOptions, q g
 	if q.PageToken != "" {
 		var err error
 		if from, err = strconv.Atoi(q.PageToken); err != nil {
-			return graph.ListPage{}, &graph.InvalidError{Field: "page_token", Limit: "a token from the previous page", Msg: "malformed"}
+			return graph.ListPage{}, &graph.InvalidError{
+				Field: "page_token", Limit: "a token from the previous page", Msg: "malformed",
+			}
 		}
 	}
 	all := f.list(q.List, q.Window)
@@ -219,7 +228,9 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 		if res.Outcome == counter.Overflow {
 			out[i].Err = graph.ErrOverflow
 		}
-		f.counters[e.Counter] = graph.CounterValue{Counter: e.Counter, Value: next.Value, Exists: true, ExpireAt: next.ExpireAt}
+		f.counters[e.Counter] = graph.CounterValue{
+			Counter: e.Counter, Value: next.Value, Exists: true, ExpireAt: next.ExpireAt,
+		}
 		if !next.Exists {
 			delete(f.counters, e.Counter)
 		}
@@ -233,7 +244,10 @@ func (f *fakeBackend) Timeline() graph.Timeline { return 7 }
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
 func (f *fakeBackend) Status() []replica.Status {
-	return []replica.Status{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "injected\ngoroutine 7 [running]: /srv/secret.go"}}
+	return []replica.Status{
+		{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}},
+		{ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "injected\ngoroutine 7 [running]: /srv/secret.go"},
+	}
 }
 
 func (f *fakeBackend) ReplicaHealth() []graph.ReplicaHealth {
@@ -265,7 +279,9 @@ type fakeExporter struct {
 	*fakeBackend
 }
 
-func (f fakeExporter) Export(_ context.Context, q snapshot.ExportQuery, visit func(snapshot.ExportPage, float64) error) error {
+func (f fakeExporter) Export(
+	_ context.Context, q snapshot.ExportQuery, visit func(snapshot.ExportPage, float64) error,
+) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := snapshot.ExportPage{Done: true}
@@ -275,7 +291,8 @@ func (f fakeExporter) Export(_ context.Context, q snapshot.ExportQuery, visit fu
 	}
 	for k, m := range f.edges {
 		if q.Edges == 0 || q.Edges == k.t {
-			out.Edges = append(out.Edges, snapshot.ExportedEdge{Type: k.t, Src: k.src, Dst: k.dst, Time: m.Time, Props: m.Props})
+			out.Edges = append(out.Edges,
+				snapshot.ExportedEdge{Type: k.t, Src: k.src, Dst: k.dst, Time: m.Time, Props: m.Props})
 		}
 	}
 	return visit(out, 1)
@@ -307,7 +324,8 @@ func (f *fakeBackend) ListShape(_ context.Context, l graph.ListKey) (edgelist.Sh
 		return edgelist.Shape{}, fmt.Errorf("injected: %w", kv.ErrNotLeader)
 	}
 	s := edgelist.Shape{Count: 1234, Tree: true}
-	s.Trees[0], s.Trees[1] = edgelist.TreeStats{Height: 1, Leaves: 5, Branches: 1}, edgelist.TreeStats{Height: 1, Leaves: 4, Branches: 1}
+	s.Trees[0] = edgelist.TreeStats{Height: 1, Leaves: 5, Branches: 1}
+	s.Trees[1] = edgelist.TreeStats{Height: 1, Leaves: 4, Branches: 1}
 	return s, nil
 }
 

@@ -39,7 +39,9 @@ func TestGetVerticesFitsTheMessageLimit(t *testing.T) {
 	if _, err := r.graph.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: edge}); err != nil {
 		t.Fatal(err)
 	}
-	req := &pb.GetVerticesRequest{Viewer: user(1), Vertices: pb.NewVertexBatch(slices.Repeat([]*pb.Vertex{note(1)}, 1000)...), EdgeDetails: true}
+	req := &pb.GetVerticesRequest{
+		Viewer: user(1), Vertices: pb.NewVertexBatch(slices.Repeat([]*pb.Vertex{note(1)}, 1000)...), EdgeDetails: true,
+	}
 	for _, want := range []codes.Code{codes.OK, codes.InvalidArgument} {
 		req.ViewerEdges = append(req.ViewerEdges, "like")
 		if _, err := r.graph.GetVertices(t.Context(), req); status.Code(err) != want {

@@ -43,7 +43,8 @@ func (d *directCaller) RegisterService(desc *grpc.ServiceDesc, impl any) {
 
 // send invokes m with a request that fill populates.
 func (d *directCaller) send(desc *grpc.ServiceDesc, m grpc.MethodDesc, fill func(proto.Message) error) error {
-	_, err := m.Handler(d.descs[desc], context.Background(), func(req any) error { return fill(req.(proto.Message)) }, d.interceptor.unary)
+	_, err := m.Handler(d.descs[desc], context.Background(),
+		func(req any) error { return fill(req.(proto.Message)) }, d.interceptor.unary)
 	return err
 }
 
@@ -60,7 +61,11 @@ func wantClientErrorOrOK(t *testing.T, method string, err error) {
 func FuzzRequests(f *testing.F) {
 	for i, m := range []proto.Message{
 		&pb.AddEdgeRequest{Edge: like(1, 2), Wait: 1},
-		&pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: 1, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"}}}},
+		&pb.MutateEdgesRequest{
+			Mutations: []*pb.Mutation{
+				{Op: 1, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"}},
+			},
+		},
 		&pb.ListEdgesRequest{Vertex: user(1), Type: "like", PageSize: 3, PageToken: "x", Window: &pb.Window{}},
 		&pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(user(1)), Lists: []*pb.ListKind{{Type: "like"}}},
 		&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1, Max: new(int64)}},

@@ -24,7 +24,9 @@ import (
 func openGraph(t *testing.T) routedStore {
 	t.Helper()
 	state, log := kvtest.NewMem(graph.Merger()), kvtest.NewMem(nil)
-	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
+	node, err := shard.OpenNode(shard.NodeConfig{
+		State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db"),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +43,10 @@ func openGraph(t *testing.T) routedStore {
 		_ = state.Close()
 	})
 	replicas := func(uint32) []string { return nil }
-	return routedStore{router.New(router.Config{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g, g.Meta(), g.Replicas, g.Checker}}
+	return routedStore{
+		router.New(router.Config{Local: g, Self: node.ID(), Replicas: replicas}),
+		localStore{g, g.Meta(), g.Replicas, g.Checker},
+	}
 }
 
 // routedStore has the methods of a router, and those of its store that the router lacks.
@@ -52,7 +57,9 @@ type routedStore struct {
 
 // Queries read the store directly, because the largest ones can exceed the router's timeout for one
 // attempt under the race detector.
-func (s routedStore) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error) {
+func (s routedStore) IntersectMany(
+	ctx context.Context, ro graph.ReadOptions, q query.ManyQuery,
+) ([]query.ManyResult, *graph.Token, error) {
 	return query.IntersectMany(ctx, s.Metadata, s.Store, ro, q)
 }
 
@@ -79,11 +86,15 @@ type localStore struct {
 func TestEdgeTimeValidation(t *testing.T) {
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	now := time.Now()
-	for i, at := range []int64{-1, -1 << 63, 1<<63 - 1, now.AddDate(10, 0, 0).UnixMicro(), now.Add(6 * time.Minute).UnixMicro(), now.UnixNano()} {
+	for i, at := range []int64{
+		-1, -1 << 63, 1<<63 - 1, now.AddDate(10, 0, 0).UnixMicro(), now.Add(6 * time.Minute).UnixMicro(),
+		now.UnixNano(),
+	} {
 		e := like(1, 1)
 		e.Time = at
 		_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Allow1970: true})
-		if info := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "edge.time"); info.Metadata["limit"] == "" {
+		info := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "edge.time")
+		if info.Metadata["limit"] == "" {
 			t.Errorf("case %d: the error metadata has no limit", i)
 		}
 	}
@@ -100,7 +111,8 @@ func TestEdgeTimeValidation(t *testing.T) {
 	}
 	seen, token := 0, ""
 	for last := int64(1<<63 - 1); ; {
-		page, err := r.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: user(1), Type: "like", PageSize: 1, PageToken: token})
+		page, err := r.graph.ListEdges(ctx,
+			&pb.ListEdgesRequest{Vertex: user(1), Type: "like", PageSize: 1, PageToken: token})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -171,8 +183,11 @@ func TestPageTokensAreChecked(t *testing.T) {
 			_, err := list(func(q *pb.ListEdgesRequest) { q.PageToken, q.Order = token, pb.Order_OLDEST_FIRST })
 			return err
 		},
-		"other list":        foreign,
-		"consistency token": func() error { _, err := list(func(q *pb.ListEdgesRequest) { q.PageToken = first.Token }); return err },
+		"other list": foreign,
+		"consistency token": func() error {
+			_, err := list(func(q *pb.ListEdgesRequest) { q.PageToken = first.Token })
+			return err
+		},
 		"used as a consistency token": func() error {
 			_, err := list(func(q *pb.ListEdgesRequest) { q.Consistency = &pb.Consistency{Token: token} })
 			return err
@@ -187,7 +202,8 @@ func TestPageTokensAreChecked(t *testing.T) {
 		})
 	}
 	for i := range uint64(10) {
-		if _, err := r.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: user(1), Type: "like", Dst: note(i + 1)}); err != nil {
+		_, err := r.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: user(1), Type: "like", Dst: note(i + 1)})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -220,7 +236,8 @@ func TestServicesWithRealGraph(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []*pb.Consistency{nil, {Token: token}, {Level: pb.ReadLevel_LINEARIZABLE}} {
-		in, err := r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(20), Type: "like", Direction: pb.Direction_IN, Consistency: c})
+		in, err := r.graph.CountEdges(ctx,
+			&pb.CountEdgesRequest{Vertex: note(20), Type: "like", Direction: pb.Direction_IN, Consistency: c})
 		if err != nil || in.Count != 50 {
 			t.Errorf("%v: %v, %v", c, in, err)
 		}

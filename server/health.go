@@ -42,10 +42,12 @@ func (s *Server) Readiness() error { return s.recentHealth().NotReady }
 func (e emitter) health(r health.Report) {
 	e.gauge("liana_ready", "1 if the node is ready, as /readyz reports.", boolToFloat(r.NotReady == nil))
 	for _, s := range health.States() {
-		e.gauge("liana_health_state", "1 for the current health state of the cluster as seen by this node, 0 for the others.",
+		e.gauge("liana_health_state",
+			"1 for the current health state of the cluster as seen by this node, 0 for the others.",
 			boolToFloat(s == r.State()), "state", s.String())
 	}
 	for _, c := range health.Conditions() {
-		e.gauge("liana_health_problems", "Health problems that this node observes.", float64(r.Count(c)), "condition", string(c))
+		e.gauge("liana_health_problems", "Health problems that this node observes.", float64(r.Count(c)),
+			"condition", string(c))
 	}
 }

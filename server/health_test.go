@@ -29,7 +29,9 @@ func TestLocalProblemsAppearInEveryView(t *testing.T) {
 	defer a.Disk.Close()
 	a.Sink = stalledSink{}
 	r.Attach(a)
-	r.fake.hook(func(f *fakeBackend) { f.replicas = []graph.ReplicaHealth{{Shard: 1, Stuck: &graph.StuckOutbox{To: 2}}} })
+	r.fake.hook(func(f *fakeBackend) {
+		f.replicas = []graph.ReplicaHealth{{Shard: 1, Stuck: &graph.StuckOutbox{To: 2}}}
+	})
 
 	st, err := r.admin.GetStatus(ctx, &pb.GetStatusRequest{})
 	if err != nil || st.GetHealth().GetState() != "unhealthy" || st.GetShards()[0].GetHealth() != "unhealthy" {
@@ -41,7 +43,8 @@ func TestLocalProblemsAppearInEveryView(t *testing.T) {
 	}
 	_, metrics := get(t, r.Server, "/metrics")
 	for _, c := range []string{"outbox_stuck", "disk_low", "sink_stopped"} {
-		if !strings.Contains(st.String(), c) || !strings.Contains(readyz, c) || !strings.Contains(metrics, `{condition="`+c+`"} 1`) {
+		if !strings.Contains(st.String(), c) || !strings.Contains(readyz, c) ||
+			!strings.Contains(metrics, `{condition="`+c+`"} 1`) {
 			t.Errorf("%s is missing from the status, /readyz or the metrics", c)
 		}
 	}

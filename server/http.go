@@ -37,7 +37,8 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	gateway.Mount(mux)
 	// Profiles require an admin because they expose process internals and are expensive.
 	for path, page := range map[string]http.HandlerFunc{ // any order: the routes are independent
-		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol,
+		"trace": pprof.Trace,
 	} {
 		mux.Handle("/debug/pprof/"+path, gateway.CheckOrigin(s.requireRole(auth.Admin, page)))
 	}
@@ -46,8 +47,10 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	return &http.Server{
 		Handler: withBodyDeadline(min(unreadBodyTimeout, s.cfg.Limits.RequestTimeout/2),
 			s.limitUnauthenticated(gateway.Handler(root))),
-		ConnContext:       withConn,
-		HTTP2:             &http.HTTP2Config{MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer},
+		ConnContext: withConn,
+		HTTP2: &http.HTTP2Config{
+			MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer,
+		},
 		ReadHeaderTimeout: 5 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    16 << 10,

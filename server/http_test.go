@@ -35,7 +35,8 @@ func get(t *testing.T, s *Server, path string) (int, string) {
 func TestHTTPOperationalEndpoints(t *testing.T) {
 	r := newTestEnv(t, nil)
 	for path, want := range map[string]string{
-		"/": "Liana", "/healthz": "ok", "/readyz": `"ready":true`, "/debug/pprof/": "goroutine", "/debug/pprof/cmdline": "test",
+		"/": "Liana", "/healthz": "ok", "/readyz": `"ready":true`, "/debug/pprof/": "goroutine",
+		"/debug/pprof/cmdline": "test",
 	} {
 		if code, body := get(t, r.Server, path); code != 200 || !strings.Contains(body, want) {
 			t.Errorf("%s: %d %.200s", path, code, body)
@@ -72,7 +73,8 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 		`liana_grpc_calls_total{code="OK",method="liana.v1.Graph/HasEdge"} 1`,
 		`liana_grpc_call_seconds_count{method="liana.v1.Graph/HasEdge"} 1`,
 		`liana_shard_leader{shard="1"} 1`, `liana_shard_failed{shard="2"} 1`, `liana_shard_applied_index{shard="1"} 7`,
-		`liana_store_disk_bytes{store="state"} 77`, `liana_build_info{version="v"} 1`, `go_goroutines`, `process_resident_memory_bytes`,
+		`liana_store_disk_bytes{store="state"} 77`, `liana_build_info{version="v"} 1`, `go_goroutines`,
+		`process_resident_memory_bytes`,
 	} {
 		if !strings.Contains(body, want) {
 			t.Errorf("/metrics does not contain %s", want)

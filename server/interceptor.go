@@ -96,7 +96,9 @@ func checkCapacity(n *atomic.Int64, limit int) error {
 	return nil
 }
 
-func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+func (c *interceptor) unary(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
 	var requested time.Duration
 	if deadline, ok := ctx.Deadline(); ok {
 		requested = max(time.Until(deadline), 1)
@@ -183,7 +185,9 @@ func (c *interceptor) streamCounter(method string) (open *atomic.Int64, limit in
 	return &c.publicStreams, c.limits.MaxConnections
 }
 
-func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) (err error) {
+func (c *interceptor) stream(
+	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
+) (err error) {
 	if info.FullMethod == pb.Multiplexer_Multiplex_FullMethodName {
 		return c.multiplexedStream(srv, ss, handle)
 	}
@@ -193,7 +197,8 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	// Messages of client-streaming calls are left out of the audit log, because the goroutine that
 	// receives them may still be running after the handler returns.
 	in := &authorizedStream{
-		ServerStream: ss, interceptor: c, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin,
+		ServerStream: ss, interceptor: c,
+		audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin,
 	}
 	open, limit := c.streamCounter(info.FullMethod)
 	open.Add(1)
@@ -253,7 +258,8 @@ func (s *serverStream) SendMsg(m any) error {
 			if s.ctx.Err() != nil {
 				return context.Cause(s.ctx)
 			}
-			return fmt.Errorf("%w (allowed: %v per message)", rpcerr.ErrSlowConsumer, s.interceptor.limits.RequestTimeout)
+			return fmt.Errorf("%w (allowed: %v per message)",
+				rpcerr.ErrSlowConsumer, s.interceptor.limits.RequestTimeout)
 		}
 	}
 }
@@ -313,7 +319,9 @@ func (c *interceptor) isSlow(elapsed time.Duration) bool {
 }
 
 // logSlow logs a call and the timing of its steps if it exceeded the threshold.
-func (c *interceptor) logSlow(method string, from func() string, elapsed time.Duration, trace *calltrace.Trace, attrs ...any) {
+func (c *interceptor) logSlow(
+	method string, from func() string, elapsed time.Duration, trace *calltrace.Trace, attrs ...any,
+) {
 	if !c.isSlow(elapsed) {
 		return
 	}

@@ -234,7 +234,9 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	if info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", ""); info.Metadata["token"] != session.Encode() {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
-	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}}})
+	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{
+		Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}},
+	})
 	if err != nil || resp.Outcomes[0] != pb.Outcome_INVERSE_PENDING || resp.Errors[0].Reason != "INVERSE_PENDING" {
 		t.Errorf("batch: %v, %v", resp, err)
 	}
@@ -270,7 +272,8 @@ func TestStartingServerIsLiveButNotReady(t *testing.T) {
 	f := newFakeBackend()
 	f.notReady = errors.New("shard 2 has no leader")
 	s.Attach(Attachment{Cluster: fakeCluster{}, Backend: f})
-	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "shard 2 has no leader") || !strings.Contains(body, `"fault":"injected"`) {
+	if code, body := get(t, s, "/readyz"); code != 503 || !strings.Contains(body, "shard 2 has no leader") ||
+		!strings.Contains(body, `"fault":"injected"`) {
 		t.Errorf("/readyz returned %d %s, want 503 with the reason", code, body)
 	}
 	select {
@@ -286,7 +289,9 @@ func TestStartingServerIsLiveButNotReady(t *testing.T) {
 		}
 	}
 	f.hook(func(f *fakeBackend) { f.notReady = errors.New("shard 1 has no leader") })
-	waitFor(t, "NOT_SERVING", func() bool { return serving("liana.v1.Graph") == healthpb.HealthCheckResponse_NOT_SERVING })
+	waitFor(t, "NOT_SERVING", func() bool {
+		return serving("liana.v1.Graph") == healthpb.HealthCheckResponse_NOT_SERVING
+	})
 	if code, _ := get(t, s, "/healthz"); code != 200 {
 		t.Errorf("/healthz returned %d, want 200", code)
 	}

@@ -105,12 +105,26 @@ func TestJSONRoutes(t *testing.T) {
 		{"GET", edgePath, "", `"time":"1700000000001000","properties":{"from":"app"}`},
 		{"PATCH", "/v1/edges", strings.Replace(likeJSON, "1000", "2000", 1), `"changed":true`},
 		{"GET", edgePath, "", `"time":"1700000000002000"`},
-		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "ADD", "type": "like", "src_id": "43", "dstId": 7, "time": 5}], "allow1970": true}`, `"outcomes":["CHANGED"],"errors":[]`},
+		{
+			"POST", "/v1/edges:mutate",
+			`{"mutations": [{"op": "ADD", "type": "like", "src_id": "43", "dstId": 7, "time": 5}], "allow1970": true}`,
+			`"outcomes":["CHANGED"],"errors":[]`,
+		},
 		{"POST", "/v1/edges:has", `{"type": "like", "src_ids": [42], "dst_ids": ["7", "8"]}`, `"exists":[true,false]`},
 		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN", "", `"count":"2"`},
-		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1000&window.allow1970=true", "", `"count":"1"`},
-		{"POST", "/v1/edges:count", `{"vertices": {"types": ["note"], "ids": [7]}, "lists": [{"type": "like", "direction": "IN"}]}`, `"counts":["2"]`},
-		{"GET", "/v1/vertices/note/7/edges/like?direction=IN&order=OLDEST_FIRST&page_size=1", "", `"next_page_token":"1"`},
+		{
+			"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1000&window.allow1970=true",
+			"", `"count":"1"`,
+		},
+		{
+			"POST", "/v1/edges:count",
+			`{"vertices": {"types": ["note"], "ids": [7]}, "lists": [{"type": "like", "direction": "IN"}]}`,
+			`"counts":["2"]`,
+		},
+		{
+			"GET", "/v1/vertices/note/7/edges/like?direction=IN&order=OLDEST_FIRST&page_size=1", "",
+			`"next_page_token":"1"`,
+		},
 		{"DELETE", edgePath + "?wait=FORWARD", "", `"changed":true`},
 		{"DELETE", edgePath, "", `"changed":false`},
 		{"POST", "/v1/counters:incr", `{"increment": {"counter": {"key": "a/b:c é"}, "delta": "5"}}`, `"value":"5"`},
@@ -122,8 +136,15 @@ func TestJSONRoutes(t *testing.T) {
 		{"GET", "/v1/counters/%2Fk%2F", "", `"key":"/k/"`},
 		{"GET", "/v1/counters/k:incr", "", `"key":"k:incr"`},
 		{"PUT", "/v1/vertices/note/7/counters/views", `{"value": 3}`, `"token"`},
-		{"GET", "/v1/vertices/note/7/counters?metrics=views&metrics=shares", "", `"metric":"views","key":""},"value":"3"`},
-		{"POST", "/v1/counters:batchIncr", `{"increments": [{"counter": {"key": "k"}, "delta": 1}, {"counter": {"key": "k"}, "delta": 1}]}`, `"value":"2"`},
+		{
+			"GET", "/v1/vertices/note/7/counters?metrics=views&metrics=shares", "",
+			`"metric":"views","key":""},"value":"3"`,
+		},
+		{
+			"POST", "/v1/counters:batchIncr",
+			`{"increments": [{"counter": {"key": "k"}, "delta": 1}, {"counter": {"key": "k"}, "delta": 1}]}`,
+			`"value":"2"`,
+		},
 		{"POST", "/v1/counters:batchGet", `{"counters": [{"key": "k"}]}`, `"value":"2"`},
 		{"DELETE", "/v1/vertices/note/7/counters/views", "", `"changed":true`},
 		{"PUT", "/v1/vertices/note/7/counters/views", `{"counter": {"vertex": {"id": 7}}, "value": 3}`, `"token"`},
@@ -148,22 +169,30 @@ func TestJSONAcceptsConsistencyToken(t *testing.T) {
 	if got := doHTTP(t, r.Server, "GET", edgePath+":exists?consistency.token="+token, ""); got.code != 200 {
 		t.Errorf("%d %s", got.code, got.text)
 	}
-	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath+":exists?consistency.token=bad", ""), 400, "INVALID_FIELD", "consistency.token")
+	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath+":exists?consistency.token=bad", ""), 400, "INVALID_FIELD",
+		"consistency.token")
 }
 
 func TestJSONErrorListsEnumValues(t *testing.T) {
 	r := newTestEnv(t, nil)
 	for _, c := range []struct{ method, path, body, field, limit string }{
 		{"GET", "/v1/vertices/note/7/edges/like?direction=in", "", "direction", "OUT, IN"},
-		{"GET", "/v1/vertices/note/7/edges/like?consistency.level=NONE", "", "level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE"},
-		{"GET", "/v1/changes:watch?kinds=LIKED", "", "kinds", "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED"},
+		{
+			"GET", "/v1/vertices/note/7/edges/like?consistency.level=NONE", "", "level",
+			"MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE",
+		},
+		{
+			"GET", "/v1/changes:watch?kinds=LIKED", "", "kinds",
+			"EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED",
+		},
 		{"POST", "/v1/edges", `{"wait": "SOMETIME"}`, "wait", "BOTH, FORWARD"},
 		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "add"}]}`, "op", "ADD, DELETE, UPDATE, UPSERT"},
 	} {
 		got := doHTTP(t, r.Server, c.method, c.path, c.body)
 		wantHTTPError(t, got, 400, "INVALID_FIELD", c.field)
 		message, _ := got.field("message").(string)
-		if got.field("details", 0, "metadata", "limit") != c.limit || !strings.HasSuffix(message, "(allowed: "+c.limit+")") {
+		if got.field("details", 0, "metadata", "limit") != c.limit ||
+			!strings.HasSuffix(message, "(allowed: "+c.limit+")") {
 			t.Errorf("%s: %s; want %s", c.path, got.text, c.limit)
 		}
 	}
@@ -178,13 +207,26 @@ func TestInvalidJSONReportsField(t *testing.T) {
 	}{
 		{"POST", "/v1/edges", `{"egde": {}}`, 400, "INVALID_FIELD", "egde"},
 		{"POST", "/v1/edges", `{"edge": {"src": {"typ": "user"}}}`, 400, "INVALID_FIELD", "typ"},
-		{"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": "x"}}}`, 400, "INVALID_FIELD", "edge.src.id"},
-		{"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": -1}}}`, 400, "INVALID_FIELD", "edge.src.id"},
-		{"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": 18446744073709551616}}}`, 400, "INVALID_FIELD", "edge.src.id"},
+		{
+			"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": "x"}}}`, 400,
+			"INVALID_FIELD", "edge.src.id",
+		},
+		{
+			"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": -1}}}`, 400, "INVALID_FIELD",
+			"edge.src.id",
+		},
+		{
+			"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": 18446744073709551616}}}`,
+			400, "INVALID_FIELD", "edge.src.id",
+		},
 		{"POST", "/v1/edges", `{"wait": "SOMETIME"}`, 400, "INVALID_FIELD", "wait"},
 		{"GET", "/v1/counters/%ff", "", 400, "INVALID_FIELD", "counter.key"},
 		{"PUT", "/v1/counters/%ff", `{"value": 1}`, 400, "INVALID_FIELD", "counter.key"},
-		{"POST", "/v1/edges", `{"edge": {"src": {"type": "usr", "id": 1}, "type": "like", "dst": {"type": "note", "id": 1}}}`, 400, "INVALID_FIELD", "edge.src.type"},
+		{
+			"POST", "/v1/edges",
+			`{"edge": {"src": {"type": "usr", "id": 1}, "type": "like", "dst": {"type": "note", "id": 1}}}`,
+			400, "INVALID_FIELD", "edge.src.type",
+		},
 		{"POST", "/v1/edges", `{"edge": {}} {"edge": {}}`, 400, "INVALID_FIELD", ""},
 		{"POST", "/v1/edges", `{"edge": `, 400, "INVALID_FIELD", ""},
 		{"POST", "/v1/edges", `[]`, 400, "INVALID_FIELD", ""},
@@ -199,13 +241,22 @@ func TestInvalidJSONReportsField(t *testing.T) {
 		{"GET", "/v1/vertices/note/7/edges/like?page_size=1&pageSize=2", "", 400, "INVALID_FIELD", "page_size"},
 		{"GET", "/v1/vertices/note/7/edges/like?page_size=%zz", "", 400, "INVALID_FIELD", ""},
 		{"GET", "/v1/vertices/note/seven/edges/like", "", 400, "INVALID_FIELD", "vertex.id"},
-		{"POST", "/v1/edges", strings.Replace(likeJSON, "1700000000001000", "1700000000001", 1), 400, "INVALID_FIELD", "edge.time"},
-		{"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1700000000000", "", 400, "INVALID_FIELD", "window.since"},
+		{
+			"POST", "/v1/edges", strings.Replace(likeJSON, "1700000000001000", "1700000000001", 1), 400,
+			"INVALID_FIELD", "edge.time",
+		},
+		{
+			"GET", "/v1/vertices/note/7/edges/like:count?direction=IN&window.since=1700000000000", "", 400,
+			"INVALID_FIELD", "window.since",
+		},
 		{"DELETE", edgePath + "?time=5", "", 400, "INVALID_FIELD", "time"},
 		{"DELETE", edgePath, `{"time": 5}`, 400, "INVALID_BODY", ""},
 		{"GET", edgePath, `{"consistency": {"level": "LINEARIZABLE"}}`, 400, "INVALID_BODY", ""},
 		{"PUT", "/v1/counters/a", `{"counter": {"key": "b"}, "value": 1}`, 400, "INVALID_FIELD", "counter.key"},
-		{"POST", "/v1/vertices/user/1:hide", `{"vertex": {"type": "user", "id": 2}}`, 400, "INVALID_FIELD", "vertex.id"},
+		{
+			"POST", "/v1/vertices/user/1:hide", `{"vertex": {"type": "user", "id": 2}}`, 400, "INVALID_FIELD",
+			"vertex.id",
+		},
 		{"GET", edgePath, "", 404, "EDGE_NOT_FOUND", ""},
 		{"GET", "/v1/nothing", "", 404, "ROUTE_NOT_FOUND", ""},
 		{"POST", "/v1/nothing", "{}", 404, "ROUTE_NOT_FOUND", ""},
@@ -232,11 +283,17 @@ func TestNestedJSONIsBounded(t *testing.T) {
 // A page from another origin can post forms and plain text without a CORS preflight.
 func TestCrossSiteRequestsAreRejected(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.HTTP.CORSOrigins = "https://app.example.com, http://localhost:3000" })
-	for _, kind := range []string{"text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x", "", "text/plain; application/json", "application/jsonx"} {
-		wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Type", kind), 415, "INVALID_BODY", "")
+	for _, kind := range []string{
+		"text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x", "",
+		"text/plain; application/json", "application/jsonx",
+	} {
+		wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Type", kind), 415,
+			"INVALID_BODY", "")
 	}
-	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Encoding", "gzip"), 415, "INVALID_BODY", "")
-	if got := doHTTP(t, r.Server, "POST", "/v1/edges", "", "X-HTTP-Method-Override", "DELETE", "Content-Type", "application/x-www-form-urlencoded"); got.code != 415 {
+	wantHTTPError(t, doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON, "Content-Encoding", "gzip"), 415,
+		"INVALID_BODY", "")
+	if got := doHTTP(t, r.Server, "POST", "/v1/edges", "", "X-HTTP-Method-Override", "DELETE", "Content-Type",
+		"application/x-www-form-urlencoded"); got.code != 415 {
 		t.Errorf("method override: got status %d, want 415", got.code)
 	}
 	for _, headers := range [][]string{
@@ -245,7 +302,8 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Dest", "iframe"},
 	} {
 		wantHTTPError(t, doHTTP(t, r.Server, "GET", "/v1/status", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
-		wantHTTPError(t, doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
+		wantHTTPError(t, doHTTP(t, r.Server, "GET", "/debug/pprof/cmdline", "", headers...), 403,
+			"ORIGIN_NOT_ALLOWED", "")
 		wantHTTPError(t, doHTTP(t, r.Server, "OPTIONS", "/v1/edges", "", headers...), 403, "ORIGIN_NOT_ALLOWED", "")
 	}
 	if len(r.fake.edges) != 0 {
@@ -253,9 +311,11 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 	}
 	for _, headers := range [][]string{
 		{"Origin", "http://" + r.HTTPAddr()}, {"Sec-Fetch-Site", "same-origin"}, {"Sec-Fetch-Site", "none"},
-		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Dest", "document"}, {"Content-Type", "application/json; charset=utf-8"},
+		{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Dest", "document"},
+		{"Content-Type", "application/json; charset=utf-8"},
 	} {
-		if got := doHTTP(t, r.Server, "GET", "/v1/status", "", headers...); got.code != 200 || got.header.Get("Access-Control-Allow-Origin") != "" {
+		got := doHTTP(t, r.Server, "GET", "/v1/status", "", headers...)
+		if got.code != 200 || got.header.Get("Access-Control-Allow-Origin") != "" {
 			t.Errorf("%v: %d %s", headers, got.code, got.text)
 		}
 	}
@@ -264,10 +324,12 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 func TestConfiguredOriginsAreAllowed(t *testing.T) {
 	const app = "https://app.example.com"
 	r := newTestEnv(t, func(c *Config) { c.HTTP.CORSOrigins = "http://localhost:3000," + app })
-	requested := doHTTP(t, r.Server, "OPTIONS", "/v1/edges", "", "Origin", app, "Access-Control-Request-Method", "PATCH", "Access-Control-Request-Headers", "content-type")
+	requested := doHTTP(t, r.Server, "OPTIONS", "/v1/edges", "", "Origin", app, "Access-Control-Request-Method",
+		"PATCH", "Access-Control-Request-Headers", "content-type")
 	for name, want := range map[string]string{
 		"Access-Control-Allow-Origin": app, "Access-Control-Allow-Methods": "PATCH",
-		"Access-Control-Allow-Headers": "Authorization, Content-Type", "Access-Control-Max-Age": "600", "Vary": "Origin",
+		"Access-Control-Allow-Headers": "Authorization, Content-Type", "Access-Control-Max-Age": "600",
+		"Vary": "Origin",
 	} {
 		if requested.code != 204 || !strings.Contains(requested.header.Get(name), want) {
 			t.Errorf("preflight: %d, %s %q, want %q", requested.code, name, requested.header.Get(name), want)
@@ -275,12 +337,14 @@ func TestConfiguredOriginsAreAllowed(t *testing.T) {
 	}
 	for _, path := range []string{"/v1/status", "/v1/nothing", "/openapi.json"} {
 		got := doHTTP(t, r.Server, "GET", path, "", "Origin", app)
-		if got.header.Get("Access-Control-Allow-Origin") != app || got.header.Get("Access-Control-Allow-Credentials") != "" {
+		if got.header.Get("Access-Control-Allow-Origin") != app ||
+			got.header.Get("Access-Control-Allow-Credentials") != "" {
 			t.Errorf("%s: %v", path, got.header)
 		}
 	}
 	open := newTestEnv(t, func(c *Config) { c.HTTP.CORSOrigins = "*" })
-	if got := doHTTP(t, open.Server, "GET", "/v1/status", "", "Origin", "https://any.example.org"); got.header.Get("Access-Control-Allow-Origin") != "https://any.example.org" {
+	got := doHTTP(t, open.Server, "GET", "/v1/status", "", "Origin", "https://any.example.org")
+	if got.header.Get("Access-Control-Allow-Origin") != "https://any.example.org" {
 		t.Errorf("%v", got.header)
 	}
 }
@@ -288,10 +352,14 @@ func TestConfiguredOriginsAreAllowed(t *testing.T) {
 func TestUnknownHostIsRejected(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.HTTP.Hosts = "liana.internal" })
 	for _, path := range []string{"/v1/status", "/docs", "/openapi.json", "/debug/pprof/", "/"} {
-		for _, host := range []string{"evil.example.com", "evil.example.com:7401", "localhost.evil.example.com", "127.0.0.1.evil.example.com"} {
+		for _, host := range []string{
+			"evil.example.com", "evil.example.com:7401", "localhost.evil.example.com", "127.0.0.1.evil.example.com",
+		} {
 			wantHTTPError(t, doHTTP(t, r.Server, "GET", path, "", "Host", host), 421, "HOST_NOT_ALLOWED", "")
 		}
-		for _, host := range []string{"localhost", "localhost:9", "127.0.0.1", "[::1]:7401", "[::1]", "10.1.2.3:80", "Liana.Internal:7401"} {
+		for _, host := range []string{
+			"localhost", "localhost:9", "127.0.0.1", "[::1]:7401", "[::1]", "10.1.2.3:80", "Liana.Internal:7401",
+		} {
 			if got := doHTTP(t, r.Server, "GET", path, "", "Host", host); got.code != 200 {
 				t.Errorf("%s with Host %s: got status %d, want 200", path, host, got.code)
 			}
@@ -313,7 +381,8 @@ func TestJSONErrorsUseRPCStatus(t *testing.T) {
 	})
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
 	wantHTTPError(t, got, 429, "OVERLOADED", "")
-	if got.header.Get("Retry-After") != "1" || got.field("code") != 8.0 || got.field("details", 1, "retry_delay") != "1s" {
+	if got.header.Get("Retry-After") != "1" || got.field("code") != 8.0 ||
+		got.field("details", 1, "retry_delay") != "1s" {
 		t.Errorf("%v %s", got.header, got.text)
 	}
 	r.fake.hook(func(f *fakeBackend) { f.onMutate = nil; f.onRead = func(context.Context) error { panic("oh") } })
@@ -321,7 +390,8 @@ func TestJSONErrorsUseRPCStatus(t *testing.T) {
 	if n := r.interceptor.inFlight.Load() + r.interceptor.requestBytes.Load(); n != 0 {
 		t.Errorf("%d calls and bytes are still counted", n)
 	}
-	if _, body := get(t, r.Server, "/metrics"); !strings.Contains(body, `liana_grpc_calls_total{code="Internal",method="liana.v1.Graph/GetEdge"} 1`) {
+	_, body := get(t, r.Server, "/metrics")
+	if !strings.Contains(body, `liana_grpc_calls_total{code="Internal",method="liana.v1.Graph/GetEdge"} 1`) {
 		t.Error("the JSON call is missing from the metrics")
 	}
 }
@@ -369,7 +439,8 @@ func TestSlowBodyTimesOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	fmt.Fprint(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{")
+	fmt.Fprint(conn,
+		"POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{")
 	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
@@ -383,14 +454,18 @@ func TestSlowBodyTimesOut(t *testing.T) {
 // The gateway buffers a body before the interceptor counts the call. Incomplete bodies must
 // therefore have their own memory limit.
 func TestHalfSentBodiesAreBounded(t *testing.T) {
-	r := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes, c.Limits.MaxCallBytes = minMessageBytes, minMessageBytes })
+	r := newTestEnv(t, func(c *Config) {
+		c.Limits.MaxMessageBytes = minMessageBytes
+		c.Limits.MaxCallBytes = minMessageBytes
+	})
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	const part = minMessageBytes - 10
-	fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", minMessageBytes, strings.Repeat(" ", part))
+	fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"+
+		"Content-Length: %d\r\n\r\n%s", minMessageBytes, strings.Repeat(" ", part))
 	waitFor(t, "the partial body to be counted", func() bool { return r.httpBodyBytes.Load() == part })
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
 	wantHTTPError(t, got, 429, "OVERLOADED", "")
@@ -413,7 +488,8 @@ func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
 		request string
 		code    int
 	}{
-		{"GET /healthz", 200}, {"POST /readyz", 404}, {"GET /v1/status", 408}, {"POST /v1/edges", 415}, {"GET /docs", 200},
+		{"GET /healthz", 200}, {"POST /readyz", 404}, {"GET /v1/status", 408}, {"POST /v1/edges", 415},
+		{"GET /docs", 200},
 	} {
 		conn, err := net.Dial("tcp", r.HTTPAddr())
 		if err != nil {
@@ -449,7 +525,8 @@ func TestKeepAliveOutlastsRequestDeadline(t *testing.T) {
 		if i > 0 {
 			time.Sleep(2100 * time.Millisecond) // Outlast the deadlines of the previous call.
 		}
-		fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(likeJSON), likeJSON)
+		fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"+
+			"Content-Length: %d\r\n\r\n%s", len(likeJSON), likeJSON)
 		resp, err := http.ReadResponse(in, nil)
 		if err != nil {
 			t.Fatalf("call %d: %v", i, err)
@@ -556,10 +633,12 @@ func TestExportEndsWhenClientDisconnects(t *testing.T) {
 func TestOpenAPIDocumentAndDocsPage(t *testing.T) {
 	r := newTestEnv(t, nil)
 	doc := doHTTP(t, r.Server, "GET", "/openapi.json", "")
-	if doc.field("paths", "/v1/edges", "post") == nil || !bytes.Contains([]byte(doc.header.Get("Content-Type")), []byte("application/json")) {
+	if doc.field("paths", "/v1/edges", "post") == nil ||
+		!bytes.Contains([]byte(doc.header.Get("Content-Type")), []byte("application/json")) {
 		t.Errorf("%d %.300s", doc.code, doc.text)
 	}
-	if got := doHTTP(t, r.Server, "GET", "/docs", ""); got.code != 200 || !strings.Contains(got.header.Get("Content-Security-Policy"), "default-src 'none'") {
+	got := doHTTP(t, r.Server, "GET", "/docs", "")
+	if got.code != 200 || !strings.Contains(got.header.Get("Content-Security-Policy"), "default-src 'none'") {
 		t.Errorf("%d %v", got.code, got.header)
 	}
 	if _, err := r.graph.HasEdge(testCtx(t), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {

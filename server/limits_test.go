@@ -117,7 +117,8 @@ func TestRequestByteLimitIncludesStreams(t *testing.T) {
 	waitFor(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 	_, err = open(13).Recv()
 	wantError(t, err, codes.Internal, "INTERNAL", "")
-	waitFor(t, "all request bytes to be released after a panic", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	waitFor(t, "all request bytes to be released after a panic",
+		func() bool { return r.interceptor.requestBytes.Load() == 0 })
 }
 
 // openStalledExport starts an export that exceeds the flow control window and reads only its first

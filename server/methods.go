@@ -36,10 +36,13 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 				policy := proto.GetExtension(method.Options(), pb.E_Policy).(*pb.MethodPolicy)
 				role, ok := roles[policy.GetRole()]
 				if !ok || policy.GetRequestClass() == pb.MethodPolicy_REQUEST_CLASS_UNSPECIFIED {
-					errs = append(errs, fmt.Errorf("%s: option (policy) must set role and request_class", method.FullName()))
+					errs = append(errs, fmt.Errorf("%s: option (policy) must set role and request_class",
+						method.FullName()))
 					continue
 				}
-				table[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = methodPolicy{role, policy.GetRequestClass()}
+				table[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = methodPolicy{
+					role, policy.GetRequestClass(),
+				}
 			}
 		}
 		return true

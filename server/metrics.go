@@ -135,7 +135,8 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.inFlight.Load()))
 	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the requests in flight.",
 		float64(s.interceptor.requestBytes.Load()))
-	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health, reflection and multiplexing.", float64(s.interceptor.streams.Load()))
+	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health, reflection and multiplexing.",
+		float64(s.interceptor.streams.Load()))
 	emit.resp(s.resp.Stats())
 	a := s.attached.Load()
 	if a == nil {
@@ -157,7 +158,8 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		emit.shard(st)
 	}
 	emit.gauge("liana_backup_last_success_timestamp_seconds",
-		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.", float64(a.Cluster.LastBackup()))
+		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.",
+		float64(a.Cluster.LastBackup()))
 	emit.scrub(a.Cluster.ScrubStats())
 	if a.AdmissionStats != nil {
 		small, batch := a.AdmissionStats()

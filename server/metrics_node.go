@@ -47,11 +47,14 @@ func (e emitter) shard(st replica.Status) {
 		float64(st.Raft.SlowDiskTransfers), "shard", id)
 	e.counter("liana_shard_snapshots_applied_total", "Raft snapshots received from other replicas and applied.",
 		float64(st.Raft.SnapshotsInstalled), "shard", id)
-	e.gauge("liana_shard_term", "Raft term of the replica. It increases with every election.", float64(st.Raft.Term), "shard", id)
+	e.gauge("liana_shard_term", "Raft term of the replica. It increases with every election.", float64(st.Raft.Term),
+		"shard", id)
 	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
-	e.gauge("liana_shard_position", "Position of the latest change to a list or counter.", float64(st.Position), "shard", id)
+	e.gauge("liana_shard_position", "Position of the latest change to a list or counter.", float64(st.Position),
+		"shard", id)
 	e.counter("liana_shard_inverse_mismatches_total",
-		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.", float64(st.InverseMismatches), "shard", id)
+		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.",
+		float64(st.InverseMismatches), "shard", id)
 	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.",
 		st.Raft.Age.Seconds(), "shard", id)
 	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)
@@ -60,13 +63,17 @@ func (e emitter) shard(st replica.Status) {
 	e.counter("liana_shard_commands_rejected_total", "Write commands rejected because the proposal queue was full.",
 		float64(st.Raft.Rejected), "shard", id)
 	e.commitLatency(id, st.Raft.Latency)
-	e.gauge("liana_change_log_entries", "Changes retained in the shard's change log.", float64(st.Log.Entries), "shard", id)
-	e.gauge("liana_change_log_bytes", "Uncompressed size of the shard's change log.", float64(st.Log.Bytes), "shard", id)
+	e.gauge("liana_change_log_entries", "Changes retained in the shard's change log.", float64(st.Log.Entries),
+		"shard", id)
+	e.gauge("liana_change_log_bytes", "Uncompressed size of the shard's change log.", float64(st.Log.Bytes),
+		"shard", id)
 	if !st.Log.Since.IsZero() {
-		e.gauge("liana_change_log_oldest_timestamp_seconds", "Lower bound on the Unix time of the oldest retained change.",
+		e.gauge("liana_change_log_oldest_timestamp_seconds",
+			"Lower bound on the Unix time of the oldest retained change.",
 			float64(st.Log.Since.UnixMilli())/1000, "shard", id)
 	}
-	e.gauge("liana_shard_outbox_pending", "Changes waiting for delivery to other shards.", float64(st.OutboxPending), "shard", id)
+	e.gauge("liana_shard_outbox_pending", "Changes waiting for delivery to other shards.", float64(st.OutboxPending),
+		"shard", id)
 }
 
 func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
@@ -85,7 +92,8 @@ func (e emitter) scrub(s backend.ScrubStats) {
 	if s.EndTime.IsZero() {
 		return
 	}
-	e.gauge("liana_scrub_ended_timestamp_seconds", "Unix time at which the last scrub finished.", float64(s.EndTime.Unix()))
+	e.gauge("liana_scrub_ended_timestamp_seconds",
+		"Unix time at which the last scrub finished.", float64(s.EndTime.Unix()))
 	e.gauge("liana_scrub_duration_seconds", "Duration of the last scrub.", s.Duration.Seconds())
 	e.gauge("liana_scrub_faults", "Faults that the last scrub could not repair.", float64(s.Faults))
 	e.counter("liana_scrub_repaired_total", "Faults repaired by scrubs.", float64(s.Repaired))
@@ -130,9 +138,12 @@ func (e emitter) store(name string, s kv.Stats) {
 
 // certificates emits one sample per file, although several settings can name the same file.
 func (e emitter) certificates(expiries []auth.Expiry) {
-	slices.SortFunc(expiries, func(a, b auth.Expiry) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Time.Compare(b.Time)) })
+	slices.SortFunc(expiries, func(a, b auth.Expiry) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), a.Time.Compare(b.Time))
+	})
 	for _, x := range slices.CompactFunc(expiries, func(a, b auth.Expiry) bool { return a.File == b.File }) {
 		e.gauge("liana_certificate_expiry_timestamp_seconds",
-			"Unix time at which the first of the certificates that were loaded from a file expires.", float64(x.Time.Unix()), "file", x.File)
+			"Unix time at which the first of the certificates that were loaded from a file expires.",
+			float64(x.Time.Unix()), "file", x.File)
 	}
 }

@@ -19,7 +19,8 @@ func TestMultiplexedCallsAreAuthorizedAndMeasured(t *testing.T) {
 	// open returns a client after it has made one multiplexed read.
 	open := func(secret, edgeType string, want codes.Code) *callmux.Client {
 		t.Helper()
-		mux := callmux.NewClient(r.conn, callmux.ClientConfig{StreamContext: func() context.Context { return withKey(ctx, secret) }})
+		mux := callmux.NewClient(r.conn,
+			callmux.ClientConfig{StreamContext: func() context.Context { return withKey(ctx, secret) }})
 		t.Cleanup(mux.Close)
 		req := &pb.HasEdgeRequest{Src: edge.Src, Type: edgeType, Dst: edge.Dst}
 		for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
@@ -35,7 +36,8 @@ func TestMultiplexedCallsAreAuthorizedAndMeasured(t *testing.T) {
 	}
 	wantDeclined := func(key string, mux *callmux.Client) {
 		t.Helper()
-		if sent, err := mux.TryInvoke(ctx, pb.Graph_AddEdge_FullMethodName, &pb.AddEdgeRequest{Edge: edge}, &pb.AddEdgeResponse{}); sent {
+		if sent, err := mux.TryInvoke(ctx, pb.Graph_AddEdge_FullMethodName, &pb.AddEdgeRequest{Edge: edge},
+			&pb.AddEdgeResponse{}); sent {
 			t.Errorf("write with a %s key: got error %v, want the call to be declined", key, err)
 		}
 	}

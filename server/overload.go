@@ -61,10 +61,15 @@ func (b pacedRESPBackend) EditCounters(ctx context.Context, es []graph.CounterEd
 
 // admission emits the admission control metrics of one class of writes: small writes or batches.
 func (e emitter) admission(class string, s admission.Stats) {
-	e.gauge("liana_admission_limit_items", "Current limit on edge and counter updates in flight.", float64(s.Limit), "class", class)
-	e.gauge("liana_admission_in_flight_items", "Edge and counter updates that passed admission control and have not finished.", float64(s.InFlight), "class", class)
-	e.gauge("liana_admission_queued_items", "Edge and counter updates queued by admission control.", float64(s.Queued), "class", class)
-	e.gauge("liana_admission_queue_delay_seconds", "Expected time that a write waits in the admission queue.", s.QueueDelay.Seconds(), "class", class)
+	e.gauge("liana_admission_limit_items", "Current limit on edge and counter updates in flight.", float64(s.Limit),
+		"class", class)
+	e.gauge("liana_admission_in_flight_items",
+		"Edge and counter updates that passed admission control and have not finished.", float64(s.InFlight),
+		"class", class)
+	e.gauge("liana_admission_queued_items",
+		"Edge and counter updates queued by admission control.", float64(s.Queued), "class", class)
+	e.gauge("liana_admission_queue_delay_seconds",
+		"Expected time that a write waits in the admission queue.", s.QueueDelay.Seconds(), "class", class)
 	e.counter("liana_admission_rejected_total", "Writes that admission control rejected with OVERLOADED.",
 		float64(s.Rejected), "class", class)
 }

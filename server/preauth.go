@@ -109,7 +109,8 @@ func (c *preAuthConn) admitCall(method string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= maxPreAuthCalls {
-		return fmt.Errorf("%w (allowed: %d on a connection without an API key)", rpcerr.ErrTooManyCalls, maxPreAuthCalls)
+		return fmt.Errorf("%w (allowed: %d on a connection without an API key)",
+			rpcerr.ErrTooManyCalls, maxPreAuthCalls)
 	}
 	call := preAuthCall{cost: preAuthCallCost}
 	if strings.Contains(method, "grpc.reflection.") {
@@ -154,7 +155,8 @@ func (r preAuthCredentials) ServerHandshake(conn net.Conn) (net.Conn, credential
 		return nil, nil, err
 	}
 	c := &preAuthConn{
-		Conn: secured, limited: connlimit.From(conn), in: frameScanner{skip: clientPrefaceLen}, open: map[uint32]preAuthCall{},
+		Conn: secured, limited: connlimit.From(conn), in: frameScanner{skip: clientPrefaceLen},
+		open: map[uint32]preAuthCall{},
 	}
 	return c, connInfo{info, c}, nil
 }

@@ -39,7 +39,8 @@ func TestPreAuthByteLimit(t *testing.T) {
 	_, err = pb.NewGraphClient(conn).HasEdges(ctx, batch)
 	wantError(t, err, codes.Unauthenticated, "API_KEY_MISSING", "")
 
-	if _, err := pb.NewGraphClient(conn).HasEdge(withKey(ctx, k.read), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
+	if _, err := pb.NewGraphClient(conn).HasEdge(withKey(ctx, k.read),
+		&pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := health.Check(ctx, large); status.Code(err) != codes.NotFound {
@@ -57,7 +58,10 @@ func TestPreAuthCallLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = s.Send(&reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}) // Recv reports the error.
+		// Recv reports the error.
+		_ = s.Send(&reflectionpb.ServerReflectionRequest{
+			MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{},
+		})
 		_, err = s.Recv()
 		return err
 	}
@@ -67,7 +71,8 @@ func TestPreAuthCallLimit(t *testing.T) {
 		}
 	}
 	wantError(t, call(), codes.ResourceExhausted, "OVERLOADED", "")
-	if _, err := pb.NewGraphClient(conn).HasEdge(withKey(ctx, k.read), &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
+	if _, err := pb.NewGraphClient(conn).HasEdge(withKey(ctx, k.read),
+		&pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}); err != nil {
 		t.Fatal(err)
 	}
 	if err := call(); err != nil {
@@ -82,7 +87,8 @@ func TestHealthProbesStayWithinPreAuthLimits(t *testing.T) {
 	ctx := testCtx(t)
 	// A fixed window disables the client's pings, so the test cannot depend on them to release
 	// reserved bytes.
-	health := healthpb.NewHealthClient(dial(t, r.Server, grpc.WithInitialConnWindowSize(1<<20), grpc.WithInitialWindowSize(1<<20)))
+	health := healthpb.NewHealthClient(dial(t, r.Server, grpc.WithInitialConnWindowSize(1<<20),
+		grpc.WithInitialWindowSize(1<<20)))
 	for i := range 4000 {
 		if _, err := health.Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
 			t.Fatalf("probe %d: %v", i, err)
@@ -93,7 +99,8 @@ func TestHealthProbesStayWithinPreAuthLimits(t *testing.T) {
 		var wg sync.WaitGroup
 		for service := range services {
 			wg.Go(func() {
-				if _, err := health.Check(ctx, &healthpb.HealthCheckRequest{Service: service}); err != nil && status.Code(err) != codes.NotFound {
+				_, err := health.Check(ctx, &healthpb.HealthCheckRequest{Service: service})
+				if err != nil && status.Code(err) != codes.NotFound {
 					t.Errorf("%s: %v", service, err)
 				}
 			})

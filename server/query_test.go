@@ -19,7 +19,8 @@ func addSocialGraph(t *testing.T, r *testEnv) {
 	ctx := testCtx(t)
 	add := func(src *pb.Vertex, kind string, dst *pb.Vertex, at int64) {
 		t.Helper()
-		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: src, Type: kind, Dst: dst, Time: at}, Allow1970: true}); err != nil {
+		if _, err := r.graph.AddEdge(ctx,
+			&pb.AddEdgeRequest{Edge: &pb.Edge{Src: src, Type: kind, Dst: dst, Time: at}, Allow1970: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -52,14 +53,16 @@ func TestSetOperations(t *testing.T) {
 	likers := edgeList(note(5), "like", pb.Direction_IN)
 
 	both, err := r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: following, B: likers})
-	if err != nil || fmt.Sprint(memberIDs(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B || both.Members[0].Type != "user" || both.NextPageToken != "" || both.Token == "" {
+	if err != nil || fmt.Sprint(memberIDs(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B ||
+		both.Members[0].Type != "user" || both.NextPageToken != "" || both.Token == "" {
 		t.Errorf("Intersect = %v, %v; want users [3 2] ordered by B", both, err)
 	} else if m := both.Members[0]; m.GetATime() != 3 || m.GetBTime() != 202 {
 		t.Errorf("times: %v", m)
 	}
 	var got []uint64
 	for token := ""; ; {
-		page, err := r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_DIFFERENCE, A: following, B: followers, PageSize: 3, PageToken: token})
+		page, err := r.graph.CombineLists(ctx,
+			&pb.CombineListsRequest{Op: pb.SetOp_DIFFERENCE, A: following, B: followers, PageSize: 3, PageToken: token})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +86,8 @@ func TestSetOperations(t *testing.T) {
 	many, err := r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
 		A: following, Vertices: pb.NewVertexBatch(note(4), note(5)), Type: "like", Direction: pb.Direction_IN, Limit: 1,
 	})
-	if err != nil || len(many.Results) != 2 || len(many.Results[0].Members) != 0 || fmt.Sprint(memberIDs(many.Results[1].Members)) != "[3]" || !many.Results[1].More {
+	if err != nil || len(many.Results) != 2 || len(many.Results[0].Members) != 0 ||
+		fmt.Sprint(memberIDs(many.Results[1].Members)) != "[3]" || !many.Results[1].More {
 		t.Errorf("IntersectMany = %v, %v; want [] and a truncated [3]", many, err)
 	}
 }
@@ -107,17 +111,23 @@ func TestTraverse(t *testing.T) {
 			got, end = append(got, m.Vertices...), m.End
 		}
 	}
-	got, end, err := walk(&pb.TraverseRequest{Start: user(1), Steps: []*pb.Step{{Type: "follow", Limit: 4}, {Type: "like", Direction: pb.Direction_OUT}}})
+	got, end, err := walk(&pb.TraverseRequest{
+		Start: user(1), Steps: []*pb.Step{{Type: "follow", Limit: 4}, {Type: "like", Direction: pb.Direction_OUT}},
+	})
 	if err != nil || len(got) != 4 || end == nil || end.Token == "" {
 		t.Fatalf("%v, %v, %v", got, end, err)
 	}
-	if len(end.Truncations) != 1 || end.Truncations[0].Limit != pb.TraverseTruncation_STEP_LIMIT || end.Truncations[0].Depth != 1 || fmt.Sprint(end.StepLimits) != "[4 1000]" || end.Limit != 10_000 || end.MaxEdges != 1_000_000 {
+	if len(end.Truncations) != 1 || end.Truncations[0].Limit != pb.TraverseTruncation_STEP_LIMIT ||
+		end.Truncations[0].Depth != 1 || fmt.Sprint(end.StepLimits) != "[4 1000]" || end.Limit != 10_000 ||
+		end.MaxEdges != 1_000_000 {
 		t.Errorf("end: %v", end)
 	}
 	if x := got[0]; x.Depth != 1 || x.Vertex.Id != "9" || x.From.Id != "1" || x.Vertex.Type != "user" {
 		t.Errorf("first: %v", x)
 	}
-	got, _, err = walk(&pb.TraverseRequest{Start: note(5), Steps: []*pb.Step{{Type: "like", Direction: pb.Direction_IN}, {Type: "follow"}}})
+	got, _, err = walk(&pb.TraverseRequest{
+		Start: note(5), Steps: []*pb.Step{{Type: "like", Direction: pb.Direction_IN}, {Type: "follow"}},
+	})
 	if err != nil || len(got) != 4+6 {
 		t.Errorf("Traverse from a note = %v, %v; want 10 vertices", got, err)
 	}
@@ -129,7 +139,9 @@ func TestTraverse(t *testing.T) {
 		"steps[0].order":     {Start: user(1), Steps: []*pb.Step{{Type: "like", Order: 77}}},
 		"steps[0].direction": {Start: user(1), Steps: []*pb.Step{{Type: "like", Direction: 77}}},
 		"depth":              {Start: user(1), Steps: []*pb.Step{{Type: "follow"}}, Depth: 17},
-		"consistency.token":  {Start: user(1), Steps: []*pb.Step{{Type: "follow"}}, Consistency: &pb.Consistency{Token: "x"}},
+		"consistency.token": {
+			Start: user(1), Steps: []*pb.Step{{Type: "follow"}}, Consistency: &pb.Consistency{Token: "x"},
+		},
 	} {
 		_, _, err := walk(req)
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)
@@ -149,11 +161,17 @@ func TestTraverse(t *testing.T) {
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)
 	}
 	invalidToken := &pb.Consistency{Token: "x"}
-	_, err = r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: good, B: good, Consistency: invalidToken})
+	_, err = r.graph.CombineLists(ctx, &pb.CombineListsRequest{
+		Op: pb.SetOp_INTERSECTION, A: good, B: good, Consistency: invalidToken,
+	})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "consistency.token")
-	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "follow", Vertices: pb.NewVertexBatch(user(2)), Consistency: invalidToken})
+	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
+		A: good, Type: "follow", Vertices: pb.NewVertexBatch(user(2)), Consistency: invalidToken,
+	})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "consistency.token")
-	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: good, Type: "like", Direction: pb.Direction_IN, Vertices: pb.NewVertexBatch(note(1), user(1))})
+	_, err = r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
+		A: good, Type: "like", Direction: pb.Direction_IN, Vertices: pb.NewVertexBatch(note(1), user(1)),
+	})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "vertices.types[1]")
 	for _, op := range []pb.SetOp{pb.SetOp_SET_OP_UNSPECIFIED, 9} {
 		_, err = r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: op, A: good, B: good})

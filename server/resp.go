@@ -22,8 +22,10 @@ func (s *Server) listenRESP() (*resp.Server, error) {
 		FormatError: func(err error) string {
 			return rpcerr.Report(context.Background(), s.log, err, "method", "resp").RESP()
 		},
-		OnAuthFailure: func(from net.Addr) { s.interceptor.logAuthFailure("AUTH", from.String(), auth.ErrInvalidKey.Error()) },
-		TraceBatch:    s.interceptor.traceRESPBatch, Audit: s.interceptor.auditRESPCommand,
+		OnAuthFailure: func(from net.Addr) {
+			s.interceptor.logAuthFailure("AUTH", from.String(), auth.ErrInvalidKey.Error())
+		},
+		TraceBatch: s.interceptor.traceRESPBatch, Audit: s.interceptor.auditRESPCommand,
 		Version: s.version, Log: s.log,
 	})
 	if err != nil {
@@ -80,7 +82,8 @@ func (s *Server) version() string {
 
 func (e emitter) resp(stats resp.Stats) {
 	e.gauge("liana_resp_connections", "Open Redis-protocol connections.", float64(stats.Connections))
-	e.gauge("liana_resp_buffer_bytes", "Memory used by connection buffers beyond their initial size.", float64(stats.BufferBytes))
+	e.gauge("liana_resp_buffer_bytes", "Memory used by connection buffers beyond their initial size.",
+		float64(stats.BufferBytes))
 	e.counter("liana_resp_connections_total", "Redis-protocol connections accepted.", float64(stats.Accepted))
 	e.counter("liana_resp_connections_rejected_total", "Connections rejected because of the connection limit.",
 		float64(stats.Rejected))
@@ -89,10 +92,12 @@ func (e emitter) resp(stats resp.Stats) {
 	e.counter("liana_resp_bytes_written_total", "Bytes sent to Redis clients.", float64(stats.BytesOut))
 	e.counter("liana_resp_batches_total", "Redis command batches executed.", float64(stats.Batches))
 	for _, d := range stats.Disconnects {
-		e.counter("liana_resp_connections_terminated_total", "Connections closed by the server.", float64(d.N), "reason", d.Reason)
+		e.counter("liana_resp_connections_terminated_total",
+			"Connections closed by the server.", float64(d.N), "reason", d.Reason)
 	}
 	for _, c := range stats.Commands {
 		e.counter("liana_resp_commands_total", "Redis commands processed.", float64(c.Calls), "command", c.Name)
-		e.counter("liana_resp_command_errors_total", "Redis commands that returned an error.", float64(c.Errors), "command", c.Name)
+		e.counter("liana_resp_command_errors_total",
+			"Redis commands that returned an error.", float64(c.Errors), "command", c.Name)
 	}
 }

@@ -80,7 +80,9 @@ func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 	return s, err
 }
 
-func bind(cfg Config, certs *auth.Certificates, c *interceptor, reg *prometheus.Registry, log *slog.Logger) (*Server, error) {
+func bind(
+	cfg Config, certs *auth.Certificates, c *interceptor, reg *prometheus.Registry, log *slog.Logger,
+) (*Server, error) {
 	grpcListener, err := listen("grpc_addr", cfg.GRPCAddr, cfg.Limits.MaxConnections)
 	if err != nil {
 		return nil, err
@@ -149,8 +151,12 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.UnaryInterceptor(s.interceptor.unary),
 		grpc.StreamInterceptor(s.interceptor.stream),
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: maxIdle, Time: time.Minute, Timeout: 20 * time.Second}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			MaxConnectionIdle: maxIdle, Time: time.Minute, Timeout: 20 * time.Second,
+		}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: 10 * time.Second, PermitWithoutStream: true,
+		}),
 	}
 	if s.tracer != nil {
 		options = append(options, s.tracer.ServerOption())
@@ -201,8 +207,9 @@ func (s *Server) serveHTTP() error {
 func (s *Server) Attach(a Attachment) {
 	c := s.interceptor
 	s.services.Attach(api.Dependencies{
-		Data: a.Backend, Local: a.Backend, Cluster: a.Cluster, Backup: a.Backup, Cache: a.Cache, Dictionary: a.Dictionary,
-		Uploader: a.Uploader, MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
+		Data: a.Backend, Local: a.Backend, Cluster: a.Cluster, Backup: a.Backup, Cache: a.Cache,
+		Dictionary: a.Dictionary,
+		Uploader:   a.Uploader, MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
 		Node: api.Node{
 			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
 			Health: a.NodeHealth, Usage: func() *pb.NodeActivity { return s.resourceUsage(&a) },

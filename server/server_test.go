@@ -90,7 +90,8 @@ func serveBackend(t *testing.T, b Backend, change func(*Config)) *testEnv {
 
 func dial(t *testing.T, s *Server, options ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
-	conn, err := grpc.NewClient(s.GRPCAddr(), append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+	conn, err := grpc.NewClient(s.GRPCAddr(),
+		append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +197,8 @@ func TestEdgesRoundTrip(t *testing.T) {
 		t.Fatalf("HasEdge = %v, %v; want true", has, err)
 	}
 	got, err := r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(2)})
-	if err != nil || got.Edge.Time != likeTime+1000 || got.Edge.Properties["client"] != "web" || got.Edge.Dst.Id != "2" {
+	if err != nil || got.Edge.Time != likeTime+1000 || got.Edge.Properties["client"] != "web" ||
+		got.Edge.Dst.Id != "2" {
 		t.Fatalf("GetEdge = %v, %v; want the updated edge", got, err)
 	}
 	_, err = r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(9)})
@@ -217,22 +219,28 @@ func TestReadsSeeBothDirections(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	many, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"1"}, DstIds: []string{"11", "12", "10"}})
+	many, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{
+		Type: "like", SrcIds: []string{"1"}, DstIds: []string{"11", "12", "10"},
+	})
 	if err != nil || len(many.Exists) != 3 || !many.Exists[0] || many.Exists[1] || !many.Exists[2] {
 		t.Fatalf("HasEdges with one source = %v, %v; want [true false true]", many, err)
 	}
-	many, err = r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"2", "2"}, DstIds: []string{"11", "10"}})
+	many, err = r.graph.HasEdges(ctx, &pb.HasEdgesRequest{
+		Type: "like", SrcIds: []string{"2", "2"}, DstIds: []string{"11", "10"},
+	})
 	if err != nil || many.Exists[0] || !many.Exists[1] {
 		t.Fatalf("HasEdges with pairs = %v, %v; want [false true]", many, err)
 	}
-	count, err := r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN})
+	count, err := r.graph.CountEdges(ctx,
+		&pb.CountEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN})
 	if err != nil || count.Count != 2 {
 		t.Fatalf("CountEdges = %v, %v; want 2", count, err)
 	}
 	counts, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
 		Vertices: pb.NewVertexBatch(user(1), user(2)), Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
 	})
-	if err != nil || len(counts.Counts) != 4 || counts.Counts[0] != 2 || counts.Counts[2] != 1 || counts.Counts[3] != 0 {
+	if err != nil || len(counts.Counts) != 4 || counts.Counts[0] != 2 || counts.Counts[2] != 1 ||
+		counts.Counts[3] != 0 {
 		t.Fatalf("CountEdgesBatch = %v, %v; want [2 0 1 0]", counts, err)
 	}
 	same, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
@@ -242,15 +250,19 @@ func TestReadsSeeBothDirections(t *testing.T) {
 	if err != nil || !slices.Equal(same.Counts, counts.Counts) {
 		t.Fatalf("counts by type and ids: %v, %v", same, err)
 	}
-	page, err := r.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN, PageSize: 1})
+	page, err := r.graph.ListEdges(ctx,
+		&pb.ListEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN, PageSize: 1})
 	if err != nil || len(page.Edges) != 1 || page.NextPageToken == "" {
 		t.Fatalf("ListEdges = %v, %v; want one edge and a page token", page, err)
 	}
-	if e := page.Edges[0]; e.Src.Type != "user" || e.Src.Id != "1" || e.Dst.Type != "note" || e.Dst.Id != "10" || e.Type != "like" {
+	e := page.Edges[0]
+	if e.Src.Type != "user" || e.Src.Id != "1" || e.Dst.Type != "note" || e.Dst.Id != "10" || e.Type != "like" {
 		t.Fatalf("edge of an IN list: %v", e)
 	}
 	until := int64(likeTime)
-	count, err = r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(10), Type: "like", Direction: pb.Direction_IN, Window: &pb.Window{Until: &until}})
+	count, err = r.graph.CountEdges(ctx, &pb.CountEdgesRequest{
+		Vertex: note(10), Type: "like", Direction: pb.Direction_IN, Window: &pb.Window{Until: &until},
+	})
 	if err != nil || count.Count != 0 {
 		t.Fatalf("CountEdges in an earlier window = %v, %v; want 0", count, err)
 	}
@@ -260,11 +272,14 @@ func TestCountersRoundTrip(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	views := &pb.CounterRef{Vertex: note(1), Metric: "views"}
 	limit := int64(5)
-	incr, err := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 5, Max: &limit, ExpireAt: 99}})
+	incr, err := r.counters.IncrBy(ctx,
+		&pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 5, Max: &limit, ExpireAt: 99}})
 	if err != nil || incr.Value != 5 || !incr.Changed || incr.Token == "" {
 		t.Fatalf("IncrBy = %v, %v; want 5", incr, err)
 	}
-	incr, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: views, Delta: 1, Max: &limit}})
+	incr, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{
+		Increment: &pb.Increment{Counter: views, Delta: 1, Max: &limit},
+	})
 	if err != nil || incr.Value != 5 || incr.Changed {
 		t.Fatalf("increment beyond max: %v, %v", incr, err)
 	}
@@ -273,13 +288,16 @@ func TestCountersRoundTrip(t *testing.T) {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	batch, err := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{
-		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, {Counter: views, Delta: math.MaxInt64}, {Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
+		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, {Counter: views, Delta: math.MaxInt64},
+		{Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
 	}})
-	if err != nil || batch.Results[0].Value != 1 || batch.Results[1].ErrorReason != "OVERFLOW" || batch.Results[2].Value != 2 {
+	if err != nil || batch.Results[0].Value != 1 || batch.Results[1].ErrorReason != "OVERFLOW" ||
+		batch.Results[2].Value != 2 {
 		t.Fatalf("batch: %v, %v", batch, err)
 	}
 	get, err := r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(1)}})
-	if err != nil || len(get.Counters) != 3 || get.Counters[0].Counter.Metric != "views" || get.Counters[0].Value != 5 ||
+	if err != nil || len(get.Counters) != 3 || get.Counters[0].Counter.Metric != "views" ||
+		get.Counters[0].Value != 5 ||
 		get.Counters[0].ExpireAt != 99 || get.Counters[1].Exists {
 		t.Fatalf("all metrics: %v, %v", get, err)
 	}
@@ -287,11 +305,16 @@ func TestCountersRoundTrip(t *testing.T) {
 	if err != nil || len(get.Counters) != 2 || get.Counters[1].Counter.Metric != "shares" {
 		t.Fatalf("metric and metrics: %v, %v", get, err)
 	}
-	if get, err = r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: &pb.Vertex{Type: "comment", Id: "1"}}}); err != nil || len(get.Counters) != 0 {
+	get, err = r.counters.Get(ctx, &pb.GetCounterRequest{
+		Counter: &pb.CounterRef{Vertex: &pb.Vertex{Type: "comment", Id: "1"}},
+	})
+	if err != nil || len(get.Counters) != 0 {
 		t.Fatalf("a type without metrics: %v, %v", get, err)
 	}
-	bg, err := r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{{Key: "k"}, views, {Key: "absent"}}})
-	if err != nil || bg.Counters[0].Value != 2 || bg.Counters[1].Value != 5 || bg.Counters[2].Exists || bg.Counters[2].Counter.Key != "absent" {
+	bg, err := r.counters.BatchGet(ctx,
+		&pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{{Key: "k"}, views, {Key: "absent"}}})
+	if err != nil || bg.Counters[0].Value != 2 || bg.Counters[1].Value != 5 || bg.Counters[2].Exists ||
+		bg.Counters[2].Counter.Key != "absent" {
 		t.Fatalf("batch get: %v, %v", bg, err)
 	}
 	if _, err = r.counters.Set(ctx, &pb.SetCounterRequest{Counter: views, Value: -3}); err != nil {
@@ -310,7 +333,8 @@ func TestAdmin(t *testing.T) {
 		t.Fatalf("schema: %v, %v", schema, err)
 	}
 	st, err := r.admin.GetStatus(ctx, &pb.GetStatusRequest{})
-	if err != nil || st.Version != "test" || st.ClusterId != "c" || len(st.Shards) != 2 || st.Shards[1].Fault != "injected" || st.Shards[1].FirstSlot != 2048 {
+	if err != nil || st.Version != "test" || st.ClusterId != "c" || len(st.Shards) != 2 ||
+		st.Shards[1].Fault != "injected" || st.Shards[1].FirstSlot != 2048 {
 		t.Fatalf("status: %v, %v", st, err)
 	}
 	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})

@@ -57,10 +57,13 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i := range c.edges {
-				fake.seed(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: graph.MaxID, Dst: graph.MaxID - i, Time: 1 << 62, Props: encoded})
+				fake.seed(graph.Mutation{
+					Op: graph.OpAdd, Type: 1, Src: graph.MaxID, Dst: graph.MaxID - i, Time: 1 << 62, Props: encoded,
+				})
 			}
 			req := &pb.ListEdgesRequest{
-				Vertex: &pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)}, Type: strings.Repeat("l", 63), PageSize: graph.MaxPageSize,
+				Vertex: &pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)},
+				Type:   strings.Repeat("l", 63), PageSize: graph.MaxPageSize,
 			}
 			seen, largest := map[uint64]bool{}, 0
 			for {
@@ -107,7 +110,8 @@ func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 	for i := range graph.MaxBatch {
 		v := rpcerr.Classify(&graph.InvalidError{Field: "f", Limit: "", Msg: strings.Repeat("x", 4096)})
 		worst.Outcomes = append(worst.Outcomes, pb.Outcome_FAILED)
-		worst.Errors = append(worst.Errors, &pb.MutationError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.Message})
+		worst.Errors = append(worst.Errors,
+			&pb.MutationError{Index: uint32(i), Reason: "COMMAND_TOO_LARGE", Message: v.Message})
 	}
 	if n := proto.Size(worst); n > clientLimit {
 		t.Errorf("the response to a completely failed batch has %d bytes, which exceeds the client limit", n)
@@ -122,14 +126,21 @@ func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 	ms := make([]*pb.Mutation, 0, 2*query.MaxManyMembers)
 	for i := range uint64(query.MaxManyMembers) {
 		at := int64(1<<50 + i) // has the encoded length of a real timestamp
-		ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "follow", SrcId: "1", DstId: pb.FormatID(graph.MaxID - i), Time: at},
-			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(graph.MaxID - i), DstId: "7", Time: at})
+		ms = append(ms, &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: "follow", SrcId: "1", DstId: pb.FormatID(graph.MaxID - i), Time: at,
+		},
+			&pb.Mutation{
+				Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(graph.MaxID - i), DstId: "7", Time: at,
+			})
 	}
-	if resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms}); err != nil || len(resp.Errors) > 0 {
+	if resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms}); err != nil ||
+		len(resp.Errors) > 0 {
 		t.Fatal(err, resp.GetErrors())
 	}
-	req := &pb.IntersectManyRequest{A: edgeList(user(1), "follow", pb.Direction_OUT), Type: "like", Direction: pb.Direction_IN,
-		Limit: query.MaxManyMembers, MaxEdges: query.MaxSetEdges}
+	req := &pb.IntersectManyRequest{
+		A: edgeList(user(1), "follow", pb.Direction_OUT), Type: "like", Direction: pb.Direction_IN,
+		Limit: query.MaxManyMembers, MaxEdges: query.MaxSetEdges,
+	}
 	for range query.MaxManyLists {
 		req.Vertices = req.Vertices.Append(note(7))
 	}

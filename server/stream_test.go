@@ -115,7 +115,8 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 			for n := range uint64(6) { // Batch 5 is empty. Once it has arrived, the others are queued.
 				req := &pb.StreamMutationsRequest{Sequence: n}
 				for i := range (n + 1) % 6 {
-					req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: fmt.Sprint(n), DstId: fmt.Sprint(i)})
+					req.Mutations = append(req.Mutations,
+						&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: fmt.Sprint(n), DstId: fmt.Sprint(i)})
 				}
 				if n == 3 {
 					c.edit(req)
@@ -124,19 +125,23 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 					t.Fatal(err)
 				}
 				sent += int64(proto.Size(req))
-				waitFor(t, "the batch", func() bool { return len(writes) == 1 && r.interceptor.requestBytes.Load() == sent })
+				waitFor(t, "the batch", func() bool {
+					return len(writes) == 1 && r.interceptor.requestBytes.Load() == sent
+				})
 			}
 			close(release)
 			for n := range c.wantAcks {
 				resp, err := stream.Recv()
-				if err != nil || resp.Sequence != n || len(resp.Outcomes) != int(n+1) || resp.Outcomes[n] != pb.Outcome_FAILED ||
+				if err != nil || resp.Sequence != n || len(resp.Outcomes) != int(n+1) ||
+					resp.Outcomes[n] != pb.Outcome_FAILED ||
 					len(resp.Errors) != 1 || resp.Errors[0].Index != uint32(n) {
 					t.Fatalf("response %d: %v, %v", n, resp, err)
 				}
 			}
 			_, err = stream.Recv()
 			field := map[uint64]string{3: "mutations[1].dst_id", 5: "mutations"}[c.wantAcks]
-			if got := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field).Metadata["sequence"]; got != fmt.Sprint(c.wantAcks) {
+			if got := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD",
+				field).Metadata["sequence"]; got != fmt.Sprint(c.wantAcks) {
 				t.Errorf("batch %s was rejected, want %d", got, c.wantAcks)
 			}
 			var got []int
@@ -272,7 +277,9 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 		<-entered
 	}
 	sendBatch(t, busy, 2, like(1, 2)) // This batch is read ahead but never applied.
-	waitFor(t, "all streams", func() bool { return r.interceptor.streams.Load() == 52 && r.interceptor.publicStreams.Load() == 2 })
+	waitFor(t, "all streams", func() bool {
+		return r.interceptor.streams.Load() == 52 && r.interceptor.publicStreams.Load() == 2
+	})
 
 	stopped := make(chan error, 1)
 	start := time.Now()

@@ -55,22 +55,30 @@ func TestTimesInOtherUnitsAreRejected(t *testing.T) {
 			return errorOnly(stream.Recv())
 		}},
 		{"window.since", func() error {
-			return errorOnly(r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: user(1), Type: "like", Window: since()}))
+			return errorOnly(r.graph.CountEdges(ctx,
+				&pb.CountEdgesRequest{Vertex: user(1), Type: "like", Window: since()}))
 		}},
 		{"window.until", func() error {
-			return errorOnly(r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(users...), Lists: []*pb.ListKind{{Type: "like"}}, Window: until()}))
+			return errorOnly(r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
+				Vertices: pb.NewVertexBatch(users...), Lists: []*pb.ListKind{{Type: "like"}}, Window: until(),
+			}))
 		}},
 		{"window.until", func() error {
-			return errorOnly(r.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: user(1), Type: "like", Window: until()}))
+			return errorOnly(r.graph.ListEdges(ctx,
+				&pb.ListEdgesRequest{Vertex: user(1), Type: "like", Window: until()}))
 		}},
 		{"b.window.since", func() error {
-			return errorOnly(r.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: likes(nil), B: likes(since())}))
+			return errorOnly(r.graph.CombineLists(ctx,
+				&pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: likes(nil), B: likes(since())}))
 		}},
 		{"window.since", func() error {
-			return errorOnly(r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{A: likes(nil), Vertices: pb.NewVertexBatch(users...), Type: "like", Window: since()}))
+			return errorOnly(r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
+				A: likes(nil), Vertices: pb.NewVertexBatch(users...), Type: "like", Window: since(),
+			}))
 		}},
 		{"steps[0].window.until", func() error {
-			stream, err := r.graph.Traverse(ctx, &pb.TraverseRequest{Start: user(1), Steps: []*pb.Step{{Type: "like", Window: until()}}})
+			stream, err := r.graph.Traverse(ctx,
+				&pb.TraverseRequest{Start: user(1), Steps: []*pb.Step{{Type: "like", Window: until()}}})
 			if err != nil {
 				return err
 			}
@@ -111,7 +119,8 @@ func TestExpiryInOtherUnitsIsRejected(t *testing.T) {
 			if id != "" {
 				id += "+"
 			}
-			_, err = r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: key, Delta: 1, ExpireAt: at}, RequestId: id})
+			_, err = r.counters.IncrBy(ctx,
+				&pb.IncrByRequest{Increment: &pb.Increment{Counter: key, Delta: 1, ExpireAt: at}, RequestId: id})
 			wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "increment.expire_at")
 		}
 	}

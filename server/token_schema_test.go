@@ -41,7 +41,8 @@ func changeSchema(t *testing.T, g routedStore, names ...string) *graph.Schema {
 	for _, name := range names {
 		metrics, edges = append(metrics, "{name: "+name+"}"), append(edges, "{name: "+name+", from: user, to: note}")
 	}
-	file, err := graph.ParseSchema(fmt.Appendf(nil, "{vertices: [{name: user}, {name: note, metrics: [%s]}], edges: [%s]}",
+	file, err := graph.ParseSchema(fmt.Appendf(nil,
+		"{vertices: [{name: user}, {name: note, metrics: [%s]}], edges: [%s]}",
 		strings.Join(metrics, ","), strings.Join(edges, ",")))
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +89,9 @@ func TestTokenReadUsesNamesOfItsWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	count := func(r *testEnv, token string) (*pb.CountEdgesResponse, error) {
-		return r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: user(1), Type: "like", Consistency: &pb.Consistency{Token: token}})
+		return r.graph.CountEdges(ctx, &pb.CountEdgesRequest{
+			Vertex: user(1), Type: "like", Consistency: &pb.Consistency{Token: token},
+		})
 	}
 	read, _ := count(current, "")
 	session, _ := count(current, added.Token)

@@ -62,7 +62,10 @@ func TestIdleConnectionsDoNotLockOutClients(t *testing.T) {
 		}
 	})
 	for _, port := range []struct{ name, addr, request, want string }{
-		{"http", r.HTTPAddr(), "HEAD /metrics HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + k.read + "\r\n\r\n", "HTTP/1.1 200"},
+		{
+			"http", r.HTTPAddr(),
+			"HEAD /metrics HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + k.read + "\r\n\r\n", "HTTP/1.1 200",
+		},
 		{"resp", r.RESPAddr(), "AUTH " + k.read + "\r\n", "+OK"},
 	} {
 		t.Run(port.name, func(t *testing.T) {
@@ -105,7 +108,10 @@ func (c *stalledClient) call(path string, request proto.Message) bool {
 	id := 2*c.calls + 1
 	c.calls++
 	var block []byte
-	for _, f := range [][2]string{{":method", "POST"}, {":scheme", "https"}, {":path", path}, {":authority", "localhost"}, {"content-type", "application/grpc"}} {
+	for _, f := range [][2]string{
+		{":method", "POST"}, {":scheme", "https"}, {":path", path}, {":authority", "localhost"},
+		{"content-type", "application/grpc"},
+	} {
 		block = fmt.Appendf(block, "\x00%c%s%c%s", len(f[0]), f[0], len(f[1]), f[1])
 	}
 	c.frame(1, 4, id, block)
@@ -130,7 +136,9 @@ func TestUnreadResponsesCountAsOpenCalls(t *testing.T) {
 		healthpb.Health_Check_FullMethodName: &healthpb.HealthCheckRequest{},
 		healthpb.Health_Watch_FullMethodName: &healthpb.HealthCheckRequest{},
 		reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName: &reflectionpb.ServerReflectionRequest{
-			MessageRequest: &reflectionpb.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "liana.v1.Graph"},
+			MessageRequest: &reflectionpb.ServerReflectionRequest_FileContainingSymbol{
+				FileContainingSymbol: "liana.v1.Graph",
+			},
 		},
 	} {
 		c, held := newStalledClient(dialTCP(t, r.GRPCAddr())), 0
@@ -184,11 +192,16 @@ func TestUnreadResponsesAreLimitedAcrossConnections(t *testing.T) {
 	secure.EnableHTTP2, secure.Config.ConnContext = true, r.http.ConnContext
 	secure.StartTLS()
 	defer secure.Close()
-	request := &reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}
+	request := &reflectionpb.ServerReflectionRequest{
+		MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{},
+	}
 	for path, connect := range map[string]func() net.Conn{
-		reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName: func() net.Conn { return dialTCP(t, r.GRPCAddr()) },
+		reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName: func() net.Conn {
+			return dialTCP(t, r.GRPCAddr())
+		},
 		"/v1/edges": func() net.Conn {
-			return tls.Client(dialTCP(t, secure.Listener.Addr().String()), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+			return tls.Client(dialTCP(t, secure.Listener.Addr().String()),
+				&tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 		},
 	} {
 		var clients []*stalledClient

@@ -43,36 +43,54 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 	}
 	good := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}
 	has := func(srcs, dsts []uint64) error {
-		_, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts)})
+		_, err := r.graph.HasEdges(ctx,
+			&pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts)})
 		return err
 	}
 	counts := func(vs []*pb.Vertex, ls ...*pb.ListKind) error {
-		_, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(vs...), Lists: ls})
+		_, err := r.graph.CountEdgesBatch(ctx,
+			&pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(vs...), Lists: ls})
 		return err
 	}
 	countsOf := func(types, ids string, packed ...uint64) error {
 		batch := &pb.VertexBatch{Types: strings.Fields(types), Ids: strings.Fields(ids), PackedIds: packed}
-		_, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Vertices: batch, Lists: []*pb.ListKind{{Type: "like"}}})
+		_, err := r.graph.CountEdgesBatch(ctx,
+			&pb.CountEdgesBatchRequest{Vertices: batch, Lists: []*pb.ListKind{{Type: "like"}}})
 		return err
 	}
 	_, noEdge := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{})
 	_, badWait := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2), Wait: 7})
-	_, badDelete := r.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: user(graph.MaxID + 1), Type: "like", Dst: note(1)})
+	_, badDelete := r.graph.DeleteEdge(ctx,
+		&pb.DeleteEdgeRequest{Src: user(graph.MaxID + 1), Type: "like", Dst: note(1)})
 	_, badHas := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(math.MaxUint64)})
-	_, fresh := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Level: pb.ReadLevel_AT_LEAST_AS_FRESH}})
-	_, level := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Level: 9}})
-	_, token := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Token: "bad"}})
+	_, fresh := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{
+		Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Level: pb.ReadLevel_AT_LEAST_AS_FRESH},
+	})
+	_, level := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{
+		Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Level: 9},
+	})
+	_, token := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{
+		Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Token: "bad"},
+	})
 	exporting, export := r.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{Type: "x"})
 	if export == nil {
 		_, export = exporting.Recv()
 	}
 	_, longKey := r.counters.Set(ctx, &pb.SetCounterRequest{Counter: &pb.CounterRef{Key: strings.Repeat("k", 513)}})
-	_, getMetric := r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(1)}, Metrics: []string{"views", "x"}})
-	_, keyMetrics := r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: "k"}, Metrics: []string{"views"}})
-	_, longID := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}}, RequestId: strings.Repeat("i", 65)})
+	_, getMetric := r.counters.Get(ctx,
+		&pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(1)}, Metrics: []string{"views", "x"}})
+	_, keyMetrics := r.counters.Get(ctx,
+		&pb.GetCounterRequest{Counter: &pb.CounterRef{Key: "k"}, Metrics: []string{"views"}})
+	_, longID := r.counters.IncrBy(ctx, &pb.IncrByRequest{
+		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}}, RequestId: strings.Repeat("i", 65),
+	})
 	_, batchRef := r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{{Key: "k"}, {}}})
 	_, noIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{})
-	_, badIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{{Counter: &pb.CounterRef{Key: "k"}}, {Counter: &pb.CounterRef{Vertex: note(1), Metric: "x"}}}})
+	_, badIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{
+		Increments: []*pb.Increment{
+			{Counter: &pb.CounterRef{Key: "k"}}, {Counter: &pb.CounterRef{Vertex: note(1), Metric: "x"}},
+		},
+	})
 
 	return []invalidRequest{
 		{"no edge", noEdge, "edge.type"},
@@ -83,7 +101,10 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"reserved id", edge(func(e *pb.Edge) { e.Src.Id = "18446744073709551615" }), "edge.src.id"},
 		{"id 2^64-1", edge(func(e *pb.Edge) { e.Dst.Id = pb.FormatID(math.MaxUint64) }), "edge.dst.id"},
 		{"time before 1970", edge(func(e *pb.Edge) { e.Time = -1 }), "edge.time"},
-		{"properties", edge(func(e *pb.Edge) { e.Properties = map[string]string{"k": strings.Repeat("v", 1024)} }), "edge.properties"},
+		{
+			"properties", edge(func(e *pb.Edge) { e.Properties = map[string]string{"k": strings.Repeat("v", 1024)} }),
+			"edge.properties",
+		},
 		{"wait", badWait, "wait"},
 		{"delete, reserved id", badDelete, "src.id"},
 		{"has, id 2^64-1", badHas, "dst.id"},
@@ -94,10 +115,26 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"large batch", batch(make([]*pb.Mutation, graph.MaxBatch+1)...), "mutations"},
 		{"batch, no op", batch(good, &pb.Mutation{Type: "like", SrcId: "1", DstId: "2"}), "mutations[1].op"},
 		{"batch, unknown type", batch(good, good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "x"}), "mutations[2].type"},
-		{"batch, missing id", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: "2"}), "mutations[1].src_id"},
-		{"batch, properties", batch(&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", Properties: map[string]string{"": "x"}}), "mutations[0].properties"},
-		{"delete with a time", batch(good, &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Time: 5}), "mutations[1].time"},
-		{"delete with properties", batch(&pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"}}), "mutations[0].properties"},
+		{
+			"batch, missing id", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: "2"}),
+			"mutations[1].src_id",
+		},
+		{
+			"batch, properties",
+			batch(&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", Properties: map[string]string{"": "x"}}),
+			"mutations[0].properties",
+		},
+		{
+			"delete with a time",
+			batch(good, &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Time: 5}),
+			"mutations[1].time",
+		},
+		{
+			"delete with properties",
+			batch(&pb.Mutation{
+				Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"},
+			}), "mutations[0].properties",
+		},
 		{"no dst_ids", has([]uint64{1}, nil), "dst_ids"},
 		{"no src_ids", has(nil, []uint64{1}), "src_ids"},
 		{"mismatched src_ids", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},
@@ -109,13 +146,25 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"order", list(func(r *pb.ListEdgesRequest) { r.Order = -3 }), "order"},
 		{"direction", list(func(r *pb.ListEdgesRequest) { r.Direction = 5 }), "direction"},
 		{"outgoing likes of a note", list(func(r *pb.ListEdgesRequest) { r.Vertex = note(1) }), "vertex.type"},
-		{"incoming likes of a user", list(func(r *pb.ListEdgesRequest) { r.Direction = pb.Direction_IN }), "vertex.type"},
+		{
+			"incoming likes of a user", list(func(r *pb.ListEdgesRequest) { r.Direction = pb.Direction_IN }),
+			"vertex.type",
+		},
 		{"no vertex", list(func(r *pb.ListEdgesRequest) { r.Vertex = nil }), "vertex.type"},
 		{"no vertices", counts(nil, &pb.ListKind{Type: "like"}), "vertices"},
 		{"no lists", counts([]*pb.Vertex{user(1)}), "lists"},
-		{"too many counts", counts(make([]*pb.Vertex, 5001), &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices"},
-		{"unknown list", counts([]*pb.Vertex{user(1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "x"}), "lists[1].type"},
-		{"vertex of another type", counts([]*pb.Vertex{user(1), note(1)}, &pb.ListKind{Type: "like"}), "vertices.types[1]"},
+		{
+			"too many counts",
+			counts(make([]*pb.Vertex, 5001), &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices",
+		},
+		{
+			"unknown list", counts([]*pb.Vertex{user(1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "x"}),
+			"lists[1].type",
+		},
+		{
+			"vertex of another type", counts([]*pb.Vertex{user(1), note(1)}, &pb.ListKind{Type: "like"}),
+			"vertices.types[1]",
+		},
 		{"both ids and packed_ids", countsOf("user", "1", 1), "vertices.packed_ids"},
 		{"ids without a type", countsOf("", "1"), "vertices.types"},
 		{"too few types", countsOf("user user", "1 2 3"), "vertices.types"},
@@ -124,12 +173,19 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"ids of another type", countsOf("note", "1"), "vertices.types[0]"},
 		{"a reserved id", countsOf("user user", "1 18446744073709551615"), "vertices.ids[1]"},
 		{"a reserved packed id", countsOf("user", "", 1, graph.MaxID+1), "vertices.packed_ids[1]"},
-		{"vertex with reserved id", counts([]*pb.Vertex{user(1), user(graph.MaxID + 1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices.ids[1]"},
+		{
+			"vertex with reserved id",
+			counts([]*pb.Vertex{user(1), user(graph.MaxID + 1)}, &pb.ListKind{Type: "like"},
+				&pb.ListKind{Type: "follow"}), "vertices.ids[1]",
+		},
 		{"no counter", incr(nil), "increment.counter"},
 		{"key and vertex", incr(&pb.CounterRef{Key: "k", Vertex: note(1), Metric: "views"}), "increment.counter"},
 		{"unknown metric", incr(&pb.CounterRef{Vertex: note(1), Metric: "x"}), "increment.counter.metric"},
 		{"no metric", incr(&pb.CounterRef{Vertex: note(1)}), "increment.counter.metric"},
-		{"unknown vertex type", incr(&pb.CounterRef{Vertex: &pb.Vertex{Type: "x", Id: "1"}, Metric: "views"}), "increment.counter.vertex.type"},
+		{
+			"unknown vertex type", incr(&pb.CounterRef{Vertex: &pb.Vertex{Type: "x", Id: "1"}, Metric: "views"}),
+			"increment.counter.vertex.type",
+		},
 		{"long key", longKey, "counter.key"},
 		{"unknown metric of a get", getMetric, "metrics[1]"},
 		{"metrics of a key", keyMetrics, "metrics"},
@@ -172,7 +228,8 @@ func TestDerivedMetricWritesReportField(t *testing.T) {
 			derived := &pb.CounterRef{Vertex: user(1), Metric: "likes_received"}
 			inc := &pb.Increment{Counter: derived, Delta: 1}
 			_, incr := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: inc})
-			_, batch := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{{Counter: &pb.CounterRef{Key: "k"}}, inc}})
+			_, batch := r.counters.IncrByBatch(ctx,
+				&pb.IncrByBatchRequest{Increments: []*pb.Increment{{Counter: &pb.CounterRef{Key: "k"}}, inc}})
 			_, set := r.counters.Set(ctx, &pb.SetCounterRequest{Counter: derived, Value: 1})
 			_, del := r.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: derived})
 			for _, c := range []invalidRequest{

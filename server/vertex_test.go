@@ -30,12 +30,14 @@ func TestVertexJobs(t *testing.T) {
 	}
 	likes := func(want uint64) {
 		t.Helper()
-		c, err := r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(5), Type: "like", Direction: pb.Direction_IN})
+		c, err := r.graph.CountEdges(ctx,
+			&pb.CountEdgesRequest{Vertex: note(5), Type: "like", Direction: pb.Direction_IN})
 		if err != nil || c.Count != want {
 			t.Errorf("%v likes, %v, want %d", c, err, want)
 		}
 	}
-	if j, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: note(5)}); err != nil || j.State != pb.VertexState_VERTEX_HIDING || j.Total != 4 || j.Vertex.GetId() != "5" {
+	j, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: note(5)})
+	if err != nil || j.State != pb.VertexState_VERTEX_HIDING || j.Total != 4 || j.Vertex.GetId() != "5" {
 		t.Fatalf("HideVertex = %v, %v; want a running job with 4 edges", j, err)
 	}
 	waitForState(note(5), pb.VertexState_VERTEX_HIDDEN)
@@ -50,11 +52,13 @@ func TestVertexJobs(t *testing.T) {
 	}
 	waitForState(user(2), pb.VertexState_VERTEX_ACTIVE)
 	likes(3)
-	if all, err := r.graph.ListJobs(ctx, &pb.ListJobsRequest{}); err != nil || len(all.Vertices)+len(all.Backfills) > 0 {
+	all, err := r.graph.ListJobs(ctx, &pb.ListJobsRequest{})
+	if err != nil || len(all.Vertices)+len(all.Backfills) > 0 {
 		t.Errorf("ListJobs = %v, %v; want no jobs", all, err)
 	}
 	for _, v := range []*pb.Vertex{nil, {Type: "nobody", Id: "1"}, {Type: "user"}} {
-		if _, err := r.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v}); status.Code(err) != codes.InvalidArgument {
+		_, err := r.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v})
+		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("DeleteVertex(%v) = %v, want InvalidArgument", v, err)
 		}
 	}

@@ -15,7 +15,8 @@ import (
 func TestWriteSucceedsIfCountIsUnavailable(t *testing.T) {
 	r := newTestEnv(t, nil)
 	r.fake.hook(func(f *fakeBackend) { f.onRead = func(context.Context) error { return graph.ErrNotFresh } })
-	_, err := r.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 2), ReturnCount: true, Wait: pb.Wait_FORWARD})
+	_, err := r.graph.AddEdge(testCtx(t),
+		&pb.AddEdgeRequest{Edge: like(1, 2), ReturnCount: true, Wait: pb.Wait_FORWARD})
 	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "return_count")
 	resp, err := r.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 2), ReturnCount: true})
 	if err != nil || !resp.Changed || resp.Count != nil {
@@ -38,20 +39,24 @@ func TestLimitErrorsHaveDetails(t *testing.T) {
 		}
 	})
 	quota := &pb.Quota{Name: "q", Limit: 1, PeriodSeconds: 1}
-	_, err := r.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 2), Upsert: true, Quota: quota, RequestId: "id"})
+	_, err := r.graph.AddEdge(testCtx(t),
+		&pb.AddEdgeRequest{Edge: like(1, 2), Upsert: true, Quota: quota, RequestId: "id"})
 	meta := wantError(t, err, codes.FailedPrecondition, "QUOTA_EXCEEDED", "").GetMetadata()
-	if meta["quota"] != exceeded.Name || meta["limit"] != "9223372036854775807" || meta["reset_at"] != "1800000000000000" || meta["retryable"] != "false" {
+	if meta["quota"] != exceeded.Name || meta["limit"] != "9223372036854775807" ||
+		meta["reset_at"] != "1800000000000000" || meta["retryable"] != "false" {
 		t.Errorf("unexpected metadata %v", meta)
 	}
 	batch := &pb.MutateEdgesRequest{RequestId: "id"}
 	for range graph.MaxBatch { // The largest response must fit the client's message limit.
-		batch.Mutations = append(batch.Mutations, &pb.Mutation{Op: pb.MutationOp_UPSERT, Type: "like", SrcId: "1", DstId: "2", Quota: quota})
+		batch.Mutations = append(batch.Mutations,
+			&pb.Mutation{Op: pb.MutationOp_UPSERT, Type: "like", SrcId: "1", DstId: "2", Quota: quota})
 	}
 	resp, err := r.graph.MutateEdges(testCtx(t), batch)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e := resp.Errors[0]; e.Reason != "QUOTA_EXCEEDED" || e.Retryable || e.Limit != exceeded.Limit || e.ResetAt != exceeded.ResetAt {
+	e := resp.Errors[0]
+	if e.Reason != "QUOTA_EXCEEDED" || e.Retryable || e.Limit != exceeded.Limit || e.ResetAt != exceeded.ResetAt {
 		t.Errorf("unexpected batch error %v", e)
 	}
 }

@@ -93,9 +93,11 @@ func kubernetes(text []byte) error {
 			return fmt.Errorf("object %d: %w", i+1, err)
 		}
 		kinds := map[string]any{
-			"v1 ConfigMap": &corev1.ConfigMap{}, "v1 Service": &corev1.Service{}, "apps/v1 StatefulSet": &appsv1.StatefulSet{},
-			"policy/v1 PodDisruptionBudget": &policyv1.PodDisruptionBudget{}, "networking.k8s.io/v1 NetworkPolicy": &networkingv1.NetworkPolicy{},
-			"apps/v1 Deployment": &appsv1.Deployment{}, "batch/v1 CronJob": &batchv1.CronJob{},
+			"v1 ConfigMap": &corev1.ConfigMap{}, "v1 Service": &corev1.Service{},
+			"apps/v1 StatefulSet":                &appsv1.StatefulSet{},
+			"policy/v1 PodDisruptionBudget":      &policyv1.PodDisruptionBudget{},
+			"networking.k8s.io/v1 NetworkPolicy": &networkingv1.NetworkPolicy{},
+			"apps/v1 Deployment":                 &appsv1.Deployment{}, "batch/v1 CronJob": &batchv1.CronJob{},
 			"monitoring.coreos.com/v1 ServiceMonitor": &monitoringv1.ServiceMonitor{},
 		}
 		name := head.APIVersion + " " + head.Kind

@@ -134,7 +134,8 @@ func check(logPath, allowedPath string) error {
 		}
 	}
 	if unexpected > 0 {
-		return fmt.Errorf("%d tests never ran; make them run, or list them with a reason in %s", unexpected, allowedPath)
+		return fmt.Errorf("%d tests never ran; make them run, or list them with a reason in %s",
+			unexpected, allowedPath)
 	}
 	if len(ran) == 0 {
 		return fmt.Errorf("%s has no test results", logPath)

@@ -78,7 +78,8 @@ func NewModel(slots int) *Model {
 	m := &Model{
 		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
 		lists: map[graph.ListKey]map[uint64]edgeValue{}, metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
-		last: map[graph.Slot]graph.Position{}, history: map[graph.ListKey][]version{}, values: map[metricKey][]version{},
+		last: map[graph.Slot]graph.Position{}, history: map[graph.ListKey][]version{},
+		values: map[metricKey][]version{},
 	}
 	m.shards = []*shard{{ShardDescriptor: graph.ShardDescriptor{Shard: 1, Last: graph.Slot(slots - 1)}}}
 	return m
@@ -437,7 +438,10 @@ type Backup struct{ m *Model }
 func (m *Model) Backup() Backup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b := &Model{last: maps.Clone(m.last), lists: map[graph.ListKey]map[uint64]edgeValue{}, metrics: map[graph.Vertex]map[graph.Metric]cache.Field{}}
+	b := &Model{
+		last: maps.Clone(m.last), lists: map[graph.ListKey]map[uint64]edgeValue{},
+		metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
+	}
 	for l, s := range m.lists {
 		b.lists[l] = maps.Clone(s)
 	}

@@ -54,7 +54,8 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 }
 
 func equalResults(a, b *Result) bool {
-	return a.Found == b.Found && a.Count == b.Count && a.Value == b.Value && a.More == b.More && slices.Equal(a.Edges, b.Edges)
+	return a.Found == b.Found && a.Count == b.Count && a.Value == b.Value && a.More == b.More &&
+		slices.Equal(a.Edges, b.Edges)
 }
 
 // Invocation describes a read: its query, consistency token, start time and staleness bound.
@@ -96,7 +97,8 @@ func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 }
 
 func describe(q *Query) string {
-	return fmt.Sprintf("query kind %d on list %v, neighbor %d, metric %d, page %+v", q.Kind, q.List, q.Neighbor, q.Metric, q.Page)
+	return fmt.Sprintf("query kind %d on list %v, neighbor %d, metric %d, page %+v",
+		q.Kind, q.List, q.Neighbor, q.Metric, q.Page)
 }
 
 func numberOf(t *graph.Token, s graph.Slot) graph.Position {

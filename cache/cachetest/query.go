@@ -101,7 +101,9 @@ func (q *Query) window() graph.Window {
 	return graph.Window{Since: q.Page.Since, Until: q.Page.Until}
 }
 
-func (r *Reader) lookup(ctx context.Context, opt Options, batch []int, qs []Query, results []Result) (*graph.Token, error) {
+func (r *Reader) lookup(
+	ctx context.Context, opt Options, batch []int, qs []Query, results []Result,
+) (*graph.Token, error) {
 	lookups, found := make([]graph.Lookup, len(batch)), make([]graph.LookupResult, len(batch))
 	for j, i := range batch {
 		q := &qs[i]
@@ -121,7 +123,9 @@ func (r *Reader) lookup(ctx context.Context, opt Options, batch []int, qs []Quer
 	return t, err
 }
 
-func (r *Reader) readPages(ctx context.Context, opt Options, batch []int, qs []Query, results []Result) (*graph.Token, error) {
+func (r *Reader) readPages(
+	ctx context.Context, opt Options, batch []int, qs []Query, results []Result,
+) (*graph.Token, error) {
 	pages, queries, found := make([]cache.Page, len(batch)), make([]Query, len(batch)), make([]Result, len(batch))
 	for j, i := range batch {
 		pages[j], queries[j] = cache.Page{List: qs[i].List, Query: qs[i].Page}, qs[i]
@@ -150,8 +154,9 @@ func (s lookupStorage) Lookup(
 	qs, results := make([]Query, len(lookups)), make([]Result, len(lookups))
 	for i, q := range lookups {
 		qs[i] = Query{
-			Kind: QueryKind(q.Kind), Slot: s.SlotOf(q.List.Vertex), List: q.List, Neighbor: q.Neighbor, Metric: q.Metric,
-			Page: cache.PageQuery{Since: w.Since, Until: w.Until},
+			Kind: QueryKind(q.Kind), Slot: s.SlotOf(q.List.Vertex), List: q.List, Neighbor: q.Neighbor,
+			Metric: q.Metric,
+			Page:   cache.PageQuery{Since: w.Since, Until: w.Until},
 		}
 	}
 	t, err := s.Read(ctx, Options{Token: *ro.Token}, qs, results)

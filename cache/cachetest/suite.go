@@ -146,8 +146,9 @@ func Update(l graph.ListKey, neighbor uint64, time int64) graph.Change {
 // Set returns a change that sets a metric, or deletes it if f is cache.Absent.
 func Set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
 	return graph.Change{
-		Kind: graph.CounterChanged, List: graph.ListKey{Vertex: v}, Counter: graph.CounterRef{Vertex: v, Metric: metric},
-		Value: int64(f), Deleted: f == cache.Absent,
+		Kind: graph.CounterChanged, List: graph.ListKey{Vertex: v},
+		Counter: graph.CounterRef{Vertex: v, Metric: metric},
+		Value:   int64(f), Deleted: f == cache.Absent,
 	}
 }
 
@@ -204,7 +205,8 @@ func testWindowBoundary(t *testing.T, w *harness) {
 			continue
 		}
 		for range 2 {
-			w.read(has(l, 1), has(l, 2), has(l, uint64(i)), has(l, uint64(i)+1), count(l), page(l, 20), page(l, 998), page(l, 999), page(l, 1000), page(l, 1001))
+			w.read(has(l, 1), has(l, 2), has(l, uint64(i)), has(l, uint64(i)+1), count(l), page(l, 20),
+				page(l, 998), page(l, 999), page(l, 1000), page(l, 1001))
 			w.sync()
 		}
 	}
@@ -254,7 +256,8 @@ func testBackDated(t *testing.T, w *harness) {
 func testLargeNumbers(t *testing.T, w *harness) {
 	l := Like(4)
 	for i := range uint64(30) {
-		w.write(Add(l, math.MaxUint64-1-i, 1_700_000_000_000_000+int64(i/3)), Add(l, 1<<63+i, math.MaxInt64-int64(i)), Add(l, 1<<53+i, math.MinInt64+int64(i)))
+		w.write(Add(l, math.MaxUint64-1-i, 1_700_000_000_000_000+int64(i/3)), Add(l, 1<<63+i, math.MaxInt64-int64(i)),
+			Add(l, 1<<53+i, math.MinInt64+int64(i)))
 		if i%4 == 0 {
 			w.sync()
 		}
@@ -270,10 +273,13 @@ func testMetrics(t *testing.T, w *harness) {
 	set := func(metric graph.Metric, f cache.Field) graph.Change {
 		return Set(v, metric, f)
 	}
-	all := []Query{value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In})}
+	all := []Query{
+		value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In}),
+	}
 	w.read(all...)
 	for i, c := range []graph.Change{
-		set(1, 5), set(2, -7), set(1, 6), set(0, 1<<62), set(3, cache.FieldOf(math.MaxInt64)), set(2, cache.FieldOf(math.MinInt64+2)),
+		set(1, 5), set(2, -7), set(1, 6), set(0, 1<<62), set(3, cache.FieldOf(math.MaxInt64)),
+		set(2, cache.FieldOf(math.MinInt64+2)),
 		set(1, cache.Absent), set(2, -1), set(1, 0),
 		Add(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In}, 4, 4), set(1, -1<<53-1),
 	} {
@@ -353,7 +359,9 @@ func testRandom(t *testing.T, w *harness) {
 		r := rand.New(rand.NewPCG(seed, 4))
 		w.t.Logf("seed %d", seed)
 		for range 300 {
-			l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 10*seed + r.Uint64N(4)}, Type: graph.EdgeType(r.IntN(2))}
+			l := graph.ListKey{
+				Vertex: graph.Vertex{Type: 1, ID: 10*seed + r.Uint64N(4)}, Type: graph.EdgeType(r.IntN(2)),
+			}
 			if r.IntN(4) == 0 {
 				l.Dir = graph.In
 			}

@@ -28,8 +28,10 @@ func TestAdmissionThrottlesOnlyWhenFull(t *testing.T) {
 	for i := range missesPerSample { // A quarter of these keys were stored, so they count as evictions.
 		a.recordMiss(fmt.Sprint("new ", i*8))
 	}
-	if long, short, row := stored(cache.KindWindow, 16_000), stored(cache.KindWindow, halfAdmissionBytes), stored(cache.KindRow, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {
-		t.Errorf("admitted %d long windows, %d short windows and %d rows of 10,000 each; want few, half and all", long, short, row)
+	if long, short, row := stored(cache.KindWindow, 16_000), stored(cache.KindWindow, halfAdmissionBytes),
+		stored(cache.KindRow, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {
+		t.Errorf("admitted %d long windows, %d short windows and %d rows of 10,000 each; want few, half and all",
+			long, short, row)
 	}
 	for i := range missesPerSample {
 		a.recordMiss(fmt.Sprint("other ", i))

@@ -39,7 +39,8 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	await := func(desc string, done func() bool) {
 		eventually(t, desc, func() error {
 			if read(); !done() {
-				return fmt.Errorf("got %d matches, %d mismatches, %d skipped", audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())
+				return fmt.Errorf("got %d matches, %d mismatches, %d skipped",
+					audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())
 			}
 			return nil
 		})
@@ -53,7 +54,8 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	fields := e.Row.Fields()
 	fields[cache.CountField(l)] = 77
 	e.Row = cache.NewRow(fields...)
-	must(t, s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].header.nonce, &k), encodeEntry(&e), time.Hour).Err())
+	must(t,
+		s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].header.nonce, &k), encodeEntry(&e), time.Hour).Err())
 	if read() != 77 {
 		t.Fatal("read did not return the edited row")
 	}

@@ -106,7 +106,9 @@ func (w *benchEnv) reader(b *testing.B, s cache.Source) *cachetest.Reader {
 
 func (w *benchEnv) count(note uint64) cachetest.Query {
 	l := benchNote(note)
-	return cachetest.Query{Kind: cachetest.CountEdges, List: l, Slot: w.m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
+	return cachetest.Query{
+		Kind: cachetest.CountEdges, List: l, Slot: w.m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime(),
+	}
 }
 
 func (w *benchEnv) has(user, note uint64) cachetest.Query {

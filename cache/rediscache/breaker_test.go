@@ -23,7 +23,8 @@ func fail() error    { return errLost }
 
 // try makes one call and reports whether the server's breaker let it through.
 func (b *breakers) try(server string, respond func() error) bool {
-	replies := b.do(context.Background(), stubConn{respond}, []call{{keys: []string{server}}}, func(err error) error { return err })
+	replies := b.do(context.Background(), stubConn{respond}, []call{{keys: []string{server}}},
+		func(err error) error { return err })
 	return !errors.Is(replies[0].err, gobreaker.ErrOpenState)
 }
 

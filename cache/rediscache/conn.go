@@ -223,5 +223,6 @@ func isMigrating(err error) bool {
 // isReadOnly reports whether the server rejected a write because it is out of memory, cannot
 // persist, or is a replica. Such a server still serves reads.
 func isReadOnly(err error) bool {
-	return slices.ContainsFunc([]string{"OOM", "MISCONF", "READONLY"}, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
+	return slices.ContainsFunc([]string{"OOM", "MISCONF", "READONLY"},
+		func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }

@@ -59,7 +59,8 @@ func TestLateFillIsRejected(t *testing.T) {
 		_, err := slow.Read(t.Context(), cachetest.Options{}, []cachetest.Query{c}, make([]cachetest.Result, 1))
 		must(t, err)
 		if st := tier.Stats(); st.FillsRejected.Load() != uint64(i+1) || st.Fills.Load() != 0 {
-			t.Errorf("query %d: %d fills rejected and %d accepted, want all rejected", i, st.FillsRejected.Load(), st.Fills.Load())
+			t.Errorf("query %d: %d fills rejected and %d accepted, want all rejected",
+				i, st.FillsRejected.Load(), st.Fills.Load())
 		}
 		must(t, w.poller.PollOnce(t.Context(), w.m))
 		w.checkRead(c)
@@ -118,12 +119,16 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 		e, err := decodeEntry(cache.KindWindow, v)
 		must(t, err)
 		held := min(n, cache.WindowEdges)
-		if len(e.Window.Edges) != held || e.Window.Total != uint64(n) || e.Window.Edges[0].Neighbor != uint64(n-held+1) || e.Window.Edges[held-1].Neighbor != uint64(n) {
+		if len(e.Window.Edges) != held || e.Window.Total != uint64(n) ||
+			e.Window.Edges[0].Neighbor != uint64(n-held+1) || e.Window.Edges[held-1].Neighbor != uint64(n) {
 			t.Fatalf("after %d edges the window holds %d of %d", n, len(e.Window.Edges), e.Window.Total)
 		}
 		if n >= 999 && n <= 1001 || n == 1500 {
 			must(t, w.poller.PollOnce(t.Context(), w.m))
-			for _, q := range []cachetest.Query{page(1), page(999), page(1000), page(1001), {Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}} {
+			for _, q := range []cachetest.Query{
+				page(1), page(999), page(1000), page(1001),
+				{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()},
+			} {
 				w.checkRead(q)
 			}
 			for _, neighbor := range []uint64{1, 2, uint64(n), uint64(n) + 1, uint64(n) - 999, uint64(n) - 1000} {
@@ -170,12 +175,14 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	}
 	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindWindow, Vertex: l.Vertex, Type: l.Type}).Window
 	slices.Reverse(got)
-	if uint64(len(got)) != want.Total || !slices.Equal(got[len(got)-len(want.Edges):], want.Edges) || !slices.IsSortedFunc(got, cache.Edge.Compare) {
+	if uint64(len(got)) != want.Total || !slices.Equal(got[len(got)-len(want.Edges):], want.Edges) ||
+		!slices.IsSortedFunc(got, cache.Edge.Compare) {
 		t.Errorf("got %d edges, want %d in order", len(got), want.Total)
 	}
 	_, after := w.m.Calls()
 	if w.tier.Stats().Hits.Load()-hits < 26 || after-reads < 4 {
-		t.Errorf("got %d Redis hits and %d storage reads, want at least 26 and 4", w.tier.Stats().Hits.Load()-hits, after-reads)
+		t.Errorf("got %d Redis hits and %d storage reads, want at least 26 and 4",
+			w.tier.Stats().Hits.Load()-hits, after-reads)
 	}
 }
 
@@ -186,10 +193,12 @@ func TestSharedServer(t *testing.T) {
 	if os.Getenv("LIANA_LONG") != "" {
 		foreign = 1_000_000
 	}
-	s := startServer(t, "--rename-command", "KEYS", "", "--rename-command", "FLUSHALL", "", "--rename-command", "FLUSHDB", "", "--slowlog-log-slower-than", "10000", "--slowlog-max-len", "1000")
+	s := startServer(t, "--rename-command", "KEYS", "", "--rename-command", "FLUSHALL", "", "--rename-command",
+		"FLUSHDB", "", "--slowlog-log-slower-than", "10000", "--slowlog-max-len", "1000")
 	c := s.client(func(o *redis.UniversalOptions) { o.ReadTimeout = time.Minute })
 	ctx := t.Context()
-	must(t, c.Eval(ctx, "for i = 1, ARGV[1] do redis.call('SET', 'l2{foreign}' .. i, i) end return 1", nil, foreign).Err())
+	must(t,
+		c.Eval(ctx, "for i = 1, ARGV[1] do redis.call('SET', 'l2{foreign}' .. i, i) end return 1", nil, foreign).Err())
 	must(t, c.ConfigResetStat(ctx).Err())
 	must(t, c.SlowLogReset(ctx).Err())
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
@@ -199,10 +208,13 @@ func TestSharedServer(t *testing.T) {
 	}
 	for round := range uint64(5) {
 		must(t, w.poller.PollOnce(ctx, w.m))
-		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
+		w.checkRead(cachetest.Query{
+			Kind: cachetest.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime(),
+		})
 		w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: cachetest.Like(1), Neighbor: round})
 		for i := range uint64(80) {
-			w.m.Apply(cachetest.Remove(cachetest.Like(1), (round*80+i)%1200), cachetest.Add(cachetest.Like(1), 2000+round*80+i, int64(i)))
+			w.m.Apply(cachetest.Remove(cachetest.Like(1), (round*80+i)%1200),
+				cachetest.Add(cachetest.Like(1), 2000+round*80+i, int64(i)))
 		}
 		must(t, c.ScriptFlush(ctx).Err())
 		must(t, w.feeder.Sync(ctx))
@@ -222,7 +234,9 @@ func TestSharedServer(t *testing.T) {
 	if ours := countScriptCalls(stats); len(slow) > max(2, ours/5) {
 		t.Errorf("%d of %d scripts took longer than 10 ms: %+v", len(slow), ours, slow[0].Duration)
 	}
-	n, err := c.Eval(ctx, "local n = 0 for i = 1, ARGV[1] do n = n + redis.call('EXISTS', 'l2{foreign}' .. i) end return n", nil, foreign).Int()
+	n, err := c.Eval(ctx,
+		"local n = 0 for i = 1, ARGV[1] do n = n + redis.call('EXISTS', 'l2{foreign}' .. i) end return n",
+		nil, foreign).Int()
 	must(t, err)
 	if n != foreign {
 		t.Errorf("got %d unrelated keys, want %d", n, foreign)
@@ -282,7 +296,8 @@ func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		q := count(i)
 		q.Slot = w.m.SlotOf(q.List.Vertex)
-		if _, err := w.reader.Read(ctx, cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1)); err != nil {
+		_, err := w.reader.Read(ctx, cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
+		if err != nil {
 			t.Errorf("read %d: %v", i, err)
 		}
 		if ctx.Err() != nil {
@@ -368,10 +383,12 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 				var served atomic.Int64
 				for i := range 64 {
 					running.Go(func() {
-						for time.Sleep(time.Duration(i) * 17 * time.Microsecond); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+						for time.Sleep(time.Duration(i) * 17 * time.Microsecond); ctx.Err() == nil; time.Sleep(
+							10 * time.Millisecond) {
 							q := count(5)
 							q.Slot = 5
-							_, err := reader.Read(ctx, cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
+							_, err := reader.Read(ctx, cachetest.Options{}, []cachetest.Query{q},
+								make([]cachetest.Result, 1))
 							must(t, err)
 							served.Add(1)
 						}
@@ -394,9 +411,11 @@ func TestHotKeyRarelyReachesRedis(t *testing.T) {
 				l, rd := m.Calls()
 				stop()
 				if calls > c.maxCalls*seconds || l+rd-loads-reads > 2*seconds || queries < 60_000 {
-					t.Errorf("%d queries in %d s caused %d Redis calls, %d loads and %d storage reads", queries, seconds, calls, l-loads, rd-reads)
+					t.Errorf("%d queries in %d s caused %d Redis calls, %d loads and %d storage reads",
+						queries, seconds, calls, l-loads, rd-reads)
 				}
-				t.Logf("%d Redis calls and %d storage calls for %d queries in %d s", calls, l+rd-loads-reads, queries, seconds)
+				t.Logf("%d Redis calls and %d storage calls for %d queries in %d s",
+					calls, l+rd-loads-reads, queries, seconds)
 			})
 		})
 	}

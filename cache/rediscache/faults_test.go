@@ -34,7 +34,10 @@ type redisEnv struct {
 func newRedisEnv(t *testing.T, cfg TierConfig, reads, feeds redis.UniversalClient) *redisEnv {
 	m := cachetest.NewModel(16)
 	m.RecordHistory = true
-	w := &redisEnv{t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m), poller: cache.NewPoller(envBound)}
+	w := &redisEnv{
+		t: t, m: m, tier: NewTier(cfg, reads, m), feeder: NewFeeder(FeederConfig{Timeout: 10 * time.Second}, feeds, m),
+		poller: cache.NewPoller(envBound),
+	}
 	w.reader = cachetest.NewReader(m, cache.NewSingleFlight(w.tier), w.poller)
 	for s := range uint64(16) {
 		w.checkRead(count(s))
@@ -109,7 +112,8 @@ func TestFullRedisStillServesReads(t *testing.T) {
 	w.checkRead(count(1))
 	must(t, s.client().ConfigSet(t.Context(), "maxmemory", "1").Err())
 	for range breakerFailures {
-		if r := w.tier.do(t.Context(), []call{{scriptLease, []string{"l2{000}x"}, []string{"1000"}}}); !isReadOnly(r[0].err) {
+		r := w.tier.do(t.Context(), []call{{scriptLease, []string{"l2{000}x"}, []string{"1000"}}})
+		if !isReadOnly(r[0].err) {
 			t.Fatalf("write to a full Redis returned %v, want an OOM error", r[0].err)
 		}
 	}
@@ -123,14 +127,18 @@ func TestFullRedisStillServesReads(t *testing.T) {
 // The server's authentication error must reach the operator.
 func TestAuthErrorIsReported(t *testing.T) {
 	standalone, clustered := startServer(t), startCluster(t)
-	for name, o := range map[string]redis.UniversalOptions{"one server": {Addrs: []string{standalone.addr()}}, "a cluster": clustered.options()} {
+	for name, o := range map[string]redis.UniversalOptions{
+		"one server": {Addrs: []string{standalone.addr()}}, "a cluster": clustered.options(),
+	} {
 		t.Run(name, func(t *testing.T) {
 			for _, addr := range o.Addrs {
-				must(t, newClient(t, redis.UniversalOptions{Addrs: []string{addr}}).ConfigSet(t.Context(), "requirepass", "secret").Err())
+				must(t, newClient(t, redis.UniversalOptions{Addrs: []string{addr}}).ConfigSet(t.Context(),
+					"requirepass", "secret").Err())
 			}
 			o.Password = "wrong"
 			client, key := newClient(t, o), headerKey(1, 0)
-			for _, r := range newRedisConn(client).do(t.Context(), []call{{keys: []string{key}}, {scriptInit, []string{key}, []string{"p"}}}) {
+			for _, r := range newRedisConn(client).do(t.Context(),
+				[]call{{keys: []string{key}}, {scriptInit, []string{key}, []string{"p"}}}) {
 				if r.err == nil || !strings.Contains(r.err.Error(), "WRONGPASS") {
 					t.Errorf("got error %v, want WRONGPASS", r.err)
 				}
@@ -139,7 +147,9 @@ func TestAuthErrorIsReported(t *testing.T) {
 			cfg.OnBreakerOpen = func(err error) { reported = append(reported, err) }
 			tier := NewTier(cfg, client, m)
 			for range 2 * breakerFailures {
-				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
+				must(t, tier.Load(t.Context(), []cache.Request{
+					{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)},
+				}, make([]cache.Entry, 1)))
 			}
 			if len(reported) == 0 || !strings.Contains(reported[0].Error(), "WRONGPASS") {
 				t.Errorf("OnBreakerOpen got %v, want WRONGPASS", reported)
@@ -199,7 +209,8 @@ func TestOneLoadForAllGateways(t *testing.T) {
 			all.Go(func() {
 				q := count(3)
 				q.Slot = w.m.SlotOf(q.List.Vertex)
-				if _, err := reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1)); err != nil {
+				if _, err := reader.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q},
+					make([]cachetest.Result, 1)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -223,7 +234,8 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 		}
 	}
 	w := newRedisEnv(t, cfg, s.client(far), s.client(withFeederOptions))
-	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // InvalidateSlot has a longer timeout than reads.
+	// InvalidateSlot has a longer timeout than reads.
+	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1))
 	for range 2 {
 		eventually(t, "a read hits Redis", func() error {
 			if err := w.feeder.Sync(t.Context()); err != nil { // Sync creates the slot headers in Redis.
@@ -252,7 +264,8 @@ func TestCanceledProbeDoesNotBlockRecovery(t *testing.T) {
 		tier, f := newTier(TierConfig{}, c, m), newFeeder(FeederConfig{}, c.modelRedis, m)
 		must(t, f.Sync(t.Context()))
 		load := func(ctx context.Context) {
-			_ = tier.Load(ctx, []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1))
+			_ = tier.Load(ctx, []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}},
+				make([]cache.Entry, 1))
 		}
 		c.hangs = true
 		for range breakerFailures {
@@ -286,7 +299,9 @@ func TestClusterUnresponsiveAtStartup(t *testing.T) {
 	tier := NewTier(TierConfig{}, newClient(t, o), m)
 	start := time.Now()
 	for range 5 {
-		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}}, make([]cache.Entry, 1)))
+		must(t, tier.Load(t.Context(), []cache.Request{
+			{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)},
+		}, make([]cache.Entry, 1)))
 	}
 	if waited := time.Since(start); waited > 10*time.Second {
 		t.Errorf("five reads waited %v", waited)
@@ -326,7 +341,9 @@ func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 				tier := newTier(TierConfig{}, &slowConn{r, c.latency}, m)
 				reqs := make([]cache.Request, 4)
 				for i := range reqs {
-					reqs[i] = cache.Request{Key: cache.RowKey(graph.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(graph.Slot(i))}
+					reqs[i] = cache.Request{
+						Key: cache.RowKey(graph.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(graph.Slot(i)),
+					}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), c.left)
 				defer cancel()

@@ -54,8 +54,10 @@ func TestFeederReportsLag(t *testing.T) {
 		time.Sleep(headerCheckInterval)
 		must(t, f.Sync(t.Context()))
 		s := f.Stats()
-		if s.SlotInits.Load() != 5 || s.Pushes.Load() < 2 || s.Changes.Load() < 2 || s.Errors.Load() < 2 || s.SlotResets.Load() != 0 {
-			t.Errorf("unexpected stats: %d inits, %d pushes, %d changes, %d errors, %d resets", s.SlotInits.Load(), s.Pushes.Load(), s.Changes.Load(), s.Errors.Load(), s.SlotResets.Load())
+		if s.SlotInits.Load() != 5 || s.Pushes.Load() < 2 || s.Changes.Load() < 2 || s.Errors.Load() < 2 ||
+			s.SlotResets.Load() != 0 {
+			t.Errorf("unexpected stats: %d inits, %d pushes, %d changes, %d errors, %d resets",
+				s.SlotInits.Load(), s.Pushes.Load(), s.Changes.Load(), s.Errors.Load(), s.SlotResets.Load())
 		}
 	})
 }
@@ -126,7 +128,9 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 		tier, f := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, m)
 		load := func() (hit bool) {
 			before := tier.Stats().Hits.Load()
-			must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, cachetest.Like(1).Vertex), Min: m.Last(1)}}, make([]cache.Entry, 1)))
+			must(t, tier.Load(t.Context(), []cache.Request{
+				{Key: cache.RowKey(1, cachetest.Like(1).Vertex), Min: m.Last(1)},
+			}, make([]cache.Entry, 1)))
 			return tier.Stats().Hits.Load() > before
 		}
 		m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
@@ -135,7 +139,9 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 			t.Fatal("setup failed: row is not cached")
 		}
 		for range 5 {
-			m.Apply(graph.Change{Kind: graph.CounterChanged, List: cachetest.Like(1), Counter: graph.CounterRef{Key: "k"}})
+			m.Apply(graph.Change{
+				Kind: graph.CounterChanged, List: cachetest.Like(1), Counter: graph.CounterRef{Key: "k"},
+			})
 			for range 12 {
 				must(t, f.Sync(t.Context()))
 				time.Sleep(100 * time.Millisecond)
@@ -203,7 +209,8 @@ func TestChangesThatCannotBeApplied(t *testing.T) {
 	m.Apply(expiring)
 	must(t, f.Sync(t.Context()))
 	if load(); tier.Stats().Hits.Load() != 1 || got[0].Row.Fields()[cache.MetricField(1)] != cache.Unknown {
-		t.Errorf("got %d hits and fields %v, want a hit with an unknown metric", tier.Stats().Hits.Load(), got[0].Row.Fields())
+		t.Errorf("got %d hits and fields %v, want a hit with an unknown metric",
+			tier.Stats().Hits.Load(), got[0].Row.Fields())
 	}
 }
 
@@ -228,7 +235,8 @@ func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	must(t, f.Sync(t.Context()))
 	before := tier.Stats().Hits.Load()
 	load()
-	if hit := tier.Stats().Hits.Load() > before; !hit || !bytes.Equal(got[0].Row.Bytes, m.Entry(&want[0].Key).Row.Bytes) {
+	hit := tier.Stats().Hits.Load() > before
+	if !hit || !bytes.Equal(got[0].Row.Bytes, m.Entry(&want[0].Key).Row.Bytes) {
 		t.Errorf("hit = %v, fields = %v; want true, %v", hit, got[0].Row.Fields(), m.Entry(&want[0].Key).Row.Fields())
 	}
 }

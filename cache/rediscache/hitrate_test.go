@@ -43,7 +43,8 @@ func readLikes(b *testing.B) (likes []like) {
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		var l like
 		var rating int
-		if _, err := fmt.Sscanf(strings.ReplaceAll(lines.Text(), "::", " "), "%d %d %d %d", &l.user, &l.note, &rating, &l.time); err != nil {
+		if _, err := fmt.Sscanf(strings.ReplaceAll(lines.Text(), "::", " "), "%d %d %d %d",
+			&l.user, &l.note, &rating, &l.time); err != nil {
 			b.Fatal(err)
 		}
 		likes = append(likes, l)
@@ -296,14 +297,16 @@ func BenchmarkHitRate(b *testing.B) {
 }
 
 func hitRate(b *testing.B, w *feedWorkload) {
-	s := startServer(b, append([]string{"--maxmemory-policy", "volatile-lfu"}, strings.Fields(os.Getenv("LIANA_REDIS_ARGS"))...)...)
+	s := startServer(b,
+		append([]string{"--maxmemory-policy", "volatile-lfu"}, strings.Fields(os.Getenv("LIANA_REDIS_ARGS"))...)...)
 	admin := s.client()
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
 	q := &queryHitCounter{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
-	tier := NewTier(TierConfig{Timeout: time.Second, Lease: time.Millisecond}, s.client(), loadRecorder{cache.NewSingleFlight(w.m), q.loaded})
+	tier := NewTier(TierConfig{Timeout: time.Second, Lease: time.Millisecond}, s.client(),
+		loadRecorder{cache.NewSingleFlight(w.m), q.loaded})
 	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024, 64), 2, 1<<20, 0)
 	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), w.m)
 	must(b, feeder.Sync(ctx))
@@ -344,8 +347,10 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	l, r := w.m.Calls()
 	inMemory, inRedis, limited = h.Hits.Load()-inMemory, t.Hits.Load()-inRedis, t.Throttled.Load()-limited
 	rate, ideal := float64(inMemory+inRedis)/float64(requests), float64(hits)/float64(requests)
-	b.Logf("%d vertices, %d entries, %d bytes; %d queries requested %d entries: %d memory hits, %d Redis hits, %d loads, %d storage reads, %d throttled, %d bypassed",
-		len(w.users)+len(w.notes), n, all, queries, requests, inMemory, inRedis, l-loads, r-reads, limited, reader.Stats().FreshnessUnknown.Load()-bypassed)
+	b.Logf("%d vertices, %d entries, %d bytes; %d queries requested %d entries: %d memory hits, %d Redis hits, "+
+		"%d loads, %d storage reads, %d throttled, %d bypassed",
+		len(w.users)+len(w.notes), n, all, queries, requests, inMemory, inRedis, l-loads, r-reads, limited,
+		reader.Stats().FreshnessUnknown.Load()-bypassed)
 	b.ReportMetric(100*rate, "%hits")
 	b.ReportMetric(100*q.hits/q.all, "%question-hits")
 	b.ReportMetric(100*q.ideal/q.all, "%question-ideal-LRU")

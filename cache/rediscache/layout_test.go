@@ -32,7 +32,8 @@ func goldenEntries() []struct {
 	}{
 		{cache.RowKey(4095, l.Vertex), cache.Entry{Row: cache.NewRow(7, cache.Unknown, cache.Absent, -1)}},
 		{cache.WindowKey(4095, l), cache.Entry{Window: &cache.Window{
-			Total: 300, Floor: cache.Edge{Time: -2, Neighbor: 9}, HasProps: true, Edges: []cache.Edge{{Time: -2, Neighbor: 9}, {Time: 1_700_000_000_000_000, Neighbor: 1 << 63}},
+			Total: 300, Floor: cache.Edge{Time: -2, Neighbor: 9}, HasProps: true,
+			Edges: []cache.Edge{{Time: -2, Neighbor: 9}, {Time: 1_700_000_000_000_000, Neighbor: 1 << 63}},
 		}}},
 		{cache.WindowKey(0, in), cache.Entry{Window: &cache.Window{}}},
 		{cache.ChunkKey(4095, l, 3*cache.ChunkNeighbors+13), cache.Entry{Chunk: chunk}},
@@ -58,8 +59,10 @@ func TestKeyRoundTrip(t *testing.T) {
 		}
 	}
 	for _, key := range []string{
-		"", headerKey(1, 2), headerKey(1<<64-1, 2), "l2{005}00000001c1.1:x", "l2{005}00000001c1.1>1", "l2{005}00000001c1", "l2{005}00000001c01.1", "l2{005}0000001c1.1", "l2{005}00000001a1.1",
-		"l1{005}00000001c1.1", "l2{05}00000001c1.1", "l2{00g}00000001c1.1", "l2{005}0000000?c1.1", "l2{005}00000001l1.1", "l2{005}00000001l1.1<1.1", "l2{005}00000001b1.1<1", "l2{005}00000001c1.g_________-",
+		"", headerKey(1, 2), headerKey(1<<64-1, 2), "l2{005}00000001c1.1:x", "l2{005}00000001c1.1>1",
+		"l2{005}00000001c1", "l2{005}00000001c01.1", "l2{005}0000001c1.1", "l2{005}00000001a1.1",
+		"l1{005}00000001c1.1", "l2{05}00000001c1.1", "l2{00g}00000001c1.1", "l2{005}0000000?c1.1",
+		"l2{005}00000001l1.1", "l2{005}00000001l1.1<1.1", "l2{005}00000001b1.1<1", "l2{005}00000001c1.g_________-",
 	} {
 		if _, k, ok := parseEntryKey(key); ok {
 			t.Errorf("invalid key %q parsed as %v", key, k)
@@ -87,11 +90,23 @@ func TestGoldenLayout(t *testing.T) {
 			l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 1}
 			metric := graph.CounterRef{Vertex: l.Vertex, Metric: 2}
 			for _, o := range groupOpsByEntry([]graph.Change{
-				{Kind: graph.EdgeAdded, Position: 6, Slot: 1, List: l, Edge: edgelist.Edge{Time: 3, Neighbor: 70000, Props: []byte("p")}},
-				{Kind: graph.EdgeUpdated, Position: 7, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Neighbor: 70000}, OldTime: 3},
-				{Kind: graph.CounterChanged, Position: 8, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Counter: metric, Value: -5},
+				{
+					Kind: graph.EdgeAdded, Position: 6, Slot: 1, List: l,
+					Edge: edgelist.Edge{Time: 3, Neighbor: 70000, Props: []byte("p")},
+				},
+				{
+					Kind: graph.EdgeUpdated, Position: 7, Slot: 1, List: l,
+					Edge: edgelist.Edge{Time: 4, Neighbor: 70000}, OldTime: 3,
+				},
+				{
+					Kind: graph.CounterChanged, Position: 8, Slot: 1, List: graph.ListKey{Vertex: l.Vertex},
+					Counter: metric, Value: -5,
+				},
 				{Kind: graph.EdgeDeleted, Position: 9, Slot: 1, List: l, Edge: edgelist.Edge{Time: 4, Neighbor: 70000}},
-				{Kind: graph.CounterChanged, Position: 10, Slot: 1, List: graph.ListKey{Vertex: l.Vertex}, Counter: metric, Deleted: true},
+				{
+					Kind: graph.CounterChanged, Position: 10, Slot: 1, List: graph.ListKey{Vertex: l.Vertex},
+					Counter: metric, Deleted: true,
+				},
 			}) {
 				fmt.Fprintf(&out, "%s\n  %c %x\n", entryKey(35, &o.key), o.ops[0], o.ops[1:])
 			}
@@ -146,21 +161,40 @@ func TestWindowMemoryUsage(t *testing.T) {
 		}
 		k := cache.WindowKey(5, l)
 		key := entryKey(p.nonce, &k)
-		r := conn.do(ctx, []call{{scriptFill, []string{headerKey(1<<63, 5), key}, []string{encodeNumber(uint64(p.nonce)), encodeEntry(&cache.Entry{At: cache.Version{Position: p.applied}, Window: w}), "3600000"}}})
+		r := conn.do(ctx, []call{
+			{
+				scriptFill, []string{headerKey(1<<63, 5), key},
+				[]string{
+					encodeNumber(uint64(p.nonce)),
+					encodeEntry(&cache.Entry{At: cache.Version{Position: p.applied}, Window: w}), "3600000",
+				},
+			},
+		})
 		must(t, r[0].err)
 		filled := c.MemoryUsage(ctx, key).Val()
-		sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1 << 63, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
-		push := sh.pushCall(0, p, p.applied+1, []graph.Change{{Kind: graph.EdgeAdded, Position: p.applied + 1, Slot: 5, List: l, Edge: edgelist.Edge{Time: 1e6, Neighbor: 1e6}}})
+		sh := &shardFeeder{
+			Cursor: changelog.Cursor{Timeline: 1 << 63, First: 5, Last: 5},
+			cfg:    &newFeeder(FeederConfig{}, nil, nil).cfg,
+		}
+		push := sh.pushCall(0, p, p.applied+1, []graph.Change{
+			{
+				Kind: graph.EdgeAdded, Position: p.applied + 1, Slot: 5, List: l,
+				Edge: edgelist.Edge{Time: 1e6, Neighbor: 1e6},
+			},
+		})
 		must(t, conn.do(ctx, []call{push})[0].err)
 		p.applied++
 		pushed := c.MemoryUsage(ctx, key).Val()
 		if string(r[0].values[0]) != "1" || filled == 0 || pushed == 0 {
-			t.Fatalf("%d edges: fill returned %q; %d bytes before the push, %d after", n, r[0].values[0], filled, pushed)
+			t.Fatalf("%d edges: fill returned %q; %d bytes before the push, %d after",
+				n, r[0].values[0], filled, pushed)
 		}
 		held := min(n+1, cache.WindowEdges)
-		t.Logf("%4d edges: %5d bytes after fill, %5d after push, %.2f per edge", n, filled, pushed, float64(pushed)/float64(held))
+		t.Logf("%4d edges: %5d bytes after fill, %5d after push, %.2f per edge",
+			n, filled, pushed, float64(pushed)/float64(held))
 		if n == 1000 && (float64(filled)/1000 > 20 || float64(pushed)/1000 > 20) {
-			t.Errorf("full window takes %d bytes after fill and %d after push, want at most 20 per edge", filled, pushed)
+			t.Errorf("full window takes %d bytes after fill and %d after push, want at most 20 per edge",
+				filled, pushed)
 		}
 	}
 }

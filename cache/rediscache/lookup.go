@@ -94,7 +94,9 @@ func (l *lookup) groupBySlot() []slotGroup {
 			g.min = max(g.min, l.reqs[i].Min.Position)
 			continue
 		}
-		groups = append(groups, slotGroup{id: id, min: l.reqs[i].Min.Position, nextInSlot: int(index[id.slot]) - 1, first: i, last: i})
+		groups = append(groups, slotGroup{
+			id: id, min: l.reqs[i].Min.Position, nextInSlot: int(index[id.slot]) - 1, first: i, last: i,
+		})
 		index[id.slot] = int32(len(groups))
 	}
 	for i := range groups {
@@ -155,7 +157,9 @@ func (l *lookup) fetch(ctx context.Context, groups []slotGroup) (retry []slotGro
 	l.t.slots.update(groups)
 	for i := range groups {
 		if g := &groups[i]; g.retry {
-			retry = append(retry, slotGroup{id: g.id, min: g.min, nonce: g.nonce, nonceKnown: true, first: g.first, last: g.last})
+			retry = append(retry, slotGroup{
+				id: g.id, min: g.min, nonce: g.nonce, nonceKnown: true, first: g.first, last: g.last,
+			})
 		}
 	}
 	return retry
@@ -252,7 +256,8 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 // fillable reports whether the entry loaded for request i may be stored.
 func (l *lookup) fillable(i int) bool {
 	e := &l.got[i]
-	return !e.IsZero() && l.outcomes[i] != unavailable && e.At.Timeline == l.reqs[i].Min.Timeline && e.At.Position <= cache.MaxPosition
+	return !e.IsZero() && l.outcomes[i] != unavailable && e.At.Timeline == l.reqs[i].Min.Timeline &&
+		e.At.Position <= cache.MaxPosition
 }
 
 // selectLoads returns the indexes of the missing entries to load from storage. It applies the load

@@ -18,13 +18,17 @@ func TestParseMGetReply(t *testing.T) {
 		}
 	}
 	var serverErr serverError
-	if _, err := parseMGetReply([]byte("-LOADING Redis is loading\r\n")); !errors.As(err, &serverErr) || serverErr != "LOADING Redis is loading" {
+	_, err = parseMGetReply([]byte("-LOADING Redis is loading\r\n"))
+	if !errors.As(err, &serverErr) || serverErr != "LOADING Redis is loading" {
 		t.Errorf("got %v, want the server's LOADING error", err)
 	}
 }
 
 func FuzzParseMGetReply(f *testing.F) {
-	for _, s := range []string{"*1\r\n$1\r\nx\r\n", "*2\r\n$-1\r\n", "*1\r\n$9\r\nx\r\n", "*-1\r\n", "*99999999999\r\n", "+OK\r\n", "$1\r\nx\r\n", "\n", "*1\r\n$1\r\nx", "*1\r\n$-2\r\n"} {
+	for _, s := range []string{
+		"*1\r\n$1\r\nx\r\n", "*2\r\n$-1\r\n", "*1\r\n$9\r\nx\r\n", "*-1\r\n", "*99999999999\r\n", "+OK\r\n",
+		"$1\r\nx\r\n", "\n", "*1\r\n$1\r\nx", "*1\r\n$-2\r\n",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {

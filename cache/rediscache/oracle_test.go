@@ -39,7 +39,8 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 	o := &oracle{t: t, m: cachetest.NewModel(16)}
 	o.m.RecordHistory = true
 	for range 2 {
-		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond, Lease: 50 * time.Millisecond}, dial(), slowLoads{o.m})
+		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond, Lease: 50 * time.Millisecond}, dial(),
+			slowLoads{o.m})
 		poller := cache.NewPoller(oracleBound)
 		hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 20), 20, 1<<20, 0)
 		audit := cache.NewAuditor(hot, o.m, poller)
@@ -47,7 +48,9 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 		running.Go(func() {
 			audit.Run(ctx, func(k cache.Key, err error) { t.Errorf("audit mismatch for %v: %v", k, err) })
 		})
-		o.tiers, o.audits, o.readers = append(o.tiers, tier), append(o.audits, audit), append(o.readers, cachetest.NewReader(o.m, audit, poller))
+		o.tiers = append(o.tiers, tier)
+		o.audits = append(o.audits, audit)
+		o.readers = append(o.readers, cachetest.NewReader(o.m, audit, poller))
 	}
 	f := NewFeeder(FeederConfig{Tick: 20 * time.Millisecond}, dial(withFeederOptions), o.m)
 	running.Go(func() { f.Run(ctx, func(error) {}) })
@@ -77,12 +80,18 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 			l, neighbor = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)
 		}
 		if r.IntN(10) == 0 {
-			applied := o.m.Apply([]graph.Change{cachetest.Add(l, neighbor, r.Int64N(50)), cachetest.Remove(l, neighbor), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])
+			applied := o.m.Apply([]graph.Change{
+				cachetest.Add(l, neighbor, r.Int64N(50)), cachetest.Remove(l, neighbor),
+				set(l.Vertex, 1, cache.Field(r.IntN(100))),
+			}[r.IntN(3)])
 			if len(applied) > 0 {
 				cachetest.Observe(&tok, applied[0].Slot, cache.Version{Timeline: 1, Position: applied[0].Position})
 			}
 		}
-		q := cachetest.Query{Kind: cachetest.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Neighbor: neighbor, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
+		q := cachetest.Query{
+			Kind: cachetest.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Neighbor: neighbor,
+			Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime(),
+		}
 		k := cachetest.Invocation{Query: q, Bound: oracleBound, At: time.Now()}
 		if r.IntN(2) == 0 {
 			k.Token = tok
@@ -238,6 +247,7 @@ func (o *oracle) totals() (hits, fills, failed, equal uint64) {
 	for _, a := range o.audits {
 		equal, skipped = equal+a.Stats().Matches.Load(), skipped+a.Stats().Skipped.Load()
 	}
-	o.t.Logf("%d reads, %d Redis hits, %d fills, %d failed lookups, %d audits matched, %d audits skipped", o.reads.Load(), hits, fills, failed, equal, skipped)
+	o.t.Logf("%d reads, %d Redis hits, %d fills, %d failed lookups, %d audits matched, %d audits skipped",
+		o.reads.Load(), hits, fills, failed, equal, skipped)
 	return hits, fills, failed, equal
 }

@@ -24,7 +24,9 @@ func (f slowStorage) Load(ctx context.Context, reqs []cache.Request, got []cache
 	return f.Model.Load(ctx, reqs, got)
 }
 
-func (f slowStorage) Read(ctx context.Context, opt cachetest.Options, qs []cachetest.Query, results []cachetest.Result) (graph.Token, error) {
+func (f slowStorage) Read(
+	ctx context.Context, opt cachetest.Options, qs []cachetest.Query, results []cachetest.Result,
+) (graph.Token, error) {
 	time.Sleep(f.latency)
 	return f.Model.Read(ctx, opt, qs, results)
 }
@@ -44,15 +46,18 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	poller := cache.NewPoller(time.Hour)
 	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), m)
 	gateway := func() func(cachetest.Query) {
-		hot := cache.NewMemoryTier(NewTier(TierConfig{}, s.client(), cache.NewSingleFlight(storage)), cache.NewTopK(4096, 64), 2, 1<<24, 0)
+		hot := cache.NewMemoryTier(NewTier(TierConfig{}, s.client(), cache.NewSingleFlight(storage)),
+			cache.NewTopK(4096, 64), 2, 1<<24, 0)
 		r := cachetest.NewReader(storage, hot, poller)
 		return func(q cachetest.Query) {
-			_, err := r.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
+			_, err := r.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q},
+				make([]cachetest.Result, 1))
 			must(b, err)
 		}
 	}
 	plain := func(q cachetest.Query) {
-		_, err := storage.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q}, make([]cachetest.Result, 1))
+		_, err := storage.Read(context.Background(), cachetest.Options{}, []cachetest.Query{q},
+			make([]cachetest.Result, 1))
 		must(b, err)
 	}
 	for range 2 { // Read every slot so that the poller tracks it.
@@ -97,7 +102,9 @@ func quantile(q float64) func([]time.Duration) float64 {
 
 func benchQuery(m *cachetest.Model, id, n uint64) cachetest.Query {
 	l := cachetest.Like(id)
-	q := cachetest.Query{Kind: cachetest.CountEdges, List: l, Slot: m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime()}
+	q := cachetest.Query{
+		Kind: cachetest.CountEdges, List: l, Slot: m.SlotOf(l.Vertex), Page: cache.PageQuery{}.AllTime(),
+	}
 	if n%2 == 0 {
 		q.Kind, q.Neighbor = cachetest.HasEdge, n%16
 	}

@@ -101,7 +101,8 @@ func TestReshardingUnderChanges(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cl := startCluster(t)
-			w := newRedisEnv(t, testTierConfig(), newClient(t, cl.options()), newClient(t, cl.options(), withFeederOptions))
+			w := newRedisEnv(t, testTierConfig(), newClient(t, cl.options()),
+				newClient(t, cl.options(), withFeederOptions))
 			round := func() error { return w.feeder.Sync(t.Context()) }
 			change := func(neighbor uint64) {
 				w.m.Apply(cachetest.Add(cachetest.Like(5), neighbor, 1), cachetest.Add(cachetest.Like(21), neighbor, 1))
@@ -129,7 +130,8 @@ func TestReshardingUnderChanges(t *testing.T) {
 			change(30)
 			eventually(t, "Sync succeeds after another write", round)
 			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.nonce != before.nonce) {
-				t.Errorf("%d syncs failed and the nonce went from %d to %d; want a change only after failures", faults, before.nonce, p.nonce)
+				t.Errorf("%d syncs failed and the nonce went from %d to %d; want a change only after failures",
+					faults, before.nonce, p.nonce)
 			}
 			w.verifySlot(newClient(t, cl.options()), 5)
 		})

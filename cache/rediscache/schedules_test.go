@@ -98,10 +98,14 @@ func (w *scenario) checkAllReads(l graph.ListKey) {
 		for neighbor := range uint64(6) {
 			w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: neighbor + 1}, graph.Token{})
 		}
-		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()}, graph.Token{})
-		w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}, graph.Token{})
+		w.checkRead(cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()},
+			graph.Token{})
+		w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()},
+			graph.Token{})
 		for metric := range graph.Metric(2) {
-			w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: metric}, graph.Token{})
+			w.checkRead(cachetest.Query{
+				Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: metric,
+			}, graph.Token{})
 		}
 	}
 }
@@ -161,7 +165,9 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			var tok graph.Token
 			cachetest.Observe(&tok, 1, w.m.Last(1))
-			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, tok) }) == 0 {
+			if w.hits(func() {
+				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, tok)
+			}) == 0 {
 				w.violation = errors.New("got a miss with a token from another list in the slot")
 			}
 		}, nil},
@@ -194,18 +200,22 @@ func TestCounterexamples(t *testing.T) {
 		}, func(f *simFaults) { f.redis.pushCreates = true }},
 		"chunk survives unrelated changes": {func(w *scenario) {
 			far := uint64(5 * cache.ChunkNeighbors)
-			w.m.Apply(cachetest.Add(l, 1, 9), cachetest.Add(l, 2, 9), cachetest.Add(l, far, 9), cachetest.Add(l, far+1, 9), cachetest.Add(l, far+2, 9))
+			w.m.Apply(cachetest.Add(l, 1, 9), cachetest.Add(l, 2, 9), cachetest.Add(l, far, 9),
+				cachetest.Add(l, far+1, 9), cachetest.Add(l, far+2, 9))
 			w.feed()
 			w.checkAllReads(l)
 			w.m.Apply(cachetest.Add(l, far+3, 9), cachetest.Remove(l, 1), cachetest.Add(l, 3, 0))
 			w.feed()
 			w.checkAllReads(l)
-			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, graph.Token{}) }) < 2 {
+			if w.hits(func() {
+				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, graph.Token{})
+			}) < 2 {
 				w.violation = errors.New("unrelated changes evicted the chunk")
 			}
 		}, nil},
 		"missing chunk is not an empty chunk": {func(w *scenario) {
-			w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2), cachetest.Add(l, 3, 3), cachetest.Add(l, 4, 4), cachetest.Add(l, 5, 5))
+			w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2), cachetest.Add(l, 3, 3), cachetest.Add(l, 4, 4),
+				cachetest.Add(l, 5, 5))
 			w.feed()
 			w.checkAllReads(l)
 			for k := range maps.Clone(w.redis.keys) {
@@ -294,7 +304,9 @@ func TestCounterexamples(t *testing.T) {
 			w.checkAllReads(in)
 			tok := graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 3, Position: 1, Dst: 1}}}
 			if w.hits(func() {
-				w.checkRead(cachetest.Query{Kind: cachetest.CountEdges, List: in, Page: cache.PageQuery{}.AllTime()}, tok)
+				w.checkRead(cachetest.Query{
+					Kind: cachetest.CountEdges, List: in, Page: cache.PageQuery{}.AllTime(),
+				}, tok)
 			}) > 0 {
 				w.violation = errors.New("got a cache hit despite a pending inverse edge")
 			}
@@ -305,7 +317,9 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(in, 1, 1), cachetest.Add(in, 2, 1))
 			w.feed()
 			w.checkAllReads(in)
-			if w.hits(func() { w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: in, Neighbor: 1}, graph.Token{}) }) > 0 {
+			if w.hits(func() {
+				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: in, Neighbor: 1}, graph.Token{})
+			}) > 0 {
 				w.violation = errors.New("HasEdge was served from a cached inverse list")
 			}
 		}, nil},
@@ -340,7 +354,8 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(set(l.Vertex, 0, cache.Unknown))
 			w.feed()
 			storageReads := w.reads(func() {
-				w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}}, graph.Token{})
+				w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}},
+					graph.Token{})
 			})
 			if w.violation = nil; storageReads < 2 { // checkRead always reads storage once before it polls.
 				w.violation = errors.New("expiring counter was served from the cache")
@@ -352,7 +367,9 @@ func TestCounterexamples(t *testing.T) {
 				w.t.Fatal("slot header is missing")
 			}
 			storageReads := w.reads(func() {
-				w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: 100}, graph.Token{})
+				w.checkRead(cachetest.Query{
+					Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}, Metric: 100,
+				}, graph.Token{})
 			})
 			if storageReads < 2 {
 				w.violation = errors.New("metric was served from a row that does not contain it")
@@ -413,7 +430,8 @@ func TestServerOutageIsIsolated(t *testing.T) {
 			t.Error("Sync succeeded while a server was down")
 		}
 		reqs := []cache.Request{
-			{Key: cache.WindowKey(0, cachetest.Like(0)), Min: m.Last(0)}, {Key: cache.WindowKey(1, cachetest.Like(1)), Min: m.Last(1)},
+			{Key: cache.WindowKey(0, cachetest.Like(0)), Min: m.Last(0)},
+			{Key: cache.WindowKey(1, cachetest.Like(1)), Min: m.Last(1)},
 		}
 		must(t, tier.Load(t.Context(), reqs, make([]cache.Entry, 2)))
 		time.Sleep(2 * time.Millisecond)
@@ -460,7 +478,9 @@ func TestInvalidateSlot(t *testing.T) {
 		before := w.redis.keys[headerKey(1, 1)]
 		for k := range maps.Clone(w.redis.keys) { // Overwrite the rows with wrong values.
 			if _, key, ok := parseEntryKey(k); ok && key.Kind == cache.KindRow {
-				w.redis.keys[k] = encodeEntry(&cache.Entry{At: cache.Version{Position: 1}, Row: cache.NewRow(make([]cache.Field, 12)...)})
+				w.redis.keys[k] = encodeEntry(&cache.Entry{
+					At: cache.Version{Position: 1}, Row: cache.NewRow(make([]cache.Field, 12)...),
+				})
 			}
 		}
 		must(t, w.tier.InvalidateSlot(t.Context(), 1, 1))
@@ -484,7 +504,9 @@ func TestHugePositionsAreNotCached(t *testing.T) {
 	c.keys[headerKey(1, 1)] = slotHeader{3, 5}.encode()
 	for range 3 {
 		got := make([]cache.Entry, 1)
-		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.WindowKey(1, l), Min: cache.Version{Timeline: 1, Position: far}}}, got))
+		must(t, tier.Load(t.Context(), []cache.Request{
+			{Key: cache.WindowKey(1, l), Min: cache.Version{Timeline: 1, Position: far}},
+		}, got))
 		time.Sleep(2 * time.Millisecond)
 	}
 	if len(c.keys) != 1 || tier.Stats().Fills.Load() > 0 {

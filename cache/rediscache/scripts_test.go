@@ -45,7 +45,8 @@ func (s *callGenerator) change() graph.Change {
 	c := graph.Change{
 		Kind: graph.ChangeKind(1 + s.r.IntN(4)), Position: s.at, Slot: s.slot, List: s.list(), OldTime: s.edge().Time,
 		Edge:    edgelist.Edge{Time: e.Time, Neighbor: e.Neighbor, Props: make([]byte, s.r.IntN(20)/19)},
-		Counter: graph.CounterRef{Metric: graph.Metric(s.r.IntN(4))}, Value: int64(s.r.Uint64()), Deleted: s.r.IntN(2) == 0,
+		Counter: graph.CounterRef{Metric: graph.Metric(s.r.IntN(4))}, Value: int64(s.r.Uint64()),
+		Deleted: s.r.IntN(2) == 0,
 	}
 	if s.r.IntN(2) == 0 {
 		c.Kind = graph.EdgeAdded
@@ -60,7 +61,9 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 	case cache.KindRow:
 		e.Row = cache.NewRow()
 		for range s.r.IntN(12) {
-			e.Row = cache.NewRow(append(e.Row.Fields(), []cache.Field{cache.Unknown, cache.Absent, -3, 1<<53 - 1, 1 << 53, 1 << 60, 1, 2, 0, 0, 0, 0}[s.r.IntN(12)])...)
+			e.Row = cache.NewRow(append(e.Row.Fields(), []cache.Field{
+				cache.Unknown, cache.Absent, -3, 1<<53 - 1, 1 << 53, 1 << 60, 1, 2, 0, 0, 0, 0,
+			}[s.r.IntN(12)])...)
 		}
 	case cache.KindWindow:
 		w := &cache.Window{HasProps: s.r.IntN(9) == 0}
@@ -86,7 +89,9 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 
 func (s *callGenerator) key() cache.Key {
 	l := s.list()
-	return []cache.Key{cache.RowKey(s.slot, l.Vertex), cache.WindowKey(s.slot, l), cache.ChunkKey(s.slot, l, s.edge().Neighbor)}[s.r.IntN(3)]
+	return []cache.Key{
+		cache.RowKey(s.slot, l.Vertex), cache.WindowKey(s.slot, l), cache.ChunkKey(s.slot, l, s.edge().Neighbor),
+	}[s.r.IntN(3)]
 }
 
 // next returns a random call, given the slot's current header.
@@ -104,7 +109,10 @@ func (s *callGenerator) next(now []byte) call {
 		return call{scriptReset, []string{hdrKey}, []string{string(old), slotHeader{s.nonce(), s.number()}.encode()}}
 	case n < 9:
 		k := s.key()
-		return call{scriptFill, []string{hdrKey, entryKey(p.nonce, &k)}, []string{encodeNumber(uint64(s.nonce())), encodeEntry(ptr(s.entry(k.Kind))), "100000"}}
+		return call{
+			scriptFill, []string{hdrKey, entryKey(p.nonce, &k)},
+			[]string{encodeNumber(uint64(s.nonce())), encodeEntry(ptr(s.entry(k.Kind))), "100000"},
+		}
 	}
 	var cs []graph.Change
 	from := s.at
@@ -114,7 +122,10 @@ func (s *callGenerator) next(now []byte) call {
 	if s.r.IntN(12) > 0 {
 		from = p.applied
 	}
-	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot}, cfg: &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg}
+	sh := &shardFeeder{
+		Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot},
+		cfg:    &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg,
+	}
 	return sh.pushCall(0, slotHeader{p.nonce, from}, s.at+graph.Position(s.r.Uint64N(2)), cs)
 }
 
@@ -149,22 +160,28 @@ func TestScriptsMatchModel(t *testing.T) {
 			got, want := real.do(ctx, []call1{call})[0], model.do(ctx, []call1{call})[0]
 			must(t, got.err)
 			if !bytes.Equal(got.values[0], want.values[0]) || (got.values[0] == nil) != (want.values[0] == nil) {
-				t.Fatalf("seed %d, step %d: %v %q: got %q, model %q", seed, step, call.script, call.args, got.values, want.values)
+				t.Fatalf("seed %d, step %d: %v %q: got %q, model %q",
+					seed, step, call.script, call.args, got.values, want.values)
 			}
 			after := dump(t, c)
 			if len(after) != len(model.keys) {
-				t.Fatalf("seed %d, step %d: %v left %d keys, model %d", seed, step, call.script, len(after), len(model.keys))
+				t.Fatalf("seed %d, step %d: %v left %d keys, model %d",
+					seed, step, call.script, len(after), len(model.keys))
 			}
 			for k, v := range after {
 				if v != model.keys[k] {
-					t.Fatalf("seed %d, step %d: %v %q\nkey %s was %x\nis      %x\nmodel   %x", seed, step, call.script, call.args, k, before[k], v, model.keys[k])
+					t.Fatalf("seed %d, step %d: %v %q\nkey %s was %x\nis      %x\nmodel   %x",
+						seed, step, call.script, call.args, k, before[k], v, model.keys[k])
 				}
 			}
 			counts[fmt.Sprintf("%v, %d keys changed", call.script, changed(before, after))]++
 		}
 	}
 	t.Log(counts)
-	for _, want := range []string{"push, 2 keys changed", "push, 3 keys changed", "fill, 1 keys changed", "fill, 0 keys changed", "reset, 1 keys changed"} {
+	for _, want := range []string{
+		"push, 2 keys changed", "push, 3 keys changed", "fill, 1 keys changed", "fill, 0 keys changed",
+		"reset, 1 keys changed",
+	} {
 		if counts[want] < 5 {
 			t.Errorf("%s: happened %d times, want at least 5", want, counts[want])
 		}
@@ -192,8 +209,13 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p := slotHeader{3, 10}
 	must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
-	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
-	for _, foreign := range []string{"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)), "12345678\x04", "12345678\x01", "12345678\x08\x01", string(make([]byte, 33+7)), string(make([]byte, 5000))} {
+	sh := &shardFeeder{
+		Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
+	}
+	for _, foreign := range []string{
+		"", "x", "1234567", "12345678", "123456789", "12345678\x02", "12345678\x02" + string(make([]byte, 23)),
+		"12345678\x04", "12345678\x01", "12345678\x08\x01", string(make([]byte, 33+7)), string(make([]byte, 5000)),
+	} {
 		c1 := graph.Change{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}}
 		call := sh.pushCall(0, p, 11, []graph.Change{c1})
 		for _, k := range call.keys[1:] {
@@ -204,7 +226,13 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 		if string(r.values[0]) != (slotHeader{3, 11}).encode() {
 			t.Errorf("%q: PUSH returned %q", foreign, r.values[0])
 		}
-		fill := call1{scriptFill, []string{call.keys[0], call.keys[1]}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Row: &cache.Row{}}), "1000"}}
+		fill := call1{
+			scriptFill, []string{call.keys[0], call.keys[1]},
+			[]string{
+				encodeNumber(3),
+				encodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Row: &cache.Row{}}), "1000",
+			},
+		}
 		if r := conn.do(ctx, []call1{fill})[0]; r.err != nil {
 			t.Errorf("%q: FILL: %v", foreign, r.err)
 		}
@@ -235,11 +263,21 @@ func TestPushKeepsTTL(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := slotHeader{3, 10}, cache.WindowKey(5, l)
-	sh := &shardFeeder{Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg}
-	push := sh.pushCall(0, p, 11, []graph.Change{{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}}})
+	sh := &shardFeeder{
+		Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
+	}
+	push := sh.pushCall(0, p, 11, []graph.Change{
+		{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}},
+	})
 	for _, call := range []call{
 		{scriptInit, []string{headerKey(1, 5)}, []string{p.encode()}},
-		{scriptFill, []string{headerKey(1, 5), entryKey(3, &k)}, []string{encodeNumber(3), encodeEntry(&cache.Entry{At: cache.Version{Position: 10}, Window: &cache.Window{}}), "60000"}},
+		{
+			scriptFill, []string{headerKey(1, 5), entryKey(3, &k)},
+			[]string{
+				encodeNumber(3),
+				encodeEntry(&cache.Entry{At: cache.Version{Position: 10}, Window: &cache.Window{}}), "60000",
+			},
+		},
 		push,
 	} {
 		must(t, conn.do(ctx, []call1{call})[0].err)

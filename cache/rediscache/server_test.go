@@ -103,7 +103,8 @@ func startCluster(t testing.TB) *cluster {
 	var bus []int
 	for i := range 3 {
 		b := freeport.Port()
-		s := startServer(t, "--cluster-enabled", "yes", "--cluster-port", strconv.Itoa(b), "--cluster-config-file", fmt.Sprintf("nodes-%d.conf", i), "--cluster-node-timeout", "2000")
+		s := startServer(t, "--cluster-enabled", "yes", "--cluster-port", strconv.Itoa(b), "--cluster-config-file",
+			fmt.Sprintf("nodes-%d.conf", i), "--cluster-node-timeout", "2000")
 		c.servers, bus = append(c.servers, s), append(bus, b)
 	}
 	ctx := context.Background()
@@ -122,7 +123,8 @@ func startCluster(t testing.TB) *cluster {
 		defer one.Close()
 		eventually(t, "the cluster is ready", func() error {
 			info, err := one.ClusterInfo(ctx).Result()
-			if err == nil && (!strings.Contains(info, "cluster_state:ok") || !strings.Contains(info, "cluster_known_nodes:3") || !strings.Contains(info, "cluster_size:3")) {
+			if err == nil && (!strings.Contains(info, "cluster_state:ok") ||
+				!strings.Contains(info, "cluster_known_nodes:3") || !strings.Contains(info, "cluster_size:3")) {
 				err = fmt.Errorf("%s", info)
 			}
 			return err

@@ -221,10 +221,13 @@ func (c *simConn) do(ctx context.Context, calls []call) []reply {
 				continue
 			}
 			indexes = append(indexes, i)
-			if entries := calls[i].keys[1:]; c.s.faults.entriesFirst && calls[i].script == scriptNone && len(entries) > 0 {
+			entries := calls[i].keys[1:]
+			if c.s.faults.entriesFirst && calls[i].script == scriptNone && len(entries) > 0 {
 				var found reply
 				steps = append(steps, func() { found = c.s.exec(c, n, &call{keys: entries}) }, func() {
-					got[i] = reply{values: append(c.s.exec(c, n, &call{keys: calls[i].keys[:1]}).values, found.values...)}
+					got[i] = reply{
+						values: append(c.s.exec(c, n, &call{keys: calls[i].keys[:1]}).values, found.values...),
+					}
 				})
 				continue
 			}
@@ -287,7 +290,9 @@ func (st *simStorage) Load(ctx context.Context, reqs []cache.Request, got []cach
 	return err
 }
 
-func (st *simStorage) Read(ctx context.Context, opt cachetest.Options, qs []cachetest.Query, results []cachetest.Result) (graph.Token, error) {
+func (st *simStorage) Read(
+	ctx context.Context, opt cachetest.Options, qs []cachetest.Query, results []cachetest.Result,
+) (graph.Token, error) {
 	found := make([]cachetest.Result, len(results))
 	var tok graph.Token
 	var err error
@@ -365,7 +370,9 @@ func (s *sim) addFeeder(log Log) {
 	if s.faults.oneGen {
 		gens = func() uint64 { return 7 }
 	}
-	f := newFeeder(FeederConfig{Rand: gens, MaxWindowEdges: 3, MinWindowEdges: 1, IdleAdvanceInterval: 3 * time.Second}, c, log)
+	f := newFeeder(FeederConfig{
+		Rand: gens, MaxWindowEdges: 3, MinWindowEdges: 1, IdleAdvanceInterval: 3 * time.Second,
+	}, c, log)
 	s.feeders = append(s.feeders, &simFeeder{f: f, conn: c})
 }
 
@@ -518,8 +525,12 @@ func (s *sim) spawn(f func()) { s.procs.Go(f) }
 func (s *sim) query() cachetest.Query {
 	l := s.list()
 	wantTime := s.r.IntN(2) != 0
-	q := cachetest.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Metric: graph.Metric(s.r.IntN(2)), Neighbor: s.r.Uint64N(6) + 1}
-	q.Kind = []cachetest.QueryKind{cachetest.HasEdge, cachetest.CountEdges, cachetest.ListPage, cachetest.ReadMetric}[s.r.IntN(4)]
+	q := cachetest.Query{
+		List: l, Slot: s.m.SlotOf(l.Vertex), Metric: graph.Metric(s.r.IntN(2)), Neighbor: s.r.Uint64N(6) + 1,
+	}
+	q.Kind = []cachetest.QueryKind{
+		cachetest.HasEdge, cachetest.CountEdges, cachetest.ListPage, cachetest.ReadMetric,
+	}[s.r.IntN(4)]
 	if q.Kind == cachetest.HasEdge && wantTime && q.Neighbor%2 == 0 {
 		q.Kind = cachetest.GetEdge // It reads the same entry.
 	}
@@ -692,7 +703,8 @@ func (s *sim) keys(slot graph.Slot) (out []cache.Key) {
 		if s.m.SlotOf(l.Vertex) == slot {
 			in := l
 			in.Dir = graph.In
-			out = append(out, cache.RowKey(slot, l.Vertex), cache.WindowKey(slot, l), cache.WindowKey(slot, in), cache.ChunkKey(slot, l, 1))
+			out = append(out, cache.RowKey(slot, l.Vertex), cache.WindowKey(slot, l), cache.WindowKey(slot, in),
+				cache.ChunkKey(slot, l, 1))
 		}
 	}
 	return out

@@ -75,7 +75,8 @@ type Stats struct {
 	Corrupt       atomic.Uint64
 	Fills         atomic.Uint64
 	FillsRejected atomic.Uint64 // loaded entries not stored because they were outdated or already in Redis
-	Throttled     atomic.Uint64 // entries skipped due to a size or rate limit, or because another caller was loading them
+	// Entries skipped due to a size or rate limit, or because another caller was loading them.
+	Throttled atomic.Uint64
 }
 
 // NewTier returns a Tier that loads missing entries from next. The client must be configured with
@@ -120,7 +121,9 @@ func (k storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []
 func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry, storedOnly bool) error {
 	l := lookup{t: t, reqs: reqs, got: got, storedOnly: storedOnly, lookupBuffers: t.buffers.Get().(*lookupBuffers)}
 	defer t.buffers.Put(l.lookupBuffers)
-	l.outcomes, l.headers, l.next = zeroed(l.outcomes, len(reqs)), zeroed(l.headers, len(reqs)), zeroed(l.next, len(reqs))
+	l.outcomes = zeroed(l.outcomes, len(reqs))
+	l.headers = zeroed(l.headers, len(reqs))
+	l.next = zeroed(l.next, len(reqs))
 	l.fetchAll(ctx)
 	t.count(l.outcomes)
 	return l.loadMissing(ctx)

@@ -70,9 +70,10 @@ func TestConformanceOfModel(t *testing.T) {
 func TestConformanceStandalone(t *testing.T) {
 	s := startServer(t)
 	c := s.client()
-	runSuite(t, newRedisConn(c), newRedisConn(s.client(func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })), func() {
-		must(t, c.FlushAll(context.Background()).Err())
-	})
+	runSuite(t, newRedisConn(c),
+		newRedisConn(s.client(func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })), func() {
+			must(t, c.FlushAll(context.Background()).Err())
+		})
 }
 
 func TestConformanceCluster(t *testing.T) {
@@ -80,7 +81,8 @@ func TestConformanceCluster(t *testing.T) {
 	c := newClient(t, cl.options()).(*redis.ClusterClient)
 	feeds := newClient(t, cl.options(), func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })
 	runSuite(t, newRedisConn(c), newRedisConn(feeds), func() {
-		must(t, c.ForEachMaster(context.Background(), func(ctx context.Context, n *redis.Client) error { return n.FlushAll(ctx).Err() }))
+		must(t, c.ForEachMaster(context.Background(),
+			func(ctx context.Context, n *redis.Client) error { return n.FlushAll(ctx).Err() }))
 	})
 }
 
@@ -131,7 +133,8 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 				got := make([]cache.Entry, 1)
 				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
 				if c.reads != want || !got[0].At.Covers(m.Last(1)) {
-					t.Errorf("%s: lookup %d read the header %d times, want %d; entry %+v", step.desc, i+1, c.reads, want, got[0])
+					t.Errorf("%s: lookup %d read the header %d times, want %d; entry %+v",
+						step.desc, i+1, c.reads, want, got[0])
 				}
 				time.Sleep(2 * time.Millisecond) // Let leases expire.
 			}
@@ -203,11 +206,13 @@ func TestWindowsPerCallAreLimited(t *testing.T) {
 				}
 			}
 			if windows != cache.MaxWindows || rows != len(reqs)/2 || c.windows > cache.MaxWindows {
-				t.Errorf("got %d windows and %d rows for %d requests; up to %d windows per pipeline", windows, rows, len(reqs), c.windows)
+				t.Errorf("got %d windows and %d rows for %d requests; up to %d windows per pipeline",
+					windows, rows, len(reqs), c.windows)
 			}
 		}
 		if s := tier.Stats(); s.Throttled.Load() != 2*cache.MaxWindows || s.Unavailable.Load() > 0 {
-			t.Errorf("got %d throttled and %d unavailable, want 2*MaxWindows and 0", s.Throttled.Load(), s.Unavailable.Load())
+			t.Errorf("got %d throttled and %d unavailable, want 2*MaxWindows and 0",
+				s.Throttled.Load(), s.Unavailable.Load())
 		}
 	})
 }

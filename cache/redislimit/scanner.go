@@ -109,7 +109,8 @@ func (s *scanner) endValue() bool {
 
 func (s *scanner) charge(n int64) error {
 	if s.used += n; s.used > s.limit {
-		return fmt.Errorf("replies are larger than the limit of %d bytes per round trip; look for oversized values with redis-cli --bigkeys", s.limit)
+		return fmt.Errorf("replies are larger than the limit of %d bytes per round trip; "+
+			"look for oversized values with redis-cli --bigkeys", s.limit)
 	}
 	return nil
 }

@@ -63,7 +63,10 @@ var layers = []layer{
 	{"graph/calltrace", nil},
 	{"graph/consistency", []string{"kv/wire"}},
 	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe"}},
-	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe", "kv/expiry"}},
+	{
+		"graph/internal/codec",
+		[]string{"edgelist", "graph", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe", "kv/expiry"},
+	},
 	{"graph/internal/pagecache", []string{"edgelist", "graph", "kv/invariants"}},
 	{"graph/bulk", []string{"edgelist", "graph", "graph/internal/codec", "kv/extsort", "kv/wire"}},
 	{"graph/internal/bytecache", nil},
@@ -79,7 +82,8 @@ var layers = []layer{
 	{"graph/watch", []string{"graph", "graph/changelog", "graph/consistency", "kv", "kv/wire"}},
 	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
 	{"graph/internal/state", []string{
-		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/rowcache", "graph/internal/view", "kv",
+		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache",
+		"graph/internal/rowcache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/wire",
 		"kv/dedupe",
 	}},
@@ -99,7 +103,8 @@ var layers = []layer{
 		"graph/internal/state", "graph/internal/view", "kv",
 	}},
 	{"graph/replica", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache", "graph/internal/rowcache",
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
+		"graph/internal/rowcache",
 		"graph/internal/state", "graph/internal/view", "kv", "kv/shard",
 	}},
 	{"graph/archive", []string{
@@ -112,7 +117,8 @@ var layers = []layer{
 	}},
 	{"graph/store", []string{
 		"graph/changelog",
-		"edgelist", "graph", "graph/consistency", "graph/calltrace", "graph/check", "graph/internal/codec", "graph/internal/outbox",
+		"edgelist", "graph", "graph/consistency", "graph/calltrace", "graph/check", "graph/internal/codec",
+		"graph/internal/outbox",
 		"graph/internal/view", "graph/replica", "graph/snapshot", "kv", "kv/counter",
 		"kv/shard",
 	}},
@@ -144,7 +150,10 @@ var layers = []layer{
 	{"server/health", []string{"graph", "proto/liana/v1"}},
 	{"server/internal/console", []string{"graph", "proto/liana/v1", "server/health"}},
 	{"server/internal/diskspace", []string{"graph"}},
-	{"server/internal/resp", []string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"}},
+	{
+		"server/internal/resp",
+		[]string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"},
+	},
 	{"server/sink", []string{"edgelist", "graph", "graph/changelog", "graph/snapshot", "graph/watch", "server/health"}},
 	{"server/sink/kafkasink", []string{"server/sink"}},
 	{"server/sink/redissink", []string{"graph", "server/sink"}},
@@ -166,13 +175,15 @@ var layers = []layer{
 		"graph/callmux", "graph/protocodec", "kv/wire", "server/internal/connlimit",
 	}},
 	{"server/cluster/internal/clusterbackup", []string{
-		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/auth", "server/peer",
+		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/auth",
+		"server/peer",
 	}},
 	{"server/cluster/internal/clustercheck", []string{
 		"graph", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",
 	}},
 	{"server/tiers", []string{
-		"cache", "cache/rediscache", "edgelist", "graph", "graph/dictionary", "graph/calltrace", "graph/router", "graph/store",
+		"cache", "cache/rediscache", "edgelist", "graph", "graph/dictionary", "graph/calltrace", "graph/router",
+		"graph/store",
 		"graph/query", "proto/liana/v1", "proto/peer/v1", "server/internal/backend", "server/peer",
 	}},
 	{"server/cluster", []string{
@@ -182,13 +193,15 @@ var layers = []layer{
 		"server/internal/backend", "server/internal/diskspace", "server/peer",
 	}},
 	{"server/internal/api", []string{
-		"edgelist", "graph", "graph/consistency", "graph/dictionary", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
+		"edgelist", "graph", "graph/consistency", "graph/dictionary", "graph/check", "graph/query", "graph/replica",
+		"graph/snapshot", "graph/watch",
 		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
 		"server/internal/backend", "server/internal/rpcerr", "server/sink",
 		"kv/counter",
 	}},
 	{"server", []string{
-		"graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard", "proto/liana/v1",
+		"graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard",
+		"proto/liana/v1",
 		"server/auth", "server/health", "server/internal/activity", "server/internal/api",
 		"server/internal/backend", "server/internal/connlimit", "server/internal/console",
 		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",
@@ -220,23 +233,50 @@ var owners = []owner{
 	{"github.com/hashicorp/go-metrics", []string{"kv/shard/..."}, nil},
 	{"go.etcd.io/bbolt", []string{"kv/shard/..."}, nil},
 	{"github.com/klauspost/compress", []string{"kv/backup", "cmd/liana/internal/datafile"}, nil},
-	{"github.com/redis/go-redis/v9", []string{"server/node/...", "cache/rediscache", "server/sink/redissink", "server/sink/sinktest", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, []string{"server/sink"}},
-	{"github.com/twmb/franz-go", []string{"server/sink/kafkasink", "server/sink/sinktest"}, []string{"server/sink", "cmd/..."}},
+	{
+		"github.com/redis/go-redis/v9",
+		[]string{
+			"server/node/...", "cache/rediscache", "server/sink/redissink", "server/sink/sinktest", "cmd/lianad/...",
+			"cmd/lianabench/...", "cmd/liana/...",
+		}, []string{"server/sink"},
+	},
+	{
+		"github.com/twmb/franz-go", []string{"server/sink/kafkasink", "server/sink/sinktest"},
+		[]string{"server/sink", "cmd/..."},
+	},
 	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"}, []string{"server/sink", "cmd/..."}},
-	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
+	{
+		"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"},
+		[]string{"cmd/liana/..."},
+	},
 	{"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},
-	{"github.com/minio/minio-go/v7", []string{"cmd/liana/internal/s3storage/...", "server/testenv/s3test"}, []string{"cmd/liana/..."}},
+	{
+		"github.com/minio/minio-go/v7", []string{"cmd/liana/internal/s3storage/...", "server/testenv/s3test"},
+		[]string{"cmd/liana/..."},
+	},
 	{"github.com/aws/aws-sdk-go-v2", []string{"cmd/liana/internal/s3storage"}, nil},
 	{"github.com/redis/rueidis", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},
 	{"github.com/prometheus/client_golang", []string{"server/..."}, []string{"cmd/lianad/..."}},
 	{"github.com/prometheus/client_model", []string{"server/..."}, nil},
-	{"google.golang.org/grpc", []string{"graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...", "docs/..."}, nil},
-	{"google.golang.org/protobuf", []string{"kv/catalog", "graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/..."}, nil},
+	{
+		"google.golang.org/grpc",
+		[]string{"graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...", "docs/..."},
+		nil,
+	},
+	{
+		"google.golang.org/protobuf",
+		[]string{
+			"kv/catalog", "graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...",
+		}, nil,
+	},
 	{"google.golang.org/genproto", []string{"graph/callmux", "graph/client", "server/...", "cmd/...", "docs/..."}, nil},
-	{"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/internal/web/..."}, []string{"cmd/lianad/e2e"}},
+	{
+		"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/internal/web/..."},
+		[]string{"cmd/lianad/e2e"},
+	},
 	{"github.com/grpc-ecosystem/grpc-gateway/v2", []string{"server/internal/web/..."}, nil},
 	{"github.com/planetscale/vtprotobuf", []string{"proto/..."}, nil},
 	{"github.com/spf13/cobra", []string{"cmd/..."}, nil},
@@ -266,11 +306,26 @@ var unreachable = []struct {
 	pkg     string
 	modules []string
 }{
-	{"edgelist", []string{"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/raft", "google.golang.org/grpc", "google.golang.org/protobuf"}},
+	{
+		"edgelist",
+		[]string{
+			"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/raft", "google.golang.org/grpc",
+			"google.golang.org/protobuf",
+		},
+	},
 	{"graph", []string{"github.com/hashicorp/raft", "net"}},
 	{"graph/internal/state", []string{"github.com/hashicorp/raft", "net", module + "/graph/internal/outbox"}},
-	{"graph/store", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "google.golang.org/grpc", "google.golang.org/protobuf"}},
-	{"server", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "server/internal/connlimit"}},
+	{
+		"graph/store",
+		[]string{
+			"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "google.golang.org/grpc",
+			"google.golang.org/protobuf",
+		},
+	},
+	{
+		"server",
+		[]string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "server/internal/connlimit"},
+	},
 	{"cmd/lianad", []string{"github.com/twmb/franz-go/pkg/kfake"}},
 	{"cmd/liana", []string{"github.com/twmb/franz-go/pkg/kfake"}},
 	{"proto/liana/v1", []string{"github.com/grpc-ecosystem/grpc-gateway/v2"}}, // clients import it
@@ -301,7 +356,9 @@ func (p listedPackage) name() string { return strings.TrimPrefix(p.ImportPath, m
 
 // goList runs `go list` over the whole module with the flags given.
 func goList(flags ...string) (map[string]listedPackage, error) {
-	args := append([]string{"list", "-json=ImportPath,Dir,Doc,Export,Standard,GoFiles,Imports,Deps,TestImports,XTestImports"}, flags...)
+	args := append([]string{
+		"list", "-json=ImportPath,Dir,Doc,Export,Standard,GoFiles,Imports,Deps,TestImports,XTestImports",
+	}, flags...)
 	cmd := exec.Command("go", append(args, "./...")...)
 	cmd.Dir = root
 	var stderr bytes.Buffer

@@ -10,7 +10,9 @@ import (
 
 // unfinishedWork matches markers of unfinished work. They are concatenated so that this file does not
 // match.
-var unfinishedWork = regexp.MustCompile(`\b(` + strings.Join([]string{"TO" + "DO", "FIX" + "ME", "XX" + "X", "HA" + "CK"}, "|") + `)\b`)
+var unfinishedWork = regexp.MustCompile(`\b(` + strings.Join([]string{
+	"TO" + "DO", "FIX" + "ME", "XX" + "X", "HA" + "CK",
+}, "|") + `)\b`)
 
 func TestNoUnfinishedWorkMarkers(t *testing.T) {
 	sourceFiles(t, func(path string, content []byte) {

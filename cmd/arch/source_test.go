@@ -91,7 +91,8 @@ func typeCheck(t *testing.T) []*typedPackage {
 
 func newTypedPackage(name string, fset *token.FileSet, imp types.Importer, sources []string) (*typedPackage, error) {
 	c := &typedPackage{name: name, fset: fset, info: &types.Info{
-		Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{},
+		Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{},
+		Defs: map[*ast.Ident]types.Object{},
 	}}
 	for _, source := range sources {
 		file, err := parser.ParseFile(fset, source, nil, parser.ParseComments|parser.SkipObjectResolution)
@@ -128,18 +129,24 @@ var bans = []struct {
 	instead string
 }{
 	{
-		names:   []string{"os.Exit", "log.Fatal", "log.Fatalf", "log.Fatalln", "log.Panic", "log.Panicf", "log.Panicln"},
+		names: []string{
+			"os.Exit", "log.Fatal", "log.Fatalf", "log.Fatalln", "log.Panic", "log.Panicf", "log.Panicln",
+		},
 		applies: func(file string) bool { return !within(file, "cmd") && !within(file, "docs") },
 		instead: "return an error: only a command ends the process",
 	},
 	{
-		names:   []string{"log.Print", "log.Printf", "log.Println", "fmt.Print", "fmt.Printf", "fmt.Println", "log/slog.Default", "log/slog.SetDefault"},
+		names: []string{
+			"log.Print", "log.Printf", "log.Println", "fmt.Print", "fmt.Printf", "fmt.Println", "log/slog.Default",
+			"log/slog.SetDefault",
+		},
 		applies: func(file string) bool { return !within(file, "docs") }, // Examples print their results.
 		instead: "take a *slog.Logger or an io.Writer",
 	},
 	{
 		names: []string{
-			"time.Now", "time.Since", "time.Until", "time.After", "time.Sleep", "time.NewTimer", "time.NewTicker", "time.AfterFunc",
+			"time.Now", "time.Since", "time.Until", "time.After", "time.Sleep", "time.NewTimer", "time.NewTicker",
+			"time.AfterFunc",
 			"os.Getenv", "os.Hostname", "os.Getpid", "runtime.NumCPU", "runtime.NumGoroutine",
 		},
 		applies: isDeterministic,
@@ -155,7 +162,9 @@ var panics = map[string]string{
 
 // isDeterministic reports whether a file must produce the same state on every replica.
 func isDeterministic(file string) bool {
-	return matches([]string{"edgelist", "kv/counter", "kv/dedupe", "kv/expiry", "graph/internal/codec", "graph/internal/state"}, path.Dir(file))
+	return matches([]string{
+		"edgelist", "kv/counter", "kv/dedupe", "kv/expiry", "graph/internal/codec", "graph/internal/state",
+	}, path.Dir(file))
 }
 
 func TestSourceRules(t *testing.T) {
@@ -203,7 +212,8 @@ func (c *typedPackage) markSorted(list []ast.Stmt, sorted map[*ast.RangeStmt]boo
 			continue
 		}
 		if call, ok := next.X.(*ast.CallExpr); ok {
-			if sel, ok := call.Fun.(*ast.SelectorExpr); ok && strings.HasPrefix(c.qualifiedName(sel.Sel), "slices.Sort") {
+			sel, ok := call.Fun.(*ast.SelectorExpr)
+			if ok && strings.HasPrefix(c.qualifiedName(sel.Sel), "slices.Sort") {
 				sorted[loop] = true
 			}
 		}
@@ -264,7 +274,9 @@ func (c *typedPackage) checkDeclarations(file *ast.File) {
 
 func (c *typedPackage) checkVariable(d *ast.GenDecl, v *ast.ValueSpec) {
 	embedded := func(g *ast.CommentGroup) bool {
-		return g != nil && slices.ContainsFunc(g.List, func(l *ast.Comment) bool { return strings.HasPrefix(l.Text, "//go:embed") })
+		return g != nil && slices.ContainsFunc(g.List, func(l *ast.Comment) bool {
+			return strings.HasPrefix(l.Text, "//go:embed")
+		})
 	}
 	for _, id := range v.Names {
 		if id.Name == "_" || embedded(d.Doc) || embedded(v.Doc) {

@@ -78,7 +78,8 @@ func readTour(text string) ([]step, error) {
 }
 
 func TestReadTour(t *testing.T) {
-	got, err := readTour("text\n```sh\nno part of it\n```\n" + tourMark + "\n```sh\n# a remark\nbin/a b   # → c d\n\nbin/e\n```\n")
+	got, err := readTour("text\n```sh\nno part of it\n```\n" + tourMark +
+		"\n```sh\n# a remark\nbin/a b   # → c d\n\nbin/e\n```\n")
 	want := []step{{8, "bin/a b", "c d"}, {10, "bin/e", ""}}
 	if err != nil || len(got) != 2 || got[0] != want[0] || got[1] != want[1] {
 		t.Errorf("got %v, %v; want %v", got, err, want)
@@ -133,7 +134,8 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 		dir = root
 	}
 	for _, s := range steps {
-		if program, _, _ := strings.Cut(strings.TrimPrefix(s.command, "until "), " "); program != "go" && !strings.HasPrefix(program, "bin/") {
+		program, _, _ := strings.Cut(strings.TrimPrefix(s.command, "until "), " ")
+		if program != "go" && !strings.HasPrefix(program, "bin/") {
 			if _, err := exec.LookPath(program); err != nil && regexp.MustCompile(`^\w+$`).MatchString(program) {
 				t.Logf("%s:%d: skipped because %s is not installed; run .ci/deps", file, s.line, program)
 				continue
@@ -150,7 +152,8 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 // hasPython reports whether the system packages for the Python examples are installed.
 func hasPython(ctx context.Context) bool {
 	_, err := exec.LookPath("/usr/bin/grpc_python_plugin")
-	return err == nil && exec.CommandContext(ctx, "/usr/bin/python3", "-c", "import grpc, google.protobuf, redis").Run() == nil
+	return err == nil &&
+		exec.CommandContext(ctx, "/usr/bin/python3", "-c", "import grpc, google.protobuf, redis").Run() == nil
 }
 
 // runStep runs one command in a shell and checks its output.
@@ -175,7 +178,9 @@ func containsWords(out, text string) bool {
 
 func TestContainsWords(t *testing.T) {
 	const out = "NOTE    LIKES\nnote:7  14\n{\"device\":1}\n"
-	for text, want := range map[string]bool{"": true, "note:7 14": true, "14": true, "device": true, "1": true, "4": false, "note": true, "not": false} {
+	for text, want := range map[string]bool{
+		"": true, "note:7 14": true, "14": true, "device": true, "1": true, "4": false, "note": true, "not": false,
+	} {
 		if containsWords(out, text) != want {
 			t.Errorf("%q in the output: %v, want %v", text, !want, want)
 		}
@@ -201,7 +206,8 @@ type addresses struct{ grpc, http, resp string }
 // substitute replaces the default addresses in a command.
 func (a addresses) substitute(command string) string {
 	port := a.resp[strings.LastIndexByte(a.resp, ':')+1:]
-	return strings.NewReplacer("127.0.0.1:7400", a.grpc, "127.0.0.1:7401", a.http, "127.0.0.1:7402", a.resp, "-p 7402", "-p "+port).Replace(command)
+	return strings.NewReplacer("127.0.0.1:7400", a.grpc, "127.0.0.1:7401", a.http, "127.0.0.1:7402", a.resp,
+		"-p 7402", "-p "+port).Replace(command)
 }
 
 var readyLine = regexp.MustCompile(`\bgrpc=(\S+) http=(\S+) resp=(\S+)`)

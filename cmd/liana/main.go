@@ -18,5 +18,6 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// The first signal stops the command gracefully. A second signal kills the process.
 	context.AfterFunc(ctx, stop)
-	os.Exit(commands.Run(ctx, os.Args[1:], commands.Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Version: version}))
+	os.Exit(commands.Run(ctx, os.Args[1:],
+		commands.Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Version: version}))
 }

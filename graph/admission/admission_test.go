@@ -59,7 +59,8 @@ func (s simulation) run() (share, rejections float64) {
 		})
 	}
 	wg.Wait()
-	return float64(done.Load()) / duration.Seconds() / float64(s.rate), float64(limiter.Stats().Rejected) / duration.Seconds()
+	return float64(done.Load()) / duration.Seconds() / float64(s.rate),
+		float64(limiter.Stats().Rejected) / duration.Seconds()
 }
 
 func TestGoodputUnderLoad(t *testing.T) {
@@ -80,7 +81,8 @@ func TestGoodputUnderLoad(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				if share, rejections := c.run(); share < 0.95 || rejections > c.maxRejections {
-					t.Errorf("goodput is %.2f of capacity with %.1f rejections per second, want 0.95 and at most %v", share, rejections, c.maxRejections)
+					t.Errorf("goodput is %.2f of capacity with %.1f rejections per second, want 0.95 and at most %v",
+						share, rejections, c.maxRejections)
 				}
 			})
 		})

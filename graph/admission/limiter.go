@@ -9,7 +9,8 @@ import (
 )
 
 // ErrOverloaded is returned for a request that was rejected before any of it was executed.
-var ErrOverloaded = errors.New("the server is overloaded and nothing was changed; retry later with fewer concurrent writes")
+var ErrOverloaded = errors.New(
+	"the server is overloaded and nothing was changed; retry later with fewer concurrent writes")
 
 // These constants bound the number of items, such as edge mutations, that a Limiter allows in flight.
 const (

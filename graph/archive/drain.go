@@ -96,7 +96,8 @@ func (n *network) waitUntilDrained(ctx context.Context) error {
 		case started != last:
 			last, lastProgress = started, time.Now()
 		case time.Since(lastProgress) > stallTimeout:
-			return kv.Corruptionf("backup: the shards are inconsistent: delivery of pending cross-shard updates made no progress for %v", stallTimeout)
+			return kv.Corruptionf("backup: the shards are inconsistent: "+
+				"delivery of pending cross-shard updates made no progress for %v", stallTimeout)
 		}
 		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
 			return err

@@ -53,7 +53,8 @@ func NewBuilder(cfg Config) *Builder {
 	cfg.RunBytes = cmp.Or(cfg.RunBytes, 32<<20)
 	cfg.Lists = cmp.Or(cfg.Lists, edgelist.DefaultOptions())
 	b := &Builder{cfg: cfg, sorter: extsort.New(cfg.TempDir, cfg.RunBytes)}
-	b.hash(uint64(cfg.PartBytes), uint64(cfg.Lists.SplitEntries), uint64(cfg.Lists.MaxChildren), uint64(cfg.Lists.MaxPageBytes))
+	b.hash(uint64(cfg.PartBytes), uint64(cfg.Lists.SplitEntries), uint64(cfg.Lists.MaxChildren),
+		uint64(cfg.Lists.MaxPageBytes))
 	if cfg.KeepLast {
 		b.hash(1)
 	}
@@ -101,7 +102,10 @@ func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation) error {
 //	slot [12] | vertex type [16] | vertex ID [64] | edge type [28] | direction [8] | neighbor [64]
 func sortKey(l graph.ListKey, neighbor uint64) extsort.Key {
 	v := l.Vertex
-	return extsort.Key{uint64(graph.SlotOf(v))<<52 | uint64(v.Type)<<36 | v.ID>>28, v.ID<<36 | uint64(l.Type)<<8 | uint64(l.Dir), neighbor}
+	return extsort.Key{
+		uint64(graph.SlotOf(v))<<52 | uint64(v.Type)<<36 | v.ID>>28,
+		v.ID<<36 | uint64(l.Type)<<8 | uint64(l.Dir), neighbor,
+	}
 }
 
 func listOf(k extsort.Key) graph.ListKey {
@@ -114,7 +118,9 @@ func listOf(k extsort.Key) graph.ListKey {
 // must be sorted by slot and cover all slots.
 //
 // Edges that were added without a time get times one microsecond apart, the last of which is now.
-func (b *Builder) Build(shards []graph.ShardDescriptor, now int64, emit func(p graph.UploadPart, done float64) error) (uint64, error) {
+func (b *Builder) Build(
+	shards []graph.ShardDescriptor, now int64, emit func(p graph.UploadPart, done float64) error,
+) (uint64, error) {
 	var read uint64
 	parts := &partWriter{shards: shards, limit: b.cfg.PartBytes, emit: func(p graph.UploadPart) error {
 		p.Digest = b.digest
@@ -166,7 +172,8 @@ func (w *listWriter) add(r *extsort.Record) (err error) {
 	case !w.keepLast:
 		return nil
 	}
-	w.key, w.edge = r.Key, edgelist.Edge{Neighbor: r.Key[2], Time: int64(r.Value), Props: append(w.edge.Props[:0], r.Data...)}
+	w.key = r.Key
+	w.edge = edgelist.Edge{Neighbor: r.Key[2], Time: int64(r.Value), Props: append(w.edge.Props[:0], r.Data...)}
 	if w.edge.Time < 0 {
 		w.edge.Time = w.timeBase - w.edge.Time
 	}

@@ -55,7 +55,9 @@ func run(t *testing.T, test func(*testing.T, *env)) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &env{handle: echo, stopping: make(chan struct{})}
 		e.grpc = grpc.NewServer(grpc.MaxRecvMsgSize(64<<10), grpc.WaitForHandlers(true),
-			grpc.StreamInterceptor(func(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+			grpc.StreamInterceptor(func(
+				srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
+			) error {
 				e.streams.Add(1)
 				defer e.streams.Add(-1)
 				return handle(srv, ss)
@@ -66,7 +68,9 @@ func run(t *testing.T, test func(*testing.T, *env)) {
 		go func() { _ = e.grpc.Serve(listener) }()
 		conn, err := grpc.NewClient("passthrough:///test", grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithInitialWindowSize(64<<10),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				return listener.DialContext(ctx)
+			}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -229,7 +233,9 @@ func TestMalformedFrameEndsOnlyItsStream(t *testing.T) {
 	call := record{kind: kindCall, method: []byte(testMethod)}
 	run(t, func(t *testing.T, e *env) {
 		tooLarge := record{kind: kindCancel, payload: make([]byte, 62<<10)}.appendTo(nil)
-		for _, records := range [][]byte{{0xff}, record{kind: kindEnd}.appendTo(nil), call.appendTo(call.appendTo(nil)), tooLarge} {
+		for _, records := range [][]byte{
+			{0xff}, record{kind: kindEnd}.appendTo(nil), call.appendTo(call.appendTo(nil)), tooLarge,
+		} {
 			raw, _ := e.client.rpc.Multiplex(t.Context())
 			err := raw.Send(&pb.CallFrame{Records: records})
 			for err == nil {
@@ -246,7 +252,9 @@ func TestClientThatDoesNotReadIsLimited(t *testing.T) {
 		e.handle = func(context.Context, string) (string, error) { return strings.Repeat("x", 8<<10), nil }
 		raw, _ := e.client.rpc.Multiplex(t.Context())
 		for id := range uint32(2 * maxStreamCalls) {
-			_ = raw.Send(&pb.CallFrame{Records: record{kind: kindCall, id: id, method: []byte(testMethod)}.appendTo(nil)})
+			_ = raw.Send(&pb.CallFrame{
+				Records: record{kind: kindCall, id: id, method: []byte(testMethod)}.appendTo(nil),
+			})
 			synctest.Wait()
 		}
 		if n := e.started.Load(); n < maxStreamCalls || n > maxStreamCalls+100 {
@@ -263,7 +271,9 @@ func TestClientThatDoesNotReadLosesItsStream(t *testing.T) {
 		for range maxServerCalls / maxStreamCalls {
 			raw, _ = e.client.rpc.Multiplex(t.Context())
 			for id := range uint32(maxStreamCalls + 100) {
-				_ = raw.Send(&pb.CallFrame{Records: record{kind: kindCall, id: id, method: []byte(testMethod)}.appendTo(nil)})
+				_ = raw.Send(&pb.CallFrame{
+					Records: record{kind: kindCall, id: id, method: []byte(testMethod)}.appendTo(nil),
+				})
 				synctest.Wait()
 			}
 		}

@@ -107,7 +107,8 @@ func (s *serverStream) receiveLoop() {
 
 func (s *serverStream) dispatch(records []byte) (err error) {
 	if len(records) > maxCallFrameBytes {
-		return status.Errorf(codes.InvalidArgument, "records: got %d bytes (allowed: %d)", len(records), maxCallFrameBytes)
+		return status.Errorf(codes.InvalidArgument, "records: got %d bytes (allowed: %d)",
+			len(records), maxCallFrameBytes)
 	}
 	if cap(records) > 2*maxCallFrameBytes { // If a message repeats the field, decoding reuses the earlier buffer.
 		records = bytes.Clone(records)
@@ -135,7 +136,8 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 
 func (s *serverStream) enqueueLocked(r record, now time.Time) {
 	m := s.server.methods[string(r.method)]
-	if m == nil || s.draining || len(r.payload) > MaxRequestBytes || len(s.calls) >= maxStreamCalls || !s.server.reserve() {
+	if m == nil || s.draining || len(r.payload) > MaxRequestBytes || len(s.calls) >= maxStreamCalls ||
+		!s.server.reserve() {
 		s.wakeSpareLocked() // respondLocked may block, and queued calls must not wait for it.
 		s.respondLocked(record{kind: kindDeclined, id: r.id})
 		return

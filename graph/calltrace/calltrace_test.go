@@ -15,7 +15,8 @@ func TestStringListsSteps(t *testing.T) {
 	nested.End()
 	outer.End()
 	Start(ctx, "log")
-	if got := trace.String(); !regexp.MustCompile(`^redis \d+\.\d-\d+\.\d, storage \d+\.\d-\d+\.\d, log \d+\.\d-$`).MatchString(got) {
+	if got := trace.String(); !regexp.MustCompile(`^redis \d+\.\d-\d+\.\d, storage \d+\.\d-\d+\.\d, log \d+\.\d-$`).
+		MatchString(got) {
 		t.Errorf("%q", got)
 	}
 	for range 100 {

@@ -75,7 +75,9 @@ func (f *faultFixture) copyListFromTwin(l graph.ListKey) {
 }
 
 func (f *faultFixture) counterKey() []byte {
-	return codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: graph.Vertex{Type: f.like.From, ID: author}, Metric: 1})
+	return codec.AppendCounterKey(nil, &graph.CounterRef{
+		Vertex: graph.Vertex{Type: f.like.From, ID: author}, Metric: 1,
+	})
 }
 
 // corruptQuota stores a malformed quota row in a slot.
@@ -126,11 +128,21 @@ func newFaultFixture(t *testing.T) *faultFixture {
 // Both the offline and the online check must find each kind of fault.
 func TestCheckFindsEachKindOfFault(t *testing.T) {
 	for want, corrupt := range map[string]func(f *faultFixture){
-		"like edge user:7 -> note:2: the inverse edge has no forward edge": func(f *faultFixture) { f.deleteList(f.like.ForwardList(7)) },
-		"like edge user:7 -> note:2: the inverse edge is missing":          func(f *faultFixture) { f.deleteList(f.like.InverseList(2)) },
-		"has time 100, but the inverse edge has time 101":                  func(f *faultFixture) { f.copyListFromTwin(f.like.InverseList(2)) },
-		"have different properties":                                        func(f *faultFixture) { f.copyListFromTwin(f.like.InverseList(3)) },
-		"note:5: the inverse edge is missing":                              func(f *faultFixture) { f.copyListFromTwin(f.like.ForwardList(8)) },
+		"like edge user:7 -> note:2: the inverse edge has no forward edge": func(f *faultFixture) {
+			f.deleteList(f.like.ForwardList(7))
+		},
+		"like edge user:7 -> note:2: the inverse edge is missing": func(f *faultFixture) {
+			f.deleteList(f.like.InverseList(2))
+		},
+		"has time 100, but the inverse edge has time 101": func(f *faultFixture) {
+			f.copyListFromTwin(f.like.InverseList(2))
+		},
+		"have different properties": func(f *faultFixture) {
+			f.copyListFromTwin(f.like.InverseList(3))
+		},
+		"note:5: the inverse edge is missing": func(f *faultFixture) {
+			f.copyListFromTwin(f.like.ForwardList(8))
+		},
 		"derived counter is 102, but its edges add up to 101": func(f *faultFixture) {
 			key := f.counterKey()
 			row, err := f.twin.Get(nil, key)
@@ -140,7 +152,8 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 		"counter row": func(f *faultFixture) {
 			f.write(func(b kv.Batch) { graphtest.Must(f.t, b.Set(f.counterKey(), []byte("no row"))) })
 		},
-		"counter row 0ffffffe04: .*too short": func(f *faultFixture) { f.corruptQuota(graph.NumSlots - 1) }, // The slot has no other data.
+		// The slot has no other data.
+		"counter row 0ffffffe04: .*too short": func(f *faultFixture) { f.corruptQuota(graph.NumSlots - 1) },
 		"counter row 0000fffe04: .*too short": func(f *faultFixture) { f.corruptQuota(0) },
 		`page .* is missing`: func(f *faultFixture) {
 			rows := f.rows(f.store, f.like.InverseList(1))
@@ -164,7 +177,8 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 			l := f.like.InverseList(2)
 			for shard := range uint32(4) {
 				f.write(func(b kv.Batch) {
-					graphtest.Must(f.t, b.Set(codec.AppendHeadKey(codec.AppendLocalKey(nil, shard, codec.LocalTree), l), nil))
+					graphtest.Must(f.t,
+						b.Set(codec.AppendHeadKey(codec.AppendLocalKey(nil, shard, codec.LocalTree), l), nil))
 				})
 			}
 		},
@@ -245,7 +259,10 @@ func TestCheckDuringWrites(t *testing.T) {
 			for !stop.Load() {
 				batch := make([]graph.Mutation, 20)
 				for i := range batch {
-					batch[i] = graph.Mutation{Op: graph.Op(1 + rng.Intn(3)), Type: like, Src: uint64(rng.Intn(200)), Dst: uint64(rng.Intn(20))}
+					batch[i] = graph.Mutation{
+						Op: graph.Op(1 + rng.Intn(3)), Type: like, Src: uint64(rng.Intn(200)),
+						Dst: uint64(rng.Intn(20)),
+					}
 					if rng.Intn(20) == 0 {
 						batch[i].Type = published
 					}

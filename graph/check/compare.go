@@ -97,7 +97,8 @@ func (c *Comparison) suspectBuckets(
 			total = make([]uint64, len(sums))
 		}
 		if len(sums) != len(total) {
-			return nil, fmt.Errorf("shard %d returned %d hash buckets, want %d: the nodes run different versions", id, len(sums), len(total))
+			return nil, fmt.Errorf("shard %d returned %d hash buckets, want %d: the nodes run different versions",
+				id, len(sums), len(total))
 		}
 		for i := range sums {
 			total[i] += sums[i]
@@ -145,7 +146,8 @@ func (c *Comparison) confirmEdges(ctx context.Context, edges []suspect) error {
 func (c *Comparison) shardAt(at location) uint32 { return c.ShardOf(graph.SlotOf(at.list.Vertex)) }
 
 func (e suspect) unchangedSince(old suspect) bool {
-	return old.states[forward].Before == e.states[forward].After && old.states[inverse].Before == e.states[inverse].After
+	return old.states[forward].Before == e.states[forward].After &&
+		old.states[inverse].Before == e.states[inverse].After
 }
 
 // caughtUp reports whether a mismatch between two shards can no longer be explained by outbox records in
@@ -199,7 +201,8 @@ func (c *Comparison) reportEdge(e suspect) {
 	}
 	src, dst := e.at[forward], e.at[inverse]
 	c.Report.Faultf("%s edge %s -> %s: %s (source in shard %d, destination in shard %d)",
-		kind, c.Schema.DescribeVertex(src.list.Vertex), c.Schema.DescribeVertex(dst.list.Vertex), problem, c.shardAt(src), c.shardAt(dst))
+		kind, c.Schema.DescribeVertex(src.list.Vertex), c.Schema.DescribeVertex(dst.list.Vertex), problem,
+		c.shardAt(src), c.shardAt(dst))
 	if repairs := &c.Report.Repairs; len(repairs.Edges) < maxEdgeRepairs {
 		repairs.Edges = append(repairs.Edges, e.name)
 	}

@@ -50,14 +50,28 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 		faults, skipped uint64
 		finding         string
 	}{
-		"lost":             {[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(0, 9, 0, 5, 1)}, 1, 0, "inverse edge is missing"},
-		"orphaned inverse": {[]Observation{observed(0, 5, 5, 0, 2)}, []Observation{observed(7, 9, 0, 5, 1)}, 1, 0, "has no forward edge"},
-		"different time":   {[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(8, 9, 0, 5, 1)}, 1, 0, "time 7, but the inverse edge has time 8"},
-		"in flight":        {[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(0, 9, 0, 4, 1), observed(0, 9, 0, 4, 1), observed(7, 10, 0, 5, 1)}, 0, 0, ""},
-		"lagging sender":   {[]Observation{observed(0, 4, 4, 0, 2), observed(0, 4, 4, 0, 2), observed(7, 5, 5, 0, 2)}, []Observation{observed(7, 9, 0, 5, 1)}, 0, 0, ""},
-		"never delivered":  {[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(0, 9, 0, 4, 1)}, 0, 1, ""},
-		"always changing":  {alwaysChanging(), []Observation{observed(0, 9, 0, 100, 1)}, 0, 1, ""},
-		"slot moved":       {[]Observation{moved}, []Observation{observed(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"lost": {
+			[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(0, 9, 0, 5, 1)}, 1, 0,
+			"inverse edge is missing",
+		},
+		"orphaned inverse": {
+			[]Observation{observed(0, 5, 5, 0, 2)}, []Observation{observed(7, 9, 0, 5, 1)}, 1, 0, "has no forward edge",
+		},
+		"different time": {
+			[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(8, 9, 0, 5, 1)}, 1, 0,
+			"time 7, but the inverse edge has time 8",
+		},
+		"in flight": {
+			[]Observation{observed(7, 5, 5, 0, 2)},
+			[]Observation{observed(0, 9, 0, 4, 1), observed(0, 9, 0, 4, 1), observed(7, 10, 0, 5, 1)}, 0, 0, "",
+		},
+		"lagging sender": {
+			[]Observation{observed(0, 4, 4, 0, 2), observed(0, 4, 4, 0, 2), observed(7, 5, 5, 0, 2)},
+			[]Observation{observed(7, 9, 0, 5, 1)}, 0, 0, "",
+		},
+		"never delivered": {[]Observation{observed(7, 5, 5, 0, 2)}, []Observation{observed(0, 9, 0, 4, 1)}, 0, 1, ""},
+		"always changing": {alwaysChanging(), []Observation{observed(0, 9, 0, 100, 1)}, 0, 1, ""},
+		"slot moved":      {[]Observation{moved}, []Observation{observed(0, 9, 0, 4, 1)}, 0, 1, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			comparison := newComparison(scriptedSource{script: map[uint32][]Observation{1: c.src, 2: c.dst}})
@@ -68,8 +82,10 @@ func TestMismatchIsConfirmedOnlyAfterPendingDeliveries(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				graphtest.Must(t, comparison.confirmEdges(t.Context(), []suspect{{name: edge, at: at}}))
 			})
-			if comparison.Report.Faults != c.faults || comparison.Report.Skipped != c.skipped || !strings.Contains(strings.Join(comparison.Report.Findings, "\n"), c.finding) {
-				t.Errorf("unexpected report: %d faults, %d skipped: %q", comparison.Report.Faults, comparison.Report.Skipped, comparison.Report.Findings)
+			if comparison.Report.Faults != c.faults || comparison.Report.Skipped != c.skipped ||
+				!strings.Contains(strings.Join(comparison.Report.Findings, "\n"), c.finding) {
+				t.Errorf("unexpected report: %d faults, %d skipped: %q",
+					comparison.Report.Faults, comparison.Report.Skipped, comparison.Report.Findings)
 			}
 		})
 	}

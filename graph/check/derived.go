@@ -85,7 +85,8 @@ func (s derivedSums) add(parts ...DerivedPart) {
 
 func (s derivedSums) sorted() []DerivedPart {
 	return slices.SortedFunc(maps.Values(s), func(a, b DerivedPart) int {
-		return cmp.Or(cmp.Compare(a.Owner.Type, b.Owner.Type), cmp.Compare(a.Owner.ID, b.Owner.ID), cmp.Compare(a.Metric, b.Metric))
+		return cmp.Or(cmp.Compare(a.Owner.Type, b.Owner.Type), cmp.Compare(a.Owner.ID, b.Owner.ID),
+			cmp.Compare(a.Metric, b.Metric))
 	})
 }
 
@@ -123,7 +124,9 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 // findWrongDerived returns the derived counters that differ from their edge counts by the same
 // amount in two comparisons. A single comparison can report a false mismatch if hash slots move to
 // another shard while it runs.
-func (c *Comparison) findWrongDerived(ctx context.Context, buckets []uint32) (wrong derivedSums, conclusive bool, err error) {
+func (c *Comparison) findWrongDerived(
+	ctx context.Context, buckets []uint32,
+) (wrong derivedSums, conclusive bool, err error) {
 	var prev derivedSums
 	for range maxDerivedAttempts {
 		start := time.Now()
@@ -132,7 +135,9 @@ func (c *Comparison) findWrongDerived(ctx context.Context, buckets []uint32) (wr
 		case err != nil:
 			return nil, false, err
 		case ok && (len(cur) == 0 || prev != nil):
-			maps.DeleteFunc(cur, func(k derivedKey, p DerivedPart) bool { return prev[k].Value-prev[k].Sum != p.Value-p.Sum })
+			maps.DeleteFunc(cur, func(k derivedKey, p DerivedPart) bool {
+				return prev[k].Value-prev[k].Sum != p.Value-p.Sum
+			})
 			return cur, true, nil
 		case ok:
 			prev = cur
@@ -267,7 +272,9 @@ func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn
 // forEachContribution calls fn for each vertex in the owners list, with the amount that
 // owners.Vertex contributes to that vertex's derived counter. For example, a note contributes its
 // number of likes to each of its authors.
-func forEachContribution(ctx context.Context, v *view.View, owners graph.ListKey, d *graph.Derived, fn func(DerivedPart)) error {
+func forEachContribution(
+	ctx context.Context, v *view.View, owners graph.ListKey, d *graph.Derived, fn func(DerivedPart),
+) error {
 	if !v.Backfills.Includes(d, owners.Vertex) {
 		return nil
 	}
@@ -276,7 +283,9 @@ func forEachContribution(ctx context.Context, v *view.View, owners graph.ListKey
 		return err
 	}
 	return forEachInList(ctx, v, owners, func(e *edgelist.Edge) error {
-		fn(DerivedPart{Owner: graph.Vertex{Type: d.Vertex, ID: e.Neighbor}, Metric: d.Metric, Sum: int64(counted.Count())})
+		fn(DerivedPart{
+			Owner: graph.Vertex{Type: d.Vertex, ID: e.Neighbor}, Metric: d.Metric, Sum: int64(counted.Count()),
+		})
 		return nil
 	})
 }

@@ -55,7 +55,9 @@ func TestDerivedBucketsRevealWrongCounter(t *testing.T) {
 }
 
 func newComparison(s *store.Store) *check.Comparison {
-	c := &check.Comparison{Source: s.Checker, ShardOf: s.Meta().ShardOf, Schema: s.Meta().Schema(), Seed: 7, Report: &check.Report{}}
+	c := &check.Comparison{
+		Source: s.Checker, ShardOf: s.Meta().ShardOf, Schema: s.Meta().Schema(), Seed: 7, Report: &check.Report{},
+	}
 	for id := range s.Meta().Owners() {
 		c.Shards = append(c.Shards, uint32(id))
 	}
@@ -87,10 +89,15 @@ func TestDerivedCountersAreVerifiedUnderLoad(t *testing.T) {
 			for !stop.Load() {
 				batch := make([]graph.Mutation, 10)
 				for i := range batch {
-					batch[i] = graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: like, Src: uint64(1 + rng.Intn(30)), Dst: uint64(1 + rng.Intn(20))}
+					batch[i] = graph.Mutation{
+						Op: graph.Op(1 + rng.Intn(2)), Type: like, Src: uint64(1 + rng.Intn(30)),
+						Dst: uint64(1 + rng.Intn(20)),
+					}
 				}
 				if rng.Intn(4) == 0 {
-					batch[0] = graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: published, Src: author, Dst: uint64(1 + rng.Intn(20))}
+					batch[0] = graph.Mutation{
+						Op: graph.Op(1 + rng.Intn(2)), Type: published, Src: author, Dst: uint64(1 + rng.Intn(20)),
+					}
 				}
 				if _, _, err := node.Store.Mutate(context.Background(), batch, graph.WaitForward); err != nil {
 					t.Errorf("seed %d: %v", seed, err)

@@ -43,9 +43,17 @@ func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
 		notes, author   *derivedStub
 		faults, skipped uint64
 	}{
-		"right": {&derivedStub{others: DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: DerivedParts{Parts: part(1, 6)}}, 0, 0},
-		"wrong": {&derivedStub{others: DerivedParts{Parts: part(5, 0)}}, &derivedStub{own: DerivedParts{Parts: part(0, 4)}}, 1, 0},
-		"retry": {&derivedStub{others: DerivedParts{Retry: true}}, &derivedStub{own: DerivedParts{Parts: part(0, 4)}}, 0, 1},
+		"right": {
+			&derivedStub{others: DerivedParts{Parts: part(5, 0)}},
+			&derivedStub{own: DerivedParts{Parts: part(1, 6)}}, 0, 0,
+		},
+		"wrong": {
+			&derivedStub{others: DerivedParts{Parts: part(5, 0)}},
+			&derivedStub{own: DerivedParts{Parts: part(0, 4)}}, 1, 0,
+		},
+		"retry": {
+			&derivedStub{others: DerivedParts{Retry: true}}, &derivedStub{own: DerivedParts{Parts: part(0, 4)}}, 0, 1,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -57,8 +65,10 @@ func TestDerivedCountersAreComparedAcrossShards(t *testing.T) {
 			if err := comparison.CheckDerived(context.Background()); err != nil {
 				t.Fatal(err)
 			}
-			if comparison.Report.Faults != c.faults || comparison.Report.Skipped != c.skipped || len(comparison.Report.Repairs.Derived) != int(c.faults) {
-				t.Errorf("unexpected report: %d faults, %d skipped: %s", comparison.Report.Faults, comparison.Report.Skipped, fmt.Sprint(comparison.Report.Findings))
+			if comparison.Report.Faults != c.faults || comparison.Report.Skipped != c.skipped ||
+				len(comparison.Report.Repairs.Derived) != int(c.faults) {
+				t.Errorf("unexpected report: %d faults, %d skipped: %s",
+					comparison.Report.Faults, comparison.Report.Skipped, fmt.Sprint(comparison.Report.Findings))
 			}
 			if got := c.notes.requests[1].Received[2]; got != 77 {
 				t.Errorf("contributions were read at position %d, want 77", got)

@@ -23,7 +23,9 @@ type Entry struct {
 // newEntry returns the Entry and hash bucket for edge e of list l. For a symmetric edge, the vertex
 // with the smaller ID is treated as the source. paired is false for a symmetric self-loop, which is
 // stored only once.
-func newEntry(seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) (entry Entry, bucket uint64, paired bool) {
+func newEntry(
+	seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge,
+) (entry Entry, bucket uint64, paired bool) {
 	entry.EdgeName = graph.EdgeName{Type: def.ID, Src: l.Vertex.ID, Dst: e.Neighbor, Hidden: l.Dir >= graph.HiddenOut}
 	entry.Forward = !l.IsInverse()
 	if def.Symmetric {
@@ -100,7 +102,9 @@ func (c *Checker) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]ui
 }
 
 // FindEdges implements [Source].
-func (c *Checker) FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) (found []Entry, err error) {
+func (c *Checker) FindEdges(
+	ctx context.Context, shard uint32, seed uint64, buckets []uint32,
+) (found []Entry, err error) {
 	wanted := bucketSet(buckets)
 	err = c.withView(shard, func(v *view.View) error {
 		return forEachEntry(ctx, v, nil, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
@@ -156,7 +160,8 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	obs.Sent, obs.Received = streamPositions(streams)
 	for i, at := range locations {
 		entry, slot := &obs.Entries[i], graph.SlotOf(at.list.Vertex)
-		if entry.Moved = entry.Moved || v.Schema == nil || v.Schema.EdgeTypeDropped(at.list.Type) || !v.Serves(slot); entry.Moved {
+		entry.Moved = entry.Moved || v.Schema == nil || v.Schema.EdgeTypeDropped(at.list.Type) || !v.Serves(slot)
+		if entry.Moved {
 			continue
 		}
 		if err := entry.read(v, seed, entries[i].EdgeName, at); err != nil {

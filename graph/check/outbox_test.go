@@ -34,7 +34,8 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 				return codec.DeliverResult{Rejected: "another epoch"}
 			}, &codec.Stream{Remote: 1, Last: 1, Reach: 1})
 			r := mustCheck(t, host)
-			found := strings.Contains(strings.Join(r.Findings, "\n"), "outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 was rejected: another epoch")
+			found := strings.Contains(strings.Join(r.Findings, "\n"),
+				"outbox to shard 1 has been stuck for 10s: delivery from shard 0 to 1 was rejected: another epoch")
 			if found == recovers || (r.Faults == 0) != recovers {
 				t.Errorf("recovers %v: %d faults: %q", recovers, r.Faults, r.Findings)
 			}

@@ -51,7 +51,9 @@ type LostList struct {
 // FindLostLists finds and reconstructs unreadable forward lists without modifying the store. The
 // store must contain all shards, and no server may have it open. lostInverse is the number of
 // unreadable inverse lists, whose edges are missing from the result.
-func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs) (lost []LostList, lostInverse int, err error) {
+func FindLostLists(
+	ctx context.Context, store kv.Store, logs StoppedLogs,
+) (lost []LostList, lostInverse int, err error) {
 	s := newScan(nil)
 	host := offlineHost{}
 	defer host.close()
@@ -60,7 +62,8 @@ func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs) (lost 
 		return nil, 0, err
 	}
 	if slices.Contains(s.views.bySlot[:], nil) {
-		return nil, 0, errors.New("cannot rebuild lists because some shards and their inverse edges are on other nodes; restore a backup instead")
+		return nil, 0, errors.New("cannot rebuild lists because some shards and their inverse edges are on other " +
+			"nodes; restore a backup instead")
 	}
 	if err := s.verifyRows(ctx); err != nil {
 		return nil, 0, err
@@ -154,7 +157,8 @@ func (b *listRebuilder) applyRecord(rec *codec.Record) {
 	}
 	dst := rec.List.Vertex.ID
 	switch {
-	case rec.Kind == codec.RecDelete, rec.Kind == codec.RecDeleteHidden, rec.Kind == codec.RecSync && rec.Bits == codec.SyncAbsent:
+	case rec.Kind == codec.RecDelete, rec.Kind == codec.RecDeleteHidden, rec.Kind == codec.RecSync &&
+		rec.Bits == codec.SyncAbsent:
 		delete(edges, dst)
 	case rec.Kind == codec.RecHide, rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden:
 		edges[dst] = recoveredEdge{edgelist.Edge{Neighbor: dst, Time: rec.Time, Props: edges[dst].Props}, true}

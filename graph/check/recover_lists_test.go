@@ -49,7 +49,9 @@ func TestShardRestartsAfterListRecovery(t *testing.T) {
 	n.Open()
 	writeCtx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if r, _, err := n.Store.Mutate(writeCtx, []graph.Mutation{{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: 101, Time: 101}}, graph.WaitBoth); err != nil || r[0].Err == nil {
+	if r, _, err := n.Store.Mutate(writeCtx, []graph.Mutation{
+		{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: 101, Time: 101},
+	}, graph.WaitBoth); err != nil || r[0].Err == nil {
 		t.Fatalf("write to an unreadable list: got %v, %v; want a failed mutation", r, err)
 	}
 	n.Close()
@@ -77,9 +79,13 @@ func TestShardRestartsAfterListRecovery(t *testing.T) {
 }
 
 // recoverAndCompare rebuilds the lost lists and compares them with their original edges.
-func recoverAndCompare(t *testing.T, n *storetest.Node, original map[graph.ListKey][]edgelist.Edge, want []graph.ListKey) {
+func recoverAndCompare(
+	t *testing.T, n *storetest.Node, original map[graph.ListKey][]edgelist.Edge, want []graph.ListKey,
+) {
 	t.Helper()
-	node, err := shard.OpenNode(shard.NodeConfig{State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db")})
+	node, err := shard.OpenNode(shard.NodeConfig{
+		State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db"),
+	})
 	graphtest.Must(t, err)
 	defer node.Close()
 	lost, _, err := check.FindLostLists(t.Context(), n.State, node)

@@ -121,7 +121,8 @@ func (c *Checker) MarkCorrupt(_ context.Context, shard uint32, reason string) er
 		return err
 	}
 	if !r.Fail(kv.Corruptionf("shard %d: %s", shard, reason)) {
-		return fmt.Errorf("shard %d: cannot rebuild the replica because the other replicas do not form a majority", shard)
+		return fmt.Errorf("shard %d: cannot rebuild the replica because the other replicas do not form a majority",
+			shard)
 	}
 	return nil
 }

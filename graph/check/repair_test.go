@@ -123,7 +123,8 @@ func TestVertexJobRequiresRepairOfCorruptList(t *testing.T) {
 	})
 	f.node.Open()
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexDelete} {
-		if _, err := f.node.Store.VertexJob(ctx, op, note); err == nil || !strings.Contains(err.Error(), "liana check --repair first") {
+		_, err := f.node.Store.VertexJob(ctx, op, note)
+		if err == nil || !strings.Contains(err.Error(), "liana check --repair first") {
 			t.Errorf("operation %d: got %v, want an error that suggests a repair", op, err)
 		}
 	}
@@ -139,7 +140,8 @@ func TestVertexJobRequiresRepairOfCorruptList(t *testing.T) {
 
 func (f *faultFixture) has(def *graph.EdgeTypeDef, src, dst uint64) bool {
 	exists := make([]bool, 1)
-	_, err := storetest.HasEdges(context.Background(), f.node.Store, graph.ReadOptions{Level: graph.Linearizable}, def.ID, []uint64{src}, []uint64{dst}, exists)
+	_, err := storetest.HasEdges(context.Background(), f.node.Store, graph.ReadOptions{Level: graph.Linearizable},
+		def.ID, []uint64{src}, []uint64{dst}, exists)
 	graphtest.Must(f.t, err)
 	return exists[0]
 }
@@ -163,7 +165,8 @@ func startLikeWriters(t *testing.T, f *faultFixture) (stop func() map[[2]uint64]
 			for n := 0; !end.Load() || n < 50; n++ {
 				e := [2]uint64{uint64(1000*(i+1) + rng.Intn(20)), uint64(1 + rng.Intn(6))}
 				op := graph.Op(1 + rng.Intn(2))
-				if _, _, err := s.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: f.like.ID, Src: e[0], Dst: e[1]}}, graph.WaitBoth); err != nil {
+				if _, _, err := s.Mutate(context.Background(),
+					[]graph.Mutation{{Op: op, Type: f.like.ID, Src: e[0], Dst: e[1]}}, graph.WaitBoth); err != nil {
 					t.Errorf("concurrent write: %v", err)
 					return
 				}

@@ -28,7 +28,8 @@ func mustCheck(t *testing.T, host fakeHost) Report {
 // while a delivery is in flight or the sender's replica lags.
 func TestCheckToleratesLaggingReplicas(t *testing.T) {
 	rows := kvtest.NewMem(graph.Merger())
-	sender, lagging, receiver := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 0, 2), graphtest.OpenInitialized(t, rows, 1, 2)
+	sender, lagging, receiver := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t,
+		0, 2), graphtest.OpenInitialized(t, rows, 1, 2)
 	for _, m := range []*state.Machine{sender, lagging, receiver} {
 		defer m.Close()
 	}
@@ -48,7 +49,8 @@ func TestCheckToleratesLaggingReplicas(t *testing.T) {
 	}
 	// Delete the inverse edge without moving the receiver's cursor back.
 	b := rows.NewBatch()
-	graphtest.Must(t, b.Delete(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In})))
+	graphtest.Must(t, b.Delete(codec.AppendHeadKey(nil,
+		graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In})))
 	graphtest.Must(t, b.Commit(kv.NoSync))
 	graphtest.Must(t, b.Close())
 	graphtest.Must(t, receiver.RenewView())
@@ -71,7 +73,8 @@ func TestChecksumCoversAllEdgeFields(t *testing.T) {
 		v, err := m.Views().Acquire()
 		graphtest.Must(t, err)
 		d := &hasher{v: v, hash: xxhash.New()}
-		graphtest.Must(t, d.addList(context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}))
+		graphtest.Must(t, d.addList(context.Background(),
+			graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}))
 		seen[d.hash.Sum64()] = true
 		v.Release()
 		m.Close()

@@ -66,7 +66,8 @@ func directionName(d graph.Direction) string {
 }
 
 func listName(s *graph.Schema, l graph.ListKey) string {
-	name := fmt.Sprintf("list of %s %s edges of %s", directionName(l.Dir), edgeTypeName(s, l.Type), s.DescribeVertex(l.Vertex))
+	name := fmt.Sprintf("list of %s %s edges of %s",
+		directionName(l.Dir), edgeTypeName(s, l.Type), s.DescribeVertex(l.Vertex))
 	if l.IsInverse() {
 		return name // The vertex is the destination.
 	}

@@ -41,7 +41,9 @@ type scan struct {
 
 func newScan(progress func(Progress)) *scan {
 	seed := rand.Uint64()
-	return &scan{edges: newBuckets(seed), derived: newBuckets(seed), corrupt: map[graph.ListKey]bool{}, progress: progress}
+	return &scan{
+		edges: newBuckets(seed), derived: newBuckets(seed), corrupt: map[graph.ListKey]bool{}, progress: progress,
+	}
 }
 
 // comparison returns a Comparison of the shards in s.views.
@@ -84,7 +86,8 @@ func (s *scan) verifyRows(ctx context.Context) error {
 			continue // The shard is not initialized.
 		}
 		var counted codec.Totals
-		if err := v.Scan(ctx, func(row *view.StoredRow) error { return s.verifyRow(ctx, v, row, &counted) }); err != nil {
+		err := v.Scan(ctx, func(row *view.StoredRow) error { return s.verifyRow(ctx, v, row, &counted) })
+		if err != nil {
 			return err
 		}
 		if err := s.verifyCounterSlots(v); err != nil {
@@ -146,9 +149,11 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		case err != nil:
 			return err
 		case marked && !stats.Tree:
-			s.report.Faultf("%s: the shard's metadata has the list marked as a tree, but it is stored in a single page", listName(v.Schema, l))
+			s.report.Faultf("%s: the shard's metadata has the list marked as a tree, but it is stored in a single page",
+				listName(v.Schema, l))
 		case !marked && stats.Tree:
-			s.report.Faultf("%s: the list is stored as a tree, but not marked as one in the shard's metadata", listName(v.Schema, l))
+			s.report.Faultf("%s: the list is stored as a tree, but not marked as one in the shard's metadata",
+				listName(v.Schema, l))
 		}
 	}
 	list, err := edgelist.Open(src)

@@ -32,9 +32,11 @@ func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
 	case text == "":
 		s.report.LostStringIDs++
 		s.report.Faultf("%s: the string ID of the vertex is missing from the dictionary of shard %d; "+
-			"add one of its edges or set one of its counters again to restore the ID", v.Schema.DescribeVertex(owner), v.Shard)
+			"add one of its edges or set one of its counters again to restore the ID",
+			v.Schema.DescribeVertex(owner), v.Shard)
 	case graph.ValidateStringID("", text) != nil:
-		s.report.Faultf("%s: the string ID in the dictionary of shard %d is malformed", v.Schema.DescribeVertex(owner), v.Shard)
+		s.report.Faultf("%s: the string ID in the dictionary of shard %d is malformed",
+			v.Schema.DescribeVertex(owner), v.Shard)
 	}
 	return nil
 }
@@ -61,12 +63,14 @@ func (r *Report) ResolveStringIDs(schema *graph.Schema, lookup func([]graph.Vert
 	resolved := map[string]string{}
 	for i, text := range lookup(vertices) {
 		if text != "" {
-			resolved[schema.DescribeVertex(vertices[i])] = schema.VertexTypeName(vertices[i].Type) + ":" + strconv.Quote(text)
+			resolved[schema.DescribeVertex(vertices[i])] = schema.VertexTypeName(vertices[i].Type) + ":" +
+				strconv.Quote(text)
 		}
 	}
 	for _, findings := range [][]string{r.Findings, r.Repaired} {
 		for i := range findings {
-			findings[i] = internalID.ReplaceAllStringFunc(findings[i], func(m string) string { return cmp.Or(resolved[m], m) })
+			findings[i] = internalID.ReplaceAllStringFunc(findings[i],
+				func(m string) string { return cmp.Or(resolved[m], m) })
 		}
 	}
 }

@@ -84,7 +84,8 @@ func (c *totalsCheck) finish() {
 			if c.schema.EdgeTypeDropped(t) {
 				continue // Lineage.Base still counts its edges.
 			}
-			c.report.Faultf("shard %d and the shards split from it: %s", f.lineage.Root, describeTotals(c.schema, t, f.deltas[t]))
+			c.report.Faultf("shard %d and the shards split from it: %s",
+				f.lineage.Root, describeTotals(c.schema, t, f.deltas[t]))
 		}
 	}
 }

@@ -77,7 +77,9 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 		// The server disconnects clients that ping more often than every 10 seconds.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 10 * time.Second}),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
+			Backoff: backoff.Config{
+				BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second,
+			},
 			MinConnectTimeout: 5 * time.Second,
 		}),
 	}
@@ -100,7 +102,8 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 		opts = append(opts, grpc.WithResolvers(static))
 	}
 	var err error
-	if ch.ClientConn, err = grpc.NewClient(scheme+":///"+cfg.Addrs[0], append(opts, cfg.DialOptions...)...); err != nil {
+	ch.ClientConn, err = grpc.NewClient(scheme+":///"+cfg.Addrs[0], append(opts, cfg.DialOptions...)...)
+	if err != nil {
 		return nil, fmt.Errorf("liana: %w", err)
 	}
 	return ch, nil

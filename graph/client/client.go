@@ -106,8 +106,12 @@ func (s *Session) saveCookie() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	cookie := http.Cookie{Name: CookieName, Value: s.Token(), Path: "/", HttpOnly: true, Secure: s.secure, SameSite: http.SameSiteLaxMode}
-	others := slices.DeleteFunc(s.header["Set-Cookie"], func(line string) bool { return strings.HasPrefix(line, CookieName+"=") })
+	cookie := http.Cookie{
+		Name: CookieName, Value: s.Token(), Path: "/", HttpOnly: true, Secure: s.secure, SameSite: http.SameSiteLaxMode,
+	}
+	others := slices.DeleteFunc(s.header["Set-Cookie"], func(line string) bool {
+		return strings.HasPrefix(line, CookieName+"=")
+	})
 	s.header["Set-Cookie"] = append(others, cookie.String())
 }
 
@@ -119,7 +123,9 @@ type rpc[Req any, Resp response] func(context.Context, Req, ...grpc.CallOption) 
 
 // read sets *field to the client's consistency options and then sends req. field must point to the
 // Consistency field of req.
-func read[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field **pb.Consistency) (Resp, error) {
+func read[Req any, Resp response](
+	ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field **pb.Consistency,
+) (Resp, error) {
 	if c.linearizable {
 		*field = &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	}
@@ -143,7 +149,9 @@ func read[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, 
 
 // write sets *field to the session's token, if c has a session, and then sends req. field must
 // point to the token field of req.
-func write[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field *string) (Resp, error) {
+func write[Req any, Resp response](
+	ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field *string,
+) (Resp, error) {
 	if c.session == nil {
 		return call(ctx, req)
 	}

@@ -78,11 +78,13 @@ func testEdges(t *testing.T, s *client.Session) {
 	want(t, "{false false -1}", must(s.AddEdge(ctx, e, client.ForwardOnly())))
 	e.Time, e.Properties = time.Unix(5, 0).UTC(), map[string]string{"emoji": "heart"}
 	wantError(t, errorOf(s.UpsertEdge(ctx, e)), client.ErrInvalid)
-	want(t, "{true false -1} {false false -1}", must(s.UpsertEdge(ctx, e, client.Allow1970())), must(s.UpdateEdge(ctx, e, client.Allow1970())))
+	want(t, "{true false -1} {false false -1}", must(s.UpsertEdge(ctx, e, client.Allow1970())),
+		must(s.UpdateEdge(ctx, e, client.Allow1970())))
 	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, client.E(e.Src, e.Type, e.Dst))))
 	want(t, "true [true false]", must(s.HasEdge(ctx, e)),
 		must(s.HasEdges(ctx, []client.Edge{e, client.E(client.V("user", "x"), "like", e.Dst)})))
-	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, client.ReturnCount())), must(s.ToggleEdge(ctx, e, client.Allow1970())))
+	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, client.ReturnCount())),
+		must(s.ToggleEdge(ctx, e, client.Allow1970())))
 	wantError(t, errorOf(s.DeleteEdge(ctx, e, client.WithQuota(client.Quota{Limit: 1}))), client.ErrInvalid)
 	wantError(t, errorOf(s.AddEdge(ctx, client.E(ann, "like", client.V("note", "x")))), client.ErrInvalid)
 
@@ -114,12 +116,16 @@ func testLists(t *testing.T, s *client.Session) {
 	want(t, "150 note:150", len(all), all[149].Dst)
 	page, next, err := s.ListEdges(ctx, a, client.Page{Size: 1, Skip: 2})
 	want(t, "note:148 true", must(page, err)[0].Dst, next != "")
-	want(t, "3 2", must(s.Count(ctx, client.List{Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0), Allow1970: true})),
+	want(t, "3 2", must(s.Count(ctx, client.List{
+		Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0), Allow1970: true,
+	})),
 		must(s.Count(ctx, note.Out("liked_by"))))
-	want(t, "[0 1]", must(s.CountMany(ctx, client.List{Type: "like", NeighborType: "comment"}, []client.Vertex{bob, eve})))
+	want(t,
+		"[0 1]", must(s.CountMany(ctx, client.List{Type: "like", NeighborType: "comment"}, []client.Vertex{bob, eve})))
 	want(t, "note:1 149 151", collect(s.Intersect(ctx, a, b))[0].Vertex, len(collect(s.Difference(ctx, a, b))),
 		len(collect(s.Union(ctx, a, b))))
-	want(t, "note:1", must(s.IntersectMany(ctx, a, client.List{Type: "like"}, []client.Vertex{eve}, 3))[0].Members[0].Vertex)
+	want(t, "note:1",
+		must(s.IntersectMany(ctx, a, client.List{Type: "like"}, []client.Vertex{eve}, 3))[0].Members[0].Vertex)
 	reached, truncated, err := s.Traverse(ctx, client.Traversal{Start: eve,
 		Steps: []client.Step{{Edges: client.Out("like")}, {Edges: client.In("like")}}})
 	want(t, "[{user:bob note:1 2}] false", must(reached, err)[2:], truncated)
@@ -161,7 +167,8 @@ func testCookie(t *testing.T, c *client.Client) {
 	var wg sync.WaitGroup
 	for i := range 40 {
 		wg.Go(func() {
-			must(s.AddEdge(t.Context(), client.E(client.V("user", strconv.Itoa(i)), "like", note), client.ForwardOnly()))
+			must(s.AddEdge(t.Context(), client.E(client.V("user", strconv.Itoa(i)), "like", note),
+				client.ForwardOnly()))
 		})
 	}
 	wg.Wait()
@@ -180,7 +187,8 @@ func testCounterRetries(t *testing.T, s *client.Session) {
 	for _, c := range []client.Counter{{Key: "retried"}, client.V("user", "unknown").Metric("visits")} {
 		id := func(name string) client.WriteOption { return client.WithRequestID(c.Key + name) }
 		for _, value := range []string{"1", "2"} {
-			want(t, "false <nil> true "+value, must(s.DeleteCounter(ctx, c, id("absent"))), s.SetCounter(ctx, c, 7, never, id("set")),
+			want(t, "false <nil> true "+value, must(s.DeleteCounter(ctx, c, id("absent"))),
+				s.SetCounter(ctx, c, 7, never, id("set")),
 				must(s.DeleteCounter(ctx, c, id("present"))), must(s.Incr(ctx, c, 1)).Value)
 		}
 		want(t, "REQUEST_ID_REUSED", reasonOf(s.SetCounter(ctx, c, 8, never, id("set"))))
@@ -209,7 +217,9 @@ edges: [{name: like, from: user, to: [note, comment, tag], inverse: liked_by}]`)
 	c, user := newClient(t, client.Config{Addrs: []string{srv.Addr}}), client.V("user", "9")
 	var edges []client.Edge
 	for i, dstType := range []string{"note", "comment", "comment", "tag", "note"} {
-		edges = append(edges, client.Edge{Src: user, Type: "like", Dst: client.V(dstType, fmt.Sprint(i)), Time: time.Unix(int64(i+1), 0).UTC()})
+		edges = append(edges, client.Edge{
+			Src: user, Type: "like", Dst: client.V(dstType, fmt.Sprint(i)), Time: time.Unix(int64(i+1), 0).UTC(),
+		})
 	}
 	edges[4].Properties = map[string]string{"emoji": "heart"}
 	for _, e := range edges {
@@ -217,9 +227,11 @@ edges: [{name: like, from: user, to: [note, comment, tag], inverse: liked_by}]`)
 	}
 	for i := range edges {
 		for j := i + 1; j <= len(edges); j++ {
-			page, _, err := c.ListEdges(t.Context(), user.Out("like"), client.Page{Order: client.OldestFirst, Skip: uint64(i), Size: j - i})
+			page, _, err := c.ListEdges(t.Context(), user.Out("like"),
+				client.Page{Order: client.OldestFirst, Skip: uint64(i), Size: j - i})
 			want(t, fmt.Sprint(edges[i:j]), must(page, err))
 		}
-		want(t, fmt.Sprint(edges[i:i+1]), collect(c.Edges(t.Context(), edges[i].Dst.Out("liked_by"), client.NewestFirst)))
+		want(t, fmt.Sprint(edges[i:i+1]),
+			collect(c.Edges(t.Context(), edges[i].Dst.Out("liked_by"), client.NewestFirst)))
 	}
 }

@@ -77,7 +77,8 @@ func TestWriteRetries(t *testing.T) {
 		{"RUTC", false, "OK"}, {"LPC", false, "OK"}, {"RF", false, "FORBIDDEN"},
 		{"UF", false, "OUTCOME_UNKNOWN"}, {"TRF", false, "OUTCOME_UNKNOWN"}, {"PUF", false, "INVERSE_PENDING"},
 		{"UQ", false, "QUOTA_EXCEEDED"},
-		{"RC", true, "OK"}, {"U", true, "OUTCOME_UNKNOWN"}, {"T", true, "OUTCOME_UNKNOWN"}, {"L", true, "OUTCOME_UNKNOWN"},
+		{"RC", true, "OK"}, {"U", true, "OUTCOME_UNKNOWN"}, {"T", true, "OUTCOME_UNKNOWN"},
+		{"L", true, "OUTCOME_UNKNOWN"},
 		{"P", true, "INVERSE_PENDING"},
 	} {
 		t.Run(tc.script, func(t *testing.T) {
@@ -90,7 +91,9 @@ func TestWriteRetries(t *testing.T) {
 				return s.SendMsg(&pb.ToggleEdgeResponse{})
 			})
 			req := &pb.ToggleEdgeRequest{}
-			_, err := newClient(t, client.Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).Stub().ToggleEdge(t.Context(), req)
+			_, err := newClient(t, client.Config{
+				Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs,
+			}).Stub().ToggleEdge(t.Context(), req)
 			want(t, tc.want+" true true", reasonOf(err), len(ids) == len(tc.script), req.RequestId == "")
 			for first := <-ids; len(ids) > 0; {
 				want(t, "true true", <-ids == first, first == "" == tc.noIDs)
@@ -101,7 +104,8 @@ func TestWriteRetries(t *testing.T) {
 
 func TestBatchRetries(t *testing.T) {
 	outcomes := map[byte]pb.Outcome{
-		'C': pb.Outcome_CHANGED, 'N': pb.Outcome_UNCHANGED, 'U': pb.Outcome_OUTCOME_UNKNOWN, 'R': pb.Outcome_FAILED, 'F': pb.Outcome_FAILED,
+		'C': pb.Outcome_CHANGED, 'N': pb.Outcome_UNCHANGED, 'U': pb.Outcome_OUTCOME_UNKNOWN, 'R': pb.Outcome_FAILED,
+		'F': pb.Outcome_FAILED,
 		'Q': pb.Outcome_FAILED,
 	}
 	for _, tc := range []struct {
@@ -110,8 +114,14 @@ func TestBatchRetries(t *testing.T) {
 		attempts string // "sources:results" per attempt; a leading ! fails the whole call
 		want     string
 	}{
-		{"with an ID, the whole batch is repeated", false, "abb:CRR abb:RUU abb:NCN", "[CHANGED CHANGED UNCHANGED] +++"},
-		{"without an ID, failed items are repeated", true, "abab:CRFR bb:CR b:N", "[CHANGED CHANGED FAILED UNCHANGED] +++"},
+		{
+			"with an ID, the whole batch is repeated", false, "abb:CRR abb:RUU abb:NCN",
+			"[CHANGED CHANGED UNCHANGED] +++",
+		},
+		{
+			"without an ID, failed items are repeated", true, "abab:CRFR bb:CR b:N",
+			"[CHANGED CHANGED FAILED UNCHANGED] +++",
+		},
 		{"an overtaken item is not repeated", true, "aab:RCR b:C", "[FAILED CHANGED CHANGED] ++"},
 		{"an overtaken item stops a batch with an ID", false, "aab:RCR", "[FAILED CHANGED FAILED] +"},
 		{"a failure keeps an unknown outcome", false, "ab:!T ab:CF", "[CHANGED OUTCOME_UNKNOWN] +"},
@@ -132,7 +142,8 @@ func TestBatchRetries(t *testing.T) {
 				for i, letter := range []byte(results) {
 					resp.Outcomes = append(resp.Outcomes, outcomes[letter])
 					if e := scripted(letter); e != nil {
-						resp.Errors = append(resp.Errors, &pb.MutationError{Index: uint32(i), Reason: e.Reason, Retryable: letter == 'R'})
+						resp.Errors = append(resp.Errors,
+							&pb.MutationError{Index: uint32(i), Reason: e.Reason, Retryable: letter == 'R'})
 					}
 				}
 				return s.SendMsg(resp)
@@ -140,7 +151,9 @@ func TestBatchRetries(t *testing.T) {
 			sources, _, _ := strings.Cut(tc.attempts, ":")
 			req := &pb.MutateEdgesRequest{Mutations: client.Convert(strings.Split(sources, ""),
 				func(id string) *pb.Mutation { return &pb.Mutation{SrcId: id} })}
-			resp := must(newClient(t, client.Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).Stub().MutateEdges(t.Context(), req))
+			resp := must(newClient(t, client.Config{
+				Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs,
+			}).Stub().MutateEdges(t.Context(), req))
 			want(t, tc.want, resp.Outcomes, resp.Token)
 			for _, e := range resp.Errors {
 				want(t, "true", e.Reason != "")
@@ -175,7 +188,9 @@ func TestCanceledAndUnsentWrites(t *testing.T) {
 	err := newClient(t, client.Config{Addrs: []string{n.addr}}).SetCounter(ctx, client.Counter{}, 1, time.Time{})
 	wantError(t, err, client.ErrOutcomeUnknown)
 	wantError(t, err, context.Canceled)
-	for _, cfg := range []client.Config{{FailFast: true}, {DisableRetries: true}, {RetryTimeout: 50 * time.Millisecond}} {
+	for _, cfg := range []client.Config{
+		{FailFast: true}, {DisableRetries: true}, {RetryTimeout: 50 * time.Millisecond},
+	} {
 		cfg.Addrs = []string{"127.0.0.1:1"}
 		wantError(t, newClient(t, cfg).SetCounter(t.Context(), client.Counter{}, 1, time.Time{}), client.ErrUnavailable)
 	}
@@ -194,7 +209,8 @@ func TestUnreadyNodesAreALastResort(t *testing.T) {
 	mixed, unready := newClient(t, client.Config{Addrs: []string{node(false), node(true)}}),
 		newClient(t, client.Config{Addrs: []string{node(false)}, FailFast: true})
 	for range 10 {
-		want(t, "true false", must(mixed.HasEdge(t.Context(), client.Edge{})), must(unready.HasEdge(t.Context(), client.Edge{})))
+		want(t, "true false", must(mixed.HasEdge(t.Context(), client.Edge{})),
+			must(unready.HasEdge(t.Context(), client.Edge{})))
 	}
 }
 
@@ -219,7 +235,8 @@ func TestWatchResumesAfterTheLastToken(t *testing.T) {
 	})
 	var tokens []string
 	var last error
-	for batch, err := range newClient(t, client.Config{Addrs: []string{n.addr}}).Watch(t.Context(), client.WatchQuery{}) {
+	for batch, err := range newClient(t, client.Config{Addrs: []string{n.addr}}).Watch(t.Context(),
+		client.WatchQuery{}) {
 		tokens, last = append(tokens, batch.ResumeToken), err
 	}
 	want(t, "[+ + ++ ++ +++ +++ +++]", tokens)
@@ -250,7 +267,8 @@ func TestAPIKeyRequiresTLSOrLoopback(t *testing.T) {
 		want(t, "[Bearer secret]", metadata.ValueFromIncomingContext(s.Context(), "authorization"))
 		return s.SendMsg(&pb.HasEdgeResponse{})
 	}
-	must(newClient(t, client.Config{Addrs: []string{serve(t, handle).addr}, APIKey: "secret"}).HasEdge(t.Context(), client.Edge{}))
+	must(newClient(t, client.Config{Addrs: []string{serve(t, handle).addr}, APIKey: "secret"}).HasEdge(t.Context(),
+		client.Edge{}))
 
 	https := httptest.NewTLSServer(nil) // It supplies a certificate for 127.0.0.1.
 	defer https.Close()

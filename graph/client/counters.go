@@ -31,7 +31,8 @@ type Increment struct {
 
 func (in Increment) proto() *pb.Increment {
 	return &pb.Increment{
-		Counter: in.Counter.proto(), Delta: in.Delta, Min: in.Min, Max: in.Max, ExpireAt: toMicros(in.ExpireAt), Quota: in.Quota.proto(),
+		Counter: in.Counter.proto(), Delta: in.Delta, Min: in.Min, Max: in.Max, ExpireAt: toMicros(in.ExpireAt),
+		Quota: in.Quota.proto(),
 	}
 }
 
@@ -49,7 +50,9 @@ func (c *Client) Incr(ctx context.Context, counter Counter, delta int64, opts ..
 	if err != nil {
 		return IncrResult{}, err
 	}
-	req := &pb.IncrByRequest{Increment: Increment{Counter: counter, Delta: delta, Quota: o.quota}.proto(), RequestId: o.requestID}
+	req := &pb.IncrByRequest{
+		Increment: Increment{Counter: counter, Delta: delta, Quota: o.quota}.proto(), RequestId: o.requestID,
+	}
 	resp, err := write(ctx, c, c.counters.IncrBy, req, &req.Token)
 	return IncrResult{resp.GetValue(), resp.GetChanged()}, err
 }
@@ -106,7 +109,9 @@ func (c *Client) GetCounters(ctx context.Context, counters []Counter) ([]Counter
 	if len(resp.Counters) != len(counters) {
 		return nil, errMalformed
 	}
-	return convert(resp.Counters, func(v *pb.Counter) CounterValue { return CounterValue{v.Value, v.Exists, fromMicros(v.ExpireAt)} }), nil
+	return convert(resp.Counters, func(v *pb.Counter) CounterValue {
+		return CounterValue{v.Value, v.Exists, fromMicros(v.ExpireAt)}
+	}), nil
 }
 
 // Metrics returns all metrics of a vertex by name.
@@ -125,12 +130,16 @@ func (c *Client) Metrics(ctx context.Context, v Vertex) (map[string]int64, error
 
 // SetCounter sets the value and expiration time of a counter. A zero expireAt means that it never
 // expires.
-func (c *Client) SetCounter(ctx context.Context, counter Counter, value int64, expireAt time.Time, opts ...WriteOption) error {
+func (c *Client) SetCounter(
+	ctx context.Context, counter Counter, value int64, expireAt time.Time, opts ...WriteOption,
+) error {
 	o, err := applyOptions(opts, optionQuota, optionCount, optionForward)
 	if err != nil {
 		return err
 	}
-	req := &pb.SetCounterRequest{Counter: counter.proto(), Value: value, ExpireAt: toMicros(expireAt), RequestId: o.requestID}
+	req := &pb.SetCounterRequest{
+		Counter: counter.proto(), Value: value, ExpireAt: toMicros(expireAt), RequestId: o.requestID,
+	}
 	_, err = write(ctx, c, c.counters.Set, req, &req.Token)
 	return err
 }

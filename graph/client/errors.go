@@ -78,7 +78,8 @@ func (e *Error) GRPCStatus() *status.Status {
 		return e.status
 	}
 	st := status.New(e.Code, e.Message)
-	if full, err := st.WithDetails(&errdetails.ErrorInfo{Reason: e.Reason, Domain: "liana.dev", Metadata: e.Metadata}); err == nil {
+	full, err := st.WithDetails(&errdetails.ErrorInfo{Reason: e.Reason, Domain: "liana.dev", Metadata: e.Metadata})
+	if err == nil {
 		return full
 	}
 	return st

@@ -35,7 +35,10 @@ type Job struct {
 }
 
 func fromJob(j *pb.VertexJob) Job {
-	return Job{fromVertex(j.GetVertex()), VertexState(j.GetState()), fromMicros(j.GetStartTime()), int64(j.GetDone()), int64(j.GetTotal())}
+	return Job{
+		fromVertex(j.GetVertex()), VertexState(j.GetState()), fromMicros(j.GetStartTime()), int64(j.GetDone()),
+		int64(j.GetTotal()),
+	}
 }
 
 // DeleteVertex starts a job that deletes the edges of a vertex in both directions, and its counters.

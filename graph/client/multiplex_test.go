@@ -28,7 +28,8 @@ func (s namedService) HasEdge(context.Context, *pb.HasEdgeRequest) (*pb.HasEdgeR
 
 // serveMultiplexed starts a server that responds with name to multiplexed calls and with "unary" to others.
 func serveMultiplexed(t *testing.T, name string) fakeNode {
-	srv, mux, listener := grpc.NewServer(), callmux.NewServer(callmux.ServerConfig{}), must(net.Listen("tcp", "127.0.0.1:0"))
+	srv, mux, listener := grpc.NewServer(), callmux.NewServer(callmux.ServerConfig{}),
+		must(net.Listen("tcp", "127.0.0.1:0"))
 	n := fakeNode{listener.Addr().String(), health.NewServer()}
 	healthpb.RegisterHealthServer(srv, n.health)
 	pb.RegisterGraphServer(srv, namedService{name: "unary"})
@@ -60,7 +61,9 @@ func TestMultiplexedCallsAreBalancedOverReadyNodes(t *testing.T) {
 }
 
 func TestMultiplexingCanBeDisabled(t *testing.T) {
-	for _, cfg := range []client.Config{{DisableMultiplexing: true}, {DialOptions: []grpc.DialOption{grpc.WithUserAgent("test")}}} {
+	for _, cfg := range []client.Config{
+		{DisableMultiplexing: true}, {DialOptions: []grpc.DialOption{grpc.WithUserAgent("test")}},
+	} {
 		cfg.Addrs = []string{serveMultiplexed(t, "a").addr}
 		stub := newClient(t, cfg).Stub()
 		for range 50 {

@@ -122,7 +122,9 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (vertices []Reached,
 	}
 	// An interrupted Traverse stream cannot be resumed, so each retry restarts the traversal from the
 	// beginning.
-	collect := func(ctx context.Context, req *pb.TraverseRequest, _ ...grpc.CallOption) (end *pb.TraverseEnd, err error) {
+	collect := func(
+		ctx context.Context, req *pb.TraverseRequest, _ ...grpc.CallOption,
+	) (end *pb.TraverseEnd, err error) {
 		for call := c.conn.newCall(pb.Graph_Traverse_FullMethodName, nil); ; {
 			vertices, end, err = c.traverseOnce(ctx, req)
 			if e, ok := errors.AsType[*Error](err); !ok || !e.temporary() || !call.wait(ctx, e) {

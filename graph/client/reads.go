@@ -33,7 +33,9 @@ func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
 	req := &pb.HasEdgesRequest{Type: edges[0].Type, SrcType: edges[0].Src.Type, DstType: edges[0].Dst.Type}
 	for i, e := range edges {
 		if e.Type != req.Type || e.Dst.Type != req.DstType || e.Src.Type != edges[0].Src.Type {
-			return nil, fmt.Errorf("liana: %w: edges[%d] must have the same types as edges[0]; use GetVertices to mix types", ErrInvalid, i)
+			return nil,
+				fmt.Errorf("liana: %w: edges[%d] must have the same types as edges[0]; use GetVertices to mix types",
+					ErrInvalid, i)
 		}
 	}
 	req.SrcIds, req.DstIds = []string{edges[0].Src.ID}, convert(edges, func(e Edge) string { return e.Dst.ID })
@@ -47,7 +49,9 @@ func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
 // Count returns the exact number of edges in a list.
 func (c *Client) Count(ctx context.Context, list List) (int64, error) {
 	l := list.proto()
-	req := &pb.CountEdgesRequest{Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType}
+	req := &pb.CountEdgesRequest{
+		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType,
+	}
 	resp, err := read(ctx, c, c.graph.CountEdges, req, &req.Consistency)
 	return int64(resp.GetCount()), err
 }
@@ -92,7 +96,8 @@ func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []E
 	l := list.proto()
 	req := &pb.ListEdgesRequest{
 		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType,
-		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip, AllowPacked: true,
+		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip,
+		AllowPacked: true,
 	}
 	resp, err := read(ctx, c, c.graph.ListEdges, req, &req.Consistency)
 	packed := resp.GetPacked()
@@ -109,7 +114,10 @@ func fromPacked(owner Vertex, packed *pb.PackedEdges) []Edge {
 	edges := make([]Edge, len(packed.NeighborIds))
 	for i, id := range packed.NeighborIds {
 		e := &edges[i]
-		*e = Edge{Src: owner, Type: packed.Type, Dst: Vertex{packed.NeighborType, pb.FormatID(id)}, Time: fromMicros(packed.Times[i])}
+		*e = Edge{
+			Src: owner, Type: packed.Type, Dst: Vertex{packed.NeighborType, pb.FormatID(id)},
+			Time: fromMicros(packed.Times[i]),
+		}
 		if packed.Incoming {
 			e.Src, e.Dst = e.Dst, e.Src
 		}
@@ -206,8 +214,11 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	data := make([]VertexData, len(vertices))
 	for i, r := range resp.Results {
 		data[i] = VertexData{
-			Vertex: vertices[i], Counts: convert(r.Counts, func(n uint64) int64 { return int64(n) }), Metrics: r.Metrics,
-			ViewerEdges: convert(r.ViewerEdges, func(e *pb.ViewerEdge) ViewerEdge { return ViewerEdge{e.Exists, fromMicros(e.Time), e.Properties} }),
+			Vertex: vertices[i], Counts: convert(r.Counts, func(n uint64) int64 { return int64(n) }),
+			Metrics: r.Metrics,
+			ViewerEdges: convert(r.ViewerEdges, func(e *pb.ViewerEdge) ViewerEdge {
+				return ViewerEdge{e.Exists, fromMicros(e.Time), e.Properties}
+			}),
 		}
 	}
 	return data, nil

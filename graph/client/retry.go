@@ -99,7 +99,8 @@ type writeCall struct {
 
 // canRetry reports whether a write is safe to retry and whether a retry could help.
 func (w *writeCall) canRetry(s writeState) bool {
-	if s.progress == applied || !w.hasID && (s.progress == inversePending || s.progress == maybeApplied && !w.idempotent) {
+	if s.progress == applied ||
+		!w.hasID && (s.progress == inversePending || s.progress == maybeApplied && !w.idempotent) {
 		return false
 	}
 	return s.last.temporary() || s.last.Reason == reasonUnknown || s.last.Reason == reasonPending

@@ -14,7 +14,9 @@ import (
 )
 
 // NewStream implements grpc.ClientConnInterface.
-func (c *Conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, name string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *Conn) NewStream(
+	ctx context.Context, desc *grpc.StreamDesc, name string, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	s := &stream{call: c.newCall(name, opts), ctx: ctx, desc: desc}
 	if err := s.open(); err != nil {
 		return nil, err

@@ -53,7 +53,9 @@ type Edge struct {
 func E(src Vertex, edgeType string, dst Vertex) Edge { return Edge{Src: src, Type: edgeType, Dst: dst} }
 
 func (e Edge) proto() *pb.Edge {
-	return &pb.Edge{Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Time: toMicros(e.Time), Properties: e.Properties}
+	return &pb.Edge{
+		Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Time: toMicros(e.Time), Properties: e.Properties,
+	}
 }
 
 func fromEdge(e *pb.Edge) Edge {
@@ -108,7 +110,8 @@ func (q Quota) proto() *pb.Quota {
 		return nil
 	}
 	return &pb.Quota{
-		Name: q.Name, Limit: q.Limit, PeriodSeconds: int64(q.Period / time.Second), UtcOffsetSeconds: int32(q.UTCOffset / time.Second),
+		Name: q.Name, Limit: q.Limit, PeriodSeconds: int64(q.Period / time.Second),
+		UtcOffsetSeconds: int32(q.UTCOffset / time.Second),
 	}
 }
 

@@ -47,7 +47,8 @@ func (e *Error) exceededSize() (size, limit int) {
 // oversizedError reports a request of size bytes. field is empty unless it exceeds the limit by itself.
 func oversizedError(field string, size, limit int) *Error {
 	return invalidField(cmp.Or(field, "request"), fmt.Sprintf("at most %d bytes per request", limit),
-		fmt.Sprintf("the request has %d bytes, but the server accepts at most %d; send fewer items or shorter values", size, limit))
+		fmt.Sprintf("the request has %d bytes, but the server accepts at most %d; send fewer items or shorter values",
+			size, limit))
 }
 
 func invalidField(field, limit, message string) *Error {

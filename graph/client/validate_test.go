@@ -17,18 +17,22 @@ func TestUnsendableRequestsNameTheField(t *testing.T) {
 	ctx, s := t.Context(), c.Session("")
 	wantField := func(field string, err error) {
 		t.Helper()
-		if e, ok := errors.AsType[*client.Error](err); !ok || !errors.Is(err, client.ErrInvalid) || e.Metadata["field"] != field {
+		e, ok := errors.AsType[*client.Error](err)
+		if !ok || !errors.Is(err, client.ErrInvalid) || e.Metadata["field"] != field {
 			t.Errorf("got %v, want ErrInvalid for %s", err, field)
 		}
 	}
 	valid := client.E(client.V("user", "1"), "like", client.V("note", "1"))
-	for streamField, text := range map[string]string{"mutations[0].src_id": "\xff", "request": strings.Repeat("x", 5<<20)} {
+	for streamField, text := range map[string]string{
+		"mutations[0].src_id": "\xff", "request": strings.Repeat("x", 5<<20),
+	} {
 		badID, badProperty := valid, valid
 		badID.Dst.ID, badProperty.Properties = text, map[string]string{"p": text}
 		wantField("edge.dst.id", errorOf(s.AddEdge(ctx, badID)))
 		wantField("edge.properties", errorOf(s.ToggleEdge(ctx, badProperty)))
 		wantField("dst.id", errorOf(s.HasEdge(ctx, badID)))
-		wantField("mutations[1].dst_id", errorOf(s.Mutate(ctx, []client.Mutation{{Op: client.Add, Edge: valid}, {Op: client.Add, Edge: badID}})))
+		wantField("mutations[1].dst_id",
+			errorOf(s.Mutate(ctx, []client.Mutation{{Op: client.Add, Edge: valid}, {Op: client.Add, Edge: badID}})))
 		for _, err := range c.Watch(ctx, client.WatchQuery{EdgeTypes: []string{"like", text}}) {
 			wantField("edge_types[1]", err)
 		}

@@ -111,7 +111,8 @@ func (c *Client) UpsertEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 func (c *Client) addEdge(ctx context.Context, e Edge, upsert bool, opts []WriteOption) (EdgeResult, error) {
 	o, _ := applyOptions(opts) // All options are supported.
 	req := &pb.AddEdgeRequest{
-		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(), Upsert: upsert,
+		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(),
+		Upsert:    upsert,
 		Allow1970: o.allow1970,
 	}
 	resp, err := write(ctx, c, c.graph.AddEdge, req, &req.Token)
@@ -125,7 +126,8 @@ func (c *Client) addEdge(ctx context.Context, e Edge, upsert bool, opts []WriteO
 func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
 	o, _ := applyOptions(opts) // All options are supported.
 	req := &pb.ToggleEdgeRequest{
-		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(), Allow1970: o.allow1970,
+		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(),
+		Allow1970: o.allow1970,
 	}
 	resp, err := write(ctx, c, c.graph.ToggleEdge, req, &req.Token)
 	if err != nil {
@@ -140,7 +142,9 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
-	req := &pb.UpdateEdgeRequest{Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Allow1970: o.allow1970}
+	req := &pb.UpdateEdgeRequest{
+		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Allow1970: o.allow1970,
+	}
 	resp, err := write(ctx, c, c.graph.UpdateEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
@@ -155,7 +159,8 @@ func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		return edgeError(err)
 	}
 	req := &pb.DeleteEdgeRequest{
-		Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count,
+		Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Wait: o.wait, RequestId: o.requestID,
+		ReturnCount: o.count,
 	}
 	resp, err := write(ctx, c, c.graph.DeleteEdge, req, &req.Token)
 	if err != nil {
@@ -185,7 +190,8 @@ type Mutation struct {
 func (m Mutation) proto() *pb.Mutation {
 	e := m.Edge
 	out := &pb.Mutation{
-		Op: pb.MutationOp(m.Op), Type: e.Type, SrcType: e.Src.Type, SrcId: e.Src.ID, DstType: e.Dst.Type, DstId: e.Dst.ID, Quota: m.Quota.proto(),
+		Op: pb.MutationOp(m.Op), Type: e.Type, SrcType: e.Src.Type, SrcId: e.Src.ID, DstType: e.Dst.Type,
+		DstId: e.Dst.ID, Quota: m.Quota.proto(),
 	}
 	if m.Op != Delete {
 		out.Time, out.Properties = toMicros(e.Time), e.Properties
@@ -202,7 +208,8 @@ type BatchError struct {
 
 func (e *BatchError) Error() string {
 	failed := e.Unwrap()
-	return fmt.Sprintf("%v; %d of %d items failed", errors.Join(failed[:min(len(failed), 1)]...), len(failed), len(e.Items))
+	return fmt.Sprintf("%v; %d of %d items failed",
+		errors.Join(failed[:min(len(failed), 1)]...), len(failed), len(e.Items))
 }
 
 // Unwrap returns the errors of the failed items.
@@ -238,5 +245,6 @@ func (c *Client) Mutate(ctx context.Context, mutations []Mutation, opts ...Write
 	if err != nil {
 		return nil, err
 	}
-	return convert(resp.Outcomes, func(o pb.Outcome) bool { return o == pb.Outcome_CHANGED }), batchError(mutationErrors(resp))
+	return convert(resp.Outcomes,
+		func(o pb.Outcome) bool { return o == pb.Outcome_CHANGED }), batchError(mutationErrors(resp))
 }

@@ -34,7 +34,9 @@ func (t *Token) Encode() string {
 		case len(short.Floors) > 1:
 			short.Floors = coarsen(short.Floors)
 		default:
-			short = Token{Timeline: t.Timeline, SchemaRevision: t.SchemaRevision, Overflow: true, Undelivered: t.Undelivered}
+			short = Token{
+				Timeline: t.Timeline, SchemaRevision: t.SchemaRevision, Overflow: true, Undelivered: t.Undelivered,
+			}
 		}
 	}
 }
@@ -112,7 +114,9 @@ func Parse(text string) (*Token, error) {
 	}
 	d := wire.Decoder{Rest: body}
 	flags := d.Byte()
-	t := &Token{Timeline: Timeline(d.Fixed64()), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0}
+	t := &Token{
+		Timeline: Timeline(d.Fixed64()), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0,
+	}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		t.Seen = append(slices.Grow(t.Seen, min(n, MaxSlots)), SlotPosition{DecodeSlot(&d), Position(d.Uvarint())})
 	}

@@ -101,7 +101,8 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 	store := b.dict.store
 	unknown := func(i int) bool { return graph.Vertex{Type: ids[i].Type, ID: internal[i]}.IsPlaceholder() }
 	lookup := func(level graph.ReadLevel, wanted func(int) bool) error {
-		return fetch(ids, internal, wanted, func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
+		return fetch(ids, internal, wanted,
+			func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
 	}
 	confirm := opts.Level == graph.Linearizable || opts.Token != nil
 	tryStale := func(i int) bool { return !confirm || b.misses[i].create || store.IsLocal(ids[i].Slot()) }

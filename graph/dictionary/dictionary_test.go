@@ -46,7 +46,9 @@ func (s *laggingStore) InternIDs(_ context.Context, ids []graph.StringID) ([]uin
 	return s.probe(ids, true, true)
 }
 
-func (s *laggingStore) LookupStrings(_ context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error) {
+func (s *laggingStore) LookupStrings(
+	_ context.Context, level graph.ReadLevel, vertices []graph.Vertex,
+) ([]string, error) {
 	s.calls++
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {
@@ -86,7 +88,8 @@ func TestStaleMissIsConfirmedIfRequired(t *testing.T) {
 			t.Error("a repeated read was not served from the cache")
 		}
 	}
-	if texts, err := s.newNode().Strings(t.Context(), 1, []graph.Vertex{alice, alice}); fmt.Sprint(texts) != "[alice alice]" {
+	texts, err := s.newNode().Strings(t.Context(), 1, []graph.Vertex{alice, alice})
+	if fmt.Sprint(texts) != "[alice alice]" {
 		t.Errorf("Strings: got %q, %v", texts, err)
 	}
 }

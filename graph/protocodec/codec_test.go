@@ -12,7 +12,9 @@ import (
 )
 
 func like() *pb.Edge {
-	return &pb.Edge{Type: "like", Src: &pb.Vertex{Type: "user", Id: "421337"}, Dst: &pb.Vertex{Type: "note", Id: "70001"}}
+	return &pb.Edge{
+		Type: "like", Src: &pb.Vertex{Type: "user", Id: "421337"}, Dst: &pb.Vertex{Type: "note", Id: "70001"},
+	}
 }
 
 func samples() []proto.Message {
@@ -20,7 +22,10 @@ func samples() []proto.Message {
 		&pb.AddEdgeRequest{Edge: like(), RequestId: "request-1"},
 		&pb.ListEdgesResponse{Edges: slices.Repeat([]*pb.Edge{like()}, 20)},
 		&pb.Edge{Properties: map[string]string{"émoji": "♥"}},
-		&peerv1.Response{Lookup: &peerv1.LookupResponse{Found: []bool{true, false}}, Dictionary: &peerv1.DictionaryResponse{InternalIds: []uint64{1, 2}}},
+		&peerv1.Response{
+			Lookup:     &peerv1.LookupResponse{Found: []bool{true, false}},
+			Dictionary: &peerv1.DictionaryResponse{InternalIds: []uint64{1, 2}},
+		},
 	}
 }
 
@@ -58,7 +63,9 @@ func TestInvalidUTF8IsNotEncoded(t *testing.T) {
 
 func BenchmarkRoundTrip(b *testing.B) {
 	for _, m := range samples()[:2] {
-		run := func(name string, encode func([]byte, proto.Message) ([]byte, error), decode func([]byte, proto.Message) error) {
+		run := func(name string, encode func(
+			[]byte, proto.Message,
+		) ([]byte, error), decode func([]byte, proto.Message) error) {
 			b.Run(string(proto.MessageName(m).Name())+"/"+name, func(b *testing.B) {
 				out, buf := proto.Clone(m), make([]byte, 0, 4096)
 				for b.Loop() {

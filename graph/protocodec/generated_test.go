@@ -45,7 +45,9 @@ func setField(m protoreflect.Message, f protoreflect.FieldDescriptor) {
 
 // nonZero returns a value of the same type as zero that proto3 does not omit.
 func nonZero(zero protoreflect.Value) protoreflect.Value {
-	for _, v := range []any{true, int32(-3), int64(-3), uint32(3), uint64(3), float32(3), 3.0, "s", []byte("b"), protoreflect.EnumNumber(1)} {
+	for _, v := range []any{
+		true, int32(-3), int64(-3), uint32(3), uint64(3), float32(3), 3.0, "s", []byte("b"), protoreflect.EnumNumber(1),
+	} {
 		if reflect.TypeOf(v) == reflect.TypeOf(zero.Interface()) {
 			return protoreflect.ValueOf(v)
 		}

@@ -11,8 +11,11 @@ type Lister interface {
 	Lookup(
 		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 	) (*graph.Token, error)
-	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error)
+	ReadLists(
+		ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+	) (*graph.Token, error)
 	FindNeighbors(
-		ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
+		ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
+		found []graph.FoundNeighbors,
 	) (*graph.Token, error)
 }

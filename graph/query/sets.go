@@ -68,7 +68,9 @@ type SetPage struct {
 }
 
 // Combine returns one page of the intersection, difference or union of two lists.
-func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q SetQuery) (SetPage, error) {
+func Combine(
+	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q SetQuery,
+) (SetPage, error) {
 	schema := meta.Schema()
 	a, b, err := normalizeSetQuery(schema, &q)
 	if err != nil {
@@ -78,7 +80,10 @@ func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.
 	if err != nil {
 		return SetPage{}, err
 	}
-	c := pageBuilder{operandReader: operandReader{schema: schema, lister: lister, ro: ro}, meta: meta, q: q, a: a, b: b, budget: q.MaxEdges}
+	c := pageBuilder{
+		operandReader: operandReader{schema: schema, lister: lister, ro: ro}, meta: meta, q: q, a: a, b: b,
+		budget: q.MaxEdges,
+	}
 	if from != nil {
 		c.firstToken, c.page.ByB = from.Token, from.ByB
 		c.from = &listEntry{neighbor: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
@@ -127,7 +132,9 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 	}
 	if more {
 		first := cmp.Or(c.firstToken, c.page.Token)
-		next := setCursor{ByB: c.page.ByB, Time: c.from.time, ID: c.from.neighbor.ID, Type: c.from.neighbor.Type, Token: first}
+		next := setCursor{
+			ByB: c.page.ByB, Time: c.from.time, ID: c.from.neighbor.ID, Type: c.from.neighbor.Type, Token: first,
+		}
 		c.page.Next = next.Encode(meta.PageKey(), &c.q)
 	}
 	return c.page, nil
@@ -193,7 +200,9 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 // otherwise. The both flag means that the other list also contains the vertex, with edge time otherTime.
 func newMember(e listEntry, ofB bool, otherTime int64, both bool) SetMember {
 	if ofB {
-		return SetMember{Type: e.neighbor.Type, ID: e.neighbor.ID, InA: both, TimeA: otherTime, InB: true, TimeB: e.time}
+		return SetMember{
+			Type: e.neighbor.Type, ID: e.neighbor.ID, InA: both, TimeA: otherTime, InB: true, TimeB: e.time,
+		}
 	}
 	return SetMember{Type: e.neighbor.Type, ID: e.neighbor.ID, InA: true, TimeA: e.time, InB: both, TimeB: otherTime}
 }

@@ -38,8 +38,14 @@ func BenchmarkFriendsWhoLiked(b *testing.B) {
 	note, _ := w.Store.Meta().Schema().VertexType("note")
 	q := query.SetQuery{
 		Op: query.Intersect, PageSize: 100,
-		A: query.SetSide{List: graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 42}, Type: follow, Dir: graph.Out}, Window: graph.AllTime()},
-		B: query.SetSide{List: graph.ListKey{Vertex: graph.Vertex{Type: note, ID: 7}, Type: like, Dir: graph.In}, Window: graph.AllTime()},
+		A: query.SetSide{
+			List:   graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 42}, Type: follow, Dir: graph.Out},
+			Window: graph.AllTime(),
+		},
+		B: query.SetSide{
+			List:   graph.ListKey{Vertex: graph.Vertex{Type: note, ID: 7}, Type: like, Dir: graph.In},
+			Window: graph.AllTime(),
+		},
 	}
 	r := w.Router()
 	for b.Loop() {

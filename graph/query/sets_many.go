@@ -121,7 +121,8 @@ func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]list
 	for len(todo) > 0 {
 		reads := make([]graph.ListRead, len(todo))
 		for k, i := range todo {
-			reads[k] = m.lists[i].read(graph.NewestFirst, lastEdge(edges[i]), min(graph.MaxRunEdges, m.budget-len(edges[i])))
+			reads[k] = m.lists[i].read(graph.NewestFirst, lastEdge(edges[i]),
+				min(graph.MaxRunEdges, m.budget-len(edges[i])))
 		}
 		got := make([]graph.ListRun, len(todo))
 		token, err := m.lister.ReadLists(ctx, m.ro, reads, got)

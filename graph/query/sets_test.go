@@ -114,18 +114,23 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 	full := 0
 	for i := range 60 {
 		q := query.ManyQuery{
-			A: randomSide(g, query.Intersect), Window: graph.AllTime(), Limit: 1 + g.Rand.Intn(30), MaxEdges: query.MaxSetEdges,
+			A: randomSide(g, query.Intersect), Window: graph.AllTime(), Limit: 1 + g.Rand.Intn(30),
+			MaxEdges: query.MaxSetEdges,
 		}
 		if g.Rand.Intn(3) == 0 {
 			q.Window.Since = int64(g.Rand.Intn(2000))
 		}
 		for range 1 + g.Rand.Intn(20) {
-			q.Lists = append(q.Lists, graph.ListKey{Vertex: g.Vertex("note", uint64(g.Rand.Intn(60))), Type: g.Like, Dir: graph.In})
+			q.Lists = append(q.Lists, graph.ListKey{
+				Vertex: g.Vertex("note", uint64(g.Rand.Intn(60))), Type: g.Like, Dir: graph.In,
+			})
 		}
 		got, _, err := g.Routers[i%2].IntersectMany(context.Background(), linearizable, q)
 		graphtest.Must(t, err)
 		for j, l := range q.Lists {
-			want := modelSet(g, query.SetQuery{Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window}})
+			want := modelSet(g, query.SetQuery{
+				Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window},
+			})
 			more := len(want) > q.Limit
 			if more {
 				want = want[:q.Limit]
@@ -141,7 +146,9 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 	}
 	// A result that MaxEdges truncates must set More.
 	q := query.ManyQuery{
-		A: query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.In}, Window: graph.AllTime()}, Window: graph.AllTime(), MaxEdges: 1,
+		A: query.SetSide{
+			List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.In}, Window: graph.AllTime(),
+		}, Window: graph.AllTime(), MaxEdges: 1,
 		Lists: []graph.ListKey{{Vertex: g.Vertex("note", 1), Type: g.Like, Dir: graph.In}},
 	}
 	got, _, err := g.Routers[0].IntersectMany(context.Background(), linearizable, q)
@@ -153,17 +160,28 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 
 func TestInvalidSetQueriesAreRejected(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 10, 23)
-	a := query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.Out}, Window: graph.AllTime()}
-	liked := query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Like, Dir: graph.Out}, Window: graph.AllTime()}
+	a := query.SetSide{
+		List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.Out}, Window: graph.AllTime(),
+	}
+	liked := query.SetSide{
+		List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Like, Dir: graph.Out}, Window: graph.AllTime(),
+	}
 	window := query.SetSide{List: a.List, Window: graph.Window{Since: 1, Until: 2}}
 	for field, q := range map[string]query.SetQuery{
-		"op":          {A: a, B: a},
-		"b.type":      {Op: query.Intersect, A: a, B: liked},
-		"a.vertex.id": {Op: query.Intersect, A: query.SetSide{List: graph.ListKey{Type: g.Follow, Vertex: graph.Vertex{Type: a.List.Vertex.Type, ID: graph.MaxID + 1}}}, B: a},
-		"a.window":    {Op: query.Union, A: window, B: a},
-		"page_size":   {Op: query.Union, A: a, B: a, PageSize: graph.MaxPageSize + 1},
-		"max_edges":   {Op: query.Union, A: a, B: a, MaxEdges: -1},
-		"page_token":  {Op: query.Union, A: a, B: a, PageToken: "x"},
+		"op":     {A: a, B: a},
+		"b.type": {Op: query.Intersect, A: a, B: liked},
+		"a.vertex.id": {
+			Op: query.Intersect,
+			A: query.SetSide{
+				List: graph.ListKey{
+					Type: g.Follow, Vertex: graph.Vertex{Type: a.List.Vertex.Type, ID: graph.MaxID + 1},
+				},
+			}, B: a,
+		},
+		"a.window":   {Op: query.Union, A: window, B: a},
+		"page_size":  {Op: query.Union, A: a, B: a, PageSize: graph.MaxPageSize + 1},
+		"max_edges":  {Op: query.Union, A: a, B: a, MaxEdges: -1},
+		"page_token": {Op: query.Union, A: a, B: a, PageToken: "x"},
 	} {
 		_, err := g.Routers[0].Combine(context.Background(), linearizable, q)
 		var invalid *graph.InvalidError
@@ -191,7 +209,9 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 }
 
 func FuzzSetCursor(f *testing.F) {
-	q := query.SetQuery{Op: query.Intersect, A: query.SetSide{Window: graph.AllTime()}, B: query.SetSide{Window: graph.AllTime()}}
+	q := query.SetQuery{
+		Op: query.Intersect, A: query.SetSide{Window: graph.AllTime()}, B: query.SetSide{Window: graph.AllTime()},
+	}
 	f.Add(query.SetCursor{ByB: true, Time: -1, ID: 9, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {

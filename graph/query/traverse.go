@@ -87,7 +87,8 @@ type TraverseResult struct {
 // Traverse runs a breadth-first search. It passes each vertex other than the start to emit once, in
 // order of depth and at most 1,000 at a time. It stops if ctx ends or emit returns an error.
 func Traverse(
-	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q TraverseQuery, emit func([]Reached) error,
+	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q TraverseQuery,
+	emit func([]Reached) error,
 ) (TraverseResult, error) {
 	schema := meta.Schema()
 	if err := normalizeTraverseQuery(schema, &q); err != nil {
@@ -146,7 +147,9 @@ func (w *traversal) openCursors(step *Step) []listCursor {
 			types = graph.NeighborTypes(variants, step.Dir)
 		}
 		list := graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: step.Dir}
-		queue = append(queue, listCursor{operand: operand{list: list, window: step.Window, types: types}, remaining: step.Limit})
+		queue = append(queue, listCursor{
+			operand: operand{list: list, window: step.Window, types: types}, remaining: step.Limit,
+		})
 	}
 	return queue
 }

@@ -69,7 +69,9 @@ func randomSteps(g *storetest.RandomGraph) []query.Step {
 	}[g.Rand.Intn(5)]
 	steps = slices.Clone(steps)
 	for i := range steps {
-		steps[i].Order, steps[i].Window, steps[i].Limit = graph.Order(g.Rand.Intn(4)), graph.AllTime(), 1+g.Rand.Intn(80)
+		steps[i].Order = graph.Order(g.Rand.Intn(4))
+		steps[i].Window = graph.AllTime()
+		steps[i].Limit = 1 + g.Rand.Intn(80)
 		if steps[i].Order < graph.IDAscending && g.Rand.Intn(3) == 0 {
 			steps[i].Window.Since = int64(g.Rand.Intn(2000))
 		}
@@ -133,11 +135,15 @@ func TestTraverseReportsLimit(t *testing.T) {
 	}{
 		{query.TraverseQuery{Steps: step, Depth: 4, Limit: 7}, query.VertexLimit, 7},
 		{query.TraverseQuery{Steps: step, Depth: 4, MaxEdges: 9}, query.EdgeLimit, 9},
-		{query.TraverseQuery{Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Limit: 2}}, Depth: 1}, query.StepLimit, 2},
+		{
+			query.TraverseQuery{Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Limit: 2}}, Depth: 1},
+			query.StepLimit, 2,
+		},
 	} {
 		c.q.Start = g.Vertex("user", 5)
 		n := 0
-		end, err := g.Routers[0].Traverse(context.Background(), linearizable, c.q, func(rs []query.Reached) error { n += len(rs); return nil })
+		end, err := g.Routers[0].Traverse(context.Background(), linearizable, c.q,
+			func(rs []query.Reached) error { n += len(rs); return nil })
 		graphtest.Must(t, err)
 		if n > c.most || n == 0 || len(end.Truncations) == 0 || end.Truncations[len(end.Truncations)-1].By != c.by {
 			t.Errorf("%+v: %d vertices, %+v", c.q, n, end.Truncations)
@@ -177,7 +183,9 @@ func TestHopOverShortListsTakesOneRound(t *testing.T) {
 			friend := 1000*c.start + uint64(i)
 			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: c.start, Dst: friend, Time: 1})
 			for k := range c.likes {
-				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: friend, Dst: 1 + uint64(k), Time: int64(1 + k)})
+				ms = append(ms, graph.Mutation{
+					Op: graph.OpAdd, Type: like, Src: friend, Dst: 1 + uint64(k), Time: int64(1 + k),
+				})
 			}
 		}
 		w.MutateAll(ms)
@@ -187,7 +195,8 @@ func TestHopOverShortListsTakesOneRound(t *testing.T) {
 			Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}},
 		}
 		reached := 0
-		end, err := query.Traverse(context.Background(), w.Store.Meta(), lister, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+		end, err := query.Traverse(context.Background(), w.Store.Meta(), lister, graph.ReadOptions{}, q,
+			func(rs []query.Reached) error { reached += len(rs); return nil })
 		graphtest.Must(t, err)
 		if reached != friends+c.likes || len(end.Truncations) > 0 || end.Edges != friends*(1+c.likes) {
 			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Truncations)
@@ -200,7 +209,9 @@ func TestHopOverShortListsTakesOneRound(t *testing.T) {
 
 func TestInvalidTraversalsAreRejected(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 10, 13)
-	follow, like := query.Step{Type: g.Follow, Window: graph.AllTime()}, query.Step{Type: g.Like, Window: graph.AllTime()}
+	follow, like := query.Step{
+		Type: g.Follow, Window: graph.AllTime(),
+	}, query.Step{Type: g.Like, Window: graph.AllTime()}
 	user := g.Vertex("user", 1)
 	for field, q := range map[string]query.TraverseQuery{
 		"steps":          {Start: user},
@@ -231,7 +242,9 @@ func TestTraverseReportsTruncatedLongList(t *testing.T) {
 		var ms []graph.Mutation
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1, Dst: hub, Time: 1})
 		for k := range n {
-			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: hub, Dst: hub + 1 + uint64(k), Time: int64(2 + k)})
+			ms = append(ms, graph.Mutation{
+				Op: graph.OpAdd, Type: follow, Src: hub, Dst: hub + 1 + uint64(k), Time: int64(2 + k),
+			})
 		}
 		w.MutateAll(ms)
 		l := graph.ListKey{Vertex: graph.Vertex{Type: user, ID: hub}, Type: follow, Dir: graph.Out}
@@ -241,11 +254,13 @@ func TestTraverseReportsTruncatedLongList(t *testing.T) {
 				Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: limit}},
 			}
 			reached := 0
-			end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+			end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q,
+				func(rs []query.Reached) error { reached += len(rs); return nil })
 			graphtest.Must(t, err)
 			upperBound := end.Query.Steps[0].Limit
 			if reached != min(upperBound, n) || (len(end.Truncations) > 0) != (n > upperBound) {
-				t.Errorf("limit %d with %d edges: reached %d vertices with truncations %+v", limit, n, reached, end.Truncations)
+				t.Errorf("limit %d with %d edges: reached %d vertices with truncations %+v",
+					limit, n, reached, end.Truncations)
 			}
 			if c := w.Count(l, graph.AllTime()); c != uint64(n) || !w.Has(follow, hub, hub+1) {
 				t.Errorf("limit %d: count = %d, want %d", limit, c, n)
@@ -297,7 +312,9 @@ func TestTraversalIsBounded(t *testing.T) {
 	} {
 		seen := map[uint64]bool{}
 		start := time.Now()
-		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: steps, Depth: c.depth, Limit: c.limit}
+		q := query.TraverseQuery{
+			Start: graph.Vertex{Type: user, ID: c.start}, Steps: steps, Depth: c.depth, Limit: c.limit,
+		}
 		end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error {
 			for _, x := range rs {
 				if seen[x.Vertex.ID] || x.Depth > c.deepest {
@@ -318,7 +335,8 @@ func TestTraversalIsBounded(t *testing.T) {
 	defer cancel()
 	q := query.TraverseQuery{
 		Start: graph.Vertex{Type: user, ID: 2000},
-		Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}}, Limit: query.MaxReached,
+		Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}},
+		Limit: query.MaxReached,
 	}
 	reported := 0
 	_, err := w.Router().Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error {

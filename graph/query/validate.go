@@ -16,7 +16,8 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 		return err
 	}
 	if q.Depth < len(q.Steps) {
-		return graph.Invalidf("depth", "at least the number of steps", "depth %d is less than the %d steps in the query", q.Depth, len(q.Steps))
+		return graph.Invalidf("depth", "at least the number of steps",
+			"depth %d is less than the %d steps in the query", q.Depth, len(q.Steps))
 	}
 	if err := normalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
 		return err
@@ -98,7 +99,8 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 		a.types, b.types = shared, shared
 	}
 	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
-		return a, b, graph.Invalidf("a.window", "no time window on either list", "a union does not support time windows")
+		return a, b, graph.Invalidf("a.window", "no time window on either list",
+			"a union does not support time windows")
 	}
 	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
 		return a, b, err
@@ -118,7 +120,9 @@ func normalizeSide(s *graph.Schema, side *SetSide) (o operand, err error) {
 	if err != nil {
 		return o, err
 	}
-	return operand{list: l, window: side.Window, types: graph.NeighborTypes(variants, l.Dir)}, graph.ValidateWindow(side.Window)
+	return operand{
+		list: l, window: side.Window, types: graph.NeighborTypes(variants, l.Dir),
+	}, graph.ValidateWindow(side.Window)
 }
 
 // requireSharedTypes returns the vertex types that a and b have in common, or an error if there are none.
@@ -158,7 +162,8 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) (a operand, lists []opera
 // normalizeLimit validates *n and replaces 0 with the default.
 func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
 	if *n < 0 || *n > upperBound {
-		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for the default of %d", upperBound, defaultValue), "got %d", *n)
+		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for the default of %d", upperBound, defaultValue),
+			"got %d", *n)
 	}
 	if *n == 0 {
 		*n = defaultValue

@@ -28,7 +28,9 @@ func (b *Barrier) Hold(backupID uint64, d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	maps.DeleteFunc(b.deadlines, func(id uint64, deadline time.Time) bool { return id == backupID || deadline.Before(now) })
+	maps.DeleteFunc(b.deadlines, func(id uint64, deadline time.Time) bool {
+		return id == backupID || deadline.Before(now)
+	})
 	if d > 0 {
 		if b.deadlines == nil {
 			b.deadlines = map[uint64]time.Time{}

@@ -149,8 +149,10 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 		OnSchema:        s.cfg.Meta.ObserveSchema,
 		OnSplit:         func(id uint32) { s.children.add(childShard{id: id, campaign: r.Views.IsLeader()}) },
 		OnCorrupt:       r.StopIfCorrupt,
-		OnMismatch:      func(err error) { s.cfg.Logger.Warn("inverse edge did not match its forward edge", "error", err) },
-		OtherReplicas:   s.descriptorsExcept,
+		OnMismatch: func(err error) {
+			s.cfg.Logger.Warn("inverse edge did not match its forward edge", "error", err)
+		},
+		OtherReplicas: s.descriptorsExcept,
 	}, s.cache)
 	if err != nil {
 		return err
@@ -283,7 +285,8 @@ func (s *Set) TransferLeaderships() {
 	var wg sync.WaitGroup
 	for _, r := range s.All() {
 		if group := r.Group(); group != nil && r.Views.IsLeader() {
-			wg.Go(func() { _ = group.TransferLeadership(ctx, "") }) // If this fails, closing the Raft group retries the transfer.
+			// If this fails, closing the Raft group retries the transfer.
+			wg.Go(func() { _ = group.TransferLeadership(ctx, "") })
 		}
 	}
 	wg.Wait()

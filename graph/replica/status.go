@@ -139,7 +139,8 @@ func (r *Replica) describeBulkLoad() string {
 			subject = fmt.Sprintf("edge type %q", def.Name)
 		}
 	}
-	return fmt.Sprintf("a bulk load has blocked writes to %s since %s", subject, time.UnixMicro(v.Load.Time).UTC().Format(time.RFC3339))
+	return fmt.Sprintf("a bulk load has blocked writes to %s since %s",
+		subject, time.UnixMicro(v.Load.Time).UTC().Format(time.RFC3339))
 }
 
 // Fault returns the error that stopped the local replica of a shard or keeps it from starting. If

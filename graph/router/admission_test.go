@@ -56,7 +56,8 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 			}
 		}
 		counts := []uint64{0}
-		_, err = storetest.CountEdges(t.Context(), r, graph.ReadOptions{Token: token}, []graph.ListKey{like.ForwardList(1)}, graph.AllTime(), counts)
+		_, err = storetest.CountEdges(t.Context(), r, graph.ReadOptions{Token: token},
+			[]graph.ListKey{like.ForwardList(1)}, graph.AllTime(), counts)
 		if err != nil || counts[0] != 1 {
 			t.Errorf("read during overload: %d edges, error %v, want 1", counts[0], err)
 		}
@@ -66,12 +67,13 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 func TestWriteThatWaitsForALeaderHoldsNoPermit(t *testing.T) {
 	r := storetest.NewNode(t, true, nil).Router()
 	var inFlight []int
-	_, _, err := r.WriteToShardZero(t.Context(), 100, func(context.Context, router.Service, []int) (*graph.Token, []int, error) {
-		if inFlight = append(inFlight, r.BatchLimiter().Stats().InFlight); len(inFlight) == 1 {
-			return nil, nil, graph.ErrUnreachable
-		}
-		return nil, nil, nil
-	})
+	_, _, err := r.WriteToShardZero(t.Context(), 100,
+		func(context.Context, router.Service, []int) (*graph.Token, []int, error) {
+			if inFlight = append(inFlight, r.BatchLimiter().Stats().InFlight); len(inFlight) == 1 {
+				return nil, nil, graph.ErrUnreachable
+			}
+			return nil, nil, nil
+		})
 	graphtest.Must(t, err)
 	if inFlight[0] != 100 || inFlight[1] != 0 {
 		t.Errorf("items in flight by attempt: %v, want [100 0]", inFlight)
@@ -117,7 +119,8 @@ func TestLargeTraversalResultsNeedASlot(t *testing.T) {
 	_, _, err := r.Mutate(t.Context(), ms, graph.WaitForward)
 	graphtest.Must(t, err)
 	q := query.TraverseQuery{
-		Start: graph.Vertex{Type: follow.From, ID: 1}, Steps: []query.Step{{Type: follow.ID, Window: graph.AllTime()}}, Depth: 2,
+		Start: graph.Vertex{Type: follow.From, ID: 1},
+		Steps: []query.Step{{Type: follow.ID, Window: graph.AllTime()}}, Depth: 2,
 	}
 	emitted := 0
 	count := func(rs []query.Reached) error { emitted += len(rs); return nil }
@@ -138,7 +141,8 @@ func TestLargeTraversalResultsNeedASlot(t *testing.T) {
 	emitted = 0
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	if _, err = r.Traverse(ctx, graph.ReadOptions{}, q, count); !errors.Is(err, context.DeadlineExceeded) || emitted > query.CheapEdges {
+	_, err = r.Traverse(ctx, graph.ReadOptions{}, q, count)
+	if !errors.Is(err, context.DeadlineExceeded) || emitted > query.CheapEdges {
 		t.Errorf("without a free slot: %d vertices and error %v, want the traversal to wait", emitted, err)
 	}
 }

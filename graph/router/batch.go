@@ -103,23 +103,26 @@ func (r *Router) routeItems(
 }
 
 // routeReads is routeBatch for a read with one result per item. It stores the result of items[i] in results[i].
-func routeReads[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, results []R, slotOf func(*I) graph.Slot,
+func routeReads[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, results []R, slotOf func(
+	*I,
+) graph.Slot,
 	read func(context.Context, Service, []I, []R) (*graph.Token, error),
 ) (*graph.Token, error) {
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(&items[i])) }
-	token, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
-		if len(indexes) == len(items) {
-			clear(results) // A failed attempt may have stored some.
-			token, err := read(ctx, s, items, results)
+	token, _, err := r.routeBatch(ctx, len(items), kind, shardOf,
+		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+			if len(indexes) == len(items) {
+				clear(results) // A failed attempt may have stored some.
+				token, err := read(ctx, s, items, results)
+				return token, nil, err
+			}
+			part := make([]R, len(indexes))
+			token, err := read(ctx, s, selectItems(items, indexes), part)
+			for j, i := range indexes {
+				results[i] = part[j]
+			}
 			return token, nil, err
-		}
-		part := make([]R, len(indexes))
-		token, err := read(ctx, s, selectItems(items, indexes), part)
-		for j, i := range indexes {
-			results[i] = part[j]
-		}
-		return token, nil, err
-	})
+		})
 	return token, err
 }
 

@@ -65,7 +65,8 @@ func compareWithModel(t *testing.T, r *router.Router, m graphtest.Model, ms []gr
 	graphtest.Must(t, err)
 	for i, l := range lists {
 		want := m.List(l)
-		page, err := r.ListEdges(ctx, ro, graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 1000, Window: graph.AllTime()})
+		page, err := r.ListEdges(ctx, ro,
+			graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 1000, Window: graph.AllTime()})
 		graphtest.Must(t, err)
 		if !graphtest.SameEdges(page.Edges, want) || counts[i] != uint64(len(want)) {
 			t.Fatalf("list %v: %d edges, counted %d, want %d", l, len(page.Edges), counts[i], len(want))
@@ -87,14 +88,16 @@ func TestAmbiguousWriteIsNotRetried(t *testing.T) {
 		return nil
 	}
 	pair.Fail.Store(&unreachable)
-	res, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 1}}, graph.WaitForward)
+	res, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 1}},
+		graph.WaitForward)
 	graphtest.Must(t, err)
 	if res[0].Outcome != graph.Changed || calls.Load() < 4 {
 		t.Fatalf("got %+v after %d calls, want Changed after at least 4", res[0], calls.Load())
 	}
 	lost := func() error { return graph.ErrConnectionLost }
 	pair.Fail.Store(&lost)
-	res, _, err = pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 2}}, graph.WaitForward)
+	res, _, err = pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 2}},
+		graph.WaitForward)
 	graphtest.Must(t, err)
 	if res[0].Outcome != graph.Unknown {
 		t.Fatalf("%+v, want an unknown outcome", res[0])
@@ -106,7 +109,9 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 	ctx := context.Background()
 	var ins []graph.CounterEdit
 	for i := range 40 {
-		ins = append(ins, graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprint("k", i)}, Kind: counter.Add, Value: 1})
+		ins = append(ins, graph.CounterEdit{
+			Counter: graph.CounterRef{Key: fmt.Sprint("k", i)}, Kind: counter.Add, Value: 1,
+		})
 	}
 	var calls atomic.Int64
 	flaky := func() error {
@@ -168,7 +173,9 @@ func TestCancellationStopsRetries(t *testing.T) {
 		return fmt.Errorf("refused: %w", graph.ErrUnreachable)
 	}
 	pair.Fail.Store(&unreachable)
-	_, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: pair.Nodes[0].EdgeType("like"), Src: pair.UserOn(1), Dst: 1}}, graph.WaitForward)
+	_, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{
+		{Op: graph.OpAdd, Type: pair.Nodes[0].EdgeType("like"), Src: pair.UserOn(1), Dst: 1},
+	}, graph.WaitForward)
 	if !errors.Is(err, graph.ErrUnreachable) {
 		t.Fatalf("%v", err)
 	}
@@ -184,7 +191,8 @@ func TestRouterClockSkewDoesNotRejectWrites(t *testing.T) {
 	})
 	like := pair.Nodes[0].EdgeType("like")
 	for src := range uint64(16) { // enough sources to cover all shards
-		res, _, err := pair.Routers[0].Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src + 1, Dst: 1}}, graph.WaitForward)
+		res, _, err := pair.Routers[0].Mutate(t.Context(),
+			[]graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src + 1, Dst: 1}}, graph.WaitForward)
 		graphtest.Must(t, err)
 		if res[0].Outcome != graph.Changed {
 			t.Errorf("edge from %d: got %+v, want Changed", src+1, res[0])

@@ -26,7 +26,9 @@ func (d dictionaryStore) LookupIDs(ctx context.Context, level graph.ReadLevel, i
 		})
 }
 
-func (d dictionaryStore) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error) {
+func (d dictionaryStore) LookupStrings(
+	ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex,
+) ([]string, error) {
 	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), vertices, graph.SlotOf,
 		func(ctx context.Context, s Service, vertices []graph.Vertex, texts []string) (graph.Timeline, error) {
 			return s.LookupStrings(ctx, level, vertices, texts)
@@ -53,17 +55,18 @@ func routeDictionary[I, R any](ctx context.Context, r *Router, kind requestKind,
 ) ([]R, error) {
 	results := make([]R, len(items))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(items[i])) }
-	_, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
-		part := make([]R, len(indexes))
-		timeline, err := call(ctx, s, selectItems(items, indexes), part)
-		if err != nil {
-			return nil, nil, err
-		}
-		for j, i := range indexes {
-			results[i] = part[j]
-		}
-		r.meta.ObserveTimeline(timeline)
-		return nil, nil, r.meta.RequireTimeline(timeline)
-	})
+	_, _, err := r.routeBatch(ctx, len(items), kind, shardOf,
+		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+			part := make([]R, len(indexes))
+			timeline, err := call(ctx, s, selectItems(items, indexes), part)
+			if err != nil {
+				return nil, nil, err
+			}
+			for j, i := range indexes {
+				results[i] = part[j]
+			}
+			r.meta.ObserveTimeline(timeline)
+			return nil, nil, r.meta.RequireTimeline(timeline)
+		})
 	return results, err
 }

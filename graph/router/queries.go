@@ -22,7 +22,9 @@ func (r *Router) Combine(ctx context.Context, ro graph.ReadOptions, q query.SetQ
 }
 
 // IntersectMany runs [query.IntersectMany] under admission control.
-func (r *Router) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error) {
+func (r *Router) IntersectMany(
+	ctx context.Context, ro graph.ReadOptions, q query.ManyQuery,
+) ([]query.ManyResult, *graph.Token, error) {
 	lists := r.admission.throttle(r)
 	defer lists.yield()
 	return query.IntersectMany(ctx, r.meta, lists, ro, q)

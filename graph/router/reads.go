@@ -10,11 +10,18 @@ import (
 // node, and the peer client for other nodes.
 type Service interface {
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error)
-	Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (*graph.Token, error)
+	Lookup(
+		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+	) (*graph.Token, error)
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 	// ReadLists and FindNeighbors read many lists per request, for traversals and set queries.
-	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error)
-	FindNeighbors(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors) (*graph.Token, error)
+	ReadLists(
+		ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+	) (*graph.Token, error)
+	FindNeighbors(
+		ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
+		found []graph.FoundNeighbors,
+	) (*graph.Token, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
@@ -22,13 +29,19 @@ type Service interface {
 	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
 	// These methods access the dictionary of string IDs. Their uint64 result is the timeline, an ID
 	// that changes when a backup is restored.
-	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (graph.Timeline, error)
-	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (graph.Timeline, error)
+	LookupIDs(
+		ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+	) (graph.Timeline, error)
+	LookupStrings(
+		ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string,
+	) (graph.Timeline, error)
 	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error)
 	// ChangeRows reads the change log of a shard.
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 	// Caches call LastChanges to validate entries and ReadFills to load them.
-	LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error)
+	LastChanges(
+		ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position,
+	) (graph.ShardHead, error)
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }
 
@@ -52,7 +65,9 @@ func (r *Router) Lookup(
 }
 
 // ListEdges returns one page of a list.
-func (r *Router) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (page graph.ListPage, err error) {
+func (r *Router) ListEdges(
+	ctx context.Context, ro graph.ReadOptions, q graph.ListQuery,
+) (page graph.ListPage, err error) {
 	l, err := r.meta.Schema().Resolve(q.List)
 	if err != nil {
 		return page, err
@@ -68,11 +83,14 @@ func (r *Router) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 }
 
 // ReadLists stores the result of reads[i] in runs[i] and returns a consistency token.
-func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
+func (r *Router) ReadLists(
+	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+) (*graph.Token, error) {
 	if err := graph.ValidateListReads(reads); err != nil {
 		return nil, err
 	}
-	return routeReads(ctx, r, readKind(ro), reads, runs, func(q *graph.ListRead) graph.Slot { return graph.SlotOf(q.List.Vertex) },
+	return routeReads(ctx, r, readKind(ro), reads, runs,
+		func(q *graph.ListRead) graph.Slot { return graph.SlotOf(q.List.Vertex) },
 		func(ctx context.Context, s Service, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
 			return s.ReadLists(ctx, ro, reads, runs)
 		})
@@ -86,8 +104,11 @@ func (r *Router) FindNeighbors(
 	if err := graph.ValidateSearch(lists, neighbors); err != nil {
 		return nil, err
 	}
-	return routeReads(ctx, r, readKind(ro), lists, found, func(l *graph.ListKey) graph.Slot { return graph.SlotOf(l.Vertex) },
-		func(ctx context.Context, s Service, lists []graph.ListKey, found []graph.FoundNeighbors) (*graph.Token, error) {
+	return routeReads(ctx, r, readKind(ro), lists, found,
+		func(l *graph.ListKey) graph.Slot { return graph.SlotOf(l.Vertex) },
+		func(
+			ctx context.Context, s Service, lists []graph.ListKey, found []graph.FoundNeighbors,
+		) (*graph.Token, error) {
 			return s.FindNeighbors(ctx, ro, lists, neighbors, found)
 		})
 }
@@ -98,7 +119,8 @@ func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills 
 	if err := graph.ValidateFills(reqs); err != nil {
 		return err
 	}
-	_, err := routeReads(ctx, r, kindLeaderRead, reqs, fills, func(q *graph.FillRequest) graph.Slot { return graph.SlotOf(q.List.Vertex) },
+	_, err := routeReads(ctx, r, kindLeaderRead, reqs, fills,
+		func(q *graph.FillRequest) graph.Slot { return graph.SlotOf(q.List.Vertex) },
 		func(ctx context.Context, s Service, reqs []graph.FillRequest, fills []graph.Fill) (*graph.Token, error) {
 			return nil, s.ReadFills(ctx, reqs, fills)
 		})

@@ -29,7 +29,8 @@ type retrier struct {
 
 func newRetrier(timeout time.Duration) retrier {
 	return retrier{deadline: time.Now().Add(timeout), delay: backoff.ExponentialBackOff{
-		InitialInterval: 2 * time.Millisecond, MaxInterval: 80 * time.Millisecond, Multiplier: 2, RandomizationFactor: 0.25,
+		InitialInterval: 2 * time.Millisecond, MaxInterval: 80 * time.Millisecond, Multiplier: 2,
+		RandomizationFactor: 0.25,
 	}}
 }
 

@@ -158,7 +158,9 @@ func (r *Router) startSpan(ctx context.Context, node string) (context.Context, c
 }
 
 // routeOne sends a request to the shard that owns slot and retries it as needed.
-func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind, call func(context.Context, Service) error) error {
+func (r *Router) routeOne(
+	ctx context.Context, slot graph.Slot, kind requestKind, call func(context.Context, Service) error,
+) error {
 	permit, err := r.admit(ctx, kind, 1)
 	if err != nil {
 		return err

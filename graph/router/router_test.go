@@ -52,7 +52,8 @@ func TestRouterStopsRetryingWithoutLeader(t *testing.T) {
 			start := time.Now()
 			err := call(ctx)
 			cancel()
-			if took := time.Since(start); !errors.Is(err, graph.ErrUnreachable) || took < 2*time.Second || took >= 3*time.Second {
+			took := time.Since(start)
+			if !errors.Is(err, graph.ErrUnreachable) || took < 2*time.Second || took >= 3*time.Second {
 				t.Errorf("%s: %v after %v, want ErrUnreachable after 2 to 3 s", name, err, took)
 			}
 		}

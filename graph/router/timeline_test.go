@@ -37,13 +37,15 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 	routers := newRoutersAfterRestore(t)
 	r, key := routers[0], keyLedBy(routers, 1)
 	r.AssumeLocalLeader(r.Meta().ShardOf(key.Slot()))
-	results, token, err := storetest.IncrBy(t.Context(), r, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 1}}, "")
+	results, token, err := storetest.IncrBy(t.Context(), r,
+		[]graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 1}}, "")
 	if err != nil || results[0].Value != 1 {
 		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
 	}
 	empty := graph.Token{Timeline: storetest.Timeline} // Mutate returns such a token if it rejects all mutations.
 	for _, token := range []*graph.Token{token, &empty} {
-		if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
+		if _, _, err := storetest.GetCounters(t.Context(), r,
+			graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
 			t.Errorf("read with token %v: %v", token, err)
 		}
 	}
@@ -52,11 +54,14 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 	routers := newRoutersAfterRestore(t)
 	r, keys := routers[0], []graph.CounterRef{keyLedBy(routers, 0), keyLedBy(routers, 1)}
-	_, _, err := storetest.IncrBy(t.Context(), r, []graph.CounterEdit{{Counter: keys[0], Kind: counter.Add, Value: 1}, {Counter: keys[1], Kind: counter.Add, Value: 1}}, "")
+	_, _, err := storetest.IncrBy(t.Context(), r, []graph.CounterEdit{
+		{Counter: keys[0], Kind: counter.Add, Value: 1}, {Counter: keys[1], Kind: counter.Add, Value: 1},
+	}, "")
 	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("write: got %v, want an unknown outcome", err)
 	}
-	if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.Linearizable}, keys); !errors.Is(err, graph.ErrNotFresh) {
+	_, _, err = storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.Linearizable}, keys)
+	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("read without a token: got %v, want %v", err, graph.ErrNotFresh)
 	}
 }
@@ -73,7 +78,9 @@ func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	if !s.ValidFor(old) || !s.ValidFor(consistency.NextTimeline(old)) {
 		t.Error("the session would be discarded, and with it the position of its write")
 	}
-	if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(nil, []graph.Lookup{graph.CounterLookup(keys[0])})}, keys); err != nil {
+	if _, _, err := storetest.GetCounters(t.Context(), r, graph.ReadOptions{
+		Level: graph.AtLeastAsFresh, Token: s.TokenFor(nil, []graph.Lookup{graph.CounterLookup(keys[0])}),
+	}, keys); err != nil {
 		t.Errorf("reading the session's own write: %v", err)
 	}
 	current := graph.Token{Timeline: consistency.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Position: 1}}}

@@ -78,7 +78,8 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 func resolveFromRead(session, result *graph.Token) {
 	session.Pending = slices.DeleteFunc(session.Pending, func(p graph.PendingInverse) bool {
 		pos := result.Position(p.Dst)
-		if pos == 0 || slices.ContainsFunc(result.Pending, func(q graph.PendingInverse) bool { return q.Dst == p.Dst }) {
+		if pos == 0 ||
+			slices.ContainsFunc(result.Pending, func(q graph.PendingInverse) bool { return q.Dst == p.Dst }) {
 			return false
 		}
 		observeRecent(session, graph.SlotPosition{Slot: p.Dst, Position: pos})
@@ -155,15 +156,18 @@ func (r *Router) resolveOverflow(ctx context.Context, t *graph.Token) {
 
 // positionsAfter returns the position of each slot's last change, read from a replica that has all
 // the writes that t requires. It omits the slots of shards that do not respond.
-func (r *Router) positionsAfter(ctx context.Context, level graph.ReadLevel, t *graph.Token, slots []graph.Slot) []graph.SlotPosition {
+func (r *Router) positionsAfter(
+	ctx context.Context, level graph.ReadLevel, t *graph.Token, slots []graph.Slot,
+) []graph.SlotPosition {
 	var mu sync.Mutex
 	positions := make([]graph.SlotPosition, 0, len(slots))
-	_ = r.lastChanges(ctx, graph.ReadOptions{Level: level, Token: t}, slots, func(s graph.Slot, head graph.ShardHead, pos graph.Position) {
-		mu.Lock()
-		defer mu.Unlock()
-		if head.Timeline == t.Timeline {
-			positions = append(positions, graph.SlotPosition{Slot: s, Position: pos})
-		}
-	})
+	_ = r.lastChanges(ctx, graph.ReadOptions{Level: level, Token: t}, slots,
+		func(s graph.Slot, head graph.ShardHead, pos graph.Position) {
+			mu.Lock()
+			defer mu.Unlock()
+			if head.Timeline == t.Timeline {
+				positions = append(positions, graph.SlotPosition{Slot: s, Position: pos})
+			}
+		})
 	return positions
 }

@@ -41,7 +41,9 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 		}
 		jobs.SlotFraction = c.Fraction()
 		schema := r.meta.Schema()
-		jobs.Vertices = slices.DeleteFunc(jobs.Vertices, func(j graph.VertexJob) bool { return schema.VertexTypeDropped(j.Vertex.Type) })
+		jobs.Vertices = slices.DeleteFunc(jobs.Vertices, func(j graph.VertexJob) bool {
+			return schema.VertexTypeDropped(j.Vertex.Type)
+		})
 		if len(jobs.Vertices)+len(jobs.Backfills)+len(schema.DroppedSince(jobs.Purge.Version)) > 0 {
 			all = append(all, jobs)
 		}
@@ -55,7 +57,9 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 // knows whether the mutation is a retry or the edge already exists. The check can miss a job that has
 // just started, and is skipped if the destination's shard is unreachable. That shard then hides or
 // deletes the edge on arrival.
-func (r *Router) withDestinationStates(ctx context.Context, s *graph.Schema, ms []graph.Mutation) ([]graph.Mutation, error) {
+func (r *Router) withDestinationStates(
+	ctx context.Context, s *graph.Schema, ms []graph.Mutation,
+) ([]graph.Mutation, error) {
 	local, remote := r.verticesToCheck(s, ms)
 	if len(local)+len(remote) == 0 {
 		return ms, nil
@@ -166,32 +170,33 @@ func (r *Router) vertexStates(
 	}
 	states := make([]graph.VertexState, len(vs))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(vs[i])) }
-	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf, func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
-		got := make([]graph.VertexState, len(indexes))
-		asked := time.Since(r.started) // The answer may be outdated by the time that it arrives.
-		unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
-		if err != nil && !graph.CanRetryRead(err) && ctx.Err() == nil {
-			return nil, nil, nil // One failing leader must not fail the unrelated mutations of a batch.
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-		var retry []int
-		for j, i := range indexes {
-			id := shardOf(i)
-			switch {
-			case got[j] == graph.VertexNotLocal:
-				retry = append(retry, i)
-				continue
-			case slices.Contains(unmarked, id):
-				r.noMarks[id].grant(asked)
-			default:
-				r.noMarks[id].end.Store(0)
+	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf,
+		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+			got := make([]graph.VertexState, len(indexes))
+			asked := time.Since(r.started) // The answer may be outdated by the time that it arrives.
+			unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
+			if err != nil && !graph.CanRetryRead(err) && ctx.Err() == nil {
+				return nil, nil, nil // One failing leader must not fail the unrelated mutations of a batch.
 			}
-			states[i], resolved[i] = got[j], true
-		}
-		return nil, retry, nil
-	})
+			if err != nil {
+				return nil, nil, err
+			}
+			var retry []int
+			for j, i := range indexes {
+				id := shardOf(i)
+				switch {
+				case got[j] == graph.VertexNotLocal:
+					retry = append(retry, i)
+					continue
+				case slices.Contains(unmarked, id):
+					r.noMarks[id].grant(asked)
+				default:
+					r.noMarks[id].end.Store(0)
+				}
+				states[i], resolved[i] = got[j], true
+			}
+			return nil, retry, nil
+		})
 	if err == nil && len(remaining) > 0 {
 		err = fmt.Errorf("reading the states of %d vertices: %w", len(remaining), kv.ErrNotLeader)
 	}

@@ -16,7 +16,9 @@ import (
 // mutation's outcome is Failed if no leader is found for its shard before the timeout, and Unknown
 // if the connection is lost. If a mutation has a request ID, Mutate retries it even after an
 // unknown outcome, because the shard detects duplicates.
-func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
+func (r *Router) Mutate(
+	ctx context.Context, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	s := r.meta.Schema()
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
 		return nil, nil, err
@@ -62,7 +64,9 @@ func (w edgeWrites) slot(m *graph.Mutation) graph.Slot {
 	return graph.SlotOf(def.ForwardList(m.Src).Vertex)
 }
 
-func (w edgeWrites) send(ctx context.Context, s Service, ms []graph.Mutation) ([]graph.MutationResult, *graph.Token, error) {
+func (w edgeWrites) send(
+	ctx context.Context, s Service, ms []graph.Mutation,
+) ([]graph.MutationResult, *graph.Token, error) {
 	return s.Mutate(ctx, ms, w.wait)
 }
 
@@ -89,7 +93,9 @@ func (counterWrites) slot(e *graph.CounterEdit) graph.Slot { return e.Counter.Sl
 func (counterWrites) failure(res *graph.EditResult) error  { return res.Err }
 func (counterWrites) failed(err error) graph.EditResult    { return graph.EditResult{Err: err} }
 
-func (counterWrites) send(ctx context.Context, s Service, es []graph.CounterEdit) ([]graph.EditResult, *graph.Token, error) {
+func (counterWrites) send(
+	ctx context.Context, s Service, es []graph.CounterEdit,
+) ([]graph.EditResult, *graph.Token, error) {
 	results, err := s.EditCounters(ctx, es)
 	return results, nil, err // Each result has its own position.
 }
@@ -106,7 +112,8 @@ func routeWrites[I, R any, W writeKind[I, R]](
 	}
 	defer permit.Release()
 	// Avoid the cost of routing if this node leads the shards and no write must be retried.
-	if len(items) == 1 && r.cfg.Local.IsLeader(r.meta.ShardOf(w.slot(&items[0]))) || len(items) > 1 && r.leadsAllShards() {
+	if len(items) == 1 && r.cfg.Local.IsLeader(r.meta.ShardOf(w.slot(&items[0]))) ||
+		len(items) > 1 && r.leadsAllShards() {
 		inner, step := r.startSpan(ctx, r.cfg.Self)
 		results, token, err = w.send(inner, r.cfg.Local, items)
 		step.End()
@@ -209,7 +216,8 @@ func (b *writeBatch[I, R]) record(indexes []int, results []R) (retry []int) {
 // attempt may have been applied.
 func isFinalRejection(err error) bool {
 	final := []error{
-		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow, graph.ErrRequestIDReused,
+		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow,
+		graph.ErrRequestIDReused,
 	}
 	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
 }

@@ -24,7 +24,9 @@ type scriptedLeader struct {
 func (*scriptedLeader) IsLeader(uint32) bool      { return true }
 func (*scriptedLeader) CanServeStale(uint32) bool { return true }
 
-func (l *scriptedLeader) Mutate(context.Context, []graph.Mutation, graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
+func (l *scriptedLeader) Mutate(
+	context.Context, []graph.Mutation, graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	next := l.script[0]
 	if l.script = l.script[1:]; next.Outcome == 0 {
 		return nil, nil, next.Err
@@ -48,8 +50,10 @@ func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {
 		"unknown without ID": {"", script{unknown}, kv.ErrOutcomeUnknown},
 		"unknown with ID":    {"id", script{unknown, changed}, nil},
 		"rejected retry":     {"id", script{unknown, {Err: graph.ErrBacklogged}}, kv.ErrOutcomeUnknown},
-		"failed retry":       {"id", script{unknown, {Outcome: graph.Failed, Err: context.Canceled}}, kv.ErrOutcomeUnknown},
-		"final rejection":    {"id", script{unknown, {Outcome: graph.Failed, Err: graph.ErrHidden}}, graph.ErrHidden},
+		"failed retry": {
+			"id", script{unknown, {Outcome: graph.Failed, Err: context.Canceled}}, kv.ErrOutcomeUnknown,
+		},
+		"final rejection": {"id", script{unknown, {Outcome: graph.Failed, Err: graph.ErrHidden}}, graph.ErrHidden},
 	} {
 		l := &scriptedLeader{gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}, tc.script}
 		l.meta.ObserveSchema(graph.DefaultSchema())
@@ -104,16 +108,19 @@ func TestOnlyUnfinishedWritesOfBatchAreRetried(t *testing.T) {
 		},
 		"without an ID": {"", []editStep{items(nil, unknown, moved), items(nil)}, "abc c", items(nil, unknown, nil)},
 		"with an ID": {
-			"id", []editStep{items(nil, unknown, moved), {call: moved}, items(nil, nil)}, "abc bc bc", items(nil, nil, nil),
+			"id", []editStep{items(nil, unknown, moved), {call: moved}, items(nil, nil)}, "abc bc bc",
+			items(nil, nil, nil),
 		},
 		"rejected retry": {
 			"id", []editStep{items(nil, unknown, moved), {call: refused}}, "abc bc", items(nil, unknown, refused),
 		},
 		"lost response, then rejected": {
-			"id", []editStep{{call: moved}, {call: unknown}, {call: refused}}, "abc abc abc", items(unknown, unknown, unknown),
+			"id", []editStep{{call: moved}, {call: unknown}, {call: refused}}, "abc abc abc",
+			items(unknown, unknown, unknown),
 		},
 		"final rejection": {
-			"id", []editStep{items(unknown, unknown, unknown), items(nil, graph.ErrOverflow, graph.ErrIDTooOld)}, "abc abc",
+			"id", []editStep{items(unknown, unknown, unknown), items(nil, graph.ErrOverflow, graph.ErrIDTooOld)},
+			"abc abc",
 			items(nil, graph.ErrOverflow, unknown),
 		},
 	} {
@@ -122,10 +129,13 @@ func TestOnlyUnfinishedWritesOfBatchAreRetried(t *testing.T) {
 		l.meta.ObserveSchema(graph.DefaultSchema())
 		var es []graph.CounterEdit
 		for _, key := range []string{"a", "b", "c"} {
-			es = append(es, graph.CounterEdit{Counter: graph.CounterRef{Key: key}, Kind: counter.Add, RequestID: tc.requestID})
+			es = append(es, graph.CounterEdit{
+				Counter: graph.CounterRef{Key: key}, Kind: counter.Add, RequestID: tc.requestID,
+			})
 		}
 		res, err := router.New(router.Config{Local: l}).EditCounters(t.Context(), es)
-		same := slices.EqualFunc(res, tc.want.items, func(r graph.EditResult, want error) bool { return errors.Is(r.Err, want) })
+		same := slices.EqualFunc(res, tc.want.items,
+			func(r graph.EditResult, want error) bool { return errors.Is(r.Err, want) })
 		if sent := strings.Join(l.sent, " "); !same || !errors.Is(err, tc.want.call) || sent != tc.sent {
 			t.Errorf("%s: got %+v, %v after sending %q; want %v after %q", name, res, err, sent, tc.want, tc.sent)
 		}

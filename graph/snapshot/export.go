@@ -206,7 +206,8 @@ func (x *exporter) readCounters(key []byte) error {
 		if ref.Key == "" {
 			ref.Metric = graph.Metric(field + 1)
 		}
-		x.out.Counters = append(x.out.Counters, graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
+		x.out.Counters = append(x.out.Counters,
+			graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
 		x.size += 64 + len(ref.Key)
 	}
 	return nil

@@ -159,7 +159,8 @@ func (m *Manager) pin(ctx context.Context, id ID, clusterWide bool) (Info, error
 	switch {
 	case v.Schema == nil || v.Descriptor == nil || v.Restoring:
 		return Info{}, fmt.Errorf("shard %d is starting or being restored: %w", id.Shard, kv.ErrNotLeader)
-	case clusterWide && v.Load.InProgress() && v.Load.Phase == graph.UploadCommitted: // Other shards may not have committed yet.
+	case clusterWide && v.Load.InProgress() && v.Load.Phase == graph.UploadCommitted:
+		// Other shards may not have committed yet.
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, graph.ErrLoading)
 	case clusterWide && !m.barrier.HeldBy(id.Backup):
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, ErrWritesNotPaused)
@@ -198,7 +199,8 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 	info := Info{
 		Owners: v.Owners, Position: v.Position, Time: v.Now,
 		Schema: v.Schema.Version, Timeline: v.Timeline, Backfilling: len(v.Backfills) > 0,
-		Queued: map[uint32]graph.Position{}, Trimmed: map[uint32]graph.Position{}, Received: map[uint32]graph.Position{},
+		Queued: map[uint32]graph.Position{}, Trimmed: map[uint32]graph.Position{},
+		Received: map[uint32]graph.Position{},
 	}
 	for id, s := range streams {
 		info.Queued[id], info.Trimmed[id], info.Received[id] = s.Last, s.Trimmed, s.Cursor
@@ -292,12 +294,14 @@ func CheckCut(snapshots map[uint32]Info) error {
 				return fmt.Errorf("shards %d and %d disagree about slot ownership", id, desc.Shard)
 			}
 			if other.Schema != info.Schema || other.Timeline != info.Timeline {
-				return fmt.Errorf("shards %d and %d disagree about the last restore or the schema (schema versions %d and %d)",
+				return fmt.Errorf(
+					"shards %d and %d disagree about the last restore or the schema (schema versions %d and %d)",
 					id, desc.Shard, info.Schema, other.Schema)
 			}
 			queued, trimmed, received := info.Queued[desc.Shard], info.Trimmed[desc.Shard], other.Received[id]
 			if desc.Shard != id && (received > queued || trimmed > received) {
-				return fmt.Errorf("stream from shard %d to shard %d is inconsistent: the receiver is at record %d, outside the sender's outbox range of %d to %d",
+				return fmt.Errorf("stream from shard %d to shard %d is inconsistent: the receiver is at record %d, "+
+					"outside the sender's outbox range of %d to %d",
 					id, desc.Shard, received, trimmed, queued)
 			}
 		}

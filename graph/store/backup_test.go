@@ -37,7 +37,9 @@ type savedShard struct {
 
 // pinSnapshots takes a backup snapshot of every shard behind a write barrier. It retries until
 // validate accepts the snapshots.
-func pinSnapshots(node *storetest.Node, name uint64, validate func(map[uint32]snapshot.Info) error) (states map[uint32]snapshot.Info) {
+func pinSnapshots(
+	node *storetest.Node, name uint64, validate func(map[uint32]snapshot.Info) error,
+) (states map[uint32]snapshot.Info) {
 	node.T.Helper()
 	ctx := context.Background()
 	for try := 0; ; try++ {
@@ -89,7 +91,8 @@ func takeBackup(node *storetest.Node, name uint64) []savedShard {
 	for _, c := range node.Store.Meta().Owners() {
 		s := savedShard{Shard: archive.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
-			b, err := node.Store.Snapshots.ReadSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard}, after, backup.Digest{})
+			b, err := node.Store.Snapshots.ReadSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard},
+				after, backup.Digest{})
 			graphtest.Must(node.T, err)
 			if b.Rows == 0 {
 				break
@@ -221,10 +224,14 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 			defer pause.Unlock()
 			a := verifiedArchive(t, saved)
 			for i, n := range before {
-				list, err := edgelist.Open(&codec.UncachedSource{Key: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 1)}, Type: like, Dir: graph.Out}, Rows: a.store})
+				list, err := edgelist.Open(&codec.UncachedSource{
+					Key:  graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 1)}, Type: like, Dir: graph.Out},
+					Rows: a.store,
+				})
 				graphtest.Must(t, err)
 				if list.Count() < n {
-					t.Fatalf("backup %d: got %d edges of writer %d, want at least the %d acknowledged ones", name, list.Count(), i, n)
+					t.Fatalf("backup %d: got %d edges of writer %d, want at least the %d acknowledged ones",
+						name, list.Count(), i, n)
 				}
 			}
 			if name == rounds-1 {
@@ -240,12 +247,16 @@ func TestBackupMatchesIdleStore(t *testing.T) {
 	like, follow := node.EdgeType("like"), node.EdgeType("follow")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 3000; n++ { // Note 7 gets enough likes for its list to become a tree.
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: n, Dst: 7, Time: int64(n)}, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1 + n%50, Dst: n, Time: 5})
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: n, Dst: 7, Time: int64(n)},
+			graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1 + n%50, Dst: n, Time: 5})
 	}
 	ms[1].Props = mustProps(t)
 	node.Mutate(ms...)
 	_, _, err := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{
-		{Counter: graph.CounterRef{Key: "a key"}, Kind: counter.Add, Value: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
+		{
+			Counter: graph.CounterRef{Key: "a key"}, Kind: counter.Add, Value: 5,
+			ExpireAt: time.Now().Add(time.Hour).UnixMicro(),
+		},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Kind: counter.Add, Value: 3},
 	}, "a request")
 	graphtest.Must(t, err)
@@ -253,7 +264,8 @@ func TestBackupMatchesIdleStore(t *testing.T) {
 	if got, want := dumpContent(t, a.store), dumpContent(t, node.WrittenState()); got != want {
 		t.Fatalf("backup content:\n%.2000s\nwant:\n%.2000s", got, want)
 	}
-	if _, err := node.Store.Snapshots.ReadSnapshot(context.Background(), snapshot.ID{Backup: 1, Shard: 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
+	if _, err := node.Store.Snapshots.ReadSnapshot(context.Background(), snapshot.ID{Backup: 1, Shard: 0},
+		nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
 		t.Fatalf("read of a released snapshot: got %v, want ErrSnapshotExpired", err)
 	}
 }
@@ -274,7 +286,9 @@ type testArchive struct {
 }
 
 func TestCheckCutRequiresSameSchemaAndTimeline(t *testing.T) {
-	all := []graph.ShardDescriptor{{Last: graphtest.HalfSlot - 1}, {First: graphtest.HalfSlot, Last: graph.NumSlots - 1, Shard: 1}}
+	all := []graph.ShardDescriptor{
+		{Last: graphtest.HalfSlot - 1}, {First: graphtest.HalfSlot, Last: graph.NumSlots - 1, Shard: 1},
+	}
 	cut := func(other snapshot.Info) error {
 		other.Owners = all
 		return snapshot.CheckCut(map[uint32]snapshot.Info{0: {Owners: all, Schema: 2, Timeline: 7}, 1: other})
@@ -311,14 +325,19 @@ func TestWatchResumesOnGatewayAfterRestore(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
 	initialTimeline := node.Store.Meta().Timeline()
 	commitRestore(node, stageRestore(node, verifiedArchive(t, takeBackup(node, 1)), 1<<20))
-	r := router.New(router.Config{Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} }})
+	r := router.New(router.Config{
+		Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} },
+	})
 	errStop := errors.New("stop")
 	token := ""
 	first := func(x watch.Batch) error { token = x.Token; return errStop }
 	if err := r.Watch(context.Background(), watch.Query{}, first); !errors.Is(err, errStop) {
 		t.Fatal(err)
 	}
-	gateway := storetest.NewNode(t, true, func(c *store.Config) { c.Timeline, c.Replicas = initialTimeline, []uint32{} })
+	gateway := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Timeline = initialTimeline
+		c.Replicas = []uint32{}
+	})
 	r = router.New(router.Config{
 		Local: gateway.Store, Self: gateway.Raft.ID(),
 		Replicas: func(uint32) []string { return []string{node.Raft.ID()} },

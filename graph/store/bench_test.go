@@ -30,7 +30,10 @@ func BenchmarkMutate(b *testing.B) {
 					for next.Add(int64(c.batch)) <= int64(b.N)+int64(c.batch) {
 						ms := make([]graph.Mutation, c.batch)
 						for j := range ms {
-							ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: graph.Mix64(uint64(rng.Intn(1_000_000)))>>2 | 1, Dst: graph.Mix64(zipf.Uint64())>>2 | 1}
+							ms[j] = graph.Mutation{
+								Op: graph.OpAdd, Type: like, Src: graph.Mix64(uint64(rng.Intn(1_000_000)))>>2 | 1,
+								Dst: graph.Mix64(zipf.Uint64())>>2 | 1,
+							}
 						}
 						res, _, err := node.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 						if err != nil || res[0].Err != nil {

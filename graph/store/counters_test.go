@@ -24,10 +24,12 @@ func TestInvalidEditsAreRejected(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	ok := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}
 	for field, bad := range map[string]graph.CounterEdit{
-		"edits[1].counter.metric": {Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 99}, Kind: counter.Read},
-		"edits[1].kind":           {Counter: graph.CounterRef{Key: "k"}, Kind: 9},
-		"edits[1].expire_at":      {Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, ExpireAt: -1},
-		"edits[1].counter.key":    {Counter: graph.CounterRef{Key: string(make([]byte, 513))}, Kind: counter.Read},
+		"edits[1].counter.metric": {
+			Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 99}, Kind: counter.Read,
+		},
+		"edits[1].kind":        {Counter: graph.CounterRef{Key: "k"}, Kind: 9},
+		"edits[1].expire_at":   {Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, ExpireAt: -1},
+		"edits[1].counter.key": {Counter: graph.CounterRef{Key: string(make([]byte, 513))}, Kind: counter.Read},
 	} {
 		_, err := node.Store.EditCounters(context.Background(), []graph.CounterEdit{ok, bad})
 		var inv *graph.InvalidError
@@ -35,8 +37,11 @@ func TestInvalidEditsAreRejected(t *testing.T) {
 			t.Errorf("%v does not name %s", err, field)
 		}
 	}
-	derived := graph.CounterEdit{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 7}, Metric: 1}, Kind: counter.Put, Value: 1}
-	if _, err := node.Store.EditCounters(context.Background(), []graph.CounterEdit{ok, derived}); !errors.Is(err, graph.ErrDerived) {
+	derived := graph.CounterEdit{
+		Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 7}, Metric: 1}, Kind: counter.Put, Value: 1,
+	}
+	if _, err := node.Store.EditCounters(context.Background(), []graph.CounterEdit{ok, derived}); !errors.Is(err,
+		graph.ErrDerived) {
 		t.Errorf("writing a derived metric: got %v, want ErrDerived", err)
 	}
 	derived.Kind = counter.Read
@@ -88,7 +93,8 @@ func TestBufferedCountersAreVisible(t *testing.T) {
 	bufferUpdate := func() {
 		t.Helper()
 		for end := time.Now().Add(time.Minute); ; {
-			_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 1}}, "")
+			_, _, err := storetest.IncrBy(ctx, node.Store,
+				[]graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 1}}, "")
 			graphtest.Must(t, err)
 			count++
 			v, err := node.Store.Replicas.Get(0).Views.Acquire()
@@ -108,7 +114,8 @@ func TestBufferedCountersAreVisible(t *testing.T) {
 		t.Errorf("GetCounters: got %d, want %d", got, count)
 	}
 	fills := make([]graph.Fill, 1)
-	graphtest.Must(t, node.Store.ReadFills(ctx, []graph.FillRequest{{Kind: graph.FillCounts, List: graph.ListKey{Vertex: c.Vertex}}}, fills))
+	graphtest.Must(t, node.Store.ReadFills(ctx,
+		[]graph.FillRequest{{Kind: graph.FillCounts, List: graph.ListKey{Vertex: c.Vertex}}}, fills))
 	if got := fills[0].Metrics[0].Value; got != count {
 		t.Errorf("ReadFills: got %d, want %d", got, count)
 	}
@@ -165,12 +172,15 @@ func TestCounterValueEqualToEngineMarker(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	magic := []byte("\xfdliana.unfolded\x01")
 	for i := range 2 {
-		_, err := storetest.SetCounter(t.Context(), node.Store, graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: graph.Metric(i + 1)}, int64(binary.BigEndian.Uint64(magic[8*i:])), 0)
+		_, err := storetest.SetCounter(t.Context(), node.Store, graph.CounterRef{
+			Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: graph.Metric(i + 1),
+		}, int64(binary.BigEndian.Uint64(magic[8*i:])), 0)
 		graphtest.Must(t, err)
 	}
 	node.Add(node.EdgeType("like"), 1, 7, 1) // An edge write flushes the counters.
 	node.Reopen()
-	if got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 2}); got != 0x6e666f6c64656401 {
+	got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 2})
+	if got != 0x6e666f6c64656401 {
 		t.Error(got)
 	}
 }
@@ -184,7 +194,8 @@ func TestCounterOverflow(t *testing.T) {
 	for _, c := range []graph.CounterRef{views, free} {
 		incr := func(delta int64) graph.EditResult {
 			t.Helper()
-			res, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: delta}}, "")
+			res, _, err := storetest.IncrBy(ctx, node.Store,
+				[]graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: delta}}, "")
 			graphtest.Must(t, err)
 			return res[0]
 		}
@@ -221,8 +232,9 @@ func TestDailyLikeLimit(t *testing.T) {
 	start := time.Now()
 	now := func() time.Time { return start.Add(time.Duration(passed.Load())) }
 	node := &storetest.Node{
-		T: t, Dir: t.TempDir(), InMemory: true, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey, Now: now},
-		Clock: func() (time.Time, time.Duration) { return now(), time.Duration(passed.Load()) },
+		T: t, Dir: t.TempDir(), InMemory: true,
+		Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey, Now: now},
+		Clock:  func() (time.Time, time.Duration) { return now(), time.Duration(passed.Load()) },
 	}
 	node.Open()
 	defer node.Close()
@@ -230,7 +242,9 @@ func TestDailyLikeLimit(t *testing.T) {
 	c := graph.CounterRef{Key: "likes today of user 42"}
 	end := start.Add(24 * time.Hour).UnixMicro()
 	for i := range 8 {
-		res, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 1, Bounds: counter.Bounds{Max: 5, HasMax: true}, ExpireAt: end}}, "")
+		res, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{
+			{Counter: c, Kind: counter.Add, Value: 1, Bounds: counter.Bounds{Max: 5, HasMax: true}, ExpireAt: end},
+		}, "")
 		graphtest.Must(t, err)
 		want := min(int64(i+1), 5)
 		if res[0].Value != want || res[0].Changed != (i < 5) {
@@ -278,7 +292,9 @@ func TestRequestIDsApplyOnce(t *testing.T) {
 // A retry returns the original result even if the expiry time in the request has since passed.
 func TestRetryAfterRequestedExpiry(t *testing.T) {
 	var ahead atomic.Int64
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	node := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	})
 	ctx, c, soon := context.Background(), graph.CounterRef{Key: "k"}, time.Now().Add(time.Hour).UnixMicro()
 	_, err := storetest.SetCounter(ctx, node.Store, c, 10, 2*soon)
 	graphtest.Must(t, err)

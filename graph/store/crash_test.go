@@ -63,8 +63,10 @@ func (j *writeHistory) write(ctx context.Context, node *storetest.Node, writer u
 		j.started[k]++
 		j.attemptedIncrements++
 		j.mu.Unlock()
-		res, _, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: k[0], Dst: k[1]}}, graph.WaitBoth)
-		inc, _, err2 := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "n"}, Kind: counter.Add, Value: 1}}, "")
+		res, _, err := node.Store.Mutate(context.Background(),
+			[]graph.Mutation{{Op: op, Type: 1, Src: k[0], Dst: k[1]}}, graph.WaitBoth)
+		inc, _, err2 := storetest.IncrBy(context.Background(), node.Store,
+			[]graph.CounterEdit{{Counter: graph.CounterRef{Key: "n"}, Kind: counter.Add, Value: 1}}, "")
 		j.mu.Lock()
 		if err == nil && res[0].Err == nil {
 			j.acked[k] = add
@@ -102,7 +104,8 @@ func (j *writeHistory) verify(t *testing.T, node *storetest.Node) {
 		}
 	}
 	if n := node.Counter(graph.CounterRef{Key: "n"}); n < j.ackedIncrements || n > j.attemptedIncrements {
-		t.Fatalf("counter = %d, want between %d (acknowledged) and %d (attempted)", n, j.ackedIncrements, j.attemptedIncrements)
+		t.Fatalf("counter = %d, want between %d (acknowledged) and %d (attempted)",
+			n, j.ackedIncrements, j.attemptedIncrements)
 	}
 	waitForDeliveries(t, node)
 	node.Check()
@@ -116,7 +119,9 @@ func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 		images = 200
 	}
 	fs := pebbletest.NewCrashFS()
-	node := &storetest.Node{T: t, Dir: t.TempDir(), FS: fs, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey}}
+	node := &storetest.Node{
+		T: t, Dir: t.TempDir(), FS: fs, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey},
+	}
 	node.Open()
 	j := newWriteHistory()
 	rng := rand.New(rand.NewSource(9))

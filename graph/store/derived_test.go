@@ -39,7 +39,9 @@ func loadRatings(t *testing.T) (likes []graph.Mutation) {
 					t.Fatal(err)
 				}
 			}
-			likes = append(likes, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: n[0], Dst: n[1], Time: int64(n[3]) * 1e6})
+			likes = append(likes, graph.Mutation{
+				Op: graph.OpAdd, Type: 1, Src: n[0], Dst: n[1], Time: int64(n[3]) * 1e6,
+			})
 		}
 		return likes
 	}
@@ -67,7 +69,9 @@ func TestLikesReceivedWithGeneratedData(t *testing.T) {
 	notes := rand.NewZipf(rng, 1.2, 8, 4000)
 	likes := make([]graph.Mutation, 20_000)
 	for i := range likes {
-		likes[i] = graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1 + uint64(rng.Intn(6000)), Dst: 1 + notes.Uint64(), Time: int64(i + 1)}
+		likes[i] = graph.Mutation{
+			Op: graph.OpAdd, Type: 1, Src: 1 + uint64(rng.Intn(6000)), Dst: 1 + notes.Uint64(), Time: int64(i + 1),
+		}
 	}
 	testLikesReceived(t, likes)
 }
@@ -155,7 +159,8 @@ func testLikesReceived(t *testing.T, likes []graph.Mutation) {
 		waitForDeliveries(t, node)
 		want := all.received(hidden)
 		for author := uint64(1 << 40); author < 1<<40+numAuthors; author++ {
-			if got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: author}, Metric: 1}); got != want[author] {
+			got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: author}, Metric: 1})
+			if got != want[author] {
 				t.Fatalf("%s: author %d has received %d likes, want %d", when, author, got, want[author])
 			}
 		}
@@ -169,7 +174,9 @@ func testLikesReceived(t *testing.T, likes []graph.Mutation) {
 		for author := range all.authors[note] {
 			moves = append(moves, graph.Mutation{Op: graph.OpDelete, Type: 4, Src: author, Dst: note})
 		}
-		moves = append(moves, graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1<<40 + uint64(rng.Intn(numAuthors)), Dst: note, Time: 2})
+		moves = append(moves, graph.Mutation{
+			Op: graph.OpAdd, Type: 4, Src: 1<<40 + uint64(rng.Intn(numAuthors)), Dst: note, Time: 2,
+		})
 		l := likes[rng.Intn(len(likes))]
 		moves = append(moves, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: l.Src, Dst: l.Dst})
 	}
@@ -248,21 +255,29 @@ func TestBackfillResumesAfterRestart(t *testing.T) {
 		for ctx.Err() == nil {
 			batch := make([]graph.Mutation, 20)
 			for i := range batch {
-				batch[i] = graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{2, 4}[rng.Intn(2)], Src: 1 + uint64(rng.Intn(50)), Dst: 1 + uint64(rng.Intn(notes)), Time: 2}
+				batch[i] = graph.Mutation{
+					Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{2, 4}[rng.Intn(2)],
+					Src: 1 + uint64(rng.Intn(50)), Dst: 1 + uint64(rng.Intn(notes)), Time: 2,
+				}
 				all.Apply(batch[i])
 			}
 			node.Mutate(batch...)
 			written.Add(1)
 		}
 	})
-	storetest.Eventually(t, "the backfill has started", func() bool { return backfillRemaining(node.Store) < 1 && written.Load() > 5 })
+	storetest.Eventually(t, "the backfill has started", func() bool {
+		return backfillRemaining(node.Store) < 1 && written.Load() > 5
+	})
 	stop()
 	writer.Wait()
 	node.Reopen()
-	storetest.Eventually(t, "the backfill has finished", func() bool { return node.Store.Meta().Schema().Version == 2 && backfillRemaining(node.Store) == 0 })
+	storetest.Eventually(t, "the backfill has finished", func() bool {
+		return node.Store.Meta().Schema().Version == 2 && backfillRemaining(node.Store) == 0
+	})
 	waitForDeliveries(t, node)
 	for user := uint64(1); user <= 50; user++ {
-		if got, want := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 2}), all.Received(user, 2); got != want {
+		if got, want := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 2}),
+			all.Received(user, 2); got != want {
 			t.Errorf("favorites_received of user %d: %d, want %d", user, got, want)
 		}
 	}

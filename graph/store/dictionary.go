@@ -11,7 +11,9 @@ import (
 
 // LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the ID
 // of StringID.Placeholder. LookupIDs returns the timeline for which the results are valid.
-func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
+func (r *Reader) LookupIDs(
+	ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+) (graph.Timeline, error) {
 	return readDictionary(ctx, r, level, ids, graph.StringID.Slot, func(i int, v *view.View) error {
 		vertex, found, err := ids[i].Probe(v.StringID)
 		if !found {
@@ -24,10 +26,14 @@ func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []gra
 
 // LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none. It returns
 // the timeline for which the results are valid.
-func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (graph.Timeline, error) {
+func (r *Reader) LookupStrings(
+	ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string,
+) (graph.Timeline, error) {
 	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {
-			return fmt.Errorf("the request uses an outdated schema and refers to a vertex type that has been dropped: %w", graph.ErrNotFresh)
+			return fmt.Errorf(
+				"the request uses an outdated schema and refers to a vertex type that has been dropped: %w",
+				graph.ErrNotFresh)
 		}
 		texts[i], err = v.StringID(vertices[i])
 		return err
@@ -35,7 +41,8 @@ func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, verti
 }
 
 func readDictionary[T any](
-	ctx context.Context, r *Reader, level graph.ReadLevel, items []T, slotOf func(T) graph.Slot, read func(int, *view.View) error,
+	ctx context.Context, r *Reader, level graph.ReadLevel, items []T, slotOf func(T) graph.Slot,
+	read func(int, *view.View) error,
 ) (timeline graph.Timeline, err error) {
 	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
 		return 0, err
@@ -61,7 +68,9 @@ func readDictionary[T any](
 // InternIDs is like LookupIDs, but assigns integer IDs to unknown strings. A string gets a
 // placeholder ID only if hash collisions leave no free integer for it. InternIDs is idempotent. A
 // failed call may have assigned some IDs.
-func (w *Writer) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (timeline graph.Timeline, err error) {
+func (w *Writer) InternIDs(
+	ctx context.Context, ids []graph.StringID, internal []uint64,
+) (timeline graph.Timeline, err error) {
 	if err := graph.ValidateBatchSize("ids", len(ids)); err != nil {
 		return 0, err
 	}

@@ -20,9 +20,14 @@ import (
 )
 
 func newStringNode(t *testing.T) *storetest.Node {
-	schema, err := graph.ParseSchema([]byte("{vertices: [{name: user, ids: string}], edges: [{name: follow, from: user, to: user}]}"))
+	schema, err := graph.ParseSchema(
+		[]byte("{vertices: [{name: user, ids: string}], edges: [{name: follow, from: user, to: user}]}"))
 	graphtest.Must(t, err)
-	return storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards, c.MaxStaleness = schema, 2, 10*time.Millisecond })
+	return storetest.NewNode(t, true, func(c *store.Config) {
+		c.Schema = schema
+		c.Shards = 2
+		c.MaxStaleness = 10 * time.Millisecond
+	})
 }
 
 func resolveUsers(t *testing.T, d *dictionary.Dictionary, create bool, texts ...string) []uint64 {
@@ -54,9 +59,11 @@ func TestDictionarySurvivesSplitRestartAndRestore(t *testing.T) {
 	late := resolveUsers(t, d, true, "late")[0]
 	ctx := graph.WithSchemaRevision(t.Context(), node.Store.Meta().Schema().Revision())
 	commitRestore(node, stageRestore(node, a, 1<<20))
-	results, _, err := node.Router().Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: late, Dst: ids[0]}}, graph.WaitBoth)
+	results, _, err := node.Router().Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: late, Dst: ids[0]}},
+		graph.WaitBoth)
 	if err != nil || !errors.Is(results[0].Err, graph.ErrSchemaChanged) {
-		t.Errorf("write with an ID that was resolved before the restore: got %v, %v; want ErrSchemaChanged", results, err)
+		t.Errorf("write with an ID that was resolved before the restore: got %v, %v; want ErrSchemaChanged",
+			results, err)
 	}
 	if !slices.Equal(resolveUsers(t, d, false, texts...), ids) || resolveUsers(t, d, false, "late")[0] == late {
 		t.Error("the restored dictionary differs from the backup")

@@ -32,10 +32,14 @@ func TestBackupHasNoTraceOfDeletedVertex(t *testing.T) {
 		for neighbor := uint64(1); neighbor <= 20; neighbor++ {
 			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 100 + neighbor, Dst: neighbor})
 			for _, typ := range types {
-				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: typ, Src: user.ID, Dst: neighbor, Props: props, Quota: quota})
+				ms = append(ms, graph.Mutation{
+					Op: graph.OpAdd, Type: typ, Src: user.ID, Dst: neighbor, Props: props, Quota: quota,
+				})
 			}
 			if types[1] == follow {
-				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1000*neighbor + 1, Dst: user.ID, Props: props})
+				ms = append(ms, graph.Mutation{
+					Op: graph.OpAdd, Type: follow, Src: 1000*neighbor + 1, Dst: user.ID, Props: props,
+				})
 			}
 		}
 		node.Mutate(ms...)
@@ -46,7 +50,8 @@ func TestBackupHasNoTraceOfDeletedVertex(t *testing.T) {
 		waitForVertexState(t, node, user, graph.VertexActive)
 		shards := takeBackup(node, uint64(1+round))
 		traces := [][]byte{
-			[]byte(secret), binary.BigEndian.AppendUint64(nil, user.ID), binary.LittleEndian.AppendUint64(nil, user.ID)[:5],
+			[]byte(secret), binary.BigEndian.AppendUint64(nil, user.ID),
+			binary.LittleEndian.AppendUint64(nil, user.ID)[:5],
 			binary.AppendUvarint(nil, user.ID), binary.AppendUvarint(nil, user.ID+1), // The latter is a job's cursor.
 		}
 		for _, s := range shards {
@@ -73,7 +78,8 @@ func TestEveryNodeRejectsEdgesOnceVertexIsHidden(t *testing.T) {
 	pair := storetest.NewPair(t)
 	user, follow := graph.Vertex{Type: 1, ID: pair.UserOn(1)}, pair.Nodes[0].EdgeType("follow")
 	add := func(r *router.Router, src uint64) error {
-		res, _, err := r.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: follow, Src: src, Dst: user.ID}}, graph.WaitBoth)
+		res, _, err := r.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: follow, Src: src, Dst: user.ID}},
+			graph.WaitBoth)
 		if err != nil {
 			return err
 		}
@@ -116,7 +122,8 @@ func TestJobWaitsForInverseEdges(t *testing.T) {
 	}
 	startJob(node, graph.VertexHide, other)
 	waitForVertexState(t, node, other, graph.VertexHidden)
-	if job, err := node.Store.VertexJob(t.Context(), graph.VertexGet, user); err != nil || job.State != graph.VertexRestoring {
+	job, err := node.Store.VertexJob(t.Context(), graph.VertexGet, user)
+	if err != nil || job.State != graph.VertexRestoring {
 		t.Errorf("before the inverse edge is delivered: got %v, %v; want the state restoring", job.State, err)
 	}
 	pair.Fail.Store(nil)

@@ -54,7 +54,9 @@ func (w *Writer) StartMutate(ctx context.Context, mutations []graph.Mutation) fu
 func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *Store {
 	db := kvtest.NewMem(graph.Merger())
 	graphtest.OpenInitialized(t, db, 0, shards).Close()
-	cfg, err := Config{Node: &shard.Node{}, Store: db, Shards: int(shards), Timeline: 77, PageKey: graphtest.PageKey}.withDefaults()
+	cfg, err := Config{
+		Node: &shard.Node{}, Store: db, Shards: int(shards), Timeline: 77, PageKey: graphtest.PageKey,
+	}.withDefaults()
 	graphtest.Must(t, err)
 	s := assemble(&cfg)
 	t.Cleanup(s.Close)
@@ -65,7 +67,9 @@ func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *S
 
 // OpenUninitialized returns a store whose only replica has neither a schema nor a Raft group.
 func OpenUninitialized(t *testing.T) *Store {
-	cfg, err := Config{Node: &shard.Node{}, Store: kvtest.NewMem(graph.Merger()), Shards: 1, Timeline: 77, PageKey: graphtest.PageKey}.withDefaults()
+	cfg, err := Config{
+		Node: &shard.Node{}, Store: kvtest.NewMem(graph.Merger()), Shards: 1, Timeline: 77, PageKey: graphtest.PageKey,
+	}.withDefaults()
 	graphtest.Must(t, err)
 	s := assemble(&cfg)
 	t.Cleanup(s.Close)

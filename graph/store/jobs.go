@@ -134,7 +134,8 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	if scanning := w.endJobs(ctx, r, v.Jobs); len(scanning) > 0 {
 		job := scanning[w.pass%len(scanning)]
 		n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
-		if applyStep(ctx, r, codec.JobStep{Vertex: job.Vertex, Job: job.Job, From: job.Cursor, Edges: uint64(n)}.Encode()) {
+		if applyStep(ctx, r,
+			codec.JobStep{Vertex: job.Vertex, Job: job.Job, From: job.Cursor, Edges: uint64(n)}.Encode()) {
 			edges += n
 		}
 	}
@@ -186,7 +187,9 @@ func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 
 // endJobs proposes the completion of vertex jobs that have scanned all their edge lists. It returns
 // the jobs that are still scanning.
-func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []codec.RunningJob) (scanning []codec.RunningJob) {
+func (w *jobWorker) endJobs(
+	ctx context.Context, r *replica.Replica, jobs []codec.RunningJob,
+) (scanning []codec.RunningJob) {
 	var proposals []*shard.Proposal
 	for i := range jobs {
 		job := &jobs[i]

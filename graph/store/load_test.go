@@ -75,7 +75,8 @@ func (l *testLoad) commit() error {
 func (l *testLoad) wait() {
 	storetest.Eventually(l.T, "the load has ended", func() bool {
 		shards, err := l.Store.Uploader.Status(l.T.Context(), graph.UploadLoad)
-		return err == nil && !slices.ContainsFunc(shards, func(s graph.UploadShard) bool { return s.Active || s.Backfilling })
+		return err == nil && !slices.ContainsFunc(shards,
+			func(s graph.UploadShard) bool { return s.Active || s.Backfilling })
 	})
 }
 
@@ -83,7 +84,8 @@ func (l *testLoad) wantLists(model graphtest.Model) {
 	l.T.Helper()
 	for id := range uint64(30) {
 		for _, key := range []graph.ListKey{l.def.ForwardList(id), l.def.InverseList(id)} {
-			got, want := l.List(graph.ListQuery{List: key, Order: graph.OldestFirst, Window: graph.AllTime()}), model.List(key)
+			got, want := l.List(graph.ListQuery{List: key, Order: graph.OldestFirst, Window: graph.AllTime()}),
+				model.List(key)
 			if n := l.Count(key, graph.AllTime()); !graphtest.SameEdges(got, want) || n != uint64(len(want)) {
 				l.T.Fatalf("list %v: got count %d and %v, want %v", key, n, got, want)
 			}
@@ -139,7 +141,8 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	l.wantLists(nil)
 	node.Add(node.EdgeType("published"), 3, 1, 1)
 
-	res, _, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: l.def.ID, Src: 1, Dst: 1}}, graph.WaitBoth)
+	res, _, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: l.def.ID, Src: 1, Dst: 1}},
+		graph.WaitBoth)
 	wantLoadError(t, "write", cmp.Or(err, res[0].Err), graph.ErrLoading)
 	_, err = node.Store.VertexJob(ctx, graph.VertexHide, graph.Vertex{Type: l.def.To, ID: 1})
 	wantLoadError(t, "hide", err, graph.ErrLoading)
@@ -162,7 +165,9 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	wantLoadError(t, "changes", err, graph.ErrTrimmed)
 	l.writeAndVerify()
 	storetest.Eventually(t, "the derived counter includes the loaded edges", func() bool {
-		got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 3}, Metric: metricID(node, 1, "likes_received")})
+		got := node.Counter(graph.CounterRef{
+			Vertex: graph.Vertex{Type: 1, ID: 3}, Metric: metricID(node, 1, "likes_received"),
+		})
 		return int(got) == len(l.model.List(l.def.InverseList(0)))+len(l.model.List(l.def.InverseList(1)))
 	})
 	_, err = node.Store.Uploader.BeginLoad(ctx, l.def, 1)
@@ -177,7 +182,9 @@ func TestBulkLoadRejectsMalformedLists(t *testing.T) {
 	// build returns the rows of a list with the neighbors 1 to n, in key order.
 	build := func(n uint64) (rows []kv.Row) {
 		b := edgelist.NewBuilder(edgelist.DefaultOptions(), func(id edgelist.PageID, value []byte) error {
-			rows = append(rows, kv.Row{Key: codec.AppendPageKey(nil, def.ForwardList(1), id), Value: bytes.Clone(value)})
+			rows = append(rows, kv.Row{
+				Key: codec.AppendPageKey(nil, def.ForwardList(1), id), Value: bytes.Clone(value),
+			})
 			return nil
 		})
 		for neighbor := range n {
@@ -237,7 +244,8 @@ func TestBulkLoadSurvivesPowerLoss(t *testing.T) {
 	// If the restart replays these writes, they must not see the ingested lists.
 	like := node.EdgeType("like")
 	for _, op := range []graph.Op{graph.OpAdd, graph.OpDelete} {
-		node.Mutate(graph.Mutation{Op: op, Type: like, Src: 1, Dst: 0}, graph.Mutation{Op: op, Type: like, Src: 2, Dst: 3})
+		node.Mutate(graph.Mutation{Op: op, Type: like, Src: 1, Dst: 0},
+			graph.Mutation{Op: op, Type: like, Src: 2, Dst: 3})
 	}
 	l := beginLoad(node)
 	l.ingest(l.parts[:len(l.parts)-2])
@@ -297,7 +305,9 @@ func TestAbortAndRestoreDiscardBulkLoad(t *testing.T) {
 	var ms []graph.Mutation
 	for i := range 30 * 6 {
 		slot := graph.SlotOf(graph.Vertex{Type: 1, ID: uint64(i / 6)})
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: node.EdgeType("favorite"), Src: graphtest.IDInSlots(1, slot, slot, i%6+1)})
+		ms = append(ms, graph.Mutation{
+			Op: graph.OpAdd, Type: node.EdgeType("favorite"), Src: graphtest.IDInSlots(1, slot, slot, i%6+1),
+		})
 	}
 	node.Mutate(ms...)
 	l := beginLoad(node)
@@ -313,7 +323,9 @@ func TestLargeRestoreIngestsRows(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards, c.MaxStaleness = 1, time.Millisecond })
 	ms, props := make([]graph.Mutation, 2500), mustPropsOf(t, map[string]string{"p": strings.Repeat("x", 1000)})
 	for i := range ms {
-		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: node.EdgeType("like"), Src: uint64(i), Dst: uint64(i % 50), Props: props}
+		ms[i] = graph.Mutation{
+			Op: graph.OpAdd, Type: node.EdgeType("like"), Src: uint64(i), Dst: uint64(i % 50), Props: props,
+		}
 	}
 	node.Mutate(ms...)
 	archive := verifiedArchive(t, takeBackup(node, 1))

@@ -95,7 +95,9 @@ func compareReads(t *testing.T, node *storetest.Node, m graphtest.Model, rng *ra
 		if win.Since > win.Until {
 			win.Since, win.Until = win.Until, win.Since
 		}
-		inside := slices.DeleteFunc(slices.Clone(want), func(e edgelist.Edge) bool { return e.Time < win.Since || e.Time >= win.Until })
+		inside := slices.DeleteFunc(slices.Clone(want), func(e edgelist.Edge) bool {
+			return e.Time < win.Since || e.Time >= win.Until
+		})
 		if got := node.Count(l, win); got != uint64(len(inside)) {
 			t.Fatalf("count %v in %v: %d, want %d", l, win, got, len(inside))
 		}
@@ -107,7 +109,9 @@ func compareReads(t *testing.T, node *storetest.Node, m graphtest.Model, rng *ra
 	}
 }
 
-func compareListings(t *testing.T, node *storetest.Node, l graph.ListKey, want, inside []edgelist.Edge, win graph.Window, rng *rand.Rand) {
+func compareListings(
+	t *testing.T, node *storetest.Node, l graph.ListKey, want, inside []edgelist.Edge, win graph.Window, rng *rand.Rand,
+) {
 	t.Helper()
 	size := 1 + rng.Intn(9)
 	same := func(what string, got, want []edgelist.Edge) {
@@ -129,9 +133,11 @@ func compareListings(t *testing.T, node *storetest.Node, l graph.ListKey, want, 
 	same("window", node.List(q), inside)
 	byID := slices.Clone(want)
 	slices.SortFunc(byID, func(a, b edgelist.Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
-	same("by id", node.List(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
+	same("by id",
+		node.List(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
 	slices.Reverse(byID)
-	same("by id, descending", node.List(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)
+	same("by id, descending",
+		node.List(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)
 }
 
 // compareDerived compares likes_received of every user with the model.
@@ -146,9 +152,12 @@ func compareDerived(t *testing.T, node *storetest.Node, m graphtest.Model) {
 			if k.Type != node.EdgeType("published") || k.Src != id {
 				continue
 			}
-			want += int64(len(m.List(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: k.Dst}, Type: node.EdgeType("like"), Dir: graph.In})))
+			want += int64(len(m.List(graph.ListKey{
+				Vertex: graph.Vertex{Type: 2, ID: k.Dst}, Type: node.EdgeType("like"), Dir: graph.In,
+			})))
 		}
-		if got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: user, ID: id}, Metric: metric.ID}); got != want {
+		got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: user, ID: id}, Metric: metric.ID})
+		if got != want {
 			t.Fatalf("likes_received of user %d: %d, want %d", id, got, want)
 		}
 	}
@@ -163,8 +172,10 @@ func TestTimeWindowBoundaries(t *testing.T) {
 		win  graph.Window
 		want uint64
 	}{
-		{graph.Window{Since: 0, Until: 0}, 0}, {graph.Window{Since: 5, Until: 5}, 0}, {graph.Window{Since: 5, Until: 6}, 1}, {graph.Window{Since: 0, Until: 5}, 0},
-		{graph.Window{Since: math.MinInt64, Until: 6}, 1}, {graph.Window{Since: 5, Until: math.MaxInt64}, 1}, {graph.AllTime(), 1},
+		{graph.Window{Since: 0, Until: 0}, 0}, {graph.Window{Since: 5, Until: 5}, 0},
+		{graph.Window{Since: 5, Until: 6}, 1}, {graph.Window{Since: 0, Until: 5}, 0},
+		{graph.Window{Since: math.MinInt64, Until: 6}, 1}, {graph.Window{Since: 5, Until: math.MaxInt64}, 1},
+		{graph.AllTime(), 1},
 	} {
 		if got := node.Count(l, c.win); got != c.want {
 			t.Errorf("count in %v: %d, want %d", c.win, got, c.want)

@@ -30,7 +30,8 @@ type Reader struct {
 
 func (r *Reader) errTooStale(id uint32) error {
 	return r.replicas.WithLeaderHint(id,
-		fmt.Errorf("shard %d: the replica may be more than %v behind its leader: %w", id, r.maxStaleness, kv.ErrNotLeader))
+		fmt.Errorf("shard %d: the replica may be more than %v behind its leader: %w",
+			id, r.maxStaleness, kv.ErrNotLeader))
 }
 
 // errNotServed returns the error for a slot that v's shard does not serve. The error identifies the
@@ -65,7 +66,8 @@ func (r *Reader) outboxEnds(ctx context.Context, id uint32, slot graph.Slot) ([]
 	defer cancel()
 	ends, ok := r.transport.OutboxEnds(ctx, id, slot)
 	if !ok {
-		return nil, fmt.Errorf("shard %d: cannot confirm that the inverse edges required by the consistency token have arrived: %w",
+		return nil, fmt.Errorf(
+			"shard %d: cannot confirm that the inverse edges required by the consistency token have arrived: %w",
 			id, graph.ErrNotFresh)
 	}
 	return ends, nil
@@ -196,7 +198,8 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot, key graph.HotK
 // shardView returns a view of a shard that is fresh enough to read slot. It reuses a view held by tx if possible.
 func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*view.View, error) {
 	// Without a token, a view that was fresh enough for one slot is fresh enough for all of them.
-	if v := tx.heldView(id); v != nil && len(tx.tokens) == 0 && v.Position >= tx.minPos && v.Publisher().Readable(slot) {
+	if v := tx.heldView(id); v != nil && len(tx.tokens) == 0 && v.Position >= tx.minPos &&
+		v.Publisher().Readable(slot) {
 		return v, nil
 	}
 	r := tx.reader
@@ -257,7 +260,9 @@ func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required
 // on the position that the client has seen. The shard may never reach that bound, so a
 // replica that is behind it calls ReadIndex instead of waiting. The result is the minimum position
 // that the read's view must have, or 0.
-func (tx *readTxn) reachFloor(ctx context.Context, rep *replica.Replica, slot graph.Slot) (floor graph.Position, err error) {
+func (tx *readTxn) reachFloor(
+	ctx context.Context, rep *replica.Replica, slot graph.Slot,
+) (floor graph.Position, err error) {
 	for _, t := range tx.tokens {
 		floor = max(floor, t.Floor(slot))
 	}

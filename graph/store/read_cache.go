@@ -50,7 +50,8 @@ func (r *Reader) LastChanges(
 	defer tx.close()
 	for i, slot := range slots {
 		if slot >= graph.NumSlots {
-			return head, graph.Invalidf("slots", fmt.Sprintf("0 to %d", graph.NumSlots-1), "slot %d is out of range", slot)
+			return head, graph.Invalidf("slots", fmt.Sprintf("0 to %d", graph.NumSlots-1),
+				"slot %d is out of range", slot)
 		}
 		v, err := tx.shardView(ctx, id, slot)
 		if err != nil {

@@ -42,13 +42,16 @@ func TestFillsMatchReads(t *testing.T) {
 	want := node.List(graph.ListQuery{List: l, PageSize: graph.MaxPageSize, Window: graph.AllTime()})
 
 	e := readFill(node, graph.FillRequest{Kind: graph.FillNewest, List: l, Edges: 500})
-	if e.Total != uint64(len(want)) || e.Props || e.Timeline != 77 || !slices.EqualFunc(e.Edges, want[:500], func(a, b edgelist.Edge) bool {
-		return a.Neighbor == b.Neighbor && a.Time == b.Time
-	}) {
+	if e.Total != uint64(len(want)) || e.Props || e.Timeline != 77 ||
+		!slices.EqualFunc(e.Edges, want[:500], func(a, b edgelist.Edge) bool {
+			return a.Neighbor == b.Neighbor && a.Time == b.Time
+		}) {
 		t.Errorf("the newest edges: %d of %d, want 500 of %d", len(e.Edges), e.Total, len(want))
 	}
 	for _, first := range []uint64{0, 32768, base - base%8, 65536} {
-		e = readFill(node, graph.FillRequest{Kind: graph.FillNeighbors, List: l, First: first, Span: graph.MaxFillSpan, MinNeighbors: 1})
+		e = readFill(node, graph.FillRequest{
+			Kind: graph.FillNeighbors, List: l, First: first, Span: graph.MaxFillSpan, MinNeighbors: 1,
+		})
 		n := 0
 		for _, edge := range want {
 			if edge.Neighbor >= first && edge.Neighbor < first+graph.MaxFillSpan {
@@ -62,7 +65,9 @@ func TestFillsMatchReads(t *testing.T) {
 			t.Errorf("neighbors starting at %d: got %d, want %d", first, countBits(e.Bits), n)
 		}
 	}
-	if e := readFill(node, graph.FillRequest{Kind: graph.FillNeighbors, List: l, First: 32768, Span: graph.MaxFillSpan, MinNeighbors: uint64(len(want)) + 1}); e.Timeline != 0 {
+	if e := readFill(node, graph.FillRequest{
+		Kind: graph.FillNeighbors, List: l, First: 32768, Span: graph.MaxFillSpan, MinNeighbors: uint64(len(want)) + 1,
+	}); e.Timeline != 0 {
 		t.Error("got a fill for a range with fewer than MinNeighbors neighbors")
 	}
 }
@@ -91,7 +96,8 @@ func TestCountsFillHasAllMetricsAndLists(t *testing.T) {
 	node.Add(node.EdgeType("published"), 3, note.ID, 10)
 	e := readFill(node, graph.FillRequest{Kind: graph.FillCounts, List: graph.ListKey{Vertex: note}})
 	if want := []graph.CounterValue{
-		{Counter: views, Value: -3, Exists: true}, {Counter: replies, Value: 8, Exists: true, ExpireAt: later}, {Counter: graph.CounterRef{Vertex: note, Metric: 3}},
+		{Counter: views, Value: -3, Exists: true}, {Counter: replies, Value: 8, Exists: true, ExpireAt: later},
+		{Counter: graph.CounterRef{Vertex: note, Metric: 3}},
 	}; !slices.Equal(e.Metrics, want) {
 		t.Errorf("metrics %+v, want %+v", e.Metrics, want)
 	}
@@ -111,7 +117,10 @@ func TestFillWaitsForPosition(t *testing.T) {
 	node.Add(node.EdgeType("like"), 1, 2, 3)
 	now := lastChange(node, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: node.EdgeType("like")}
-	requests := []graph.FillRequest{{Kind: graph.FillNewest, List: l, Edges: 1}, {Kind: graph.FillNewest, List: l, Edges: 1, MinPosition: now + 100}}
+	requests := []graph.FillRequest{
+		{Kind: graph.FillNewest, List: l, Edges: 1},
+		{Kind: graph.FillNewest, List: l, Edges: 1, MinPosition: now + 100},
+	}
 	err := node.Store.ReadFills(context.Background(), requests, make([]graph.Fill, 2))
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("error %v, want %v", err, graph.ErrNotFresh)
@@ -125,7 +134,8 @@ func TestLastChanges(t *testing.T) {
 	ctx := context.Background()
 	for i := range uint64(50) {
 		src := graph.Vertex{Type: 1, ID: i + 1}
-		_, text, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src.ID, Dst: 9, Time: 1}}, graph.WaitBoth)
+		_, text, err := pair.Routers[0].Mutate(ctx,
+			[]graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src.ID, Dst: 9, Time: 1}}, graph.WaitBoth)
 		graphtest.Must(t, err)
 		tok, err := graph.ParseToken(text.Encode())
 		graphtest.Must(t, err)
@@ -143,7 +153,8 @@ func TestLastChanges(t *testing.T) {
 	for i := range uint64(20) {
 		src := i + 1000
 		if graph.SlotOf(graph.Vertex{Type: 1, ID: src}) != idle {
-			_, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: src, Time: 1}}, graph.WaitBoth)
+			_, _, err := pair.Routers[0].Mutate(ctx,
+				[]graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: src, Time: 1}}, graph.WaitBoth)
 			graphtest.Must(t, err)
 		}
 	}
@@ -160,9 +171,10 @@ func lastChanges(t *testing.T, r *router.Router, slots ...graph.Slot) map[graph.
 		pos      graph.Position
 	}
 	emitted := make(chan slotResult, len(slots))
-	graphtest.Must(t, r.LastChanges(context.Background(), slots, func(s graph.Slot, head graph.ShardHead, pos graph.Position) {
-		emitted <- slotResult{s, head.Timeline, pos}
-	}))
+	graphtest.Must(t,
+		r.LastChanges(context.Background(), slots, func(s graph.Slot, head graph.ShardHead, pos graph.Position) {
+			emitted <- slotResult{s, head.Timeline, pos}
+		}))
 	close(emitted)
 	got := map[graph.Slot]graph.Position{}
 	for s := range emitted {
@@ -202,10 +214,15 @@ func TestLastChangesWithUnreachableShard(t *testing.T) {
 // After recovery from quorum loss, caches may hold writes that the shard has lost. Every slot must
 // therefore count as changed, and the change log cannot be resumed from an earlier position.
 func TestLastChangesAfterARecovery(t *testing.T) {
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 2 * codec.RecoveryGap} })
+	node := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Shards = 1
+		c.Retention = graph.Retention{Entries: 2 * codec.RecoveryGap}
+	})
 	node.Add(node.EdgeType("like"), 1, 2, 3)
 	old := lastChange(node, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
-	slots, at := []graph.Slot{0, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.NumSlots - 1}, make([]graph.Position, 3)
+	slots, at := []graph.Slot{
+		0, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.NumSlots - 1,
+	}, make([]graph.Position, 3)
 	recoverShard(node, 0)
 	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 0, slots, at)
 	graphtest.Must(t, err)
@@ -229,16 +246,19 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 		}
 	}
 	at := make([]graph.Position, 1)
-	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 0, []graph.Slot{3000}, at)
+	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable},
+		0, []graph.Slot{3000}, at)
 	var moved *graph.MovedError
 	if !errors.As(err, &moved) || len(moved.Owners) != 2 {
 		t.Errorf("got %v, want a MovedError with two owners", err)
 	}
-	_, err = node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 1, []graph.Slot{3000}, at)
+	_, err = node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable},
+		1, []graph.Slot{3000}, at)
 	graphtest.Must(t, err)
 	b, err := node.Store.ChangeBounds(1)
 	graphtest.Must(t, err)
 	if at[0] < b.Floor || b.Descriptor.First != 2048 || len(node.Store.Replicas.LeaderShards()) != 2 {
-		t.Errorf("unexpected child: position %d, log floor %d, descriptor %+v, leader shards %+v", at[0], b.Floor, b.Descriptor, node.Store.Replicas.LeaderShards())
+		t.Errorf("unexpected child: position %d, log floor %d, descriptor %+v, leader shards %+v",
+			at[0], b.Floor, b.Descriptor, node.Store.Replicas.LeaderShards())
 	}
 }

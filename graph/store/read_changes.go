@@ -20,7 +20,9 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 		return graph.ChangeBounds{}, err
 	}
 	defer v.Release()
-	return graph.ChangeBounds{Timeline: v.Timeline, Descriptor: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position}, nil
+	return graph.ChangeBounds{
+		Timeline: v.Timeline, Descriptor: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position,
+	}, nil
 }
 
 // ReadChanges is like ChangeRows, but decodes the changes of all edge lists and counters.
@@ -45,7 +47,9 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 		return graph.ChangeRows{}, err
 	}
 	defer v.Release()
-	out := graph.ChangeRows{Timeline: v.Timeline, Owners: v.Owners, Origin: v.Origin, Floor: v.ChangeFloor, Through: req.After}
+	out := graph.ChangeRows{
+		Timeline: v.Timeline, Owners: v.Owners, Origin: v.Origin, Floor: v.ChangeFloor, Through: req.After,
+	}
 	switch {
 	case req.After == graph.ChangesNow:
 		out.Through = v.Position
@@ -61,7 +65,9 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 
 // waitForChanges waits up to req.Wait for a change with a position greater than req.After,
 // and returns the latest view of the shard.
-func (r *Reader) waitForChanges(ctx context.Context, rep *replica.Replica, req graph.ChangesRequest) (*view.View, error) {
+func (r *Reader) waitForChanges(
+	ctx context.Context, rep *replica.Replica, req graph.ChangesRequest,
+) (*view.View, error) {
 	timeout := time.NewTimer(req.Wait)
 	defer timeout.Stop()
 	for {

@@ -22,7 +22,9 @@ import (
 )
 
 // readChanges calls emit for all changes of a shard after a position, and returns the last one read.
-func readChanges(node *storetest.Node, shard uint32, after graph.Position, emit func(*graph.Change)) (graph.Position, error) {
+func readChanges(
+	node *storetest.Node, shard uint32, after graph.Position, emit func(*graph.Change),
+) (graph.Position, error) {
 	for {
 		b, err := node.Store.ReadChanges(context.Background(), graph.ChangesRequest{Shard: shard, After: after})
 		if err != nil {
@@ -109,7 +111,9 @@ func (f *logReader) compare(t *testing.T, node *storetest.Node) {
 	t.Helper()
 	ends := uint64(0)
 	for l, list := range f.lists {
-		want := node.List(graph.ListQuery{List: l, Order: graph.IDAscending, Window: graph.AllTime(), PageSize: graph.MaxPageSize})
+		want := node.List(graph.ListQuery{
+			List: l, Order: graph.IDAscending, Window: graph.AllTime(), PageSize: graph.MaxPageSize,
+		})
 		got := make([]edgelist.Edge, 0, len(list))
 		for _, e := range list {
 			got = append(got, e)
@@ -124,7 +128,8 @@ func (f *logReader) compare(t *testing.T, node *storetest.Node) {
 		t.Errorf("replay gave %d list entries, want %d", ends, exists)
 	}
 	for c, v := range f.counters {
-		values, _, err := storetest.GetCounters(context.Background(), node.Store, graph.ReadOptions{}, []graph.CounterRef{c})
+		values, _, err := storetest.GetCounters(context.Background(), node.Store, graph.ReadOptions{},
+			[]graph.CounterRef{c})
 		graphtest.Must(t, err)
 		if !values[0].Exists || values[0].Value != v {
 			t.Errorf("counter %+v: replay gave %d, want %+v", c, v, values[0])
@@ -140,7 +145,9 @@ func TestChangeLogReproducesState(t *testing.T) {
 			rng := rand.New(rand.NewSource(seed))
 			node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 + 2*int(seed) })
 			types := []graph.EdgeType{node.EdgeType("like"), node.EdgeType("published")}
-			f := &logReader{map[graph.ListKey]map[uint64]edgelist.Edge{}, map[graph.CounterRef]int64{}, map[uint32]graph.Position{}}
+			f := &logReader{
+				map[graph.ListKey]map[uint64]edgelist.Edge{}, map[graph.CounterRef]int64{}, map[uint32]graph.Position{},
+			}
 			ctx := context.Background()
 			for step := range 60 {
 				batch := make([]graph.Mutation, 1+rng.Intn(30))
@@ -153,11 +160,14 @@ func TestChangeLogReproducesState(t *testing.T) {
 				case 3:
 					other := graph.CounterRef{Key: "other"}
 					_, err := node.Store.EditCounters(ctx, []graph.CounterEdit{
-						{Counter: key, Kind: counter.Put, Value: 9}, {Counter: other, Kind: counter.Add, Value: 1}, {Counter: key, Kind: counter.Add, Value: 2},
+						{Counter: key, Kind: counter.Put, Value: 9}, {Counter: other, Kind: counter.Add, Value: 1},
+						{Counter: key, Kind: counter.Add, Value: 2},
 					})
 					graphtest.Must(t, err)
 				case 0:
-					_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 3}, {Counter: key, Kind: counter.Add, Value: -1}}, "")
+					_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{
+						{Counter: key, Kind: counter.Add, Value: 3}, {Counter: key, Kind: counter.Add, Value: -1},
+					}, "")
 					graphtest.Must(t, err)
 				case 1:
 					_, err := storetest.SetCounter(ctx, node.Store, key, int64(step), 0)
@@ -169,7 +179,8 @@ func TestChangeLogReproducesState(t *testing.T) {
 				if step%20 == 19 {
 					node.Check()
 					storetest.Eventually(t, "the outboxes are empty", func() bool {
-						return !slices.ContainsFunc(node.Store.Replicas.Status(), func(s replica.Status) bool { return s.OutboxPending > 0 })
+						return !slices.ContainsFunc(node.Store.Replicas.Status(),
+							func(s replica.Status) bool { return s.OutboxPending > 0 })
 					})
 					f.follow(t, node)
 					f.compare(t, node)
@@ -184,7 +195,11 @@ func TestChangeLogReproducesState(t *testing.T) {
 func TestChangeLogResumesAtAnyPosition(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
-	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "a"}, Kind: counter.Add, Value: 1}, {Counter: graph.CounterRef{Key: "b"}, Kind: counter.Add, Value: 1}, {Counter: graph.CounterRef{Key: "c"}, Kind: counter.Add, Value: 1}}, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "a"}, Kind: counter.Add, Value: 1},
+		{Counter: graph.CounterRef{Key: "b"}, Kind: counter.Add, Value: 1},
+		{Counter: graph.CounterRef{Key: "c"}, Kind: counter.Add, Value: 1},
+	}, "")
 	graphtest.Must(t, err)
 	node.Add(node.EdgeType("like"), 1, 2, 3)
 	var all []graph.Position
@@ -243,9 +258,12 @@ func TestChangeLogHasExpirationTimes(t *testing.T) {
 	ctx := context.Background()
 	a, b := graph.CounterRef{Key: "a"}, graph.CounterRef{Key: "b"}
 	expireAt := node.Store.Meta().NowMicros() + 3_600_000_000
-	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: a, Kind: counter.Add, Value: 1, ExpireAt: expireAt}, {Counter: b, Kind: counter.Add, Value: 1}}, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{
+		{Counter: a, Kind: counter.Add, Value: 1, ExpireAt: expireAt}, {Counter: b, Kind: counter.Add, Value: 1},
+	}, "")
 	graphtest.Must(t, err)
-	_, _, err = storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: a, Kind: counter.Add, Value: 1}}, "") // This keeps the expiry.
+	// This keeps the expiry.
+	_, _, err = storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: a, Kind: counter.Add, Value: 1}}, "")
 	graphtest.Must(t, err)
 	_, err = storetest.SetCounter(ctx, node.Store, a, 9, 0) // This clears the expiry.
 	graphtest.Must(t, err)
@@ -256,17 +274,24 @@ func TestChangeLogHasExpirationTimes(t *testing.T) {
 		if c.ExpireAt != 0 && c.ExpireAt != expireAt {
 			t.Errorf("got expiration time %d, want %d", c.ExpireAt, expireAt)
 		}
-		got = append(got, fmt.Sprintf("%s=%d expires:%v deleted:%v", c.Counter.Key, c.Value, c.ExpireAt != 0, c.Deleted))
+		got = append(got, fmt.Sprintf("%s=%d expires:%v deleted:%v",
+			c.Counter.Key, c.Value, c.ExpireAt != 0, c.Deleted))
 	})
 	graphtest.Must(t, err)
-	want := []string{"a=1 expires:true deleted:false", "b=1 expires:false deleted:false", "a=2 expires:true deleted:false", "a=9 expires:false deleted:false", "b=0 expires:false deleted:true"}
+	want := []string{
+		"a=1 expires:true deleted:false", "b=1 expires:false deleted:false", "a=2 expires:true deleted:false",
+		"a=9 expires:false deleted:false", "b=0 expires:false deleted:true",
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
 func TestTrimmedChangeLog(t *testing.T) {
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 10} })
+	node := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Shards = 1
+		c.Retention = graph.Retention{Entries: 10}
+	})
 	storetest.Eventually(t, "the shard has its retention limits", func() bool {
 		v, err := node.Store.Replicas.View(0)
 		graphtest.Must(t, err)
@@ -276,7 +301,9 @@ func TestTrimmedChangeLog(t *testing.T) {
 	for range 4 {
 		var batch []graph.CounterEdit
 		for j := range 1000 {
-			batch = append(batch, graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprint(j)}, Kind: counter.Add, Value: 1})
+			batch = append(batch, graph.CounterEdit{
+				Counter: graph.CounterRef{Key: fmt.Sprint(j)}, Kind: counter.Add, Value: 1,
+			})
 		}
 		_, _, err := storetest.IncrBy(context.Background(), node.Store, batch, "")
 		graphtest.Must(t, err)
@@ -300,7 +327,8 @@ func TestTrimmedChangeLog(t *testing.T) {
 	if through != bounds.Last || n == 0 {
 		t.Errorf("%d changes, through %d, want %d", n, through, bounds.Last)
 	}
-	if again, err := readChanges(node, 0, through, func(*graph.Change) { t.Error("unexpected change") }); err != nil || again != through {
+	again, err := readChanges(node, 0, through, func(*graph.Change) { t.Error("unexpected change") })
+	if err != nil || again != through {
 		t.Errorf("at the end of the log: got %d, %v, want the same position", again, err)
 	}
 }
@@ -316,7 +344,10 @@ func TestUnknownShardIsRejected(t *testing.T) {
 		_, sums := node.Store.Checker.SumEdges(ctx, id, 1)
 		_, ends := node.Store.Checker.ObserveEdges(ctx, id, 1, nil)
 		_, point := node.Store.Replicas.SplitPoint(id)
-		for call, err := range map[string]error{"changes": changes, "bounds": bounds, "checksum": checksum, "sums": sums, "edges": ends, "split point": point} {
+		for call, err := range map[string]error{
+			"changes": changes, "bounds": bounds, "checksum": checksum, "sums": sums, "edges": ends,
+			"split point": point,
+		} {
 			if !errors.Is(err, kv.ErrNotLeader) {
 				t.Errorf("%s of shard %d: got %v, want ErrNotLeader", call, id, err)
 			}
@@ -327,7 +358,10 @@ func TestUnknownShardIsRejected(t *testing.T) {
 // The leader trims old changes even without writes, and stops once the log is empty.
 func TestIdleChangeLogIsTrimmed(t *testing.T) {
 	t.Parallel()
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Age: time.Second} })
+	node := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Shards = 1
+		c.Retention = graph.Retention{Age: time.Second}
+	})
 	node.Add(node.EdgeType("like"), 1, 2, 3)
 	storetest.Eventually(t, "the log is empty", func() bool {
 		b, err := node.Store.ChangeBounds(0)

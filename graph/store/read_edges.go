@@ -91,7 +91,9 @@ func (tx *readTxn) mergeError(it *edgelist.MergeIterator, key graph.ListKey) err
 	return tx.listError(it.Err(), key)
 }
 
-func (tx *readTxn) readPage(ctx context.Context, q *graph.ListQuery, from *graph.PageCursor) (page graph.ListPage, more bool, err error) {
+func (tx *readTxn) readPage(
+	ctx context.Context, q *graph.ListQuery, from *graph.PageCursor,
+) (page graph.ListPage, more bool, err error) {
 	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.NeighborTypes)
 	scan, ok := scanQuery(q.Order, q.Window)
 	if err != nil || !ok {
@@ -123,7 +125,9 @@ func (tx *readTxn) readPage(ctx context.Context, q *graph.ListQuery, from *graph
 
 // ReadLists stores the result of reads[i] in runs[i]. It stops after graph.MaxRunEdges edges in
 // total. The caller must repeat reads[i] if runs[i].Done is false.
-func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
+func (r *Reader) ReadLists(
+	ctx context.Context, opts graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+) (*graph.Token, error) {
 	if err := graph.ValidateListReads(reads); err != nil {
 		return nil, err
 	}
@@ -149,7 +153,9 @@ func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []
 	return tx.finish()
 }
 
-func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.ListKey, q *graph.ListRead, limit int) error {
+func (tx *readTxn) readRun(
+	ctx context.Context, run *graph.ListRun, key graph.ListKey, q *graph.ListRead, limit int,
+) error {
 	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), key, q.NeighborTypes)
 	if err != nil {
 		return err
@@ -186,12 +192,15 @@ func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.Li
 // FindNeighbors sets found[i] to the subset of the neighbor IDs in neighbors that lists[i] contains.
 // neighbors must be in ascending order.
 func (r *Reader) FindNeighbors(
-	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
+	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
+	found []graph.FoundNeighbors,
 ) (*graph.Token, error) {
 	if err := graph.ValidateSearch(lists, neighbors); err != nil {
 		return nil, err
 	}
-	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) error { return findNeighbors(ctx, &found[i], list, neighbors) })
+	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) error {
+		return findNeighbors(ctx, &found[i], list, neighbors)
+	})
 }
 
 func findNeighbors(ctx context.Context, found *graph.FoundNeighbors, list *edgelist.List, neighbors []uint64) error {

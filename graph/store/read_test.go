@@ -36,12 +36,15 @@ func TestDestroyedReplicaIsNotLeader(t *testing.T) {
 func TestStaleReplicaRejectsMinimizeLatencyReads(t *testing.T) {
 	g := store.OpenWithoutRaft(t, 1, nil)
 	m := g.Replicas.Get(0).Machine
-	graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+	graphtest.MustApply(t, m, 1,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	var exists [1]bool
-	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:]); !errors.Is(err, kv.ErrNotLeader) {
+	_, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, exists[:])
+	if !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
-	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); err != nil || !exists[0] {
+	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1},
+		[]uint64{2}, exists[:]); err != nil || !exists[0] {
 		t.Errorf("HasEdges at AtLeastAsFresh = %v, %v, want true", exists, err)
 	}
 }
@@ -50,10 +53,12 @@ func TestStaleReplicaRejectsMinimizeLatencyReads(t *testing.T) {
 func TestReadOfClosedReplicaIsRetryable(t *testing.T) {
 	g := store.OpenWithoutRaft(t, 1, nil)
 	m := g.Replicas.Get(0).Machine
-	graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+	graphtest.MustApply(t, m, 1,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	m.Close()
 	var exists [1]bool
-	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1}, []uint64{2}, exists[:]); !graph.CanRetryRead(err) {
+	if _, err := storetest.HasEdges(t.Context(), g, graph.ReadOptions{Level: graph.AtLeastAsFresh}, 1, []uint64{1},
+		[]uint64{2}, exists[:]); !graph.CanRetryRead(err) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
 }
@@ -75,11 +80,14 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	graphtest.Must(t, next.Commit(nil))
 	def, _ := node.Store.Meta().Schema().EdgeTypeByID(1)
 	exists := make([]graph.LookupResult, 1)
-	_, err = store.Lookup(r, t.Context(), []graph.Lookup{graph.EdgeLookup(graph.LookupExists, def, 1, 2)}, graph.AllTime(), exists)
+	_, err = store.Lookup(r, t.Context(), []graph.Lookup{graph.EdgeLookup(graph.LookupExists, def, 1, 2)},
+		graph.AllTime(), exists)
 	if !graph.CanRetryRead(err) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)
 	}
-	err = store.ReadFills(r, t.Context(), []graph.FillRequest{{Kind: graph.FillNewest, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}, Edges: 10}}, make([]graph.Fill, 1))
+	err = store.ReadFills(r, t.Context(), []graph.FillRequest{
+		{Kind: graph.FillNewest, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}, Edges: 10},
+	}, make([]graph.Fill, 1))
 	if !graph.CanRetryRead(err) {
 		t.Errorf("ReadFills = %v, want a retryable error", err)
 	}
@@ -88,7 +96,10 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 // ReadChanges must not advance past rows that a snapshot removed, or caches would miss those
 // changes.
 func TestReadChangesDuringSnapshotInstallIsRetryable(t *testing.T) {
-	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 1000} })
+	node := storetest.NewNode(t, false, func(c *store.Config) {
+		c.Shards = 1
+		c.Retention = graph.Retention{Entries: 1000}
+	})
 	node.Add(1, 1, 2, 1)
 	b, err := node.Store.ChangeBounds(0)
 	graphtest.Must(t, err)
@@ -120,9 +131,15 @@ func TestLongReadsStopWhenCanceled(t *testing.T) {
 	}
 	node.MutateAll(ms)
 	ctx := &countdownContext{Context: context.Background(), left: 3}
-	reads := []graph.ListRead{{List: graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 1}, Type: follow, Dir: graph.Out}, Window: graph.AllTime(), Limit: 3000}}
+	reads := []graph.ListRead{
+		{
+			List:   graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 1}, Type: follow, Dir: graph.Out},
+			Window: graph.AllTime(), Limit: 3000,
+		},
+	}
 	runs := make([]graph.ListRun, 1)
-	if _, err := node.Store.ReadLists(ctx, graph.ReadOptions{}, reads, runs); !errors.Is(err, context.Canceled) || len(runs[0].Neighbors) > 3*store.EdgesPerCancelCheck {
+	_, err := node.Store.ReadLists(ctx, graph.ReadOptions{}, reads, runs)
+	if !errors.Is(err, context.Canceled) || len(runs[0].Neighbors) > 3*store.EdgesPerCancelCheck {
 		t.Errorf("ReadLists returned %v after %d edges, want an early cancellation", err, len(runs[0].Neighbors))
 	}
 	neighbors := make([]uint64, 3000)
@@ -131,7 +148,8 @@ func TestLongReadsStopWhenCanceled(t *testing.T) {
 	}
 	ctx.left = 2
 	found := make([]graph.FoundNeighbors, 1)
-	if _, err := node.Store.FindNeighbors(ctx, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, neighbors, found); !errors.Is(err, context.Canceled) || len(found[0].Indexes) > 2*store.EdgesPerCancelCheck {
+	_, err = node.Store.FindNeighbors(ctx, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, neighbors, found)
+	if !errors.Is(err, context.Canceled) || len(found[0].Indexes) > 2*store.EdgesPerCancelCheck {
 		t.Errorf("FindNeighbors returned %v after %d neighbors, want an early cancellation", err, len(found[0].Indexes))
 	}
 }
@@ -162,7 +180,8 @@ func TestSlotAndListStats(t *testing.T) {
 	note := def.InverseList(7)
 	counts := make([]uint64, 1)
 	for range 5 {
-		_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{note}, graph.AllTime(), counts)
+		_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.Linearizable},
+			[]graph.ListKey{note}, graph.AllTime(), counts)
 		graphtest.Must(t, err)
 	}
 	node.Store.SlotActivity(func(slot graph.Slot, reads, writes uint64) {
@@ -195,7 +214,9 @@ func TestPaginationWithEqualTimes(t *testing.T) {
 		for from := 0; from < n; from += 500 {
 			var ms []graph.Mutation
 			for i := from; i < min(n, from+500); i++ {
-				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: src, Dst: uint64(n - i), Time: time(i)})
+				ms = append(ms, graph.Mutation{
+					Op: graph.OpAdd, Type: like, Src: src, Dst: uint64(n - i), Time: time(i),
+				})
 			}
 			node.Mutate(ms...)
 		}
@@ -203,7 +224,10 @@ func TestPaginationWithEqualTimes(t *testing.T) {
 	load(1, n, func(int) int64 { return 1000 })
 	load(2, n, func(i int) int64 { return 1_700_000_000_000_000 + int64(i) })
 	for src := uint64(1); src <= 2; src++ {
-		q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: like}, PageSize: 7, Window: graph.AllTime()}
+		q := graph.ListQuery{
+			List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: like}, PageSize: 7,
+			Window: graph.AllTime(),
+		}
 		newest := node.List(q)
 		q.Order = graph.OldestFirst
 		oldest := node.List(q)
@@ -224,7 +248,10 @@ func TestPaginationWithEqualTimes(t *testing.T) {
 		if size > 0 {
 			load(src, size, func(int) int64 { return 5 })
 		}
-		calls, q := 0, graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: like}, PageSize: 7, Window: graph.AllTime()}
+		calls, q := 0, graph.ListQuery{
+			List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: like}, PageSize: 7,
+			Window: graph.AllTime(),
+		}
 		for got := 0; ; calls++ {
 			p, err := node.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 			graphtest.Must(t, err)
@@ -249,26 +276,31 @@ func TestInvalidListQueriesAreRejected(t *testing.T) {
 		node.Add(like, 1, uint64(i+1), int64(i+1))
 		node.Add(like, 2, uint64(i+1), int64(i+1))
 	}
-	q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, PageSize: 3, Window: graph.AllTime()}
+	q := graph.ListQuery{
+		List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, PageSize: 3, Window: graph.AllTime(),
+	}
 	page, err := node.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 	graphtest.Must(t, err)
 	flipped := []byte(page.Next)
 	flipped[len(flipped)/2] ^= 1
 	other := q
 	other.List.Vertex.ID = 2
-	foreign, err := graph.ParsePageCursor(graphtest.PageKey, &graph.ListQuery{List: q.List, Window: graph.AllTime(), PageToken: page.Next})
+	foreign, err := graph.ParsePageCursor(graphtest.PageKey,
+		&graph.ListQuery{List: q.List, Window: graph.AllTime(), PageToken: page.Next})
 	graphtest.Must(t, err)
 	bad := map[string]func(*graph.ListQuery){
-		"page_size -1":         func(q *graph.ListQuery) { q.PageSize = -1 },
-		"page_size 2^31-1":     func(q *graph.ListQuery) { q.PageSize = math.MaxInt32 },
-		"random bytes":         func(q *graph.ListQuery) { q.PageToken = "AAAA" },
-		"not base64":           func(q *graph.ListQuery) { q.PageToken = "\x00\xff" },
-		"truncated":            func(q *graph.ListQuery) { q.PageToken = page.Next[:len(page.Next)-1] },
-		"altered":              func(q *graph.ListQuery) { q.PageToken = string(flipped) },
-		"other vertex":         func(q *graph.ListQuery) { q.List.Vertex.ID = 2; q.PageToken = page.Next },
-		"other order":          func(q *graph.ListQuery) { q.Order = graph.OldestFirst; q.PageToken = page.Next },
-		"other window":         func(q *graph.ListQuery) { q.Window.Since = 1; q.PageToken = page.Next },
-		"other cluster":        func(q *graph.ListQuery) { q.PageToken = foreign.Encode([]byte("another key of sufficient length"), q) },
+		"page_size -1":     func(q *graph.ListQuery) { q.PageSize = -1 },
+		"page_size 2^31-1": func(q *graph.ListQuery) { q.PageSize = math.MaxInt32 },
+		"random bytes":     func(q *graph.ListQuery) { q.PageToken = "AAAA" },
+		"not base64":       func(q *graph.ListQuery) { q.PageToken = "\x00\xff" },
+		"truncated":        func(q *graph.ListQuery) { q.PageToken = page.Next[:len(page.Next)-1] },
+		"altered":          func(q *graph.ListQuery) { q.PageToken = string(flipped) },
+		"other vertex":     func(q *graph.ListQuery) { q.List.Vertex.ID = 2; q.PageToken = page.Next },
+		"other order":      func(q *graph.ListQuery) { q.Order = graph.OldestFirst; q.PageToken = page.Next },
+		"other window":     func(q *graph.ListQuery) { q.Window.Since = 1; q.PageToken = page.Next },
+		"other cluster": func(q *graph.ListQuery) {
+			q.PageToken = foreign.Encode([]byte("another key of sufficient length"), q)
+		},
 		"very long":            func(q *graph.ListQuery) { q.PageToken = string(make([]byte, 1<<20)) },
 		"skip with token":      func(q *graph.ListQuery) { q.PageToken, q.Skip = page.Next, 1 },
 		"window with ID order": func(q *graph.ListQuery) { q.Order = graph.IDAscending; q.Window.Since = 1 },
@@ -311,7 +343,10 @@ func TestListingIsStableWhileTheListChanges(t *testing.T) {
 	}
 	for _, order := range []graph.Order{graph.NewestFirst, graph.OldestFirst, graph.IDAscending, graph.IDDescending} {
 		seen := map[uint64]int{}
-		q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: order, PageSize: 7, Window: graph.AllTime()}
+		q := graph.ListQuery{
+			List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: order, PageSize: 7,
+			Window: graph.AllTime(),
+		}
 		for {
 			p, err := node.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 			graphtest.Must(t, err)
@@ -324,7 +359,9 @@ func TestListingIsStableWhileTheListChanges(t *testing.T) {
 			var ms []graph.Mutation
 			for range 10 { // Add and delete odd IDs.
 				id := uint64(rng.Intn(200))*2 + 1
-				ms = append(ms, graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: like, Src: 1, Dst: id, Time: int64(rng.Intn(20) + 1)})
+				ms = append(ms, graph.Mutation{
+					Op: graph.Op(1 + rng.Intn(2)), Type: like, Src: 1, Dst: id, Time: int64(rng.Intn(20) + 1),
+				})
 			}
 			node.Mutate(ms...)
 		}

@@ -38,7 +38,9 @@ type reconciler struct {
 }
 
 func (c *reconciler) run(ctx context.Context) {
-	delay := backoff.ExponentialBackOff{InitialInterval: minReconcileInterval, MaxInterval: maxReconcileInterval, Multiplier: 2}
+	delay := backoff.ExponentialBackOff{
+		InitialInterval: minReconcileInterval, MaxInterval: maxReconcileInterval, Multiplier: 2,
+	}
 	for {
 		ready := c.replicas.StartChildren(ctx)
 		for _, r := range c.replicas.All() {
@@ -109,7 +111,8 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 			if err != nil {
 				continue
 			}
-			due := v.NextExpiry <= now || v.NextRequestIDExpiry <= v.Elapsed || v.Retention.NextTrimTime(v.Position) <= now
+			due := v.NextExpiry <= now || v.NextRequestIDExpiry <= v.Elapsed ||
+				v.Retention.NextTrimTime(v.Position) <= now
 			v.Release()
 			if due {
 				sweeps.Go(func() { sweepExpired(ctx, r, next) })

@@ -30,7 +30,9 @@ func nthIDInShard(t graph.VertexType, shard uint32, n int) uint64 {
 // newNodeWithLostLog returns a node whose stream from shard 0 to shard 1 is acknowledged and
 // trimmed. It then writes the row that change returns, to simulate a shard that lost the end of its
 // log.
-func newNodeWithLostLog(t *testing.T, change func(node *storetest.Node, cursor graph.Position) (key, row []byte)) *storetest.Node {
+func newNodeWithLostLog(
+	t *testing.T, change func(node *storetest.Node, cursor graph.Position) (key, row []byte),
+) *storetest.Node {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
 	like := node.EdgeType("like")
 	for i := range 20 {
@@ -82,7 +84,10 @@ func tryAdd(node *storetest.Node, n int, within time.Duration) bool {
 	node.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	m := graph.Mutation{Op: graph.OpAdd, Type: node.EdgeType("like"), Src: nthIDInShard(1, 0, n), Dst: nthIDInShard(2, 1, 2), Time: int64(n)}
+	m := graph.Mutation{
+		Op: graph.OpAdd, Type: node.EdgeType("like"), Src: nthIDInShard(1, 0, n), Dst: nthIDInShard(2, 1, 2),
+		Time: int64(n),
+	}
 	res, _, err := node.Store.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
 	if err != nil || res[0].Err != nil {
 		node.T.Logf("edge %d: %v %+v", n, err, res)
@@ -150,7 +155,8 @@ func TestDeliveryWithNewerSchemaIsRejected(t *testing.T) {
 	graphtest.Must(t, err)
 	before := g.Status().Applied
 	d := codec.Delivery{From: 0, After: 1 << 30, SchemaVersion: node.Store.Meta().Schema().Version + 1}
-	if _, err := node.Store.Transport.Deliver(context.Background(), 1, d.Encode()); err == nil || !strings.Contains(err.Error(), "of the schema yet") {
+	_, err = node.Store.Transport.Deliver(context.Background(), 1, d.Encode())
+	if err == nil || !strings.Contains(err.Error(), "of the schema yet") {
 		t.Errorf("unexpected error: %v", err)
 	}
 	if _, err := node.Store.Transport.Execute(context.Background(), 1, d.Encode()); err == nil {

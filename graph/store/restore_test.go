@@ -78,7 +78,9 @@ func waitForRestore(node *storetest.Node, id graph.UploadID, outcome graph.Uploa
 	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		shards, err := node.Store.Uploader.Status(context.Background(), graph.UploadRestore)
 		graphtest.Must(node.T, err)
-		if !slices.ContainsFunc(shards, func(s graph.UploadShard) bool { return s.UploadID != id || s.Active || s.Phase != outcome }) {
+		if !slices.ContainsFunc(shards, func(s graph.UploadShard) bool {
+			return s.UploadID != id || s.Active || s.Phase != outcome
+		}) {
 			return
 		}
 		if time.Since(start) > time.Minute {
@@ -93,12 +95,16 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 	like, follow, published := node.EdgeType("like"), node.EdgeType("follow"), node.EdgeType("published")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 1500; n++ {
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: n, Dst: 7, Time: int64(n)}, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1 + n%50, Dst: n, Time: 5})
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: n, Dst: 7, Time: int64(n)},
+			graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1 + n%50, Dst: n, Time: 5})
 	}
 	ms[0].Props = mustProps(t)
 	node.Mutate(append(ms, graph.Mutation{Op: graph.OpAdd, Type: published, Src: 3, Dst: 7})...)
 	_, _, err := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{
-		{Counter: graph.CounterRef{Key: "a key"}, Kind: counter.Add, Value: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
+		{
+			Counter: graph.CounterRef{Key: "a key"}, Kind: counter.Add, Value: 5,
+			ExpireAt: time.Now().Add(time.Hour).UnixMicro(),
+		},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Kind: counter.Add, Value: 3},
 		{Counter: graph.CounterRef{Key: "a debt"}, Kind: counter.Add, Value: -3},
 	}, "a request")
@@ -120,14 +126,18 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 func TestRestoreReplacesAllShards(t *testing.T) {
 	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
-	node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) { c.Shards, c.MaxStaleness = 3, 10*time.Millisecond })
+	node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) {
+		c.Shards = 3
+		c.MaxStaleness = 10 * time.Millisecond
+	})
 	like := node.EdgeType("like")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 700; n++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 1 + n%40, Dst: 1 + n, Time: 5})
 	}
 	node.Mutate(ms...)
-	_, token, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2, Time: 5}}, graph.WaitBoth)
+	_, token, err := node.Store.Mutate(context.Background(),
+		[]graph.Mutation{{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2, Time: 5}}, graph.WaitBoth)
 	graphtest.Must(t, err)
 	before, timeline := dumpContent(t, node.WrittenState()), node.Store.Meta().Timeline()
 
@@ -143,7 +153,9 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	if now := node.Store.Meta().Timeline(); now != consistency.NextTimeline(timeline) {
 		t.Fatalf("got timeline %d, want the successor of %d", now, timeline)
 	}
-	if _, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{1}, []uint64{2}, make([]bool, 1)); !errors.Is(err, graph.ErrOldTimeline) {
+	if _, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{
+		Level: graph.AtLeastAsFresh, Token: token,
+	}, like, []uint64{1}, []uint64{2}, make([]bool, 1)); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Fatalf("token from before the restore: got %v, want ErrOldTimeline", err)
 	}
 	node.Reopen() // The restored state must be durable.
@@ -152,7 +164,9 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	}
 	node.Mutate(ms...)
 	node.Check()
-	if got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 3}, Metric: metricID(node, 1, "likes_received")}); got < 1400 {
+	if got := node.Counter(graph.CounterRef{
+		Vertex: graph.Vertex{Type: 1, ID: 3}, Metric: metricID(node, 1, "likes_received"),
+	}); got < 1400 {
 		t.Fatalf("likes_received = %d, want at least 1400", got)
 	}
 	// A job that was running during the backup resumes after the restore.
@@ -211,10 +225,12 @@ func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 	if err := node.Store.Uploader.Commit(ctx, id, 0); !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("commit with one of four shards staged: got %v, want ErrRestore", err)
 	}
-	if err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Shard: 1, Index: 1, Last: true}); !errors.Is(err, graph.ErrRestore) {
+	err = node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Shard: 1, Index: 1, Last: true})
+	if !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("out-of-order part: got %v, want ErrRestore", err)
 	}
-	if err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Shard: 1, Last: true, Rows: []byte("these are no rows")}); !errors.Is(err, graph.ErrRestore) {
+	err = node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Shard: 1, Last: true, Rows: []byte("these are no rows")})
+	if !errors.Is(err, graph.ErrRestore) {
 		t.Fatalf("malformed rows: got %v, want ErrRestore", err)
 	}
 	graphtest.Must(t, node.Store.Uploader.Abort(ctx, id))
@@ -292,7 +308,11 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 		return nil, err
 	}
 	for _, sh := range m.Shards {
-		saved := savedShard{Shard: archive.Shard{ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time}}
+		saved := savedShard{
+			Shard: archive.Shard{
+				ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time,
+			},
+		}
 		err := s.dir.ReadEach(s.t.Context(), &sh, func(_ *backup.Block, content []byte) error {
 			saved.blocks = append(saved.blocks, content)
 			return nil
@@ -314,7 +334,8 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 		rounds = 200
 	}
 	fast := func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond }
-	from, to := storetest.NewNode(t, graphtest.RaceEnabled, fast), storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) { fast(c); c.Shards = 3 })
+	from, to := storetest.NewNode(t, graphtest.RaceEnabled, fast), storetest.NewNode(t, graphtest.RaceEnabled,
+		func(c *store.Config) { fast(c); c.Shards = 3 })
 	r, written := rand.New(rand.NewSource(1)), 0
 	files := newBackupFiles(t, r)
 	for round := range rounds {
@@ -335,7 +356,9 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 		for part := range slices.Chunk(ms, 5000) {
 			from.Mutate(part...)
 		}
-		_, _, err := storetest.IncrBy(context.Background(), from.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: fmt.Sprint("key ", r.Intn(500))}, Kind: counter.Add, Value: 1}}, "")
+		_, _, err := storetest.IncrBy(context.Background(), from.Store, []graph.CounterEdit{
+			{Counter: graph.CounterRef{Key: fmt.Sprint("key ", r.Intn(500))}, Kind: counter.Add, Value: 1},
+		}, "")
 		graphtest.Must(t, err)
 		id := uint64(round + 1)
 		a := verifiedArchive(t, files.roundTrip(id, takeBackup(from, id)))
@@ -361,7 +384,10 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 	}
 	for seed := range seeds {
 		r := rand.New(rand.NewSource(seed))
-		node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) { c.Shards, c.MaxStaleness = 5, 10*time.Millisecond })
+		node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) {
+			c.Shards = 5
+			c.MaxStaleness = 10 * time.Millisecond
+		})
 		node.Add(node.EdgeType("like"), 1, 2, 5)
 		before := dumpContent(t, node.WrittenState())
 		id := stageRestore(node, a, 50<<10)
@@ -424,7 +450,8 @@ func TestCommitRacingWithAbortHasOneOutcome(t *testing.T) {
 		case abortErr == nil && errors.Is(commitErr, graph.ErrRestore):
 			waitForRestore(node, id, graph.UploadAborted)
 		default:
-			t.Fatalf("the commit returned %v and the abort returned %v, want exactly one to succeed", commitErr, abortErr)
+			t.Fatalf("the commit returned %v and the abort returned %v, want exactly one to succeed",
+				commitErr, abortErr)
 		}
 	}
 }
@@ -445,7 +472,9 @@ func TestOutcomeOfRestoreOutlastsNextBegin(t *testing.T) {
 
 func TestRestoreRespectsDiskReserve(t *testing.T) {
 	t.Parallel()
-	node := storetest.NewNode(t, false, func(c *store.Config) { c.Admit = func(bool) error { return graph.ErrDiskFull } })
+	node := storetest.NewNode(t, false, func(c *store.Config) {
+		c.Admit = func(bool) error { return graph.ErrDiskFull }
+	})
 	ctx := context.Background()
 	id, _ := beginRestore(node, 1, node.Store.Meta().Schema().Encode())
 	short, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -480,8 +509,10 @@ func TestRestoreRejectsCorruptList(t *testing.T) {
 	ctx := context.Background()
 	id, _ := beginRestore(node, 1, node.Store.Meta().Schema().Encode())
 	var b backup.Builder
-	b.Add(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}), []byte("no page"))
-	if err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Last: true, Rows: b.Content}); !errors.Is(err, graph.ErrRestore) {
+	b.Add(codec.AppendHeadKey(nil, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1, Dir: graph.Out}),
+		[]byte("no page"))
+	err := node.Store.Uploader.Stage(ctx, id, graph.UploadPart{Last: true, Rows: b.Content})
+	if !errors.Is(err, graph.ErrRestore) {
 		t.Errorf("Stage = %v, want ErrRestore", err)
 	}
 }

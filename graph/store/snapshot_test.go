@@ -54,7 +54,8 @@ func TestExportContainsEverythingOnce(t *testing.T) {
 			t.Fatalf("edge %+v was not exported exactly once", m)
 		}
 	}
-	if some := exportAll(node, 2, snapshot.ExportQuery{Edges: follow}).Edges; len(some) != 4000 || slices.ContainsFunc(some, func(e snapshot.ExportedEdge) bool { return e.Type != follow }) {
+	some := exportAll(node, 2, snapshot.ExportQuery{Edges: follow}).Edges
+	if len(some) != 4000 || slices.ContainsFunc(some, func(e snapshot.ExportedEdge) bool { return e.Type != follow }) {
 		t.Fatalf("%d edges of one type, want 4000", len(some))
 	}
 	got := exportAll(node, 3, snapshot.ExportQuery{Counters: true}).Counters
@@ -67,7 +68,8 @@ func TestExportContainsEverythingOnce(t *testing.T) {
 	if len(got) != len(counters) {
 		t.Errorf("%d counters, want %d", len(got), len(counters))
 	}
-	if _, err := node.Store.Snapshots.ReadExport(ctx, snapshot.ID{Backup: 3, Shard: 0}, snapshot.ExportQuery{}, snapshot.ExportCursor{}); !errors.Is(err, graph.ErrSnapshotExpired) {
+	if _, err := node.Store.Snapshots.ReadExport(ctx, snapshot.ID{Backup: 3, Shard: 0}, snapshot.ExportQuery{},
+		snapshot.ExportCursor{}); !errors.Is(err, graph.ErrSnapshotExpired) {
 		t.Errorf("released snapshot: got %v, want ErrSnapshotExpired", err)
 	}
 }
@@ -77,13 +79,16 @@ func TestExportOfCounterKeysThatResemblePages(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	ins := make([]graph.CounterEdit, 200)
 	for i := range ins {
-		ins[i] = graph.CounterEdit{Counter: graph.CounterRef{Key: fmt.Sprintf("%08d\x10and more", i)}, Kind: counter.Add, Value: 1}
+		ins[i] = graph.CounterEdit{
+			Counter: graph.CounterRef{Key: fmt.Sprintf("%08d\x10and more", i)}, Kind: counter.Add, Value: 1,
+		}
 	}
 	_, _, err := storetest.IncrBy(context.Background(), node.Store, ins, "")
 	graphtest.Must(t, err)
 	got := exportAll(node, 1, snapshot.ExportQuery{Counters: true}).Counters
 	slices.SortFunc(got, func(a, b graph.CounterValue) int { return strings.Compare(a.Counter.Key, b.Counter.Key) })
-	if !slices.EqualFunc(got, ins, func(c graph.CounterValue, in graph.CounterEdit) bool { return c.Counter == in.Counter }) {
+	if !slices.EqualFunc(got, ins,
+		func(c graph.CounterValue, in graph.CounterEdit) bool { return c.Counter == in.Counter }) {
 		t.Errorf("%d counters, want %d", len(got), len(ins))
 	}
 }
@@ -102,7 +107,9 @@ func TestExportCompletesLastList(t *testing.T) {
 	long := mustPropsOf(t, map[string]string{"text": strings.Repeat("x", 900)})
 	for n := uint64(1); len(ms) < 3000; n++ {
 		if graph.SlotOf(graph.Vertex{Type: 1, ID: n}) < graph.SlotOf(graph.Vertex{Type: 1, ID: user}) {
-			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: user, Dst: n, Time: int64(n), Props: long})
+			ms = append(ms, graph.Mutation{
+				Op: graph.OpAdd, Type: follow, Src: user, Dst: n, Time: int64(n), Props: long,
+			})
 		}
 	}
 	node.Mutate(ms...)
@@ -115,7 +122,8 @@ func TestExportCompletesLastList(t *testing.T) {
 func TestWriteBarrierIsHeldPerBackup(t *testing.T) {
 	node := storetest.NewNode(t, false, nil)
 	ctx := context.Background()
-	if _, err := node.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: 1, Shard: 0}); !errors.Is(err, snapshot.ErrWritesNotPaused) {
+	if _, err := node.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: 1, Shard: 0}); !errors.Is(err,
+		snapshot.ErrWritesNotPaused) {
 		t.Fatalf("PinSnapshot = %v, want ErrWritesNotPaused", err)
 	}
 	graphtest.Must(t, node.Store.Snapshots.PauseWrites(ctx, 1, replica.MaxPause))
@@ -126,11 +134,14 @@ func TestWriteBarrierIsHeldPerBackup(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
-	if _, _, err := storetest.IncrBy(short, node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}}, ""); !errors.Is(err, context.DeadlineExceeded) {
+	if _, _, err := storetest.IncrBy(short, node.Store, []graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1},
+	}, ""); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("write behind the barrier: got %v, want DeadlineExceeded", err)
 	}
 	graphtest.Must(t, node.Store.Snapshots.PauseWrites(ctx, 1, 0))
-	_, _, err := storetest.IncrBy(ctx, node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}}, "")
+	_, _, err := storetest.IncrBy(ctx, node.Store,
+		[]graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}}, "")
 	graphtest.Must(t, err)
 }
 
@@ -141,7 +152,8 @@ func TestExportIsPointInTime(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		for i := uint64(1); ctx.Err() == nil; i++ {
-			if _, _, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: i, Dst: 1, Time: 1}}, graph.WaitForward); err != nil {
+			if _, _, err := node.Store.Mutate(context.Background(),
+				[]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: i, Dst: 1, Time: 1}}, graph.WaitForward); err != nil {
 				done <- err
 				return
 			}
@@ -167,7 +179,8 @@ func TestExportResumesAfterNeighborZero(t *testing.T) {
 	long := mustPropsOf(t, map[string]string{"text": strings.Repeat("x", 900)})
 	var ms []graph.Mutation
 	for src := range uint64(1200) {
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Props: long}, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: 1})
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Props: long},
+			graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: 1})
 	}
 	node.Mutate(ms...)
 	if got := len(exportAll(node, 1, snapshot.ExportQuery{}).Edges); got != len(ms) {

@@ -84,7 +84,10 @@ func splitUnderLoad(t *testing.T, seed int64) {
 }
 
 // writeAndVerify applies one random batch and reads it back.
-func writeAndVerify(r *router.Router, schema *graph.Schema, rng *rand.Rand, m graphtest.Model, writer int, types []graph.EdgeType, step int) error {
+func writeAndVerify(
+	r *router.Router, schema *graph.Schema, rng *rand.Rand, m graphtest.Model, writer int,
+	types []graph.EdgeType, step int,
+) error {
 	ms := make([]graph.Mutation, 1+rng.Intn(10))
 	want := make([]graph.Outcome, len(ms))
 	for i := range ms {
@@ -106,13 +109,16 @@ func writeAndVerify(r *router.Router, schema *graph.Schema, rng *rand.Rand, m gr
 		_, exists := m[graphtest.EdgeKey{Type: ms[i].Type, Src: ms[i].Src, Dst: ms[i].Dst}]
 		def, _ := schema.EdgeTypeByID(ms[i].Type)
 		var has [1]bool
-		if _, err := storetest.HasEdges(context.Background(), r, graph.ReadOptions{Level: graph.ReadLevel(rng.Intn(3)), Token: token}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
+		if _, err := storetest.HasEdges(context.Background(), r, graph.ReadOptions{
+			Level: graph.ReadLevel(rng.Intn(3)), Token: token,
+		}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
 			return fmt.Errorf("step %d: has: %w", step, err)
 		}
 		if has[0] != exists {
 			return fmt.Errorf("step %d, %+v: exists = %v, which differs from the model", step, ms[i], has[0])
 		}
-		page, err := r.ListEdges(context.Background(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, graph.ListQuery{List: def.InverseList(ms[i].Dst), Window: graph.AllTime()})
+		page, err := r.ListEdges(context.Background(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token},
+			graph.ListQuery{List: def.InverseList(ms[i].Dst), Window: graph.AllTime()})
 		if err != nil {
 			return fmt.Errorf("step %d: list: %w", step, err)
 		}
@@ -154,11 +160,13 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	like := node.EdgeType("like")
-	low, high := graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1)
+	low, high := graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(1, graphtest.HalfSlot,
+		graph.NumSlots-1, 1)
 	add := func(src, dst uint64) *graph.Token {
 		t.Helper()
 		for {
-			_, token, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: dst, Time: 1}}, graph.WaitForward)
+			_, token, err := node.Store.Mutate(ctx,
+				[]graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: dst, Time: 1}}, graph.WaitForward)
 			if err == nil {
 				return token
 			}
@@ -178,7 +186,8 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 	after := add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 600))
 	for name, token := range map[string]*graph.Token{"before": before, "after": after} {
 		var has [1]bool
-		_, err := storetest.HasEdges(ctx, node.Router(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{high}, []uint64{note}, has[:])
+		_, err := storetest.HasEdges(ctx, node.Router(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token},
+			like, []uint64{high}, []uint64{note}, has[:])
 		if err != nil || !has[0] {
 			t.Errorf("token from %s the split: got %v, %v, want true", name, has[0], err)
 		}
@@ -187,7 +196,8 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, nil)
 	graphtest.Must(t, err)
 	defer r.Close()
-	if v, err := store.ShardView(r, ctx, 0, graph.SlotOf(graph.Vertex{Type: 1, ID: high})); err != nil || v.Descriptor.Owns(graph.SlotOf(graph.Vertex{Type: 1, ID: high})) {
+	v, err := store.ShardView(r, ctx, 0, graph.SlotOf(graph.Vertex{Type: 1, ID: high}))
+	if err != nil || v.Descriptor.Owns(graph.SlotOf(graph.Vertex{Type: 1, ID: high})) {
 		t.Errorf("want a view of the parent that excludes the slot (error: %v)", err)
 	}
 }

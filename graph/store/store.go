@@ -181,7 +181,8 @@ func (s *Store) start(cfg *Config) error {
 			continue
 		}
 		if v.Timeline != cfg.Timeline && !consistency.TimelineAfter(v.Timeline, cfg.Timeline) {
-			return fmt.Errorf("shard %d has a different timeline ID than this node: the data directory mixes files from different clusters", r.ID)
+			return fmt.Errorf("shard %d has a different timeline ID than this node: "+
+				"the data directory mixes files from different clusters", r.ID)
 		}
 	}
 	if s.meta.Schema() == nil {

@@ -19,7 +19,8 @@ import (
 // crossShardPair returns a user and a note in different shards.
 func crossShardPair(node *storetest.Node) (user, note uint64) {
 	user, note = 1, 1
-	for node.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == node.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) {
+	for node.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 1,
+		ID: user})) == node.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) {
 		note++
 	}
 	return user, note
@@ -28,15 +29,18 @@ func crossShardPair(node *storetest.Node) (user, note uint64) {
 func TestWaitBothTokenCoversBothDirections(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	user, note := crossShardPair(node)
-	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
+	_, text, err := node.Store.Mutate(context.Background(),
+		[]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
 	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text.Encode())
 	graphtest.Must(t, err)
-	if tok.Position(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == 0 || tok.Position(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) == 0 || len(tok.Pending) != 0 {
+	if tok.Position(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == 0 ||
+		tok.Position(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) == 0 || len(tok.Pending) != 0 {
 		t.Errorf("unexpected token %+v", tok)
 	}
 	var n [1]uint64
-	_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+	_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text},
+		[]graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 	graphtest.Must(t, err)
 	if n[0] != 1 {
 		t.Errorf("got count %d with the token, want 1", n[0])
@@ -51,7 +55,8 @@ func TestWaitForwardTokenWaitsForInverse(t *testing.T) {
 		if i%2 == 1 {
 			op = graph.OpDelete
 		}
-		_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
+		_, text, err := node.Store.Mutate(context.Background(),
+			[]graph.Mutation{{Op: op, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
 		graphtest.Must(t, err)
 		tok, err := graph.ParseToken(text.Encode())
 		graphtest.Must(t, err)
@@ -59,7 +64,8 @@ func TestWaitForwardTokenWaitsForInverse(t *testing.T) {
 			t.Fatalf("got token %+v, want one pending inverse edge", tok)
 		}
 		var n [1]uint64
-		_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+		_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text},
+			[]graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 		graphtest.Must(t, err)
 		if n[0] != uint64(1-i%2) {
 			t.Fatalf("step %d: got stale count %d with the token", i, n[0])
@@ -75,7 +81,8 @@ func TestNoOpWriteTokenIsSatisfied(t *testing.T) {
 	for i := range uint64(20) {
 		node.Add(1, user+100+i, note+100, 5) // Advance the positions of other slots.
 	}
-	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
+	_, text, err := node.Store.Mutate(context.Background(),
+		[]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
 	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text.Encode())
 	graphtest.Must(t, err)
@@ -116,11 +123,13 @@ func TestReadTokens(t *testing.T) {
 			_, _, _ = node.Store.Mutate(context.Background(), ms, graph.WaitForward)
 		}
 	})
-	if _, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:]); err != nil {
+	_, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:])
+	if err != nil {
 		t.Errorf("read while the shard catches up: %v", err)
 	}
 	tok.Timeline++
-	if _, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.Is(err, graph.ErrOldTimeline) {
+	_, err = storetest.HasEdges(ctx, node.Store, graph.ReadOptions{Token: tok}, 1, []uint64{1}, []uint64{2}, has[:])
+	if !errors.Is(err, graph.ErrOldTimeline) {
 		t.Errorf("token from another timeline: got %v, want ErrOldTimeline", err)
 	}
 	encoded := tok.Encode()
@@ -149,7 +158,8 @@ func TestOverflowedTokenForcesLinearizableReads(t *testing.T) {
 	before := node.Store.Replicas.Status()
 	var has [1]bool
 	for i := range uint64(200) {
-		_, err = storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, 1, []uint64{i + 1}, []uint64{i + 1000}, has[:])
+		_, err = storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, 1,
+			[]uint64{i + 1}, []uint64{i + 1000}, has[:])
 		graphtest.Must(t, err)
 		if !has[0] {
 			t.Fatalf("the edge from user %d is missing", i+1)
@@ -169,7 +179,8 @@ func TestLinearizableReadsSeeAcknowledgedWrites(t *testing.T) {
 	var has [1]bool
 	for i := range uint64(50) {
 		node.Add(1, 1, i+1, 5)
-		_, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.Linearizable}, 1, []uint64{1}, []uint64{i + 1}, has[:])
+		_, err := storetest.HasEdges(context.Background(), node.Store, graph.ReadOptions{Level: graph.Linearizable},
+			1, []uint64{1}, []uint64{i + 1}, has[:])
 		graphtest.Must(t, err)
 		if !has[0] {
 			t.Fatalf("edge %d is missing", i+1)
@@ -181,11 +192,13 @@ func TestLinearizableReadsSeeAcknowledgedWrites(t *testing.T) {
 func TestTokensSurviveRestart(t *testing.T) {
 	node := storetest.NewNode(t, false, nil)
 	user, note := crossShardPair(node)
-	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
+	_, text, err := node.Store.Mutate(context.Background(),
+		[]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
 	graphtest.Must(t, err)
 	node.Reopen()
 	var n [1]uint64
-	_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+	_, err = storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{Token: text},
+		[]graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 	graphtest.Must(t, err)
 	if n[0] != 1 {
 		t.Errorf("got count %d, want 1", n[0])
@@ -206,7 +219,9 @@ edges: [{name: like, id: 1, from: user, to: note}]
 	}
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Schema = parse(base) })
 	node.Add(1, 1, 2, 5)
-	res, _, err := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 1}, Kind: counter.Add, Value: 11}}, "")
+	res, _, err := storetest.IncrBy(context.Background(), node.Store, []graph.CounterEdit{
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 1}, Kind: counter.Add, Value: 11},
+	}, "")
 	graphtest.Must(t, err)
 	if res[0].Changed || res[0].Err != nil {
 		t.Errorf("increment above the metric's max: got %+v, want no change", res[0])
@@ -217,7 +232,9 @@ edges: [{name: like, id: 1, from: user, to: note}]
 		graphtest.Must(t, err)
 		node.Store.Meta().ObserveSchema(next)
 		for _, r := range node.Store.Replicas.All() {
-			storetest.Eventually(t, "the shard has the schema", func() bool { return r.Views.Peek().Schema.Version == next.Version })
+			storetest.Eventually(t, "the shard has the schema", func() bool {
+				return r.Views.Peek().Schema.Version == next.Version
+			})
 		}
 	}
 	update(base)
@@ -273,33 +290,40 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 		"ReadLists": func(ro graph.ReadOptions) (bool, error) {
 			runs := make([]graph.ListRun, 2)
 			_, err := node.Store.ReadLists(ctx, ro, []graph.ListRead{
-				{List: lists[0], Window: graph.AllTime(), Limit: 5}, {List: lists[1], Window: graph.AllTime(), Limit: 5},
+				{List: lists[0], Window: graph.AllTime(), Limit: 5},
+				{List: lists[1], Window: graph.AllTime(), Limit: 5},
 			}, runs)
 			return len(runs[1].Neighbors) == 1, err
 		},
 		"Intersect": func(ro graph.ReadOptions) (bool, error) {
-			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro, query.SetQuery{Op: query.Intersect, A: side(lists[0]), B: side(lists[1])})
+			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro,
+				query.SetQuery{Op: query.Intersect, A: side(lists[0]), B: side(lists[1])})
 			return len(page.Members) == 1, err
 		},
 		"Union": func(ro graph.ReadOptions) (bool, error) {
-			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro, query.SetQuery{Op: query.Union, A: side(lists[0]), B: side(lists[1])})
+			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro,
+				query.SetQuery{Op: query.Union, A: side(lists[0]), B: side(lists[1])})
 			return len(page.Members) == 1 && page.Members[0].InB, err
 		},
 		"IntersectMany": func(ro graph.ReadOptions) (bool, error) {
 			follows := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: author}, Type: node.EdgeType("follow")}
-			res, _, err := query.IntersectMany(ctx, node.Store.Meta(), node.Store, ro, query.ManyQuery{A: side(follows), Lists: lists, Window: graph.AllTime()})
+			res, _, err := query.IntersectMany(ctx, node.Store.Meta(), node.Store, ro,
+				query.ManyQuery{A: side(follows), Lists: lists, Window: graph.AllTime()})
 			return err == nil && len(res[1].Members) == 1, err
 		},
 		"Traverse": func(ro graph.ReadOptions) (bool, error) {
-			end, err := query.Traverse(ctx, node.Store.Meta(), node.Store, ro, query.TraverseQuery{Start: graph.Vertex{Type: 1, ID: author}, Steps: []query.Step{
-				{Type: node.EdgeType("published"), Window: graph.AllTime()}, {Type: 1, Dir: graph.In, Window: graph.AllTime()},
-			}}, func([]query.Reached) error { return nil })
+			end, err := query.Traverse(ctx, node.Store.Meta(), node.Store, ro,
+				query.TraverseQuery{Start: graph.Vertex{Type: 1, ID: author}, Steps: []query.Step{
+					{Type: node.EdgeType("published"), Window: graph.AllTime()},
+					{Type: 1, Dir: graph.In, Window: graph.AllTime()},
+				}}, func([]query.Reached) error { return nil })
 			return end.Edges == 4, err
 		},
 	}
 
 	setDelivering(node, false)
-	_, token, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
+	_, token, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}},
+		graph.WaitForward)
 	graphtest.Must(t, err)
 	node.Store.SetTokenWaitTimeout(time.Millisecond)
 	for name, read := range reads {
@@ -345,7 +369,8 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 	count := func(token *graph.Token) (uint64, error) {
 		var n [1]uint64
 		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
-		_, err := storetest.CountEdges(ctx, node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(note)}, graph.AllTime(), n[:])
+		_, err := storetest.CountEdges(ctx, node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(note)},
+			graph.AllTime(), n[:])
 		return n[0], err
 	}
 
@@ -369,7 +394,10 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	node.Add(1, 1, 1, 5)
-	token := graph.Token{Timeline: node.Store.Meta().Timeline(), Overflow: true, Seen: []graph.SlotPosition{{Slot: graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), Position: 1}}}
+	token := graph.Token{
+		Timeline: node.Store.Meta().Timeline(), Overflow: true,
+		Seen: []graph.SlotPosition{{Slot: graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), Position: 1}},
+	}
 	for _, n := range []uint64{1, 100} {
 		var lists []graph.ListKey
 		for id := range n {
@@ -393,7 +421,8 @@ func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 	node.Add(1, 1, 1, 5)
 	node.Store.Meta().ObserveTimeline(consistency.NextTimeline(node.Store.Meta().Timeline()))
 	ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()})}
-	_, err := storetest.CountEdges(context.Background(), node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(1)}, graph.AllTime(), make([]uint64, 1))
+	_, err := storetest.CountEdges(context.Background(), node.Store, ro, []graph.ListKey{graphtest.LikesOfNote(1)},
+		graph.AllTime(), make([]uint64, 1))
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("got %v, want ErrNotFresh", err)
 	}
@@ -406,8 +435,12 @@ func TestFloorAcrossSplit(t *testing.T) {
 	graphtest.Must(t, node.Store.Replicas.Split(t.Context(), 0, 1, graphtest.HalfSlot))
 	storetest.Eventually(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
 	var refs [2]graph.CounterRef
-	refs[0] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: 1}
-	refs[1] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)}, Metric: 1}
+	refs[0] = graph.CounterRef{
+		Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: 1,
+	}
+	refs[1] = graph.CounterRef{
+		Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)}, Metric: 1,
+	}
 	for i := range int64(10) {
 		_, err := storetest.SetCounter(t.Context(), node.Store, refs[0], i, 0)
 		graphtest.Must(t, err)
@@ -416,9 +449,13 @@ func TestFloorAcrossSplit(t *testing.T) {
 	token.RaiseFloor(0, graph.NumSlots-1, lastChange(node, refs[0].Slot()))
 	session := graph.NewSession(token.Timeline) // The Redis protocol must keep floors too.
 	graphtest.Must(t, session.Join(&token))
-	for _, text := range []*graph.Token{&token, session.Token(), session.TokenFor(nil, []graph.Lookup{graph.CounterLookup(refs[0]), graph.CounterLookup(refs[1])})} {
+	for _, text := range []*graph.Token{
+		&token, session.Token(),
+		session.TokenFor(nil, []graph.Lookup{graph.CounterLookup(refs[0]), graph.CounterLookup(refs[1])}),
+	} {
 		before := node.Store.Replicas.Status()
-		_, _, err := storetest.GetCounters(t.Context(), node.Store, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: text}, refs[:])
+		_, _, err := storetest.GetCounters(t.Context(), node.Store,
+			graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: text}, refs[:])
 		graphtest.Must(t, err)
 		for i, after := range node.Store.Replicas.Status() {
 			if confirmed := after.Raft.ReadIndexRounds > before[i].Raft.ReadIndexRounds; confirmed != (i == 1) {

@@ -16,11 +16,15 @@ import (
 func TestReplicaWithoutSchemaDoesNotPanic(t *testing.T) {
 	s := store.OpenUninitialized(t)
 	user := graph.Vertex{Type: 1, ID: 1}
-	list, views := graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}, graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}
+	list, views := graph.ListKey{
+		Vertex: user, Type: 1, Dir: graph.Out,
+	}, graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}
 	valid := map[reflect.Type]reflect.Value{}
 	for _, arg := range []any{
-		user, list, views, graph.EdgeType(1), graph.VertexHide, graph.DefaultSchema(), graph.AllTime(), graph.InitialOwners(1)[0],
-		graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2}, graph.CounterEdit{Counter: views, Kind: counter.Add, Value: 1},
+		user, list, views, graph.EdgeType(1), graph.VertexHide, graph.DefaultSchema(), graph.AllTime(),
+		graph.InitialOwners(1)[0],
+		graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2},
+		graph.CounterEdit{Counter: views, Kind: counter.Add, Value: 1},
 		graph.ListQuery{List: list, Window: graph.AllTime()}, graph.Lookup{Kind: graph.LookupCount, List: list},
 		graph.FillRequest{Kind: graph.FillCounts, List: list}, graph.StringID{Type: 1, Text: "a"},
 		graph.ReadOptions{Level: graph.AtLeastAsFresh}, graph.AtLeastAsFresh, graph.ChangesRequest{},
@@ -51,7 +55,8 @@ func TestReplicaWithoutSchemaDoesNotPanic(t *testing.T) {
 		v := reflect.ValueOf(component)
 		for i := range v.NumMethod() {
 			method := v.Method(i)
-			if typ := method.Type(); typ.NumIn() == 0 || typ.In(0) != reflect.TypeFor[context.Context]() || typ.IsVariadic() {
+			typ := method.Type()
+			if typ.NumIn() == 0 || typ.In(0) != reflect.TypeFor[context.Context]() || typ.IsVariadic() {
 				continue
 			}
 			t.Run(v.Type().Method(i).Name, func(t *testing.T) {

@@ -43,9 +43,12 @@ func (u *Uploader) Status(ctx context.Context, kind graph.UploadKind) ([]graph.U
 // BeginRestore prepares all shards to receive the rows of a backup. It replaces an earlier restore
 // that is still staging. position is the highest position of any shard in the backup, and schema
 // is the encoded result of graph.Schema.Restored.
-func (u *Uploader) BeginRestore(ctx context.Context, position graph.Position, schema []byte) ([]graph.UploadShard, error) {
+func (u *Uploader) BeginRestore(
+	ctx context.Context, position graph.Position, schema []byte,
+) ([]graph.UploadShard, error) {
 	// The random source keeps two restores from being mistaken for each other.
-	return u.begin(ctx, graph.UploadRestore, codec.UploadCommand{Source: rand.Uint64(), Position: position, Schema: schema})
+	return u.begin(ctx, graph.UploadRestore,
+		codec.UploadCommand{Source: rand.Uint64(), Position: position, Schema: schema})
 }
 
 // BeginLoad prepares all shards to receive the lists of an edge type, for all of its destination

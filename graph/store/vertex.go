@@ -77,7 +77,9 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.V
 // VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does
 // not lead its shard. Of the shards that it read, it returns those with no hidden vertices and no
 // running vertex jobs.
-func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error) {
+func (r *Reader) VertexStates(
+	ctx context.Context, vertices []graph.Vertex, states []graph.VertexState,
+) (unmarked []uint32, err error) {
 	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	if err != nil {
 		return nil, err

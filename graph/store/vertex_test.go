@@ -43,7 +43,8 @@ func TestDeleteVertex(t *testing.T) {
 	like, follow, published := node.EdgeType("like"), node.EdgeType("follow"), node.EdgeType("published")
 	var ms []graph.Mutation
 	for i := uint64(1); i <= 1500; i++ {
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: a.ID, Dst: i, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 9000 + i%7, Dst: i, Time: 1})
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: a.ID, Dst: i, Time: 1},
+			graph.Mutation{Op: graph.OpAdd, Type: like, Src: 9000 + i%7, Dst: i, Time: 1})
 	}
 	for i := uint64(1); i <= 500; i++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: published, Src: a.ID, Dst: i, Time: 1})
@@ -63,19 +64,24 @@ func TestDeleteVertex(t *testing.T) {
 	startJob(node, graph.VertexDelete, a)
 	waitForVertexState(t, node, a, graph.VertexActive)
 	waitForDeliveries(t, node)
-	for _, l := range []graph.ListKey{{Vertex: a, Type: like, Dir: graph.Out}, {Vertex: a, Type: published, Dir: graph.Out}, {Vertex: a, Type: follow, Dir: graph.Out}, {Vertex: a, Type: follow, Dir: graph.In}} {
+	for _, l := range []graph.ListKey{
+		{Vertex: a, Type: like, Dir: graph.Out}, {Vertex: a, Type: published, Dir: graph.Out},
+		{Vertex: a, Type: follow, Dir: graph.Out}, {Vertex: a, Type: follow, Dir: graph.In},
+	} {
 		if n := node.Count(l, graph.AllTime()); n != 0 {
 			t.Errorf("got %d edges in %v, want 0", n, l)
 		}
 	}
 	for i := uint64(1); i <= 2000; i++ {
 		if i <= 1500 {
-			if n := node.Count(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: i}, Type: like, Dir: graph.In}, graph.AllTime()); n != 1 {
+			if n := node.Count(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: i}, Type: like, Dir: graph.In},
+				graph.AllTime()); n != 1 {
 				t.Fatalf("note %d has %d likes, want 1", i, n)
 			}
 		}
 		for _, dir := range []graph.Direction{graph.In, graph.Out} {
-			if n := node.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 10_000 + i}, Type: follow, Dir: dir}, graph.AllTime()); n != 0 {
+			if n := node.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 10_000 + i}, Type: follow, Dir: dir},
+				graph.AllTime()); n != 0 {
 				t.Fatalf("user %d: got %d edges, want 0", 10_000+i, n)
 			}
 		}
@@ -118,13 +124,17 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 	var ms []graph.Mutation
 	rng := rand.New(rand.NewSource(4))
 	for range 3000 {
-		mu := graph.Mutation{Op: graph.OpAdd, Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: uint64(rng.Intn(60)), Dst: uint64(rng.Intn(60)), Time: 1 + int64(rng.Intn(9))}
+		mu := graph.Mutation{
+			Op: graph.OpAdd, Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: uint64(rng.Intn(60)),
+			Dst: uint64(rng.Intn(60)), Time: 1 + int64(rng.Intn(9)),
+		}
 		mu.Props, _ = graph.EncodeProps(map[string]string{"k": fmt.Sprint(rng.Intn(5))})
 		all.Apply(mu)
 		ms = append(ms, mu)
 	}
 	node.Mutate(ms...)
-	deleted, hidden, restored := graph.Vertex{Type: 1, ID: 3}, graph.Vertex{Type: 2, ID: 5}, graph.Vertex{Type: 1, ID: 9}
+	deleted, hidden, restored := graph.Vertex{Type: 1, ID: 3}, graph.Vertex{Type: 2, ID: 5},
+		graph.Vertex{Type: 1, ID: 9}
 	for _, v := range []graph.Vertex{hidden, restored} {
 		startJob(node, graph.VertexHide, v)
 	}
@@ -135,7 +145,10 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 		rng := rand.New(rand.NewSource(int64(n)))
 		writers.Go(func() {
 			for range 60 {
-				m := graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: 20 + uint64(rng.Intn(40)), Dst: 20 + uint64(rng.Intn(40)), Time: 3}
+				m := graph.Mutation{
+					Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)],
+					Src: 20 + uint64(rng.Intn(40)), Dst: 20 + uint64(rng.Intn(40)), Time: 3,
+				}
 				mu.Lock() // The model must apply mutations in the same order as the store.
 				node.Mutate(m)
 				all.Apply(m)
@@ -158,8 +171,12 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 	}
 	for id := range uint64(61) {
 		for _, l := range []graph.ListKey{
-			{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 1, Dir: graph.Out}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.Out}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 4, Dir: graph.Out},
-			{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1, Dir: graph.In}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.In}, {Vertex: graph.Vertex{Type: 2, ID: id}, Type: 4, Dir: graph.In},
+			{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 1, Dir: graph.Out},
+			{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.Out},
+			{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 4, Dir: graph.Out},
+			{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1, Dir: graph.In},
+			{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.In},
+			{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 4, Dir: graph.In},
 		} {
 			got := node.List(graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 100, Window: graph.AllTime()})
 			if want := all.List(l); !graphtest.SameEdges(got, want) {
@@ -168,7 +185,8 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 		}
 	}
 	for user := uint64(1); user <= 60; user++ {
-		if got, want := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), all.Received(user, 1); got != want {
+		if got, want := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}),
+			all.Received(user, 1); got != want {
 			t.Errorf("likes_received of user %d: %d, want %d", user, got, want)
 		}
 	}
@@ -180,12 +198,15 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2; c.JobEdgesPerSecond = 40 })
-	r := router.New(router.Config{Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} }})
+	r := router.New(router.Config{
+		Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} },
+	})
 	x, n := graphtest.CrossShardPair()
 	note := graph.Vertex{Type: 2, ID: n}
 	add := func(src uint64) error {
 		res, _, err := r.Mutate(context.Background(), []graph.Mutation{
-			{Op: graph.OpAdd, Type: 1, Src: src, Dst: n, Time: 1}, {Op: graph.OpAdd, Type: 1, Src: src, Dst: n + 1000, Time: 1},
+			{Op: graph.OpAdd, Type: 1, Src: src, Dst: n, Time: 1},
+			{Op: graph.OpAdd, Type: 1, Src: src, Dst: n + 1000, Time: 1},
 		}, graph.WaitBoth)
 		graphtest.Must(t, err)
 		if res[1].Err != nil {
@@ -217,7 +238,10 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 	for _, bad := range []struct {
 		op graph.VertexOp
 		v  graph.Vertex
-	}{{graph.VertexDelete, graph.Vertex{Type: 99, ID: 1}}, {graph.VertexHide, graph.Vertex{Type: 1, ID: graph.MaxID + 1}}, {9, note}} {
+	}{
+		{graph.VertexDelete, graph.Vertex{Type: 99, ID: 1}},
+		{graph.VertexHide, graph.Vertex{Type: 1, ID: graph.MaxID + 1}}, {9, note},
+	} {
 		var invalid *graph.InvalidError
 		if _, err := r.VertexJob(context.Background(), bad.op, bad.v); !errors.As(err, &invalid) {
 			t.Errorf("operation %d on %v: %v", bad.op, bad.v, err)
@@ -272,7 +296,8 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	}
 	change(graph.VertexRestore, graph.VertexActive)
 	graphtest.Must(t, add(5)[0])
-	if _, err := storetest.CountEdges(ctx, r, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{{Vertex: note, Type: like, Dir: graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
+	if _, err := storetest.CountEdges(ctx, r, graph.ReadOptions{Level: graph.Linearizable},
+		[]graph.ListKey{{Vertex: note, Type: like, Dir: graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
 		t.Error(err)
 	}
 }
@@ -286,7 +311,8 @@ func TestDeleteHighDegreeVertex(t *testing.T) {
 	for from := uint64(1); from <= likers; from += 1000 {
 		var ms []graph.Mutation
 		for u := from; u < from+1000; u++ {
-			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: note.ID, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: 100 + u%10, Time: 1})
+			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: note.ID, Time: 1},
+				graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: 100 + u%10, Time: 1})
 		}
 		node.Mutate(ms...)
 	}
@@ -320,7 +346,8 @@ func TestDeleteHighDegreeVertex(t *testing.T) {
 	}
 	counts := make([]uint64, likers)
 	for part := range slices.Chunk(lists, 10_000) {
-		_, err := storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{}, part, graph.AllTime(), counts[:len(part)])
+		_, err := storetest.CountEdges(context.Background(), node.Store, graph.ReadOptions{}, part, graph.AllTime(),
+			counts[:len(part)])
 		graphtest.Must(t, err)
 		for i, n := range counts[:len(part)] {
 			if n != 1 {

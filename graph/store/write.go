@@ -56,7 +56,8 @@ func (w *Writer) proposeByShard(
 // errNotOwned returns the retryable error for a command that a shard rejected because it does not
 // own the slot or has an older schema.
 func (w *Writer) errNotOwned(id uint32, slot graph.Slot) error {
-	rejected := fmt.Errorf("shard %d rejected a command for slot %d because it does not serve the slot or has an older schema: %w",
+	rejected := fmt.Errorf(
+		"shard %d rejected a command for slot %d because it does not serve the slot or has an older schema: %w",
 		id, slot, kv.ErrNotLeader)
 	if r := w.replicas.Get(id); r != nil {
 		if v, err := r.Views.Acquire(); err == nil {

@@ -30,7 +30,9 @@ const (
 // If the wait mode is graph.WaitBoth, Mutate also waits until each inverse edge (the copy stored
 // with the destination vertex) is durable. With graph.WaitForward, Mutate returns sooner, and a
 // read that presents the token waits for the inverse edges instead.
-func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
+func (w *Writer) Mutate(
+	ctx context.Context, mutations []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	schema := w.meta.Schema()
 	if err := w.meta.NormalizeMutations(schema, mutations); err != nil {
 		return nil, nil, err
@@ -110,7 +112,10 @@ type pendingWrite struct {
 func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *pendingWrite {
 	p := &pendingWrite{writer: w, schema: schema, wait: wait}
 	if s := &p.single; len(mutations) == 1 {
-		p.mutations, p.results, p.inverses, p.batches = append(s.mutation[:0], mutations...), s.result[:], s.inverse[:], s.batch[:]
+		p.mutations = append(s.mutation[:0], mutations...)
+		p.results = s.result[:]
+		p.inverses = s.inverse[:]
+		p.batches = s.batch[:]
 		s.batch[0] = shardBatch{shard: p.route(0), indexes: s.index[:]}
 		return p
 	}
@@ -124,7 +129,8 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 		last, ok := open[from]
 		if !ok || last.bytes > maxCommandBytes {
 			last.index, last.bytes = len(p.batches), 0
-			p.batches = append(p.batches, shardBatch{shard: from, indexes: make([]int, 0, len(mutations)*3/2/max(shards, 1))})
+			p.batches = append(p.batches,
+				shardBatch{shard: from, indexes: make([]int, 0, len(mutations)*3/2/max(shards, 1))})
 		}
 		b := &p.batches[last.index]
 		b.indexes = append(b.indexes, i)
@@ -193,7 +199,9 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
 			continue
 		}
-		p.results[i] = graph.MutationResult{Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created}
+		p.results[i] = graph.MutationResult{
+			Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created,
+		}
 		p.inverses[i].to, p.inverses[i].pos = effect.Inverse.Shard, effect.Inverse.Position
 	}
 }
@@ -229,7 +237,8 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 func (p *pendingWrite) token() *graph.Token {
 	replicas := p.writer.replicas
 	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
-	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses, func(e inverseEdge) bool { return e.pos > 0 }) ||
+	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses,
+		func(e inverseEdge) bool { return e.pos > 0 }) ||
 		slices.ContainsFunc(p.results, func(r graph.MutationResult) bool { return r.Outcome == graph.InversePending })
 	for i := 0; i < len(p.mutations) && !t.Overflow; i++ {
 		outcome, e := p.results[i].Outcome, p.inverses[i]

@@ -31,7 +31,8 @@ func (w *Writer) checkBacklogs(inverses []inverseEdge, wait graph.Wait) error {
 		if stream == nil {
 			continue
 		}
-		if bytes, age := stream.Backlog(now); bytes > w.maxBacklogBytes || wait == graph.WaitBoth && age > w.maxBacklogAge {
+		bytes, age := stream.Backlog(now)
+		if bytes > w.maxBacklogBytes || wait == graph.WaitBoth && age > w.maxBacklogAge {
 			return fmt.Errorf("the outbox from shard %d to shard %d is behind by %d bytes and %v: %w",
 				e.from, e.to, bytes, age, graph.ErrBacklogged)
 		}

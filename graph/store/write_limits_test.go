@@ -24,7 +24,8 @@ func yearlyQuota(name string, limit int64) *graph.Quota {
 
 func describeResult(r graph.MutationResult) string {
 	for name, err := range map[string]error{
-		"quota": graph.ErrQuotaExceeded, "degree": graph.ErrDegreeLimit, "hidden": graph.ErrHidden, "reused": graph.ErrRequestIDReused,
+		"quota": graph.ErrQuotaExceeded, "degree": graph.ErrDegreeLimit, "hidden": graph.ErrHidden,
+		"reused": graph.ErrRequestIDReused,
 	} {
 		if errors.Is(r.Err, err) {
 			return name
@@ -126,10 +127,16 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 		},
 		func() {
 			for _, r := range node.Store.Replicas.All() {
-				storetest.Eventually(t, "the shard knows of the splits", func() bool { return !r.Views.Routes().OlderThan(node.Store.Meta().Owners()) })
+				storetest.Eventually(t, "the shard knows of the splits", func() bool {
+					return !r.Views.Routes().OlderThan(node.Store.Meta().Owners())
+				})
 			}
 			backup := verifiedArchive(t, takeBackup(node, 1))
-			node = storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards, c.MaxStaleness = schema, 3, 10*time.Millisecond })
+			node = storetest.NewNode(t, true, func(c *store.Config) {
+				c.Schema = schema
+				c.Shards = 3
+				c.MaxStaleness = 10 * time.Millisecond
+			})
 			commitRestore(node, stageRestore(node, backup, 20<<10))
 			history = nil // Backups keep quotas, but not request IDs.
 		},
@@ -157,7 +164,8 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 		send(request{[]graph.Mutation{other}, []string{"reused"}})
 		waitForDeliveries(t, node)
 		if report := node.Check(); report.Edges != 2*uint64(len(model.edges)) || report.Counters != 0 {
-			t.Fatalf("round %d: got %d list entries and %d counters, want %d and 0", round, report.Edges, report.Counters, 2*len(model.edges))
+			t.Fatalf("round %d: got %d list entries and %d counters, want %d and 0",
+				round, report.Edges, report.Counters, 2*len(model.edges))
 		}
 	}
 	if len(seen) != 7 {
@@ -248,10 +256,13 @@ func TestRouterRetriesEdgeWritesWithRequestID(t *testing.T) {
 		}
 		pair.Fail.Store(&fail)
 		// A self-edge needs no delivery, so only the mutation sees the failures.
-		toggle := graph.Mutation{Op: graph.OpToggle, Type: follow, Src: user, Dst: user, RequestID: step.id, Quota: yearlyQuota("q", 2)}
+		toggle := graph.Mutation{
+			Op: graph.OpToggle, Type: follow, Src: user, Dst: user, RequestID: step.id, Quota: yearlyQuota("q", 2),
+		}
 		res, _, err := pair.Routers[0].Mutate(t.Context(), []graph.Mutation{toggle}, graph.WaitBoth)
 		graphtest.Must(t, err)
-		if got, exists := describeResult(res[0]), pair.Nodes[1].Has(follow, user, user); got != step.want || exists != step.exists {
+		got, exists := describeResult(res[0]), pair.Nodes[1].Has(follow, user, user)
+		if got != step.want || exists != step.exists {
 			t.Fatalf("request %q: got %q and exists = %v, want %q and %v", step.id, got, exists, step.want, step.exists)
 		}
 	}

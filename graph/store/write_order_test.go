@@ -19,11 +19,16 @@ func TestCommandsAfterRejectedCommandAreNotProposed(t *testing.T) {
 	t.Cleanup(node.Close)
 	ms := make([]graph.Mutation, 1100) // two full commands, of which only one fits in the queue, and a small one
 	for i := range ms {
-		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: node.EdgeType("like"), Src: 1, Dst: uint64(i + 1), Time: 1, Props: make([]byte, 1000)}
+		ms[i] = graph.Mutation{
+			Op: graph.OpAdd, Type: node.EdgeType("like"), Src: 1, Dst: uint64(i + 1), Time: 1,
+			Props: make([]byte, 1000),
+		}
 	}
 	var wait func() []graph.MutationResult
 	// No entry is applied during the callback, so the first command stays in the queue.
-	graphtest.Must(t, node.Store.Replicas.Get(0).Group().Flush(func() { wait = node.Store.StartMutate(t.Context(), ms) }))
+	graphtest.Must(t, node.Store.Replicas.Get(0).Group().Flush(func() {
+		wait = node.Store.StartMutate(t.Context(), ms)
+	}))
 	results := wait()
 	graphtest.Must(t, results[0].Err)
 	for _, i := range []int{600, len(ms) - 1} {

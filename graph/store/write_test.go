@@ -65,13 +65,17 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 		"a rerouted stream": func() { m.Outbox.Reroute(streams[1], m.Views.Routes().Version) },
 	} {
 		do()
-		storetest.Eventually(t, what+" knows its backlog", func() bool { return backlog() == want && g.Replicas.Status()[0].OutboxPending == rows })
+		storetest.Eventually(t, what+" knows its backlog", func() bool {
+			return backlog() == want && g.Replicas.Status()[0].OutboxPending == rows
+		})
 		if err := add(); !errors.Is(err, graph.ErrBacklogged) {
 			t.Errorf("%s: got %v, want ErrBacklogged", what, err)
 		}
 	}
 	pair.Fail.Store(nil)
-	storetest.Eventually(t, "the backlog is empty", func() bool { return backlog() == 0 && g.Replicas.Status()[0].OutboxPending == 0 })
+	storetest.Eventually(t, "the backlog is empty", func() bool {
+		return backlog() == 0 && g.Replicas.Status()[0].OutboxPending == 0
+	})
 	graphtest.Must(t, add())
 }
 
@@ -118,7 +122,8 @@ func TestConcurrentAddsOfSameEdges(t *testing.T) {
 	}
 	wg.Wait()
 	if created.Load() != int64(pairs) || exists.Load() != int64(pairs*(clients-1)) {
-		t.Errorf("got %d created and %d unchanged, want %d and %d", created.Load(), exists.Load(), pairs, pairs*(clients-1))
+		t.Errorf("got %d created and %d unchanged, want %d and %d",
+			created.Load(), exists.Load(), pairs, pairs*(clients-1))
 	}
 	if r := node.Check(); r.Edges != uint64(2*pairs) {
 		t.Errorf("%d edges in all lists, want %d", r.Edges, 2*pairs)
@@ -150,7 +155,8 @@ func TestBatchAppliesInOrder(t *testing.T) {
 				n = 1
 			}
 			in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: like, Dir: graph.In}
-			if node.Has(like, src, dst) != want || node.Count(in, graph.AllTime()) != n || uint64(len(node.List(graph.ListQuery{List: in, Window: graph.AllTime()}))) != n {
+			if node.Has(like, src, dst) != want || node.Count(in, graph.AllTime()) != n ||
+				uint64(len(node.List(graph.ListQuery{List: in, Window: graph.AllTime()}))) != n {
 				t.Errorf("%s: the forward or inverse edge is wrong, want exists = %v", name, want)
 			}
 		}
@@ -185,7 +191,8 @@ func TestDuplicateMutations(t *testing.T) {
 		t.Errorf("50 concurrent adds: got %d changes and count %d, want 1 and 1", n, node.Count(in, graph.AllTime()))
 	}
 	if n := parallel(100, del); n != 1 || node.Count(in, graph.AllTime()) != 0 {
-		t.Errorf("100 concurrent deletes: got %d changes and count %d, want 1 and 0", n, node.Count(in, graph.AllTime()))
+		t.Errorf("100 concurrent deletes: got %d changes and count %d, want 1 and 0",
+			n, node.Count(in, graph.AllTime()))
 	}
 	parallel(200, func(i int) graph.Mutation {
 		if i%2 == 0 {
@@ -228,7 +235,9 @@ func TestInvalidMutationsAreRejected(t *testing.T) {
 		"destination 2^64-1":       {"dst_id", func(m *graph.Mutation) { m.Dst = math.MaxUint64 }},
 		"unknown type":             {"type", func(m *graph.Mutation) { m.Type = 99 }},
 		"unknown op":               {"op", func(m *graph.Mutation) { m.Op = 9 }},
-		"properties":               {"properties", func(m *graph.Mutation) { m.Props = make([]byte, graph.MaxProps+1) }},
+		"properties": {"properties", func(m *graph.Mutation) {
+			m.Props = make([]byte, graph.MaxProps+1)
+		}},
 	}
 	for name, c := range bad {
 		m := good
@@ -251,7 +260,9 @@ func TestInvalidMutationsAreRejected(t *testing.T) {
 	ok.Time = now.Add(4 * time.Minute).UnixMicro()
 	node.Mutate(ok)
 	node.Add(like, 1, 3, 0)
-	if e := node.List(graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Window: graph.AllTime()}); len(e) != 2 || e[1].Time < now.UnixMicro() || e[1].Time > now.UnixMicro()+100 {
+	if e := node.List(graph.ListQuery{
+		List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Window: graph.AllTime(),
+	}); len(e) != 2 || e[1].Time < now.UnixMicro() || e[1].Time > now.UnixMicro()+100 {
 		t.Errorf("times: %+v", e)
 	}
 }
@@ -266,7 +277,10 @@ func TestEdgesWithoutTimeKeepTheirOrder(t *testing.T) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 1, Dst: uint64(1000 - i)})
 	}
 	node.Mutate(ms...)
-	for i, e := range node.List(graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: graph.OldestFirst, Window: graph.AllTime()}) {
+	for i, e := range node.List(graph.ListQuery{
+		List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: graph.OldestFirst,
+		Window: graph.AllTime(),
+	}) {
 		if e.Neighbor != uint64(1000-i) {
 			t.Fatalf("index %d has edge %d, want arrival order", i, e.Neighbor)
 		}
@@ -289,7 +303,8 @@ edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 			t.Fatal("the edge must be visible from both vertices")
 		}
 		for _, d := range []graph.Direction{graph.Out, graph.In} {
-			if n := node.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: i}, Type: friend, Dir: d}, graph.AllTime()); n != 1 {
+			n := node.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: i}, Type: friend, Dir: d}, graph.AllTime())
+			if n != 1 {
 				t.Fatalf("got count %d for user %d, direction %v, want 1", n, i, d)
 			}
 		}
@@ -306,7 +321,8 @@ edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 	if !node.Delete(friend, 3, 1) || node.Has(friend, 1, 3) {
 		t.Fatal("deleting the reverse direction did not delete the edge")
 	}
-	if _, _, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: friend, Src: 5, Dst: 5}}, graph.WaitBoth); err == nil {
+	if _, _, err := node.Store.Mutate(context.Background(),
+		[]graph.Mutation{{Op: graph.OpAdd, Type: friend, Src: 5, Dst: 5}}, graph.WaitBoth); err == nil {
 		t.Fatal("a symmetric self-edge was accepted")
 	}
 	if exported := len(exportAll(node, 1, snapshot.ExportQuery{}).Edges); exported != 17 {
@@ -330,7 +346,9 @@ func TestCanceledWritesStayConsistent(t *testing.T) {
 			rng := rand.New(rand.NewSource(int64(c)))
 			for i := range n / 8 {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Duration(rng.Intn(4000))*time.Microsecond)
-				m := graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(c*1000 + i + 1), Dst: uint64(rng.Intn(20) + 1)}
+				m := graph.Mutation{
+					Op: graph.OpAdd, Type: like, Src: uint64(c*1000 + i + 1), Dst: uint64(rng.Intn(20) + 1),
+				}
 				res, _, err := node.Store.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
 				cancel()
 				switch {

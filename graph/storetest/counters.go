@@ -28,7 +28,9 @@ func IncrBy(
 }
 
 // SetCounter sets a counter and its expiry time.
-func SetCounter(ctx context.Context, to CounterEditor, c graph.CounterRef, value, expireAt int64) (*graph.Token, error) {
+func SetCounter(
+	ctx context.Context, to CounterEditor, c graph.CounterRef, value, expireAt int64,
+) (*graph.Token, error) {
 	return editOne(ctx, to, graph.CounterEdit{
 		Counter: c, Kind: counter.Put, Value: value, ExpireAt: expireAt, RejectPastExpiry: true,
 	})

@@ -64,7 +64,9 @@ func GetCounters(
 	}
 	values := make([]graph.CounterValue, len(refs))
 	for i, result := range results {
-		values[i] = graph.CounterValue{Counter: refs[i], Value: result.Value, Exists: result.Found, ExpireAt: result.Time}
+		values[i] = graph.CounterValue{
+			Counter: refs[i], Value: result.Value, Exists: result.Found, ExpireAt: result.Time,
+		}
 	}
 	return values, token, nil
 }

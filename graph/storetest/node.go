@@ -54,7 +54,10 @@ type Node struct {
 // NewNode opens a node in memory or on Pebble, and closes it when the test ends. configure may be nil.
 func NewNode(t testing.TB, inMemory bool, configure func(*store.Config)) *Node {
 	t.Helper()
-	n := &Node{T: t, Dir: t.TempDir(), InMemory: inMemory, Config: store.Config{Timeline: Timeline, PageKey: graphtest.PageKey}}
+	n := &Node{
+		T: t, Dir: t.TempDir(), InMemory: inMemory,
+		Config: store.Config{Timeline: Timeline, PageKey: graphtest.PageKey},
+	}
 	if configure != nil {
 		configure(&n.Config)
 	}
@@ -76,7 +79,8 @@ func (n *Node) TryOpen() error {
 	n.OpenStores()
 	var err error
 	n.Raft, err = shard.OpenNode(shard.NodeConfig{
-		State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db"), Heartbeat: 20 * time.Millisecond, Clock: n.Clock,
+		State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db"), Heartbeat: 20 * time.Millisecond,
+		Clock:  n.Clock,
 		Limits: n.Limits,
 	})
 	graphtest.Must(n.T, err)
@@ -109,7 +113,8 @@ func (n *Node) OpenStores() {
 			},
 		})
 		graphtest.Must(n.T, err)
-		n.Log, err = pebblekv.Open(filepath.Join(n.storeDir(), "log"), pebblekv.Options{FS: n.files(), Profile: pebblekv.Log})
+		n.Log, err = pebblekv.Open(filepath.Join(n.storeDir(), "log"),
+			pebblekv.Options{FS: n.files(), Profile: pebblekv.Log})
 		graphtest.Must(n.T, err)
 	}
 }
@@ -288,7 +293,8 @@ func (n *Node) Has(t graph.EdgeType, src, dst uint64) bool {
 func (n *Node) Count(l graph.ListKey, win graph.Window) uint64 {
 	n.T.Helper()
 	var out [1]graph.LookupResult
-	_, err := n.Store.Lookup(context.Background(), graph.ReadOptions{}, []graph.Lookup{{Kind: graph.LookupCount, List: l}}, win, out[:])
+	_, err := n.Store.Lookup(context.Background(), graph.ReadOptions{},
+		[]graph.Lookup{{Kind: graph.LookupCount, List: l}}, win, out[:])
 	graphtest.Must(n.T, err)
 	return uint64(out[0].Value)
 }

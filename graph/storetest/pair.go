@@ -79,7 +79,9 @@ type link struct {
 	to   int
 }
 
-func (l link) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
+func (l link) Mutate(
+	ctx context.Context, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	err := l.pair.failure()
 	if errors.Is(err, graph.ErrUnreachable) {
 		return nil, nil, err
@@ -99,7 +101,9 @@ func (l link) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph
 	return res, callErr
 }
 
-func (l link) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error) {
+func (l link) LastChanges(
+	ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position,
+) (graph.ShardHead, error) {
 	if err := l.pair.failure(); err != nil {
 		return graph.ShardHead{}, err
 	}

@@ -41,14 +41,16 @@ func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
 	if ok && def.Symmetric && c.List.Vertex.ID > c.Edge.Neighbor || c.List.Dir == graph.In {
 		return false
 	}
-	if len(f.EdgeTypes) > 0 && !slices.Contains(f.EdgeTypes, c.List.Type) && !(ok && slices.ContainsFunc(f.EdgeTypes, def.HasVariant)) {
+	if len(f.EdgeTypes) > 0 && !slices.Contains(f.EdgeTypes, c.List.Type) &&
+		!(ok && slices.ContainsFunc(f.EdgeTypes, def.HasVariant)) {
 		return false
 	}
 	other := graph.Vertex{Type: c.List.Vertex.Type, ID: c.Edge.Neighbor}
 	if ok {
 		other.Type = def.To
 	}
-	if len(f.VertexTypes) > 0 && !slices.Contains(f.VertexTypes, c.List.Vertex.Type) && !slices.Contains(f.VertexTypes, other.Type) {
+	if len(f.VertexTypes) > 0 && !slices.Contains(f.VertexTypes, c.List.Vertex.Type) &&
+		!slices.Contains(f.VertexTypes, other.Type) {
 		return false
 	}
 	return f.Vertex == nil || f.isVertex(c.List.Vertex, c.StringID) || f.isVertex(other, c.NeighborStringID)

@@ -33,7 +33,9 @@ type Annotator interface {
 // NewHub returns a Hub that calls the read function to fetch changes. Canceling ctx stops the Hub's
 // background readers.
 func NewHub(ctx context.Context, meta *graph.Metadata, read changelog.Source, ids Annotator) *Hub {
-	return &Hub{ctx: ctx, meta: meta, read: read, ids: ids, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
+	return &Hub{
+		ctx: ctx, meta: meta, read: read, ids: ids, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{},
+	}
 }
 
 // subscribe returns the shared reader of a shard's change log, starting it if needed. The reader
@@ -108,7 +110,8 @@ func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeB
 	}
 	size := b.Size()
 	for i := range b.Changes {
-		size += changeOverhead + 2*(len(b.Changes[i].StringID)+len(b.Changes[i].NeighborStringID)) // decoded and converted
+		// Decoded and converted.
+		size += changeOverhead + 2*(len(b.Changes[i].StringID)+len(b.Changes[i].NeighborStringID))
 	}
 	return &changeBatch{Batch: b, size: size}, nil
 }

@@ -47,7 +47,9 @@ func (w *watch) readRange(ctx context.Context, at changelog.Cursor) error {
 
 // readNext advances the cursor over the next batch of a feed. It returns the changes that belong to
 // the cursor's slots and match the filter.
-func (w *watch) readNext(ctx context.Context, f *feed, at *changelog.Cursor, end graph.Position) (out Batch, err error) {
+func (w *watch) readNext(
+	ctx context.Context, f *feed, at *changelog.Cursor, end graph.Position,
+) (out Batch, err error) {
 	b, err := f.next(ctx, at.After)
 	if err != nil {
 		return out, err

@@ -49,7 +49,8 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 			return nil, invalid("the token's slot ranges are malformed")
 		}
 		t = append(t, changelog.Cursor{
-			Timeline: graph.Timeline(timeline), First: graph.Slot(next), Last: graph.Slot(next + n - 1), After: graph.Position(pos),
+			Timeline: graph.Timeline(timeline), First: graph.Slot(next), Last: graph.Slot(next + n - 1),
+			After: graph.Position(pos),
 		})
 		next += n
 	}

@@ -8,7 +8,9 @@ import (
 )
 
 func FuzzWatchToken(f *testing.F) {
-	t := resumeToken{{Timeline: 3, Last: 7, After: 5}, {Timeline: 3, First: 8, Last: graph.NumSlots - 1, After: 1 << 40}}
+	t := resumeToken{
+		{Timeline: 3, Last: 7, After: 5}, {Timeline: 3, First: 8, Last: graph.NumSlots - 1, After: 1 << 40},
+	}
 	f.Add(t.Encode())
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {

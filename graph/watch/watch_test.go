@@ -34,7 +34,9 @@ type replay struct {
 }
 
 func newReplay(t testing.TB) *replay {
-	return &replay{t: t, edges: graphtest.Model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]graph.Position{}}
+	return &replay{
+		t: t, edges: graphtest.Model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]graph.Position{},
+	}
 }
 
 func (f *replay) applyBatch(w watch.Batch) error {
@@ -72,7 +74,8 @@ func (f *replay) apply(c *graph.Change) error {
 	}
 	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Neighbor}
 	old, exists := f.edges[k]
-	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && (old.Time != c.OldTime || string(old.Props) != string(c.OldProps)) {
+	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time ||
+		c.Kind == graph.EdgeUpdated && (old.Time != c.OldTime || string(old.Props) != string(c.OldProps)) {
 		return fmt.Errorf("change %+v does not apply to edge %+v (exists: %v)", *c, old, exists)
 	}
 	if c.Kind == graph.EdgeDeleted {
@@ -148,7 +151,8 @@ func TestReplayedWatchMatchesModel(t *testing.T) {
 		_, _, err := g.Routers[step%2].Mutate(ctx, ms, graph.WaitForward)
 		graphtest.Must(t, err)
 		c := graph.CounterRef{Vertex: g.Vertex("note", 1+uint64(g.Rand.Intn(9))), Metric: views.ID}
-		_, _, err = storetest.IncrBy(ctx, g.Routers[step%2], []graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 3}}, "")
+		_, _, err = storetest.IncrBy(ctx, g.Routers[step%2],
+			[]graph.CounterEdit{{Counter: c, Kind: counter.Add, Value: 3}}, "")
 		graphtest.Must(t, err)
 		want[c] += 3
 	}
@@ -269,10 +273,21 @@ func TestFilter(t *testing.T) {
 		f    watch.Filter
 		want func(k graphtest.EdgeKey) bool
 	}{
-		"type":   {watch.Filter{EdgeTypes: []graph.EdgeType{g.Like}}, func(k graphtest.EdgeKey) bool { return k.Type == g.Like }},
-		"vertex": {watch.Filter{Vertex: &one}, func(k graphtest.EdgeKey) bool { return k.Src == 2 || k.Dst == 2 && k.Type == g.Follow }},
-		"ends":   {watch.Filter{VertexTypes: []graph.VertexType{note}}, func(k graphtest.EdgeKey) bool { return k.Type == g.Like }},
-		"nobody": {watch.Filter{Kinds: []graph.ChangeKind{graph.CounterChanged}}, func(graphtest.EdgeKey) bool { return false }},
+		"type": {
+			watch.Filter{EdgeTypes: []graph.EdgeType{g.Like}},
+			func(k graphtest.EdgeKey) bool { return k.Type == g.Like },
+		},
+		"vertex": {watch.Filter{Vertex: &one}, func(k graphtest.EdgeKey) bool {
+			return k.Src == 2 || k.Dst == 2 && k.Type == g.Follow
+		}},
+		"ends": {
+			watch.Filter{VertexTypes: []graph.VertexType{note}},
+			func(k graphtest.EdgeKey) bool { return k.Type == g.Like },
+		},
+		"nobody": {
+			watch.Filter{Kinds: []graph.ChangeKind{graph.CounterChanged}},
+			func(graphtest.EdgeKey) bool { return false },
+		},
 	} {
 		want := graphtest.Model{}
 		for k, e := range g.Model {
@@ -290,7 +305,11 @@ func TestFilter(t *testing.T) {
 			}
 		})
 		storetest.Eventually(t, name, func() bool { return f.equals(want) })
-		storetest.Eventually(t, "a heartbeat arrives", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 1 })
+		storetest.Eventually(t, "a heartbeat arrives", func() bool {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			return f.heartbeats > 1
+		})
 		cancel()
 		wg.Wait()
 	}
@@ -305,11 +324,16 @@ func TestWatchUsesCurrentSchema(t *testing.T) {
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		if err := w.Router().Watch(ctx, watch.Query{Heartbeat: 100 * time.Millisecond}, f.applyBatch); !errors.Is(err, context.Canceled) {
+		err := w.Router().Watch(ctx, watch.Query{Heartbeat: 100 * time.Millisecond}, f.applyBatch)
+		if !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 	})
-	storetest.Eventually(t, "the watch starts", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 0 })
+	storetest.Eventually(t, "the watch starts", func() bool {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return f.heartbeats > 0
+	})
 	w.Store.Meta().ObserveSchema(graphtest.WithFriends())
 	add := []graph.Mutation{{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: 2, Time: 1}}
 	storetest.Eventually(t, "the shards have the schema", func() bool {
@@ -317,7 +341,8 @@ func TestWatchUsesCurrentSchema(t *testing.T) {
 		return err == nil && res[0].Err == nil
 	})
 	w.Mutate(add...) // Repeating the write waits for its inverse edge.
-	w.Mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1, Dst: 9, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 2, Dst: 9, Time: 1})
+	w.Mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1, Dst: 9, Time: 1},
+		graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 2, Dst: 9, Time: 1})
 	storetest.Eventually(t, "the last edges arrive", func() bool { edges, _ := f.size(); return edges >= 3 })
 	if edges, received := f.size(); edges != 3 || received != 3 {
 		t.Errorf("got %d edges from %d changes, want 3 of each", edges, received)
@@ -330,7 +355,10 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 	token := ""
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	err := w.Router().Watch(ctx, watch.Query{}, func(x watch.Batch) error { token = x.Token; return errors.New("enough") })
+	err := w.Router().Watch(ctx, watch.Query{}, func(x watch.Batch) error {
+		token = x.Token
+		return errors.New("enough")
+	})
 	if err == nil || token == "" {
 		t.Fatal(err)
 	}
@@ -363,10 +391,12 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 	for s := range graph.Slot(graph.NumSlots) {
 		slots = append(slots, changelog.Cursor{Timeline: w.Store.Meta().Timeline(), First: s, Last: s, After: 1 << 40})
 	}
-	if err := w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil); !errors.As(err, &invalid) || invalid.Field != "resume_token" {
+	err = w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil)
+	if !errors.As(err, &invalid) || invalid.Field != "resume_token" {
 		t.Errorf("token with one range per slot: got %v, want an invalid resume_token", err)
 	}
-	if err := w.Router().Watch(ctx, watch.Query{Token: token[1:]}, nil); !errors.As(err, &invalid) || invalid.Field != "resume_token" {
+	err = w.Router().Watch(ctx, watch.Query{Token: token[1:]}, nil)
+	if !errors.As(err, &invalid) || invalid.Field != "resume_token" {
 		t.Error(err)
 	}
 }
@@ -394,7 +424,9 @@ func TestStalledWatchDoesNotBlockOthers(t *testing.T) {
 	for i := range 20 {
 		ms := make([]graph.Mutation, 1000)
 		for j := range ms {
-			ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(1 + i*1000 + j), Dst: uint64(1 + j%7), Time: int64(1 + i)}
+			ms[j] = graph.Mutation{
+				Op: graph.OpAdd, Type: like, Src: uint64(1 + i*1000 + j), Dst: uint64(1 + j%7), Time: int64(1 + i),
+			}
 			m.Apply(ms[j])
 		}
 		w.Mutate(ms...)
@@ -416,17 +448,21 @@ func TestSplitDuringCatchUp(t *testing.T) {
 	for i := range calls {
 		ms := make([]graph.Mutation, each)
 		for j := range ms {
-			ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(1 + i*each + j), Dst: 1, Time: 1, Props: bytes.Repeat([]byte("p"), 200)}
+			ms[j] = graph.Mutation{
+				Op: graph.OpAdd, Type: like, Src: uint64(1 + i*each + j), Dst: 1, Time: 1,
+				Props: bytes.Repeat([]byte("p"), 200),
+			}
 		}
 		w.Mutate(ms...)
 	}
 	var once sync.Once
-	h := watch.NewHub(t.Context(), w.Store.Meta(), func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
-		if want.After != graph.ChangesNow {
-			once.Do(func() { graphtest.Must(t, w.Store.Replicas.Split(ctx, 0, 1, graphtest.HalfSlot)) })
-		}
-		return r.ChangeRows(ctx, want)
-	}, w.Router().Dictionary())
+	h := watch.NewHub(t.Context(), w.Store.Meta(),
+		func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+			if want.After != graph.ChangesNow {
+				once.Do(func() { graphtest.Must(t, w.Store.Replicas.Split(ctx, 0, 1, graphtest.HalfSlot)) })
+			}
+			return r.ChangeRows(ctx, want)
+		}, w.Router().Dictionary())
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	received := 0
@@ -446,13 +482,14 @@ func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	w.Add(w.EdgeType("like"), 1, 2, 3)
 	var late sync.Once
-	h := watch.NewHub(t.Context(), w.Store.Meta(), func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
-		rows, err := w.Store.ChangeRows(ctx, want)
-		if want.After == 0 {
-			late.Do(func() { rows.Rows, rows.Through = nil, 0 })
-		}
-		return rows, err
-	}, w.Router().Dictionary())
+	h := watch.NewHub(t.Context(), w.Store.Meta(),
+		func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+			rows, err := w.Store.ChangeRows(ctx, want)
+			if want.After == 0 {
+				late.Do(func() { rows.Rows, rows.Through = nil, 0 })
+			}
+			return rows, err
+		}, w.Router().Dictionary())
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	received := 0

@@ -51,11 +51,15 @@ func save(t testing.TB, d *Repository, name string, rows []kv.Row) (added int64)
 
 func saveCluster(t testing.TB, d *Repository, cluster, name string, rows []kv.Row) (added int64) {
 	t.Helper()
-	m := &Manifest{Name: name, ClusterID: cluster, FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
+	m := &Manifest{
+		Name: name, ClusterID: cluster, FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}},
+	}
 	b := Builder{}
 	w := d.NewShardWriter(&m.Shards[0])
 	flush := func() {
-		must(t, w.Add(t.Context(), Block{Digest: DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), LastKey: b.LastKey}, b.Content))
+		must(t, w.Add(t.Context(), Block{
+			Digest: DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), LastKey: b.LastKey,
+		}, b.Content))
 		b = Builder{}
 	}
 	for _, r := range rows {
@@ -90,7 +94,9 @@ func blockPath(d *Repository, digest Digest) string {
 }
 
 func equalRows(a, b []kv.Row) bool {
-	return slices.EqualFunc(a, b, func(a, b kv.Row) bool { return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) })
+	return slices.EqualFunc(a, b, func(a, b kv.Row) bool {
+		return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+	})
 }
 
 func backupName(i int) string { return NameAt(time.Unix(int64(i), 0)) }
@@ -100,7 +106,9 @@ func TestBackupsShareBlocksAndSurvivePrune(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new")
 	d, err := OpenDir(path, Create)
 	must(t, err)
-	states := [][]kv.Row{makeRows(8000), makeRows(8000, 3000), slices.Concat(makeRows(8000, 3000)[:3], makeRows(8000, 3000)[10:])}
+	states := [][]kv.Row{
+		makeRows(8000), makeRows(8000, 3000), slices.Concat(makeRows(8000, 3000)[:3], makeRows(8000, 3000)[10:]),
+	}
 	first := save(t, d, backupName(1), states[0])
 	for i, s := range states[1:] {
 		if more := save(t, d, backupName(i+2), s); more == 0 || more > first/5 {
@@ -314,7 +322,9 @@ func TestIndexSpansSeveralBlocks(t *testing.T) {
 	var s Shard
 	w := d.NewShardWriter(&s)
 	for i := range blocks {
-		must(t, w.Add(t.Context(), Block{Digest: DigestOf(content), Rows: 1, Bytes: len(content), StoredBytes: stored, LastKey: key(2 * i)}, nil))
+		must(t, w.Add(t.Context(), Block{
+			Digest: DigestOf(content), Rows: 1, Bytes: len(content), StoredBytes: stored, LastKey: key(2 * i),
+		}, nil))
 	}
 	must(t, w.Flush(t.Context()))
 	if len(s.Index) != 3 || s.Rows != blocks {
@@ -353,7 +363,8 @@ func TestOnlyRegularFilesAreRead(t *testing.T) {
 	content := []byte("some rows")
 	must(t, os.MkdirAll(filepath.Dir(blockPath(d, DigestOf(content))), 0o700))
 	must(t, os.Symlink("/dev/zero", blockPath(d, DigestOf(content))))
-	if _, err := d.Read(t.Context(), &Block{Digest: DigestOf(content), StoredBytes: 50}); !errors.Is(err, kv.ErrCorruption) {
+	_, err = d.Read(t.Context(), &Block{Digest: DigestOf(content), StoredBytes: 50})
+	if !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("Read of a device: got %v, want ErrCorruption", err)
 	}
 }

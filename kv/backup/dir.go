@@ -160,7 +160,9 @@ func (d *dirStorage) Remove(_ context.Context, name string) error {
 	return os.Remove(filepath.Join(d.path, name))
 }
 
-func (d *dirStorage) List(ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error) error {
+func (d *dirStorage) List(
+	ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error,
+) error {
 	f, err := os.Open(filepath.Join(d.path, dir))
 	if err != nil {
 		return err

@@ -18,12 +18,18 @@ import (
 var (
 	goldenContent  = []byte("\x04key1\x05value\x04key2\x00")
 	goldenManifest = Manifest{
-		Name: "2026-12-17T06-01-02.345Z", StartTime: time.Date(2026, 12, 17, 6, 1, 2, 345e6, time.UTC), ClusterID: "c", FeatureLevel: 7,
-		Shards: []Shard{{ID: 3, FirstSlot: 1, LastSlot: 9, Position: 88, Time: 99, Rows: 2, Bytes: 17, StoredBytes: 90, Index: []Block{
-			{Digest: DigestOf(nil), Rows: 1, Bytes: 120, StoredBytes: 50},
-		}}},
+		Name: "2026-12-17T06-01-02.345Z", StartTime: time.Date(2026, 12, 17, 6, 1, 2, 345e6, time.UTC),
+		ClusterID: "c", FeatureLevel: 7,
+		Shards: []Shard{
+			{ID: 3, FirstSlot: 1, LastSlot: 9, Position: 88, Time: 99, Rows: 2, Bytes: 17, StoredBytes: 90,
+				Index: []Block{
+					{Digest: DigestOf(nil), Rows: 1, Bytes: 120, StoredBytes: 50},
+				}},
+		},
 	}
-	goldenIndex = []Block{{Digest: DigestOf(goldenContent), Rows: 2, Bytes: len(goldenContent), StoredBytes: 40, LastKey: []byte("key2")}}
+	goldenIndex = []Block{
+		{Digest: DigestOf(goldenContent), Rows: 2, Bytes: len(goldenContent), StoredBytes: 40, LastKey: []byte("key2")},
+	}
 )
 
 func golden(t *testing.T, name string) []byte {
@@ -107,7 +113,8 @@ func TestOlderFormatIsRejected(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v4"), 0o600))
 	_, err = d.Load(t.Context(), goldenManifest.Name)
-	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 4, written by an older") {
+	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) ||
+		!strings.Contains(err.Error(), "format 4, written by an older") {
 		t.Errorf("Load: got %v, want ErrFormat for an older version", err)
 	}
 	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {

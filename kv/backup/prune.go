@@ -38,7 +38,8 @@ func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...stri
 	}
 	if len(names) == 0 {
 		return p, fmt.Errorf("%s contains no complete backup, so nothing was removed; "+
-			"if its %s directory holds only interrupted backups, delete that directory to free the space", r.location, BlocksDir)
+			"if its %s directory holds only interrupted backups, delete that directory to free the space",
+			r.location, BlocksDir)
 	}
 	v := r.newInventory()
 	defer v.close()
@@ -82,7 +83,9 @@ type prunePlan struct {
 	clusters []string              // IDs of the retained clusters, the most recently backed up first
 }
 
-func (r *Repository) planPrune(ctx context.Context, names []string, keep int, removeClusters []string) (prunePlan, error) {
+func (r *Repository) planPrune(
+	ctx context.Context, names []string, keep int, removeClusters []string,
+) (prunePlan, error) {
 	plan := prunePlan{retain: map[string]recordKind{}}
 	backups := map[string][]string{} // by cluster ID, newest first
 	for _, name := range slices.Backward(names) {

@@ -23,7 +23,8 @@ func (l *layout) unload() bool {
 	return l.fixWorstFirst(
 		func(c *nodeLoad) int { return len(c.shards) - c.hi },
 		func(from int) bool {
-			return l.tryNodes(emptiestFirst, hasRoom, func(to int) bool { return l.moveOne(from, to) }) || l.unloadIndirectly(from)
+			return l.tryNodes(emptiestFirst, hasRoom, func(to int) bool { return l.moveOne(from, to) }) ||
+				l.unloadIndirectly(from)
 		})
 }
 
@@ -32,7 +33,8 @@ func (l *layout) fill() bool {
 	return l.fixWorstFirst(
 		func(c *nodeLoad) int { return c.lo - len(c.shards) },
 		func(to int) bool {
-			return l.tryNodes(fullestFirst, hasSpare, func(from int) bool { return l.moveOne(from, to) }) || l.fillIndirectly(to)
+			return l.tryNodes(fullestFirst, hasSpare, func(from int) bool { return l.moveOne(from, to) }) ||
+				l.fillIndirectly(to)
 		})
 }
 

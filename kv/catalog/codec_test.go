@@ -54,7 +54,8 @@ func TestEveryFieldOfMapIsEncoded(t *testing.T) {
 
 func TestDeltaOmitsUnchangedKeys(t *testing.T) {
 	m := withKeys()
-	if same := m.Since(m.KeysVersion).Encode(); len(same) >= len(m.Since(850).Encode()) || strings.Contains(string(same), string(m.Keys)) {
+	same := m.Since(m.KeysVersion).Encode()
+	if len(same) >= len(m.Since(850).Encode()) || strings.Contains(string(same), string(m.Keys)) {
 		t.Errorf("the delta contains unchanged keys: %q", same)
 	}
 }
@@ -62,7 +63,9 @@ func TestDeltaOmitsUnchangedKeys(t *testing.T) {
 func TestEarlierBackupTimeReplacesLaterOne(t *testing.T) {
 	edit := &catalogv1.RecordBackup{Time: 1_797_487_262}
 	w := newState(*sample())
-	for _, e := range []Edit{&catalogv1.RecordBackup{Time: edit.Time + 1}, edit, &catalogv1.SetReplication{Replicas: 5}} {
+	for _, e := range []Edit{
+		&catalogv1.RecordBackup{Time: edit.Time + 1}, edit, &catalogv1.SetReplication{Replicas: 5},
+	} {
 		if changed, err := w.apply(AnyVersion, e); !changed || err != nil {
 			t.Fatalf("%+v: changed = %v, %v", e, changed, err)
 		}
@@ -102,7 +105,9 @@ func TestOtherFormatVersionsAreRejected(t *testing.T) {
 func goldenEdits() []Edit {
 	return []Edit{
 		&catalogv1.Initialize{Map: initialMapOf(sample()).Proto()},
-		NewRegisterNode(Node{ID: "a", PeerAddr: "p:1", GRPCAddr: "g:2", Gateway: true, Storage: true, Zone: "z", Level: 2}),
+		NewRegisterNode(Node{
+			ID: "a", PeerAddr: "p:1", GRPCAddr: "g:2", Gateway: true, Storage: true, Zone: "z", Level: 2,
+		}),
 		NewSetNodeState("a", Draining),
 		NewSetReplicas(1, []Replica{{Node: "a", ID: kv.ReplicaID("a", 5)}, {Node: "b"}}),
 		&catalogv1.SetReplicaID{Shard: CatalogShard, Node: "a", Id: kv.ReplicaID("a", 7)},
@@ -322,17 +327,21 @@ func fuzzDecoder(f *testing.F, seeds [][]byte, decode func(b []byte) (encoded []
 
 // Any accepted input must be a valid map.
 func FuzzDecodeMap(f *testing.F) {
-	fuzzDecoder(f, [][]byte{sample().Encode(), withKeys().Encode(), initialMapOf(sample()).Encode(), (&Map{}).Encode()}, func(b []byte) ([]byte, error) {
-		m, err := DecodeMap(b)
-		if err != nil {
-			return nil, err
-		}
-		return m.Encode(), m.Validate()
-	})
+	fuzzDecoder(f, [][]byte{sample().Encode(), withKeys().Encode(), initialMapOf(sample()).Encode(), (&Map{}).Encode()},
+		func(b []byte) ([]byte, error) {
+			m, err := DecodeMap(b)
+			if err != nil {
+				return nil, err
+			}
+			return m.Encode(), m.Validate()
+		})
 }
 
 func FuzzDecodeDelta(f *testing.F) {
-	fuzzDecoder(f, [][]byte{sample().Since(0).Encode(), sample().Since(850).Encode(), sample().Since(899).Encode(), withKeys().Since(850).Encode()}, func(b []byte) ([]byte, error) {
+	fuzzDecoder(f, [][]byte{
+		sample().Since(0).Encode(), sample().Since(850).Encode(), sample().Since(899).Encode(),
+		withKeys().Since(850).Encode(),
+	}, func(b []byte) ([]byte, error) {
 		d, err := DecodeDelta(b)
 		if err != nil {
 			return nil, err

@@ -74,7 +74,8 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 	case d.Part.Version <= m.Version:
 		return m, nil
 	case d.Base > m.Version:
-		return nil, fmt.Errorf("%w: the map has version %d, but the delta starts after version %d", ErrGap, m.Version, d.Base)
+		return nil, fmt.Errorf("%w: the map has version %d, but the delta starts after version %d",
+			ErrGap, m.Version, d.Base)
 	}
 	next := d.Part
 	if d.Base > 0 {
@@ -91,7 +92,8 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 		next.Shards = mergeShards(m.Shards, d.Part.Shards)
 	}
 	if err := next.Validate(); err != nil {
-		return nil, fmt.Errorf("catalog: delta from version %d to %d produces an invalid cluster map: %w", d.Base, d.Part.Version, err)
+		return nil, fmt.Errorf("catalog: delta from version %d to %d produces an invalid cluster map: %w",
+			d.Base, d.Part.Version, err)
 	}
 	return &next, nil
 }
@@ -140,7 +142,9 @@ func DecodeMap(b []byte) (*Map, error) {
 		return nil, err
 	}
 	if d.Base != 0 {
-		return nil, corruptf("expected a complete cluster map, got a %d-byte update with only the changes since version %d", len(b), d.Base)
+		return nil,
+			corruptf("expected a complete cluster map, got a %d-byte update with only the changes since version %d",
+				len(b), d.Base)
 	}
 	if err := d.Part.Validate(); err != nil {
 		return nil, corrupt(err)

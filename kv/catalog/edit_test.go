@@ -46,16 +46,22 @@ func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
 	w := runEdits(t, sample(), []editCase{
 		{edit: NewRegisterNode(Node{ID: "f", PeerAddr: "f:1", Storage: true, Zone: "x", Level: 2})},
 		{edit: NewRegisterNode(Node{ID: "f", PeerAddr: "f:1", Storage: true, Zone: "x", Level: 2}), want: "="},
-		{edit: NewRegisterNode(Node{ID: "f", PeerAddr: "f:2", Storage: true, Zone: "x", Level: 2})}, // the address changed
+		// The address changed.
+		{edit: NewRegisterNode(Node{ID: "f", PeerAddr: "f:2", Storage: true, Zone: "x", Level: 2})},
 		{edit: NewRegisterNode(Node{ID: "f", Level: 2}), want: "neither a gateway", is: ErrRejected},
-		{edit: NewRegisterNode(Node{ID: "b", PeerAddr: "b:2", Storage: true, Level: 2})}, // a draining node keeps draining
-		{edit: NewRegisterNode(Node{ID: "a", Gateway: true, Level: 2}), want: "holds replicas of 4 shards", is: ErrRejected},
+		// A draining node keeps draining.
+		{edit: NewRegisterNode(Node{ID: "b", PeerAddr: "b:2", Storage: true, Level: 2})},
+		{
+			edit: NewRegisterNode(Node{ID: "a", Gateway: true, Level: 2}), want: "holds replicas of 4 shards",
+			is: ErrRejected,
+		},
 		{edit: NewRegisterNode(Node{ID: "e", Storage: true, Level: 2}), want: "empty data directory", is: ErrRemoved},
 		{edit: NewRegisterNode(Node{ID: "f", Storage: true, Level: 1}), want: "upgrade the node", is: ErrRejected},
 		{edit: NewRegisterNode(Node{ID: "e e", Storage: true, Level: 2}), want: "letters, digits", is: ErrRejected},
 		{edit: NewSetNodeState("zz", Draining), is: ErrNotFound},
 		{edit: NewSetNodeState("a", Removed), want: "drain it with", is: ErrRejected},
-		{edit: NewSetNodeState("d", Removed), want: "holds replicas of 1 shards", is: ErrRejected}, // Node d is the target of a move.
+		// Node d is the target of a move.
+		{edit: NewSetNodeState("d", Removed), want: "holds replicas of 1 shards", is: ErrRejected},
 		{edit: NewSetNodeState("e", Active), is: ErrRemoved},
 		{edit: NewSetNodeState("a", Leaving)},
 		{edit: NewRegisterNode(Node{ID: "a", PeerAddr: "a:9", Storage: true, Level: 2})}, // the node stays Leaving
@@ -82,11 +88,14 @@ func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 		{edit: &catalogv1.RaiseLevel{Level: 3}, want: "a node supports only level 2", is: ErrRejected},
 		{edit: &catalogv1.RaiseLevel{Level: 2}, want: "="},
 		{edit: NewRegisterNode(Node{ID: "a", Storage: true, Level: 3})},
-		{edit: &catalogv1.RaiseLevel{Level: 3}, want: "a node supports only level 2", is: ErrRejected}, // Node c is still at level 2.
+		// Node c is still at level 2.
+		{edit: &catalogv1.RaiseLevel{Level: 3}, want: "a node supports only level 2", is: ErrRejected},
 		{edit: NewRegisterNode(Node{ID: "c", Storage: true, Level: 5})},
-		{edit: NewRegisterNode(Node{ID: "a", Storage: true, Level: 2})}, // a downgrade is allowed until the level is raised
+		// A downgrade is allowed until the level is raised.
+		{edit: NewRegisterNode(Node{ID: "a", Storage: true, Level: 2})},
 		{edit: NewRegisterNode(Node{ID: "a", Storage: true, Level: 4})},
-		{edit: &catalogv1.RaiseLevel{Level: 3}}, // Node d is at level 3. Node e, at level 1, was removed and is ignored.
+		// Node d is at level 3. Node e, at level 1, was removed and is ignored.
+		{edit: &catalogv1.RaiseLevel{Level: 3}},
 		{edit: &catalogv1.RaiseLevel{Level: 1}, want: "="},
 		{edit: NewRegisterNode(Node{ID: "a", Storage: true, Level: 2}), want: "requires level 3", is: ErrRejected},
 		{edit: NewRegisterNode(Node{ID: "new", Storage: true, Level: 2}), want: "upgrade the node", is: ErrRejected},
@@ -104,7 +113,8 @@ func TestNodesCanSwapAddresses(t *testing.T) {
 		{edit: NewRegisterNode(Node{ID: "a", PeerAddr: "10.0.0.2:7403", Storage: true, Level: 2})},
 		{edit: NewRegisterNode(Node{ID: "c", PeerAddr: "10.0.1.3:7403", Storage: true, Level: 2})},
 	})
-	if w.m.Node("a").PeerAddr != "10.0.0.2:7403" || w.m.Node("b").PeerAddr != "10.0.0.1:7403" || w.m.Node("c").PeerAddr != "10.0.1.3:7403" {
+	if w.m.Node("a").PeerAddr != "10.0.0.2:7403" || w.m.Node("b").PeerAddr != "10.0.0.1:7403" ||
+		w.m.Node("c").PeerAddr != "10.0.1.3:7403" {
 		t.Errorf("%+v", w.m.Nodes)
 	}
 }
@@ -117,7 +127,10 @@ func TestNodeLimit(t *testing.T) {
 		m.Nodes = putNode(m.Nodes, n)
 	}
 	runEdits(t, m, []editCase{
-		{edit: NewRegisterNode(Node{ID: "one-more", Storage: true, Level: 2}), is: ErrRejected, want: "reached the limit"},
+		{
+			edit: NewRegisterNode(Node{ID: "one-more", Storage: true, Level: 2}), is: ErrRejected,
+			want: "reached the limit",
+		},
 		{edit: NewRegisterNode(Node{ID: "a", Storage: true, Level: 2})},
 	})
 }
@@ -132,16 +145,23 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: &catalogv1.FinishMove{Shard: 0}, want: "no ID yet", is: ErrRejected},
 		{edit: &catalogv1.SetReplicaID{Shard: 0, Node: "d", Id: kv.ReplicaID("d", 77)}},
 		{edit: &catalogv1.SetReplicaID{Shard: 0, Node: "d", Id: kv.ReplicaID("d", 77)}, want: "="},
-		{edit: &catalogv1.SetReplicaID{Shard: 0, Node: "d", Id: kv.ReplicaID("d", 78)}, want: "already", is: ErrRejected},
+		{
+			edit: &catalogv1.SetReplicaID{Shard: 0, Node: "d", Id: kv.ReplicaID("d", 78)}, want: "already",
+			is: ErrRejected,
+		},
 		{edit: &catalogv1.SetReplicaID{Shard: 0, Node: "e", Id: kv.ReplicaID("e", 78)}, is: ErrNotFound},
-		{edit: &catalogv1.StartMove{Shard: 0, From: "b", To: "d"}, want: "="}, // A recorded replica ID does not make this a new move.
+		// A recorded replica ID does not make this a new move.
+		{edit: &catalogv1.StartMove{Shard: 0, From: "b", To: "d"}, want: "="},
 		{edit: &catalogv1.FinishMove{Shard: 0}},
 		{edit: &catalogv1.FinishMove{Shard: 0}, want: "has no replica move in progress", is: ErrRejected},
 		{edit: &catalogv1.CancelMove{Shard: 0}, want: "="},
 		{edit: &catalogv1.StartMove{Shard: 0, From: "b", To: "a"}, is: ErrRejected, want: "it has no replica there"},
 		{edit: &catalogv1.StartMove{Shard: 0, From: "a", To: "b"}, is: ErrRejected, want: "which is draining"},
 		{edit: &catalogv1.StartMove{Shard: 0, From: "a", To: "e"}, is: ErrRejected, want: "which is removed"},
-		{edit: &catalogv1.StartMove{Shard: 0, From: "a", To: "c"}, is: ErrRejected, want: "already has a replica there"},
+		{
+			edit: &catalogv1.StartMove{Shard: 0, From: "a", To: "c"}, is: ErrRejected,
+			want: "already has a replica there",
+		},
 		{edit: &catalogv1.StartMove{Shard: 0}, is: ErrRejected, want: "without a source or target"},
 		{edit: &catalogv1.StartMove{Shard: 5, From: "a", To: "c"}, is: ErrNotFound},
 		{edit: &catalogv1.StartMove{Shard: 0, From: "a"}},
@@ -158,7 +178,8 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: NewSetReplicas(9, []Replica{{Node: "c"}, {Node: "c"}}), is: ErrRejected, want: "two replicas"},
 		{edit: NewSetReplicas(9, nil), is: ErrRejected, want: "0 replicas"},
 	})
-	mustEqual(t, w.m.Shard(0).Replicas, []Replica{{"d", kv.ReplicaID("d", 77)}, {"c", kv.ReplicaID("c", 12)}, {"a", kv.ReplicaID("a", 79)}})
+	mustEqual(t, w.m.Shard(0).Replicas,
+		[]Replica{{"d", kv.ReplicaID("d", 77)}, {"c", kv.ReplicaID("c", 12)}, {"a", kv.ReplicaID("a", 79)}})
 	mustEqual(t, w.m.Shard(1).Replicas[1], Replica{"d", kv.ReplicaID("d", 23)})
 	mustEqual(t, *w.m.Catalog.Moving, Move{From: "b", To: "d"})
 }
@@ -167,8 +188,14 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 	w := runEdits(t, sample(), []editCase{
 		{edit: &catalogv1.FinishSplit{Shard: 9, At: 1500, New: 100}},
 		{edit: &catalogv1.FinishSplit{Shard: 9, At: 1500, New: 100}, want: "="},
-		{edit: &catalogv1.FinishSplit{Shard: 9, At: 1500, New: 101}, is: ErrRejected, want: "both parts need at least one slot"},
-		{edit: &catalogv1.FinishSplit{Shard: 9, At: 1024, New: 101}, is: ErrRejected, want: "both parts need at least one slot"},
+		{
+			edit: &catalogv1.FinishSplit{Shard: 9, At: 1500, New: 101}, is: ErrRejected,
+			want: "both parts need at least one slot",
+		},
+		{
+			edit: &catalogv1.FinishSplit{Shard: 9, At: 1024, New: 101}, is: ErrRejected,
+			want: "both parts need at least one slot",
+		},
 		{edit: &catalogv1.FinishSplit{Shard: 9, At: 1499, New: 100}, is: ErrRejected, want: "shard ID 100 is in use"},
 		{edit: &catalogv1.FinishSplit{Shard: CatalogShard, At: 1, New: 101}, is: ErrRejected, want: "no slots"},
 		{edit: &catalogv1.FinishSplit{Shard: 9, At: 1100, New: CatalogShard}, is: ErrRejected, want: "no slots"},
@@ -182,7 +209,10 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 		{edit: &catalogv1.Initialize{Map: initialMapOf(sample()).Proto()}, want: "="},
 	})
 	child := w.m.ShardOf(1500)
-	mustEqual(t, *child, Shard{ID: 100, First: 1500, Last: 2047, Replicas: []Replica{{Node: "a"}, {Node: "b"}, {Node: "c"}}, Version: 1, Changed: 901})
+	mustEqual(t, *child, Shard{
+		ID: 100, First: 1500, Last: 2047, Replicas: []Replica{{Node: "a"}, {Node: "b"}, {Node: "c"}}, Version: 1,
+		Changed: 901,
+	})
 	if w.m.ShardOf(1499).ID != 9 || w.m.Replication != 5 || string(w.m.Schema) != "more" || w.m.SettingsVersion != 903 {
 		t.Errorf("%+v", w.m)
 	}
@@ -191,7 +221,9 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 func TestInitializeRejectsSecondCluster(t *testing.T) {
 	other := initialMapOf(sample())
 	other.ClusterID = "another"
-	runEdits(t, sample(), []editCase{{edit: &catalogv1.Initialize{Map: other.Proto()}, is: ErrRejected, want: "already belongs to cluster"}})
+	runEdits(t, sample(), []editCase{
+		{edit: &catalogv1.Initialize{Map: other.Proto()}, is: ErrRejected, want: "already belongs to cluster"},
+	})
 	w := newState(Map{})
 	if _, err := w.apply(AnyVersion, &catalogv1.SetReplication{Replicas: 1}); !errors.Is(err, ErrUninitialized) {
 		t.Error(err)

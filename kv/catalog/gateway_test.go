@@ -18,7 +18,8 @@ func TestOnlyGatewaysAreDeleted(t *testing.T) {
 		{edit: &catalogv1.DeleteGateway{Id: "g"}, want: "="},
 		{edit: gateway},
 		{edit: &catalogv1.DeleteGateway{Id: "a"}, want: "has the storage role", is: ErrRejected},
-		{edit: &catalogv1.DeleteGateway{Id: "e"}, want: "="}, // An operator removed this gateway, so it must not return.
+		// An operator removed this gateway, so it must not return.
+		{edit: &catalogv1.DeleteGateway{Id: "e"}, want: "="},
 	})
 	if _, err := w.apply(w.m.Version-1, &catalogv1.DeleteGateway{Id: "g"}); !errors.Is(err, ErrStale) {
 		t.Errorf("deleting a gateway that has registered again: got %v, want ErrStale", err)
@@ -29,7 +30,9 @@ func TestGatewayChurnDoesNotFillTheMap(t *testing.T) {
 	w := newState(*sample())
 	for i := range MaxNodes + 1 {
 		id := fmt.Sprint("g", i)
-		for _, e := range []Edit{NewRegisterNode(Node{ID: id, Gateway: true, Level: 2}), &catalogv1.DeleteGateway{Id: id}} {
+		for _, e := range []Edit{
+			NewRegisterNode(Node{ID: id, Gateway: true, Level: 2}), &catalogv1.DeleteGateway{Id: id},
+		} {
 			if _, err := w.apply(AnyVersion, e); err != nil {
 				t.Fatal(err)
 			}
@@ -48,7 +51,8 @@ func TestGatewayDeletionIsStoredAndReplicated(t *testing.T) {
 	var copies []*Map
 	for _, e := range []Edit{
 		&catalogv1.FastForward{Map: sample().Proto()},
-		NewRegisterNode(Node{ID: "g", Gateway: true, Level: 2}), NewRegisterNode(Node{ID: "h", Gateway: true, Level: 2}),
+		NewRegisterNode(Node{ID: "g", Gateway: true, Level: 2}),
+		NewRegisterNode(Node{ID: "h", Gateway: true, Level: 2}),
 		&catalogv1.DeleteGateway{Id: "g"}, &catalogv1.SetReplication{Replicas: 5},
 		&catalogv1.FastForward{Map: withoutGateways.Proto()},
 	} {

@@ -22,7 +22,9 @@ type group struct {
 
 func startGroup(t *testing.T, state, log kv.Store, stable string) group {
 	t.Helper()
-	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: stable, NodeID: "a", Heartbeat: 10 * time.Millisecond})
+	node, err := shard.OpenNode(shard.NodeConfig{
+		State: state, Log: log, StablePath: stable, NodeID: "a", Heartbeat: 10 * time.Millisecond,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +56,8 @@ func TestTheCatalogRunsAsAGroup(t *testing.T) {
 	if r := g.propose(t, 0, &catalogv1.SetReplication{Replicas: 2}); !errors.Is(r.Err, ErrUninitialized) {
 		t.Errorf("%+v", r)
 	}
-	if r := g.propose(t, 0, &catalogv1.Initialize{Map: initialMapOf(sample()).Proto()}); r.Err != nil || !r.Changed || r.Version != 1 {
+	if r := g.propose(t, 0, &catalogv1.Initialize{Map: initialMapOf(sample()).Proto()}); r.Err != nil || !r.Changed ||
+		r.Version != 1 {
 		t.Errorf("%+v", r)
 	}
 	newer := g.machine.MapCache().NewerThan(1)

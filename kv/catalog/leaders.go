@@ -165,7 +165,9 @@ func (b *leaderBalancer) acquire(i int) bool {
 
 // search runs a breadth-first search from node i. It returns the step that led to each visited
 // node, and the first node for which wanted returns true, or -1 if there is none.
-func (b *leaderBalancer) search(i int, next func(n int, visit func(node, shard int)), wanted func(n int) bool) (map[int]transfer, int) {
+func (b *leaderBalancer) search(
+	i int, next func(n int, visit func(node, shard int)), wanted func(n int) bool,
+) (map[int]transfer, int) {
 	path := map[int]transfer{i: {prev: -1, shard: -1}}
 	for queue := []int{i}; len(queue) > 0; queue = queue[1:] {
 		at, found := queue[0], -1

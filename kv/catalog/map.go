@@ -237,7 +237,8 @@ func (m *Map) Shard(id uint32) *Shard {
 // ShardOf returns the shard that owns a slot, or nil if there is none. The result points into the
 // map.
 func (m *Map) ShardOf(slot uint16) *Shard {
-	i, found := slices.BinarySearchFunc(m.Shards, slot, func(s Shard, slot uint16) int { return int(s.First) - int(slot) })
+	i, found := slices.BinarySearchFunc(m.Shards, slot,
+		func(s Shard, slot uint16) int { return int(s.First) - int(slot) })
 	if !found {
 		i--
 	}

@@ -113,7 +113,9 @@ func TestCorruptFileIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range whole {
-		for _, bad := range [][]byte{whole[:i], append(append(slices.Clone(whole[:i]), whole[i]^0x40), whole[i+1:]...)} {
+		for _, bad := range [][]byte{
+			whole[:i], append(append(slices.Clone(whole[:i]), whole[i]^0x40), whole[i+1:]...),
+		} {
 			if err := os.WriteFile(path, bad, 0o600); err != nil {
 				t.Fatal(err)
 			}

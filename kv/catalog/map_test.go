@@ -17,22 +17,35 @@ func sample() *Map {
 	replica := func(node string, n uint64) Replica { return Replica{Node: node, ID: kv.ReplicaID(node, n)} }
 	return &Map{
 		Version: 900, ClusterID: "00112233-4455-4677-8899-aabbccddeeff", Timeline: 0x0123456789abcdef,
-		PageKey: []byte("0123456789abcdef0123456789abcdef"), SettingsVersion: 7, Replication: 3, Schema: []byte("vertices: [user]\n"),
-		Level: 2,
+		PageKey: []byte("0123456789abcdef0123456789abcdef"), SettingsVersion: 7, Replication: 3,
+		Schema: []byte("vertices: [user]\n"),
+		Level:  2,
 		Nodes: []Node{
-			{ID: "a", PeerAddr: "10.0.0.1:7403", GRPCAddr: "10.0.0.1:7400", Gateway: true, Storage: true, State: Active, Zone: "east", Level: 2, Changed: 5},
-			{ID: "b", PeerAddr: "10.0.0.2:7403", GRPCAddr: "10.0.0.2:7400", Storage: true, State: Draining, Zone: "west", Level: 4, Changed: 900},
+			{
+				ID: "a", PeerAddr: "10.0.0.1:7403", GRPCAddr: "10.0.0.1:7400", Gateway: true, Storage: true,
+				State: Active, Zone: "east", Level: 2, Changed: 5,
+			},
+			{
+				ID: "b", PeerAddr: "10.0.0.2:7403", GRPCAddr: "10.0.0.2:7400", Storage: true, State: Draining,
+				Zone: "west", Level: 4, Changed: 900,
+			},
 			{ID: "c", PeerAddr: "10.0.0.3:7403", Storage: true, State: Active, Level: 2, Changed: 300},
 			{ID: "d", PeerAddr: "10.0.0.4:7403", Storage: true, State: Active, Level: 3, Changed: 2},
 			{ID: "e", PeerAddr: "10.0.0.5:7403", Gateway: true, State: Removed, Level: 1, Changed: 800},
 		},
-		Catalog: Shard{ID: CatalogShard, First: 1, Replicas: []Replica{replica("a", 1), replica("b", 2), {Node: "c"}}, Changed: 6},
+		Catalog: Shard{
+			ID: CatalogShard, First: 1, Replicas: []Replica{replica("a", 1), replica("b", 2), {Node: "c"}}, Changed: 6,
+		},
 		Shards: []Shard{
-			{ID: 0, First: 0, Last: 1023, Replicas: []Replica{replica("a", 10), replica("b", 11), replica("c", 12)}, Changed: 3},
+			{
+				ID: 0, First: 0, Last: 1023,
+				Replicas: []Replica{replica("a", 10), replica("b", 11), replica("c", 12)}, Changed: 3,
+			},
 			{ID: 9, First: 1024, Last: 2047, Replicas: []Replica{{Node: "a"}, {Node: "b"}, {Node: "c"}}, Changed: 890},
 			{
-				ID: 1, First: 2048, Last: 4095, Replicas: []Replica{replica("c", 20), replica("b", 21), replica("a", 22)},
-				Moving: &Move{From: "b", To: "d", ID: kv.ReplicaID("d", 23)}, Changed: 899,
+				ID: 1, First: 2048, Last: 4095,
+				Replicas: []Replica{replica("c", 20), replica("b", 21), replica("a", 22)},
+				Moving:   &Move{From: "b", To: "d", ID: kv.ReplicaID("d", 23)}, Changed: 899,
 			},
 		},
 	}
@@ -112,11 +125,16 @@ func TestValidateErrors(t *testing.T) {
 		"without a source or target":         func(m *Map) { m.Shards[2].Moving = &Move{} },
 		`from node "d", because`:             func(m *Map) { m.Shards[2].Moving = &Move{From: "d", To: "b"} },
 		"to node a, because it already has":  func(m *Map) { m.Shards[2].Moving = &Move{From: "b", To: "a"} },
-		"cannot remove its only":             func(m *Map) { m.Shards[2].Replicas = m.Shards[2].Replicas[1:2]; m.Shards[2].Moving = &Move{From: "b"} },
-		"new replica ID \"b-00":              func(m *Map) { m.Shards[2].Moving = &Move{From: "b", ID: kv.ReplicaID("b", 1)} },
-		"replica on node e, which is":        func(m *Map) { m.Shards[2].Moving = &Move{To: "e"} },
-		"on node \"x\", which is":            func(m *Map) { m.Shards[2].Moving = &Move{To: "x"} },
-		"the catalog has 0 replicas":         func(m *Map) { m.Catalog.Replicas = nil },
+		"cannot remove its only": func(m *Map) {
+			m.Shards[2].Replicas = m.Shards[2].Replicas[1:2]
+			m.Shards[2].Moving = &Move{From: "b"}
+		},
+		"new replica ID \"b-00": func(m *Map) {
+			m.Shards[2].Moving = &Move{From: "b", ID: kv.ReplicaID("b", 1)}
+		},
+		"replica on node e, which is": func(m *Map) { m.Shards[2].Moving = &Move{To: "e"} },
+		"on node \"x\", which is":     func(m *Map) { m.Shards[2].Moving = &Move{To: "x"} },
+		"the catalog has 0 replicas":  func(m *Map) { m.Catalog.Replicas = nil },
 	} {
 		m := sample()
 		mutate(m)

@@ -82,7 +82,8 @@ func (l *layout) grow(k int) {
 	for len(p.nodes) < l.targetReplicas(len(p.nodes)) {
 		if n := len(p.nodes); n%2 == 1 && n+1 < l.targetReplicas(n) && l.countTargets(p) < 2 {
 			l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: p.shard.ID, Message: fmt.Sprintf(
-				"%s stays at %d of %d replicas until two more nodes are available, because adding one would not improve fault tolerance",
+				"%s stays at %d of %d replicas until two more nodes are available, "+
+					"because adding one would not improve fault tolerance",
 				ShardName(p.shard.ID), n, l.targetReplicas(n))})
 			return
 		}

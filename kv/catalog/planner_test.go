@@ -179,7 +179,8 @@ func (s *simulation) checkPlacement(seed int64) {
 				s.t.Errorf("seed %d: shard %d still has a replica on %s", seed, sh.ID, n.ID)
 			}
 			if here[n.Zone] > maxPerZone {
-				s.t.Errorf("seed %d: shard %d has %d replicas in zone %s, at most %d are needed", seed, sh.ID, here[n.Zone], n.Zone, maxPerZone)
+				s.t.Errorf("seed %d: shard %d has %d replicas in zone %s, at most %d are needed",
+					seed, sh.ID, here[n.Zone], n.Zone, maxPerZone)
 			}
 		}
 		if len(sh.Replicas) != s.w.m.Replication {
@@ -199,7 +200,8 @@ func (s *simulation) mustShareFairly(seed int64, eligible map[string]int, maxPer
 	zones := s.byZone()
 	for _, p := range newLayout(&s.w.m, s.status).nodes {
 		if p.eligible && (len(p.shards) < p.lo-1 || len(p.shards) > p.hi+1) {
-			s.t.Errorf("seed %d: node %s in zone %s has %d replicas, want %d to %d", seed, p.node.ID, p.node.Zone, len(p.shards), p.lo, p.hi)
+			s.t.Errorf("seed %d: node %s in zone %s has %d replicas, want %d to %d",
+				seed, p.node.ID, p.node.Zone, len(p.shards), p.lo, p.hi)
 		}
 	}
 	for a, counts := range zones {

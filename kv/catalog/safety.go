@@ -138,8 +138,10 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 		return nil
 	}
 	if status.isReachable(node) {
-		return fmt.Errorf("%w: node %s is reachable and has replicas of %s. Drain it first: `liana cluster drain %s`, wait until "+
-			"`liana cluster status` shows no replicas on it, then run `liana cluster remove-node %s`", ErrRejected, node, shardNames(shards), node, node)
+		return fmt.Errorf("%w: node %s is reachable and has replicas of %s. Drain it first: "+
+			"`liana cluster drain %s`, wait until "+
+			"`liana cluster status` shows no replicas on it, then run `liana cluster remove-node %s`", ErrRejected,
+			node, shardNames(shards), node, node)
 	}
 	if err := checkQuorums(m, node, status, true); err != nil {
 		return err
@@ -179,7 +181,8 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 	if eligible >= replicas {
 		return nil
 	}
-	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d replicas on separate nodes, and only %d other active storage "+
+	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d replicas on separate nodes, "+
+		"and only %d other active storage "+
 		"nodes would be left. %sAdd a storage node first, or lower the replication to %d",
 		ErrRejected, node, action, replicas, eligible, restart, max(1, eligible-(eligible+1)%2))
 }
@@ -229,7 +232,8 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 		which = fmt.Sprintf("%d of them", need)
 	}
 	return fmt.Sprintf("%s has lost quorum: %d of its %d replicas are reachable, and it needs %d to elect a leader. "+
-		"Unreachable nodes: %s. Bring %s back with the original data directory (the address may change), and the shard "+
+		"Unreachable nodes: %s. Bring %s back with the original data directory (the address may change), "+
+		"and the shard "+
 		"recovers automatically. If the data directories are lost, use `lianad recover` or restore a backup",
 		ShardName(s.ID), live, n, quorum(n), strings.Join(unreachable, ", "), which)
 }

@@ -34,12 +34,15 @@ func (p Plan) reasons() map[Reason]int {
 }
 
 func TestSmallClusterKeepsOddReplicaCount(t *testing.T) {
-	for nodes, want := range map[int][]int{1: {1, 1, 1, 1}, 2: {1, 2, 1, 1}, 3: {1, 2, 3, 3}, 4: {1, 2, 3, 3}, 5: {1, 2, 3, 5}} {
+	for nodes, want := range map[int][]int{
+		1: {1, 1, 1, 1}, 2: {1, 2, 1, 1}, 3: {1, 2, 3, 3}, 4: {1, 2, 3, 3}, 5: {1, 2, 3, 5},
+	} {
 		for i, replication := range []int{1, 2, 3, 5} {
 			m := cluster(t, nodes, 8, replication)
 			for _, s := range append(m.Shards, m.Catalog) {
 				if len(s.Replicas) != want[i] {
-					t.Errorf("%d nodes, replication %d: %d replicas, want %d", nodes, replication, len(s.Replicas), want[i])
+					t.Errorf("%d nodes, replication %d: %d replicas, want %d",
+						nodes, replication, len(s.Replicas), want[i])
 				}
 			}
 		}
@@ -70,7 +73,8 @@ func TestGrowthDoesNotStopAtEvenReplicaCount(t *testing.T) {
 	m := cluster(t, 1, 4, 3)
 	m.Nodes = append(m.Nodes, makeNodes(3, oneZone)[1:]...)
 	plan := MakePlan(m, ClusterStatus{Unreachable: set("n0002")})
-	if len(plan.Steps) != 0 || len(plan.Stuck) != 5 || !strings.Contains(plan.Stuck[0].Message, "stays at 1 of 3 replicas until two more nodes") {
+	if len(plan.Steps) != 0 || len(plan.Stuck) != 5 ||
+		!strings.Contains(plan.Stuck[0].Message, "stays at 1 of 3 replicas until two more nodes") {
 		t.Errorf("%+v", plan)
 	}
 	if plan = MakePlan(m, ClusterStatus{}); len(plan.Steps) != 10 || len(plan.Stuck) != 0 {
@@ -122,7 +126,8 @@ func TestUnreachableNodeIsNotReplaced(t *testing.T) {
 	// An unreachable node receives no replicas, and its shards are not moved for balance.
 	skewed := randomPlacement(rand.New(rand.NewSource(5)), makeNodes(8, oneZone), 100, 3)
 	for _, unreachable := range []string{"n0000", "n0003", "n0007"} {
-		all, some := planRebalance(skewed, ClusterStatus{}), planRebalance(skewed, ClusterStatus{Unreachable: set(unreachable)})
+		all, some := planRebalance(skewed, ClusterStatus{}), planRebalance(skewed,
+			ClusterStatus{Unreachable: set(unreachable)})
 		for _, s := range some.Steps {
 			if s.To == unreachable || s.From == unreachable || skewed.Shard(s.Shard).ReplicaIndex(unreachable) >= 0 {
 				t.Errorf("%+v", s)
@@ -198,7 +203,8 @@ func TestShardWithoutQuorumIsReportedAsStuck(t *testing.T) {
 		t.Fatalf("%d lost, %d stuck, %d steps", len(lost), len(plan.Stuck), len(plan.Steps))
 	}
 	for _, s := range plan.Stuck {
-		if !lost[s.Shard] || !strings.Contains(s.Message, "1 of its 3 replicas") || !strings.Contains(s.Message, "n0001, n0002") ||
+		if !lost[s.Shard] || !strings.Contains(s.Message, "1 of its 3 replicas") ||
+			!strings.Contains(s.Message, "n0001, n0002") ||
 			!strings.Contains(s.Message, "1 of them back") {
 			t.Errorf("%+v", s)
 		}
@@ -248,7 +254,8 @@ func TestMoveToLostNodeIsCanceled(t *testing.T) {
 		}
 		lose(s, s.w.m.Nodes[to].ID)
 		plan := MakePlan(&s.w.m, s.status)
-		if !slices.Equal(plan.Cancel, []uint32{3}) || slices.ContainsFunc(plan.Steps, func(st Step) bool { return st.Shard == 3 }) {
+		if !slices.Equal(plan.Cancel, []uint32{3}) ||
+			slices.ContainsFunc(plan.Steps, func(st Step) bool { return st.Shard == 3 }) {
 			t.Errorf("%s: %+v", name, plan)
 		}
 		s.converge()
@@ -269,7 +276,8 @@ func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 			}
 		}
 	}
-	if drain.Steps[0].Reason != ReasonDrain || replace.Steps[0].Reason != ReasonDeadNode || m.Node("n0004").State != Active {
+	if drain.Steps[0].Reason != ReasonDrain || replace.Steps[0].Reason != ReasonDeadNode ||
+		m.Node("n0004").State != Active {
 		t.Error("a step has the wrong reason, or planning modified the map")
 	}
 	if planDrain(m, "nobody", ClusterStatus{}).Steps != nil {
@@ -351,7 +359,8 @@ func TestStartableStepsRespectLimits(t *testing.T) {
 	}
 	// Two nodes become unreachable after the plan was made.
 	for _, s := range StartableSteps(m, plan, ClusterStatus{Unreachable: set("n0001", "n0002")}, Limits{}) {
-		if sh := m.Shard(s.Shard); sh.ReplicaIndex("n0001") >= 0 && sh.ReplicaIndex("n0002") >= 0 || s.To == "n0001" || s.To == "n0002" {
+		sh := m.Shard(s.Shard)
+		if sh.ReplicaIndex("n0001") >= 0 && sh.ReplicaIndex("n0002") >= 0 || s.To == "n0001" || s.To == "n0002" {
 			t.Errorf("unsafe step %+v can start", s)
 		}
 	}
@@ -402,9 +411,18 @@ func TestCheckDrain(t *testing.T) {
 		{m: four, node: "n0001", sit: ClusterStatus{Unreachable: set("n0002")}},
 		{four, "nobody", ClusterStatus{}, ErrNotFound, []string{"liana cluster status"}},
 		{&removed, "n0000", ClusterStatus{}, ErrRemoved, nil},
-		{three, "n0001", ClusterStatus{}, ErrRejected, []string{"3 replicas", "2 other active storage nodes", "Add a storage node first", "replication to 1"}},
-		{four, "n0001", ClusterStatus{Dead: set("n0002")}, ErrRejected, []string{"2 other active", "n0002 is unreachable, so restart it"}},
-		{four, "n0001", ClusterStatus{Unreachable: set("n0002", "n0003")}, ErrRejected, []string{"needs 2 to elect", "n0002, n0003", "back"}},
+		{
+			three, "n0001", ClusterStatus{}, ErrRejected,
+			[]string{"3 replicas", "2 other active storage nodes", "Add a storage node first", "replication to 1"},
+		},
+		{
+			four, "n0001", ClusterStatus{Dead: set("n0002")}, ErrRejected,
+			[]string{"2 other active", "n0002 is unreachable, so restart it"},
+		},
+		{
+			four, "n0001", ClusterStatus{Unreachable: set("n0002", "n0003")}, ErrRejected,
+			[]string{"needs 2 to elect", "n0002, n0003", "back"},
+		},
 	} {
 		wantError(t, i, CheckDrain(c.m, c.node, c.sit), c.is, c.want)
 	}
@@ -441,8 +459,14 @@ func TestCheckRemoval(t *testing.T) {
 		{four, "nobody", ClusterStatus{}, ErrNotFound, nil},
 		{four, "n0001", ClusterStatus{}, ErrRejected, []string{"Drain it first: `liana cluster drain n0001`", "and"}},
 		{three, "n0001", ClusterStatus{Unreachable: set("n0001")}, ErrRejected, []string{"Add a storage node first"}},
-		{four, "n0001", ClusterStatus{Dead: set("n0001"), Unreachable: set("n0002")}, ErrRejected, []string{"needs 2 to elect", "n0001, n0002", "1 of them back"}},
-		{one, "n0001", ClusterStatus{Dead: set("n0001")}, ErrRejected, []string{"0 of its 1 replicas", "Bring it back", "backup"}},
+		{
+			four, "n0001", ClusterStatus{Dead: set("n0001"), Unreachable: set("n0002")}, ErrRejected,
+			[]string{"needs 2 to elect", "n0001, n0002", "1 of them back"},
+		},
+		{
+			one, "n0001", ClusterStatus{Dead: set("n0001")}, ErrRejected,
+			[]string{"0 of its 1 replicas", "Bring it back", "backup"},
+		},
 	} {
 		wantError(t, i, CheckRemoval(c.m, c.node, c.sit), c.is, c.want)
 	}
@@ -506,7 +530,8 @@ func TestLeadersAvoidUnavailableNodes(t *testing.T) {
 	gone := PreferredLeaders(m, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")})
 	for _, s := range m.Shards {
 		_, has := gone[s.ID]
-		if live := reachableReplicas(&s, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")}); has != (live > 0) {
+		live := reachableReplicas(&s, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")})
+		if has != (live > 0) {
 			t.Errorf("shard %d has %d reachable replicas, but has a preferred leader = %v", s.ID, live, has)
 		}
 	}

@@ -111,7 +111,8 @@ func (s *simulation) converge() int {
 			s.startMove(step)
 		}
 		if len(s.since) == 0 {
-			s.t.Fatalf("round %d: %d steps are planned and none can begin, first %+v", s.rounds, len(plan.Steps), plan.Steps[0])
+			s.t.Fatalf("round %d: %d steps are planned and none can begin, first %+v",
+				s.rounds, len(plan.Steps), plan.Steps[0])
 		}
 		s.check()
 		if s.rounds++; s.rounds > 100_000 {
@@ -186,7 +187,8 @@ func (s *simulation) check() {
 				with, liveWith = with+1, liveWith+1
 			}
 			if liveWith*2 <= with {
-				s.t.Fatalf("round %d: shard %d has no quorum with the new replica: %d of %d", s.rounds, sh.ID, liveWith, with)
+				s.t.Fatalf("round %d: shard %d has no quorum with the new replica: %d of %d",
+					s.rounds, sh.ID, liveWith, with)
 			}
 			if v.From != "" {
 				voters, live = with-1, liveWith
@@ -291,7 +293,8 @@ func (s *simulation) report(what string, moves, optimal int) {
 	s.t.Helper()
 	transfers := s.electLeaders()
 	f, l := statsOf(s.counts()), s.leaders()
-	s.t.Logf("%-34s %5d moves (at least %5d), %3d rounds, replicas %v; leaders %v, %d handed over", what, moves, optimal, s.rounds, f, l, transfers)
+	s.t.Logf("%-34s %5d moves (at least %5d), %3d rounds, replicas %v; leaders %v, %d handed over",
+		what, moves, optimal, s.rounds, f, l, transfers)
 }
 
 func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {

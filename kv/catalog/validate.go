@@ -61,7 +61,8 @@ func (m *Map) validateHeader() error {
 	case len(m.Nodes) > MaxNodes:
 		return fmt.Errorf("cluster map has %d nodes, including removed ones; the limit is %d", len(m.Nodes), MaxNodes)
 	case m.Level == 0 || m.Level > m.LowestLevel():
-		return fmt.Errorf("cluster feature level %d must be between 1 and %d, the highest level that all nodes support", m.Level, m.LowestLevel())
+		return fmt.Errorf("cluster feature level %d must be between 1 and %d, the highest level that all nodes support",
+			m.Level, m.LowestLevel())
 	case m.SettingsVersion == 0 || m.SettingsVersion > m.Version:
 		return fmt.Errorf("invalid settings version %d in map version %d", m.SettingsVersion, m.Version)
 	case m.Replication < 1 || m.Replication > MaxReplication:
@@ -109,11 +110,13 @@ func (m *Map) validateShards() error {
 		case seen[s.ID]:
 			return fmt.Errorf("%s is listed twice", ShardName(s.ID))
 		case s.First > s.Last || s.Last >= kv.NumSlots:
-			return fmt.Errorf("%s has invalid slots %d to %d (there are %d slots)", ShardName(s.ID), s.First, s.Last, kv.NumSlots)
+			return fmt.Errorf("%s has invalid slots %d to %d (there are %d slots)",
+				ShardName(s.ID), s.First, s.Last, kv.NumSlots)
 		case s.Version > kv.NumSlots: // Each split takes at least one slot from the shard.
 			return fmt.Errorf("%s records %d splits, which is more than there are slots", ShardName(s.ID), s.Version)
 		case int(s.First) != next:
-			return fmt.Errorf("%s begins at slot %d, but the previous shard ends at %d; slot ranges must have no gaps or overlaps",
+			return fmt.Errorf("%s begins at slot %d, but the previous shard ends at %d; "+
+				"slot ranges must have no gaps or overlaps",
 				ShardName(s.ID), s.First, next-1)
 		}
 		if v := s.Splitting; v != nil && (v.At <= s.First || v.At > s.Last || v.New >= kv.NumSlots || s.Moving != nil) {
@@ -183,7 +186,8 @@ func (m *Map) validateMove(s *Shard) error {
 	v := s.Moving
 	if v.Next != "" {
 		if len(s.Replicas) != 1 || v.From != "" || v.Next == v.To || s.ReplicaIndex(v.Next) >= 0 {
-			return fmt.Errorf("%s: a replica move may have two target nodes only if it grows the shard from one replica to three on distinct nodes", ShardName(s.ID))
+			return fmt.Errorf("%s: a replica move may have two target nodes only if it grows the shard from one "+
+				"replica to three on distinct nodes", ShardName(s.ID))
 		}
 		if err := m.validateReplicaNode(s.ID, v.Next, ""); err != nil {
 			return err
@@ -195,11 +199,13 @@ func (m *Map) validateMove(s *Shard) error {
 	case v.From != "" && s.ReplicaIndex(v.From) < 0:
 		return fmt.Errorf("%s cannot move from node %q, because it has no replica there", ShardName(s.ID), v.From)
 	case v.From == "" && len(s.Replicas) == MaxReplication:
-		return fmt.Errorf("%s cannot add a replica, because it already has the maximum of %d", ShardName(s.ID), MaxReplication)
+		return fmt.Errorf("%s cannot add a replica, because it already has the maximum of %d",
+			ShardName(s.ID), MaxReplication)
 	case v.To == "" && len(s.Replicas) == 1:
 		return fmt.Errorf("%s: cannot remove its only replica", ShardName(s.ID))
 	case v.To == "" && v.ID != "":
-		return fmt.Errorf("%s has a replica move that sets the new replica ID %q but no target node", ShardName(s.ID), v.ID)
+		return fmt.Errorf("%s has a replica move that sets the new replica ID %q but no target node",
+			ShardName(s.ID), v.ID)
 	case v.To == "":
 		return nil
 	case s.ReplicaIndex(v.To) >= 0:

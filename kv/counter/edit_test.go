@@ -47,7 +47,9 @@ func TestEditReturnsPreviousValue(t *testing.T) {
 }
 
 func TestEditConditions(t *testing.T) {
-	absent, persistent, expiring := Counter{}, Counter{Value: 7, Exists: true}, Counter{Value: 7, Exists: true, ExpireAt: 50 * sec}
+	absent, persistent, expiring := Counter{}, Counter{Value: 7, Exists: true}, Counter{
+		Value: 7, Exists: true, ExpireAt: 50 * sec,
+	}
 	for _, c := range []struct {
 		name string
 		kind EditKind
@@ -129,7 +131,8 @@ func TestEditsMatchModel(t *testing.T) {
 	conds := []Condition{0, 0, IfAbsent, IfPresent, IfPersistent, IfExpiring, IfLater, IfEarlier, IfExpiring | IfLater}
 	for now := sec; now < 3000*sec; now += rnd.Int63n(sec) {
 		e := Edit{
-			Ref: ref(rnd.Intn(6), uint16(rnd.Intn(2))), Kind: kinds[rnd.Intn(len(kinds))], If: conds[rnd.Intn(len(conds))],
+			Ref: ref(rnd.Intn(6), uint16(rnd.Intn(2))), Kind: kinds[rnd.Intn(len(kinds))],
+			If:    conds[rnd.Intn(len(conds))],
 			Value: rnd.Int63n(9) - 4, KeepExpiry: rnd.Intn(3) == 0, Bounds: Bounds{Min: -9, HasMin: true},
 			RejectPastExpiry: rnd.Intn(3) == 0,
 		}

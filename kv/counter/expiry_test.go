@@ -155,7 +155,8 @@ func TestSweepIsIndependentOfCachedBounds(t *testing.T) {
 	dumps := map[bool]string{}
 	for _, restarted := range []bool{false, true} {
 		r := newHarness(t, testConfig())
-		r.incr(Edit{Ref: ref(5, 0), Value: 1, ExpireAt: 10}, 1) // This counter's expiry becomes the stale cached bound of slot 5.
+		// This counter's expiry becomes the stale cached bound of slot 5.
+		r.incr(Edit{Ref: ref(5, 0), Value: 1, ExpireAt: 10}, 1)
 		r.incr(Edit{Ref: ref(13, 0), Value: 1, ExpireAt: 40}, 1)
 		r.incr(Edit{Ref: ref(6, 0), Value: 1, ExpireAt: 30}, 1)
 		if _, err := remove(r.State, ref(5, 0), 2); err != nil {
@@ -204,7 +205,8 @@ func TestInlineCleanupIsIndependentOfCachedBounds(t *testing.T) {
 		if restarted {
 			r.reopen()
 		}
-		r.incr(Edit{Ref: ref(17, 0), Value: 1}, 16*sec) // The counter that expired at 14 s is still within expiry.Grace.
+		// The counter that expired at 14 s is still within expiry.Grace.
+		r.incr(Edit{Ref: ref(17, 0), Value: 1}, 16*sec)
 		r.commit()
 		dumps[restarted] = r.dump()
 	}

@@ -120,7 +120,10 @@ func TestCorruptionIsDetected(t *testing.T) {
 		report     string // text that a reported inconsistency must contain
 		stops      bool   // whether later increments return ErrCorruption
 	}{
-		{"expiry row missing", local("\x00\x00\x00\x00\x00\x00\x00\x05\x00" + string(ref(1, 0).Row)), nil, "has no expiry queue entry with time 5", false},
+		{
+			"expiry row missing", local("\x00\x00\x00\x00\x00\x00\x00\x05\x00" + string(ref(1, 0).Row)),
+			nil, "has no expiry queue entry with time 5", false,
+		},
 		{"counter row missing", ref(1, 0).Row, nil, "expires at 0, but its expiry queue entry has time 5", true},
 		{"counter row truncated", ref(1, 0).Row, []byte{1, 2, 3}, "corruption", true},
 		{"expiry row with invalid field", local(second + "\x40x"), []byte{}, "counter expiry entry 40", true},
@@ -164,7 +167,10 @@ func TestInvalidArgumentsAreErrors(t *testing.T) {
 			t.Errorf("slot %d, row of %d bytes, field %d: %v", in.Slot, len(in.Row), in.Field, err)
 		}
 	}
-	for _, keys := range []expiry.Keys{{}, {Prefix: testPrefix}, {Prefix: testPrefix, FirstSlot: 4, EndSlot: 4}, {Prefix: testPrefix, FirstSlot: 5, EndSlot: 4}} {
+	for _, keys := range []expiry.Keys{
+		{}, {Prefix: testPrefix}, {Prefix: testPrefix, FirstSlot: 4, EndSlot: 4},
+		{Prefix: testPrefix, FirstSlot: 5, EndSlot: 4},
+	} {
 		if _, err := Open(Config{Expiry: keys}, r.store); err == nil {
 			t.Errorf("Open accepted slots [%d, %d)", keys.FirstSlot, keys.EndSlot)
 		}

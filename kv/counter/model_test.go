@@ -151,7 +151,9 @@ func (o op) apply(s *State) (string, error) {
 func (o op) expect(m *model) string {
 	switch o.kind {
 	case opSet:
-		return fmt.Sprint(m.set(Edit{Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, ExpireAt: o.in.ExpireAt}, o.clk))
+		return fmt.Sprint(m.set(Edit{
+			Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, ExpireAt: o.in.ExpireAt,
+		}, o.clk))
 	case opDelete:
 		return fmt.Sprint(m.delete(o.in.Ref, o.clk))
 	case opGet:
@@ -241,7 +243,8 @@ func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 				first = dump
 			}
 			if dump != first {
-				t.Fatalf("seed %d: policies %q and %q stored different rows:\n%s\nand\n%s", seed, c.name, commitPolicies()[0].name, dump, first)
+				t.Fatalf("seed %d: policies %q and %q stored different rows:\n%s\nand\n%s",
+					seed, c.name, commitPolicies()[0].name, dump, first)
 			}
 		}
 	}

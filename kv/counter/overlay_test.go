@@ -50,7 +50,8 @@ func TestOverlayVersionsAreImmutable(t *testing.T) {
 				got = parsed.Get(0, 1).Value
 			}
 			if found != changed || got != want {
-				t.Fatalf("version %d, counter %d: got %d (found %v), want %d (found %v)", s.version, id, got, found, want, changed)
+				t.Fatalf("version %d, counter %d: got %d (found %v), want %d (found %v)",
+					s.version, id, got, found, want, changed)
 			}
 		}
 	}

@@ -44,7 +44,8 @@ func ParseRow(b []byte) (Row, error) {
 		r.expiring = bitmap(body[len(body)-width:])
 	}
 	if len(body) != 8*n+8*bits.OnesCount64(r.expiring)+maps {
-		return Row{}, kv.Corruptionf("counter row with %d fields and expiry bitmap %b has invalid length %d", n, r.expiring, len(b))
+		return Row{}, kv.Corruptionf("counter row with %d fields and expiry bitmap %b has invalid length %d",
+			n, r.expiring, len(b))
 	}
 	return r, r.validate(version)
 }
@@ -55,7 +56,8 @@ func (r Row) validate(version byte) error {
 	case bits.Len64(r.present) != r.n:
 		return kv.Corruptionf("counter row with %d fields has invalid presence bitmap %b", r.n, r.present)
 	case r.expiring&^r.present != 0:
-		return kv.Corruptionf("counter row has an expiry for an absent field (present %b, expiring %b)", r.present, r.expiring)
+		return kv.Corruptionf("counter row has an expiry for an absent field (present %b, expiring %b)",
+			r.present, r.expiring)
 	case (version == rowExpiring) != (r.expiring != 0):
 		return kv.Corruptionf("counter row version %d does not match expiry bitmap %b", version, r.expiring)
 	}

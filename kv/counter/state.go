@@ -91,7 +91,8 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	c := row.get(ref.Field)
 	sum, outcome := Bounds{}.add(c.Value, delta)
 	if outcome != Applied || c.ExpireAt != 0 {
-		return 0, kv.Corruptionf("derived %v has value %d and expiry %d: cannot add %d, because a derived counter must not overflow or have an expiry", ref, c.Value, c.ExpireAt, delta)
+		return 0, kv.Corruptionf("derived %v has value %d and expiry %d: cannot add %d, "+
+			"because a derived counter must not overflow or have an expiry", ref, c.Value, c.ExpireAt, delta)
 	}
 	if sum == 0 {
 		s.remove(row, ref)

@@ -38,6 +38,7 @@ func TestSweepReadsOnlyExpiredEntries(t *testing.T) {
 	r.BatchCommitted(view)
 	removed, err := r.Sweep(16, 256)
 	if err != nil || removed != 16 || view.iterators != 8 || view.steps != 16 {
-		t.Errorf("removed %d counters with %d iterators and %d steps (error: %v), want 16, 8 and 16", removed, view.iterators, view.steps, err)
+		t.Errorf("removed %d counters with %d iterators and %d steps (error: %v), want 16, 8 and 16",
+			removed, view.iterators, view.steps, err)
 	}
 }

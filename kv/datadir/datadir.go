@@ -136,7 +136,8 @@ func readIdentity(path string, shards int) (Identity, error) {
 	}
 	id, err := decodeIdentity(b)
 	if err == nil && shards != 0 && shards != id.Shards {
-		return Identity{}, fmt.Errorf("%w: the directory has %d, but %d were requested", ErrShardCount, id.Shards, shards)
+		return Identity{}, fmt.Errorf("%w: the directory has %d, but %d were requested",
+			ErrShardCount, id.Shards, shards)
 	}
 	return id, err
 }

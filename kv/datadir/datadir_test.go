@@ -68,13 +68,15 @@ func TestJoinRetriesReuseNodeID(t *testing.T) {
 	d := mustOpen(t, path, join)
 	id := d.Identity()
 	mustClose(t, d)
-	if !id.Joined || id.ClusterID != cluster.ClusterID || id.Shards != 3 || id.NodeID != nodeIDs[2] || nodeIDs[0] != nodeIDs[1] || nodeIDs[1] == nodeIDs[2] {
+	if !id.Joined || id.ClusterID != cluster.ClusterID || id.Shards != 3 || id.NodeID != nodeIDs[2] ||
+		nodeIDs[0] != nodeIDs[1] || nodeIDs[1] == nodeIDs[2] {
 		t.Errorf("unexpected identity %+v after joining with node IDs %q", id, nodeIDs)
 	}
 	d = mustOpen(t, path, join)
 	defer mustClose(t, d)
 	if len(nodeIDs) != 3 || d.Identity().NodeID != id.NodeID {
-		t.Errorf("after reopening: %d Join calls and identity %+v, want 3 calls and the same identity", len(nodeIDs), d.Identity())
+		t.Errorf("after reopening: %d Join calls and identity %+v, want 3 calls and the same identity",
+			len(nodeIDs), d.Identity())
 	}
 
 	file := filepath.Join(t.TempDir(), "file")
@@ -89,7 +91,8 @@ func TestIdentitiesAreUnique(t *testing.T) {
 	defer mustClose(t, a)
 	defer mustClose(t, b)
 	x, y := a.Identity(), b.Identity()
-	if x.ClusterID == y.ClusterID || x.NodeID == y.NodeID || x.Timeline == y.Timeline || bytes.Equal(x.TokenKey, y.TokenKey) {
+	if x.ClusterID == y.ClusterID || x.NodeID == y.NodeID || x.Timeline == y.Timeline ||
+		bytes.Equal(x.TokenKey, y.TokenKey) {
 		t.Errorf("identities %+v and %+v have a random field in common", x, y)
 	}
 }
@@ -136,19 +139,28 @@ func TestOpenErrors(t *testing.T) {
 		wantText string
 	}{
 		{"newer format", edit(`"format": 5`, `"format": 6`), Options{}, ErrFormat, "format 6, written by a newer"},
-		{"newer format with unknown fields", content(identityFile, `{"format": 7, "nodes": []}`), Options{}, ErrFormat, "format 7"},
+		{
+			"newer format with unknown fields", content(identityFile, `{"format": 7, "nodes": []}`), Options{},
+			ErrFormat, "format 7",
+		},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
 		{"shard count mismatch", valid, Options{Shards: 3}, ErrShardCount, "has 2, but 3 were requested"},
 		{"unrelated directory", content("photo.jpg", "x"), Options{}, ErrNotDataDir, `"photo.jpg"`},
 		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
-		{"truncated identity", content(identityFile, `{"format": 5, "cluster_id": "`), Options{}, kv.ErrCorruption, "JSON"},
+		{
+			"truncated identity", content(identityFile, `{"format": 5, "cluster_id": "`), Options{},
+			kv.ErrCorruption, "JSON",
+		},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
 		{"bad cluster id", edit(`"cluster_id": "`, `"cluster_id": "x`), Options{}, kv.ErrCorruption, "cluster_id"},
 		{"bad timeline", edit(`"timeline": "`, `"timeline": "x`), Options{}, kv.ErrCorruption, "timeline"},
 		{"short token key", edit(`"token_key": "`, `"token_key": "AAAA`), Options{}, kv.ErrCorruption, "token_key"},
 		{"no shards", edit(`"shards": 2`, `"shards": 0`), Options{}, kv.ErrCorruption, "shards"},
-		{"shards as text", edit(`"shards": 2`, `"shards": "2"`), Options{}, kv.ErrCorruption, "shards has the wrong type"},
+		{
+			"shards as text", edit(`"shards": 2`, `"shards": "2"`), Options{}, kv.ErrCorruption,
+			"shards has the wrong type",
+		},
 		{"trailing data", edit("\n}\n", "\n}\n{}"), Options{}, kv.ErrCorruption, "JSON"},
 		{"read-only, empty", func(*testing.T, string) {}, Options{ReadOnly: true}, ErrNotExist, "lianad start"},
 		{"too many shards", valid, Options{Shards: MaxShards + 1}, nil, "4096"},
@@ -288,7 +300,8 @@ func TestKilledProcessReleasesLock(t *testing.T) {
 	}
 	_ = cmd.Wait()
 	reader := mustOpen(t, path, Options{ReadOnly: true})
-	if _, err := Open(path, Options{}); !errors.Is(err, kv.ErrLocked) || strings.Contains(err.Error(), "process "+fmt.Sprint(cmd.Process.Pid)) {
+	_, err = Open(path, Options{})
+	if !errors.Is(err, kv.ErrLocked) || strings.Contains(err.Error(), "process "+fmt.Sprint(cmd.Process.Pid)) {
 		t.Errorf("got %v, want ErrLocked without the stale process ID", err)
 	}
 	mustClose(t, reader)
@@ -314,7 +327,8 @@ func FuzzDecodeIdentity(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := decodeIdentity(again); err != nil || !got.Created.Equal(id.Created) || got.Timeline != id.Timeline {
+		got, err := decodeIdentity(again)
+		if err != nil || !got.Created.Equal(id.Created) || got.Timeline != id.Timeline {
 			t.Fatalf("%+v became %+v, %v", id, got, err)
 		}
 	})

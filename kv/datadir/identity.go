@@ -149,9 +149,11 @@ func (r identityJSON) identity() (Identity, error) {
 	case err != nil || len(r.Timeline) != 16:
 		return Identity{}, kv.Corruptionf("identity file: field timeline is not 16 hexadecimal digits")
 	case len(r.TokenKey) != tokenKeyBytes:
-		return Identity{}, kv.Corruptionf("identity file: token_key has %d bytes, expected %d", len(r.TokenKey), tokenKeyBytes)
+		return Identity{}, kv.Corruptionf("identity file: token_key has %d bytes, expected %d",
+			len(r.TokenKey), tokenKeyBytes)
 	case r.Shards < 1 || r.Shards > MaxShards:
-		return Identity{}, kv.Corruptionf("identity file: number of shards is %d, expected 1 to %d", r.Shards, MaxShards)
+		return Identity{}, kv.Corruptionf("identity file: number of shards is %d, expected 1 to %d",
+			r.Shards, MaxShards)
 	case r.Created.IsZero():
 		return Identity{}, kv.Corruptionf("identity file: field created is missing")
 	}

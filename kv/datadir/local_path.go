@@ -19,7 +19,8 @@ var scpPrefix = regexp.MustCompile(`^[^/@]+@[^/:]+:`)
 // no part of the path except the URL scheme, because a URL can contain credentials.
 func CheckLocalPath(name, path string) error {
 	if scpPrefix.MatchString(path) {
-		return fmt.Errorf("%s: remote user@host: paths are not supported: use a path on a local or mounted file system (prefix a local name with ./)", name)
+		return fmt.Errorf("%s: remote user@host: paths are not supported: "+
+			"use a path on a local or mounted file system (prefix a local name with ./)", name)
 	}
 	match := urlPrefix.FindStringSubmatch(path)
 	if match == nil {

@@ -57,7 +57,9 @@ func (k Keys) CheckEntries(view kv.Reader, slot uint16, report func(error), chec
 
 // RequireEntry passes an error to report if the stored queue of slot lacks an entry. what describes
 // the row that needs the entry. RequireEntry returns only read errors.
-func (k Keys) RequireEntry(view kv.Reader, slot uint16, time int64, name []byte, what string, report func(error)) error {
+func (k Keys) RequireEntry(
+	view kv.Reader, slot uint16, time int64, name []byte, what string, report func(error),
+) error {
 	_, err := view.Get(nil, k.appendKey(nil, slot, time, name))
 	if errors.Is(err, kv.ErrNotFound) {
 		report(fmt.Errorf("slot %d: %s has no expiry queue entry with time %d", slot, what, time))

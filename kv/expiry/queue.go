@@ -54,7 +54,8 @@ type write struct {
 // and Sweep call expired for each entry that they remove. It must not modify the Queue.
 func Open(keys Keys, view kv.Reader, expired EntryFunc) (*Queue, error) {
 	if keys.Prefix == nil || keys.EndSlot <= keys.FirstSlot {
-		return nil, fmt.Errorf("the key prefix is nil or the slot range [%d, %d) is empty", keys.FirstSlot, keys.EndSlot)
+		return nil, fmt.Errorf("the key prefix is nil or the slot range [%d, %d) is empty",
+			keys.FirstSlot, keys.EndSlot)
 	}
 	q := &Queue{
 		keys: keys, view: view, expired: expired,

@@ -17,7 +17,9 @@ func TestSorterMatchesStableSort(t *testing.T) {
 		for _, n := range []int{0, 1, min(10_000, 20*runBytes), 17} {
 			want := make([]Record, n)
 			for i := range want {
-				want[i] = Record{Key: Key{rng.Uint64N(3) << 62, rng.Uint64() >> rng.UintN(128), rng.Uint64N(4)}, Value: uint64(i)}
+				want[i] = Record{
+					Key: Key{rng.Uint64N(3) << 62, rng.Uint64() >> rng.UintN(128), rng.Uint64N(4)}, Value: uint64(i),
+				}
 				if rng.IntN(20) == 0 {
 					want[i].Data = bytes.Repeat([]byte{byte(i)}, MaxData>>rng.UintN(12))
 				}

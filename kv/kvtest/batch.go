@@ -40,7 +40,8 @@ func testBatch(t *testing.T, open New) {
 			must(t, b.Set(a, make([]byte, 1000)))
 			must(t, b.Delete(a))
 			if b.Count() != 2 || b.Len() < before+1000 {
-				t.Errorf("batch after Set and Delete: got Count = %d and Len = %d, want Count = 2 and Len >= %d", b.Count(), b.Len(), before+1000)
+				t.Errorf("batch after Set and Delete: got Count = %d and Len = %d, want Count = 2 and Len >= %d",
+					b.Count(), b.Len(), before+1000)
 			}
 			must(t, b.Close())
 		},

@@ -82,12 +82,14 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 		}
 		n := binary.BigEndian.Uint64(v)
 		if count > 0 && n != number {
-			return 0, fmt.Errorf("scan saw values from batches %d and %d, want values from only one (batches must commit atomically)", number, n)
+			return 0, fmt.Errorf("scan saw values from batches %d and %d, "+
+				"want values from only one (batches must commit atomically)", number, n)
 		}
 		count, number = count+1, n
 	}
 	if count != keys || number < last {
-		return 0, fmt.Errorf("scan during concurrent writes: got %d keys written by batch %d, want %d keys written by batch %d or later", count, number, keys, last)
+		return 0, fmt.Errorf("scan during concurrent writes: got %d keys written by batch %d, "+
+			"want %d keys written by batch %d or later", count, number, keys, last)
 	}
 	return number, it.Error()
 }
@@ -115,7 +117,8 @@ func manyWriters(t *testing.T, s kv.Store) {
 	}
 	wg.Wait()
 	if got := len(get(t, s, "log")) - 1; got != writers*each {
-		t.Errorf("Get after concurrent merges returned a value with %d appended bytes, want %d (one per Merge call)", got, writers*each)
+		t.Errorf("Get after concurrent merges returned a value with %d appended bytes, want %d (one per Merge call)",
+			got, writers*each)
 	}
 	it, err := s.NewIter(kv.PrefixSpan([]byte("k")))
 	must(t, err)

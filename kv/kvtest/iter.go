@@ -79,7 +79,8 @@ func iterStep(t *testing.T, it kv.Iterator, step string) string {
 		t.Fatalf("unknown iterator call %q in the test script", step)
 	}
 	if ok != (it.Key() != nil) {
-		t.Errorf("iterator call %q: got %v with key %q, want true with a non-nil key or false with a nil key", step, ok, it.Key())
+		t.Errorf("iterator call %q: got %v with key %q, want true with a non-nil key or false with a nil key",
+			step, ok, it.Key())
 	}
 	if !ok {
 		return "."
@@ -144,7 +145,8 @@ func iterOwnsBounds(t *testing.T, s kv.Store) {
 	must(t, err)
 	lower[0], upper[0] = 'z', 'z'
 	if !it.SeekGE(seek) {
-		t.Fatal("SeekGE(b) after the caller modified the slices passed to NewIter: got false, want true (NewIter must copy its bounds)")
+		t.Fatal("SeekGE(b) after the caller modified the slices passed to NewIter: got false, " +
+			"want true (NewIter must copy its bounds)")
 	}
 	seek[0] = 'z'
 	if string(it.Key()) != "b" {

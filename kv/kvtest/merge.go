@@ -50,7 +50,9 @@ func testMerge(t *testing.T, open New) {
 					k, v, _ := strings.Cut(kv, "=")
 					wantGet(t, s, k, v)
 				}
-				write(t, s, func(b kv.Batch) { must(t, b.DeleteRange(kv.Span{Lower: []byte("c"), Upper: []byte("o")})) })
+				write(t, s, func(b kv.Batch) {
+					must(t, b.DeleteRange(kv.Span{Lower: []byte("c"), Upper: []byte("o")}))
+				})
 				pause(t, s)
 				merge(t, s, "none", "o9")
 				wantPairs(t, s, kv.Span{}, "base=vB123 none=v9 replaced=vC2")
@@ -112,7 +114,8 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 		snaps, want = append(snaps, snap), append(want, get(t, snap, "a"))
 	}
 	if got := strings.Join(want, " "); got != "v0 v01 v012 <absent> v4 v45" {
-		t.Fatalf("values read from successive snapshots before Flush: got %q, want %q", got, "v0 v01 v012 <absent> v4 v45")
+		t.Fatalf("values read from successive snapshots before Flush: got %q, want %q",
+			got, "v0 v01 v012 <absent> v4 v45")
 	}
 	for range 2 {
 		must(t, s.Flush())

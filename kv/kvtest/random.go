@@ -206,7 +206,8 @@ func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 			v, err := it.Value()
 			must(r.T, err)
 			if string(it.Key()) != keys[at] || string(v) != model[keys[at]] {
-				r.Errorf("iterator %s in span %q returned %q=%q, want %q=%q", what, span, it.Key(), v, keys[at], model[keys[at]])
+				r.Errorf("iterator %s in span %q returned %q=%q, want %q=%q",
+					what, span, it.Key(), v, keys[at], model[keys[at]])
 			}
 		} else {
 			at = -1

@@ -16,7 +16,8 @@ func testRead(t *testing.T, open New) {
 			dst, err := s.Get([]byte("dst"), []byte("a"))
 			wantErr(t, "get", err, kv.ErrNotFound)
 			if string(dst) != "dst" {
-				t.Errorf("Get of an absent key returned buffer %q, want %q (the caller's buffer, unchanged)", dst, "dst")
+				t.Errorf("Get of an absent key returned buffer %q, want %q (the caller's buffer, unchanged)",
+					dst, "dst")
 			}
 		},
 		"GetAppendsToDst": func(t *testing.T, s kv.Store) {
@@ -67,7 +68,10 @@ func testRead(t *testing.T, open New) {
 }
 
 func testBinaryKeys(t *testing.T, s kv.Store) {
-	keys := []string{"\x00", "\x00\x00", "\x00\xff", "a", "a\x00", "a\x00b", "a\xff", "b", "\xfe\xff", "\xff", "\xff\x00", "\xff\xff"}
+	keys := []string{
+		"\x00", "\x00\x00", "\x00\xff", "a", "a\x00", "a\x00b", "a\xff", "b", "\xfe\xff", "\xff",
+		"\xff\x00", "\xff\xff",
+	}
 	for i := len(keys) - 1; i >= 0; i-- {
 		set(t, s, keys[i], fmt.Sprint(i))
 	}

@@ -77,18 +77,31 @@ func testReplaceSpans(t *testing.T, open New) {
 		want  string
 		err   error
 	}{
-		"Both":            {both, []kv.Row{row("y"), row("a")}, "cm", "a=w c=w f=v m=w y=w z=v", nil},
-		"NoContent":       {both, nil, "", "a=v f=v z=v", nil},
-		"NoLocal":         {kv.SpanSet{Data: data}, nil, "e", "a=v e=w f=v l=v m=v z=v", nil},
-		"EmptyData":       {kv.SpanSet{Data: span("c", "c"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
-		"InvertedData":    {kv.SpanSet{Data: span("q", "p"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
-		"EmptyLocal":      {kv.SpanSet{Data: data, Local: []kv.Span{span("l", "l")}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
-		"NoKeyInLocal":    {kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("\x00")}}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil},
-		"NoKeyInData":     {kv.SpanSet{Data: kv.Span{Upper: []byte("\x00")}, Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil},
-		"Everything":      {kv.SpanSet{}, nil, "k", "k=w", nil},
-		"FromTheStart":    {kv.SpanSet{Data: kv.Span{Upper: []byte("d")}}, nil, "b", "b=w d=v f=v l=v m=v z=v", nil},
-		"ToTheEnd":        {kv.SpanSet{Data: span("f", "")}, nil, "g", "a=v c=v d=v g=w", nil},
-		"LocalFromStart":  {kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("b")}}}, nil, "", "f=v l=v m=v z=v", nil},
+		"Both":      {both, []kv.Row{row("y"), row("a")}, "cm", "a=w c=w f=v m=w y=w z=v", nil},
+		"NoContent": {both, nil, "", "a=v f=v z=v", nil},
+		"NoLocal":   {kv.SpanSet{Data: data}, nil, "e", "a=v e=w f=v l=v m=v z=v", nil},
+		"EmptyData": {
+			kv.SpanSet{Data: span("c", "c"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil,
+		},
+		"InvertedData": {
+			kv.SpanSet{Data: span("q", "p"), Local: []kv.Span{local}}, nil, "m", "a=v c=v d=v f=v m=w z=v", nil,
+		},
+		"EmptyLocal": {
+			kv.SpanSet{Data: data, Local: []kv.Span{span("l", "l")}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil,
+		},
+		"NoKeyInLocal": {
+			kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("\x00")}}}, nil, "c", "a=v c=w f=v l=v m=v z=v", nil,
+		},
+		"NoKeyInData": {
+			kv.SpanSet{Data: kv.Span{Upper: []byte("\x00")}, Local: []kv.Span{local}}, nil, "m",
+			"a=v c=v d=v f=v m=w z=v", nil,
+		},
+		"Everything":   {kv.SpanSet{}, nil, "k", "k=w", nil},
+		"FromTheStart": {kv.SpanSet{Data: kv.Span{Upper: []byte("d")}}, nil, "b", "b=w d=v f=v l=v m=v z=v", nil},
+		"ToTheEnd":     {kv.SpanSet{Data: span("f", "")}, nil, "g", "a=v c=v d=v g=w", nil},
+		"LocalFromStart": {
+			kv.SpanSet{Data: data, Local: []kv.Span{{Upper: []byte("b")}}}, nil, "", "f=v l=v m=v z=v", nil,
+		},
 		"LocalToTheEnd":   {kv.SpanSet{Data: data, Local: []kv.Span{span("m", "")}}, nil, "", "a=v f=v l=v", nil},
 		"LocalBeforeData": {kv.SpanSet{Data: local, Local: []kv.Span{data}}, nil, "mc", "a=v c=w f=v m=w z=v", nil},
 		"OutsideSpans":    {both, nil, "cg", "", kv.ErrReplacementKey},
@@ -142,7 +155,8 @@ func replaceMerges(t *testing.T, s kv.Store) {
 		must(t, b.DeleteRange(span("e", "z")))
 		must(t, b.Merge([]byte("m"), []byte("o2")))
 	})
-	must(t, replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "c", "v7", "m", "v8"))
+	must(t,
+		replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "c", "v7", "m", "v8"))
 	write(t, s, func(b kv.Batch) {
 		must(t, b.Merge([]byte("c"), []byte("o9")))
 		must(t, b.Merge([]byte("d"), []byte("o9")))
@@ -194,7 +208,8 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 		}
 		must(t, it.Error())
 		if got != "acdlmz" {
-			t.Errorf("%s opened before Replace returned keys %q, want %q (the keys from before Replace)", what, got, "acdlmz")
+			t.Errorf("%s opened before Replace returned keys %q, want %q (the keys from before Replace)",
+				what, got, "acdlmz")
 		}
 		must(t, it.Close())
 	}
@@ -230,8 +245,9 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 	}()
 	for i := range replacements {
 		text := fmt.Sprint(i)
-		must(t, replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("h", "i")}}, []kv.Row{row("b" + text)},
-			"c"+text, text, "d", text, "h"+text, text))
+		must(t,
+			replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("h", "i")}}, []kv.Row{row("b" + text)},
+				"c"+text, text, "d", text, "h"+text, text))
 		wantGet(t, s, "d", text)
 	}
 	must(t, <-done)

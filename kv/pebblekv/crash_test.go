@@ -158,7 +158,8 @@ func (r *crashRun) write() {
 func (r *crashRun) check(durable uint64) {
 	got := lastBatch(r.T, r.s.Get)
 	if got < r.synced || got < durable || got > r.n {
-		r.Fatalf("seed %d: reopened at batch %d; synced %d, durable %d, committed %d", r.seed, got, r.synced, durable, r.n)
+		r.Fatalf("seed %d: reopened at batch %d; synced %d, durable %d, committed %d",
+			r.seed, got, r.synced, durable, r.n)
 	}
 	if d := lastBatch(r.T, r.s.GetDurable); d > got {
 		r.Errorf("seed %d: durable %d is ahead of %d", r.seed, d, got)

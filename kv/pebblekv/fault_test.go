@@ -126,7 +126,9 @@ func TestFailedReadIsNotErrNotFound(t *testing.T) {
 	if err := errors.Join(setOne(s, "a", kv.NoSync), s.Flush(), s.Close()); err != nil {
 		t.Fatal(err)
 	}
-	s = mustOpen(t, Options{FS: failingFS(fs, &on, func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileReadAt })})
+	s = mustOpen(t, Options{
+		FS: failingFS(fs, &on, func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileReadAt }),
+	})
 	on.Store(true)
 	for name, get := range map[string]func(dst, key []byte) ([]byte, error){"get": s.Get, "get durable": s.GetDurable} {
 		if _, err := get(nil, []byte("a")); !errors.Is(err, errorfs.ErrInjected) || errors.Is(err, kv.ErrNotFound) {
@@ -164,7 +166,9 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 	}
 	var on atomic.Bool
 	var f faultRecorder
-	s := mustOpen(t, Options{Profile: Log, FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".log")), OnFault: f.add})
+	s := mustOpen(t, Options{
+		Profile: Log, FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".log")), OnFault: f.add,
+	})
 	on.Store(true)
 	func() {
 		defer func() {
@@ -178,7 +182,9 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 		t.Errorf("OnFault received %v, want ErrFatal wrapping the injected error", f.errs)
 	}
 	_, getErr := s.Get(nil, []byte("a"))
-	for what, err := range map[string]error{"get": getErr, "commit": setOne(s, "b", kv.Sync), "flush": s.Flush(), "close": s.Close()} {
+	for what, err := range map[string]error{
+		"get": getErr, "commit": setOne(s, "b", kv.Sync), "flush": s.Flush(), "close": s.Close(),
+	} {
 		if !errors.Is(err, ErrFatal) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -207,7 +213,8 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 			return nil
 		}))
 		l := &faultRun{script: script{uint64(i)}, opts: Options{
-			Profile: Profile((i/4 + first) % 2), Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: injected, OnFault: f.add,
+			Profile: Profile((i/4 + first) % 2), Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: injected,
+			OnFault: f.add,
 		}}
 		done := make(chan struct{})
 		go func() {
@@ -320,7 +327,9 @@ func TestFailedSyncWithoutWALIsFatal(t *testing.T) {
 func TestCloseReportsUnsavedBatches(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		var on atomic.Bool
-		s := mustOpen(t, Options{FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".sst")), MemTableBytes: minMemTable})
+		s := mustOpen(t, Options{
+			FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".sst")), MemTableBytes: minMemTable,
+		})
 		on.Store(true)
 		for i := 0; i == 0 || full && !s.isFull(); i++ {
 			if err := setOne(s, fmt.Sprintf("%1000d", i), kv.NoSync); err != nil {

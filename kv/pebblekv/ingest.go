@@ -55,5 +55,6 @@ func (s *Store) createTable(path string) (*sstable.Writer, error) {
 		return nil, err
 	}
 	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: bytesPerSync})
-	return sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.options.MakeWriterOptions(6, s.db.TableFormat())), nil
+	return sstable.NewWriter(objstorageprovider.NewFileWritable(f),
+		s.options.MakeWriterOptions(6, s.db.TableFormat())), nil
 }

@@ -135,7 +135,8 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 	}
 	combined, err := f.Combine(key, operands)
 	if err == nil && !f.IsOperand(combined) {
-		err = kv.Corruptionf("merger %s: Combine merged %d operands, but IsOperand rejects the result", f.Name, len(operands))
+		err = kv.Corruptionf("merger %s: Combine merged %d operands, but IsOperand rejects the result",
+			f.Name, len(operands))
 	}
 	return combined, err
 }
@@ -143,7 +144,8 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
 	v, err := f.Fold(key, unescape(base), operands)
 	if err == nil && (f.IsOperand(v) || isChain(v)) {
-		err = kv.Corruptionf("merger %s: Fold applied %d merge operands, but did not return a fully merged value", f.Name, len(operands))
+		err = kv.Corruptionf("merger %s: Fold applied %d merge operands, but did not return a fully merged value",
+			f.Name, len(operands))
 	}
 	return v, err
 }

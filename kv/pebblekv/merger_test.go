@@ -100,7 +100,9 @@ func TestFoldInGroups(t *testing.T) {
 
 // mergeAll merges the entries in spans, which are ordered oldest first. It uses MergeNewer if newer
 // is set and MergeOlder otherwise.
-func mergeAll(t *testing.T, merge func(key, value []byte) (pebble.ValueMerger, error), spans []string, newer, complete bool) string {
+func mergeAll(
+	t *testing.T, merge func(key, value []byte) (pebble.ValueMerger, error), spans []string, newer, complete bool,
+) string {
 	t.Helper()
 	if !newer {
 		spans = slices.Clone(spans)

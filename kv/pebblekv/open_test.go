@@ -64,7 +64,9 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 			t.Errorf("%s: %v", key, err)
 		}
 	}
-	for what, err := range map[string]error{"commit": setOne(s, "c", kv.Sync), "flush": s.Flush(), "compact": s.Compact(kv.Span{})} {
+	for what, err := range map[string]error{
+		"commit": setOne(s, "c", kv.Sync), "flush": s.Flush(), "compact": s.Compact(kv.Span{}),
+	} {
 		if !errors.Is(err, pebble.ErrReadOnly) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -104,7 +106,8 @@ func TestOpenRejectsInvalidOptions(t *testing.T) {
 // TestFormat pins Pebble's format version. Raising it prevents downgrades.
 func TestFormat(t *testing.T) {
 	s := mustOpen(t, Options{FS: pebbletest.NewCrashFS().FS()})
-	if v := s.db.FormatMajorVersion(); v != pebble.FormatTableFormatV6 || uint64(v) != 21 || v < pebble.FormatVirtualSSTables {
+	v := s.db.FormatMajorVersion()
+	if v != pebble.FormatTableFormatV6 || uint64(v) != 21 || v < pebble.FormatVirtualSSTables {
 		t.Errorf("format version = %d, want 21", v)
 	}
 	if err := s.Close(); err != nil {
@@ -133,7 +136,8 @@ func TestOnFlushFollowsTheDurableState(t *testing.T) {
 	close(ready)
 	put := func(n int) {
 		b := s.NewBatch()
-		err := errors.Join(b.Set([]byte("n"), fmt.Append(nil, n)), b.Set([]byte("fill"), make([]byte, 2000)), b.Commit(kv.NoSync), b.Close())
+		err := errors.Join(b.Set([]byte("n"), fmt.Append(nil, n)), b.Set([]byte("fill"), make([]byte, 2000)),
+			b.Commit(kv.NoSync), b.Close())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -237,7 +241,8 @@ func TestOpenOnFullDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 			b := s.NewBatch()
-			if err := errors.Join(b.Set([]byte("k"), []byte("v")), b.Commit(kv.Sync), b.Close(), s.Close()); err != nil {
+			err = errors.Join(b.Set([]byte("k"), []byte("v")), b.Commit(kv.Sync), b.Close(), s.Close())
+			if err != nil {
 				t.Fatal(err)
 			}
 			full := pebbletest.HookedFS(func(path string) error {

@@ -99,7 +99,8 @@ func (o Options) withDefaults() (Options, error) {
 		o.MemTableBytes = 32 << 20
 	}
 	if o.MemTableBytes < minMemTable || o.MemTableBytes > maxMemTable {
-		return o, fmt.Errorf("pebblekv: MemTableBytes is %d, must be %d to %d", o.MemTableBytes, minMemTable, maxMemTable)
+		return o, fmt.Errorf("pebblekv: MemTableBytes is %d, must be %d to %d",
+			o.MemTableBytes, minMemTable, maxMemTable)
 	}
 	if o.CacheBytes < 0 {
 		return o, fmt.Errorf("pebblekv: CacheBytes is %d, must not be negative", o.CacheBytes)

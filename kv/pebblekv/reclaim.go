@@ -94,7 +94,9 @@ func (s *Store) reclaimStep(ctx context.Context, lower []byte) (upper []byte, er
 
 // checkCompactionSpace returns errNoSpace if compacting [lower, upper] may write more than budget
 // bytes. A compaction frees its inputs only when it ends, and a full disk is fatal to the WAL.
-func (s *Store) checkCompactionSpace(ctx context.Context, levels [][]pebble.SSTableInfo, lower, upper []byte, budget uint64) error {
+func (s *Store) checkCompactionSpace(
+	ctx context.Context, levels [][]pebble.SSTableInfo, lower, upper []byte, budget uint64,
+) error {
 	// A compaction reads every overlapping table in full, so the affected key range widens at each level.
 	var input uint64
 	for _, level := range levels {

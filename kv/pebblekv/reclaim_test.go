@@ -23,7 +23,8 @@ func overwriteAll(t *testing.T, s *Store, size int) {
 		value := make([]byte, size)
 		rand.Read(value)
 		b := s.NewBatch()
-		if err := errors.Join(b.Set(fmt.Appendf(nil, "key%04d", i), value), b.Commit(kv.NoSync), b.Close()); err != nil {
+		err := errors.Join(b.Set(fmt.Appendf(nil, "key%04d", i), value), b.Commit(kv.NoSync), b.Close())
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -71,7 +72,8 @@ func TestReclaimOnASmallDisk(t *testing.T) {
 
 func TestShrinkWALFreesRecycledLogs(t *testing.T) {
 	dir := t.TempDir()
-	s, err := Open(dir, Options{Profile: Log, MemTableBytes: 1 << 20, FS: vfs.Default}) // Setting FS disables zero filling.
+	// Setting FS disables zero filling.
+	s, err := Open(dir, Options{Profile: Log, MemTableBytes: 1 << 20, FS: vfs.Default})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +109,8 @@ func TestTruncatedLogIsFreed(t *testing.T) {
 		value := make([]byte, entryBytes)
 		rand.Read(value)
 		b := s.NewBatch()
-		err := errors.Join(b.Set([]byte{1, i + 1}, value), b.DeleteRange(kv.Span{Lower: []byte{1, i}, Upper: []byte{1, i + 1}}))
+		err := errors.Join(b.Set([]byte{1, i + 1}, value),
+			b.DeleteRange(kv.Span{Lower: []byte{1, i}, Upper: []byte{1, i + 1}}))
 		if err := errors.Join(err, b.Commit(kv.NoSync), b.Close(), s.Flush()); err != nil {
 			t.Fatal(err)
 		}

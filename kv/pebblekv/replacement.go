@@ -51,7 +51,8 @@ func (s *Store) Replace(spans kv.SpanSet) (kv.Replacement, error) {
 		return nil, fmt.Errorf("pebblekv: replacement: %w", err)
 	}
 	return &replacement{
-		s: s, spans: spans, validator: kv.NewReplacementValidator(spans), dir: dir, span: -1, hasTable: make([]bool, 1+len(spans.Local)),
+		s: s, spans: spans, validator: kv.NewReplacementValidator(spans), dir: dir, span: -1,
+		hasTable: make([]bool, 1+len(spans.Local)),
 	}, nil
 }
 
@@ -172,7 +173,8 @@ func (s *Store) checkExciseBounds(lower, upper []byte) error {
 	if err = markCorruption(err); !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
-	err = fmt.Errorf("%w: cannot replace keys %x to %x because an SSTable at the boundary of that range is corrupt: %w", ErrFatal, lower, upper, err)
+	err = fmt.Errorf("%w: cannot replace keys %x to %x because an SSTable at the boundary of that range is corrupt: %w",
+		ErrFatal, lower, upper, err)
 	s.events.reportFatal(err)
 	return err
 }

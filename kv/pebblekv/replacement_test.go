@@ -29,7 +29,9 @@ var (
 	testRows = []kv.Row{{Key: []byte("k0"), Value: []byte("new")}, {Key: []byte("k7"), Value: []byte("new")}}
 
 	oldContent = map[string]string{"k0": "v", "k1": "v", "k2": "v", "k4": "v", "k5": "v", "k6": "v"}
-	newContent = map[string]string{"k0": "new", "k2": "new", "k3": "new", "k4": "v", "k50": "new", "k6": "v", "k7": "new"}
+	newContent = map[string]string{
+		"k0": "new", "k2": "new", "k3": "new", "k4": "v", "k50": "new", "k6": "v", "k7": "new",
+	}
 )
 
 func fillOld(t *testing.T, s *Store, from, to string, sync kv.Durability) {
@@ -172,7 +174,8 @@ func TestReplacementIsAtomicAcrossCrashes(t *testing.T) {
 				}
 			}
 			if replaced == 0 || replaced == len(images) || len(images) < 20 {
-				t.Errorf("%d of %d images contain the replacement, want some but not all of at least 20", replaced, len(images))
+				t.Errorf("%d of %d images contain the replacement, want some but not all of at least 20",
+					replaced, len(images))
 			}
 		})
 	}
@@ -205,7 +208,8 @@ func TestFailedReplacementChangesNothing(t *testing.T) {
 		var on atomic.Bool
 		var n atomic.Int64
 		s := mustOpen(t, Options{Merger: kvtest.Merger(), FS: failingFS(fs, &on, func(op errorfs.Op) bool {
-			return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && len(op.Path) > 14 && op.Path[:14] == "store.incoming" && n.Add(1) == i+1
+			return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && len(op.Path) > 14 &&
+				op.Path[:14] == "store.incoming" && n.Add(1) == i+1
 		})})
 		fillOld(t, s, "", "z", kv.NoSync)
 		on.Store(true)
@@ -253,7 +257,9 @@ func TestCorruptionAtExciseBoundIsFatal(t *testing.T) {
 	if !inSubprocess(t) {
 		return
 	}
-	for at, fatal := range map[int]bool{100: false, 300: false, 499: true, 500: true, 600: false, 700: true, 900: false} {
+	for at, fatal := range map[int]bool{
+		100: false, 300: false, 499: true, 500: true, 600: false, 700: true, 900: false,
+	} {
 		dir := t.TempDir()
 		key := func(i int) []byte { return fmt.Appendf(nil, "key %03d", i) }
 		random := rand.NewChaCha8([32]byte{})
@@ -286,7 +292,8 @@ func TestCorruptionAtExciseBoundIsFatal(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = r.Commit(nil)
-		if errors.Is(err, ErrFatal) != fatal || errors.Is(err, kv.ErrCorruption) != fatal || f.contains(ErrFatal) != fatal || !fatal && err != nil {
+		if errors.Is(err, ErrFatal) != fatal || errors.Is(err, kv.ErrCorruption) != fatal ||
+			f.contains(ErrFatal) != fatal || !fatal && err != nil {
 			t.Errorf("corrupt key %d: unexpected result of Commit: %v", at, err)
 		}
 		if err := errors.Join(r.Close(), s.Close()); (err != nil) != fatal {
@@ -324,7 +331,8 @@ func TestReplacementEscapesMagicPrefix(t *testing.T) {
 	r, err := s.Replace(testSpans)
 	noError(t, err)
 	value := []byte(escapeMagic + "x")
-	noError(t, errors.Join(r.Set([]byte("k1"), value), r.Commit([]kv.Row{{Key: []byte("k0"), Value: value}}), r.Close()))
+	noError(t,
+		errors.Join(r.Set([]byte("k1"), value), r.Commit([]kv.Row{{Key: []byte("k0"), Value: value}}), r.Close()))
 	if got := readContent(t, s); got["k0"] != string(value) || got["k1"] != string(value) {
 		t.Errorf("got %q, want %q for both keys", got, value)
 	}

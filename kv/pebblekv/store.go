@@ -65,7 +65,8 @@ func Open(dir string, opts Options) (*Store, error) {
 		snaps:     make(map[*snapshot]struct{}),
 	}
 	s.merger = newMergeAdapter(opts.Merger, func(key []byte, err error) {
-		s.log.Error("cannot apply merge operands; reads of this key will fail", "key", fmt.Sprintf("%x", key), "err", err)
+		s.log.Error("cannot apply merge operands; reads of this key will fail", "key",
+			fmt.Sprintf("%x", key), "err", err)
 	})
 	s.events = newEvents(s.log, s.gate, opts)
 	s.fs, s.fsCloser = newFS(opts.FS, opts.Profile == Log && opts.FS == nil, s.events)
@@ -269,7 +270,8 @@ func (s *Store) EstimateDiskUsage(span kv.Span) (uint64, error) {
 	}
 	n, err := s.db.EstimateDiskUsage(lower, upper)
 	if err != nil {
-		return 0, fmt.Errorf("pebblekv: disk usage of %x..%x in %s: %w", span.Lower, span.Upper, s.dir, markCorruption(err))
+		return 0, fmt.Errorf("pebblekv: disk usage of %x..%x in %s: %w",
+			span.Lower, span.Upper, s.dir, markCorruption(err))
 	}
 	return n, nil
 }
@@ -325,7 +327,8 @@ func (s *Store) Close() error {
 		n.release()
 	}
 	s.events.running.Store(false)
-	err := s.events.supervise(func() error { return errors.Join(s.flushBeforeClose(), s.db.Close()) }, func() { _ = s.release() })
+	err := s.events.supervise(func() error { return errors.Join(s.flushBeforeClose(), s.db.Close()) },
+		func() { _ = s.release() })
 	if err == nil {
 		err = s.release()
 	}
@@ -352,5 +355,6 @@ func (s *Store) flushBeforeClose() error {
 // isFull reports whether Pebble would stall a write that needs a new memtable.
 func (s *Store) isFull() bool {
 	m := s.db.Metrics()
-	return m.MemTable.Size >= maxMemTables*s.options.MemTableSize || int(m.Levels[0].Sublevels) >= s.options.L0StopWritesThreshold
+	return m.MemTable.Size >= maxMemTables*s.options.MemTableSize ||
+		int(m.Levels[0].Sublevels) >= s.options.L0StopWritesThreshold
 }

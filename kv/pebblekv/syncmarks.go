@@ -80,7 +80,8 @@ func readSyncMarks(fs vfs.FS, dir string) (m syncMarks, err error) {
 	if err != nil {
 		return m, err
 	}
-	if _, err := binary.Decode(b[min(1, len(b)):], binary.BigEndian, &m); err != nil || string(m.appendTo(nil)) != string(b) {
+	if _, err := binary.Decode(b[min(1, len(b)):], binary.BigEndian, &m); err != nil ||
+		string(m.appendTo(nil)) != string(b) {
 		return syncMarks{}, errInvalidSyncMarks
 	}
 	return m, nil
@@ -179,7 +180,8 @@ func (fs *markingFS) sync() {
 		err = file.SyncData()
 	}
 	if err != nil {
-		fs.log.Warn("cannot record the synced WAL and MANIFEST lengths in the SYNCED file; corruption of the latest writes may go undetected", "err", err)
+		fs.log.Warn("cannot record the synced WAL and MANIFEST lengths in the SYNCED file; "+
+			"corruption of the latest writes may go undetected", "err", err)
 	}
 }
 

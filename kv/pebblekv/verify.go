@@ -53,7 +53,8 @@ func TruncateWAL(e *CorruptWALError) error {
 		return err
 	}
 	dir := filepath.Dir(e.Path)
-	marks, _ := readSyncMarks(vfs.Default, dir) // If the SYNCED file is unreadable, it is rewritten with no synced lengths.
+	// If the SYNCED file is unreadable, it is rewritten with no synced lengths.
+	marks, _ := readSyncMarks(vfs.Default, dir)
 	marks[walFile] = syncMark{}
 	return writeSyncMarks(vfs.Default, dir, marks)
 }
@@ -79,7 +80,8 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 		return marks, err
 	}
 	if err != nil && desc.Exists {
-		log.Warn("the record of synced file lengths is missing or invalid; corruption of the latest writes cannot be distinguished from a torn write", "err", err)
+		log.Warn("the record of synced file lengths is missing or invalid; "+
+			"corruption of the latest writes cannot be distinguished from a torn write", "err", err)
 	}
 	if _, current, _ := parseRecordFile(fs.PathBase(desc.ManifestFilename)); current != marks[manifestFile].FileNumber {
 		marks[manifestFile] = syncMark{} // a crash interrupted the switch to a new MANIFEST

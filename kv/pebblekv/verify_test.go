@@ -30,7 +30,8 @@ func killedStore(t *testing.T, profile Profile, valueSize int) string {
 	noError(t, errors.Join(setOne(s, "flushed", kv.Sync), s.Flush()))
 	for i := range 20 {
 		b := s.NewBatch()
-		noError(t, errors.Join(b.Set(fmt.Append(nil, i), bytes.Repeat([]byte("v"), valueSize)), b.Commit(kv.Sync), b.Close()))
+		noError(t,
+			errors.Join(b.Set(fmt.Append(nil, i), bytes.Repeat([]byte("v"), valueSize)), b.Commit(kv.Sync), b.Close()))
 	}
 	s.db.TestOnlyWaitForCleaning()
 	return copyDir(t, dir)
@@ -112,9 +113,15 @@ func TestOpenLogsAndAcceptsTornWrites(t *testing.T) {
 	}{
 		{"clean", "*.log", "", func(b []byte, _ int) []byte { return b }},
 		{"partial record", "*.log", "bytes=60", func(b []byte, end int) []byte { copy(b[end:], b[:60]); return b }},
-		{"blocks out of order", "*.log", "truncating", func(b []byte, end int) []byte { copy(b[8192:], b[:end]); return b }},
+		{
+			"blocks out of order", "*.log", "truncating",
+			func(b []byte, end int) []byte { copy(b[8192:], b[:end]); return b },
+		},
 		{"manifest", "MANIFEST-*", "truncating", func(b []byte, _ int) []byte { return append(b, b[:12]...) }},
-		{"marks", syncMarksFile, "synced file lengths is missing", func(b []byte, _ int) []byte { b[12] ^= 1; return b }},
+		{
+			"marks", syncMarksFile, "synced file lengths is missing",
+			func(b []byte, _ int) []byte { b[12] ^= 1; return b },
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := copyDir(t, image)
@@ -124,7 +131,8 @@ func TestOpenLogsAndAcceptsTornWrites(t *testing.T) {
 			noError(t, err)
 			_, err = s.Get(nil, []byte("19"))
 			noError(t, errors.Join(err, s.Close()))
-			if log := out.String(); !strings.Contains(log, c.warning) || c.warning == "" && strings.Contains(log, "truncating") {
+			log := out.String()
+			if !strings.Contains(log, c.warning) || c.warning == "" && strings.Contains(log, "truncating") {
 				t.Errorf("got log %q, want %q", log, c.warning)
 			}
 		})

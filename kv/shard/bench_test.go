@@ -101,7 +101,8 @@ func BenchmarkGather(b *testing.B) {
 		for _, groups := range []int{1, 4} {
 			for _, inflight := range []int{1, 2, 3} {
 				b.Run(fmt.Sprintf("callers=%d/groups=%d/flying=%d", callers, groups, inflight), func(b *testing.B) {
-					r := newTestNode(b, kvtest.NewMem(nil), slowSync{kvtest.NewMem(nil)}, func(c *NodeConfig) { c.Limits.MaxInflight = inflight })
+					r := newTestNode(b, kvtest.NewMem(nil), slowSync{kvtest.NewMem(nil)},
+						func(c *NodeConfig) { c.Limits.MaxInflight = inflight })
 					benchPropose(b, r.start(1), groups, callers)
 				})
 			}

@@ -43,9 +43,11 @@ func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
 	start, before := time.Now(), w.done.Load()
 	tc.isolate(false, 3)
 	eventuallyIn(t, 2*time.Minute, "the follower to catch up under load", func() bool {
-		return lagging.Status().SnapshotsInstalled > 0 && lagging.Status().Applied+maxPromoteLag/4 > tc.leader().Status().Applied
+		return lagging.Status().SnapshotsInstalled > 0 &&
+			lagging.Status().Applied+maxPromoteLag/4 > tc.leader().Status().Applied
 	})
-	t.Logf("caught up in %v under %d writes, with %d transfers", time.Since(start), w.done.Load()-before, lagging.Status().SnapshotsInstalled)
+	t.Logf("caught up in %v under %d writes, with %d transfers",
+		time.Since(start), w.done.Load()-before, lagging.Status().SnapshotsInstalled)
 	if got := lagging.Status().SnapshotsInstalled; got > 2 {
 		t.Errorf("installed %d snapshots, want at most 2", got)
 	}
@@ -144,7 +146,10 @@ func TestNewReplicaReplaysShortLog(t *testing.T) {
 // The leader truncates its log while its last entry is unreplicated. To send that entry, Raft needs
 // the term of the previous one. Without it, Raft would send useless snapshots forever.
 func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
-	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c); c.PeerHeartbeat = 300 * time.Millisecond }).bootstrap()
+	tc := newCluster(t, 3, func(c *NodeConfig) {
+		keepOneEntry(c)
+		c.PeerHeartbeat = 300 * time.Millisecond
+	}).bootstrap()
 	tc.write("a")
 	tc.waitForConvergence()
 	tc.close(tc.nodes[2]) // The quorum now needs both remaining nodes.
@@ -172,7 +177,10 @@ func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
 
 // Transferring leadership to a replica that needs a snapshot would block writes until it installs one.
 func TestTransferToLaggingReplicaIsRejected(t *testing.T) {
-	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c); c.PeerHeartbeat = 300 * time.Millisecond }).bootstrap()
+	tc := newCluster(t, 3, func(c *NodeConfig) {
+		keepOneEntry(c)
+		c.PeerHeartbeat = 300 * time.Millisecond
+	}).bootstrap()
 	tc.write("a")
 	tc.waitForConvergence()
 	tc.isolate(true, 3)
@@ -244,7 +252,10 @@ func appendUncommitted(t *testing.T, tc *testCluster, l *Shard, n int) {
 	t.Helper()
 	before := l.Status().LastLog
 	for i := range n {
-		e := logEntry{kind: kindCommands, term: l.raft().CurrentTerm(), wall: 1, commands: [][]byte{fmt.Appendf(nil, "lost%d", i)}}
+		e := logEntry{
+			kind: kindCommands, term: l.raft().CurrentTerm(), wall: 1,
+			commands: [][]byte{fmt.Appendf(nil, "lost%d", i)},
+		}
 		l.raft().Apply(e.encode(), 0)
 	}
 	eventually(t, "the entries to be stored", func() bool { return l.Status().LastLog >= before+uint64(n) })
@@ -278,7 +289,9 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 			}
 		}
 		appendUncommitted(t, tc, old, 400)
-		eventually(t, "the learner to receive divergent entries", func() bool { return tc.nodes[3].shards[1].Status().LastLog > 100 })
+		eventually(t, "the learner to receive divergent entries", func() bool {
+			return tc.nodes[3].shards[1].Status().LastLog > 100
+		})
 		eventually(t, "another leader", func() bool { return tc.leader().node.ID() != "n1" })
 		for range 40 {
 			tc.add("b")
@@ -297,7 +310,8 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 		first := []*override.Raft{tc.nodes[0].shards[1].raft(), tc.nodes[3].shards[1].raft()}
 		st := tc.leader().Status()
 		if tail := old.Status(); st.FirstLog <= tail.Applied+1 || st.LastLog >= tail.LastLog {
-			t.Fatalf("setup: the leader's log is %d to %d, and the divergent log ends at %d", st.FirstLog, st.LastLog, tail.LastLog)
+			t.Fatalf("setup: the leader's log is %d to %d, and the divergent log ends at %d",
+				st.FirstLog, st.LastLog, tail.LastLog)
 		}
 		for node := range tc.nodes {
 			tc.isolate(false, node+1)

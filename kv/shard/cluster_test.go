@@ -186,7 +186,8 @@ func (tc *testCluster) retryOnLeader(what string, do func(l *Shard) error) {
 	tc.t.Helper()
 	eventually(tc.t, what, func() bool {
 		err := do(tc.leader())
-		if err != nil && !errors.Is(err, kv.ErrNotLeader) && !errors.Is(err, kv.ErrOutcomeUnknown) && !errors.Is(err, ErrLagging) && !errors.Is(err, ErrNoQuorum) {
+		if err != nil && !errors.Is(err, kv.ErrNotLeader) && !errors.Is(err, kv.ErrOutcomeUnknown) &&
+			!errors.Is(err, ErrLagging) && !errors.Is(err, ErrNoQuorum) {
 			tc.t.Fatal(err)
 		}
 		return err == nil
@@ -318,7 +319,8 @@ func (tc *testCluster) makeLeader(to *Shard) {
 // outsiderConns returns connections from a node that is not in the cluster and is never blocked.
 func (tc *testCluster) outsiderConns(cluster string, shard uint32) *transport.Conns {
 	host := transport.NewHost(transport.Config{
-		ClusterID: cluster, Dial: func(_ context.Context, to string) (net.Conn, error) { return tc.dial("outsider", to) },
+		ClusterID: cluster,
+		Dial:      func(_ context.Context, to string) (net.Conn, error) { return tc.dial("outsider", to) },
 	})
 	tc.t.Cleanup(host.Close)
 	return host.NewConns(shard, "outsider")

@@ -118,13 +118,16 @@ func (c *NodeConfig) validate() error {
 	case c.State == nil || c.Log == nil || c.StablePath == "" && !c.InMemory:
 		return errors.New("shard: State, Log and StablePath are required")
 	case len(c.NodeID) > maxNodeID || !regexp.MustCompile(`^[A-Za-z0-9._-]*$`).MatchString(c.NodeID):
-		return fmt.Errorf("shard: node ID %q is invalid: use at most %d letters, digits, '.', '_' and '-'", c.NodeID, maxNodeID)
+		return fmt.Errorf("shard: node ID %q is invalid: use at most %d letters, digits, '.', '_' and '-'",
+			c.NodeID, maxNodeID)
 	case len(c.ClusterID) > maxClusterID:
 		return fmt.Errorf("shard: cluster ID has %d bytes; the maximum is %d", len(c.ClusterID), maxClusterID)
 	case c.Heartbeat < 10*time.Millisecond, c.PeerHeartbeat < c.Heartbeat:
-		return fmt.Errorf("shard: Heartbeat (%v) must be between 10ms and PeerHeartbeat (%v)", c.Heartbeat, c.PeerHeartbeat)
+		return fmt.Errorf("shard: Heartbeat (%v) must be between 10ms and PeerHeartbeat (%v)",
+			c.Heartbeat, c.PeerHeartbeat)
 	case l.EntryCommands < 1 || l.EntryCommands > MaxEntryCommands:
-		return fmt.Errorf("shard: Limits.EntryCommands is %d; it must be between 1 and %d", l.EntryCommands, MaxEntryCommands)
+		return fmt.Errorf("shard: Limits.EntryCommands is %d; it must be between 1 and %d",
+			l.EntryCommands, MaxEntryCommands)
 	case min(l.EntryBytes, l.MaxInflight, l.QueueCommands, l.QueueBytes) < 1,
 		l.LogBytes < 1, l.KeepBytes < 0, l.PinBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
 		return errors.New("shard: limits must not be negative, and StoreTimeout must be at least 1ms")

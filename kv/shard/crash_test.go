@@ -65,8 +65,10 @@ func (d crashDisk) open(t *testing.T) *crashNode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.node, err = OpenNode(NodeConfig{State: c.state, Log: c.log, StablePath: d.stable, Heartbeat: 10 * time.Millisecond,
-		Limits: Limits{KeepEntries: 4, LogBytes: 128 << 10}})
+	c.node, err = OpenNode(NodeConfig{
+		State: c.state, Log: c.log, StablePath: d.stable, Heartbeat: 10 * time.Millisecond,
+		Limits: Limits{KeepEntries: 4, LogBytes: 128 << 10},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +123,8 @@ func TestAcknowledgedCommandsSurvivePowerLoss(t *testing.T) {
 						return
 					}
 					acked.Add(1)
-					for h := highest.Load(); v.(int64) > h && !highest.CompareAndSwap(h, v.(int64)); h = highest.Load() {
+					for h := highest.Load(); v.(int64) > h &&
+						!highest.CompareAndSwap(h, v.(int64)); h = highest.Load() {
 					}
 				}
 			})

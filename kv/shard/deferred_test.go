@@ -31,11 +31,14 @@ func TestDeferredEntriesAreWrittenLater(t *testing.T) {
 	s.policy.maxDeferred = 3
 	want := func(value int64, written uint64) {
 		t.Helper()
-		if got, at := m.get("a"), writtenIndex(t, store); got != value || at != written || m.publishedIndex != s.applied.Index {
-			t.Fatalf("got value %d at index %d, written index %d; want value %d, written index %d", got, m.publishedIndex, at, value, written)
+		got, at := m.get("a"), writtenIndex(t, store)
+		if got != value || at != written || m.publishedIndex != s.applied.Index {
+			t.Fatalf("got value %d at index %d, written index %d; want value %d, written index %d",
+				got, m.publishedIndex, at, value, written)
 		}
 	}
-	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")}) // A configuration entry is written immediately.
+	// A configuration entry is written immediately.
+	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")})
 	want(1, 2)
 	for i := uint64(3); i <= 5; i++ {
 		s.ApplyBatch([]*raft.Log{commandLog(i, 1, "a")})
@@ -108,7 +111,8 @@ func TestFlushTimesOutOnStalledStore(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	f.set(func(f *faultyStore) { f.setWait = release })
-	if err := r.shards[1].Flush(func() { t.Error("the callback ran after the timeout") }); !errors.Is(err, kv.ErrStopped) {
+	err := r.shards[1].Flush(func() { t.Error("the callback ran after the timeout") })
+	if !errors.Is(err, kv.ErrStopped) {
 		t.Errorf("%v, want %v", err, kv.ErrStopped)
 	}
 }

@@ -73,9 +73,13 @@ func TestSlowDiskTransfersLeadership(t *testing.T) {
 	tc.waitForOtherLeader()
 	st := tc.nodes[0].shards[1].Status()
 	if st.Fault != nil || st.SlowDiskTransfers > 1 {
-		t.Errorf("got fault %v, %d transfers, disk problem %q; want no fault and at most one transfer", st.Fault, st.SlowDiskTransfers, st.DiskProblem)
+		t.Errorf("got fault %v, %d transfers, disk problem %q; want no fault and at most one transfer",
+			st.Fault, st.SlowDiskTransfers, st.DiskProblem)
 	}
-	eventually(t, "the node to report a slow disk", func() bool { tc.write("c"); return strings.Contains(tc.nodes[0].node.DiskProblem(), "slow") })
+	eventually(t, "the node to report a slow disk", func() bool {
+		tc.write("c")
+		return strings.Contains(tc.nodes[0].node.DiskProblem(), "slow")
+	})
 	log.set(func(l *faultyStore) { l.setDelay = 0 })
 	eventually(t, "the disk to recover", func() bool { tc.write("c"); return tc.nodes[0].node.DiskProblem() == "" })
 	stopLoad()
@@ -199,7 +203,10 @@ func TestFullStateDiskTransfersLeadership(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	tc := newCluster(t, 3, func(c *NodeConfig) { c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout, 300*time.Millisecond })
+	tc := newCluster(t, 3, func(c *NodeConfig) {
+		c.Limits.StoreTimeout = testStoreTimeout
+		c.PeerHeartbeat = 300 * time.Millisecond
+	})
 	tc.nodes[0].state = store
 	tc.bootstrap()
 	tc.makeFirstLeader()
@@ -208,7 +215,9 @@ func TestFullStateDiskTransfersLeadership(t *testing.T) {
 	w := startWriters(tc, 20_000)
 	defer w.close()
 	first := tc.nodes[0].shards[1]
-	eventuallyIn(t, time.Minute, "a disk problem", func() bool { return strings.Contains(first.Status().DiskProblem, "applying") })
+	eventuallyIn(t, time.Minute, "a disk problem", func() bool {
+		return strings.Contains(first.Status().DiskProblem, "applying")
+	})
 	tc.waitForOtherLeader()
 	if fault, failed := first.Fault(), store.Stats().BackgroundErrors; fault != nil || failed == 0 {
 		t.Errorf("fault %v, %d failed flushes", fault, failed)

@@ -18,8 +18,9 @@ func testConfiguration() raft.Configuration {
 }
 
 func TestStorageFormat(t *testing.T) {
-	goldentest.CheckHex(t, "entry_commands", logEntry{kind: kindCommands, term: 3, wall: 1_700_000_000_000_000, inTerm: 300,
-		commands: [][]byte{[]byte("first"), {0, 0xff}}}.encode())
+	goldentest.CheckHex(t, "entry_commands",
+		logEntry{kind: kindCommands, term: 3, wall: 1_700_000_000_000_000, inTerm: 300,
+			commands: [][]byte{[]byte("first"), {0, 0xff}}}.encode())
 	goldentest.CheckHex(t, "entry_open", logEntry{kind: kindOpenTerm, wall: 1}.encode())
 	goldentest.CheckHex(t, "entry_tick", logEntry{kind: kindTick, term: 1, wall: 2, inTerm: 1}.encode())
 	goldentest.CheckHex(t, "applied", snapshot.Applied{Index: 1, Term: 2, Now: 3, Elapsed: 4, TermBase: 5,
@@ -45,7 +46,9 @@ func TestEntryRoundTrip(t *testing.T) {
 }
 
 func TestDecodeEntryRejectsInvalidInput(t *testing.T) {
-	good := logEntry{kind: kindCommands, term: 300, wall: 300, inTerm: 300, commands: [][]byte{[]byte("ab"), []byte("c")}}.encode()
+	good := logEntry{
+		kind: kindCommands, term: 300, wall: 300, inTerm: 300, commands: [][]byte{[]byte("ab"), []byte("c")},
+	}.encode()
 	bad := map[string][]byte{
 		"empty":              {},
 		"version":            append([]byte{9}, good[1:]...),
@@ -56,7 +59,9 @@ func TestDecodeEntryRejectsInvalidInput(t *testing.T) {
 		"no command":         logEntry{kind: kindCommands}.encode(),
 		"time too large":     logEntry{kind: kindTick, wall: maxMicroseconds + 1}.encode(),
 		"too many commands":  logEntry{kind: kindCommands, commands: make([][]byte, MaxEntryCommands+1)}.encode(),
-		"command too long":   logEntry{kind: kindCommands, commands: [][]byte{make([]byte, MaxCommandBytes+1)}}.encode(),
+		"command too long": logEntry{
+			kind: kindCommands, commands: [][]byte{make([]byte, MaxCommandBytes+1)},
+		}.encode(),
 	}
 	for i := range good {
 		bad["truncated at "+string(rune('0'+i))] = good[:i]

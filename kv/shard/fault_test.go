@@ -57,7 +57,8 @@ func TestCorruptUnappliedEntryFailsStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.open()
-	if _, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)}); err == nil || !strings.Contains(err.Error(), "unknown version") {
+	_, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)})
+	if err == nil || !strings.Contains(err.Error(), "unknown version") {
 		t.Fatalf("start: %v", err)
 	}
 }
@@ -85,13 +86,15 @@ func TestFailedAppendStopsReplica(t *testing.T) {
 	r.add(2, "a")
 	disk := errors.New("disk on fire")
 	log.set(func(f *faultyStore) { f.setErr = disk })
-	if _, err := r.shards[2].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, disk) {
+	_, err := r.shards[2].Propose(ctx(t), []byte("a"))
+	if !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, disk) {
 		t.Errorf("in-flight command: unexpected error %v", err)
 	}
 	if err := <-faults; !errors.Is(err, disk) {
 		t.Errorf("OnFault: %v", err)
 	}
-	if _, err := r.shards[2].Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrReplicaFailed) || !errors.Is(err, disk) {
+	_, err = r.shards[2].Propose(ctx(t), []byte("a"))
+	if !errors.Is(err, kv.ErrReplicaFailed) || !errors.Is(err, disk) {
 		t.Errorf("the next command: %v", err)
 	}
 	if err := r.shards[2].ReadIndex(ctx(t)); !errors.Is(err, kv.ErrReplicaFailed) {
@@ -123,7 +126,8 @@ func TestStalledAppendStopsReplica(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.Wait(ctx(t)); !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "timed out") {
+		_, err = p.Wait(ctx(t))
+		if !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "timed out") {
 			t.Errorf("in-flight command: unexpected error %v", err)
 		}
 		<-faults
@@ -173,7 +177,9 @@ func TestMismatchedStoresAreRejected(t *testing.T) {
 		"foreign state":  {func(c *NodeConfig) { c.State = b.state }, "the state store belongs to node"},
 		"foreign log":    {func(c *NodeConfig) { c.Log = b.log }, "the log store belongs to node"},
 		"foreign stable": {func(c *NodeConfig) { c.StablePath = b.stable }, "the state store belongs to node"},
-		"lost state":     {func(c *NodeConfig) { c.State = kvtest.NewMem(nil) }, "the state store has no node identity"},
+		"lost state": {
+			func(c *NodeConfig) { c.State = kvtest.NewMem(nil) }, "the state store has no node identity",
+		},
 		"lost log":       {func(c *NodeConfig) { c.Log = kvtest.NewMem(nil) }, "the log store has no node identity"},
 		"lost stable":    {func(c *NodeConfig) { c.StablePath += ".new" }, "the state store holds data"},
 		"other identity": {func(c *NodeConfig) { c.NodeID = "n2" }, "configured as"},
@@ -249,7 +255,8 @@ func TestLogWithLostEntriesIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.open()
-		if _, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)}); !errors.Is(err, ErrLogLost) {
+		_, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)})
+		if !errors.Is(err, ErrLogLost) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -264,7 +271,8 @@ func TestStableStoreIsLocked(t *testing.T) {
 	r.close()
 	cfg := r.config()
 	cfg.StablePath = cfg.StablePath + "/no/such/dir"
-	if _, err := OpenNode(cfg); err == nil || !errors.Is(err, os.ErrNotExist) && !strings.Contains(err.Error(), "not a directory") {
+	_, err := OpenNode(cfg)
+	if err == nil || !errors.Is(err, os.ErrNotExist) && !strings.Contains(err.Error(), "not a directory") {
 		t.Errorf("bad path: %v", err)
 	}
 }

@@ -148,7 +148,8 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 // store, and reports whether it did.
 func (s *fsm) publishUnwritten() bool {
 	m, ok := s.machine.(kv.DeferredWriter)
-	if !ok || s.unwritten > s.policy.maxDeferred || s.installedAt != (installedRow{}) || !m.PublishUnwritten(s.applied.Index) {
+	if !ok || s.unwritten > s.policy.maxDeferred || s.installedAt != (installedRow{}) ||
+		!m.PublishUnwritten(s.applied.Index) {
 		return false
 	}
 	s.freshness.setApplied(s.applied.Index)
@@ -215,7 +216,8 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 			return applyResult{}, err
 		}
 		if len(results) != len(e.commands) {
-			return applyResult{}, fmt.Errorf("bug in the state machine: it returned %d results for %d commands", len(results), len(e.commands))
+			return applyResult{}, fmt.Errorf("bug in the state machine: it returned %d results for %d commands",
+				len(results), len(e.commands))
 		}
 	default:
 		return applyResult{}, kv.Corruptionf("unexpected entry type %v", log.Type)

@@ -44,7 +44,9 @@ func configLog(index, term uint64, servers ...string) *raft.Log {
 }
 
 func openLog(index, term uint64, wall int64) *raft.Log {
-	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: logEntry{kind: kindOpenTerm, wall: wall}.encode()}
+	return &raft.Log{
+		Index: index, Term: term, Type: raft.LogCommand, Data: logEntry{kind: kindOpenTerm, wall: wall}.encode(),
+	}
 }
 
 func TestFSMWritesPositionWithBatch(t *testing.T) {
@@ -55,7 +57,8 @@ func TestFSMWritesPositionWithBatch(t *testing.T) {
 		t.Errorf("response %+v", r)
 	}
 	p, err := readAppliedRow(store.Get, 1)
-	if err != nil || p.Index != 4 || p.Term != 2 || p.Now != 4000 || p.ConfigurationIndex != 1 || len(p.Configuration) == 0 {
+	if err != nil || p.Index != 4 || p.Term != 2 || p.Now != 4000 || p.ConfigurationIndex != 1 ||
+		len(p.Configuration) == 0 {
 		t.Errorf("applied row %+v, %v", p, err)
 	}
 	if m.publishedIndex != 4 || m.get("a") != 2 {
@@ -106,7 +109,9 @@ func TestFSMStopsAfterFailure(t *testing.T) {
 			got := s.ApplyBatch([]*raft.Log{commandLog(2, 1, "a"), bad, commandLog(4, 1, "a")})
 			got = append(got, s.ApplyBatch([]*raft.Log{commandLog(5, 1, "a")})...)
 			for i, r := range got {
-				if err := r.(applyResult).err; !errors.Is(err, kv.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
+				err := r.(applyResult).err
+				if !errors.Is(err, kv.ErrOutcomeUnknown) ||
+					!strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
 					t.Errorf("response %d: %v", i, err)
 				}
 			}
@@ -215,7 +220,8 @@ func TestStateDependsOnlyOnLog(t *testing.T) {
 		}
 		got, err := store.Get(nil, stateRowKey(stateApplied, 1))
 		if err != nil || !reflect.DeepEqual(got, row) || !maps.Equal(m.values, want.values) {
-			t.Fatalf("seed %d, round %d: state differs\n got %v %x\nwant %v %x", seed, round, m.values, got, want.values, row)
+			t.Fatalf("seed %d, round %d: state differs\n got %v %x\nwant %v %x",
+				seed, round, m.values, got, want.values, row)
 		}
 	}
 }

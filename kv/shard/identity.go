@@ -80,7 +80,8 @@ func createIdentity(state, log kv.Store, stable *stablestore.Store, nodeID strin
 		}
 		if !fresh {
 			return identity{}, fmt.Errorf("%w: the %s store holds data, but the stable store has no node identity; "+
-				"restore the stable store, or delete the data directory and rejoin the cluster", ErrForeignStore, s.name)
+				"restore the stable store, or delete the data directory and rejoin the cluster",
+				ErrForeignStore, s.name)
 		}
 	}
 	own := identity{nodeID: nodeID, incarnation: [8]byte(randomBytes())}

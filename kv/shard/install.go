@@ -85,7 +85,8 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	}
 	switch p := h.Applied; {
 	case p.Index < s.applied.Index:
-		return fmt.Errorf("shard %v: restore: snapshot index %d is below applied index %d", kv.ShardName(s.shard), p.Index, s.applied.Index)
+		return fmt.Errorf("shard %v: restore: snapshot index %d is below applied index %d",
+			kv.ShardName(s.shard), p.Index, s.applied.Index)
 	case p.Index == s.applied.Index:
 		return s.flushLocked() // Raft now assumes that the state is stored up to this index.
 	}

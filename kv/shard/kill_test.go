@@ -64,7 +64,9 @@ func serveUntilKilled(dir string) {
 	fail(err)
 	out := make(chan string, 1024)
 	for id := uint32(1); id <= 2; id++ {
-		m := &counterMachine{shard: id, values: map[string]int64{}, dirty: map[string]int64{}, published: map[string]int64{}}
+		m := &counterMachine{
+			shard: id, values: map[string]int64{}, dirty: map[string]int64{}, published: map[string]int64{},
+		}
 		fail(m.load(state))
 		maps.Copy(m.published, m.values)
 		s, err := n.StartShard(Config{ID: id, Machine: m})

@@ -40,7 +40,9 @@ func (s *Shard) startRaft(row replicaRow) error {
 	soleMember := len(members.Servers) == 1 && string(members.Servers[0].ID) == s.replica
 	if row.origin == replicaBootstrapping {
 		soleMember = true
-		cfg.OnBootstrap = func() error { return writeReplica(n.cfg.State, s.id, replicaRow{replicaBootstrapped, row.number}) }
+		cfg.OnBootstrap = func() error {
+			return writeReplica(n.cfg.State, s.id, replicaRow{replicaBootstrapped, row.number})
+		}
 	}
 	r, err := override.Start(cfg)
 	if err != nil {
@@ -93,7 +95,8 @@ func (s *Shard) supervise() {
 	select {
 	case <-s.exited:
 	case <-time.After(s.storeTimeout()):
-		s.closeErr = fmt.Errorf("shard %v: close timed out: a store call has not returned for %v", kv.ShardName(s.id), s.storeTimeout())
+		s.closeErr = fmt.Errorf("shard %v: close timed out: a store call has not returned for %v",
+			kv.ShardName(s.id), s.storeTimeout())
 	}
 	s.proposer.abandon(reason)
 }
@@ -128,7 +131,8 @@ func (s *Shard) restartRaft(index uint64) error {
 	select {
 	case <-closed:
 	case <-time.After(s.storeTimeout()):
-		return fmt.Errorf("shard %v: restart after a snapshot: Raft did not stop within %v", kv.ShardName(s.id), s.storeTimeout())
+		return fmt.Errorf("shard %v: restart after a snapshot: Raft did not stop within %v",
+			kv.ShardName(s.id), s.storeTimeout())
 	}
 	s.logger.Info("restarting Raft because a snapshot replaced a divergent log", "index", index)
 	return s.startRaft(replicaRow{origin: replicaJoined})

@@ -51,7 +51,9 @@ func TestPeerOutageLogsOneWarning(t *testing.T) {
 		tc.open(tc.nodes[2])
 		tc.startJoined(tc.nodes[2])
 		time.Sleep(time.Second)
-		for text, want := range map[string]int{"level=ERROR": 0, "level=WARN": 1, "is unreachable": 1, "is reachable again": 1} {
+		for text, want := range map[string]int{
+			"level=ERROR": 0, "level=WARN": 1, "is unreachable": 1, "is reachable again": 1,
+		} {
 			if got := strings.Count(logs.String(), text); got != want {
 				t.Errorf("got %q %d times, want %d:\n%s", text, got, want, &logs)
 			}

@@ -72,7 +72,8 @@ func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 		return err
 	}
 	if err := s.truncateForJoin(ctx, replica); err != nil {
-		return fmt.Errorf("shard %v: cannot add replica %s: log truncation failed: %w", kv.ShardName(s.id), replica, err)
+		return fmt.Errorf("shard %v: cannot add replica %s: log truncation failed: %w",
+			kv.ShardName(s.id), replica, err)
 	}
 	return s.reconfigure(ctx, "add", replica, func(t time.Duration) raft.Future {
 		return s.raft().AddNonvoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, t)
@@ -92,11 +93,14 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	_, last := s.log.Bounds()
 	switch {
 	case m == nil:
-		return fmt.Errorf("shard %v: promote %s: the replica is not a member of the Raft group", kv.ShardName(s.id), replica)
+		return fmt.Errorf("shard %v: promote %s: the replica is not a member of the Raft group",
+			kv.ShardName(s.id), replica)
 	case m.LastIndex == 0:
-		return fmt.Errorf("shard %v: promote %s: %w: no response to a status probe, or its log is empty", kv.ShardName(s.id), replica, ErrLagging)
+		return fmt.Errorf("shard %v: promote %s: %w: no response to a status probe, or its log is empty",
+			kv.ShardName(s.id), replica, ErrLagging)
 	case m.LastIndex+maxPromoteLag < last:
-		return fmt.Errorf("shard %v: promote %s: %w: its log ends at index %d, and the leader's at %d", kv.ShardName(s.id), replica, ErrLagging, m.LastIndex, last)
+		return fmt.Errorf("shard %v: promote %s: %w: its log ends at index %d, and the leader's at %d",
+			kv.ShardName(s.id), replica, ErrLagging, m.LastIndex, last)
 	}
 	return s.reconfigure(ctx, "promote", replica, func(t time.Duration) raft.Future {
 		return s.raft().Promote(replica, t)
@@ -117,7 +121,8 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 		}
 	}
 	if reachable <= voters/2 {
-		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded", kv.ShardName(s.id), replica, ErrNoQuorum, reachable, voters)
+		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded",
+			kv.ShardName(s.id), replica, ErrNoQuorum, reachable, voters)
 	}
 	// Append a barrier entry first. An earlier promotion of a learner may still be uncommitted
 	// because hashicorp/raft ignored the new voter's acknowledgment. Replicating another entry lets
@@ -139,7 +144,8 @@ func (s *Shard) TransferLeadership(ctx context.Context, replica string) error {
 		replica = s.pickSuccessor(ctx)
 	}
 	if !slices.Contains(others, replica) {
-		return fmt.Errorf("shard %v: transfer leadership to %q: the target must be another voter", kv.ShardName(s.id), replica)
+		return fmt.Errorf("shard %v: transfer leadership to %q: the target must be another voter",
+			kv.ShardName(s.id), replica)
 	}
 	if err := s.checkTransferTarget(ctx, replica); err != nil {
 		return fmt.Errorf("shard %v: transfer leadership to %s: %w", kv.ShardName(s.id), replica, err)

@@ -102,10 +102,15 @@ func (tc *testCluster) addLearnerBySnapshot(r *testNode) *Shard {
 	tc.isolate(true, 2)
 	l := tc.leader()
 	tc.must(l.AddLearner(ctx(tc.t), id))
-	eventually(tc.t, "the leader to apply its log", func() bool { _, last := l.log.Bounds(); return l.fsm.appliedIndex.Load() == last })
+	eventually(tc.t, "the leader to apply its log", func() bool {
+		_, last := l.log.Bounds()
+		return l.fsm.appliedIndex.Load() == last
+	})
 	tc.must(tc.nodes[0].node.Truncate(true)) // This keeps only the last entry.
 	tc.isolate(false, 2)
-	eventually(tc.t, "the learner to install the snapshot", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
+	eventually(tc.t, "the learner to install the snapshot", func() bool {
+		return r.shards[1].Status().SnapshotsInstalled == 1
+	})
 	if first, _ := r.shards[1].log.Bounds(); first != 0 {
 		tc.t.Fatalf("setup: the learner's log starts at %d, want an empty log", first)
 	}
@@ -201,7 +206,9 @@ func TestPromotionCommitsAfterEarlyAcknowledgment(t *testing.T) {
 	var once sync.Once
 	observeRaft(t, &dispatchHook{do: func() {
 		once.Do(func() {
-			eventually(t, "the learner to store the entry", func() bool { return joining.shards[1].raft().Status().LastIndex > last })
+			eventually(t, "the learner to store the entry", func() bool {
+				return joining.shards[1].raft().Status().LastIndex > last
+			})
 			time.Sleep(50 * time.Millisecond) // Let the acknowledgment arrive.
 			time.AfterFunc(50*time.Millisecond, func() { close(release) })
 		})

@@ -326,7 +326,8 @@ func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
 // log entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
 func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
 	if len(cmd) == 0 || len(cmd) > MaxCommandBytes {
-		return nil, fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", kv.ShardName(s.id), ErrTooLarge, len(cmd), MaxCommandBytes)
+		return nil, fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d",
+			kv.ShardName(s.id), ErrTooLarge, len(cmd), MaxCommandBytes)
 	}
 	return s.queue.push(ctx, cmd, class)
 }
@@ -335,7 +336,8 @@ func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal,
 // maxBytes bytes. If ProposeDeferred returns an error, it does not call d.
 func (s *Shard) ProposeDeferred(d Deferred, maxBytes int) error {
 	if maxBytes < 1 || maxBytes > MaxCommandBytes {
-		return fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", kv.ShardName(s.id), ErrTooLarge, maxBytes, MaxCommandBytes)
+		return fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d",
+			kv.ShardName(s.id), ErrTooLarge, maxBytes, MaxCommandBytes)
 	}
 	_, err := s.queue.add(&Proposal{deferred: d, maxBytes: maxBytes, class: System, ctx: context.Background()})
 	return err

@@ -173,7 +173,8 @@ func (q *queue) congested(now time.Time) bool {
 
 // needsEntry reports whether a worker should start a log entry. q.mu must be held.
 func (q *queue) needsEntry() bool {
-	return !q.inTurn && q.queued > 0 && (q.inflight == 0 || q.queued >= minPipelinedCommands || q.queuedBytes >= minPipelinedBytes)
+	return !q.inTurn && q.queued > 0 && (q.inflight == 0 || q.queued >= minPipelinedCommands ||
+		q.queuedBytes >= minPipelinedBytes)
 }
 
 // unlockAndSignal unlocks q.mu and wakes a worker if one is needed.
@@ -268,7 +269,8 @@ func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 	q.queuedBytes -= len(p.cmd)
 	q.pending--
 	q.pendingBytes -= len(p.cmd)
-	p.complete(nil, fmt.Errorf("shard %v: the queued command was withdrawn before it was proposed to Raft: %w", kv.ShardName(q.shard), err))
+	p.complete(nil, fmt.Errorf("shard %v: the queued command was withdrawn before it was proposed to Raft: %w",
+		kv.ShardName(q.shard), err))
 	return true
 }
 

@@ -95,7 +95,8 @@ func TestReadIndexIgnoresLearners(t *testing.T) {
 			t.Fatal("setup: the old leader has already stepped down")
 		}
 		if err := old.ReadIndex(ctx(t)); !errors.Is(err, kv.ErrNotLeader) {
-			t.Errorf("ReadIndex on the old leader = %v with a = %d, want ErrNotLeader", err, tc.nodes[0].machines[1].get("a"))
+			t.Errorf("ReadIndex on the old leader = %v with a = %d, want ErrNotLeader",
+				err, tc.nodes[0].machines[1].get("a"))
 		}
 		if err := next.ReadIndex(ctx(t)); err != nil {
 			t.Errorf("ReadIndex on the new leader: %v", err)

@@ -65,15 +65,19 @@ func (f receiveFixture) checkRestoreFails(h snapshot.Handle) {
 	if err := restore(f.to, h); !errors.Is(err, snapshot.ErrNotReceived) {
 		f.t.Errorf("Restore = %v, want ErrNotReceived", err)
 	}
-	if stored, m := testFSM(f.t, f.to.store); f.to.Fault() != nil || f.to.applied.Index != 2 || stored.applied.Index != 2 || m.get("z") != 0 {
-		f.t.Errorf("got fault %v, stored index %d, values %v; want the original state", f.to.Fault(), stored.applied.Index, m.values)
+	stored, m := testFSM(f.t, f.to.store)
+	if f.to.Fault() != nil || f.to.applied.Index != 2 || stored.applied.Index != 2 || m.get("z") != 0 {
+		f.t.Errorf("got fault %v, stored index %d, values %v; want the original state",
+			f.to.Fault(), stored.applied.Index, m.values)
 	}
 }
 
 func (f receiveFixture) checkRestoreSucceeds(h snapshot.Handle) {
 	f.t.Helper()
-	if err := restore(f.to, h); err != nil || f.to.applied.Index != 300 || f.machine.get("z") != 1 || f.machine.get("a") != 0 {
-		f.t.Errorf("Restore = %v, applied index %d, values %v; want the sender's state", err, f.to.applied.Index, f.machine.values)
+	err := restore(f.to, h)
+	if err != nil || f.to.applied.Index != 300 || f.machine.get("z") != 1 || f.machine.get("a") != 0 {
+		f.t.Errorf("Restore = %v, applied index %d, values %v; want the sender's state",
+			err, f.to.applied.Index, f.machine.values)
 	}
 }
 
@@ -139,7 +143,10 @@ func TestUpToDateReceiverSkipsRows(t *testing.T) {
 	from, _ := newFilledFSM(t, 40)
 	to, _ := newFilledFSM(t, 40)
 	to.onInstall = func(installedRow) error { t.Error("unexpected snapshot installation"); return nil }
-	if err := sendSnapshot(t, from, to, func([]byte) []byte { t.Error("rows were sent to an up-to-date replica"); return nil }); err != nil {
+	if err := sendSnapshot(t, from, to, func([]byte) []byte {
+		t.Error("rows were sent to an up-to-date replica")
+		return nil
+	}); err != nil {
 		t.Error(err)
 	}
 }

@@ -70,7 +70,9 @@ func readOffline(state kv.Reader, logs *raftlog.Committer, id uint32) (*offlineR
 		return nil, err
 	}
 	log, err := raftlog.Open(logs, id, row.number, nil, nil)
-	stored := StoredReplica{Shard: id, Term: at.Term, LastIndex: at.Index, Applied: Applied{at.Index, at.Term, at.Now, at.Elapsed}}
+	stored := StoredReplica{
+		Shard: id, Term: at.Term, LastIndex: at.Index, Applied: Applied{at.Index, at.Term, at.Now, at.Elapsed},
+	}
 	return &offlineReplica{stored, log, row, at}, err
 }
 
@@ -213,7 +215,8 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 		return err
 	}
 	if !HasQuorum(r.Members, []string{n.ID()}) {
-		return fmt.Errorf("shard %v has other voters: rebuild this replica from them instead of recovering it locally", kv.ShardName(id))
+		return fmt.Errorf("shard %v has other voters: rebuild this replica from them instead of recovering it locally",
+			kv.ShardName(id))
 	}
 	if err := override.RaiseTerm(n.stable, r.Replica, r.Term); err != nil {
 		return err
@@ -234,7 +237,8 @@ func (n *Node) adoptStateAsSnapshot(id uint32) error {
 	if _, last := r.log.Bounds(); last >= at.Index {
 		return nil
 	}
-	if err := setSync(n.cfg.State, stateRowKey(stateInstalled, id), installedRow{at.Index, at.Term}.encode()); err != nil {
+	err = setSync(n.cfg.State, stateRowKey(stateInstalled, id), installedRow{at.Index, at.Term}.encode())
+	if err != nil {
 		return err
 	}
 	return n.cfg.State.Flush()

@@ -27,7 +27,8 @@ func TestRecoverFromLostQuorum(t *testing.T) {
 			tc.open(survivor)
 			stored, err := survivor.node.StoredReplicas()
 			tc.must(err)
-			if len(stored) != 1 || len(stored[0].Members) != 3 || stored[0].LastIndex == 0 || kv.NodeOf(stored[0].Replica) != "n2" {
+			if len(stored) != 1 || len(stored[0].Members) != 3 || stored[0].LastIndex == 0 ||
+				kv.NodeOf(stored[0].Replica) != "n2" {
 				t.Fatalf("%+v", stored)
 			}
 			if HasQuorum(stored[0].Members, []string{"n2"}) || !HasQuorum(stored[0].Members, []string{"n2", "n3"}) {

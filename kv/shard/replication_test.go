@@ -83,7 +83,9 @@ func TestTransferLeadership(t *testing.T) {
 	tc.add("a")
 	tc.makeLeader(tc.nodes[2].shards[1])
 	tc.add("a")
-	tc.retryOnLeader("removal of the old replica", func(l *Shard) error { return l.RemoveReplica(ctx(t), tc.nodes[0].shards[1].replica) })
+	tc.retryOnLeader("removal of the old replica", func(l *Shard) error {
+		return l.RemoveReplica(ctx(t), tc.nodes[0].shards[1].replica)
+	})
 	if got := len(tc.leader().Members()); got != 2 {
 		t.Errorf("got %d members after the removal, want 2", got)
 	}
@@ -212,7 +214,8 @@ func TestConnectionsForOtherReplicasAreRejected(t *testing.T) {
 		"another purpose": {9, "one", 1, r.shards[1].replica},
 		"another shard":   {transport.ForRaft, "one", 2, r.shards[1].replica},
 	} {
-		if _, err := tc.outsiderConns(c.cluster, c.shard).Dial(ctx(t), c.replica, c.purpose); !errors.Is(err, transport.ErrRejected) {
+		_, err := tc.outsiderConns(c.cluster, c.shard).Dial(ctx(t), c.replica, c.purpose)
+		if !errors.Is(err, transport.ErrRejected) {
 			t.Errorf("%s: got %v, want ErrRejected", name, err)
 		}
 	}

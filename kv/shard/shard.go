@@ -130,7 +130,8 @@ func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.App
 		return nil
 	case last == 0 || last < at.Index || first > at.Index+1:
 		return fmt.Errorf("shard %v: %w: it holds entries %d to %d, but the applied index is %d; "+
-			"restore the log, or remove this replica so that it is rebuilt", kv.ShardName(id), ErrLogLost, first, last, at.Index)
+			"restore the log, or remove this replica so that it is rebuilt", kv.ShardName(id), ErrLogLost,
+			first, last, at.Index)
 	case at.Index < first:
 		return nil
 	}
@@ -212,5 +213,6 @@ func (s *Shard) Flush(do func()) error {
 	if decided.Swap(true) {
 		return <-done
 	}
-	return fmt.Errorf("shard %v: %w: a store call has not returned for %v", kv.ShardName(s.id), kv.ErrStopped, s.storeTimeout())
+	return fmt.Errorf("shard %v: %w: a store call has not returned for %v",
+		kv.ShardName(s.id), kv.ErrStopped, s.storeTimeout())
 }

@@ -90,7 +90,8 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	row := replicaRow{replicaJoined, childNumber(number, c.child)}.encode()
 	switch have, err := s.store.Get(nil, stateRowKey(stateReplica, c.child)); {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
-		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", kv.ShardName(s.shard), c.child, err)
+		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w",
+			kv.ShardName(s.shard), c.child, err)
 	case err == nil && !bytes.Equal(have, row):
 		// This node already has a different replica of the child shard, which the child's Raft group added
 		// before this node got to apply the split. Keep that replica. It will receive its data in a snapshot.
@@ -98,7 +99,8 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	}
 	at := c.at
 	if at.Configuration, err = childConfiguration(at.Configuration, c.child); err != nil {
-		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", kv.ShardName(s.shard), c.child, err)
+		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w",
+			kv.ShardName(s.shard), c.child, err)
 	}
 	for _, r := range []kv.Row{
 		{Key: stateRowKey(stateReplica, c.child), Value: row},
@@ -106,7 +108,8 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 		{Key: stateRowKey(stateInstalled, c.child), Value: installedRow{at.Index, at.Term}.encode()},
 	} {
 		if err := b.Set(r.Key, r.Value); err != nil {
-			return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", kv.ShardName(s.shard), c.child, err)
+			return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w",
+				kv.ShardName(s.shard), c.child, err)
 		}
 	}
 	return nil

@@ -51,7 +51,8 @@ func (m *splitMachine) WriteBatch(b kv.Batch) error {
 	m.childPending = false
 	prefix := (&counterMachine{shard: childShard}).prefix()
 	for name, v := range m.values {
-		if err := b.Set(append(slices.Clone(prefix), name...), binary.BigEndian.AppendUint64(nil, uint64(v))); err != nil {
+		err := b.Set(append(slices.Clone(prefix), name...), binary.BigEndian.AppendUint64(nil, uint64(v)))
+		if err != nil {
 			return err
 		}
 	}
@@ -126,13 +127,15 @@ func (tc *splitCluster) logStatusOnFailure() {
 func (tc *splitCluster) mount(r *testNode, d *nodeDisk) {
 	tc.t.Helper()
 	var err error
-	d.open[0], err = pebblekv.Open("state", pebblekv.Options{FS: d.state.FS(), MemTableBytes: 64 << 10, OnFlush: func() {
-		if node := d.node.Load(); node != nil {
-			node.StateFlushed()
-		}
-	}})
+	d.open[0], err = pebblekv.Open("state",
+		pebblekv.Options{FS: d.state.FS(), MemTableBytes: 64 << 10, OnFlush: func() {
+			if node := d.node.Load(); node != nil {
+				node.StateFlushed()
+			}
+		}})
 	tc.must(err)
-	d.open[1], err = pebblekv.Open("log", pebblekv.Options{FS: d.log.FS(), Profile: pebblekv.Log, MemTableBytes: 64 << 10})
+	d.open[1], err = pebblekv.Open("log",
+		pebblekv.Options{FS: d.log.FS(), Profile: pebblekv.Log, MemTableBytes: 64 << 10})
 	tc.must(err)
 	r.state, r.log = d.open[0], d.open[1]
 }
@@ -317,7 +320,8 @@ func runSplitWithPowerLoss(t *testing.T, seed uint64) {
 		t.Errorf("the child has b = %d, %d were acknowledged and %d are unknown", got, acked, lost)
 	}
 	if got := child["a"]; got < before || got > before+unknownBefore || got != parent["a"] {
-		t.Errorf("the child has a = %d, its parent %d; %d were acknowledged and %d are unknown", got, parent["a"], before, unknownBefore)
+		t.Errorf("the child has a = %d, its parent %d; %d were acknowledged and %d are unknown",
+			got, parent["a"], before, unknownBefore)
 	}
 	if child["split"] != 1 || child["c"] != 0 || parent["b"] != 0 || parent["c"] == 0 {
 		t.Errorf("the child has %v, its parent %v", child, parent)
@@ -408,7 +412,8 @@ func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
 	tc.isolate(false, 3)
 	for range 40 { // Give the leader time to send something.
 		if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
-			t.Fatalf("the new replica received %d entries and %d snapshots, want none", last, r.shards[1].Status().SnapshotsInstalled)
+			t.Fatalf("the new replica received %d entries and %d snapshots, want none",
+				last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -460,7 +465,8 @@ func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
 	tc.isolate(false, 3)
 	for range 40 { // Give the leader time to send something.
 		if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
-			t.Fatalf("the new replica received %d entries and %d snapshots, want none", last, r.shards[1].Status().SnapshotsInstalled)
+			t.Fatalf("the new replica received %d entries and %d snapshots, want none",
+				last, r.shards[1].Status().SnapshotsInstalled)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}

@@ -56,7 +56,8 @@ func TestStuckReplicaCannotBeDestroyedOrRestarted(t *testing.T) {
 			if err := r.node.DestroyReplica(1, parts, true); !errors.Is(err, ErrRunning) {
 				t.Errorf("DestroyReplica = %v, want ErrRunning", err)
 			}
-			if _, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)}); !errors.Is(err, ErrRunning) {
+			if _, err := r.node.StartShard(Config{ID: 1, Machine: newCounterMachine(t, r.state, 1)}); !errors.Is(err,
+				ErrRunning) {
 				t.Errorf("StartShard = %v, want ErrRunning", err)
 			}
 			if got := r.replicas(); len(got) != 1 {

@@ -47,8 +47,10 @@ func TestAuthenticate(t *testing.T) {
 		err    error
 	}{
 		{secret, Admin, nil}, {other, Read, nil},
-		{"", None, ErrMissingKey}, {"x", None, ErrInvalidKey}, {"liana_", None, ErrInvalidKey}, {"liana_" + admin.ID, None, ErrInvalidKey},
-		{"liana_" + admin.ID + "_", None, ErrInvalidKey}, {secret[:len(secret)-1], None, ErrInvalidKey}, {secret + "A", None, ErrInvalidKey},
+		{"", None, ErrMissingKey}, {"x", None, ErrInvalidKey}, {"liana_", None, ErrInvalidKey},
+		{"liana_" + admin.ID, None, ErrInvalidKey},
+		{"liana_" + admin.ID + "_", None, ErrInvalidKey}, {secret[:len(secret)-1], None, ErrInvalidKey},
+		{secret + "A", None, ErrInvalidKey},
 		{"liana_" + admin.ID + other[len("liana_")+len(admin.ID):], None, ErrInvalidKey},
 	} {
 		got, err := a.Authenticate(c.secret, local)
@@ -125,8 +127,10 @@ func TestInvalidKeySetRejectsEveryone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{
-		"{", string(good) + "{}", strings.Replace(string(good), `"role"`, `"newer":1,"role"`, 1), strings.Replace(string(good), "admin", "root", 1),
-		strings.Replace(string(good), key.ID, "", 1), `{"keys":[` + strings.Repeat(string(mustJSON(key))+",", 1) + string(mustJSON(key)) + `]}`,
+		"{", string(good) + "{}", strings.Replace(string(good), `"role"`, `"newer":1,"role"`, 1),
+		strings.Replace(string(good), "admin", "root", 1),
+		strings.Replace(string(good), key.ID, "", 1),
+		`{"keys":[` + strings.Repeat(string(mustJSON(key))+",", 1) + string(mustJSON(key)) + `]}`,
 	} {
 		a := NewAuthenticator(false)
 		mustSetKeys(t, a, key)
@@ -159,7 +163,10 @@ func mustJSON(v any) []byte {
 func TestEncodingIsStable(t *testing.T) {
 	keys := []Key{
 		{ID: "k7f3zq2m", Name: "ops", Role: Admin, Created: 1766000000, Hash: hash("liana_k7f3zq2m_A")},
-		{ID: "a2", Name: "importer", Role: Write, Grants: []Grant{{1, "like"}, {1 << 63, "follow"}}, Rate: 500, Created: 1766000001, Hash: hash("liana_a2_B")},
+		{
+			ID: "a2", Name: "importer", Role: Write, Grants: []Grant{{1, "like"}, {1 << 63, "follow"}},
+			Rate: 500, Created: 1766000001, Hash: hash("liana_a2_B"),
+		},
 	}
 	got, err := Encode(keys)
 	if err != nil {
@@ -210,15 +217,18 @@ func TestRevocationAffectsExistingCallers(t *testing.T) {
 			if (err == nil) != exists[id] {
 				t.Fatalf("key %s (exists: %v): Authenticate returned %v", id, exists[id], err)
 			}
-			if old := callers[id]; old != nil && (old.CheckActive() == nil) != exists[id] || exists[id] && old != nil && old != c {
-				t.Fatalf("existing caller of key %s: CheckActive returned %v (key exists: %v)", id, old.CheckActive(), exists[id])
+			old := callers[id]
+			if old != nil && (old.CheckActive() == nil) != exists[id] || exists[id] && old != nil && old != c {
+				t.Fatalf("existing caller of key %s: CheckActive returned %v (key exists: %v)",
+					id, old.CheckActive(), exists[id])
 			}
 			if callers[id] == nil {
 				callers[id] = c
 			}
 		}
 		if anonymous.CheckActive() == nil {
-			t.Fatalf("anonymous caller with %d keys: CheckActive returned %v, want an error", len(keys), anonymous.CheckActive())
+			t.Fatalf("anonymous caller with %d keys: CheckActive returned %v, want an error",
+				len(keys), anonymous.CheckActive())
 		}
 	}
 	if err := a.UpdateKeys(1, nil); err != nil || len(a.Keys()) != len(keys) {
@@ -241,7 +251,8 @@ func testKeyRestrictions(t *testing.T) {
 		t.Error("the role is not enforced")
 	}
 	same := func(identity uint64) string { return map[uint64]string{1: "like", 2: "follow"}[identity] }
-	if c.CheckEdgeTypes([]string{"like", "like"}, same) != nil || !errors.Is(c.CheckEdgeTypes([]string{"like", "follow"}, same), ErrForbidden) || !errors.Is(c.CheckEdgeTypes(nil, same), ErrForbidden) {
+	if c.CheckEdgeTypes([]string{"like", "like"}, same) != nil || !errors.Is(c.CheckEdgeTypes([]string{"like",
+		"follow"}, same), ErrForbidden) || !errors.Is(c.CheckEdgeTypes(nil, same), ErrForbidden) {
 		t.Error("the edge type restriction is not enforced")
 	}
 	rejected := 0
@@ -262,7 +273,8 @@ func TestIsLocal(t *testing.T) {
 		want          bool
 	}{
 		{"127.0.0.1", "127.0.0.1", true}, {"::1", "::1", true}, {"127.0.0.1", "", true},
-		{"10.0.0.1", "10.0.0.1", true}, {"10.0.0.2", "10.0.0.1", false}, {"10.0.0.2", "", false}, {"::ffff:10.0.0.1", "10.0.0.1", true},
+		{"10.0.0.1", "10.0.0.1", true}, {"10.0.0.2", "10.0.0.1", false}, {"10.0.0.2", "", false},
+		{"::ffff:10.0.0.1", "10.0.0.1", true},
 	} {
 		if got := IsLocal(addr(c.remote), addr(c.local)); got != c.want {
 			t.Errorf("IsLocal(%s, %s) = %v", c.remote, c.local, got)
@@ -275,7 +287,8 @@ func TestIsLocal(t *testing.T) {
 
 func TestSecretFromHeader(t *testing.T) {
 	for header, want := range map[string]string{
-		"": "", "Bearer x": "x", "bearer  x ": "x", "Basic dXNlcjp4OnkK": "x:y\n", "Basic ?": "Basic ?", "x": "x", "Digest x": "Digest x",
+		"": "", "Bearer x": "x", "bearer  x ": "x", "Basic dXNlcjp4OnkK": "x:y\n", "Basic ?": "Basic ?",
+		"x": "x", "Digest x": "Digest x",
 	} {
 		if got := SecretFromHeader(header); got != want {
 			t.Errorf("%q: %q, want %q", header, got, want)

@@ -137,7 +137,8 @@ func (k *Key) validate() error {
 	switch {
 	case k.ID == "" || len(k.ID) > MaxNameLen:
 		return fmt.Errorf("key ID has %d bytes (allowed: 1 to %d)", len(k.ID), MaxNameLen)
-	case k.Name == "" || len(k.Name) > MaxNameLen || !utf8.ValidString(k.Name) || strings.ContainsFunc(k.Name, func(r rune) bool { return r < ' ' }):
+	case k.Name == "" || len(k.Name) > MaxNameLen || !utf8.ValidString(k.Name) ||
+		strings.ContainsFunc(k.Name, func(r rune) bool { return r < ' ' }):
 		return fmt.Errorf("invalid name %.80q (allowed: 1 to %d bytes of text on one line)", k.Name, MaxNameLen)
 	case k.Role < Read || k.Role > Admin:
 		return fmt.Errorf("invalid role %v (allowed: read, write, admin)", k.Role)

@@ -77,11 +77,13 @@ func TestReloadKeepsValidCertificates(t *testing.T) {
 					want := start.Add(hours * time.Hour)
 					served, reported := certs.ClientConfig().Certificates[0].Leaf.NotAfter, certs.Expiries()[0].Time
 					if !served.Equal(want) || !reported.Equal(want) {
-						t.Errorf("the certificate expires at %v and is reported to at %v, want %v", served, reported, want)
+						t.Errorf("the certificate expires at %v and is reported to at %v, want %v",
+							served, reported, want)
 					}
 					time.Sleep(3 * time.Hour)
 				}
-				if logged := strings.Contains(log.String(), "has expired or is not valid yet"); logged != (c.want == 10 || c.first == expired) {
+				logged := strings.Contains(log.String(), "has expired or is not valid yet")
+				if logged != (c.want == 10 || c.first == expired) {
 					t.Errorf("unexpected log: %s", &log)
 				}
 			})

@@ -39,7 +39,9 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
 	groups := raftGroups(reports)
-	out := &pb.GetClusterResponse{ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level}
+	out := &pb.GetClusterResponse{
+		ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level,
+	}
 	for _, rep := range reports { // any order: sorted below
 		out.Warnings = append(out.Warnings, rep.GetWarnings()...)
 	}
@@ -55,8 +57,9 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 
 func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNode {
 	out := &pb.ClusterNode{
-		Id: n.ID, PeerAddr: n.PeerAddr, GrpcAddr: n.GRPCAddr, Zone: n.Zone, State: n.State.String(), Reachable: rep != nil,
-		Level: n.Level,
+		Id: n.ID, PeerAddr: n.PeerAddr, GrpcAddr: n.GRPCAddr, Zone: n.Zone, State: n.State.String(),
+		Reachable: rep != nil,
+		Level:     n.Level,
 	}
 	if n.Gateway {
 		out.Roles = append(out.Roles, "gateway")
@@ -78,7 +81,8 @@ func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNo
 
 func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.ClusterShard {
 	out := &pb.ClusterShard{
-		Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Catalog: s.ID == catalogShard, Leader: group.leader,
+		Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Catalog: s.ID == catalogShard,
+		Leader: group.leader,
 	}
 	if out.Catalog {
 		out.FirstSlot, out.LastSlot = 0, 0
@@ -124,7 +128,9 @@ func (a *admin) Drain(ctx context.Context, node string) error {
 func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
-	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(raftGroups(reports))}
+	status := catalog.ClusterStatus{
+		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(raftGroups(reports)),
+	}
 	for _, n := range mp.Nodes {
 		status.Unreachable[n.ID] = reports[n.ID] == nil
 		// Treat an unreachable node without replicas as dead, so that it does not count as spare
@@ -182,7 +188,10 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 		}
 		wasMoving = moving
 		remaining := len(plan.Steps) + len(moving)
-		res := &pb.RebalanceResponse{MovesDone: done, MovesLeft: uint32(remaining), Moves: describeMoves(mp, plan, dryRun), Done: dryRun || remaining == 0}
+		res := &pb.RebalanceResponse{
+			MovesDone: done, MovesLeft: uint32(remaining), Moves: describeMoves(mp, plan, dryRun),
+			Done: dryRun || remaining == 0,
+		}
 		if err := progress(res); err != nil || res.Done {
 			return err
 		}

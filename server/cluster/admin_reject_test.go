@@ -11,7 +11,8 @@ import (
 
 func TestRejectOperationSaysRejectedOnce(t *testing.T) {
 	err := rejectOperation(fmt.Errorf("%w: no spare node", catalog.ErrRejected))
-	if err.Error() != "operation rejected: no spare node" || !errors.Is(err, catalog.ErrRejected) || !errors.Is(err, backend.ErrOperationRejected) {
+	if err.Error() != "operation rejected: no spare node" || !errors.Is(err, catalog.ErrRejected) ||
+		!errors.Is(err, backend.ErrOperationRejected) {
 		t.Errorf("got %q, want one prefix and both causes", err)
 	}
 }

@@ -127,7 +127,8 @@ func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edi
 		return err
 	}
 	if need, have := catalog.RequiredLevel(e), c.maps.Map().Level; need > have {
-		return fmt.Errorf("%w: the operation requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
+		return fmt.Errorf(
+			"%w: the operation requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			catalog.ErrRejected, need, have)
 	}
 	cmd, err := catalog.EncodeCommand(expected, e)
@@ -195,7 +196,8 @@ func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result
 
 // isSafeToRetry reports whether err guarantees that the command was not proposed.
 func isSafeToRetry(err error) bool {
-	return !errors.Is(err, kv.ErrOutcomeUnknown) && (errors.Is(err, kv.ErrNotLeader) || errors.Is(err, graph.ErrUnreachable))
+	return !errors.Is(err, kv.ErrOutcomeUnknown) && (errors.Is(err, kv.ErrNotLeader) ||
+		errors.Is(err, graph.ErrUnreachable))
 }
 
 func (c *catalogClient) proposeAt(ctx context.Context, node string, cmd []byte) (catalog.Result, error) {

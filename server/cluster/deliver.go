@@ -75,7 +75,9 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 	return nil, lastErr
 }
 
-func (d *Deliverer) deliverAt(ctx context.Context, node string, to uint32, delivery []byte, timeout time.Duration) ([]byte, error) {
+func (d *Deliverer) deliverAt(
+	ctx context.Context, node string, to uint32, delivery []byte, timeout time.Duration,
+) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c, err := d.pool.Client(node)

@@ -23,7 +23,9 @@ type failureTracker struct {
 // the number of nodes that are dead or have failed voters exceeds limit, the failures probably have
 // a common cause and no voter is replaced. Failed learners are replaced regardless, because no
 // quorum depends on them and they may be needed to take over from a dead node.
-func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup, dead, limit int, delay time.Duration, now time.Time) (due map[string]bool, warnings []string) {
+func (m *failureTracker) update(
+	reports nodeReports, groups map[uint32]raftGroup, dead, limit int, delay time.Duration, now time.Time,
+) (due map[string]bool, warnings []string) {
 	failed, nodes := failedReplicas(reports, groups)
 	since := map[string]time.Time{}
 	for _, s := range failed {
@@ -33,8 +35,11 @@ func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup
 	}
 	m.since = since
 	if nodes+dead > limit && nodes > 0 {
-		warnings = append(warnings, fmt.Sprintf("replicas have failed on %d nodes and %d nodes are dead, which exceeds cluster.max_dead_nodes (%d); "+
-			"automatic rebuilds are suspended: look for a common cause in the logs of those nodes", nodes, dead, limit))
+		warnings = append(warnings,
+			fmt.Sprintf("replicas have failed on %d nodes and %d nodes are dead, "+
+				"which exceeds cluster.max_dead_nodes (%d); "+
+				"automatic rebuilds are suspended: look for a common cause in the logs of those nodes",
+				nodes, dead, limit))
 		limit = -1
 	}
 	due = map[string]bool{}
@@ -79,7 +84,8 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 				continue
 			}
 			s := failedReplica{
-				replicaLocation: replicaLocation{r.GetShard(), node}, replica: r.GetReplica(), learner: groups[r.GetShard()].isLearner(r.GetReplica()),
+				replicaLocation: replicaLocation{r.GetShard(), node}, replica: r.GetReplica(),
+				learner: groups[r.GetShard()].isLearner(r.GetReplica()),
 				corrupt: r.GetCorrupt(), age: time.Duration(r.GetAgeSeconds()) * time.Second, cause: r.GetFault(),
 			}
 			out, voterFailed = append(out, s), voterFailed || !s.learner
@@ -103,5 +109,6 @@ func (s failedReplica) warning(remaining time.Duration, replaceable bool) string
 	case remaining > 0:
 		action = fmt.Sprintf("%s after %v", action, remaining.Round(time.Second))
 	}
-	return fmt.Sprintf("%s: the replica on node %s %s and %s: %s", catalog.ShardName(s.shard), s.node, state, action, s.cause)
+	return fmt.Sprintf("%s: the replica on node %s %s and %s: %s",
+		catalog.ShardName(s.shard), s.node, state, action, s.cause)
 }

@@ -12,10 +12,13 @@ import (
 // reportsWithFailures returns reports in which the replica of shard 7 has failed on the given
 // nodes.
 func reportsWithFailures(corrupt bool, nodes ...string) nodeReports {
-	out := nodeReports{"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "unhealthy disk"}}}}
+	out := nodeReports{
+		"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "unhealthy disk"}}},
+	}
 	for _, n := range nodes {
 		out[n] = &peerv1.GetReplicasResponse{Replicas: []*peerv1.Replica{
-			{Shard: 7, Replica: n + "-1", Failed: true, Corrupt: corrupt, Fault: "because"}, {Shard: 8, Replica: n + "-1"},
+			{Shard: 7, Replica: n + "-1", Failed: true, Corrupt: corrupt, Fault: "because"},
+			{Shard: 8, Replica: n + "-1"},
 		}}
 	}
 	return out
@@ -45,10 +48,13 @@ func TestFailedReplicasAreReplaced(t *testing.T) {
 		reports := reportsWithFailures(c.damaged, c.nodes...)
 		start := time.Now()
 		due, warnings := m.update(reports, raftGroups(reports), c.dead, c.most, delay, start)
-		if n := countDue(due); n != c.first || !strings.Contains(strings.Join(warnings, "\n"), c.says) || (len(warnings) == 0) != (c.says == "") {
+		n := countDue(due)
+		if n != c.first || !strings.Contains(strings.Join(warnings, "\n"), c.says) ||
+			(len(warnings) == 0) != (c.says == "") {
 			t.Errorf("%s: unexpected result: %d replicas due, warnings %q", c.name, n, warnings)
 		}
-		if due, _ = m.update(reports, raftGroups(reports), c.dead, c.most, delay, start.Add(delay)); countDue(due) != c.later {
+		due, _ = m.update(reports, raftGroups(reports), c.dead, c.most, delay, start.Add(delay))
+		if countDue(due) != c.later {
 			t.Errorf("%s: unexpected number of replicas due after the delay: %d", c.name, countDue(due))
 		}
 	}
@@ -60,12 +66,14 @@ func TestFailedLearnerIsReplacedDespiteDeadNodeLimit(t *testing.T) {
 	const delay = time.Minute
 	reports := reportsWithFailures(false, "b")
 	member := &peerv1.Member{Replica: "b-1"}
-	reports["well"].Replicas[0].Leader, reports["well"].Replicas[0].Members = true, []*peerv1.Member{{Replica: "well-1", Voter: true}, member}
+	reports["well"].Replicas[0].Leader = true
+	reports["well"].Replicas[0].Members = []*peerv1.Member{{Replica: "well-1", Voter: true}, member}
 	now := time.Now()
 	for _, member.Voter = range []bool{false, true} {
 		m := failureTracker{}
 		m.update(reports, raftGroups(reports), 1, 1, delay, now)
-		if due, warnings := m.update(reports, raftGroups(reports), 1, 1, delay, now.Add(delay)); due["b-1"] == member.Voter {
+		due, warnings := m.update(reports, raftGroups(reports), 1, 1, delay, now.Add(delay))
+		if due["b-1"] == member.Voter {
 			t.Errorf("voter = %v: due = %v, want the opposite; warnings: %q", member.Voter, due["b-1"], warnings)
 		}
 	}
@@ -88,7 +96,8 @@ func TestNewCorruptReplicaIsRebuiltAfterDelay(t *testing.T) {
 	age := &reports["b"].Replicas[0].AgeSeconds
 	for _, *age = range []uint32{1, 59} {
 		m := failureTracker{}
-		if due, warnings := m.update(reports, raftGroups(reports), 0, 1, delay, now); due["b-1"] || !strings.Contains(warnings[0], fmt.Sprintf("after %ds", 60-*age)) {
+		due, warnings := m.update(reports, raftGroups(reports), 0, 1, delay, now)
+		if due["b-1"] || !strings.Contains(warnings[0], fmt.Sprintf("after %ds", 60-*age)) {
 			t.Errorf("a replica created %d s ago should wait for the delay; warnings: %q", *age, warnings)
 		}
 	}
@@ -103,7 +112,8 @@ func TestEachFailureRestartsTheDelay(t *testing.T) {
 	m, now := failureTracker{}, time.Now()
 	m.update(reportsWithFailures(false, "b"), raftGroups(reportsWithFailures(false, "b")), 0, 1, delay, now)
 	m.update(reportsWithFailures(false), raftGroups(reportsWithFailures(false)), 0, 1, delay, now.Add(30*time.Second))
-	if due, _ := m.update(reportsWithFailures(false, "b"), raftGroups(reportsWithFailures(false, "b")), 0, 1, delay, now.Add(delay)); countDue(due) != 0 {
+	if due, _ := m.update(reportsWithFailures(false, "b"), raftGroups(reportsWithFailures(false, "b")),
+		0, 1, delay, now.Add(delay)); countDue(due) != 0 {
 		t.Error("the delay includes time before the replica recovered")
 	}
 }

@@ -41,27 +41,92 @@ func TestNextChange(t *testing.T) {
 		{"catching up", "a", []raftMember{voter("a"), behind}, []string{"a", "c"}, all, changeWait, "c"},
 		{"caught up", "a", []raftMember{voter("a"), caughtUp}, []string{"a", "c"}, all, changePromote, "c"},
 		{"desired node is down", "a", []raftMember{voter("a")}, []string{"a", "b"}, without("b"), changeWait, ""},
-		{"a down node does not block others", "a", []raftMember{voter("a")}, []string{"a", "b", "c"}, without("b"), changeAddLearner, "c"},
-		{"one to three: the second learner before any promotion", "a", []raftMember{voter("a"), caughtUp}, []string{"a", "c", "b"}, all, changeAddLearner, "b"},
-		{"one to three: the second learner is behind", "a", []raftMember{voter("a"), learner("b"), behind}, []string{"a", "b", "c"}, all, changeWait, "c"},
-		{"one to three: the second learner awaits its snapshot", "a", []raftMember{voter("a"), learner("b"), {node: "c", empty: true}}, []string{"a", "b", "c"}, all, changeWait, "c"},
-		{"one to three: the second learner is down", "a", []raftMember{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, without("c"), changeWait, ""},
-		{"one to three: both have caught up", "a", []raftMember{voter("a"), learner("b"), caughtUp}, []string{"a", "b", "c"}, all, changePromote, "c"},
-		{"one to three: interrupted between promotions", "a", []raftMember{voter("a"), voter("b"), caughtUp}, []string{"a", "b", "c"}, all, changePromote, "c"},
-		{"move adds first", "a", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c", "d"}, all, changeAddLearner, "d"},
-		{"move then removes", "b", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeRemove, "a"},
-		{"leadership is transferred before removal", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "b"},
-		{"transfer skips an unreachable voter", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, without("b"), changeTransferLeader, "c"},
-		{"transfer skips a lagging voter", "a", []raftMember{voter("a"), lagging(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
-		{"transfer waits for the only candidate", "a", []raftMember{voter("a"), lagging(voter("b"))}, []string{"b"}, all, changeWait, "b"},
-		{"dead voters are removed first", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"c", "d"}, without("b"), changeRemove, "b"},
-		{"removal keeps quorum", "b", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c"}, without("c"), changeBlocked, "a"},
-		{"failed learner is not promoted", "a", []raftMember{voter("a"), failed(caughtUp)}, []string{"a", "c"}, all, changeWait, "c"},
-		{"transfer skips a failed voter", "a", []raftMember{voter("a"), failed(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"}, all, changeTransferLeader, "c"},
-		{"failed voters are removed first", "a", []raftMember{voter("a"), voter("b"), failed(voter("c")), voter("d")}, []string{"a", "d"}, all, changeRemove, "c"},
-		{"failed voters do not count toward quorum", "b", []raftMember{voter("a"), voter("b"), failed(voter("c"))}, []string{"b", "c"}, all, changeBlocked, "a"},
+		{
+			"a down node does not block others", "a", []raftMember{voter("a")}, []string{"a", "b", "c"},
+			without("b"), changeAddLearner, "c",
+		},
+		{
+			"one to three: the second learner before any promotion", "a", []raftMember{voter("a"), caughtUp},
+			[]string{"a", "c", "b"}, all, changeAddLearner, "b",
+		},
+		{
+			"one to three: the second learner is behind", "a", []raftMember{voter("a"), learner("b"), behind},
+			[]string{"a", "b", "c"}, all, changeWait, "c",
+		},
+		{
+			"one to three: the second learner awaits its snapshot", "a",
+			[]raftMember{voter("a"), learner("b"), {node: "c", empty: true}}, []string{"a", "b", "c"}, all,
+			changeWait, "c",
+		},
+		{
+			"one to three: the second learner is down", "a", []raftMember{voter("a"), learner("b"), caughtUp},
+			[]string{"a", "b", "c"}, without("c"), changeWait, "",
+		},
+		{
+			"one to three: both have caught up", "a", []raftMember{voter("a"), learner("b"), caughtUp},
+			[]string{"a", "b", "c"}, all, changePromote, "c",
+		},
+		{
+			"one to three: interrupted between promotions", "a", []raftMember{voter("a"), voter("b"), caughtUp},
+			[]string{"a", "b", "c"}, all, changePromote, "c",
+		},
+		{
+			"move adds first", "a", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c", "d"},
+			all, changeAddLearner, "d",
+		},
+		{
+			"move then removes", "b", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")},
+			[]string{"b", "c", "d"}, all, changeRemove, "a",
+		},
+		{
+			"leadership is transferred before removal", "a",
+			[]raftMember{voter("a"), voter("b"), voter("c"), voter("d")}, []string{"b", "c", "d"}, all,
+			changeTransferLeader, "b",
+		},
+		{
+			"transfer skips an unreachable voter", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")},
+			[]string{"b", "c", "d"}, without("b"), changeTransferLeader, "c",
+		},
+		{
+			"transfer skips a lagging voter", "a",
+			[]raftMember{voter("a"), lagging(voter("b")), voter("c"), voter("d")}, []string{"b", "c", "d"},
+			all, changeTransferLeader, "c",
+		},
+		{
+			"transfer waits for the only candidate", "a", []raftMember{voter("a"), lagging(voter("b"))},
+			[]string{"b"}, all, changeWait, "b",
+		},
+		{
+			"dead voters are removed first", "a", []raftMember{voter("a"), voter("b"), voter("c"), voter("d")},
+			[]string{"c", "d"}, without("b"), changeRemove, "b",
+		},
+		{
+			"removal keeps quorum", "b", []raftMember{voter("a"), voter("b"), voter("c")}, []string{"b", "c"},
+			without("c"), changeBlocked, "a",
+		},
+		{
+			"failed learner is not promoted", "a", []raftMember{voter("a"), failed(caughtUp)}, []string{"a", "c"},
+			all, changeWait, "c",
+		},
+		{
+			"transfer skips a failed voter", "a", []raftMember{voter("a"), failed(voter("b")), voter("c"), voter("d")},
+			[]string{"b", "c", "d"}, all, changeTransferLeader, "c",
+		},
+		{
+			"failed voters are removed first", "a",
+			[]raftMember{voter("a"), voter("b"), failed(voter("c")), voter("d")}, []string{"a", "d"}, all,
+			changeRemove, "c",
+		},
+		{
+			"failed voters do not count toward quorum", "b", []raftMember{voter("a"), voter("b"), failed(voter("c"))},
+			[]string{"b", "c"}, all, changeBlocked, "a",
+		},
 		{"unwanted learner is removed", "a", []raftMember{voter("a"), behind}, []string{"a"}, all, changeRemove, "c"},
-		{"superseded learner is removed", "a", []raftMember{voter("a"), voter("c"), {replica: "c-0", node: "c", lag: 9}}, []string{"a", "c"}, all, changeRemove, "c"},
+		{
+			"superseded learner is removed", "a",
+			[]raftMember{voter("a"), voter("c"), {replica: "c-0", node: "c", lag: 9}}, []string{"a", "c"},
+			all, changeRemove, "c",
+		},
 	} {
 		got := nextChange(raftGroup{id: 7, leader: c.leader, members: c.members}, c.want, c.alive)
 		if got.kind != c.kind || got.node != c.node || got.shard != 7 {
@@ -90,7 +155,8 @@ func TestChangesConvergeAndKeepQuorum(t *testing.T) {
 		alive := func(n string) bool { return !dead[n] }
 		for step := 0; ; step++ {
 			if step > 200 {
-				t.Fatalf("seed %d: %v did not converge to %v; next change: %+v", seed, s.members, want, nextChange(s, want, alive))
+				t.Fatalf("seed %d: %v did not converge to %v; next change: %+v",
+					seed, s.members, want, nextChange(s, want, alive))
 			}
 			if step < 20 && rng.Intn(4) == 0 {
 				clear(dead)
@@ -128,7 +194,9 @@ func (s *raftGroup) apply(t *testing.T, c change, alive func(string) bool, seed 
 				t.Fatalf("seed %d: a second learner was added to %+v", seed, s.members)
 			}
 		}
-		s.members = append(s.members, raftMember{replica: fmt.Sprintf("%s-%d", c.node, len(s.members)), node: c.node, lag: 3000})
+		s.members = append(s.members, raftMember{
+			replica: fmt.Sprintf("%s-%d", c.node, len(s.members)), node: c.node, lag: 3000,
+		})
 	case changeWait:
 		for i := range s.members {
 			if alive(s.members[i].node) {

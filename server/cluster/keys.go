@@ -38,7 +38,8 @@ func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth
 			return err
 		}
 		// Apply the keys now, so that the caller can use a new key on this node immediately.
-		if next, err := k.catalog.waitFor(ctx, func(next *catalog.Map) bool { return next.KeysVersion > mp.KeysVersion }); err == nil {
+		next, err := k.catalog.waitFor(ctx, func(next *catalog.Map) bool { return next.KeysVersion > mp.KeysVersion })
+		if err == nil {
 			k.applyKeys(next)
 		}
 		return nil

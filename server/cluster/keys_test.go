@@ -19,7 +19,9 @@ func TestAppliedKeysAreSaved(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "MAP")
-	k := &keyManager{file: catalog.NewFile(path), auth: auth.NewAuthenticator(false), log: slog.New(slog.DiscardHandler)}
+	k := &keyManager{
+		file: catalog.NewFile(path), auth: auth.NewAuthenticator(false), log: slog.New(slog.DiscardHandler),
+	}
 	k.applyKeys(&catalog.Map{Version: 5, KeysVersion: 5, Keys: keys})
 	saved, err := os.ReadFile(path)
 	if err != nil || !bytes.Contains(saved, keys) || k.auth.AllowsAnonymous() {

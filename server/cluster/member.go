@@ -93,7 +93,10 @@ type adminAPI struct {
 // New returns a Member that is not running yet.
 func New(cfg Config) *Member {
 	replica := &catalogReplica{node: cfg.Node, store: cfg.State}
-	return &Member{cfg: cfg, catalog: &catalogClient{self: cfg.Self.ID, maps: cfg.Maps, replica: replica, pool: cfg.Pool, log: cfg.Log}}
+	return &Member{
+		cfg:     cfg,
+		catalog: &catalogClient{self: cfg.Self.ID, maps: cfg.Maps, replica: replica, pool: cfg.Pool, log: cfg.Log},
+	}
 }
 
 // NewDeliverer returns a Deliverer, which sends cross-shard updates from this node's shards to other nodes.
@@ -104,7 +107,9 @@ func (m *Member) NewDeliverer() *Deliverer {
 // Attach creates the components that need the node's shards.
 func (m *Member) Attach(shards Shards) {
 	cfg, warnings := m.cfg, &warningList{log: m.cfg.Log}
-	replicas := &localReplicas{node: cfg.Node, shards: shards, catalog: m.catalog.replica, createdAt: map[string]time.Time{}}
+	replicas := &localReplicas{
+		node: cfg.Node, shards: shards, catalog: m.catalog.replica, createdAt: map[string]time.Time{},
+	}
 	m.shards = shards
 	m.reporter = &reporter{self: cfg.Self.ID, maps: cfg.Maps, replicas: replicas, disk: cfg.Disk, warnings: warnings}
 	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter}
@@ -217,7 +222,8 @@ func (m *Member) Leave(ctx context.Context) {
 	}
 	m.stopRegistering()
 	if err := m.catalog.edit(ctx, catalog.AnyVersion, &catalogv1.DeleteGateway{Id: m.cfg.Self.ID}); err != nil {
-		m.cfg.Log.Warn("failed to leave the cluster; this gateway stays listed until cluster.gateway_timeout", "error", err)
+		m.cfg.Log.Warn("failed to leave the cluster; this gateway stays listed until cluster.gateway_timeout",
+			"error", err)
 	}
 }
 

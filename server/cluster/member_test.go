@@ -58,7 +58,8 @@ func (k *deliveryStub) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte,
 func TestDeliverySkipsStalledNode(t *testing.T) {
 	nodes := map[string]*deliveryStub{"a": {stalled: true}, "b": {}}
 	shard := catalog.Shard{ID: 7, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}}
-	m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{shard}}, peer.Services{NodeID: "a", Local: nodes["a"]}, peer.Services{NodeID: "b", Local: nodes["b"]})
+	m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{shard}},
+		peer.Services{NodeID: "a", Local: nodes["a"]}, peer.Services{NodeID: "b", Local: nodes["b"]})
 	d := m.NewDeliverer()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -97,8 +98,10 @@ func TestEditIsVisibleLocallyOnReturn(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if err := m.catalog.edit(t.Context(), catalog.AnyVersion, &catalogv1.SetReplication{Replicas: 3}); err != nil || m.cfg.Maps.Map().Version != e.version {
-		t.Errorf("edit returned %v with map version %d, want success and the new version", err, m.cfg.Maps.Map().Version)
+	if err := m.catalog.edit(t.Context(), catalog.AnyVersion, &catalogv1.SetReplication{Replicas: 3}); err != nil ||
+		m.cfg.Maps.Map().Version != e.version {
+		t.Errorf("edit returned %v with map version %d, want success and the new version",
+			err, m.cfg.Maps.Map().Version)
 	}
 }
 
@@ -135,7 +138,8 @@ func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 		replicas []string
 		others   []peer.Services
 	}{
-		"follower confirms leader": {[]string{"self", "a", "b"}, []peer.Services{b}}, "follower is down": {[]string{"self", "a", "b"}, nil}, "single replica": {[]string{"a"}, nil},
+		"follower confirms leader": {[]string{"self", "a", "b"}, []peer.Services{b}},
+		"follower is down":         {[]string{"self", "a", "b"}, nil}, "single replica": {[]string{"a"}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -143,7 +147,8 @@ func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 			for _, node := range c.replicas {
 				s.Replicas = append(s.Replicas, catalog.Replica{Node: node})
 			}
-			m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{s}}, append(c.others, peer.Services{NodeID: "a", Local: slowLeader{delay: deliveryTimeout + time.Second}})...)
+			m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{s}}, append(c.others,
+				peer.Services{NodeID: "a", Local: slowLeader{delay: deliveryTimeout + time.Second}})...)
 			d := m.NewDeliverer()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()

@@ -51,7 +51,8 @@ func replacedNodes(mp *catalog.Map, joining catalog.Node) (ids []string) {
 		return nil
 	}
 	for _, n := range mp.Nodes {
-		if n.ID != joining.ID && n.Storage && n.PeerAddr == joining.PeerAddr && n.State != catalog.Removed && n.State != catalog.Leaving {
+		if n.ID != joining.ID && n.Storage && n.PeerAddr == joining.PeerAddr && n.State != catalog.Removed &&
+			n.State != catalog.Leaving {
 			ids = append(ids, n.ID)
 		}
 	}
@@ -75,7 +76,8 @@ func watchForExpulsion(ctx context.Context, client *catalogClient, self catalog.
 // the cluster's.
 func CheckMembership(mp *catalog.Map, node string, level uint32) error {
 	if n := mp.Node(node); n != nil && n.State == catalog.Removed {
-		return fmt.Errorf("%w from cluster %s: node ID %s cannot be reused; start with an empty data directory and --join "+
+		return fmt.Errorf("%w from cluster %s: node ID %s cannot be reused; "+
+			"start with an empty data directory and --join "+
 			"to add a new node", catalog.ErrRemoved, mp.ClusterID, node)
 	}
 	if level < mp.Level {

@@ -18,7 +18,9 @@ func TestUnreachableGatewayIsDeletedAfterItsOwnTimeout(t *testing.T) {
 	without := &catalog.Map{Nodes: []catalog.Node{
 		{ID: "down", Storage: true, State: catalog.Active}, {ID: "removed", Gateway: true, State: catalog.Removed},
 	}}
-	with := &catalog.Map{Nodes: append(slices.Clone(without.Nodes), catalog.Node{ID: "web", Gateway: true, State: catalog.Active})}
+	with := &catalog.Map{
+		Nodes: append(slices.Clone(without.Nodes), catalog.Node{ID: "web", Gateway: true, State: catalog.Active}),
+	}
 	for _, round := range []struct {
 		second           int
 		mp               *catalog.Map
@@ -56,7 +58,9 @@ func TestNewNodeReplacesOnlyTheStorageNodeWithItsHostName(t *testing.T) {
 		{ID: "old", PeerAddr: "db1:7403", Storage: true, State: catalog.Active},
 		{ID: "older", PeerAddr: "db1:7403", Storage: true, State: catalog.Removed},
 	}}
-	for addr, want := range map[string][]string{"db1:7403": {"old"}, "db1:7413": nil, "10.0.0.1:7403": nil, "[fe80::1%eth0]:7403": nil} {
+	for addr, want := range map[string][]string{
+		"db1:7403": {"old"}, "db1:7413": nil, "10.0.0.1:7403": nil, "[fe80::1%eth0]:7403": nil,
+	} {
 		if got := replacedNodes(mp, catalog.Node{ID: "new", PeerAddr: addr, Storage: true}); !slices.Equal(got, want) {
 			t.Errorf("%s replaces %v, want %v", addr, got, want)
 		}

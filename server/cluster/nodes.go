@@ -83,7 +83,9 @@ func (c *nodeClients) destroy(ctx context.Context, node string, id uint32, repli
 	return err
 }
 
-func (c *nodeClients) change(ctx context.Context, node string, id uint32, kind peerv1.ChangeMembersRequest_Change, replica string) error {
+func (c *nodeClients) change(
+	ctx context.Context, node string, id uint32, kind peerv1.ChangeMembersRequest_Change, replica string,
+) error {
 	req := &peerv1.ChangeMembersRequest{Shard: id, Change: kind, Replica: replica}
 	if node == c.self {
 		return c.replicas.changeMembers(ctx, req)

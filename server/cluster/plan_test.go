@@ -32,7 +32,9 @@ func testMapWithReplication(t *testing.T, n, replication int) *catalog.Map {
 		return out
 	}
 	for i := range n {
-		m.Nodes = append(m.Nodes, catalog.Node{ID: fmt.Sprintf("n%02d", i), Storage: true, State: catalog.Active, Level: catalog.CurrentLevel})
+		m.Nodes = append(m.Nodes, catalog.Node{
+			ID: fmt.Sprintf("n%02d", i), Storage: true, State: catalog.Active, Level: catalog.CurrentLevel,
+		})
 		s := catalog.Shard{ID: uint32(i), Replicas: replicas(i)}
 		s.First, s.Last = catalog.SlotRange(i, n)
 		m.Shards = append(m.Shards, s)
@@ -48,7 +50,9 @@ func testMapWithReplication(t *testing.T, n, replication int) *catalog.Map {
 // testReconciler returns a reconciler that last saw the unreachable nodes an hour ago, and all
 // other nodes just now.
 func testReconciler(m *catalog.Map, now time.Time, maxDead int, unreachable ...int) *reconciler {
-	l := &reconciler{deadAfter: 5 * time.Minute, maxDead: maxDead, lastSeen: map[string]time.Time{}, tasks: newTaskRunner(1, nil)}
+	l := &reconciler{
+		deadAfter: 5 * time.Minute, maxDead: maxDead, lastSeen: map[string]time.Time{}, tasks: newTaskRunner(1, nil),
+	}
 	l.leaderSince = now.Add(-2 * time.Hour)
 	for _, n := range m.Nodes {
 		l.lastSeen[n.ID] = now
@@ -86,7 +90,8 @@ func TestTooManyUnreachableNodesAreNotReplaced(t *testing.T) {
 			t.Errorf("%+v: unexpected unreachable nodes %v", c, status.Unreachable)
 		}
 		warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
-		if c.dead == 0 != strings.Contains(warnings, "so none will be replaced") || c.dead > 0 != strings.Contains(warnings, "considered dead") {
+		if c.dead == 0 != strings.Contains(warnings, "so none will be replaced") ||
+			c.dead > 0 != strings.Contains(warnings, "considered dead") {
 			t.Errorf("%+v: %s", c, warnings)
 		}
 	}
@@ -105,7 +110,10 @@ func countTrue(m map[string]bool) (n int) {
 func TestDrainingNodesDoNotCountTowardMaxDead(t *testing.T) {
 	now, m := time.Now(), testMap(t, 8)
 	m.Nodes[0].State, m.Nodes[1].State = catalog.Leaving, catalog.Draining
-	m.Nodes = append(m.Nodes, catalog.Node{ID: "n99", Storage: true, State: catalog.Active, Level: catalog.CurrentLevel, Changed: 1}) // has no replicas
+	// Has no replicas.
+	m.Nodes = append(m.Nodes, catalog.Node{
+		ID: "n99", Storage: true, State: catalog.Active, Level: catalog.CurrentLevel, Changed: 1,
+	})
 	l := testReconciler(m, now, 0, 0, 1, 2, 3, 8)
 	status := l.clusterStatus(m, nil, now)
 	for i, want := range []bool{true, true, true, true, false} {
@@ -114,7 +122,10 @@ func TestDrainingNodesDoNotCountTowardMaxDead(t *testing.T) {
 		}
 	}
 	warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
-	for _, want := range []string{"node n00 is unreachable and leaving: ", "replicas are being rebuilt on other nodes", "is unreachable and draining", "node n02 is considered dead"} {
+	for _, want := range []string{
+		"node n00 is unreachable and leaving: ", "replicas are being rebuilt on other nodes",
+		"is unreachable and draining", "node n02 is considered dead",
+	} {
 		if !strings.Contains(warnings, want) {
 			t.Errorf("%q is missing in:\n%s", want, warnings)
 		}
@@ -127,7 +138,8 @@ func TestWarningForUnreachableNode(t *testing.T) {
 	l.lastSeen["n01"] = now.Add(-40 * time.Second)
 	status := l.clusterStatus(m, nil, now)
 	warnings := strings.Join(l.clusterWarnings(m, status, now), "\n")
-	if want := "node n01 has been unreachable for 40s: its replicas will be rebuilt on other nodes after 5m0s"; warnings != want {
+	want := "node n01 has been unreachable for 40s: its replicas will be rebuilt on other nodes after 5m0s"
+	if warnings != want {
 		t.Errorf("%q", warnings)
 	}
 	if status.Dead["n01"] || !status.Unreachable["n01"] {
@@ -142,8 +154,14 @@ func TestWarningsPromiseOnlyPossibleRebuilds(t *testing.T) {
 		downFor    time.Duration
 		want, omit string
 	}{
-		{3, []string{"n01"}, time.Minute, "for 1m0s: its replicas cannot be rebuilt without a spare node", "on other nodes"},
-		{3, []string{"n01"}, time.Hour, "considered dead: its replicas cannot be rebuilt without a spare node", "on other nodes"},
+		{
+			3, []string{"n01"}, time.Minute, "for 1m0s: its replicas cannot be rebuilt without a spare node",
+			"on other nodes",
+		},
+		{
+			3, []string{"n01"}, time.Hour, "considered dead: its replicas cannot be rebuilt without a spare node",
+			"on other nodes",
+		},
 		{4, []string{"n01"}, time.Hour, "considered dead: its replicas are being rebuilt", "cannot"},
 		{3, []string{"n01", "n02"}, time.Minute, "its replicas cannot be rebuilt without a quorum", "on other nodes"},
 		{7, []string{"n01", "n04"}, time.Minute, "only if at most cluster.max_dead_nodes (1) are still down", "spare"},
@@ -193,14 +211,20 @@ func TestCorrectiveEdits(t *testing.T) {
 		want   []catalog.Edit
 	}{
 		{"healthy", []string{"n02", "n03", "n04"}, nil, unreachable(), nil},
-		{"stale leader with two unreachable members", []string{"n02", "n03", "n04"}, nil, unreachable("n03", "n04"), nil},
+		{
+			"stale leader with two unreachable members", []string{"n02", "n03", "n04"}, nil,
+			unreachable("n03", "n04"), nil,
+		},
 		{"rebuild on an unreachable node", []string{"n02", "n04"}, nil, unreachable("n03"), nil},
 		{"recovered", []string{"n02"}, nil, unreachable("n03", "n04"), setReplicas("n02")},
 		{"recovered during a move", []string{"n02"}, moving, unreachable("n03", "n04"), cancel},
 		{"a move", []string{"n02", "n03", "n04"}, moving, dead, nil},
 		{"move and rebuild on an unreachable node", []string{"n02", "n04", "n01"}, moving, unreachable("n03"), nil},
 		{"move and rebuild on a dead node", []string{"n02", "n04", "n01"}, moving, dead, cancel},
-		{"rebuild on a dead node after the move is canceled", []string{"n02", "n04", "n01"}, nil, dead, setReplicas("n02", "n04", "n01")},
+		{
+			"rebuild on a dead node after the move is canceled", []string{"n02", "n04", "n01"}, nil, dead,
+			setReplicas("n02", "n04", "n01"),
+		},
 		{"a dead voter is replaced by a move", []string{"n02", "n03", "n04"}, nil, dead, nil},
 	} {
 		m := testMap(t, 5)
@@ -298,7 +322,9 @@ func (defaultSchemaShards) Schema() *graph.Schema { return graph.DefaultSchema()
 
 func TestEditSchemaWaitsForInitialMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, schema := &schemaManager{shards: defaultSchemaShards{}, catalog: &catalogClient{maps: catalog.NewMapCache(nil)}}, graph.DefaultSchema()
+		m, schema := &schemaManager{
+			shards: defaultSchemaShards{}, catalog: &catalogClient{maps: catalog.NewMapCache(nil)},
+		}, graph.DefaultSchema()
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var now *graph.Schema
@@ -324,7 +350,8 @@ func TestEditSchemaWaitsForInitialMap(t *testing.T) {
 
 // A malformed command would stop the catalog on every node.
 func TestMalformedCommandIsNotProposed(t *testing.T) {
-	if res, err := (&catalogReplica{}).propose(t.Context(), []byte{2, 99, 0}); err != nil || !errors.Is(res.Err, catalog.ErrRejected) {
+	res, err := (&catalogReplica{}).propose(t.Context(), []byte{2, 99, 0})
+	if err != nil || !errors.Is(res.Err, catalog.ErrRejected) {
 		t.Errorf("%+v, %v", res, err)
 	}
 }
@@ -348,10 +375,14 @@ func TestMoveFinishesAfterTargetIsRebuilt(t *testing.T) {
 		if number > 2 {
 			t.Fatal("the move did not finish after two edits")
 		}
-		group := raftGroup{id: 0, leader: "n01", members: []raftMember{{replica: kv.ReplicaID("n03", number), node: "n03", voter: true}}}
+		group := raftGroup{
+			id: 0, leader: "n01",
+			members: []raftMember{{replica: kv.ReplicaID("n03", number), node: "n03", voter: true}},
+		}
 		edit(moveCompletionEdit(machine.MapCache().Map().Shard(0), group))
 	}
-	if s := machine.MapCache().Map().Shard(0); s.ReplicaIndex("n03") < 0 || s.ReplicaIndex("n00") >= 0 || moveCompletionEdit(s, raftGroup{}) != nil {
+	s := machine.MapCache().Map().Shard(0)
+	if s.ReplicaIndex("n03") < 0 || s.ReplicaIndex("n00") >= 0 || moveCompletionEdit(s, raftGroup{}) != nil {
 		t.Errorf("%+v", s)
 	}
 }

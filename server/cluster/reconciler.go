@@ -103,14 +103,16 @@ func (l *reconciler) runRound(ctx context.Context) {
 	groups := raftGroups(reports)
 	status := l.clusterStatus(mp, groups, now)
 	status.LowDisk = lowDiskNodes(reports)
-	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.maxDead), l.deadAfter, now)
+	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.maxDead),
+		l.deadAfter, now)
 	warnings := append(l.clusterWarnings(mp, status, now), failed...)
 	if r := l.scrubWarning(); r != "" {
 		warnings = append(warnings, r)
 	}
 	l.warnings.set(warnings)
 	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
-		l.proposeEdits(ctx, mp, slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status), l.gatewayEdits(mp, now)))
+		l.proposeEdits(ctx, mp,
+			slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status), l.gatewayEdits(mp, now)))
 		l.balanceLeaders(ctx, mp, reports, groups, status)
 	}
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
@@ -140,7 +142,9 @@ const missingReplicaTimeout = 10 * time.Second
 // replica that is due for replacement, or one that does not exist on its node. The latter can
 // happen after a shard split. A node that catches up from a Raft snapshot skips the split's log
 // entry, and so never creates its replica of the new shard.
-func (l *reconciler) findLostMember(s raftGroup, reports nodeReports, due map[string]bool, now time.Time) (raftMember, bool) {
+func (l *reconciler) findLostMember(
+	s raftGroup, reports nodeReports, due map[string]bool, now time.Time,
+) (raftMember, bool) {
 	for _, m := range s.members {
 		if due[m.replica] {
 			return m, true
@@ -244,18 +248,22 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 
 // destroyStaleReplicas deletes leftover replicas that are not members of their Raft group. It deletes one
 // only if the replica has failed or the cluster map does not assign the shard to the replica's node.
-func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup) {
+func (l *reconciler) destroyStaleReplicas(
+	ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup,
+) {
 	for node, rep := range reports {
 		for _, r := range rep.GetReplicas() {
 			s, group := mp.Shard(r.GetShard()), groups[r.GetShard()]
-			if s == nil || group.leader == "" || r.GetReplica() == "" || slices.Contains(desiredNodes(s), node) && !r.GetFailed() ||
+			if s == nil || group.leader == "" || r.GetReplica() == "" ||
+				slices.Contains(desiredNodes(s), node) && !r.GetFailed() ||
 				slices.ContainsFunc(group.members, func(m raftMember) bool { return m.replica == r.GetReplica() }) {
 				continue
 			}
 			id, replica := s.ID, r.GetReplica()
-			l.tasks.start(ctx, task{shard: id, description: "destroy stale replica " + replica}, func(ctx context.Context) error {
-				return l.nodes.destroy(ctx, node, id, replica)
-			})
+			l.tasks.start(ctx, task{shard: id, description: "destroy stale replica " + replica},
+				func(ctx context.Context) error {
+					return l.nodes.destroy(ctx, node, id, replica)
+				})
 		}
 	}
 }
@@ -273,7 +281,10 @@ func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, edits []
 // shards with a replica move in progress, and never transfers to a replica that has failed or has a
 // slow disk. It makes one transfer per round. Transfers away from a node that is low on disk space
 // are exempt from this limit, because that node rejects writes.
-func (l *reconciler) balanceLeaders(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
+func (l *reconciler) balanceLeaders(
+	ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup,
+	status catalog.ClusterStatus,
+) {
 	for id, node := range catalog.PreferredLeaders(mp, status) {
 		s, group := mp.Shard(id), groups[id]
 		m, ok := group.memberOn(node)

@@ -46,7 +46,8 @@ type RecoveredShard struct {
 
 var (
 	// ErrQuorumIntact means that no shard needs recovery.
-	ErrQuorumIntact = errors.New("every shard has a majority among these nodes, so no recovery is needed: start them, and remove the lost nodes with `liana cluster remove-node`")
+	ErrQuorumIntact = errors.New("every shard has a majority among these nodes, so no recovery is needed: " +
+		"start them, and remove the lost nodes with `liana cluster remove-node`")
 	// ErrUnrecoverable means that the surviving nodes are inconsistent with each other, or that some
 	// shard has no replica on any of them.
 	ErrUnrecoverable = errors.New("these nodes cannot be recovered")
@@ -69,7 +70,8 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
 		replicas := survivingReplicas(s.ID, survivors)
 		if len(replicas) == 0 {
-			return nil, fmt.Errorf("%w: among the surviving nodes, none has a replica of %s; include a node or data directory that has one",
+			return nil, fmt.Errorf("%w: among the surviving nodes, none has a replica of %s; "+
+				"include a node or data directory that has one",
 				ErrUnrecoverable, catalog.ShardName(s.ID))
 		}
 		r.addShard(replicas, surviving)
@@ -104,7 +106,8 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	for _, s := range survivors {
 		m, err := catalog.DecodeMap(s.Map)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%w: cannot decode the cluster map stored on node %s: %w", ErrUnrecoverable, s.Node, err)
+			return nil, nil, fmt.Errorf("%w: cannot decode the cluster map stored on node %s: %w",
+				ErrUnrecoverable, s.Node, err)
 		}
 		switch {
 		case s.ClusterID != survivors[0].ClusterID:
@@ -163,7 +166,8 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, surviving []string) 
 // newerFirst orders replicas from the most to the least up-to-date log, as a Raft election does. It treats
 // learners like voters, because choosing the newest log preserves the most acknowledged writes.
 func newerFirst(a, b shard.StoredReplica) int {
-	return cmp.Or(-cmp.Compare(a.Term, b.Term), -cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(a.Replica, b.Replica))
+	return cmp.Or(-cmp.Compare(a.Term, b.Term), -cmp.Compare(a.LastIndex, b.LastIndex),
+		cmp.Compare(a.Replica, b.Replica))
 }
 
 // CatalogCommands encodes Edits for the log of the recovered catalog.

@@ -16,7 +16,9 @@ import (
 
 // survivorsOf builds the survivors for the given nodes. lastEntry returns the end of each replica's
 // log.
-func survivorsOf(m *catalog.Map, nodes []string, lastEntry func(shard uint32, node string) (term, last uint64)) []Survivor {
+func survivorsOf(
+	m *catalog.Map, nodes []string, lastEntry func(shard uint32, node string) (term, last uint64),
+) []Survivor {
 	var out []Survivor
 	for _, node := range nodes {
 		s := Survivor{ClusterID: m.ClusterID, Node: node, Map: m.Encode()}
@@ -27,7 +29,8 @@ func survivorsOf(m *catalog.Map, nodes []string, lastEntry func(shard uint32, no
 			r := shard.StoredReplica{Shard: sh.ID, Replica: kv.ReplicaID(node, uint64(sh.ID))}
 			r.Term, r.LastIndex = lastEntry(sh.ID, node)
 			for _, c := range sh.Replicas {
-				r.Members = append(r.Members, shard.Member{Replica: kv.ReplicaID(c.Node, uint64(sh.ID)), Node: c.Node, Voter: true})
+				r.Members = append(r.Members,
+					shard.Member{Replica: kv.ReplicaID(c.Node, uint64(sh.ID)), Node: c.Node, Voter: true})
 			}
 			s.Shards = append(s.Shards, r)
 		}
@@ -52,24 +55,28 @@ func TestRecoveryKeepsNewestReplica(t *testing.T) {
 		got[s.ID] = s.Node
 	}
 	// Shard 2 has two surviving replicas. The others have one.
-	if want := (map[uint32]string{0: "n02", 1: "n02", 3: "n04", 4: "n04", catalogShard: "n02"}); fmt.Sprint(got) != fmt.Sprint(want) {
+	if want := (map[uint32]string{
+		0: "n02", 1: "n02", 3: "n04", 4: "n04", catalogShard: "n02",
+	}); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("recovered %v, want %v", got, want)
 	}
 	// With two of five replicas left, a higher term wins over a longer log.
-	r, err = PlanRecovery(survivorsOf(testMapWithReplication(t, 5, 5), []string{"n02", "n03"}, func(id uint32, node string) (uint64, uint64) {
-		switch {
-		case node == "n03":
-			return 9, 10
-		case id == 1:
-			return 9, 11
-		}
-		return 8, 1000
-	}))
+	r, err = PlanRecovery(survivorsOf(testMapWithReplication(t, 5, 5), []string{"n02", "n03"},
+		func(id uint32, node string) (uint64, uint64) {
+			switch {
+			case node == "n03":
+				return 9, 10
+			case id == 1:
+				return 9, 11
+			}
+			return 8, 1000
+		}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range r.Shards {
-		if want := map[bool]string{false: "n03", true: "n02"}[s.ID == 1]; s.Node != want || len(s.Others) != 1 || s.LostVoters != 3 {
+		want := map[bool]string{false: "n03", true: "n02"}[s.ID == 1]
+		if s.Node != want || len(s.Others) != 1 || s.LostVoters != 3 {
 			t.Errorf("shard %d: %+v", s.ID, s)
 		}
 	}
@@ -85,7 +92,8 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 	learner := shard.Member{Replica: kv.ReplicaID("n04", catalogShard), Node: "n04"}
 	all := append(slices.Clone(voters), learner)
 	survivors[0].Shards[0].Members = all
-	survivors[1].Shards = append(survivors[1].Shards, shard.StoredReplica{Shard: catalogShard, Replica: learner.Replica, Term: 8, LastIndex: 70, Members: all})
+	survivors[1].Shards = append(survivors[1].Shards,
+		shard.StoredReplica{Shard: catalogShard, Replica: learner.Replica, Term: 8, LastIndex: 70, Members: all})
 	r, err := PlanRecovery(survivors)
 	if err != nil {
 		t.Fatal(err)
@@ -154,11 +162,14 @@ func TestRecoveryUpdatesCatalog(t *testing.T) {
 	}
 	after := machine.MapCache().Map()
 	for _, s := range append([]catalog.Shard{after.Catalog}, after.Shards...) {
-		if len(s.Replicas) != 1 || s.Replicas[0].Node != "n01" || s.Replicas[0].ID != kv.ReplicaID("n01", uint64(s.ID)) {
+		if len(s.Replicas) != 1 || s.Replicas[0].Node != "n01" ||
+			s.Replicas[0].ID != kv.ReplicaID("n01", uint64(s.ID)) {
 			t.Errorf("shard %d: %+v", s.ID, s.Replicas)
 		}
 	}
-	want := []catalog.Edit{catalog.NewSetNodeState("n00", catalog.Removed), catalog.NewSetNodeState("n02", catalog.Removed)}
+	want := []catalog.Edit{
+		catalog.NewSetNodeState("n00", catalog.Removed), catalog.NewSetNodeState("n02", catalog.Removed),
+	}
 	if got := maintenanceEdits(after); !sameEdits(got, want...) {
 		t.Errorf("maintenance edits = %s, want the removal of n00 and n02", got)
 	}
@@ -177,17 +188,19 @@ func TestPlanRecoveryErrors(t *testing.T) {
 	removed.Catalog.Replicas = []catalog.Replica{{Node: "n00"}}
 	removed.Nodes[2].State = catalog.Removed
 	for want, survivors := range map[string][]Survivor{
-		"every shard has a majority":         survivorsOf(m, []string{"n00", "n01", "n02", "n03"}, same),
-		"none has a replica of the catalog":  survivorsOf(m, []string{"n03", "n04"}, same),
-		"none has a replica of shard 3":      survivorsOf(m, []string{"n01", "n02"}, same),
-		"is listed twice":                    survivorsOf(m, []string{"n02", "n02"}, same),
-		"belongs to cluster other":           append(survivorsOf(m, []string{"n02"}, same), survivorsOf(other, []string{"n03"}, same)...),
+		"every shard has a majority":        survivorsOf(m, []string{"n00", "n01", "n02", "n03"}, same),
+		"none has a replica of the catalog": survivorsOf(m, []string{"n03", "n04"}, same),
+		"none has a replica of shard 3":     survivorsOf(m, []string{"n01", "n02"}, same),
+		"is listed twice":                   survivorsOf(m, []string{"n02", "n02"}, same),
+		"belongs to cluster other": append(survivorsOf(m, []string{"n02"}, same),
+			survivorsOf(other, []string{"n03"}, same)...),
 		"no node has a cluster map":          {},
 		"no longer a member":                 survivorsOf(removed, []string{"n00", "n02"}, same),
 		"the cluster map stored on node n02": {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
 	} {
 		_, err := PlanRecovery(survivors)
-		if err == nil || !strings.Contains(err.Error(), want) || !errors.Is(err, ErrUnrecoverable) && !errors.Is(err, ErrQuorumIntact) {
+		if err == nil || !strings.Contains(err.Error(), want) ||
+			!errors.Is(err, ErrUnrecoverable) && !errors.Is(err, ErrQuorumIntact) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}

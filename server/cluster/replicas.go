@@ -108,7 +108,8 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 	case peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER:
 		if req.GetShard() != catalogShard {
 			if err := r.shards.Fault(req.GetShard()); err != nil {
-				return fmt.Errorf("cannot add a replica because it would receive corrupt data from the leader; run liana check --repair first: %w", err)
+				return fmt.Errorf("cannot add a replica because it would receive corrupt data from the leader; "+
+					"run liana check --repair first: %w", err)
 			}
 		}
 		return g.AddLearner(ctx, req.GetReplica())

@@ -117,7 +117,8 @@ func hasReplica(rep *peerv1.GetReplicasResponse, id uint32, replica string) bool
 }
 
 func hasFailedReplica(rep *peerv1.GetReplicasResponse, id uint32) bool {
-	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool { return r.GetShard() == id && r.GetFailed() })
+	return slices.ContainsFunc(rep.GetReplicas(),
+		func(r *peerv1.Replica) bool { return r.GetShard() == id && r.GetFailed() })
 }
 
 func isReplicaFailed(reports nodeReports, id uint32, replica string) bool {

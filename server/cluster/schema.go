@@ -48,7 +48,8 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 		}
 		text := next.Encode()
 		if len(text) > catalog.MaxSchema {
-			return fmt.Errorf("%w: the schema takes %d bytes, including its history of renamed and dropped types (allowed: at most %d)",
+			return fmt.Errorf("%w: the schema takes %d bytes, "+
+				"including its history of renamed and dropped types (allowed: at most %d)",
 				graph.ErrSchema, len(text), catalog.MaxSchema)
 		}
 		if err := m.catalog.edit(ctx, mp.Version, &catalogv1.SetSchema{Text: text}); err != nil {
@@ -90,7 +91,9 @@ func (m *schemaManager) run(ctx context.Context) {
 		if local := m.shards.Schema(); inMap != nil && local.Revision() > inMap.Revision() {
 			err := m.catalog.edit(ctx, mp.Version, &catalogv1.SetSchema{Text: local.Encode()})
 			if err != nil && !errors.Is(err, catalog.ErrStale) && ctx.Err() == nil {
-				m.log.Warn("the shards have a newer schema than the cluster map, and updating the map failed; will retry", "error", err)
+				m.log.Warn(
+					"the shards have a newer schema than the cluster map, and updating the map failed; will retry",
+					"error", err)
 				delay = schemaRetryDelay
 			}
 		}
@@ -109,9 +112,11 @@ func (m *schemaManager) reportDifferences(ctx context.Context, file *graph.Schem
 	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, schemaRetryDelay) {
 		err := m.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
 			if diff := file.DiffByName(current); len(diff) > 0 {
-				m.log.Warn("the --schema file differs from the cluster's schema and is ignored, because it only creates a cluster; "+
+				m.log.Warn("the --schema file differs from the cluster's schema and is ignored, "+
+					"because it only creates a cluster; "+
 					"apply it with `liana schema put FILE`, or update it with `liana schema show`",
-					"cluster_version", current.Version, "differences", len(diff), "file_would", diff[:min(len(diff), maxLines)])
+					"cluster_version", current.Version, "differences", len(diff), "file_would",
+					diff[:min(len(diff), maxLines)])
 			}
 			return current, nil
 		})

@@ -50,7 +50,8 @@ func (s *service) register(ctx context.Context, req *peerv1.JoinRequest) error {
 			if err := s.catalog.edit(ctx, mp.Version, catalog.NewSetNodeState(id, catalog.Leaving)); err != nil {
 				return err
 			}
-			s.catalog.log.Info("removing a node that lost its data", "node", id, "replacement", node.ID, "addr", node.PeerAddr)
+			s.catalog.log.Info("removing a node that lost its data", "node", id, "replacement", node.ID,
+				"addr", node.PeerAddr)
 		}
 		return nil
 	})
@@ -88,16 +89,22 @@ func (s *service) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*pee
 	return resultToProto(res), nil
 }
 
-func (s *service) PrepareReplica(_ context.Context, req *peerv1.PrepareReplicaRequest) (*peerv1.PrepareReplicaResponse, error) {
+func (s *service) PrepareReplica(
+	_ context.Context, req *peerv1.PrepareReplicaRequest,
+) (*peerv1.PrepareReplicaResponse, error) {
 	replica, err := s.replicas.prepare(req.GetShard())
 	return &peerv1.PrepareReplicaResponse{Replica: replica}, err
 }
 
-func (s *service) DestroyReplica(_ context.Context, req *peerv1.DestroyReplicaRequest) (*peerv1.DestroyReplicaResponse, error) {
+func (s *service) DestroyReplica(
+	_ context.Context, req *peerv1.DestroyReplicaRequest,
+) (*peerv1.DestroyReplicaResponse, error) {
 	return &peerv1.DestroyReplicaResponse{}, s.replicas.destroy(req.GetShard(), req.GetReplica())
 }
 
-func (s *service) ChangeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) (*peerv1.ChangeMembersResponse, error) {
+func (s *service) ChangeMembers(
+	ctx context.Context, req *peerv1.ChangeMembersRequest,
+) (*peerv1.ChangeMembersResponse, error) {
 	return &peerv1.ChangeMembersResponse{}, s.replicas.changeMembers(ctx, req)
 }
 

@@ -22,7 +22,9 @@ const splitPollInterval = 100 * time.Millisecond
 
 // SplitShard splits a shard and reports progress until the split is done. The argument at is the
 // first slot of the new shard, or 0 to divide the data in half.
-func (a *admin) SplitShard(ctx context.Context, id uint32, at uint16, progress func(*pb.SplitShardResponse) error) error {
+func (a *admin) SplitShard(
+	ctx context.Context, id uint32, at uint16, progress func(*pb.SplitShardResponse) error,
+) error {
 	var v catalog.Split
 	err := a.catalog.retryIfStale(ctx, func() (err error) {
 		v, err = a.startSplit(ctx, id, at)
@@ -92,18 +94,20 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 		return
 	}
 	id, childHasLeader := s.ID, groups[v.New].leader != ""
-	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
-		if childHasLeader {
-			finish := &catalogv1.FinishSplit{Shard: id, At: uint32(v.At), New: v.New}
-			err := l.catalog.edit(ctx, catalog.AnyVersion, finish)
-			if err == nil {
-				l.reportFinished(graph.JobSplitShard, id, fmt.Sprintf("shard %d: slots from %d became shard %d", id, v.At, v.New))
+	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)},
+		func(ctx context.Context) error {
+			if childHasLeader {
+				finish := &catalogv1.FinishSplit{Shard: id, At: uint32(v.At), New: v.New}
+				err := l.catalog.edit(ctx, catalog.AnyVersion, finish)
+				if err == nil {
+					l.reportFinished(graph.JobSplitShard, id, fmt.Sprintf("shard %d: slots from %d became shard %d",
+						id, v.At, v.New))
+				}
+				return err
 			}
+			_, err := l.nodes.split(ctx, parent.leader, id, v.New, v.At)
 			return err
-		}
-		_, err := l.nodes.split(ctx, parent.leader, id, v.New, v.At)
-		return err
-	})
+		})
 }
 
 // ShardDescriptors returns the slot range of every shard in the cluster map, along with its
@@ -111,7 +115,9 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 func ShardDescriptors(mp *catalog.Map) []graph.ShardDescriptor {
 	out := make([]graph.ShardDescriptor, 0, len(mp.Shards))
 	for _, s := range mp.Shards {
-		out = append(out, graph.ShardDescriptor{First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Version: s.Version})
+		out = append(out, graph.ShardDescriptor{
+			First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Version: s.Version,
+		})
 	}
 	return out
 }

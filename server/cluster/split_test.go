@@ -43,7 +43,8 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 				t.Errorf("%s: the member was considered lost before the timeout", c.name)
 			}
 			reports["c"] = c.late
-			if m, lost := l.findLostMember(s, reports, nil, start.Add(missingReplicaTimeout+time.Second)); lost != c.gone || lost && m.node != "c" {
+			m, lost := l.findLostMember(s, reports, nil, start.Add(missingReplicaTimeout+time.Second))
+			if lost != c.gone || lost && m.node != "c" {
 				t.Errorf("%s, voter %v: %v, %v", c.name, third.voter, m, lost)
 			}
 		}
@@ -53,7 +54,10 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 // During a split, a lookup of the new shard returns the nodes of the shard being split.
 func TestLookupsDuringSplit(t *testing.T) {
 	mp := &catalog.Map{Version: 5, Shards: []catalog.Shard{
-		{ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}, Splitting: &catalog.Split{At: 50, New: 2}},
+		{
+			ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}},
+			Splitting: &catalog.Split{At: 50, New: 2},
+		},
 		{ID: 1, First: 100, Last: 4095, Version: 3, Replicas: []catalog.Replica{{Node: "c"}}},
 	}}
 	maps := catalog.NewMapCache(mp)
@@ -65,7 +69,8 @@ func TestLookupsDuringSplit(t *testing.T) {
 		t.Errorf("replicas of an unknown shard = %v, want none", got)
 	}
 	claims := ShardDescriptors(mp)
-	if len(claims) != 2 || claims[1].Shard != 1 || claims[1].Version != 3 || claims[1].First != 100 || claims[1].Last != 4095 {
+	if len(claims) != 2 || claims[1].Shard != 1 || claims[1].Version != 3 || claims[1].First != 100 ||
+		claims[1].Last != 4095 {
 		t.Errorf("descriptors do not match the map: %+v", claims)
 	}
 }

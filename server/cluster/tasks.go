@@ -49,7 +49,10 @@ const (
 )
 
 func newTaskRunner(limit int, log *slog.Logger) *taskRunner {
-	return &taskRunner{limit: max(1, limit), log: log, finished: make(chan struct{}, 1), busy: map[uint32]bool{}, failed: map[task]failure{}}
+	return &taskRunner{
+		limit: max(1, limit), log: log, finished: make(chan struct{}, 1), busy: map[uint32]bool{},
+		failed: map[task]failure{},
+	}
 }
 
 // start runs f in the background. It does nothing if the shard already has a running task, the
@@ -66,7 +69,8 @@ func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) 
 			err = nil // The node is shutting down.
 		}
 		if err != nil {
-			w.log.Warn("replica change or shard split failed; will retry", shardAttr(t.shard), "change", t.description, "error", err)
+			w.log.Warn("replica change or shard split failed; will retry", shardAttr(t.shard), "change",
+				t.description, "error", err)
 		}
 		w.release(t, err, time.Now())
 	})
@@ -89,12 +93,16 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 	if err == nil {
 		// A successful task clears the failures recorded for its shard, with one exception: a failure
 		// to add a replica is cleared only when a replica is added successfully.
-		maps.DeleteFunc(w.failed, func(f task, _ failure) bool { return f.shard == t.shard && (t.addsReplica || !f.addsReplica) })
+		maps.DeleteFunc(w.failed, func(f task, _ failure) bool {
+			return f.shard == t.shard && (t.addsReplica || !f.addsReplica)
+		})
 	} else {
 		f := w.failed[t]
 		f.count, f.retryAt, f.err = f.count+1, now, err
 		if f.backoff == nil {
-			f.backoff = &backoff.ExponentialBackOff{InitialInterval: minTaskBackoff, Multiplier: 2, MaxInterval: maxTaskBackoff}
+			f.backoff = &backoff.ExponentialBackOff{
+				InitialInterval: minTaskBackoff, Multiplier: 2, MaxInterval: maxTaskBackoff,
+			}
 		} else {
 			f.retryAt = now.Add(f.backoff.NextBackOff())
 		}

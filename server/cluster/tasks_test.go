@@ -34,10 +34,12 @@ func TestFailingTasksDoNotStarveOthers(t *testing.T) {
 		}
 		w.wg.Wait()
 		if !done.Load() || tries[1].Load() < 5 || tries[2].Load() < 5 {
-			t.Errorf("third task ran = %v, other attempts = %d and %d; want true and at least 5 each", done.Load(), tries[1].Load(), tries[2].Load())
+			t.Errorf("third task ran = %v, other attempts = %d and %d; want true and at least 5 each",
+				done.Load(), tries[1].Load(), tries[2].Load())
 		}
 		blocked := w.blockedShards(time.Now())
-		if len(blocked) != 2 || !strings.Contains(blocked[1], "add a learner on b failed") || !strings.Contains(blocked[1], "retried in 30s: no") {
+		if len(blocked) != 2 || !strings.Contains(blocked[1], "add a learner on b failed") ||
+			!strings.Contains(blocked[1], "retried in 30s: no") {
 			t.Errorf("blocked shards = %v, want shards 1 and 2", blocked)
 		}
 		if blocked := w.blockedShards(time.Now().Add(maxTaskBackoff)); len(blocked) != 0 {

@@ -17,7 +17,8 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 	var notReplaced []string // dead nodes that are not replaced because there are too many
 	const inProgress = "are being rebuilt on other nodes"
 	planned := fmt.Sprintf("will be rebuilt on other nodes after %v", l.deadAfter)
-	if limit := maxDead(mp, l.maxDead); len(nodesToReplace(mp, catalog.ClusterStatus{Dead: status.Unreachable})) > limit {
+	limit := maxDead(mp, l.maxDead)
+	if len(nodesToReplace(mp, catalog.ClusterStatus{Dead: status.Unreachable})) > limit {
 		planned += fmt.Sprintf(", but only if at most cluster.max_dead_nodes (%d) are still down", limit)
 	}
 	for i := range mp.Nodes {
@@ -26,19 +27,23 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 		switch {
 		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !hasReplicas(mp, n.ID):
 		case n.IsDraining():
-			out = append(out, fmt.Sprintf("node %s is unreachable and %s: %s", n.ID, n.State, rebuildOutlook(mp, status, n.ID, inProgress)))
+			out = append(out, fmt.Sprintf("node %s is unreachable and %s: %s",
+				n.ID, n.State, rebuildOutlook(mp, status, n.ID, inProgress)))
 		case status.Dead[n.ID]:
-			out = append(out, fmt.Sprintf("node %s is considered dead: %s", n.ID, rebuildOutlook(mp, status, n.ID, inProgress)))
+			out = append(out, fmt.Sprintf("node %s is considered dead: %s",
+				n.ID, rebuildOutlook(mp, status, n.ID, inProgress)))
 		case downtime > l.deadAfter:
 			notReplaced = append(notReplaced, n.ID)
 		default:
-			out = append(out, fmt.Sprintf("node %s has been unreachable for %v: %s", n.ID, downtime, rebuildOutlook(mp, status, n.ID, planned)))
+			out = append(out, fmt.Sprintf("node %s has been unreachable for %v: %s",
+				n.ID, downtime, rebuildOutlook(mp, status, n.ID, planned)))
 		}
 	}
 	if len(notReplaced) > 0 {
-		out = append(out, fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead_nodes (%d), so none will be replaced; "+
-			"restart them, or remove lost nodes with `liana cluster remove-node`: %s",
-			len(notReplaced), maxDead(mp, l.maxDead), abbreviate(notReplaced)))
+		out = append(out,
+			fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead_nodes (%d), "+
+				"so none will be replaced; restart them, or remove lost nodes with `liana cluster remove-node`: %s",
+				len(notReplaced), maxDead(mp, l.maxDead), abbreviate(notReplaced)))
 	}
 	for _, s := range catalog.MakePlan(mp, status).Stuck {
 		out = append(out, s.Message)
@@ -58,7 +63,8 @@ func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt
 		isSpare := func(n catalog.Node) bool {
 			return n.Storage && n.State == catalog.Active && !status.Unreachable[n.ID] && s.ReplicaIndex(n.ID) < 0
 		}
-		reachable := slices.DeleteFunc(slices.Clone(s.Replicas), func(r catalog.Replica) bool { return status.Unreachable[r.Node] })
+		reachable := slices.DeleteFunc(slices.Clone(s.Replicas),
+			func(r catalog.Replica) bool { return status.Unreachable[r.Node] })
 		switch {
 		case 2*len(reachable) <= len(s.Replicas):
 			noQuorum++

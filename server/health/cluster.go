@@ -56,7 +56,8 @@ func (c *Cluster) problems() []Problem {
 	}
 	if c.HasSink {
 		for _, id := range c.WithoutSink {
-			const message = "unlike other nodes, this node has no sink configured, so it does not publish the shards that it leads"
+			const message = "unlike other nodes, this node has no sink configured, " +
+				"so it does not publish the shards that it leads"
 			out = append(out, Problem{Condition: SinkStopped, Node: id, Message: message})
 		}
 	}

@@ -126,7 +126,9 @@ func withoutSymptoms(problems []Problem) []Problem {
 			lost[*p.Shard] = true
 		}
 	}
-	return slices.DeleteFunc(problems, func(p Problem) bool { return p.Condition == NotServing && p.Shard != nil && lost[*p.Shard] })
+	return slices.DeleteFunc(problems, func(p Problem) bool {
+		return p.Condition == NotServing && p.Shard != nil && lost[*p.Shard]
+	})
 }
 
 // State returns the state of the whole cluster.

@@ -33,7 +33,10 @@ func TestEvaluate(t *testing.T) {
 		{"one node down", func(_ *Node, c *Cluster) {
 			c.Unreachable, c.Groups[0].Available = []string{"b"}, 2
 		}, Degraded, true, "[node_unreachable under_replicated]"},
-		{"too few voters", func(_ *Node, c *Cluster) { c.Groups[0].Voters, c.Groups[0].Available = 1, 1 }, Degraded, true, "[under_replicated]"},
+		{"too few voters", func(_ *Node, c *Cluster) {
+			c.Groups[0].Voters = 1
+			c.Groups[0].Available = 1
+		}, Degraded, true, "[under_replicated]"},
 		{"no leader", func(n *Node, c *Cluster) {
 			n.NotServing, n.Replicas[0].NotServing, c.Groups[0].HasLeader = cause, cause, false
 		}, Unhealthy, false, "[no_quorum]"},
@@ -45,28 +48,59 @@ func TestEvaluate(t *testing.T) {
 			n.NotServing, n.Replicas[0] = cause, graph.ReplicaHealth{NotServing: cause, LostLeader: true}
 			c.Groups[0].HasLeader, c.Groups[0].Available = false, 1
 		}, Unhealthy, false, "[no_quorum]"},
-		{"broken link", func(n *Node, _ *Cluster) { n.BrokenLinks = []BrokenLink{{Node: "b"}} }, Degraded, true, "[link_broken]"},
-		{"leader without majority", func(_ *Node, c *Cluster) { c.Groups[1].Available = 1 }, Unhealthy, true, "[no_quorum]"},
-		{"catalog without leader", func(_ *Node, c *Cluster) { c.Groups[2].HasLeader = false }, Unhealthy, true, "[no_quorum]"},
-		{"gateway in partial outage", func(n *Node, c *Cluster) { n.Replicas, c.Groups[0].HasLeader = nil, false }, Unhealthy, true, "[no_quorum]"},
+		{"broken link", func(n *Node, _ *Cluster) {
+			n.BrokenLinks = []BrokenLink{{Node: "b"}}
+		}, Degraded, true, "[link_broken]"},
+		{
+			"leader without majority", func(_ *Node, c *Cluster) { c.Groups[1].Available = 1 }, Unhealthy,
+			true, "[no_quorum]",
+		},
+		{
+			"catalog without leader", func(_ *Node, c *Cluster) { c.Groups[2].HasLeader = false }, Unhealthy,
+			true, "[no_quorum]",
+		},
+		{"gateway in partial outage", func(n *Node, c *Cluster) {
+			n.Replicas = nil
+			c.Groups[0].HasLeader = false
+		}, Unhealthy, true, "[no_quorum]"},
 		{"gateway in total outage", func(n *Node, c *Cluster) {
 			n.Replicas, c.Groups[0].HasLeader, c.Groups[1].HasLeader = nil, false, false
 		}, Unhealthy, false, "[no_quorum no_quorum]"},
 		{"starting", func(n *Node, _ *Cluster) { n.NotServing = cause }, Degraded, false, "[not_serving]"},
 		{"bootstrapping", func(n *Node, _ *Cluster) { n.Bootstrapping = cause }, Unhealthy, false, "[bootstrapping]"},
-		{"failed replica", func(n *Node, _ *Cluster) { n.Replicas[0].Failed, n.Replicas[0].NotServing = true, cause }, Unhealthy, false, "[replica_failed]"},
-		{"rejected deliveries", func(n *Node, _ *Cluster) { n.Replicas[0].Stuck = &graph.StuckOutbox{} }, Unhealthy, false, "[outbox_stuck]"},
-		{"destination down", func(n *Node, _ *Cluster) { n.Replicas[0].Stuck = &graph.StuckOutbox{NoLeader: true} }, Unhealthy, true, "[outbox_stuck]"},
+		{"failed replica", func(n *Node, _ *Cluster) {
+			n.Replicas[0].Failed = true
+			n.Replicas[0].NotServing = cause
+		}, Unhealthy, false, "[replica_failed]"},
+		{"rejected deliveries", func(n *Node, _ *Cluster) {
+			n.Replicas[0].Stuck = &graph.StuckOutbox{}
+		}, Unhealthy, false, "[outbox_stuck]"},
+		{"destination down", func(n *Node, _ *Cluster) {
+			n.Replicas[0].Stuck = &graph.StuckOutbox{NoLeader: true}
+		}, Unhealthy, true, "[outbox_stuck]"},
 		{"low disk", func(n *Node, _ *Cluster) { n.DiskLow = true }, Unhealthy, true, "[disk_low]"},
 		{"bulk load", func(n *Node, _ *Cluster) { n.Replicas[0].BulkLoad = "load" }, Degraded, true, "[bulk_load]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},
-		{"stopped sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{Stalled: time.Minute, Err: cause} }, Unhealthy, true, "[sink_stopped]"},
+		{"stopped sink", func(n *Node, _ *Cluster) {
+			n.Sinks[0] = Sink{Stalled: time.Minute, Err: cause}
+		}, Unhealthy, true, "[sink_stopped]"},
 		{"no sink on any node", func(_ *Node, c *Cluster) { c.WithoutSink = []string{"a", "b"} }, Healthy, true, "[]"},
-		{"no sink on one node", func(_ *Node, c *Cluster) { c.HasSink, c.WithoutSink = true, []string{"b"} }, Unhealthy, true, "[sink_stopped]"},
-		{"trimmed sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkTrimmed, Err: cause} }, Unhealthy, true, "[sink_resume_required]"},
-		{"restored sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkRestored, Stalled: time.Hour, Err: cause} }, Unhealthy, true, "[sink_resume_required]"},
-		{"lagging sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkSnapshot, Lag: time.Minute} }, Degraded, true, "[sink_lagging]"},
-		{"newer condition", func(_ *Node, c *Cluster) { c.Reported = []Problem{{Condition: "new"}} }, Unknown, true, "[new]"},
+		{"no sink on one node", func(_ *Node, c *Cluster) {
+			c.HasSink = true
+			c.WithoutSink = []string{"b"}
+		}, Unhealthy, true, "[sink_stopped]"},
+		{"trimmed sink", func(n *Node, _ *Cluster) {
+			n.Sinks[0] = Sink{State: SinkTrimmed, Err: cause}
+		}, Unhealthy, true, "[sink_resume_required]"},
+		{"restored sink", func(n *Node, _ *Cluster) {
+			n.Sinks[0] = Sink{State: SinkRestored, Stalled: time.Hour, Err: cause}
+		}, Unhealthy, true, "[sink_resume_required]"},
+		{"lagging sink", func(n *Node, _ *Cluster) {
+			n.Sinks[0] = Sink{State: SinkSnapshot, Lag: time.Minute}
+		}, Degraded, true, "[sink_lagging]"},
+		{"newer condition", func(_ *Node, c *Cluster) {
+			c.Reported = []Problem{{Condition: "new"}}
+		}, Unknown, true, "[new]"},
 	} {
 		n, c := healthyFacts()
 		tc.change(&n, c)
@@ -99,13 +133,16 @@ func TestProblemOfAnotherNode(t *testing.T) {
 	if r.State() != Unhealthy || r.ShardState(1) != Unhealthy || r.NodeState("b", nil) != Unhealthy {
 		t.Errorf("the problem is not reported: %+v", r)
 	}
-	if r.NotReady != nil || r.ShardState(0) != Healthy || r.NodeState("a", nil) != Healthy || r.Count(OutboxStuck) != 0 {
+	if r.NotReady != nil || r.ShardState(0) != Healthy || r.NodeState("a", nil) != Healthy ||
+		r.Count(OutboxStuck) != 0 {
 		t.Errorf("the problem is attributed to the local node: %+v", r)
 	}
 }
 
 func TestEveryConditionHasAlertAndDocumentation(t *testing.T) {
-	for file, format := range map[string]string{"alerts.yml": `liana_health_problems{condition="%s"}`, "troubleshooting.md": "| `%s` | "} {
+	for file, format := range map[string]string{
+		"alerts.yml": `liana_health_problems{condition="%s"}`, "troubleshooting.md": "| `%s` | ",
+	} {
 		text, err := os.ReadFile("../../docs/" + file)
 		if err != nil {
 			t.Fatal(err)

@@ -56,7 +56,9 @@ func (n Node) Problems() []Problem {
 			prefix := fmt.Sprintf("shard %d: ", *shard)
 			message = prefix + strings.TrimPrefix(message, prefix)
 		}
-		out = append(out, Problem{Condition: c, Node: n.ID, Shard: shard, Message: message, blocksReadiness: blocksReadiness})
+		out = append(out, Problem{
+			Condition: c, Node: n.ID, Shard: shard, Message: message, blocksReadiness: blocksReadiness,
+		})
 	}
 	slowDisk, explained := "", false
 	for _, r := range n.Replicas {
@@ -85,13 +87,15 @@ func (n Node) Problems() []Problem {
 		add(Bootstrapping, nil, true, n.Bootstrapping)
 	}
 	if i := slices.IndexFunc(n.Replicas, func(r graph.ReplicaHealth) bool { return r.BulkLoad != "" }); i >= 0 {
-		add(BulkLoad, nil, false, n.Replicas[i].BulkLoad+"; if the import was interrupted, run it again or run `liana import abort`")
+		add(BulkLoad, nil, false,
+			n.Replicas[i].BulkLoad+"; if the import was interrupted, run it again or run `liana import abort`")
 	}
 	if slowDisk != "" {
 		add(DiskSlow, nil, false, slowDisk)
 	}
 	if n.DiskLow {
-		add(DiskLow, nil, false, fmt.Sprintf("writes are rejected because only %d bytes are free (see disk.reserve_bytes)", n.DiskFree))
+		add(DiskLow, nil, false,
+			fmt.Sprintf("writes are rejected because only %d bytes are free (see disk.reserve_bytes)", n.DiskFree))
 	}
 	for _, l := range n.BrokenLinks {
 		add(LinkBroken, nil, false, l)

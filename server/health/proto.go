@@ -14,7 +14,9 @@ func (r Report) Proto() *pb.Health {
 func Encode(problems []Problem) []*pb.HealthProblem {
 	var out []*pb.HealthProblem
 	for _, p := range problems {
-		out = append(out, &pb.HealthProblem{Condition: string(p.Condition), Node: p.Node, Shard: p.Shard, Message: p.Message})
+		out = append(out, &pb.HealthProblem{
+			Condition: string(p.Condition), Node: p.Node, Shard: p.Shard, Message: p.Message,
+		})
 	}
 	return out
 }
@@ -23,7 +25,9 @@ func Encode(problems []Problem) []*pb.HealthProblem {
 func Decode(problems []*pb.HealthProblem) []Problem {
 	var out []Problem
 	for _, p := range problems {
-		out = append(out, Problem{Condition: Condition(p.GetCondition()), Node: p.GetNode(), Shard: p.Shard, Message: p.GetMessage()})
+		out = append(out, Problem{
+			Condition: Condition(p.GetCondition()), Node: p.GetNode(), Shard: p.Shard, Message: p.GetMessage(),
+		})
 	}
 	return out
 }

@@ -33,7 +33,8 @@ func TestWithSchema(t *testing.T) {
 	c := lianatest.Start(t, lianatest.WithSchema(`
 vertices: [{name: reader}, {name: book}]
 edges: [{name: bookmark, from: reader, to: book}]`))
-	if _, err := c.AddEdge(t.Context(), client.E(client.V("reader", "1"), "bookmark", client.V("book", "2"))); err != nil {
+	_, err := c.AddEdge(t.Context(), client.E(client.V("reader", "1"), "bookmark", client.V("book", "2")))
+	if err != nil {
 		t.Error(err)
 	}
 }

@@ -27,7 +27,8 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		return nil, err
 	}
 	hasCatalog := slices.Contains(stored, catalog.CatalogShard)
-	replicas := slices.DeleteFunc(append([]uint32{}, stored...), func(s uint32) bool { return s == catalog.CatalogShard })
+	replicas := slices.DeleteFunc(append([]uint32{}, stored...),
+		func(s uint32) bool { return s == catalog.CatalogShard })
 	hasMap := func() bool { return d.maps.Map().Version > 0 }
 	// Bootstrap only if the cluster does not exist yet. It exists if this node has a cluster map,
 	// even a corrupt one. It also exists if the node has data shards but no catalog replica, because

@@ -58,7 +58,8 @@ func (n *Node) openCache() error {
 		log := storeSource{Reader: n.graph.Reader, Set: n.graph.Replicas}
 		c.admin.Feeder = rediscache.NewFeeder(cfg, c.newClient(rediscache.FeederOptions(opts)), log)
 		c.workers.Go(func() {
-			c.admin.Feeder.Run(ctx, warnFunc(n.log, "cannot push changes to Redis; affected reads fall back to storage"))
+			c.admin.Feeder.Run(ctx,
+				warnFunc(n.log, "cannot push changes to Redis; affected reads fall back to storage"))
 		})
 	}
 	return nil
@@ -81,7 +82,8 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 		}
 		n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
 	}
-	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, uint64(n.memory.ReadCache), cacheLoadTimeout)
+	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, uint64(n.memory.ReadCache),
+		cacheLoadTimeout)
 	poller := cache.NewPoller(cfg.Staleness)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)

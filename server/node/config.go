@@ -169,8 +169,10 @@ func DefaultConfig() Config {
 			ChangeLogAge:      7 * 24 * time.Hour,
 			JobEdgesPerSecond: 5_000,
 		},
-		Cache: CacheConfig{Staleness: time.Second, MemoryPercent: 6, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},
-		Sink:  SinkConfig{Start: "snapshot", Kafka: KafkaConfig{Topic: defaultKafkaTopic}, Stream: "liana:changes"},
+		Cache: CacheConfig{
+			Staleness: time.Second, MemoryPercent: 6, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond,
+		},
+		Sink: SinkConfig{Start: "snapshot", Kafka: KafkaConfig{Topic: defaultKafkaTopic}, Stream: "liana:changes"},
 	}
 }
 

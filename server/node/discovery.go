@@ -49,9 +49,12 @@ type addrOverride struct{ actual, stale string }
 
 func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
 	d := &discovery{
-		self: self, version: host.Version, log: log, maps: catalog.NewMapCache(nil), overrides: map[string]addrOverride{},
-		seeds: slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
-		dial:  func(addr string) (*peer.Client, error) { return peer.DialClient(addr, host.Dial, certs.ClientConfig) },
+		self: self, version: host.Version, log: log, maps: catalog.NewMapCache(nil),
+		overrides: map[string]addrOverride{},
+		seeds:     slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
+		dial: func(addr string) (*peer.Client, error) {
+			return peer.DialClient(addr, host.Dial, certs.ClientConfig)
+		},
 	}
 	d.pool = peer.NewPool(peer.PoolConfig{
 		Address: d.resolve, Dial: host.Dial, TLS: certs.ClientConfig,
@@ -76,7 +79,8 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 		return err
 	}
 	if len(m.Nodes) > 1 && d.self.PeerAddr == "" {
-		return errors.New("peer_addr: a cluster member cannot run without its peer port; free the port or choose another address")
+		return errors.New("peer_addr: a cluster member cannot run without its peer port; " +
+			"free the port or choose another address")
 	}
 	if err := cluster.CheckMembership(m, d.self.ID, d.self.Level); err != nil {
 		return err
@@ -88,8 +92,8 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 // fetchMap requests the cluster map from the seeds after the local copy was lost.
 func (d *discovery) fetchMap(ctx context.Context, clusterID string) error {
 	if len(d.seeds) == 0 {
-		return fmt.Errorf("this node has lost the map of cluster %s (its membership data) and cannot rebuild it locally: "+
-			"start it with --join and the peer address of another node", clusterID)
+		return fmt.Errorf("this node has lost the map of cluster %s (its membership data) and cannot rebuild "+
+			"it locally: start it with --join and the peer address of another node", clusterID)
 	}
 	m, err := d.register(ctx, d.joinRequest(d.self.ID, clusterID), nil)
 	if err != nil {

@@ -26,7 +26,9 @@ func fitConnectionLimits(cfg *server.Config, log *slog.Logger) error {
 	}
 	cfg.Limits.MaxConnections = max(1, cfg.Limits.MaxConnections*available/needed)
 	cfg.RESP.MaxConnections = max(1, cfg.RESP.MaxConnections*available/needed)
-	log.Info("lowered the connection limits to fit the open file limit; to allow more connections, raise the file limit with ulimit -n or LimitNOFILE",
-		"files", files, "limits.max_connections", cfg.Limits.MaxConnections, "resp.max_connections", cfg.RESP.MaxConnections)
+	log.Info("lowered the connection limits to fit the open file limit; to allow more connections, "+
+		"raise the file limit with ulimit -n or LimitNOFILE",
+		"files", files, "limits.max_connections", cfg.Limits.MaxConnections, "resp.max_connections",
+		cfg.RESP.MaxConnections)
 	return nil
 }

@@ -114,7 +114,8 @@ func (m *feedModel) write(t *testing.T, n feedNode) {
 	var resp interface{ GetToken() string }
 	untilSuccess(t, func() (err error) {
 		if exists {
-			resp, err = n.DeleteEdge(t.Context(), &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Token: m.token})
+			resp, err = n.DeleteEdge(t.Context(),
+				&pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Token: m.token})
 		} else {
 			resp, err = n.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: e, Token: m.token, Allow1970: true})
 		}
@@ -141,11 +142,13 @@ func (m *feedModel) request() *pb.GetVerticesRequest {
 	req := &pb.GetVerticesRequest{
 		Vertices: pb.NewVertexBatch(feedVertex("user:1")), Viewer: feedVertex(m.pick(5, "user")),
 		Counts: []*pb.ListKind{
-			{Type: "like", Direction: pb.Direction_IN}, {Type: "like"}, {Type: "like", NeighborType: "comment"}, {Type: "liked_by"},
+			{Type: "like", Direction: pb.Direction_IN}, {Type: "like"}, {Type: "like", NeighborType: "comment"},
+			{Type: "liked_by"},
 			{Type: "liked_by", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN},
 			{Type: "friend"}, {Type: "friend", Direction: pb.Direction_IN},
 		},
-		Metrics: []string{"views", "shares"}, ViewerEdges: []string{"like", "friend", "favorite", "like"}, EdgeDetails: m.rng.IntN(2) == 0,
+		Metrics: []string{"views", "shares"}, ViewerEdges: []string{"like", "friend", "favorite", "like"},
+		EdgeDetails: m.rng.IntN(2) == 0,
 		Consistency: &pb.Consistency{Level: pb.ReadLevel(m.rng.IntN(4)), Token: m.token},
 	}
 	if m.rng.IntN(4) == 0 {
@@ -186,7 +189,8 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 			if !req.EdgeDetails {
 				e = nil
 			}
-			want.ViewerEdges = append(want.ViewerEdges, &pb.ViewerEdge{Exists: exists, Time: e.GetTime(), Properties: e.GetProperties()})
+			want.ViewerEdges = append(want.ViewerEdges,
+				&pb.ViewerEdge{Exists: exists, Time: e.GetTime(), Properties: e.GetProperties()})
 		}
 		if !proto.Equal(resp.Results[i], want) {
 			t.Fatalf("%s, viewer %v, %v:\n got %v\nwant %v", name, req.Viewer, req.Consistency, resp.Results[i], want)
@@ -218,12 +222,14 @@ func TestGetVerticesOnOneNode(t *testing.T) {
 
 	type request = pb.GetVerticesRequest
 	for want, change := range map[string]func(*request){
-		"vertices: has 1001":      func(r *request) { r.Vertices = r.Vertices.Append(r.Viewer) },
-		"11000 values":            func(r *request) { r.Metrics = slices.Repeat(r.Metrics, 7) },
-		"metrics: has 101":        func(r *request) { r.Vertices, r.Metrics = nil, slices.Repeat(r.Metrics, 101) },
-		"vertices.ids[3]":         func(r *request) { r.Vertices.Ids[3] = "" },
-		"vertices.types[0]":       func(r *request) { r.Vertices.Types[0] = "x" },
-		"vertices.types[4]":       func(r *request) { r.Vertices = feedPage("note", 4).Vertices.Append(feedVertex("x:1")) },
+		"vertices: has 1001": func(r *request) { r.Vertices = r.Vertices.Append(r.Viewer) },
+		"11000 values":       func(r *request) { r.Metrics = slices.Repeat(r.Metrics, 7) },
+		"metrics: has 101":   func(r *request) { r.Vertices, r.Metrics = nil, slices.Repeat(r.Metrics, 101) },
+		"vertices.ids[3]":    func(r *request) { r.Vertices.Ids[3] = "" },
+		"vertices.types[0]":  func(r *request) { r.Vertices.Types[0] = "x" },
+		"vertices.types[4]": func(r *request) {
+			r.Vertices = feedPage("note", 4).Vertices.Append(feedVertex("x:1"))
+		},
 		"counts[1].type":          func(r *request) { r.Counts[1].Type = "x" },
 		"counts[1].direction":     func(r *request) { r.Counts[1].Direction = 0 },
 		"counts[0].neighbor_type": func(r *request) { r.Counts[0].NeighborType = "note" },
@@ -238,7 +244,8 @@ func TestGetVerticesOnOneNode(t *testing.T) {
 	} {
 		req := feedPage("note", 1000)
 		change(req)
-		if _, err := n.GetVertices(t.Context(), req); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), want) {
+		_, err := n.GetVertices(t.Context(), req)
+		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an InvalidArgument error with %q", err, want)
 		}
 	}
@@ -300,15 +307,22 @@ func (c *countedConn) Write(b []byte) (int, error) {
 
 func TestGetVerticesInACluster(t *testing.T) {
 	port := strconv.Itoa(freeport.Port())
-	redis := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
+	redis := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1",
+		"--port", port, "--save", "")
 	if err := redis.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = redis.Wait() })
 	counter := &tripCounter{redis: "127.0.0.1:" + port}
-	nodes := []feedNode{startFeedNode(t, func(c *node.Config) { c.Cluster.Replication, c.Redis.Addrs = 3, counter.redis })}
+	nodes := []feedNode{startFeedNode(t, func(c *node.Config) {
+		c.Cluster.Replication = 3
+		c.Redis.Addrs = counter.redis
+	})}
 	for range 2 {
-		nodes = append(nodes, startFeedNode(t, func(c *node.Config) { c.Cluster.Join, c.Redis.Addrs = nodes[0].Info().PeerAddr, counter.redis }))
+		nodes = append(nodes, startFeedNode(t, func(c *node.Config) {
+			c.Cluster.Join = nodes[0].Info().PeerAddr
+			c.Redis.Addrs = counter.redis
+		}))
 	}
 	gateway := func(redis string) feedNode {
 		return startFeedNode(t, func(c *node.Config) {
@@ -347,7 +361,8 @@ func TestGetVerticesInACluster(t *testing.T) {
 				counter.reset(m.token)
 				m.check(t, test.node, req)
 				if trips := counter.reset(""); !test.ok(trips) {
-					return fmt.Errorf("%d vertices, %v: unexpected round trips: %v (Redis is %s)", req.Vertices.Len(), test.level, trips, counter.redis)
+					return fmt.Errorf("%d vertices, %v: unexpected round trips: %v (Redis is %s)",
+						req.Vertices.Len(), test.level, trips, counter.redis)
 				}
 				return nil
 			})

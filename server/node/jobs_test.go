@@ -17,7 +17,8 @@ func TestFinishedJobsAreListed(t *testing.T) {
 		t.Helper()
 		t.Logf("waiting for %q", want)
 		for ; ; time.Sleep(10 * time.Millisecond) {
-			jobs := checked(pb.NewActivityClient(n.conn).ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{}))(t).GetJobs()
+			jobs := checked(pb.NewActivityClient(n.conn).ListFinishedJobs(ctx,
+				&pb.ListFinishedJobsRequest{}))(t).GetJobs()
 			if i := slices.IndexFunc(jobs, func(j *pb.FinishedJob) bool {
 				return strings.HasPrefix(j.GetKind()+": "+j.GetVertex().GetId()+j.GetDescription(), want)
 			}); i >= 0 {
@@ -37,16 +38,19 @@ func TestFinishedJobsAreListed(t *testing.T) {
 	checked(n.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: userOf("ann")}))(t)
 	waitForJob("restore vertex: ann")
 	checked(n.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: userOf("ann")}))(t)
-	if job := waitForJob("delete vertex: ann"); job.GetEdges() != 1 || job.GetStartTime() == 0 || job.GetEndTime() < job.GetStartTime() {
+	job := waitForJob("delete vertex: ann")
+	if job.GetEdges() != 1 || job.GetStartTime() == 0 || job.GetEndTime() < job.GetStartTime() {
 		t.Errorf("got %v, want one edge, a start time and an end time", job)
 	}
 	const wrote = "edges:\n  - {name: wrote, from: user, to: note}"
 	putSchema("edges:", wrote)
 	n.add(t, userOf("bob"), "wrote", noteOf("a"))
-	putSchema("edges:", wrote, "user, ids: string", "user, ids: string, metrics: [{name: reach, derived: {sum: like, over: wrote}}]")
+	putSchema("edges:", wrote, "user, ids: string",
+		"user, ids: string, metrics: [{name: reach, derived: {sum: like, over: wrote}}]")
 	waitForJob("backfill counter: user reach")
 	putSchema()
 	waitForJob("delete dropped data: edge type wrote")
-	receiveAll(t, checked(pb.NewClusterClient(n.conn).SplitShard(ctx, &pb.SplitShardRequest{At: graph.NumSlots / 4}))(t))
+	receiveAll(t,
+		checked(pb.NewClusterClient(n.conn).SplitShard(ctx, &pb.SplitShardRequest{At: graph.NumSlots / 4}))(t))
 	waitForJob("split shard: shard 0: slots from 1024 became shard 2")
 }

@@ -48,7 +48,9 @@ func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error
 	}
 	d.joinedMap = m
 	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
-	return datadir.Identity{ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards)}, nil
+	return datadir.Identity{
+		ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards),
+	}, nil
 }
 
 // bootstrapVote decides whether an empty node bootstraps a new cluster.
@@ -76,14 +78,17 @@ func (v *bootstrapVote) check(waiting map[string]*peerv1.WaitingNode) error {
 		case node == nil:
 			return fmt.Errorf("cannot create a cluster, because %s has not confirmed that it is empty", addr)
 		case !slices.Equal(node.GetJoinAddrs(), addrs):
-			return fmt.Errorf("cannot create a cluster, because %s has a different cluster.join; use the same list on all nodes", addr)
+			return fmt.Errorf(
+				"cannot create a cluster, because %s has a different cluster.join; use the same list on all nodes",
+				addr)
 		case i == 0 && node.GetNodeId() != v.self.GetNodeId():
 			return fmt.Errorf("only the first node in cluster.join, %s, may create the cluster", addr)
 		}
 		nodes[node.GetNodeId()] = true
 	}
 	if len(nodes) < v.replication {
-		return fmt.Errorf("cannot create a cluster with %d replicas, because cluster.join lists only %d nodes", v.replication, len(nodes))
+		return fmt.Errorf("cannot create a cluster with %d replicas, because cluster.join lists only %d nodes",
+			v.replication, len(nodes))
 	}
 	return nil
 }
@@ -147,7 +152,9 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 
 // registerVia sends one join request. It returns the cluster map, or a description of the seed if
 // that node is itself waiting for a cluster.
-func (d *discovery) registerVia(ctx context.Context, seed string, req *peerv1.JoinRequest) (*catalog.Map, *peerv1.WaitingNode, error) {
+func (d *discovery) registerVia(
+	ctx context.Context, seed string, req *peerv1.JoinRequest,
+) (*catalog.Map, *peerv1.WaitingNode, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinAttemptTimeout)
 	defer cancel()
 	client, err := d.dial(seed)

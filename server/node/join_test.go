@@ -25,13 +25,19 @@ func TestBootstrapVoteMustBeUnanimous(t *testing.T) {
 		waiting  responses
 		want     string
 	}{
-		"all are empty":       {"a:1", responses{"b:1": empty("b"), "c:1": empty("c")}, "<nil>"},
-		"listed under a name": {"10.0.0.1:1", responses{"a:1": empty("self"), "b:1": empty("b"), "c:1": empty("c")}, "<nil>"},
+		"all are empty": {"a:1", responses{"b:1": empty("b"), "c:1": empty("c")}, "<nil>"},
+		"listed under a name": {
+			"10.0.0.1:1", responses{"a:1": empty("self"), "b:1": empty("b"), "c:1": empty("c")}, "<nil>",
+		},
 		"all others are down": {"a:1", nil, "b:1 has not confirmed"},
 		"a majority is empty": {"a:1", responses{"b:1": empty("b")}, "c:1 has not confirmed"},
 		"not the first":       {"b:1", responses{"a:1": empty("a"), "c:1": empty("c")}, "only the first node"},
-		"not listed":          {"d:1", responses{"a:1": empty("a"), "b:1": empty("b"), "c:1": empty("c")}, "only the first node"},
-		"different order":     {"a:1", responses{"b:1": empty("b", "b:1", "a:1", "c:1"), "c:1": empty("c")}, "different cluster.join"},
+		"not listed": {
+			"d:1", responses{"a:1": empty("a"), "b:1": empty("b"), "c:1": empty("c")}, "only the first node",
+		},
+		"different order": {
+			"a:1", responses{"b:1": empty("b", "b:1", "a:1", "c:1"), "c:1": empty("c")}, "different cluster.join",
+		},
 		"one node, two names": {"a:1", responses{"b:1": empty("b"), "c:1": empty("b")}, "lists only 2 nodes"},
 	} {
 		vote := bootstrapVote{self: empty("self"), selfAddr: c.selfAddr, replication: 3}
@@ -59,7 +65,11 @@ func TestGatewayWithoutDataDirLeavesOnClose(t *testing.T) {
 	}
 	const anyPort = "127.0.0.1:0"
 	cfg := DefaultConfig()
-	cfg.DataDir, cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = t.TempDir(), anyPort, anyPort, anyPort, freeport.Addr()
+	cfg.DataDir = t.TempDir()
+	cfg.GRPCAddr = anyPort
+	cfg.HTTPAddr = anyPort
+	cfg.RESPAddr = anyPort
+	cfg.PeerAddr = freeport.Addr()
 	_, port, _ := net.SplitHostPort(cfg.PeerAddr)
 	cfg.Cluster.Join, cfg.Cluster.Replication, cfg.Cluster.GatewayTimeout = "localhost:"+port, 1, time.Hour
 	cfg.Host.Logger = NewLogger(cfg, t.Output())

@@ -32,7 +32,9 @@ func startReplicatedNodes(t testing.TB, configure func(*node.Config)) []feedNode
 }
 
 func randomLike() *pb.Edge {
-	return &pb.Edge{Src: userOf(pb.FormatID(rand.Uint64N(1 << 60))), Type: "like", Dst: noteOf(pb.FormatID(rand.Uint64N(1 << 60)))}
+	return &pb.Edge{
+		Src: userOf(pb.FormatID(rand.Uint64N(1 << 60))), Type: "like", Dst: noteOf(pb.FormatID(rand.Uint64N(1 << 60))),
+	}
 }
 
 // wantOneLike returns an error unless the note has exactly one like.
@@ -107,7 +109,8 @@ func BenchmarkIdleCluster(b *testing.B) {
 			time.Sleep(100 * time.Millisecond)
 			like, consistency := randomLike(), &pb.Consistency{}
 			measure(c.write, func() error {
-				resp, err := n.AddEdge(b.Context(), &pb.AddEdgeRequest{Edge: like, ReturnCount: c.write == "counted-like"})
+				resp, err := n.AddEdge(b.Context(),
+					&pb.AddEdgeRequest{Edge: like, ReturnCount: c.write == "counted-like"})
 				consistency.Token = resp.GetToken()
 				return err
 			})

@@ -62,7 +62,9 @@ func increment(t *testing.T, n *node.Node, requestID string, want int64) {
 	}
 	defer conn.Close()
 	client := pb.NewCountersClient(conn)
-	req := &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, RequestId: requestID}
+	req := &pb.IncrByRequest{
+		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, RequestId: requestID,
+	}
 	resp, err := client.IncrBy(ctx, req)
 	for ; err != nil && ctx.Err() == nil; resp, err = client.IncrBy(ctx, req) {
 		t.Logf("retrying after %v", err)
@@ -108,10 +110,14 @@ func TestThreeNodeCluster(t *testing.T) {
 func TestStartReturnsConfigError(t *testing.T) {
 	valid := testConfig(t)
 	for name, change := range map[string]func(*node.Config){
-		"invalid value":         func(c *node.Config) { c.Shards = -1 },
-		"missing schema":        func(c *node.Config) { c.Schema = "missing" },
-		"missing certificate":   func(c *node.Config) { c.Cluster.TLS = node.PeerTLSConfig{Cert: "a", Key: "b", CA: "c"} },
-		"missing password file": func(c *node.Config) { c.Redis = node.RedisConfig{Addrs: "127.0.0.1:1", PasswordFile: "missing"} },
+		"invalid value":  func(c *node.Config) { c.Shards = -1 },
+		"missing schema": func(c *node.Config) { c.Schema = "missing" },
+		"missing certificate": func(c *node.Config) {
+			c.Cluster.TLS = node.PeerTLSConfig{Cert: "a", Key: "b", CA: "c"}
+		},
+		"missing password file": func(c *node.Config) {
+			c.Redis = node.RedisConfig{Addrs: "127.0.0.1:1", PasswordFile: "missing"}
+		},
 	} {
 		cfg := valid
 		change(&cfg)

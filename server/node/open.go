@@ -78,7 +78,8 @@ func (n *Node) listenForPeers() error {
 	}
 	n.peerCerts = certs
 	self := catalog.Node{
-		GRPCAddr: n.server.GRPCAddr(), Zone: n.cfg.Cluster.Zone, Level: cmp.Or(n.cfg.Host.FeatureLevel, catalog.CurrentLevel),
+		GRPCAddr: n.server.GRPCAddr(), Zone: n.cfg.Cluster.Zone,
+		Level:   cmp.Or(n.cfg.Host.FeatureLevel, catalog.CurrentLevel),
 		Gateway: n.cfg.Cluster.HasRole(RoleGateway), Storage: n.cfg.Cluster.HasRole(RoleStorage),
 	}
 	switch n.peerPort, err = peer.Listen(n.cfg.PeerAddr, certs.ServerConfig(), n.log); {
@@ -87,7 +88,8 @@ func (n *Node) listenForPeers() error {
 	case n.cfg.expectsPeers() || n.cfg.PeerAddr != server.Defaults().PeerAddr:
 		return fmt.Errorf("peer_addr: %w; free the port or choose another address", err)
 	default:
-		n.log.Warn("cannot listen for peers, so no node can join this one; choose another address with --peer-addr", "error", err)
+		n.log.Warn("cannot listen for peers, so no node can join this one; choose another address with --peer-addr",
+			"error", err)
 	}
 	n.discovery = newDiscovery(self, splitAddrs(n.cfg.Cluster.Join), n.cfg.Host, certs, n.log)
 	return nil
@@ -244,9 +246,11 @@ type nodeBackend struct {
 func (n *Node) attachment() server.Attachment {
 	id := n.dir.Identity()
 	a := server.Attachment{
-		Backend:        nodeBackend{n.router, n.localBackend()},
-		Node:           server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
-		Stores:         []server.Store{{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats}},
+		Backend: nodeBackend{n.router, n.localBackend()},
+		Node:    server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
+		Stores: []server.Store{
+			{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats},
+		},
 		Disk:           n.disk,
 		Cluster:        n.member.Admin(),
 		ActivityPeers:  peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
@@ -287,7 +291,9 @@ func (n *Node) certificateExpiries() func() []auth.Expiry {
 
 // servePeers starts the background work of the cluster member and accepts requests from other nodes.
 func (n *Node) servePeers(a server.Attachment) {
-	n.member.Start(cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth, OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob})
+	n.member.Start(cluster.Local{
+		Warnings: n.cache.warnings, Health: a.NodeHealth, OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob,
+	})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
 		n.graph.Replicas.ReportCorruption(table.Span, table)
 		n.member.ReportCorruption(table.Span, table)

@@ -45,7 +45,8 @@ func (op *operation) request(t *testing.T, baseURL string) *http.Request {
 			header.Set(p.Name, value)
 		}
 	}
-	req := checked(http.NewRequestWithContext(testContext(t), op.method, baseURL+path+"?"+query.Encode(), bytes.NewReader(body)))(t)
+	req := checked(http.NewRequestWithContext(testContext(t), op.method, baseURL+path+"?"+query.Encode(),
+		bytes.NewReader(body)))(t)
 	req.Header = header
 	return req
 }

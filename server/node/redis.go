@@ -54,7 +54,8 @@ const maxRedisReplyBytes = 64 << 20
 // clientOptions reads the credentials and returns the client options. key is the YAML key of c, used in errors.
 func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOptions, error) {
 	password, passwordErr := readPassword(key+".password_file", c.PasswordFile, redisPasswordEnv)
-	sentinelPassword, sentinelErr := readPassword(key+".sentinel_password_file", c.SentinelPasswordFile, sentinelPasswordEnv)
+	sentinelPassword, sentinelErr := readPassword(key+".sentinel_password_file", c.SentinelPasswordFile,
+		sentinelPasswordEnv)
 	tlsConfig, tlsErr := c.TLS.load(key + ".tls")
 	if err := errors.Join(passwordErr, sentinelErr, tlsErr); err != nil {
 		return redis.UniversalOptions{}, ConfigError{err}
@@ -65,8 +66,9 @@ func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOption
 	}
 	return redis.UniversalOptions{
 		Addrs: splitAddrs(c.Addrs), MasterName: c.SentinelMaster, IsClusterMode: c.Cluster, DB: c.Database,
-		Username: c.Username, Password: password, SentinelUsername: c.SentinelUsername, SentinelPassword: sentinelPassword,
-		ClientName: "liana", TLSConfig: tlsConfig, Dialer: redislimit.Dialer(dial, maxRedisReplyBytes),
+		Username: c.Username, Password: password, SentinelUsername: c.SentinelUsername,
+		SentinelPassword: sentinelPassword,
+		ClientName:       "liana", TLSConfig: tlsConfig, Dialer: redislimit.Dialer(dial, maxRedisReplyBytes),
 		DialTimeout: time.Second, ReadTimeout: time.Second, WriteTimeout: time.Second,
 		DialerRetries: 1, // Callers retry, and can then pick the successor of a failed server.
 	}, nil

@@ -16,16 +16,24 @@ func TestInvalidRedisAndCacheConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, change := range map[string]func(c *Config){
-		`redis.addrs: "localhost" is not host:port`:    func(c *Config) { c.Redis.Addrs = "127.0.0.1:1,localhost" },
-		"redis.addrs: required when":                   func(c *Config) { c.Redis.Addrs, c.Redis.Username = "", "u" },
-		"redis.cluster: cannot be combined":            func(c *Config) { c.Redis.Cluster, c.Redis.SentinelMaster = true, "m" },
-		"redis.database: 3 (allowed":                   func(c *Config) { c.Redis.Addrs, c.Redis.Database = "a:1,b:1", 3 },
-		"redis.tls: cert and key must be set together": func(c *Config) { c.Redis.TLS = ClientTLSConfig{Enabled: true, Cert: "c"} },
-		"redis.tls.enabled: must be true":              func(c *Config) { c.Redis.TLS.CA = "ca.pem" },
-		"cache.staleness: 1ms (allowed: 100ms to 1m":   func(c *Config) { c.Cache.Staleness = 1e6 },
-		"cache.ttl: 1s (allowed":                       func(c *Config) { c.Cache.TTL = 1e9 },
-		"cache.redis_timeout: 0s (allowed":             func(c *Config) { c.Cache.RedisTimeout = 0 },
-		"cache.memory_percent: 50 (allowed: 0 to 30":   func(c *Config) { c.Cache.MemoryPercent = 50 },
+		`redis.addrs: "localhost" is not host:port`: func(c *Config) { c.Redis.Addrs = "127.0.0.1:1,localhost" },
+		"redis.addrs: required when":                func(c *Config) { c.Redis.Addrs, c.Redis.Username = "", "u" },
+		"redis.cluster: cannot be combined": func(c *Config) {
+			c.Redis.Cluster = true
+			c.Redis.SentinelMaster = "m"
+		},
+		"redis.database: 3 (allowed": func(c *Config) {
+			c.Redis.Addrs = "a:1,b:1"
+			c.Redis.Database = 3
+		},
+		"redis.tls: cert and key must be set together": func(c *Config) {
+			c.Redis.TLS = ClientTLSConfig{Enabled: true, Cert: "c"}
+		},
+		"redis.tls.enabled: must be true":            func(c *Config) { c.Redis.TLS.CA = "ca.pem" },
+		"cache.staleness: 1ms (allowed: 100ms to 1m": func(c *Config) { c.Cache.Staleness = 1e6 },
+		"cache.ttl: 1s (allowed":                     func(c *Config) { c.Cache.TTL = 1e9 },
+		"cache.redis_timeout: 0s (allowed":           func(c *Config) { c.Cache.RedisTimeout = 0 },
+		"cache.memory_percent: 50 (allowed: 0 to 30": func(c *Config) { c.Cache.MemoryPercent = 50 },
 	} {
 		c := good
 		change(&c)
@@ -48,7 +56,8 @@ func TestRedisPasswordSources(t *testing.T) {
 	}
 	c.PasswordFile = testenv.WriteFile(t, "password", "\n")
 	var usage ConfigError
-	if _, err = c.clientOptions("redis", Host{}); !errors.As(err, &usage) || !strings.Contains(err.Error(), "redis.password_file: the first line") {
+	_, err = c.clientOptions("redis", Host{})
+	if !errors.As(err, &usage) || !strings.Contains(err.Error(), "redis.password_file: the first line") {
 		t.Errorf("empty password file: got %v, want a ConfigError", err)
 	}
 }

@@ -18,7 +18,8 @@ func TestResponsesFitWithLongestIDs(t *testing.T) {
 	const total, batchSize = graph.MaxPageSize, 2500
 	ctx, cfg := testContext(t), stringIDConfig(t)
 	vertexType, edgeType := strings.Repeat("v", 63), strings.Repeat("e", 63)
-	schema := fmt.Appendf(nil, "{vertices: [{name: %s, ids: string}], edges: [{name: %s, from: %[1]s, to: %[1]s}]}", vertexType, edgeType)
+	schema := fmt.Appendf(nil, "{vertices: [{name: %s, ids: string}], edges: [{name: %s, from: %[1]s, to: %[1]s}]}",
+		vertexType, edgeType)
 	checked(0, os.WriteFile(cfg.Schema, schema, 0o600))(t)
 	n := startNode(t, cfg)
 	checked(0, n.WaitReady(ctx))(t)
@@ -27,7 +28,9 @@ func TestResponsesFitWithLongestIDs(t *testing.T) {
 	g, owner := pb.NewGraphClient(conn), &pb.Vertex{Type: vertexType, Id: strings.Repeat("o", graph.MaxStringID)}
 	var batch []*pb.Mutation
 	for i := range total {
-		batch = append(batch, &pb.Mutation{Op: pb.MutationOp_ADD, Type: edgeType, SrcId: owner.Id, DstId: fmt.Sprintf("%0*d", graph.MaxStringID, i)})
+		batch = append(batch, &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: edgeType, SrcId: owner.Id, DstId: fmt.Sprintf("%0*d", graph.MaxStringID, i),
+		})
 		if len(batch) == batchSize {
 			checked(g.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: batch}))(t)
 			batch = nil
@@ -46,13 +49,17 @@ func TestResponsesFitWithLongestIDs(t *testing.T) {
 	for _, m := range receiveAll(t, checked(pb.NewAdminClient(conn).ExportEdges(ctx, &pb.ExportEdgesRequest{}))(t)) {
 		exported += len(m.Edges)
 	}
-	for changes := checked(pb.NewChangesClient(conn).Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST}))(t); watched < total; {
+	for changes := checked(pb.NewChangesClient(conn).Watch(ctx,
+		&pb.WatchRequest{Start: pb.WatchStart_OLDEST}))(t); watched < total; {
 		watched += len(checked(changes.Recv())(t).Changes)
 	}
 	side := &pb.EdgeList{Vertex: owner, Type: edgeType}
-	common := len(checked(g.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: side, B: side, PageSize: total, MaxEdges: 10 * total}))(t).Members)
+	common := len(checked(g.CombineLists(ctx, &pb.CombineListsRequest{
+		Op: pb.SetOp_INTERSECTION, A: side, B: side, PageSize: total, MaxEdges: 10 * total,
+	}))(t).Members)
 	if listed != total || reached != total || exported != total || common != total {
-		t.Errorf("listed %d, reached %d, exported %d and intersected %d, want %d each", listed, reached, exported, common, total)
+		t.Errorf("listed %d, reached %d, exported %d and intersected %d, want %d each",
+			listed, reached, exported, common, total)
 	}
 	many := &pb.IntersectManyRequest{A: side, Type: edgeType, Limit: 100, MaxEdges: 100 * total}
 	for range 130 {

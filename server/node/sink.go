@@ -62,10 +62,13 @@ var kafkaTopicName = regexp.MustCompile(`^[a-zA-Z0-9._-]+$`)
 
 func (c SinkConfig) validate() error {
 	return errors.Join(
-		errorIf(c.Start != string(sink.StartSnapshot) && c.Start != string(sink.StartNow), "sink.start: %q (allowed: snapshot, now)", c.Start),
-		errorIf(c.Kafka.Brokers != "" && c.Redis.Addrs != "", "sink.kafka.brokers: cannot be combined with sink.redis.addrs; choose one destination"),
+		errorIf(c.Start != string(sink.StartSnapshot) && c.Start != string(sink.StartNow),
+			"sink.start: %q (allowed: snapshot, now)", c.Start),
+		errorIf(c.Kafka.Brokers != "" && c.Redis.Addrs != "",
+			"sink.kafka.brokers: cannot be combined with sink.redis.addrs; choose one destination"),
 		c.Kafka.validate(), c.Redis.validate("sink.redis"),
-		errorIf(c.Stream == "" || len(c.Stream) > 512, "sink.stream: the name is %d bytes long (allowed: 1 to 512)", len(c.Stream)),
+		errorIf(c.Stream == "" || len(c.Stream) > 512, "sink.stream: the name is %d bytes long (allowed: 1 to 512)",
+			len(c.Stream)),
 		errorIf(c.MaxLen < 0, "sink.max_len: %d (allowed: 0 or more)", c.MaxLen),
 	)
 }
@@ -73,7 +76,8 @@ func (c SinkConfig) validate() error {
 func (c KafkaConfig) validate() error {
 	brokers := splitAddrs(c.Brokers)
 	if len(brokers) == 0 {
-		return errorIf(c != KafkaConfig{Topic: defaultKafkaTopic}, "sink.kafka.brokers: required when other sink.kafka keys are set")
+		return errorIf(c != KafkaConfig{Topic: defaultKafkaTopic},
+			"sink.kafka.brokers: required when other sink.kafka keys are set")
 	}
 	if strings.ContainsAny(c.Brokers, "@=") { // The messages below would quote a password.
 		return errors.New("sink.kafka.brokers: want host:port; set the user with sink.kafka.sasl.username " +
@@ -82,25 +86,30 @@ func (c KafkaConfig) validate() error {
 	var errs []error
 	for _, addr := range brokers {
 		_, _, err := net.SplitHostPort(addr)
-		errs = append(errs, errorIf(err != nil || strings.Contains(addr, "/"), "sink.kafka.brokers: %q is not host:port, such as 127.0.0.1:9092", addr))
+		errs = append(errs, errorIf(err != nil || strings.Contains(addr, "/"),
+			"sink.kafka.brokers: %q is not host:port, such as 127.0.0.1:9092", addr))
 	}
 	if c.SASL != (KafkaSASLConfig{}) {
 		mechanisms := []string{kafkasink.Plain, kafkasink.ScramSHA256, kafkasink.ScramSHA512}
 		errs = append(errs,
 			errorIf(!slices.Contains(mechanisms, c.SASL.Mechanism),
 				"sink.kafka.sasl.mechanism: %q (allowed: %s)", c.SASL.Mechanism, strings.Join(mechanisms, ", ")),
-			errorIf(c.SASL.Username == "", "sink.kafka.sasl.username: required when other sink.kafka.sasl keys are set"))
+			errorIf(c.SASL.Username == "",
+				"sink.kafka.sasl.username: required when other sink.kafka.sasl keys are set"))
 	}
 	return errors.Join(append(errs,
 		errorIf(!kafkaTopicName.MatchString(c.Topic) || len(c.Topic) > maxKafkaTopicLen,
-			"sink.kafka.topic: %q (allowed: 1 to %d letters, digits, periods, underscores and hyphens)", c.Topic, maxKafkaTopicLen),
+			"sink.kafka.topic: %q (allowed: 1 to %d letters, digits, periods, underscores and hyphens)",
+			c.Topic, maxKafkaTopicLen),
 		c.TLS.validate("sink.kafka.tls"),
 	)...)
 }
 
 // destination reads the credentials. It does not connect to the brokers.
 func (c KafkaConfig) destination() (*kafkasink.Destination, error) {
-	d := &kafkasink.Destination{Brokers: splitAddrs(c.Brokers), Topic: c.Topic, Mechanism: c.SASL.Mechanism, Username: c.SASL.Username}
+	d := &kafkasink.Destination{
+		Brokers: splitAddrs(c.Brokers), Topic: c.Topic, Mechanism: c.SASL.Mechanism, Username: c.SASL.Username,
+	}
 	var err error
 	if d.TLS, err = c.TLS.load("sink.kafka.tls"); err != nil {
 		return nil, ConfigError{err}

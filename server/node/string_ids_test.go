@@ -38,7 +38,8 @@ edges:
 
 func awkwardIDs() []string {
 	return []string{
-		"550e8400-e29b-41d4-a716-446655440000", "at://did:plc:abc/app.feed.post/3k", "a:exists", ".", "..", "-5", "0", "7", "07",
+		"550e8400-e29b-41d4-a716-446655440000", "at://did:plc:abc/app.feed.post/3k", "a:exists", ".", "..",
+		"-5", "0", "7", "07",
 		"a b?c#d", "100%", "%2F", "/", "\u65e5\u672c", "nul\x00", strings.Repeat("x", graph.MaxStringID),
 	}
 }
@@ -111,7 +112,8 @@ func stringIDConfig(t *testing.T) node.Config {
 // startWithCacheAndSink returns a node with one shard, its Redis server and the key of its stream.
 func startWithCacheAndSink(t *testing.T) (stringNode, *redis.Client, string) {
 	port := fmt.Sprint(freeport.Port())
-	server := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
+	server := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1",
+		"--port", port, "--save", "")
 	checked(0, server.Start())(t)
 	t.Cleanup(func() { _ = server.Wait() })
 	cfg := stringIDConfig(t)
@@ -154,7 +156,8 @@ func TestStringIDsWithHashCollisions(t *testing.T) {
 	model := likeModel{}
 	gateway.mutateRandomly(t, model)
 	storage.compare(t, model)
-	receiveAll(t, checked(pb.NewClusterClient(storage.conn).SplitShard(testContext(t), &pb.SplitShardRequest{Shard: 0, At: 1000}))(t))
+	receiveAll(t, checked(pb.NewClusterClient(storage.conn).SplitShard(testContext(t),
+		&pb.SplitShardRequest{Shard: 0, At: 1000}))(t))
 	storage.mutateRandomly(t, model)
 	gateway.compare(t, model)
 	t.Run("watch", gateway.testWatch)
@@ -173,7 +176,9 @@ func (n stringNode) mutateRandomly(t *testing.T, model likeModel) {
 	req := &pb.MutateEdgesRequest{}
 	var changed []bool
 	for range 300 {
-		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: ids[rng.IntN(len(ids))], DstId: ids[rng.IntN(len(ids))]}
+		m := &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: "like", SrcId: ids[rng.IntN(len(ids))], DstId: ids[rng.IntN(len(ids))],
+		}
 		if model[m.SrcId] == nil {
 			model[m.SrcId] = map[string]bool{}
 		}
@@ -201,7 +206,9 @@ func (n stringNode) compare(t *testing.T, model likeModel) {
 			exported[e.Src.Id] = append(exported[e.Src.Id], e.Dst.Id)
 		}
 	}
-	feed := &pb.GetVerticesRequest{Counts: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}, ViewerEdges: []string{"like"}}
+	feed := &pb.GetVerticesRequest{
+		Counts: []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}, ViewerEdges: []string{"like"},
+	}
 	for _, id := range ids {
 		feed.Vertices = feed.Vertices.Append(noteOf(id))
 	}
@@ -215,12 +222,16 @@ func (n stringNode) compare(t *testing.T, model likeModel) {
 			}
 			list.PageToken = page.GetNextPageToken()
 		}
-		for _, m := range receiveAll(t, checked(n.Traverse(ctx, &pb.TraverseRequest{Start: userOf(id), Steps: []*pb.Step{{Type: "like"}}}))(t)) {
+		for _, m := range receiveAll(t,
+			checked(n.Traverse(ctx, &pb.TraverseRequest{Start: userOf(id), Steps: []*pb.Step{{Type: "like"}}}))(t)) {
 			for _, r := range m.GetVertices() {
 				reached = append(reached, r.Vertex.Id)
 			}
 		}
-		union := &pb.CombineListsRequest{Op: pb.SetOp_UNION, A: &pb.EdgeList{Vertex: userOf("nobody"), Type: "like"}, B: &pb.EdgeList{Vertex: userOf(id), Type: "like"}}
+		union := &pb.CombineListsRequest{
+			Op: pb.SetOp_UNION, A: &pb.EdgeList{Vertex: userOf("nobody"), Type: "like"},
+			B: &pb.EdgeList{Vertex: userOf(id), Type: "like"},
+		}
 		for _, m := range checked(n.CombineLists(ctx, union))(t).GetMembers() {
 			members = append(members, m.Id)
 		}
@@ -230,9 +241,11 @@ func (n stringNode) compare(t *testing.T, model likeModel) {
 		sameIDs(t, "union", members, liked)
 		sameIDs(t, "export", exported[id], liked)
 		feed.Viewer = userOf(id)
-		exists := checked(n.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{id}, DstIds: ids}))(t).GetExists()
+		exists := checked(n.HasEdges(ctx,
+			&pb.HasEdgesRequest{Type: "like", SrcIds: []string{id}, DstIds: ids}))(t).GetExists()
 		for i, r := range checked(n.GetVertices(ctx, feed))(t).GetResults() {
-			if want := model[id][ids[i]]; exists[i] != want || r.ViewerEdges[0].Exists != want || int(r.Counts[0]) != len(model.likers(ids[i])) {
+			want := model[id][ids[i]]
+			if exists[i] != want || r.ViewerEdges[0].Exists != want || int(r.Counts[0]) != len(model.likers(ids[i])) {
 				t.Errorf("user %q, note %q: got %v and exists=%t, want exists=%t", id, ids[i], r, exists[i], want)
 			}
 		}
@@ -269,7 +282,8 @@ func (n stringNode) testOtherEdgeTypes(t *testing.T) {
 	n.add(t, userOf("bob"), "like", noteOf("."))
 	var got []string
 	for _, edgeType := range []string{"friend", "like"} {
-		for _, e := range checked(n.ListEdges(testContext(t), &pb.ListEdgesRequest{Vertex: userOf("bob"), Type: edgeType}))(t).GetEdges() {
+		for _, e := range checked(n.ListEdges(testContext(t),
+			&pb.ListEdgesRequest{Vertex: userOf("bob"), Type: edgeType}))(t).GetEdges() {
 			got = append(got, e.Dst.Type+":"+e.Dst.Id)
 		}
 	}
@@ -303,7 +317,8 @@ func (n stringNode) testProtocols(t *testing.T) {
 	}
 	get("/console/explore?vertex=user:web&list=like:out", "note:new:in:resp")
 	var exported []string
-	for _, m := range receiveAll(t, checked(pb.NewAdminClient(n.conn).ExportCounters(ctx, &pb.ExportCountersRequest{}))(t)) {
+	for _, m := range receiveAll(t,
+		checked(pb.NewAdminClient(n.conn).ExportCounters(ctx, &pb.ExportCountersRequest{}))(t)) {
 		for _, c := range m.GetCounters() {
 			exported = append(exported, c.Vertex.Id)
 		}
@@ -340,7 +355,9 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 		}
 	}
 	add := func(src, dst *pb.Vertex, time int64) error {
-		_, err := n.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: src, Type: "like", Dst: dst, Time: time}, Allow1970: true})
+		_, err := n.AddEdge(ctx, &pb.AddEdgeRequest{
+			Edge: &pb.Edge{Src: src, Type: "like", Dst: dst, Time: time}, Allow1970: true,
+		})
 		return err
 	}
 	wantError(add(userOf(""), noteOf("7"), 0), "edge.src.id: is missing")
@@ -354,7 +371,8 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 		wantError(add(userOf("7"), v, -1), "edge.time")
 		checked(n.HasEdge(ctx, &pb.HasEdgeRequest{Src: userOf("7"), Type: "like", Dst: v}))(t)
 		checked(n.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v}))(t)
-		batch.Mutations = append(batch.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "7", DstId: v.Id})
+		batch.Mutations = append(batch.Mutations,
+			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "7", DstId: v.Id})
 	}
 	n.add(t, userOf("7"), "like", noteOf("end"))
 	_, err = n.MutateEdges(ctx, batch)
@@ -367,11 +385,13 @@ func TestDropWithRedisCacheAndSink(t *testing.T) {
 	wantLikes := func(want ...string) {
 		t.Helper()
 		var got []string
-		for _, e := range checked(n.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: userOf("a"), Type: "like"}))(t).GetEdges() {
+		for _, e := range checked(n.ListEdges(ctx,
+			&pb.ListEdgesRequest{Vertex: userOf("a"), Type: "like"}))(t).GetEdges() {
 			got = append(got, e.Dst.Id)
 		}
 		sameIDs(t, "likes", got, want)
-		if got := checked(n.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: userOf("a"), Type: "like"}))(t).GetCount(); int(got) != len(want) {
+		if got := checked(n.CountEdges(ctx,
+			&pb.CountEdgesRequest{Vertex: userOf("a"), Type: "like"}))(t).GetCount(); int(got) != len(want) {
 			t.Fatalf("got %d likes, want %d", got, len(want))
 		}
 		checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t)

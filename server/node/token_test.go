@@ -87,10 +87,12 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 		}
 		before := state()
 		_, err := callForToken(t, conn, name, `{"token": "bad", `+fields+`}`)
-		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "token") || !covers(before, state()) {
+		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "token") ||
+			!covers(before, state()) {
 			t.Errorf("%s with a malformed token: got %v, want an invalid token and no change", name, err)
 		}
-		if got := call(name, `{"token": %q, %s}`, previous.Encode(), fields); !covers(got, previous) || !covers(got, state()) {
+		if got := call(name, `{"token": %q, %s}`, previous.Encode(), fields); !covers(got, previous) ||
+			!covers(got, state()) {
 			t.Errorf("%s: token %+v does not cover both writes", name, got)
 		}
 		got := call(name, `{"token": %q, %s}`, obsolete.Encode(), fields)
@@ -107,9 +109,11 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 	for _, r := range [][2]string{
 		{"Graph.HasEdge", edge}, {"Graph.ListEdges", `"type": "like", "vertex": ` + user},
 		{"Graph.Traverse", `"steps": [{"type": "follow"}], "start": ` + user},
-		{"Graph.GetVertices", feed}, {"Graph.GetVertices", `"vertices": {}`}, {"Counters.BatchGet", `"counters": [{"key": "k"}]`},
+		{"Graph.GetVertices", feed}, {"Graph.GetVertices", `"vertices": {}`},
+		{"Counters.BatchGet", `"counters": [{"key": "k"}]`},
 	} {
-		if got := call(r[0], `{"consistency": {"token": %q}, %s}`, previous.Encode(), r[1]); !covers(got, previous) || got.Overflow {
+		got := call(r[0], `{"consistency": {"token": %q}, %s}`, previous.Encode(), r[1])
+		if !covers(got, previous) || got.Overflow {
 			t.Errorf("%s: got token %+v, want one that covers %+v without overflow", r[0], got, previous)
 		}
 	}

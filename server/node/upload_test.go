@@ -25,18 +25,39 @@ func TestUploadsRejectInvalidInput(t *testing.T) {
 		text string
 	}{
 		{errorOf(c.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "like"})), rejected, "format 0"},
-		{errorOf(c.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "nothing", Format: graph.LoadFormat})), invalid, "nothing"},
-		{errorOf(c.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "like", Format: graph.LoadFormat, Source: 1})), rejected, "another bulk load"},
-		{errorOf(c.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema(), Level: 1000})), rejected, "feature level 1000"},
-		{errorOf(c.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema(), SlotBytes: []uint64{1}})), rejected, "slot_bytes"},
-		{errorOf(c.InternLoadIds(ctx, &pb.InternLoadIdsRequest{VertexType: "nobody", Ids: []string{"a"}})), invalid, "vertex_type"},
+		{
+			errorOf(c.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "nothing", Format: graph.LoadFormat})),
+			invalid, "nothing",
+		},
+		{
+			errorOf(c.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "like", Format: graph.LoadFormat, Source: 1})),
+			rejected, "another bulk load",
+		},
+		{
+			errorOf(c.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema(), Level: 1000})),
+			rejected, "feature level 1000",
+		},
+		{
+			errorOf(c.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema(), SlotBytes: []uint64{1}})),
+			rejected, "slot_bytes",
+		},
+		{
+			errorOf(c.InternLoadIds(ctx, &pb.InternLoadIdsRequest{VertexType: "nobody", Ids: []string{"a"}})),
+			invalid, "vertex_type",
+		},
 		{errorOf(c.StageUpload(ctx, &pb.StageUploadRequest{})), invalid, "upload.id"},
 		{errorOf(c.StageUpload(ctx, &pb.StageUploadRequest{Upload: id, Shard: graph.MaxShards})), invalid, "shard"},
 		{errorOf(c.StageUpload(ctx, &pb.StageUploadRequest{Upload: id, Part: 1})), rejected, "out of order"},
 		{errorOf(c.StageUpload(ctx, &pb.StageUploadRequest{Upload: id, Rows: []byte("no rows")})), rejected, "part 0"},
 		{errorOf(c.StageUpload(ctx, &pb.StageUploadRequest{Upload: unknown})), rejected, "unknown"},
-		{errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: &pb.UploadId{Kind: id.GetKind()}})), invalid, "upload.id"},
-		{errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: id, SlotBytes: []uint64{1}})), invalid, "slot_bytes"},
+		{
+			errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: &pb.UploadId{Kind: id.GetKind()}})),
+			invalid, "upload.id",
+		},
+		{
+			errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: id, SlotBytes: []uint64{1}})), invalid,
+			"slot_bytes",
+		},
 		{errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: id})), rejected, "does not have all parts"},
 		{errorOf(c.CommitUpload(ctx, &pb.CommitUploadRequest{Upload: unknown})), rejected, "does not have all parts"},
 		{errorOf(c.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: &pb.UploadId{Id: 1}})), invalid, "upload.kind"},

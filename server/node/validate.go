@@ -56,8 +56,10 @@ func checkOptionalRange[T ~int | ~int64 | ~uint64](key string, value, lo, hi T) 
 }
 
 func (c Config) validatePeerAddr() error {
-	if host, _, _ := net.SplitHostPort(c.PeerAddr); c.expectsPeers() && (host == "" || net.ParseIP(host).IsUnspecified()) {
-		return fmt.Errorf("peer_addr: %s is a wildcard; give this node an address at which other nodes can reach it", c.PeerAddr)
+	host, _, _ := net.SplitHostPort(c.PeerAddr)
+	if c.expectsPeers() && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		return fmt.Errorf("peer_addr: %s is a wildcard; give this node an address at which other nodes can reach it",
+			c.PeerAddr)
 	}
 	// Without TLS, anyone who can connect to the peer port has full access.
 	return errorIf(!c.Insecure && c.Cluster.TLS == (PeerTLSConfig{}) && !server.IsLoopback(c.PeerAddr),
@@ -72,7 +74,8 @@ func (c ClusterConfig) validate() error {
 			"cluster.replication: %d (allowed: 1, 3, 5 or 7)", c.Replication),
 		errorIf(slices.ContainsFunc(strings.Split(c.Roles, ","), isUnknownRole),
 			`cluster.roles: %q (allowed: "gateway", "storage", "gateway,storage")`, c.Roles),
-		errorIf(c.Join == "" && !c.HasRole(RoleStorage), "cluster.roles: a node without the storage role requires --join"),
+		errorIf(c.Join == "" && !c.HasRole(RoleStorage),
+			"cluster.roles: a node without the storage role requires --join"),
 		errorIf(c.DeadAfter < time.Second, "cluster.dead_after: %v (allowed: 1s or more)", c.DeadAfter),
 		errorIf(c.GatewayTimeout < time.Second, "cluster.gateway_timeout: %v (allowed: 1s or more)", c.GatewayTimeout),
 		checkRange("cluster.max_dead_nodes", c.MaxDeadNodes, 0, catalog.MaxNodes),
@@ -124,7 +127,8 @@ func (c RedisConfig) validate(key string) error {
 	return errors.Join(append(errs,
 		errorIf(c.SentinelMaster != "" && c.Cluster, "%s.cluster: cannot be combined with sentinel_master", key),
 		errorIf(c.Database < 0 || isCluster && c.Database != 0,
-			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster, which is used if addrs has several entries)", key, c.Database),
+			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster, "+
+				"which is used if addrs has several entries)", key, c.Database),
 		c.TLS.validate(key+".tls"),
 	)...)
 }
@@ -141,10 +145,13 @@ func (c ClientTLSConfig) validate(key string) error {
 // values and could leak a password.
 func (c Config) validateLocations() error {
 	paths := map[string]string{
-		"data_dir": c.DataDir, "schema": c.Schema, "audit_file": c.AuditFile, "auth.admin_key_file": c.Auth.AdminKeyFile,
-		"tls.cert": c.TLS.Cert, "tls.key": c.TLS.Key, "tls.client_ca": c.TLS.ClientCA,
-		"cluster.tls.cert": c.Cluster.TLS.Cert, "cluster.tls.key": c.Cluster.TLS.Key, "cluster.tls.ca": c.Cluster.TLS.CA,
-		"sink.kafka.tls.cert": c.Sink.Kafka.TLS.Cert, "sink.kafka.tls.key": c.Sink.Kafka.TLS.Key, "sink.kafka.tls.ca": c.Sink.Kafka.TLS.CA,
+		"data_dir": c.DataDir, "schema": c.Schema, "audit_file": c.AuditFile,
+		"auth.admin_key_file": c.Auth.AdminKeyFile,
+		"tls.cert":            c.TLS.Cert, "tls.key": c.TLS.Key, "tls.client_ca": c.TLS.ClientCA,
+		"cluster.tls.cert": c.Cluster.TLS.Cert, "cluster.tls.key": c.Cluster.TLS.Key,
+		"cluster.tls.ca":      c.Cluster.TLS.CA,
+		"sink.kafka.tls.cert": c.Sink.Kafka.TLS.Cert, "sink.kafka.tls.key": c.Sink.Kafka.TLS.Key,
+		"sink.kafka.tls.ca":             c.Sink.Kafka.TLS.CA,
 		"sink.kafka.sasl.password_file": c.Sink.Kafka.SASL.PasswordFile,
 	}
 	for prefix, r := range map[string]RedisConfig{"redis.": c.Redis, "sink.redis.": c.Sink.Redis} {

@@ -93,7 +93,8 @@ func (m *variantModel) add(props map[string]string, edges ...variantEdge) {
 	req := &pb.MutateEdgesRequest{Allow1970: true}
 	for _, e := range edges {
 		req.Mutations = append(req.Mutations, &pb.Mutation{
-			Op: pb.MutationOp_ADD, Type: e.edgeType, SrcId: strconv.Itoa(e.user), DstType: e.dstType, DstId: strconv.Itoa(e.dst), Time: e.time, Properties: props,
+			Op: pb.MutationOp_ADD, Type: e.edgeType, SrcId: strconv.Itoa(e.user), DstType: e.dstType,
+			DstId: strconv.Itoa(e.dst), Time: e.time, Properties: props,
 		})
 	}
 	resp, err := m.MutateEdges(m.t.Context(), req)
@@ -106,7 +107,10 @@ func (m *variantModel) add(props map[string]string, edges ...variantEdge) {
 // fill adds edges with many equal times and IDs. User 1 has edges only to comments.
 func (m *variantModel) fill() {
 	var edges []variantEdge
-	for _, kind := range [][2]string{{"like", "note"}, {"like", "album"}, {"like", "comment"}, {"save", "note"}, {"save", "comment"}, {"pin", "comment"}} {
+	for _, kind := range [][2]string{
+		{"like", "note"}, {"like", "album"}, {"like", "comment"}, {"save", "note"}, {"save", "comment"},
+		{"pin", "comment"},
+	} {
 		for i := range 4 * 7 {
 			if user := 1 + i%4; m.rng.IntN(5) <= user && (user > 1 || kind[1] == "comment") {
 				edges = append(edges, variantEdge{user, kind[0], kind[1], 1 + i/4, 1 + m.rng.Int64N(3)})
@@ -117,12 +121,16 @@ func (m *variantModel) fill() {
 }
 
 func (m *variantModel) randomList(windows bool) *pb.EdgeList {
-	l := &pb.EdgeList{Vertex: variantVertex("user", 1+m.rng.IntN(4)), Type: []string{"like", "like", "save", "pin"}[m.rng.IntN(4)]}
+	l := &pb.EdgeList{
+		Vertex: variantVertex("user", 1+m.rng.IntN(4)), Type: []string{"like", "like", "save", "pin"}[m.rng.IntN(4)],
+	}
 	if m.rng.IntN(5) == 0 {
 		l.NeighborType = "comment"
 	}
 	if windows && m.rng.IntN(3) == 0 {
-		l.Window = &pb.Window{Since: proto.Int64(1 + m.rng.Int64N(2)), Until: proto.Int64(2 + m.rng.Int64N(3)), Allow1970: true}
+		l.Window = &pb.Window{
+			Since: proto.Int64(1 + m.rng.Int64N(2)), Until: proto.Int64(2 + m.rng.Int64N(3)), Allow1970: true,
+		}
 	}
 	return l
 }
@@ -140,7 +148,8 @@ func (m *variantModel) peers(order pb.Order, lists ...*pb.EdgeList) (out []strin
 	})
 	for _, e := range m.edges {
 		for _, l := range lists {
-			if strconv.Itoa(e.user) == l.Vertex.Id && e.edgeType == l.Type && e.dstType == cmp.Or(l.NeighborType, e.dstType) &&
+			if strconv.Itoa(e.user) == l.Vertex.Id && e.edgeType == l.Type &&
+				e.dstType == cmp.Or(l.NeighborType, e.dstType) &&
 				(l.Window == nil || e.time >= *l.Window.Since && e.time < *l.Window.Until) {
 				out = append(out, e.peer())
 			}
@@ -164,10 +173,15 @@ func (m *variantModel) listAll(req *pb.ListEdgesRequest) (got []string, pages in
 
 func (m *variantModel) checkList(l *pb.EdgeList, order pb.Order, skip uint64, size int32) (pages int) {
 	want := m.peers(order, l)
-	req := &pb.ListEdgesRequest{Vertex: l.Vertex, Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Order: order, Skip: skip, PageSize: size}
+	req := &pb.ListEdgesRequest{
+		Vertex: l.Vertex, Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Order: order, Skip: skip,
+		PageSize: size,
+	}
 	got, pages := m.listAll(req)
 	m.equal(req, got, want[min(skip, uint64(len(want))):])
-	count, err := m.CountEdges(m.t.Context(), &pb.CountEdgesRequest{Vertex: l.Vertex, Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Consistency: m.fresh})
+	count, err := m.CountEdges(m.t.Context(), &pb.CountEdgesRequest{
+		Vertex: l.Vertex, Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Consistency: m.fresh,
+	})
 	if err != nil || count.Count != uint64(len(want)) {
 		m.t.Fatalf("count of %v: got %v, %v; want %d", l, count, err, len(want))
 	}
@@ -194,15 +208,22 @@ func (m *variantModel) checkSets() {
 	ctx, a, b, size, budget := m.t.Context(), m.randomList(true), m.randomList(true), 1+m.rng.Int32N(5), m.rng.Int32N(9)
 	filter := func(a, b *pb.EdgeList, keep bool) []string {
 		inB := m.peers(pb.Order_NEWEST_FIRST, b)
-		return slices.DeleteFunc(m.peers(pb.Order_NEWEST_FIRST, a), func(p string) bool { return slices.Contains(inB, p) != keep })
+		return slices.DeleteFunc(m.peers(pb.Order_NEWEST_FIRST, a),
+			func(p string) bool { return slices.Contains(inB, p) != keep })
 	}
 	m.equal(fmt.Sprint("difference ", a, b), m.members(func(token string) (*pb.CombineListsResponse, error) {
-		return m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_DIFFERENCE, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
+		return m.CombineLists(ctx, &pb.CombineListsRequest{
+			Op: pb.SetOp_DIFFERENCE, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token,
+			Consistency: m.fresh,
+		})
 	}), filter(a, b, false))
 
 	want := filter(a, b, true)
 	got := m.members(func(token string) (*pb.CombineListsResponse, error) {
-		resp, err := m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
+		resp, err := m.CombineLists(ctx, &pb.CombineListsRequest{
+			Op: pb.SetOp_INTERSECTION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token,
+			Consistency: m.fresh,
+		})
 		if resp.GetOrderedBy() == pb.SetSide_B {
 			want = filter(b, a, true)
 		}
@@ -210,7 +231,10 @@ func (m *variantModel) checkSets() {
 	})
 	m.equal(fmt.Sprint("intersection ", a, b), got, want)
 	if b.NeighborType == "" {
-		req := &pb.IntersectManyRequest{A: a, Vertices: pb.NewVertexBatch(a.Vertex, b.Vertex), Type: b.Type, Window: b.Window, Limit: 100, Consistency: m.fresh}
+		req := &pb.IntersectManyRequest{
+			A: a, Vertices: pb.NewVertexBatch(a.Vertex, b.Vertex), Type: b.Type, Window: b.Window, Limit: 100,
+			Consistency: m.fresh,
+		}
 		many, err := m.IntersectMany(ctx, req)
 		m.must(err)
 		m.equal(req, appendMemberNames(nil, many.Results[1].Members), want)
@@ -218,14 +242,17 @@ func (m *variantModel) checkSets() {
 
 	a.Window, b.Window = nil, nil
 	m.equal(fmt.Sprint("union ", a, b), m.members(func(token string) (*pb.CombineListsResponse, error) {
-		return m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_UNION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh})
+		return m.CombineLists(ctx, &pb.CombineListsRequest{
+			Op: pb.SetOp_UNION, A: a, B: b, PageSize: size, MaxEdges: budget, PageToken: token, Consistency: m.fresh,
+		})
 	}), m.peers(pb.Order_ID_ASCENDING, a, b))
 }
 
 // checkTraversal finds the users who saved one of the newest peers of l. Albums cannot be saved.
 func (m *variantModel) checkTraversal(l *pb.EdgeList, limit int) {
 	req := &pb.TraverseRequest{Start: l.Vertex, Consistency: m.fresh, Steps: []*pb.Step{
-		{Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Limit: int32(limit)}, {Type: "save", Direction: pb.Direction_IN},
+		{Type: l.Type, NeighborType: l.NeighborType, Window: l.Window, Limit: int32(limit)},
+		{Type: "save", Direction: pb.Direction_IN},
 	}}
 	stream, err := m.Traverse(m.t.Context(), req)
 	m.must(err)
@@ -248,8 +275,11 @@ func (m *variantModel) checkTraversal(l *pb.EdgeList, limit int) {
 
 func (m *variantModel) checkReads() {
 	for range 30 {
-		for i, order := range []pb.Order{pb.Order_NEWEST_FIRST, pb.Order_OLDEST_FIRST, pb.Order_ID_ASCENDING, pb.Order_ID_DESCENDING} {
-			m.checkList(m.randomList(i < 2), order, []uint64{0, 0, 1, 5, 12, math.MaxUint64}[m.rng.IntN(6)], 1+m.rng.Int32N(4))
+		for i, order := range []pb.Order{
+			pb.Order_NEWEST_FIRST, pb.Order_OLDEST_FIRST, pb.Order_ID_ASCENDING, pb.Order_ID_DESCENDING,
+		} {
+			m.checkList(m.randomList(i < 2), order, []uint64{0, 0, 1, 5, 12, math.MaxUint64}[m.rng.IntN(6)],
+				1+m.rng.Int32N(4))
 		}
 		m.checkSets()
 		m.checkTraversal(m.randomList(true), 1+m.rng.IntN(6))
@@ -257,9 +287,12 @@ func (m *variantModel) checkReads() {
 	likes := m.peers(pb.Order_NEWEST_FIRST, &pb.EdgeList{Vertex: variantVertex("user", 2), Type: "like"})
 	for i := range 3 * 7 {
 		dst := variantVertex([]string{"album", "comment", "note"}[i%3], 1+i/3)
-		one, err := m.HasEdge(m.t.Context(), &pb.HasEdgeRequest{Src: variantVertex("user", 2), Type: "like", Dst: dst, Consistency: m.fresh})
+		one, err := m.HasEdge(m.t.Context(),
+			&pb.HasEdgeRequest{Src: variantVertex("user", 2), Type: "like", Dst: dst, Consistency: m.fresh})
 		m.must(err)
-		many, err := m.HasEdges(m.t.Context(), &pb.HasEdgesRequest{SrcIds: []string{"2"}, Type: "like", DstType: dst.Type, DstIds: []string{dst.Id}, Consistency: m.fresh})
+		many, err := m.HasEdges(m.t.Context(), &pb.HasEdgesRequest{
+			SrcIds: []string{"2"}, Type: "like", DstType: dst.Type, DstIds: []string{dst.Id}, Consistency: m.fresh,
+		})
 		m.must(err)
 		if want := slices.Contains(likes, dst.Type+":"+dst.Id); one.Exists != want || many.Exists[0] != want {
 			m.t.Errorf("like of %v: got %v and %v, want %t", dst, one, many, want)
@@ -297,7 +330,8 @@ func TestDestinationTypesMatchModel(t *testing.T) {
 	if pages := m.checkList(l, pb.Order_NEWEST_FIRST, 3, 10_000); pages != 2 {
 		t.Errorf("got %d pages, want 2 because the byte limit applies to all types together", pages)
 	}
-	shape, err := pb.NewActivityClient(m.conn).GetListShape(t.Context(), &pb.GetListShapeRequest{Vertex: l.Vertex, Type: l.Type})
+	shape, err := pb.NewActivityClient(m.conn).GetListShape(t.Context(),
+		&pb.GetListShapeRequest{Vertex: l.Vertex, Type: l.Type})
 	if shape.GetCount() != 2200 {
 		t.Errorf("GetListShape = %v, %v; want 2200 edges", shape, err)
 	}
@@ -318,7 +352,8 @@ func (m *variantModel) cacheHits() (hits float64) {
 
 func TestDestinationTypesThroughCachedGateway(t *testing.T) {
 	port := strconv.Itoa(freeport.Port())
-	redis := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
+	redis := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1",
+		"--port", port, "--save", "")
 	m, cfg := newVariantModel(t)
 	m.must(redis.Start())
 	t.Cleanup(func() { _ = redis.Wait() })
@@ -330,7 +365,9 @@ func TestDestinationTypesThroughCachedGateway(t *testing.T) {
 	m.fill()
 	warm := func(user int) {
 		for ctx, before := testContext(t), m.cacheHits(); m.cacheHits() == before; time.Sleep(5 * time.Millisecond) {
-			_, err := m.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: variantVertex("user", user), Type: "like", Consistency: m.fresh})
+			_, err := m.ListEdges(ctx, &pb.ListEdgesRequest{
+				Vertex: variantVertex("user", user), Type: "like", Consistency: m.fresh,
+			})
 			m.must(err)
 		}
 	}
@@ -351,8 +388,10 @@ func TestDestinationTypeAddedWhilePagingAndWatching(t *testing.T) {
 	m, cfg := newVariantModel(t)
 	m.start(cfg)
 	ctx, admin := testContext(t), pb.NewAdminClient(m.conn)
-	m.add(nil, variantEdge{1, "pin", "comment", 1, 5}, variantEdge{1, "pin", "comment", 2, 5}, variantEdge{1, "like", "note", 1, 5})
-	watch, err := pb.NewChangesClient(m.conn).Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"pin"}})
+	m.add(nil, variantEdge{1, "pin", "comment", 1, 5}, variantEdge{1, "pin", "comment", 2, 5},
+		variantEdge{1, "like", "note", 1, 5})
+	watch, err := pb.NewChangesClient(m.conn).Watch(ctx,
+		&pb.WatchRequest{Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"pin"}})
 	m.must(err)
 	var watched, exported []string
 	awaitChanges := func(n int) {
@@ -370,9 +409,12 @@ func TestDestinationTypeAddedWhilePagingAndWatching(t *testing.T) {
 	m.must(err)
 	req.PageToken = first.NextPageToken
 
-	_, err = admin.PutSchema(ctx, &pb.PutSchemaRequest{Yaml: strings.Replace(variantSchema, "[comment]", "[comment, note, album, video]", 1)})
+	_, err = admin.PutSchema(ctx, &pb.PutSchemaRequest{
+		Yaml: strings.Replace(variantSchema, "[comment]", "[comment, note, album, video]", 1),
+	})
 	m.must(err)
-	m.add(nil, variantEdge{1, "pin", "note", 2, 5}, variantEdge{1, "pin", "album", 2, 5}, variantEdge{1, "pin", "video", -7, 4})
+	m.add(nil, variantEdge{1, "pin", "note", 2, 5}, variantEdge{1, "pin", "album", 2, 5},
+		variantEdge{1, "pin", "video", -7, 4})
 	rest, _ := m.listAll(req)
 	m.equal("pages after comment:2", rest, []string{"album:2", "comment:1", "video:-7"})
 	all := []string{"comment:1", "comment:2", "note:2", "album:2", "video:-7"}
@@ -390,18 +432,25 @@ func TestDestinationTypeAddedWhilePagingAndWatching(t *testing.T) {
 	pins := &pb.EdgeList{Vertex: req.Vertex, Type: "pin"}
 	m.checkTraversal(pins, 10)
 	m.equal("intersection", m.members(func(token string) (*pb.CombineListsResponse, error) {
-		return m.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: pins, B: pins, PageToken: token, Consistency: m.fresh})
+		return m.CombineLists(ctx, &pb.CombineListsRequest{
+			Op: pb.SetOp_INTERSECTION, A: pins, B: pins, PageToken: token, Consistency: m.fresh,
+		})
 	}), m.peers(pb.Order_NEWEST_FIRST, pins))
 
 	errorOf := func(_ any, err error) error { return err }
 	req.NeighborType = "comment"
 	for want, err := range map[string]error{
-		"page_token":            errorOf(m.ListEdges(ctx, req)),
-		"neighbor_type":         errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "save", NeighborType: "album"})),
-		"like, save, pin)":      errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "unknown"})),
-		"opposite direction":    errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: variantVertex("album", 1), Type: "like"})),
-		"note, album, comment":  errorOf(m.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: req.Vertex, Type: "like", Dst: req.Vertex}})),
-		"mutations[0].dst_type": errorOf(m.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "save", SrcId: "1", DstType: "album", DstId: "1"}}})),
+		"page_token": errorOf(m.ListEdges(ctx, req)),
+		"neighbor_type": errorOf(m.CountEdges(ctx,
+			&pb.CountEdgesRequest{Vertex: req.Vertex, Type: "save", NeighborType: "album"})),
+		"like, save, pin)": errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "unknown"})),
+		"opposite direction": errorOf(m.CountEdges(ctx,
+			&pb.CountEdgesRequest{Vertex: variantVertex("album", 1), Type: "like"})),
+		"note, album, comment": errorOf(m.AddEdge(ctx,
+			&pb.AddEdgeRequest{Edge: &pb.Edge{Src: req.Vertex, Type: "like", Dst: req.Vertex}})),
+		"mutations[0].dst_type": errorOf(m.MutateEdges(ctx, &pb.MutateEdgesRequest{
+			Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "save", SrcId: "1", DstType: "album", DstId: "1"}},
+		})),
 	} {
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an invalid argument error with %q", err, want)

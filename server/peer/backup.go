@@ -16,7 +16,9 @@ type BackupSource interface {
 	PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.Info, error)
 	KeepSnapshots(ctx context.Context, backup uint64, keep bool) error
 	ReadSnapshot(ctx context.Context, name snapshot.ID, after []byte, known backup.Digest) (snapshot.Block, error)
-	ReadExport(ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor) (snapshot.ExportPage, error)
+	ReadExport(
+		ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor,
+	) (snapshot.ExportPage, error)
 }
 
 var _ BackupSource = (*Client)(nil)
@@ -27,34 +29,49 @@ type backupServer struct {
 	local BackupSource
 }
 
-func (k *backupServer) PauseWrites(ctx context.Context, req *peerv1.PauseWritesRequest) (*peerv1.PauseWritesResponse, error) {
+func (k *backupServer) PauseWrites(
+	ctx context.Context, req *peerv1.PauseWritesRequest,
+) (*peerv1.PauseWritesResponse, error) {
 	err := k.local.PauseWrites(ctx, req.GetBackup(), time.Duration(req.GetMilliseconds())*time.Millisecond)
 	return &peerv1.PauseWritesResponse{}, err
 }
 
-func (k *backupServer) PinSnapshot(ctx context.Context, req *peerv1.PinSnapshotRequest) (*peerv1.PinSnapshotResponse, error) {
+func (k *backupServer) PinSnapshot(
+	ctx context.Context, req *peerv1.PinSnapshotRequest,
+) (*peerv1.PinSnapshotResponse, error) {
 	f, err := k.local.PinSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()})
 	if err != nil {
 		return nil, err
 	}
 	return &peerv1.PinSnapshotResponse{
 		Owners: mapSlice(f.Owners, descriptorToProto), Position: uint64(f.Position), Time: f.Time,
-		Sent: convertValues[uint64](f.Queued), Trimmed: convertValues[uint64](f.Trimmed), Received: convertValues[uint64](f.Received), SchemaVersion: f.Schema, Timeline: uint64(f.Timeline), Backfilling: f.Backfilling,
+		Sent: convertValues[uint64](f.Queued), Trimmed: convertValues[uint64](f.Trimmed),
+		Received: convertValues[uint64](f.Received), SchemaVersion: f.Schema, Timeline: uint64(f.Timeline),
+		Backfilling: f.Backfilling,
 	}, nil
 }
 
-func (k *backupServer) RetainSnapshots(ctx context.Context, req *peerv1.RetainSnapshotsRequest) (*peerv1.RetainSnapshotsResponse, error) {
+func (k *backupServer) RetainSnapshots(
+	ctx context.Context, req *peerv1.RetainSnapshotsRequest,
+) (*peerv1.RetainSnapshotsResponse, error) {
 	return &peerv1.RetainSnapshotsResponse{}, k.local.KeepSnapshots(ctx, req.GetBackup(), req.GetKeep())
 }
 
-func (k *backupServer) ReadSnapshot(ctx context.Context, req *peerv1.ReadSnapshotRequest) (*peerv1.ReadSnapshotResponse, error) {
+func (k *backupServer) ReadSnapshot(
+	ctx context.Context, req *peerv1.ReadSnapshotRequest,
+) (*peerv1.ReadSnapshotResponse, error) {
 	var known backup.Digest
 	copy(known[:], req.GetKnownDigest())
-	b, err := k.local.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
-	return &peerv1.ReadSnapshotResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content}, err
+	b, err := k.local.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
+		req.GetAfter(), known)
+	return &peerv1.ReadSnapshotResponse{
+		Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content,
+	}, err
 }
 
-func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
+func (k *backupServer) ReadExport(
+	ctx context.Context, req *peerv1.ReadExportRequest,
+) (*peerv1.ReadExportResponse, error) {
 	x, err := k.local.ReadExport(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
 		snapshot.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
 		snapshot.ExportCursor{Row: req.GetRow(), Neighbor: req.GetNeighbor()})
@@ -74,46 +91,63 @@ func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportReq
 
 // PauseWrites implements BackupSource.
 func (c *Client) PauseWrites(ctx context.Context, backup uint64, d time.Duration) error {
-	_, err := callUnary(ctx, c, false, c.backup.PauseWrites, &peerv1.PauseWritesRequest{Backup: backup, Milliseconds: uint32(d.Milliseconds())})
+	_, err := callUnary(ctx, c, false, c.backup.PauseWrites,
+		&peerv1.PauseWritesRequest{Backup: backup, Milliseconds: uint32(d.Milliseconds())})
 	return err
 }
 
 // PinSnapshot implements BackupSource.
 func (c *Client) PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.Info, error) {
-	r, err := callUnary(ctx, c, false, c.backup.PinSnapshot, &peerv1.PinSnapshotRequest{Backup: name.Backup, Shard: name.Shard})
+	r, err := callUnary(ctx, c, false, c.backup.PinSnapshot,
+		&peerv1.PinSnapshotRequest{Backup: name.Backup, Shard: name.Shard})
 	return snapshot.Info{
-		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: graph.Position(r.GetPosition()), Time: r.GetTime(),
-		Queued: convertValues[graph.Position](r.GetSent()), Trimmed: convertValues[graph.Position](r.GetTrimmed()), Received: convertValues[graph.Position](r.GetReceived()),
-		Schema: r.GetSchemaVersion(), Timeline: graph.Timeline(r.GetTimeline()), Backfilling: r.GetBackfilling(),
+		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: graph.Position(r.GetPosition()),
+		Time:   r.GetTime(),
+		Queued: convertValues[graph.Position](r.GetSent()), Trimmed: convertValues[graph.Position](r.GetTrimmed()),
+		Received: convertValues[graph.Position](r.GetReceived()),
+		Schema:   r.GetSchemaVersion(), Timeline: graph.Timeline(r.GetTimeline()), Backfilling: r.GetBackfilling(),
 	}, err
 }
 
 // KeepSnapshots implements BackupSource.
 func (c *Client) KeepSnapshots(ctx context.Context, backup uint64, keep bool) error {
-	_, err := callUnary(ctx, c, false, c.backup.RetainSnapshots, &peerv1.RetainSnapshotsRequest{Backup: backup, Keep: keep})
+	_, err := callUnary(ctx, c, false, c.backup.RetainSnapshots,
+		&peerv1.RetainSnapshotsRequest{Backup: backup, Keep: keep})
 	return err
 }
 
 // ReadSnapshot implements BackupSource.
-func (c *Client) ReadSnapshot(ctx context.Context, name snapshot.ID, after []byte, known backup.Digest) (snapshot.Block, error) {
-	r, err := callUnary(ctx, c, false, c.backup.ReadSnapshot, &peerv1.ReadSnapshotRequest{Backup: name.Backup, Shard: name.Shard, After: after, KnownDigest: known[:]})
+func (c *Client) ReadSnapshot(
+	ctx context.Context, name snapshot.ID, after []byte, known backup.Digest,
+) (snapshot.Block, error) {
+	r, err := callUnary(ctx, c, false, c.backup.ReadSnapshot,
+		&peerv1.ReadSnapshotRequest{Backup: name.Backup, Shard: name.Shard, After: after, KnownDigest: known[:]})
 	b := snapshot.Block{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
 	copy(b.Digest[:], r.GetDigest())
 	return b, err
 }
 
 // ReadExport implements BackupSource.
-func (c *Client) ReadExport(ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor) (snapshot.ExportPage, error) {
+func (c *Client) ReadExport(
+	ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor,
+) (snapshot.ExportPage, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
-		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row, Neighbor: from.Neighbor,
+		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row,
+		Neighbor: from.Neighbor,
 	})
 	return snapshot.ExportPage{
 		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) snapshot.ExportedEdge {
-			return snapshot.ExportedEdge{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(), Props: e.GetProperties()}
+			return snapshot.ExportedEdge{
+				Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(),
+				Props: e.GetProperties(),
+			}
 		}),
 		Counters: mapSlice(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
 			v := e.GetValue()
-			return graph.CounterValue{Counter: counterRefFromProto(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
+			return graph.CounterValue{
+				Counter: counterRefFromProto(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(),
+				ExpireAt: v.GetExpireAt(),
+			}
 		}),
 		Next: snapshot.ExportCursor{Row: r.GetRow(), Neighbor: r.GetNeighbor()}, Done: r.GetDone(),
 	}, err

@@ -28,14 +28,18 @@ func (c *cacheServer) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (
 	return c.admin.HotKeys(ctx, req)
 }
 
-func (c *cacheServer) CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
+func (c *cacheServer) CacheStats(
+	ctx context.Context, req *peerv1.CacheStatsRequest,
+) (*peerv1.CacheStatsResponse, error) {
 	if c.admin == nil {
 		return &peerv1.CacheStatsResponse{}, nil
 	}
 	return c.admin.CacheStats(ctx, req)
 }
 
-func (c *cacheServer) InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
+func (c *cacheServer) InvalidateVertex(
+	ctx context.Context, req *peerv1.InvalidateVertexRequest,
+) (*peerv1.InvalidateVertexResponse, error) {
 	if c.admin == nil {
 		return &peerv1.InvalidateVertexResponse{}, nil
 	}
@@ -53,6 +57,8 @@ func (c *Client) CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) 
 }
 
 // InvalidateVertex implements CacheAdmin.
-func (c *Client) InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
+func (c *Client) InvalidateVertex(
+	ctx context.Context, req *peerv1.InvalidateVertexRequest,
+) (*peerv1.InvalidateVertexResponse, error) {
 	return callUnary(ctx, c, false, c.cache.InvalidateVertex, req)
 }

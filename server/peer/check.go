@@ -46,7 +46,9 @@ func withCallerPriority(ctx context.Context) context.Context {
 	return ctx
 }
 
-func (a *checkServer) CheckReplicas(ctx context.Context, _ *peerv1.CheckReplicasRequest) (*peerv1.CheckReplicasResponse, error) {
+func (a *checkServer) CheckReplicas(
+	ctx context.Context, _ *peerv1.CheckReplicasRequest,
+) (*peerv1.CheckReplicasResponse, error) {
 	r, err := a.local.Check(withCallerPriority(ctx), nil)
 	if err != nil {
 		return nil, err
@@ -54,13 +56,18 @@ func (a *checkServer) CheckReplicas(ctx context.Context, _ *peerv1.CheckReplicas
 	return &peerv1.CheckReplicasResponse{
 		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, CrossNode: r.CrossNode,
 		Faults: r.Faults, Findings: r.Findings,
-		RepairEdges:   mapSlice(r.Repairs.Edges, func(n graph.EdgeName) *peerv1.EdgeEntry { return entryToProto(check.Entry{EdgeName: n}) }),
-		RepairDerived: mapSlice(r.Repairs.Derived, derivedFaultToProto), RepairTotals: mapSlice(r.Repairs.Totals, totalsFaultToProto), CorruptShards: r.Repairs.CorruptShards,
+		RepairEdges: mapSlice(r.Repairs.Edges, func(n graph.EdgeName) *peerv1.EdgeEntry {
+			return entryToProto(check.Entry{EdgeName: n})
+		}),
+		RepairDerived: mapSlice(r.Repairs.Derived, derivedFaultToProto),
+		RepairTotals:  mapSlice(r.Repairs.Totals, totalsFaultToProto), CorruptShards: r.Repairs.CorruptShards,
 		CorruptLists: mapSlice(r.Repairs.Lists, listKeyToProto),
 	}, nil
 }
 
-func (a *checkServer) GetChecksum(ctx context.Context, req *peerv1.GetChecksumRequest) (*peerv1.GetChecksumResponse, error) {
+func (a *checkServer) GetChecksum(
+	ctx context.Context, req *peerv1.GetChecksumRequest,
+) (*peerv1.GetChecksumResponse, error) {
 	d, err := a.local.Checksum(withCallerPriority(ctx), req.GetShard(), req.GetCheckpoint())
 	return &peerv1.GetChecksumResponse{Applied: d.Applied, Hash: d.Hash}, err
 }
@@ -75,7 +82,9 @@ func (a *checkServer) FindEdges(ctx context.Context, req *peerv1.FindEdgesReques
 	return &peerv1.FindEdgesResponse{Entries: mapSlice(entries, entryToProto)}, err
 }
 
-func (a *checkServer) ObserveEdges(ctx context.Context, req *peerv1.ObserveEdgesRequest) (*peerv1.ObserveEdgesResponse, error) {
+func (a *checkServer) ObserveEdges(
+	ctx context.Context, req *peerv1.ObserveEdgesRequest,
+) (*peerv1.ObserveEdgesResponse, error) {
 	seen, err := a.local.ObserveEdges(ctx, req.GetShard(), req.GetSeed(), mapSlice(req.GetEntries(), entryFromProto))
 	if err != nil {
 		return nil, err
@@ -83,7 +92,9 @@ func (a *checkServer) ObserveEdges(ctx context.Context, req *peerv1.ObserveEdges
 	return &peerv1.ObserveEdgesResponse{
 		Sent: convertValues[uint64](seen.Sent), Received: convertValues[uint64](seen.Received),
 		Entries: mapSlice(seen.Entries, func(e check.EntryState) *peerv1.EntryState {
-			return &peerv1.EntryState{Hash: e.Hash, Time: e.Time, Before: uint64(e.Before), After: uint64(e.After), Moved: e.Moved}
+			return &peerv1.EntryState{
+				Hash: e.Hash, Time: e.Time, Before: uint64(e.Before), After: uint64(e.After), Moved: e.Moved,
+			}
 		}),
 	}, nil
 }
@@ -93,17 +104,25 @@ func (a *checkServer) SumDerived(ctx context.Context, req *peerv1.SumRequest) (*
 	return &peerv1.SumResponse{Sums: buckets}, err
 }
 
-func (a *checkServer) FindDerived(ctx context.Context, req *peerv1.FindDerivedRequest) (*peerv1.FindDerivedResponse, error) {
+func (a *checkServer) FindDerived(
+	ctx context.Context, req *peerv1.FindDerivedRequest,
+) (*peerv1.FindDerivedResponse, error) {
 	found, err := a.local.FindDerived(withCallerPriority(ctx), check.DerivedRequest{
-		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetBuckets(), Outgoing: req.GetOutgoing(), Received: convertValues[graph.Position](req.GetReceived()),
+		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetBuckets(), Outgoing: req.GetOutgoing(),
+		Received: convertValues[graph.Position](req.GetReceived()),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &peerv1.FindDerivedResponse{Parts: mapSlice(found.Parts, derivedPartToProto), Received: convertValues[uint64](found.Received), Retry: found.Retry, Slots: uint32(found.Slots)}, nil
+	return &peerv1.FindDerivedResponse{
+		Parts: mapSlice(found.Parts, derivedPartToProto), Received: convertValues[uint64](found.Received),
+		Retry: found.Retry, Slots: uint32(found.Slots),
+	}, nil
 }
 
-func (a *checkServer) MarkCorrupt(ctx context.Context, req *peerv1.MarkCorruptRequest) (*peerv1.MarkCorruptResponse, error) {
+func (a *checkServer) MarkCorrupt(
+	ctx context.Context, req *peerv1.MarkCorruptRequest,
+) (*peerv1.MarkCorruptResponse, error) {
 	return &peerv1.MarkCorruptResponse{}, a.local.MarkCorrupt(ctx, req.GetShard(), req.GetReason())
 }
 
@@ -111,19 +130,23 @@ func (a *checkServer) MarkCorrupt(ctx context.Context, req *peerv1.MarkCorruptRe
 func (c *Client) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.CheckReplicas, &peerv1.CheckReplicasRequest{})
 	return check.Report{
-		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(), CrossNode: r.GetCrossNode(),
-		Faults: r.GetFaults(), Findings: r.GetFindings(),
+		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(),
+		CrossNode: r.GetCrossNode(),
+		Faults:    r.GetFaults(), Findings: r.GetFindings(),
 		Repairs: check.Repairs{
-			Lists:   mapSlice(r.GetCorruptLists(), listKeyFromProto),
-			Edges:   mapSlice(r.GetRepairEdges(), func(e *peerv1.EdgeEntry) graph.EdgeName { return entryFromProto(e).EdgeName }),
-			Derived: mapSlice(r.GetRepairDerived(), derivedFaultFromProto), Totals: mapSlice(r.GetRepairTotals(), totalsFaultFromProto), CorruptShards: r.GetCorruptShards(),
+			Lists: mapSlice(r.GetCorruptLists(), listKeyFromProto),
+			Edges: mapSlice(r.GetRepairEdges(),
+				func(e *peerv1.EdgeEntry) graph.EdgeName { return entryFromProto(e).EdgeName }),
+			Derived: mapSlice(r.GetRepairDerived(), derivedFaultFromProto),
+			Totals:  mapSlice(r.GetRepairTotals(), totalsFaultFromProto), CorruptShards: r.GetCorruptShards(),
 		},
 	}, err
 }
 
 // Checksum implements Checker.
 func (c *Client) Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.GetChecksum, &peerv1.GetChecksumRequest{Shard: shard, Checkpoint: checkpoint})
+	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.GetChecksum,
+		&peerv1.GetChecksumRequest{Shard: shard, Checkpoint: checkpoint})
 	return check.Checksum{Shard: shard, Applied: r.GetApplied(), Hash: r.GetHash()}, err
 }
 
@@ -135,20 +158,27 @@ func (c *Client) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uin
 
 // FindEdges implements Checker.
 func (c *Client) FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]check.Entry, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindEdges, &peerv1.FindEdgesRequest{Shard: shard, Seed: seed, Buckets: buckets})
+	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindEdges,
+		&peerv1.FindEdgesRequest{Shard: shard, Seed: seed, Buckets: buckets})
 	return mapSlice(r.GetEntries(), entryFromProto), err
 }
 
 // ObserveEdges implements Checker.
-func (c *Client) ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []check.Entry) (*check.Observation, error) {
-	r, err := callUnary(ctx, c, false, c.check.ObserveEdges, &peerv1.ObserveEdgesRequest{Shard: shard, Seed: seed, Entries: mapSlice(entries, entryToProto)})
+func (c *Client) ObserveEdges(
+	ctx context.Context, shard uint32, seed uint64, entries []check.Entry,
+) (*check.Observation, error) {
+	r, err := callUnary(ctx, c, false, c.check.ObserveEdges,
+		&peerv1.ObserveEdgesRequest{Shard: shard, Seed: seed, Entries: mapSlice(entries, entryToProto)})
 	if err != nil {
 		return nil, err
 	}
 	return &check.Observation{
 		Sent: convertValues[graph.Position](r.GetSent()), Received: convertValues[graph.Position](r.GetReceived()),
 		Entries: mapSlice(r.GetEntries(), func(e *peerv1.EntryState) check.EntryState {
-			return check.EntryState{Hash: e.GetHash(), Time: e.GetTime(), Before: graph.Position(e.GetBefore()), After: graph.Position(e.GetAfter()), Moved: e.GetMoved()}
+			return check.EntryState{
+				Hash: e.GetHash(), Time: e.GetTime(), Before: graph.Position(e.GetBefore()),
+				After: graph.Position(e.GetAfter()), Moved: e.GetMoved(),
+			}
 		}),
 	}, c.checkLen(len(r.GetEntries()), len(entries))
 }
@@ -162,12 +192,16 @@ func (c *Client) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]u
 // FindDerived implements Checker.
 func (c *Client) FindDerived(ctx context.Context, req check.DerivedRequest) (*check.DerivedParts, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindDerived, &peerv1.FindDerivedRequest{
-		Shard: req.Shard, Seed: req.Seed, Buckets: req.Buckets, Outgoing: req.Outgoing, Received: convertValues[uint64](req.Received),
+		Shard: req.Shard, Seed: req.Seed, Buckets: req.Buckets, Outgoing: req.Outgoing,
+		Received: convertValues[uint64](req.Received),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &check.DerivedParts{Parts: mapSlice(r.GetParts(), derivedPartFromProto), Received: convertValues[graph.Position](r.GetReceived()), Retry: r.GetRetry(), Slots: int(r.GetSlots())}, nil
+	return &check.DerivedParts{
+		Parts: mapSlice(r.GetParts(), derivedPartFromProto), Received: convertValues[graph.Position](r.GetReceived()),
+		Retry: r.GetRetry(), Slots: int(r.GetSlots()),
+	}, nil
 }
 
 // MarkCorrupt implements Checker.

@@ -39,7 +39,9 @@ var _ router.Service = (*Client)(nil)
 
 func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 	direct := failFastConn{conn, live}
-	mux := callmux.NewClient(conn, callmux.ClientConfig{StreamContext: func() context.Context { return live.responsive.Load().ctx }})
+	mux := callmux.NewClient(conn, callmux.ClientConfig{
+		StreamContext: func() context.Context { return live.responsive.Load().ctx },
+	})
 	return &Client{
 		node: node, conn: conn, mux: mux, liveness: live,
 		calls: peerv1.NewCallsClient(direct), cluster: peerv1.NewClusterClient(direct),
@@ -66,7 +68,9 @@ func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*pe
 }
 
 func (c *Client) callUnbatched(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {
-	return c.exchangeSchema(ctx, req, func() (*peerv1.Response, error) { return callUnary(ctx, c, write, c.calls.Call, req) })
+	return c.exchangeSchema(ctx, req, func() (*peerv1.Response, error) {
+		return callUnary(ctx, c, write, c.calls.Call, req)
+	})
 }
 
 // callUnary invokes a unary RPC and converts its error. To distinguish an unsent write from one
@@ -85,7 +89,9 @@ func (c *Client) checkLen(got, want int) error {
 	if got == want {
 		return nil
 	}
-	return &remoteError{c.node, fmt.Sprintf("malformed response: got %d items, want %d", got, want), graph.ErrConnectionLost}
+	return &remoteError{
+		c.node, fmt.Sprintf("malformed response: got %d items, want %d", got, want), graph.ErrConnectionLost,
+	}
 }
 
 // Join adds the calling node to the remote node's cluster.
@@ -117,17 +123,23 @@ func (c *Client) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*peer
 }
 
 // PrepareReplica creates a replica that waits to be added to its Raft group.
-func (c *Client) PrepareReplica(ctx context.Context, req *peerv1.PrepareReplicaRequest) (*peerv1.PrepareReplicaResponse, error) {
+func (c *Client) PrepareReplica(
+	ctx context.Context, req *peerv1.PrepareReplicaRequest,
+) (*peerv1.PrepareReplicaResponse, error) {
 	return callUnary(ctx, c, true, c.cluster.PrepareReplica, req)
 }
 
 // DestroyReplica deletes a replica and its data.
-func (c *Client) DestroyReplica(ctx context.Context, req *peerv1.DestroyReplicaRequest) (*peerv1.DestroyReplicaResponse, error) {
+func (c *Client) DestroyReplica(
+	ctx context.Context, req *peerv1.DestroyReplicaRequest,
+) (*peerv1.DestroyReplicaResponse, error) {
 	return callUnary(ctx, c, true, c.cluster.DestroyReplica, req)
 }
 
 // ChangeMembers changes the members of a shard that the node leads.
-func (c *Client) ChangeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) (*peerv1.ChangeMembersResponse, error) {
+func (c *Client) ChangeMembers(
+	ctx context.Context, req *peerv1.ChangeMembersRequest,
+) (*peerv1.ChangeMembersResponse, error) {
 	return callUnary(ctx, c, true, c.cluster.ChangeMembers, req)
 }
 

@@ -18,7 +18,8 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_ChangeRows:
 		r := body.ChangeRows
 		wait := durationFromMicros(r.GetWait(), maxChangeWait)
-		rows, err := local.ChangeRows(ctx, graph.ChangesRequest{Shard: r.GetShard(), After: graph.Position(r.GetAfter()), Wait: wait})
+		rows, err := local.ChangeRows(ctx,
+			graph.ChangesRequest{Shard: r.GetShard(), After: graph.Position(r.GetAfter()), Wait: wait})
 		out := &peerv1.ChangeRowsResponse{
 			Timeline: uint64(rows.Timeline), Owners: mapSlice(rows.Owners, descriptorToProto),
 			Floor: uint64(rows.Floor), Through: uint64(rows.Through), Rows: rows.Rows,
@@ -36,12 +37,14 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		}
 		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
-			Timeline: uint64(head.Timeline), Head: uint64(head.Position), SchemaRevision: head.SchemaRevision, Positions: convertAll[uint64](positions),
+			Timeline: uint64(head.Timeline), Head: uint64(head.Position), SchemaRevision: head.SchemaRevision,
+			Positions: convertAll[uint64](positions),
 		}}, err
 	case *peerv1.Request_GetVertexStates:
 		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
 		if len(types) != len(ids) {
-			return nil, fmt.Errorf("malformed request: %d vertex types for %d IDs, want one type per ID", len(types), len(ids))
+			return nil, fmt.Errorf("malformed request: %d vertex types for %d IDs, want one type per ID",
+				len(types), len(ids))
 		}
 		vs, states := make([]graph.Vertex, len(ids)), make([]graph.VertexState, len(ids))
 		for i := range vs {
@@ -49,7 +52,9 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		}
 		allActive, err := local.VertexStates(ctx, vs, states)
 		encoded := mapSlice(states, func(s graph.VertexState) byte { return byte(s) })
-		return &peerv1.Response{VertexStates: &peerv1.GetVertexStatesResponse{States: encoded, AllActiveShards: allActive}}, err
+		return &peerv1.Response{
+			VertexStates: &peerv1.GetVertexStatesResponse{States: encoded, AllActiveShards: allActive},
+		}, err
 	case *peerv1.Request_MayLoseData:
 		next, err := graph.DecodeSchema(body.MayLoseData.GetSchema())
 		if err != nil {
@@ -60,7 +65,8 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_GetShardJobs:
 		jobs, err := local.ShardJobs(ctx, body.GetShardJobs.GetShard())
 		return &peerv1.Response{ShardJobs: &peerv1.GetShardJobsResponse{
-			Vertices: mapSlice(jobs.Vertices, vertexJobToProto), PurgedVersion: jobs.Purge.Version, PurgeDone: jobs.Purge.Done,
+			Vertices: mapSlice(jobs.Vertices, vertexJobToProto), PurgedVersion: jobs.Purge.Version,
+			PurgeDone: jobs.Purge.Done,
 			Backfills: mapSlice(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
 				return &peerv1.Backfill{VertexType: uint32(b.Vertex), Metric: uint32(b.Metric), Done: b.Done}
 			}),
@@ -95,21 +101,33 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 }
 
 // LastChanges implements router.Service.
-func (c *Client) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error) {
-	req := &peerv1.LastChangesRequest{Shard: shard, Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) })}
+func (c *Client) LastChanges(
+	ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position,
+) (graph.ShardHead, error) {
+	req := &peerv1.LastChangesRequest{
+		Shard: shard, Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) }),
+	}
 	res, err := c.callUnbatched(ctx, false,
-		&peerv1.Request{Class: peerv1.Request_CONTROL, Options: readOptionsToProto(ro), Body: &peerv1.Request_LastChanges{LastChanges: req}})
+		&peerv1.Request{
+			Class: peerv1.Request_CONTROL, Options: readOptionsToProto(ro),
+			Body: &peerv1.Request_LastChanges{LastChanges: req},
+		})
 	if err != nil {
 		return graph.ShardHead{}, err
 	}
 	last := res.GetLastChanges()
 	copy(at, convertAll[graph.Position](last.GetPositions()))
-	head := graph.ShardHead{Timeline: graph.Timeline(last.GetTimeline()), Position: graph.Position(last.GetHead()), SchemaRevision: last.GetSchemaRevision()}
+	head := graph.ShardHead{
+		Timeline: graph.Timeline(last.GetTimeline()), Position: graph.Position(last.GetHead()),
+		SchemaRevision: last.GetSchemaRevision(),
+	}
 	return head, c.checkLen(len(last.GetPositions()), len(slots))
 }
 
 // VertexStates implements router.Service.
-func (c *Client) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (allActive []uint32, err error) {
+func (c *Client) VertexStates(
+	ctx context.Context, vs []graph.Vertex, states []graph.VertexState,
+) (allActive []uint32, err error) {
 	req := &peerv1.GetVertexStatesRequest{}
 	for _, v := range vs {
 		req.VertexTypes, req.VertexIds = append(req.VertexTypes, uint32(v.Type)), append(req.VertexIds, v.ID)
@@ -147,7 +165,9 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 		Shard: shard, Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
 		Purge: graph.PurgeProgress{Version: jobs.GetPurgedVersion(), Done: jobs.GetPurgeDone()},
 		Backfills: mapSlice(jobs.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
-			return graph.Backfill{Vertex: graph.VertexType(b.GetVertexType()), Metric: graph.Metric(b.GetMetric()), Done: b.GetDone()}
+			return graph.Backfill{
+				Vertex: graph.VertexType(b.GetVertexType()), Metric: graph.Metric(b.GetMetric()), Done: b.GetDone(),
+			}
 		}),
 	}, nil
 }

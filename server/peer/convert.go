@@ -49,21 +49,27 @@ func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 }
 
 func mutationResultToProto(r graph.MutationResult) *peerv1.MutationResult {
-	return &peerv1.MutationResult{Outcome: uint32(r.Outcome), Changed: r.Changed, Created: r.Created, Error: encodeError(r.Err)}
+	return &peerv1.MutationResult{
+		Outcome: uint32(r.Outcome), Changed: r.Changed, Created: r.Created, Error: encodeError(r.Err),
+	}
 }
 
 func quotaFromProto(q *peerv1.Quota) *graph.Quota {
 	if q == nil {
 		return nil
 	}
-	return &graph.Quota{Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: q.UtcOffsetSeconds}
+	return &graph.Quota{
+		Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: q.UtcOffsetSeconds,
+	}
 }
 
 func quotaToProto(q *graph.Quota) *peerv1.Quota {
 	if q == nil {
 		return nil
 	}
-	return &peerv1.Quota{Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UtcOffsetSeconds: q.UTCOffsetSeconds}
+	return &peerv1.Quota{
+		Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UtcOffsetSeconds: q.UTCOffsetSeconds,
+	}
 }
 
 func edgeFromProto(e *peerv1.Edge) edgelist.Edge {
@@ -118,9 +124,11 @@ func counterValueToProto(v graph.CounterValue) *peerv1.CounterValue {
 
 func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 	return graph.CounterEdit{
-		Counter: counterRefFromProto(e.GetCounter()), Kind: counter.EditKind(e.GetKind()), If: counter.Condition(e.GetConditions()),
-		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(), RejectPastExpiry: e.GetRejectPastExpiry(),
-		Bounds: counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), Ordinal: e.GetOrdinal(),
+		Counter: counterRefFromProto(e.GetCounter()), Kind: counter.EditKind(e.GetKind()),
+		If:    counter.Condition(e.GetConditions()),
+		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(),
+		RejectPastExpiry: e.GetRejectPastExpiry(),
+		Bounds:           counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), Ordinal: e.GetOrdinal(),
 	}
 }
 
@@ -142,7 +150,8 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 	return &peerv1.EditResult{
 		Before: &peerv1.CounterValue{Value: r.Before.Value, Exists: r.Before.Exists, ExpireAt: r.Before.ExpireAt},
-		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: uint64(r.Position), Timeline: uint64(r.Timeline), Error: encodeError(r.Err),
+		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: uint64(r.Position),
+		Timeline: uint64(r.Timeline), Error: encodeError(r.Err),
 	}
 }
 
@@ -164,8 +173,12 @@ func convertValues[To, From ~uint64](positions map[uint32]From) map[uint32]To {
 }
 
 func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
-	out := graph.ListRead{List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), Window: graph.AllTime(), Limit: int(r.GetLimit())}
-	out.NeighborTypes, out.FromType = convertAll[graph.VertexType](r.GetNeighborTypes()), graph.VertexType(r.GetFromType())
+	out := graph.ListRead{
+		List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), Window: graph.AllTime(),
+		Limit: int(r.GetLimit()),
+	}
+	out.NeighborTypes = convertAll[graph.VertexType](r.GetNeighborTypes())
+	out.FromType = graph.VertexType(r.GetFromType())
 	if w := r.GetWindow(); w != nil {
 		out.Window = windowFromProto(w)
 	}
@@ -189,7 +202,8 @@ func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 
 func listRunToProto(r graph.ListRun) *peerv1.ListRun {
 	return &peerv1.ListRun{
-		Neighbors: r.Neighbors, Times: deltaEncode(r.Times), NeighborTypes: convertAll[uint32](r.NeighborTypes), More: r.More, Done: r.Done,
+		Neighbors: r.Neighbors, Times: deltaEncode(r.Times), NeighborTypes: convertAll[uint32](r.NeighborTypes),
+		More: r.More, Done: r.Done,
 	}
 }
 
@@ -246,7 +260,8 @@ func fillRequestFromProto(w *peerv1.FillRequest) graph.FillRequest {
 			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
 			Type:   graph.EdgeType(w.GetType()), Dir: graph.Direction(w.GetDirection()),
 		},
-		MinPosition: graph.Position(w.GetMin()), First: w.GetFirst(), Span: w.GetSpan(), MinNeighbors: w.GetMinNeighbors(), Edges: int(w.GetEdges()),
+		MinPosition: graph.Position(w.GetMin()), First: w.GetFirst(), Span: w.GetSpan(),
+		MinNeighbors: w.GetMinNeighbors(), Edges: int(w.GetEdges()),
 	}
 }
 
@@ -262,7 +277,9 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 	out := &peerv1.Fill{
 		Timeline: uint64(e.Timeline), Position: uint64(e.Position), Total: e.Total, Properties: e.Props, Bits: e.Bits,
 		Metrics: mapSlice(e.Metrics, func(m graph.CounterValue) *peerv1.Metric {
-			return &peerv1.Metric{Metric: uint32(m.Counter.Metric), Value: m.Value, Exists: m.Exists, ExpireAt: m.ExpireAt}
+			return &peerv1.Metric{
+				Metric: uint32(m.Counter.Metric), Value: m.Value, Exists: m.Exists, ExpireAt: m.ExpireAt,
+			}
 		}),
 		Lengths: mapSlice(e.Counts, func(l graph.ListCount) *peerv1.Length {
 			return &peerv1.Length{Type: uint32(l.List.Type), Direction: uint32(l.List.Dir), Count: l.Count}
@@ -280,19 +297,29 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 // of one cache entry.
 func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill, error) {
 	out := graph.Fill{
-		Timeline: graph.Timeline(e.GetTimeline()), Position: graph.Position(e.GetPosition()), Total: e.GetTotal(), Props: e.GetProperties(), Bits: e.GetBits(),
+		Timeline: graph.Timeline(e.GetTimeline()), Position: graph.Position(e.GetPosition()), Total: e.GetTotal(),
+		Props: e.GetProperties(), Bits: e.GetBits(),
 		Metrics: mapSlice(e.GetMetrics(), func(m *peerv1.Metric) graph.CounterValue {
 			ref := graph.CounterRef{Vertex: w.List.Vertex, Metric: graph.Metric(m.GetMetric())}
-			return graph.CounterValue{Counter: ref, Value: m.GetValue(), Exists: m.GetExists(), ExpireAt: m.GetExpireAt()}
+			return graph.CounterValue{
+				Counter: ref, Value: m.GetValue(), Exists: m.GetExists(), ExpireAt: m.GetExpireAt(),
+			}
 		}),
 		Counts: mapSlice(e.GetLengths(), func(l *peerv1.Length) graph.ListCount {
-			list := graph.ListKey{Vertex: w.List.Vertex, Type: graph.EdgeType(l.GetType()), Dir: graph.Direction(l.GetDirection())}
+			list := graph.ListKey{
+				Vertex: w.List.Vertex, Type: graph.EdgeType(l.GetType()), Dir: graph.Direction(l.GetDirection()),
+			}
 			return graph.ListCount{List: list, Count: l.GetCount()}
 		}),
 	}
-	if len(e.GetTimes()) != len(e.GetNeighbors()) || w.Kind == graph.FillNeighbors && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
-		return out, &remoteError{c.node, fmt.Sprintf("malformed cache fill response from a peer: inconsistent field lengths: %d vertex IDs, %d timestamps and %d bitmap bytes",
-			len(e.GetNeighbors()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost}
+	if len(e.GetTimes()) != len(e.GetNeighbors()) ||
+		w.Kind == graph.FillNeighbors && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
+		return out, &remoteError{
+			c.node,
+			fmt.Sprintf("malformed cache fill response from a peer: inconsistent field lengths: %d vertex IDs, "+
+				"%d timestamps and %d bitmap bytes",
+				len(e.GetNeighbors()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost,
+		}
 	}
 	prev := int64(0)
 	for i, neighbor := range e.GetNeighbors() {

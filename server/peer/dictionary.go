@@ -15,19 +15,27 @@ func stringIDFromProto(id *peerv1.StringID) graph.StringID {
 	return graph.StringID{Type: graph.VertexType(id.GetVertexType()), Text: id.GetText(), Hash: id.GetHash()}
 }
 
-func serveLookupIDs(ctx context.Context, local Local, level graph.ReadLevel, r *peerv1.StringIDsRequest) (*peerv1.Response, error) {
+func serveLookupIDs(
+	ctx context.Context, local Local, level graph.ReadLevel, r *peerv1.StringIDsRequest,
+) (*peerv1.Response, error) {
 	internal := make([]uint64, len(r.GetIds()))
 	timeline, err := local.LookupIDs(ctx, level, mapSlice(r.GetIds(), stringIDFromProto), internal)
-	return &peerv1.Response{Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), InternalIds: internal}}, err
+	return &peerv1.Response{
+		Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), InternalIds: internal},
+	}, err
 }
 
 func serveInternIDs(ctx context.Context, local Local, r *peerv1.StringIDsRequest) (*peerv1.Response, error) {
 	internal := make([]uint64, len(r.GetIds()))
 	timeline, err := local.InternIDs(ctx, mapSlice(r.GetIds(), stringIDFromProto), internal)
-	return &peerv1.Response{Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), InternalIds: internal}}, err
+	return &peerv1.Response{
+		Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), InternalIds: internal},
+	}, err
 }
 
-func serveLookupStrings(ctx context.Context, local Local, level graph.ReadLevel, r *peerv1.LookupStringsRequest) (*peerv1.Response, error) {
+func serveLookupStrings(
+	ctx context.Context, local Local, level graph.ReadLevel, r *peerv1.LookupStringsRequest,
+) (*peerv1.Response, error) {
 	vertices := mapSlice(r.GetIds(), func(id *peerv1.InternalID) graph.Vertex {
 		return graph.Vertex{Type: graph.VertexType(id.GetVertexType()), ID: id.GetId()}
 	})
@@ -37,13 +45,17 @@ func serveLookupStrings(ctx context.Context, local Local, level graph.ReadLevel,
 }
 
 // LookupIDs implements router.Service.
-func (c *Client) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
+func (c *Client) LookupIDs(
+	ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+) (graph.Timeline, error) {
 	req := &peerv1.StringIDsRequest{Ids: mapSlice(ids, stringIDToProto)}
-	res, err := c.read(ctx, graph.ReadOptions{Level: level}, &peerv1.Request{Body: &peerv1.Request_LookupIds{LookupIds: req}})
+	res, err := c.read(ctx, graph.ReadOptions{Level: level},
+		&peerv1.Request{Body: &peerv1.Request_LookupIds{LookupIds: req}})
 	if err != nil {
 		return 0, err
 	}
-	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(internal, res.GetDictionary().GetInternalIds()), len(ids))
+	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(internal,
+		res.GetDictionary().GetInternalIds()), len(ids))
 }
 
 // InternIDs implements router.Service.
@@ -53,17 +65,22 @@ func (c *Client) InternIDs(ctx context.Context, ids []graph.StringID, internal [
 	if err != nil {
 		return 0, err
 	}
-	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(internal, res.GetDictionary().GetInternalIds()), len(ids))
+	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(internal,
+		res.GetDictionary().GetInternalIds()), len(ids))
 }
 
 // LookupStrings implements router.Service.
-func (c *Client) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (graph.Timeline, error) {
+func (c *Client) LookupStrings(
+	ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string,
+) (graph.Timeline, error) {
 	req := &peerv1.LookupStringsRequest{Ids: mapSlice(vertices, func(v graph.Vertex) *peerv1.InternalID {
 		return &peerv1.InternalID{VertexType: uint32(v.Type), Id: v.ID}
 	})}
-	res, err := c.read(ctx, graph.ReadOptions{Level: level}, &peerv1.Request{Body: &peerv1.Request_LookupStrings{LookupStrings: req}})
+	res, err := c.read(ctx, graph.ReadOptions{Level: level},
+		&peerv1.Request{Body: &peerv1.Request_LookupStrings{LookupStrings: req}})
 	if err != nil {
 		return 0, err
 	}
-	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(texts, res.GetDictionary().GetTexts()), len(vertices))
+	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(texts, res.GetDictionary().GetTexts()),
+		len(vertices))
 }

@@ -6,12 +6,16 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-func (e *fakeNode) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
+func (e *fakeNode) LookupIDs(
+	ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+) (graph.Timeline, error) {
 	internal[0] = graph.MaxID
 	return 78, e.record(ctx, []any{level, ids})
 }
 
-func (e *fakeNode) LookupStrings(ctx context.Context, level graph.ReadLevel, vs []graph.Vertex, texts []string) (graph.Timeline, error) {
+func (e *fakeNode) LookupStrings(
+	ctx context.Context, level graph.ReadLevel, vs []graph.Vertex, texts []string,
+) (graph.Timeline, error) {
 	texts[0] = "alice"
 	return 78, e.record(ctx, []any{level, vs})
 }

@@ -44,13 +44,16 @@ func serverInterceptors(node string, log *slog.Logger) []grpc.ServerOption {
 	check := func(ctx context.Context) error {
 		for _, other := range metadata.ValueFromIncomingContext(ctx, targetNodeKey) {
 			if other != node {
-				return toStatus(fmt.Errorf("%w: the requested node's address now belongs to node %s", graph.ErrUnreachable, node))
+				return toStatus(fmt.Errorf("%w: the requested node's address now belongs to node %s",
+					graph.ErrUnreachable, node))
 			}
 		}
 		return nil
 	}
 	return []grpc.ServerOption{
-		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (res any, err error) {
+		grpc.UnaryInterceptor(func(
+			ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+		) (res any, err error) {
 			if err := check(ctx); err != nil {
 				return nil, err
 			}
@@ -58,7 +61,9 @@ func serverInterceptors(node string, log *slog.Logger) []grpc.ServerOption {
 			defer recoverPanic(log, true, &err)
 			return handle(ctx, req)
 		}),
-		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+		grpc.StreamInterceptor(func(
+			srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
+		) error {
 			if err := check(stream.Context()); err != nil {
 				return err
 			}

@@ -54,11 +54,13 @@ func newTestMesh(t *testing.T, nodes []string, blocked ...string) *testMesh {
 				return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == id || n == target })
 			},
 		})
-		m.servers[id].Serve(Services{NodeID: id, Local: &fakeNode{}, Cluster: noCluster{}, Pool: m.pools[id], AcceptRaft: func(c net.Conn) {
-			defer c.Close()
-			_, _ = io.ReadFull(c, make([]byte, len(shard.HandshakeMagic)))
-			_, _ = io.WriteString(c, id)
-		}})
+		m.servers[id].Serve(Services{
+			NodeID: id, Local: &fakeNode{}, Cluster: noCluster{}, Pool: m.pools[id], AcceptRaft: func(c net.Conn) {
+				defer c.Close()
+				_, _ = io.ReadFull(c, make([]byte, len(shard.HandshakeMagic)))
+				_, _ = io.WriteString(c, id)
+			},
+		})
 		t.Cleanup(m.pools[id].Close)
 		t.Cleanup(m.servers[id].Stop)
 	}
@@ -164,7 +166,8 @@ func TestPingRejectsAnotherNodeAtTheAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := (linkRequest{opPing, "a", "c"}).send(testCtx(t), conn); err == nil || !strings.Contains(err.Error(), "belongs to node b") {
+	err = (linkRequest{opPing, "a", "c"}).send(testCtx(t), conn)
+	if err == nil || !strings.Contains(err.Error(), "belongs to node b") {
 		t.Errorf("got %v, want a rejection", err)
 	}
 }

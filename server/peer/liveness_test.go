@@ -30,10 +30,13 @@ func (c pausableConn) Read(b []byte) (int, error) {
 func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	port, _ := serve(t, &fakeNode{arrived: make(chan struct{}, 100)}, nil)
 	var paused sync.RWMutex
-	pool := NewPool(PoolConfig{Address: func(string) string { return port.Addr() }, Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-		return pausableConn{conn, &paused}, err
-	}})
+	pool := NewPool(PoolConfig{
+		Address: func(string) string { return port.Addr() },
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+			return pausableConn{conn, &paused}, err
+		},
+	})
 	defer pool.Close()
 	c, err := pool.Client("b")
 	if err != nil {
@@ -42,10 +45,13 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	ctx := testCtx(t)
 	write := func() error { _, _, err := c.Mutate(ctx, make([]graph.Mutation, 1), 0); return err }
 	calls := map[string]func() error{
-		"write":          write,
-		"delivery":       func() error { _, err := c.Deliver(ctx, 1, []byte{1}); return err },
-		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*callmux.MaxRequestBytes)); return err },
-		"read":           func() error { _, err := lookupOne(ctx, c); return err },
+		"write":    write,
+		"delivery": func() error { _, err := c.Deliver(ctx, 1, []byte{1}); return err },
+		"large delivery": func() error {
+			_, err := c.Deliver(ctx, 1, make([]byte, 2*callmux.MaxRequestBytes))
+			return err
+		},
+		"read": func() error { _, err := lookupOne(ctx, c); return err },
 		"cache poll": func() error {
 			_, err := c.LastChanges(ctx, graph.ReadOptions{}, 1, make([]graph.Slot, 2), make([]graph.Position, 2))
 			return err
@@ -72,7 +78,8 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	var wg sync.WaitGroup
 	for name, call := range calls {
 		wg.Go(func() {
-			if err := call(); !errors.Is(err, graph.ErrConnectionLost) || name == "write" && !errors.Is(err, kv.ErrOutcomeUnknown) {
+			err := call()
+			if !errors.Is(err, graph.ErrConnectionLost) || name == "write" && !errors.Is(err, kv.ErrOutcomeUnknown) {
 				t.Errorf("%s in flight: %v", name, err)
 			}
 			if err := call(); !errors.Is(err, graph.ErrUnreachable) || !strings.Contains(err.Error(), "liveness") {

@@ -14,7 +14,8 @@ func (c *Client) Lookup(
 ) (*graph.Token, error) {
 	n := len(qs)
 	req := &peerv1.LookupRequest{
-		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Neighbors: make([]uint64, n), Window: windowToProto(w),
+		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Neighbors: make([]uint64, n),
+		Window: windowToProto(w),
 	}
 	for i := range qs {
 		q := &qs[i]
@@ -33,16 +34,21 @@ func (c *Client) Lookup(
 		return nil, err
 	}
 	r := res.GetLookup()
-	if err := cmp.Or(c.checkLen(len(r.GetFound()), n), c.checkLen(len(r.GetValues()), n), c.checkLen(len(r.GetTimes()), n)); err != nil {
+	err = cmp.Or(c.checkLen(len(r.GetFound()), n), c.checkLen(len(r.GetValues()), n), c.checkLen(len(r.GetTimes()), n))
+	if err != nil {
 		return nil, err
 	}
 	for i := range qs {
-		results[i] = graph.LookupResult{Found: r.Found[i], Value: r.Values[i], Time: r.Times[i], Props: r.Properties[uint32(i)]}
+		results[i] = graph.LookupResult{
+			Found: r.Found[i], Value: r.Values[i], Time: r.Times[i], Props: r.Properties[uint32(i)],
+		}
 	}
 	return c.token(res)
 }
 
-func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *peerv1.LookupRequest) (*peerv1.Response, error) {
+func serveLookup(
+	ctx context.Context, local Local, ro graph.ReadOptions, req *peerv1.LookupRequest,
+) (*peerv1.Response, error) {
 	n := len(req.GetSelectors())
 	if len(req.GetVertexIds()) != n || len(req.GetNeighbors()) != n {
 		return nil, graph.Invalidf("selectors", "as many as vertex_ids and peers", "the list has %d elements", n)
@@ -51,7 +57,8 @@ func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *pe
 	for i, s := range req.GetSelectors() {
 		vertex := graph.Vertex{Type: graph.VertexType(s >> 16), ID: req.VertexIds[i]}
 		qs[i] = graph.Lookup{
-			Kind: graph.LookupKind(s), Neighbor: req.Neighbors[i], Metric: graph.Metric(s >> 48), Key: string(req.Keys[uint32(i)]),
+			Kind: graph.LookupKind(s), Neighbor: req.Neighbors[i], Metric: graph.Metric(s >> 48),
+			Key:  string(req.Keys[uint32(i)]),
 			List: graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8)},
 		}
 	}

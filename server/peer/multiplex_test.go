@@ -18,7 +18,8 @@ import (
 func openStream(t *testing.T, c *Client) {
 	t.Helper()
 	for ctx := testCtx(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
-		if sent, _ := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, &peerv1.Request{}, &peerv1.Response{}); sent {
+		sent, _ := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, &peerv1.Request{}, &peerv1.Response{})
+		if sent {
 			return
 		}
 	}
@@ -48,11 +49,14 @@ func TestBatchedResponsesReachTheirCallers(t *testing.T) {
 		wg.Go(func() {
 			for i := range uint64(50) {
 				src := caller<<32 | i
-				qs, exists := []graph.Lookup{{List: graph.ListKey{Vertex: graph.Vertex{ID: src}}}}, make([]graph.LookupResult, 1)
+				qs, exists := []graph.Lookup{
+					{List: graph.ListKey{Vertex: graph.Vertex{ID: src}}},
+				}, make([]graph.LookupResult, 1)
 				token, err := c.Lookup(ctx, graph.ReadOptions{}, qs, graph.AllTime(), exists)
 				switch {
 				case src%7 == 0 && errors.Is(err, graph.ErrNoEdge):
-				case src%7 == 0 || err != nil || token.Timeline != graph.Timeline(src) || exists[0].Found != (src%2 == 0):
+				case src%7 == 0 || err != nil || token.Timeline != graph.Timeline(src) ||
+					exists[0].Found != (src%2 == 0):
 					t.Errorf("wrong response for source %d: %v, %v, %v", src, exists[0], token, err)
 				}
 			}
@@ -133,7 +137,8 @@ func TestCancellationReachesServer(t *testing.T) {
 			return c.ReadLists(ctx, graph.ReadOptions{}, many, make([]graph.ListRun, len(many)))
 		},
 		"FindNeighbors": func(ctx context.Context) (*graph.Token, error) {
-			return c.FindNeighbors(ctx, graph.ReadOptions{}, []graph.ListKey{list}, []uint64{1}, make([]graph.FoundNeighbors, 1))
+			return c.FindNeighbors(ctx, graph.ReadOptions{}, []graph.ListKey{list}, []uint64{1},
+				make([]graph.FoundNeighbors, 1))
 		},
 	} {
 		ctx, cancel := context.WithCancel(testCtx(t))
@@ -190,15 +195,21 @@ func (w *blockingReads) block(ctx context.Context) (*graph.Token, error) {
 	return nil, ctx.Err()
 }
 
-func (w *blockingReads) Lookup(ctx context.Context, _ graph.ReadOptions, _ []graph.Lookup, _ graph.Window, _ []graph.LookupResult) (*graph.Token, error) {
+func (w *blockingReads) Lookup(
+	ctx context.Context, _ graph.ReadOptions, _ []graph.Lookup, _ graph.Window, _ []graph.LookupResult,
+) (*graph.Token, error) {
 	return w.block(ctx)
 }
 
-func (w *blockingReads) ReadLists(ctx context.Context, _ graph.ReadOptions, _ []graph.ListRead, _ []graph.ListRun) (*graph.Token, error) {
+func (w *blockingReads) ReadLists(
+	ctx context.Context, _ graph.ReadOptions, _ []graph.ListRead, _ []graph.ListRun,
+) (*graph.Token, error) {
 	return w.block(ctx)
 }
 
-func (w *blockingReads) FindNeighbors(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundNeighbors) (*graph.Token, error) {
+func (w *blockingReads) FindNeighbors(
+	ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundNeighbors,
+) (*graph.Token, error) {
 	return w.block(ctx)
 }
 
@@ -252,10 +263,13 @@ func TestClientSurvivesBadMessages(t *testing.T) {
 	if _, err := c.write(ctx, &peerv1.Request{}); !strings.Contains(fmt.Sprint(err), errUnsupportedRequest.Error()) {
 		t.Errorf("unknown request type: got %v, want %v", err, errUnsupportedRequest)
 	}
-	if _, err := c.EditCounters(ctx, []graph.CounterEdit{{RequestID: "\xff"}}); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
+	_, err := c.EditCounters(ctx, []graph.CounterEdit{{RequestID: "\xff"}})
+	if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("request that cannot be encoded: got %v, want an error for an unsent request", err)
 	}
-	page := &peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ListEdges{ListEdges: &peerv1.ListEdgesRequest{}}}
+	page := &peerv1.Request{
+		Class: peerv1.Request_READ, Body: &peerv1.Request_ListEdges{ListEdges: &peerv1.ListEdgesRequest{}},
+	}
 	if _, err := c.call(ctx, true, page); !errors.Is(err, kv.ErrOutcomeUnknown) { // It is sent as a write.
 		t.Errorf("response that cannot be encoded: got %v, want ErrOutcomeUnknown", err)
 	}

@@ -34,7 +34,8 @@ type linkRequest struct {
 // send sends the request and waits for the response. It closes conn if it fails.
 func (r linkRequest) send(ctx context.Context, conn net.Conn) error {
 	stop := closeOnDone(ctx, conn)
-	_, err := conn.Write(wire.AppendShortString(wire.AppendShortString(append([]byte(linkMagic), byte(r.op)), r.sender), r.target))
+	_, err := conn.Write(wire.AppendShortString(wire.AppendShortString(append([]byte(linkMagic), byte(r.op)),
+		r.sender), r.target))
 	if err == nil {
 		var reason string
 		if reason, err = wire.ReadShortString(conn); reason != "" {
@@ -58,7 +59,8 @@ func readLinkRequest(conn net.Conn) (r linkRequest, err error) {
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return r, err
 	}
-	if r.op = linkOp(head[len(linkMagic)]); string(head[:len(linkMagic)]) != linkMagic || r.op < opPing || r.op > opRelay {
+	r.op = linkOp(head[len(linkMagic)])
+	if string(head[:len(linkMagic)]) != linkMagic || r.op < opPing || r.op > opRelay {
 		return r, errUnsupportedRequest
 	}
 	if r.sender, err = wire.ReadShortString(conn); err != nil {

@@ -53,7 +53,9 @@ func (e *fakeNode) record(ctx context.Context, got any) error {
 	return e.err
 }
 
-func (e *fakeNode) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
+func (e *fakeNode) Mutate(
+	ctx context.Context, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	res := make([]graph.MutationResult, len(ms))
 	for i := range res {
 		res[i] = graph.MutationResult{Outcome: graph.Changed, Changed: true, Created: true}
@@ -62,7 +64,9 @@ func (e *fakeNode) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.W
 	return res, testToken(1), e.record(ctx, []any{ms, wait})
 }
 
-func (e *fakeNode) Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (*graph.Token, error) {
+func (e *fakeNode) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
 	results[len(results)-1] = graph.LookupResult{Found: true, Value: -9, Time: 5, Props: []byte("p")}
 	return testToken(1), e.record(ctx, []any{ro, qs, w})
 }
@@ -75,29 +79,38 @@ func lookupOne(ctx context.Context, c *Client) (*graph.Token, error) {
 }
 
 func (e *fakeNode) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	return graph.ListPage{Edges: []edgelist.Edge{{Neighbor: 1, Time: 2}}, Next: "n", Token: testToken(1)}, e.record(ctx, []any{ro, q})
+	return graph.ListPage{
+		Edges: []edgelist.Edge{{Neighbor: 1, Time: 2}}, Next: "n", Token: testToken(1),
+	}, e.record(ctx, []any{ro, q})
 }
 
-func (e *fakeNode) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
+func (e *fakeNode) ReadLists(
+	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+) (*graph.Token, error) {
 	runs[0] = graph.ListRun{Neighbors: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}
 	return testToken(1), e.record(ctx, []any{ro, reads})
 }
 
-func (e *fakeNode) FindNeighbors(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors) (*graph.Token, error) {
+func (e *fakeNode) FindNeighbors(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
+) (*graph.Token, error) {
 	found[0] = graph.FoundNeighbors{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}
 	return testToken(1), e.record(ctx, []any{ro, lists, neighbors})
 }
 
 func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 	return graph.ChangeRows{
-		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
-		Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
+		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
+		Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
+		Floor:  5, Through: 9, Rows: [][]byte{{1, 2}},
 	}, e.record(ctx, []any{want})
 }
 
 // writeCounter sends a small write.
 func writeCounter(ctx context.Context, c *Client) error {
-	_, err := c.EditCounters(ctx, []graph.CounterEdit{{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, Value: 1}})
+	_, err := c.EditCounters(ctx, []graph.CounterEdit{
+		{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, Value: 1},
+	})
 	return err
 }
 
@@ -105,7 +118,8 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 	res := make([]graph.EditResult, len(es))
 	for i := range res {
 		res[i].EditResult = counter.EditResult{
-			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: int64(i), Outcome: counter.ConditionFailed, Changed: i == 0,
+			Before: counter.Counter{Value: -1, Exists: true, ExpireAt: 9}, Value: int64(i),
+			Outcome: counter.ConditionFailed, Changed: i == 0,
 		}
 		res[i].Position, res[i].Timeline = 77, 78
 	}
@@ -113,7 +127,9 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 	return res, e.record(ctx, []any{es})
 }
 
-func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position) (graph.ShardHead, error) {
+func (e *fakeNode) LastChanges(
+	ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position,
+) (graph.ShardHead, error) {
 	copy(at, []graph.Position{5, 1 << 60})
 	return graph.ShardHead{Timeline: 77, Position: 9}, e.record(ctx, []any{ro, shard, slots})
 }
@@ -125,10 +141,16 @@ func testFills() []graph.Fill {
 	bits[1] = 0x81
 	return []graph.Fill{
 		{
-			Timeline: 77, Position: 5, Metrics: []graph.CounterValue{{Counter: graph.CounterRef{Vertex: note, Metric: 3}, Value: -4, Exists: true, ExpireAt: 8}},
+			Timeline: 77, Position: 5,
+			Metrics: []graph.CounterValue{
+				{Counter: graph.CounterRef{Vertex: note, Metric: 3}, Value: -4, Exists: true, ExpireAt: 8},
+			},
 			Counts: []graph.ListCount{{List: graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, Count: 12}},
 		},
-		{Timeline: 77, Position: 6, Total: 3, Props: true, Edges: []edgelist.Edge{{Neighbor: 1 << 63, Time: 9}, {Neighbor: 3, Time: -2}}},
+		{
+			Timeline: 77, Position: 6, Total: 3, Props: true,
+			Edges: []edgelist.Edge{{Neighbor: 1 << 63, Time: 9}, {Neighbor: 3, Time: -2}},
+		},
 		{Timeline: 77, Position: 7, Bits: bits},
 		{},
 	}
@@ -140,7 +162,9 @@ func (e *fakeNode) ReadFills(ctx context.Context, wants []graph.FillRequest, got
 }
 
 func (e *fakeNode) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	return graph.VertexJob{Vertex: v, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6}, e.record(ctx, []any{op, v})
+	return graph.VertexJob{
+		Vertex: v, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6,
+	}, e.record(ctx, []any{op, v})
 }
 
 func (e *fakeNode) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
@@ -267,9 +291,15 @@ func TestCallsRoundTrip(t *testing.T) {
 		{Op: graph.OpDelete, Type: 2, Src: 3, Dst: 4},
 	}
 	edits := []graph.CounterEdit{
-		{Counter: graph.CounterRef{Key: "\xff\x00"}, Kind: counter.Put, If: counter.IfAbsent, Value: -3, ExpireAt: 8, KeepExpiry: true},
+		{
+			Counter: graph.CounterRef{Key: "\xff\x00"}, Kind: counter.Put, If: counter.IfAbsent, Value: -3,
+			ExpireAt: 8, KeepExpiry: true,
+		},
 		{Counter: metric, Kind: counter.Read},
-		{Counter: key, Kind: counter.Add, Value: -3, Bounds: counter.Bounds{Min: -9, HasMin: true}, ExpireAt: 6, Ordinal: 4},
+		{
+			Counter: key, Kind: counter.Add, Value: -3, Bounds: counter.Bounds{Min: -9, HasMin: true},
+			ExpireAt: 6, Ordinal: 4,
+		},
 		{Counter: metric, Kind: counter.Put, Bounds: counter.Bounds{HasMax: true}, RejectPastExpiry: true, Ordinal: 9},
 	}
 	for i := range edits {
@@ -280,12 +310,16 @@ func TestCallsRoundTrip(t *testing.T) {
 	ms[0].Quota, edits[2].Quota = quota, quota
 	wants := []graph.FillRequest{
 		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, MinPosition: 4},
-		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillNeighbors, List: list, First: 1 << 63, Span: 16, MinNeighbors: 2},
+		{Kind: graph.FillNewest, List: list, Edges: 7},
+		{Kind: graph.FillNeighbors, List: list, First: 1 << 63, Span: 16, MinNeighbors: 2},
 		{Kind: graph.FillNeighbors, List: list, Span: 16, MinNeighbors: 9},
 	}
 	vertex := graph.Vertex{Type: 2, ID: 1 << 63}
 	reads := []graph.ListRead{
-		{List: list, Order: graph.OldestFirst, Window: graph.Window{Since: -1, Until: 3}, From: &edgelist.Key{Time: -4, ID: 8}, Limit: 5},
+		{
+			List: list, Order: graph.OldestFirst, Window: graph.Window{Since: -1, Until: 3},
+			From: &edgelist.Key{Time: -4, ID: 8}, Limit: 5,
+		},
 		{List: list, Window: graph.AllTime(), Limit: 1},
 	}
 	lookups := []graph.Lookup{
@@ -293,7 +327,9 @@ func TestCallsRoundTrip(t *testing.T) {
 		{Kind: graph.LookupEdge, List: list, Neighbor: 1<<64 - 2},
 		graph.CounterLookup(graph.CounterRef{Key: "\xff\x00"}),
 	}
-	query := graph.ListQuery{List: list, Order: graph.IDAscending, PageSize: 5, PageToken: "p", Skip: 8, Window: graph.AllTime()}
+	query := graph.ListQuery{
+		List: list, Order: graph.IDAscending, PageSize: 5, PageToken: "p", Skip: 8, Window: graph.AllTime(),
+	}
 	for _, call := range []struct {
 		name string
 		make func() ([]any, error)
@@ -304,38 +340,49 @@ func TestCallsRoundTrip(t *testing.T) {
 			res, token, err := c.Mutate(ctx, ms, graph.WaitForward)
 			return []any{res, token}, err
 		}, []any{ms, graph.WaitForward}, []any{[]graph.MutationResult{
-			{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}, {Outcome: graph.Changed, Changed: true, Created: true}}, testToken(1)}},
+			{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}},
+			{Outcome: graph.Changed, Changed: true, Created: true}}, testToken(1)}},
 		{"Lookup", func() ([]any, error) {
 			results := make([]graph.LookupResult, 3)
 			token, err := c.Lookup(ctx, ro, lookups, graph.Window{Since: -1, Until: 3}, results)
 			return []any{results, token}, err
-		}, []any{ro, lookups, graph.Window{Since: -1, Until: 3}}, []any{[]graph.LookupResult{{}, {}, {Found: true, Value: -9, Time: 5, Props: []byte("p")}}, testToken(1)}},
+		}, []any{ro, lookups, graph.Window{Since: -1, Until: 3}},
+			[]any{[]graph.LookupResult{{}, {}, {Found: true, Value: -9, Time: 5, Props: []byte("p")}}, testToken(1)}},
 		{"ListEdges", func() ([]any, error) {
 			page, err := c.ListEdges(ctx, ro, query)
 			return []any{page}, err
-		}, []any{ro, query}, []any{graph.ListPage{Edges: []edgelist.Edge{{Neighbor: 1, Time: 2}}, Next: "n", Token: testToken(1)}}},
+		}, []any{ro, query},
+			[]any{graph.ListPage{Edges: []edgelist.Edge{{Neighbor: 1, Time: 2}}, Next: "n", Token: testToken(1)}}},
 		{"ReadLists", func() ([]any, error) {
 			runs := make([]graph.ListRun, len(reads))
 			token, err := c.ReadLists(ctx, ro, reads, runs)
 			return []any{runs, token}, err
-		}, []any{ro, reads}, []any{[]graph.ListRun{{Neighbors: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}, {}}, testToken(1)}},
+		}, []any{ro, reads},
+			[]any{
+				[]graph.ListRun{{Neighbors: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}, {}},
+				testToken(1),
+			}},
 		{"FindNeighbors", func() ([]any, error) {
 			found := make([]graph.FoundNeighbors, 2)
 			token, err := c.FindNeighbors(ctx, ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}, found)
 			return []any{found, token}, err
-		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundNeighbors{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, testToken(1)}},
+		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}},
+			[]any{[]graph.FoundNeighbors{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, testToken(1)}},
 		{"ChangeRows", func() ([]any, error) {
 			rows, err := c.ChangeRows(ctx, graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second})
 			return []any{rows}, err
 		}, []any{graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second}}, []any{graph.ChangeRows{
-			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
-			Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
+			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
+			Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
+			Floor:  5, Through: 9, Rows: [][]byte{{1, 2}},
 		}}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
-			timeline, err := c.LookupIDs(ctx, graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
+			timeline, err := c.LookupIDs(ctx, graph.Linearizable,
+				[]graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
 			return []any{timeline, out[0]}, err
-		}, []any{graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{graph.Timeline(78), uint64(graph.MaxID)}},
+		}, []any{graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}},
+			[]any{graph.Timeline(78), uint64(graph.MaxID)}},
 		{"LookupStrings", func() ([]any, error) {
 			out := make([]string, 1)
 			timeline, err := c.LookupStrings(ctx, graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}, out)
@@ -343,9 +390,11 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{graph.Timeline(78), "alice"}},
 		{"InternIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
-			timeline, err := c.InternIDs(graph.WithSchemaRevision(ctx, 5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
+			timeline, err := c.InternIDs(graph.WithSchemaRevision(ctx, 5),
+				[]graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
 			return []any{timeline, out[0]}, err
-		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{graph.Timeline(78), uint64(graph.MaxID)}},
+		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}},
+			[]any{graph.Timeline(78), uint64(graph.MaxID)}},
 		{"EditCounters", func() ([]any, error) {
 			res, err := c.EditCounters(ctx, edits)
 			var moved *graph.MovedError
@@ -360,16 +409,19 @@ func TestCallsRoundTrip(t *testing.T) {
 			at := make([]graph.Position, 2)
 			head, err := c.LastChanges(ctx, ro, 3, []graph.Slot{0, 4095}, at)
 			return []any{head, at}, err
-		}, []any{ro, uint32(3), []graph.Slot{0, 4095}}, []any{graph.ShardHead{Timeline: 77, Position: 9}, []uint64{5, 1 << 60}}},
+		}, []any{ro, uint32(3), []graph.Slot{0, 4095}},
+			[]any{graph.ShardHead{Timeline: 77, Position: 9}, []uint64{5, 1 << 60}}},
 		{"VertexJob", func() ([]any, error) {
 			job, err := c.VertexJob(ctx, graph.VertexHide, vertex)
 			return []any{job}, err
-		}, []any{graph.VertexHide, vertex}, []any{graph.VertexJob{Vertex: vertex, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6}}},
+		}, []any{graph.VertexHide, vertex},
+			[]any{graph.VertexJob{Vertex: vertex, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6}}},
 		{"VertexStates", func() ([]any, error) {
 			states := make([]graph.VertexState, 2)
 			plain, err := c.VertexStates(ctx, []graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, states)
 			return []any{states, plain}, err
-		}, []any{[]graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}}, []any{[]graph.VertexState{graph.VertexHidden, graph.VertexActive}, []uint32{7, 0}}},
+		}, []any{[]graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}},
+			[]any{[]graph.VertexState{graph.VertexHidden, graph.VertexActive}, []uint32{7, 0}}},
 		{"ShardJobs", func() ([]any, error) {
 			jobs, err := c.ShardJobs(ctx, 9)
 			return []any{jobs}, err
@@ -404,7 +456,8 @@ func TestErrorsRoundTrip(t *testing.T) {
 	ctx := testCtx(t)
 	// Package rpcerr tests that every rule of the error table can be encoded.
 	for _, want := range []error{
-		graph.ErrInversePending, kv.ErrOutcomeUnknown, kv.ErrNotLeader, kv.ErrStopped, kv.ErrClosed, graph.ErrBacklogged,
+		graph.ErrInversePending, kv.ErrOutcomeUnknown, kv.ErrNotLeader, kv.ErrStopped, kv.ErrClosed,
+		graph.ErrBacklogged,
 		graph.ErrRestore, graph.ErrUnconfirmed, rpcerr.ErrNotReady, context.DeadlineExceeded,
 	} {
 		e.err = fmt.Errorf("shard 7: %w", want)
@@ -574,7 +627,9 @@ func (e *fakeNode) FindEdges(ctx context.Context, shard uint32, seed uint64, buc
 	return testEntries(), e.record(ctx, []any{shard, seed, buckets})
 }
 
-func (e *fakeNode) ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []check.Entry) (*check.Observation, error) {
+func (e *fakeNode) ObserveEdges(
+	ctx context.Context, shard uint32, seed uint64, entries []check.Entry,
+) (*check.Observation, error) {
 	return testObservation(), e.record(ctx, []any{shard, seed, entries})
 }
 
@@ -591,7 +646,9 @@ func (e *fakeNode) MarkCorrupt(ctx context.Context, shard uint32, reason string)
 }
 
 func testDerivedRequest() check.DerivedRequest {
-	return check.DerivedRequest{Shard: 8, Seed: 6, Buckets: []uint32{1, 2}, Outgoing: true, Received: map[uint32]graph.Position{4: 5}}
+	return check.DerivedRequest{
+		Shard: 8, Seed: 6, Buckets: []uint32{1, 2}, Outgoing: true, Received: map[uint32]graph.Position{4: 5},
+	}
 }
 
 func testParts() *check.DerivedParts {
@@ -638,18 +695,26 @@ func TestCheckCallsRoundTrip(t *testing.T) {
 		got  any
 		want any
 	}{
-		"Check":   {func() (any, error) { return c.Check(ctx, nil) }, nil, testReport()},
-		"Condemn": {func() (any, error) { return nil, c.MarkCorrupt(ctx, 8, "it differs") }, []any{uint32(8), "it differs"}, nil},
+		"Check": {func() (any, error) { return c.Check(ctx, nil) }, nil, testReport()},
+		"Condemn": {func() (any, error) {
+			return nil, c.MarkCorrupt(ctx, 8, "it differs")
+		}, []any{uint32(8), "it differs"}, nil},
 		"Digest": {func() (any, error) { return c.Checksum(ctx, 8, 9) }, []any{uint32(8), uint64(9)},
 			check.Checksum{Shard: 8, Applied: 4, Hash: 1<<64 - 1}},
 		"SumEnds": {func() (any, error) { return c.SumEdges(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{0, 7, 1 << 63}},
-		"FindEnds": {func() (any, error) { return c.FindEdges(ctx, 8, 6, []uint32{1, 2}) }, []any{uint32(8), uint64(6), []uint32{1, 2}},
+		"FindEnds": {func() (any, error) {
+			return c.FindEdges(ctx, 8, 6, []uint32{1, 2})
+		}, []any{uint32(8), uint64(6), []uint32{1, 2}},
 			testEntries()},
 		"SumDerived": {func() (any, error) { return c.SumDerived(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{1 << 63, 3}},
-		"FindDerived": {func() (any, error) { return c.FindDerived(ctx, testDerivedRequest()) }, []any{testDerivedRequest()}, testParts()},
-		"LookAtEnds": {func() (any, error) { return c.ObserveEdges(ctx, 8, 6, testEntries()) }, []any{uint32(8), uint64(6), testEntries()},
+		"FindDerived": {func() (any, error) {
+			return c.FindDerived(ctx, testDerivedRequest())
+		}, []any{testDerivedRequest()}, testParts()},
+		"LookAtEnds": {func() (any, error) {
+			return c.ObserveEdges(ctx, 8, 6, testEntries())
+		}, []any{uint32(8), uint64(6), testEntries()},
 			testObservation()},
 	} {
 		got, err := call.make()
@@ -669,7 +734,9 @@ func TestCheckCallsRoundTrip(t *testing.T) {
 
 type panickingNode struct{ fakeNode }
 
-func (*panickingNode) Lookup(context.Context, graph.ReadOptions, []graph.Lookup, graph.Window, []graph.LookupResult) (*graph.Token, error) {
+func (*panickingNode) Lookup(
+	context.Context, graph.ReadOptions, []graph.Lookup, graph.Window, []graph.LookupResult,
+) (*graph.Token, error) {
 	panic("planted")
 }
 
@@ -697,7 +764,9 @@ func TestReferralKeepsItsCause(t *testing.T) {
 }
 
 func TestLimitErrorsKeepTheirDetails(t *testing.T) {
-	for _, want := range []error{&graph.LimitError{Name: "q", Limit: 5, ResetAt: 9}, &graph.LimitError{Name: "follow", Limit: 7}} {
+	for _, want := range []error{
+		&graph.LimitError{Name: "q", Limit: 5, ResetAt: 9}, &graph.LimitError{Name: "follow", Limit: 7},
+	} {
 		if got := decodeError("b", encodeError(want)); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}

@@ -67,7 +67,8 @@ func (c *Client) token(res *peerv1.Response) (*graph.Token, error) {
 func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	req := &peerv1.ListEdgesRequest{
 		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
-		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window), NeighborTypes: convertAll[uint32](q.NeighborTypes),
+		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window),
+		NeighborTypes: convertAll[uint32](q.NeighborTypes),
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {
@@ -84,7 +85,9 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 }
 
 // ReadLists implements router.Service.
-func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
+func (c *Client) ReadLists(
+	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+) (*graph.Token, error) {
 	req := &peerv1.ReadListsRequest{Reads: mapSlice(reads, listReadToProto)}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ReadLists{ReadLists: req}})
 	if err != nil {
@@ -97,7 +100,9 @@ func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 		if err := c.checkLen(len(r.GetTimes()), len(r.GetNeighbors())); err != nil {
 			return nil, err
 		}
-		runs[i] = graph.ListRun{Neighbors: r.GetNeighbors(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone()}
+		runs[i] = graph.ListRun{
+			Neighbors: r.GetNeighbors(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone(),
+		}
 		if len(reads[i].NeighborTypes) > 1 {
 			if err := c.checkLen(len(r.GetNeighborTypes()), len(r.GetNeighbors())); err != nil {
 				return nil, err
@@ -109,7 +114,9 @@ func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 }
 
 // FindNeighbors implements router.Service.
-func (c *Client) FindNeighbors(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors) (*graph.Token, error) {
+func (c *Client) FindNeighbors(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
+) (*graph.Token, error) {
 	req := &peerv1.FindNeighborsRequest{
 		Lists: mapSlice(lists, listKeyToProto), Neighbors: neighbors,
 	}
@@ -139,7 +146,8 @@ func (c *Client) FindNeighbors(ctx context.Context, ro graph.ReadOptions, lists 
 // batch stream, because its responses can be large.
 func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
 	req := &peerv1.ReadFillsRequest{Fills: mapSlice(requests, fillRequestToProto)}
-	res, err := c.callUnbatched(ctx, false, &peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ReadFills{ReadFills: req}})
+	res, err := c.callUnbatched(ctx, false,
+		&peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ReadFills{ReadFills: req}})
 	if err != nil {
 		return err
 	}

@@ -41,11 +41,13 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 		call      func(*Client) error
 		err, want error
 	}{
-		"read": {call: read}, "failed read": {read, graph.ErrNoEdge, graph.ErrNoEdge}, "write": {write, nil, graph.ErrSchemaChanged},
+		"read": {call: read}, "failed read": {read, graph.ErrNoEdge, graph.ErrNoEdge},
+		"write": {write, nil, graph.ErrSchemaChanged},
 	} {
 		c, meta := connect(old, restored, test.err)
 		if err := test.call(c); !errors.Is(err, test.want) || meta.Schema().Restores != 1 || meta.Timeline() == 77 {
-			t.Errorf("%s: got error %v and the schema %s; want %v and the restored schema", name, err, meta.Schema().Encode(), test.want)
+			t.Errorf("%s: got error %v and the schema %s; want %v and the restored schema",
+				name, err, meta.Schema().Encode(), test.want)
 		}
 		if c, _ = connect(restored, old, nil); !errors.Is(test.call(c), graph.ErrNotFresh) {
 			t.Errorf("%s: a node that has missed the restore did not reject the request", name)

@@ -120,7 +120,10 @@ func (p *Server) Serve(s Services) {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)...)
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
-	calls := &callsServer{local: s.Local, meta: s.Meta, tracer: s.Tracer, log: p.log, stopping: p.running.Done(), maxReads: int64(s.MaxReads)}
+	calls := &callsServer{
+		local: s.Local, meta: s.Meta, tracer: s.Tracer, log: p.log, stopping: p.running.Done(),
+		maxReads: int64(s.MaxReads),
+	}
 	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.running.Done()})
 	peerv1.RegisterCallsServer(p.grpc, calls)
 	peerv1.RegisterCallsServer(mux, calls)
@@ -144,7 +147,8 @@ func (p *Server) Serve(s Services) {
 func (p *Server) ServeWaiting(node *peerv1.WaitingNode) (stop func()) {
 	s := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		if method, _ := grpc.MethodFromServerStream(stream); method != peerv1.Cluster_Join_FullMethodName {
-			return toStatus(fmt.Errorf("%w: the node at this address has not joined a cluster yet", graph.ErrUnreachable))
+			return toStatus(fmt.Errorf("%w: the node at this address has not joined a cluster yet",
+				graph.ErrUnreachable))
 		}
 		return stream.SendMsg(&peerv1.JoinResponse{Waiting: node})
 	}), grpc.ConnectionTimeout(firstByteTimeout))
@@ -183,7 +187,8 @@ func (p *Server) route(conn net.Conn) {
 	_ = conn.SetReadDeadline(time.Now().Add(firstByteTimeout))
 	_, err := io.ReadFull(conn, first)
 	if err != nil || conn.SetReadDeadline(time.Time{}) != nil {
-		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) { // Do not log TCP health checks or evicted connections.
+		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
+			// Do not log TCP health checks or evicted connections.
 			p.log.Warn("rejected a peer connection", "from", conn.RemoteAddr().String(), "error", err)
 		}
 		_ = conn.Close()

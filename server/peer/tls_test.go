@@ -41,7 +41,9 @@ func newTestCA(t *testing.T) *testCA {
 }
 
 // issue writes a new key and certificate. The certificate is self-signed if key is nil.
-func (a *testCA) issue(name string, cert, by *x509.Certificate, key *ecdsa.PrivateKey) (*ecdsa.PrivateKey, auth.TLSFiles) {
+func (a *testCA) issue(
+	name string, cert, by *x509.Certificate, key *ecdsa.PrivateKey,
+) (*ecdsa.PrivateKey, auth.TLSFiles) {
 	a.t.Helper()
 	own, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -59,7 +61,8 @@ func (a *testCA) issue(name string, cert, by *x509.Certificate, key *ecdsa.Priva
 		a.t.Fatal(err)
 	}
 	f := auth.TLSFiles{
-		Cert: filepath.Join(a.dir, name+".pem"), Key: filepath.Join(a.dir, name+".key"), CA: filepath.Join(a.dir, "ca.pem"),
+		Cert: filepath.Join(a.dir, name+".pem"), Key: filepath.Join(a.dir, name+".key"),
+		CA: filepath.Join(a.dir, "ca.pem"),
 	}
 	for path, block := range map[string]*pem.Block{
 		f.Cert: {Type: "CERTIFICATE", Bytes: der}, f.Key: {Type: "EC PRIVATE KEY", Bytes: secret},
@@ -204,7 +207,8 @@ func TestCertificateErrorsNameTheProblem(t *testing.T) {
 		"good.key contains no":       {Cert: good.Cert, Key: good.Key, CA: good.Key},
 		"nothing: no such file":      {Cert: good.Cert, Key: good.Key, CA: "nothing"},
 	} {
-		if _, err := auth.LoadCertificates(f, CertificateName, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := auth.LoadCertificates(f, CertificateName, slog.New(slog.DiscardHandler))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}

@@ -47,7 +47,9 @@ func (c *Client) write(ctx context.Context, req *peerv1.Request) (*peerv1.Respon
 }
 
 // Mutate implements router.Service.
-func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error) {
+func (c *Client) Mutate(
+	ctx context.Context, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, *graph.Token, error) {
 	req := &peerv1.MutateRequest{Mutations: mapSlice(ms, mutationToProto), Wait: uint32(wait)}
 	if len(ms) > 0 {
 		req.RequestId = ms[0].RequestID
@@ -62,7 +64,8 @@ func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	}
 	return mapSlice(res.GetMutations(), func(r *peerv1.MutationResult) graph.MutationResult {
 		return graph.MutationResult{
-			Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Created: r.GetCreated(), Err: decodeError(c.node, r.GetError()),
+			Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Created: r.GetCreated(),
+			Err: decodeError(c.node, r.GetError()),
 		}
 	}), token, nil
 }
@@ -86,7 +89,8 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 				Before: counterValueFromProto(r.GetBefore()), Value: r.GetValue(),
 				Outcome: counter.Outcome(r.GetOutcome()), Changed: r.GetChanged(),
 			},
-			Position: graph.Position(r.GetPosition()), Timeline: graph.Timeline(r.GetTimeline()), Err: decodeError(c.node, r.GetError()),
+			Position: graph.Position(r.GetPosition()), Timeline: graph.Timeline(r.GetTimeline()),
+			Err: decodeError(c.node, r.GetError()),
 		}
 	}), nil
 }

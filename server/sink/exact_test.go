@@ -211,18 +211,21 @@ func TestRenameAndDropReplaceCopy(t *testing.T) {
 		stop()
 		m.Add(m.EdgeType("like"), 500, 500, 1)
 		m.Delete(m.EdgeType("like"), 500, 500)
-		m.changeSchema("  - {name: friend, from: user, to: user, symmetric: true}\n", "", ", metrics: [{name: views}]", "")
+		m.changeSchema("  - {name: friend, from: user, to: user, symmetric: true}\n", "",
+			", metrics: [{name: views}]", "")
 		maps.DeleteFunc(m.data.Edges, func(key sinktest.EdgeKey, _ sinktest.Edge) bool { return key.Type == "pal" })
 		delete(m.data.Counters, "note:13 views")
 		var kinds sync.Map
-		run(t, m.Store, sink.Config{Destination: hooked{b, func(_ context.Context, _ uint32, events []sink.Event) error {
-			for _, e := range events {
-				if e.OrderingKey() == "user:500" {
-					kinds.Store(e.Kind, true)
+		run(t, m.Store, sink.Config{
+			Destination: hooked{b, func(_ context.Context, _ uint32, events []sink.Event) error {
+				for _, e := range events {
+					if e.OrderingKey() == "user:500" {
+						kinds.Store(e.Kind, true)
+					}
 				}
-			}
-			return nil
-		}}})
+				return nil
+			}},
+		})
 		b.replay(t, m.matches)
 		eventually(t, "the deletion is published", func() bool { _, ok := kinds.Load(sink.EdgeDeleted); return ok })
 	})
@@ -276,7 +279,8 @@ func TestRepairOfOrphanIsPublished(t *testing.T) {
 		m.Close()
 		m.OpenStores()
 		batch := m.State.NewBatch()
-		must(t, batch.DeleteRange(kv.PrefixSpan(binary.BigEndian.AppendUint16(nil, uint16(graph.SlotOf(def.ForwardList(500).Vertex))))))
+		must(t, batch.DeleteRange(kv.PrefixSpan(binary.BigEndian.AppendUint16(nil,
+			uint16(graph.SlotOf(def.ForwardList(500).Vertex))))))
 		must(t, batch.Commit(false))
 		must(t, batch.Close())
 		m.Open()
@@ -303,7 +307,8 @@ func TestRestoreIntoFewerShards(t *testing.T) {
 		_, err = w.Checkpoint(t.Context(), 2)
 		must(t, err)
 		ahead := sink.Generation(time.Now().Add(time.Hour).UnixMicro())
-		must(t, w.Publish(t.Context(), nil, sink.Checkpoint{Timeline: 1, Generation: ahead, Start: sink.StartSnapshot, Pending: true}))
+		must(t, w.Publish(t.Context(), nil,
+			sink.Checkpoint{Timeline: 1, Generation: ahead, Start: sink.StartSnapshot, Pending: true}))
 		w.Close()
 		old := newModel(t, 3, 1)
 		old.write(40)

@@ -21,11 +21,20 @@ func TestFormats(t *testing.T) {
 	oldProps, _ := graph.EncodeProps(map[string]string{"emoji": "star"})
 	changes := []graph.Change{
 		{Kind: graph.EdgeAdded, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 7, Time: 5, Props: oldProps}},
-		{Kind: graph.EdgeUpdated, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 7, Time: 6, Props: props}, OldTime: 5, OldProps: oldProps},
+		{
+			Kind: graph.EdgeUpdated, List: like.ForwardList(42),
+			Edge: edgelist.Edge{Neighbor: 7, Time: 6, Props: props}, OldTime: 5, OldProps: oldProps,
+		},
 		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 7, Time: 6}},
-		{Kind: graph.CounterChanged, Counter: graph.CounterRef{Vertex: graph.Vertex{Type: like.To, ID: 7}, Metric: views.ID}, Value: 3, Delta: 1},
+		{
+			Kind:    graph.CounterChanged,
+			Counter: graph.CounterRef{Vertex: graph.Vertex{Type: like.To, ID: 7}, Metric: views.ID}, Value: 3, Delta: 1,
+		},
 		{Kind: graph.CounterChanged, Counter: graph.CounterRef{Key: "visits"}, Delta: -2, Deleted: true},
-		{Kind: graph.CounterChanged, Counter: graph.CounterRef{Key: "\xff"}, Value: 1, Delta: 1, ExpireAt: 1_800_000_000_000_000},
+		{
+			Kind: graph.CounterChanged, Counter: graph.CounterRef{Key: "\xff"}, Value: 1, Delta: 1,
+			ExpireAt: 1_800_000_000_000_000,
+		},
 		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 8}, Repair: true},
 	}
 	s := sequencer{timeline: 0xabc, generation: 0x123}

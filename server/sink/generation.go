@@ -39,7 +39,8 @@ func (a *attempt) check(ctx context.Context) (Start, error) {
 		switch parent, err := a.writer.Checkpoint(ctx, a.origin.Parent); {
 		case err != nil:
 			return "", err
-		case parent != nil && parent.Timeline == a.timeline && parent.Generation != a.generation && parent.Start == StartSnapshot:
+		case parent != nil && parent.Timeline == a.timeline && parent.Generation != a.generation &&
+			parent.Start == StartSnapshot:
 			return StartSnapshot, nil
 		}
 	}
@@ -85,7 +86,8 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 		return errRestored
 	}
 	for !a.at.Pending && a.at.Position < from.Position {
-		if err := errors.Join(a.publishChanges(ctx, from.Position), a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, true)); err != nil {
+		err := errors.Join(a.publishChanges(ctx, from.Position), a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, true))
+		if err != nil {
 			return err
 		}
 	}
@@ -118,7 +120,9 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	}
 	a.generation = max(last+1, a.seen+1, Generation(time.Now().UnixMicro()))
 	a.position, a.index, a.snapshotBatches = 0, 0, 0
-	pending := Checkpoint{Timeline: a.timeline, Generation: a.generation, Start: start, Pending: true, Schema: schema.Revision()}
+	pending := Checkpoint{
+		Timeline: a.timeline, Generation: a.generation, Start: start, Pending: true, Schema: schema.Revision(),
+	}
 	if err := a.publish(ctx, nil, pending); err != nil {
 		return err
 	}

@@ -75,7 +75,8 @@ func run(t *testing.T, g *store.Store, cfg sink.Config) (s *sink.Sink, stop func
 func waitForStates(t *testing.T, s *sink.Sink, want ...health.SinkState) {
 	t.Helper()
 	eventually(t, fmt.Sprint("the states are ", want), func() bool {
-		return slices.EqualFunc(s.Health(), want, func(h health.Sink, state health.SinkState) bool { return h.State == state })
+		return slices.EqualFunc(s.Health(), want,
+			func(h health.Sink, state health.SinkState) bool { return h.State == state })
 	})
 }
 
@@ -83,7 +84,9 @@ func waitForStates(t *testing.T, s *sink.Sink, want ...health.SinkState) {
 func resume(t *testing.T, s *sink.Sink, start sink.Start, all bool, want ...bool) {
 	t.Helper()
 	got := s.Resume(t.Context(), start, all)
-	if !slices.EqualFunc(got, want, func(r sink.ResumeResult, resumed bool) bool { return r.Err == nil && r.Resumed == resumed }) {
+	if !slices.EqualFunc(got, want, func(r sink.ResumeResult, resumed bool) bool {
+		return r.Err == nil && r.Resumed == resumed
+	}) {
 		t.Fatalf("Resume returned %v, want %v", got, want)
 	}
 }
@@ -154,7 +157,9 @@ func (w hookedWriter) Publish(ctx context.Context, events []sink.Event, next sin
 
 // pauseAt blocks shard 0 before it publishes a batch whose first event matches. The channel is
 // closed when that first happens, and release ends the pause for good.
-func pauseAt(d sink.Destination, matches func(*sink.Event) bool) (_ sink.Destination, paused <-chan struct{}, release func()) {
+func pauseAt(
+	d sink.Destination, matches func(*sink.Event) bool,
+) (_ sink.Destination, paused <-chan struct{}, release func()) {
 	reached, released := make(chan struct{}), make(chan struct{})
 	markReached := sync.OnceFunc(func() { close(reached) })
 	return hooked{d, func(ctx context.Context, shard uint32, events []sink.Event) error {
@@ -207,7 +212,9 @@ func (m *model) write(rounds int) {
 
 func (m *model) mutation() graph.Mutation {
 	name := []string{"like", "like", "published", "friend"}[m.rng.Intn(4)]
-	mu := graph.Mutation{Op: graph.OpUpsert, Type: m.EdgeType(name), Src: uint64(1 + m.rng.Intn(12)), Dst: uint64(13 + m.rng.Intn(4))}
+	mu := graph.Mutation{
+		Op: graph.OpUpsert, Type: m.EdgeType(name), Src: uint64(1 + m.rng.Intn(12)), Dst: uint64(13 + m.rng.Intn(4)),
+	}
 	key := sinktest.EdgeKey{Src: fmt.Sprint("user:", mu.Src), Type: name, Dst: fmt.Sprint("note:", mu.Dst)}
 	if name == "friend" { // Events report the smaller ID as the source.
 		key.Dst, mu.Src, mu.Dst = fmt.Sprint("user:", mu.Dst), mu.Dst, mu.Src
@@ -244,7 +251,8 @@ func (m *model) writeCounter() {
 		return
 	}
 	delta := 1 + m.rng.Int63n(9)
-	_, _, err := storetest.IncrBy(m.t.Context(), m.Store, []graph.CounterEdit{{Counter: ref, Kind: counter.Add, Value: delta}}, "")
+	_, _, err := storetest.IncrBy(m.t.Context(), m.Store,
+		[]graph.CounterEdit{{Counter: ref, Kind: counter.Add, Value: delta}}, "")
 	must(m.t, err)
 	m.data.Counters[name] += delta
 }
@@ -287,6 +295,7 @@ func (m *model) split(parent, child uint32) {
 	own := m.Store.Meta().Owners().OfShard(parent)
 	must(m.t, m.Store.Replicas.Split(m.t.Context(), parent, child, (own.First+own.Last)/2))
 	eventually(m.t, "the new shard has a leader", func() bool {
-		return m.Store.Replicas.IsLeader(child) && m.Store.Meta().Owners().OfShard(child) != nil && m.Store.Ready() == nil
+		return m.Store.Replicas.IsLeader(child) && m.Store.Meta().Owners().OfShard(child) != nil &&
+			m.Store.Ready() == nil
 	})
 }

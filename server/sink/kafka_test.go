@@ -35,8 +35,12 @@ func TestKafkaRejectedBatchLeavesNoGap(t *testing.T) {
 	must(t, err)
 	var ms []graph.Mutation
 	for id := range uint64(900) {
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: m.EdgeType("like"), Src: 1, Dst: id + 1, Time: 1, Props: props})
-		m.data.Edges[sinktest.EdgeKey{Src: "user:1", Type: "like", Dst: fmt.Sprint("note:", id+1)}] = sinktest.Edge{Time: 1, Properties: properties}
+		ms = append(ms, graph.Mutation{
+			Op: graph.OpAdd, Type: m.EdgeType("like"), Src: 1, Dst: id + 1, Time: 1, Props: props,
+		})
+		m.data.Edges[sinktest.EdgeKey{
+			Src: "user:1", Type: "like", Dst: fmt.Sprint("note:", id+1),
+		}] = sinktest.Edge{Time: 1, Properties: properties}
 	}
 	requests := 0
 	fault := broker.Fake.Fault(kfake.Fault{

@@ -20,8 +20,10 @@ func newMetrics() metrics {
 			Name: "liana_sink_errors_total", Help: "Failed attempts to read or publish the shard's changes.",
 		}, []string{"shard"}),
 		lag: prometheus.NewDesc("liana_sink_lag_seconds",
-			"Time since the destination was last known to be up to date. About one second for an idle shard.", []string{"shard"}, nil),
-		state: prometheus.NewDesc("liana_sink_state", "1 for the current publishing state of the shard.", []string{"shard", "state"}, nil),
+			"Time since the destination was last known to be up to date. About one second for an idle shard.",
+			[]string{"shard"}, nil),
+		state: prometheus.NewDesc("liana_sink_state",
+			"1 for the current publishing state of the shard.", []string{"shard", "state"}, nil),
 	}
 }
 

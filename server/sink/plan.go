@@ -21,7 +21,9 @@ type checkpointReader interface {
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
 // a new generation. seen is the last generation that the worker has published, or 0.
-func plan(ctx context.Context, r checkpointReader, shard uint32, head *changelog.Batch, start Start, seen Generation) (Checkpoint, error) {
+func plan(
+	ctx context.Context, r checkpointReader, shard uint32, head *changelog.Batch, start Start, seen Generation,
+) (Checkpoint, error) {
 	own, err := r.Checkpoint(ctx, shard)
 	switch {
 	case err != nil:

@@ -24,7 +24,9 @@ func (checkpointMap) Started(context.Context, uint32, graph.Timeline) (bool, err
 func TestPlan(t *testing.T) {
 	const current, other = 1, 2
 	at := func(timeline graph.Timeline, generation Generation, since, position graph.Position) *Checkpoint {
-		return &Checkpoint{Timeline: timeline, Generation: generation, Start: StartNow, Since: since, Position: position}
+		return &Checkpoint{
+			Timeline: timeline, Generation: generation, Start: StartNow, Since: since, Position: position,
+		}
 	}
 	pending := func(start Start) *Checkpoint {
 		return &Checkpoint{Start: start, Pending: true}
@@ -59,11 +61,17 @@ func TestPlan(t *testing.T) {
 		{"deleted parent", child, &Checkpoint{Deleted: true}, nil, nil, errWaiting},
 		{"child trimmed while waiting", trimmedChild, at(current, 7, 0, 60), nil, nil, errTrimmed},
 		{"restored child", child, at(current, 7, 55, 60), at(other, 6, 0, 52), nil, errRestored},
-		{"restored child of a parent that is starting", child, &Checkpoint{Timeline: current, Generation: 7, Pending: true},
+		{"restored child of a parent that is starting", child, &Checkpoint{
+			Timeline: current, Generation: 7, Pending: true,
+		},
 			at(other, 6, 0, 52), nil, errRestored},
-		{"child reuses the ID of another cluster's shard", child, at(current, 7, 9, 60), at(other, 6, 0, 52), at(current, 7, 9, 50), nil},
+		{
+			"child reuses the ID of another cluster's shard", child, at(current, 7, 9, 60), at(other, 6, 0, 52),
+			at(current, 7, 9, 50), nil,
+		},
 	} {
-		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1, &changelog.Batch{ChangeRows: test.head}, StartSnapshot, 0)
+		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1,
+			&changelog.Batch{ChangeRows: test.head}, StartSnapshot, 0)
 		if !errors.Is(err, test.err) || err == nil && got != *test.want {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)
 		}

@@ -63,14 +63,19 @@ func write(t *testing.T, g *store.Store, rng *rand.Rand, calls int) {
 	for range calls {
 		ms := make([]graph.Mutation, 1+rng.Intn(20))
 		for i := range ms {
-			ms[i] = graph.Mutation{Op: graph.OpAdd + graph.Op(rng.Intn(2)), Type: 1, Src: uint64(1 + rng.Intn(30)), Dst: uint64(1 + rng.Intn(30))}
+			ms[i] = graph.Mutation{
+				Op: graph.OpAdd + graph.Op(rng.Intn(2)), Type: 1, Src: uint64(1 + rng.Intn(30)),
+				Dst: uint64(1 + rng.Intn(30)),
+			}
 		}
 		if _, _, err := g.Mutate(t.Context(), ms, graph.WaitBoth); err != nil {
 			t.Fatal(err)
 		}
 		var ins []graph.CounterEdit
 		for range 1 + rng.Intn(5) {
-			ins = append(ins, graph.CounterEdit{Counter: graph.CounterRef{Key: "\xff\x00k" + strconv.Itoa(rng.Intn(50))}, Kind: counter.Add, Value: 1})
+			ins = append(ins, graph.CounterEdit{
+				Counter: graph.CounterRef{Key: "\xff\x00k" + strconv.Itoa(rng.Intn(50))}, Kind: counter.Add, Value: 1,
+			})
 		}
 		if _, _, err := storetest.IncrBy(t.Context(), g, ins, ""); err != nil {
 			t.Fatal(err)
@@ -101,7 +106,8 @@ func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 			if c.Kind != graph.SlotsMoved && !new(watch.Filter).Matches(g.Meta().Schema(), &c) {
 				continue
 			}
-			out = append(out, fmt.Sprintf("%d %s %d %q %d", c.Position, kindNames[c.Kind], c.Edge.Neighbor, c.Counter.Key, c.Value))
+			out = append(out, fmt.Sprintf("%d %s %d %q %d",
+				c.Position, kindNames[c.Kind], c.Edge.Neighbor, c.Counter.Key, c.Value))
 		}
 		after = rows.Through
 	}
@@ -146,7 +152,8 @@ func waitForStreams(t *testing.T, g *store.Store, c *redis.Client) {
 			if time.Now().After(end) {
 				for i := range want {
 					if i >= len(got) || got[i] != want[i] {
-						t.Fatalf("shard %d: %d entries, want %d; entry %d differs: %q, want %q", id, len(got), len(want), i, got[i:min(i+2, len(got))], want[i])
+						t.Fatalf("shard %d: %d entries, want %d; entry %d differs: %q, want %q",
+							id, len(got), len(want), i, got[i:min(i+2, len(got))], want[i])
 					}
 				}
 				t.Fatalf("shard %d: %d entries, want %d", id, len(got), len(want))
@@ -258,7 +265,9 @@ func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	run(t, g, sink.Config{Destination: streams(c)})
 	write(t, g, rng, 10)
 	want := expectedEntries(t, g, 0)[before:]
-	eventually(t, "the stream holds only the new entries", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
+	eventually(t, "the stream holds only the new entries", func() bool {
+		return slices.Equal(streamEntries(t, c, 0), want)
+	})
 }
 
 // The sink stops if the log was trimmed past the end of the stream, and writes a GAP entry if it is
@@ -350,7 +359,8 @@ func TestMetrics(t *testing.T) {
 	s, _ := run(t, g, sink.Config{Destination: streams(client)})
 	write(t, g, rand.New(rand.NewSource(6)), 10)
 	waitForStreams(t, g, c)
-	want := float64(len(expectedEntries(t, g, 0)) + len(expectedEntries(t, g, 1)) + 2) // Each stream starts with a RESET.
+	// Each stream starts with a RESET.
+	want := float64(len(expectedEntries(t, g, 0)) + len(expectedEntries(t, g, 1)) + 2)
 	eventually(t, "all entries are counted", func() bool { return metricSum(t, s, "liana_sink_entries_total") >= want })
 	if got := metricSum(t, s, "liana_sink_entries_total"); got != want {
 		t.Errorf("%v entries written, want %v", got, want)
@@ -382,7 +392,8 @@ func (o *outdatedSource) Schema() *graph.Schema { return o.known.Load() }
 func TestWaitsForSchema(t *testing.T) {
 	t.Parallel()
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	old, err := graph.ParseSchema([]byte("{vertices: [{name: user, id: 1}], edges: [{name: follow, id: 2, from: user, to: user}]}"))
+	old, err := graph.ParseSchema(
+		[]byte("{vertices: [{name: user, id: 1}], edges: [{name: follow, id: 2, from: user, to: user}]}"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -448,8 +459,12 @@ func TestSkipsTypeDroppedDuringBatch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	run(t, g, sink.Config{Source: droppingSource{sourceOf(g), func() { g.Meta().ObserveSchema(next) }}, Destination: streams(c)})
-	eventually(t, "both streams have changes", func() bool { return len(streamEntries(t, c, 0)) > 0 && len(streamEntries(t, c, 1)) > 0 })
+	run(t, g, sink.Config{
+		Source: droppingSource{sourceOf(g), func() { g.Meta().ObserveSchema(next) }}, Destination: streams(c),
+	})
+	eventually(t, "both streams have changes", func() bool {
+		return len(streamEntries(t, c, 0)) > 0 && len(streamEntries(t, c, 1)) > 0
+	})
 	for id := range uint32(2) {
 		if got, want := streamEntries(t, c, id), expectedEntries(t, g, id); !slices.Equal(got, want) {
 			t.Errorf("shard %d: got %d entries, want the %d counter changes", id, len(got), len(want))

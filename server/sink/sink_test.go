@@ -162,8 +162,12 @@ func TestSnapshotIsPublishedInBatches(t *testing.T) {
 	must(t, err)
 	var ms []graph.Mutation
 	for id := range uint64(2500) {
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: m.EdgeType("like"), Src: 1, Dst: id + 1, Time: 1, Props: props})
-		m.data.Edges[sinktest.EdgeKey{Src: "user:1", Type: "like", Dst: fmt.Sprint("note:", id+1)}] = sinktest.Edge{Time: 1, Properties: properties}
+		ms = append(ms, graph.Mutation{
+			Op: graph.OpAdd, Type: m.EdgeType("like"), Src: 1, Dst: id + 1, Time: 1, Props: props,
+		})
+		m.data.Edges[sinktest.EdgeKey{
+			Src: "user:1", Type: "like", Dst: fmt.Sprint("note:", id+1),
+		}] = sinktest.Edge{Time: 1, Properties: properties}
 	}
 	m.MutateAll(ms)
 	m.leaveGap()

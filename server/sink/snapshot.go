@@ -29,7 +29,9 @@ func (a *attempt) publishSnapshot(ctx context.Context, id snapshot.ID, info *sna
 	return a.finishStart(ctx, a.control(SnapshotEnd, info.Position, slots), info.Position)
 }
 
-func (a *attempt) publishPage(ctx context.Context, id snapshot.ID, info *snapshot.Info, page *snapshot.ExportPage) error {
+func (a *attempt) publishPage(
+	ctx context.Context, id snapshot.ID, info *snapshot.Info, page *snapshot.ExportPage,
+) error {
 	schema := a.cfg.Source.Schema()
 	changes, err := pageChanges(schema, info, page)
 	if err != nil {

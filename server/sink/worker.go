@@ -23,7 +23,8 @@ const (
 
 // These errors stop a shard until it is resumed, because consumers would otherwise miss changes.
 var (
-	errTrimmed  = errors.New("unpublished changes are not in the change log, because of its retention limits, a bulk load or a recovery")
+	errTrimmed = errors.New("unpublished changes are not in the change log, because of its retention limits, " +
+		"a bulk load or a recovery")
 	errRestored = errors.New("the destination holds changes from before a restore or from another cluster")
 )
 
@@ -39,7 +40,8 @@ func explain(err error) error {
 }
 
 // errResumeUnconfirmed means that a resume request may or may not have taken effect.
-var errResumeUnconfirmed = errors.New("the destination did not confirm the request in time, or the shard's leader changed")
+var errResumeUnconfirmed = errors.New(
+	"the destination did not confirm the request in time, or the shard's leader changed")
 
 // worker publishes one shard. It makes one attempt after another, each with a new Writer.
 type worker struct {

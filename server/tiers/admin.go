@@ -70,7 +70,9 @@ func (l *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*p
 }
 
 // InvalidateVertex implements peer.CacheAdmin.
-func (l *peerService) InvalidateVertex(_ context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
+func (l *peerService) InvalidateVertex(
+	_ context.Context, req *peerv1.InvalidateVertexRequest,
+) (*peerv1.InvalidateVertexResponse, error) {
 	if l.admin.Memory != nil {
 		l.admin.Memory.Invalidate(graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()})
 	}
@@ -101,7 +103,10 @@ func keyFromProto(k *peerv1.HotKey) cache.Key {
 }
 
 // callAllNodes calls every node concurrently, including this one.
-func callAllNodes[R any](ctx context.Context, a *Admin, call func(context.Context, peer.CacheAdmin) (R, error), collect func(node string, r R)) (unreachable []string) {
+func callAllNodes[R any](
+	ctx context.Context, a *Admin, call func(context.Context, peer.CacheAdmin) (R, error),
+	collect func(node string, r R),
+) (unreachable []string) {
 	nodes := a.Peers()
 	nodes[a.Self] = a.Local()
 	return backend.FanOut(ctx, nodes, call, collect)
@@ -185,7 +190,8 @@ const (
 // Warm implements backend.Cache.
 func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
 	if a.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)
+		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role",
+			backend.ErrCacheDisabled)
 	}
 	top, unreachable := a.hottest(ctx, &peerv1.HotKeysRequest{Limit: uint32(n), HotSet: true})
 	keys := make([]cache.Key, len(top))
@@ -219,15 +225,18 @@ func isLoadable(s *graph.Schema, k cache.Key) bool {
 // Stats implements backend.Cache.
 func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	out := &pb.GetCacheStatsResponse{}
-	out.UnreachableNodes = callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.CacheStatsResponse, error) {
-		return c.CacheStats(ctx, &peerv1.CacheStatsRequest{})
-	}, func(node string, r *peerv1.CacheStatsResponse) {
-		n := &pb.NodeCacheStats{Node: node}
-		for _, f := range r.GetStats() {
-			n.Stats = append(n.Stats, &pb.CacheStat{Tier: f.GetTier(), Name: f.GetName(), Reason: f.GetReason(), Value: f.GetValue()})
-		}
-		out.Nodes = append(out.Nodes, n)
-	})
+	out.UnreachableNodes = callAllNodes(ctx, a,
+		func(ctx context.Context, c peer.CacheAdmin) (*peerv1.CacheStatsResponse, error) {
+			return c.CacheStats(ctx, &peerv1.CacheStatsRequest{})
+		}, func(node string, r *peerv1.CacheStatsResponse) {
+			n := &pb.NodeCacheStats{Node: node}
+			for _, f := range r.GetStats() {
+				n.Stats = append(n.Stats, &pb.CacheStat{
+					Tier: f.GetTier(), Name: f.GetName(), Reason: f.GetReason(), Value: f.GetValue(),
+				})
+			}
+			out.Nodes = append(out.Nodes, n)
+		})
 	slices.SortFunc(out.Nodes, func(a, b *pb.NodeCacheStats) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
 	return out, nil
 }
@@ -236,7 +245,8 @@ func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 // otherwise refill their in-memory caches from the stale Redis entries.
 func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
 	if a.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)
+		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role",
+			backend.ErrCacheDisabled)
 	}
 	slot := graph.SlotOf(v)
 	at, err := cache.Positions(ctx, a.Storage, []graph.Slot{slot})
@@ -246,8 +256,9 @@ func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedRespons
 	if err := a.Tier.InvalidateSlot(ctx, at[slot].Timeline, slot); err != nil {
 		return nil, fmt.Errorf("%w: %w", backend.ErrCacheUnavailable, err)
 	}
-	unreachable := callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.InvalidateVertexResponse, error) {
-		return c.InvalidateVertex(ctx, &peerv1.InvalidateVertexRequest{VertexType: uint32(v.Type), VertexId: v.ID})
-	}, func(string, *peerv1.InvalidateVertexResponse) {})
+	unreachable := callAllNodes(ctx, a,
+		func(ctx context.Context, c peer.CacheAdmin) (*peerv1.InvalidateVertexResponse, error) {
+			return c.InvalidateVertex(ctx, &peerv1.InvalidateVertexRequest{VertexType: uint32(v.Type), VertexId: v.ID})
+		}, func(string, *peerv1.InvalidateVertexResponse) {})
 	return &pb.DropCachedResponse{UnreachableNodes: unreachable}, nil
 }

@@ -15,7 +15,9 @@ func TestHotSetFileFormat(t *testing.T) {
 	const golden = "testdata/hot-set"
 	likers := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
 	slot := graph.SlotOf(likers.Vertex)
-	want := []cache.HotKey{{Key: cache.ChunkKey(slot, likers, 5000), Count: 9}, {Key: cache.RowKey(slot, likers.Vertex), Count: 4}}
+	want := []cache.HotKey{
+		{Key: cache.ChunkKey(slot, likers, 5000), Count: 9}, {Key: cache.RowKey(slot, likers.Vertex), Count: 4},
+	}
 	f := HotSetFile{Path: golden, Keys: cache.NewTopK(64, 1)}
 	must(t, f.Load())
 	if got := f.Keys.HotSet(10); !slices.Equal(got, want) {

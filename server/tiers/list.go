@@ -94,7 +94,8 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 		newest := -1
 		for i := range results {
 			if edges := results[i].Edges; len(edges) > 0 && (newest < 0 ||
-				cmp.Or(edges[0].Compare(results[newest].Edges[0]), cmp.Compare(q.NeighborTypes[i], q.NeighborTypes[newest])) > 0) {
+				cmp.Or(edges[0].Compare(results[newest].Edges[0]),
+					cmp.Compare(q.NeighborTypes[i], q.NeighborTypes[newest])) > 0) {
 				newest = i
 			}
 		}

@@ -48,7 +48,8 @@ func newCachedSession(t *testing.T) *cachedSession {
 	for i, router := range pair.Routers {
 		poller := cache.NewPoller(time.Hour)
 		storage := NewStorage(router)
-		s.readers[i] = NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+		s.readers[i] = NewReader(router,
+			cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
 		s.polls[i] = func() { must(t, poller.PollOnce(t.Context(), storage)) }
 	}
 	for range 4 { // Fill both caches.
@@ -99,7 +100,8 @@ func (s *cachedSession) toggle(wait graph.Wait, notes ...int) {
 func (s *cachedSession) view(note int) {
 	s.views[note]++
 	s.call(true, func(r *Reader, _ graph.ReadOptions) (*graph.Token, error) {
-		_, token, err := storetest.IncrBy(s.Context(), r, []graph.CounterEdit{{Counter: viewsOf(note), Kind: counter.Add, Value: 1}}, "")
+		_, token, err := storetest.IncrBy(s.Context(), r,
+			[]graph.CounterEdit{{Counter: viewsOf(note), Kind: counter.Add, Value: 1}}, "")
 		return token, err
 	})
 }
@@ -109,7 +111,9 @@ func (s *cachedSession) checkFeed() {
 	n := len(s.liked)
 	notes, lists, refs := make([]uint64, n), make([]graph.ListKey, n), make([]graph.CounterRef, n)
 	for i := range n {
-		notes[i], lists[i], refs[i] = uint64(i), graph.ListKey{Vertex: viewsOf(i).Vertex, Type: 1, Dir: graph.In}, viewsOf(i)
+		notes[i] = uint64(i)
+		lists[i] = graph.ListKey{Vertex: viewsOf(i).Vertex, Type: 1, Dir: graph.In}
+		refs[i] = viewsOf(i)
 	}
 	liked, counts := make([]bool, n), make([]uint64, n)
 	var views []graph.CounterValue
@@ -142,7 +146,8 @@ func TestLikeRemainsVisibleAfterViewCount(t *testing.T) {
 	s.token = nil
 	s.view(8)
 	liked := make([]bool, 1)
-	_, err := storetest.HasEdges(t.Context(), s.readers[0], graph.ReadOptions{Token: s.token}, 1, []uint64{0}, []uint64{8}, liked)
+	_, err := storetest.HasEdges(t.Context(), s.readers[0], graph.ReadOptions{Token: s.token}, 1, []uint64{0},
+		[]uint64{8}, liked)
 	if err != nil || liked[0] {
 		t.Errorf("with only the token of the view count: got %v, %v; want a stale result", liked, err)
 	}

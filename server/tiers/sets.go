@@ -21,7 +21,9 @@ func (r *Reader) Combine(ctx context.Context, ro graph.ReadOptions, q query.SetQ
 }
 
 // IntersectMany is the cached version of the router's IntersectMany.
-func (r *Reader) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error) {
+func (r *Reader) IntersectMany(
+	ctx context.Context, ro graph.ReadOptions, q query.ManyQuery,
+) ([]query.ManyResult, *graph.Token, error) {
 	lists, done := r.Throttle(r.newFilteringLister())
 	defer done()
 	return query.IntersectMany(ctx, r.Meta(), lists, ro, q)
@@ -83,7 +85,9 @@ func (f *filteringLister) FindNeighbors(
 
 // candidates returns the neighbors that may be in one of the lists, and a consistency token for the cache
 // entries that rule out the others.
-func (f *filteringLister) candidates(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64) ([]uint64, *graph.Token) {
+func (f *filteringLister) candidates(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
+) ([]uint64, *graph.Token) {
 	r, n := f.reader, len(lists)*len(neighbors)
 	if n == 0 || n > maxFilteredLookups {
 		return neighbors, nil
@@ -120,7 +124,9 @@ func (s *search) add(l graph.ListKey, result *graph.FoundNeighbors) {
 }
 
 // run searches the lists for candidates, a subset of neighbors. The indexes in the results refer to neighbors.
-func (s *search) run(ctx context.Context, storage query.Lister, ro graph.ReadOptions, candidates, neighbors []uint64) (*graph.Token, error) {
+func (s *search) run(
+	ctx context.Context, storage query.Lister, ro graph.ReadOptions, candidates, neighbors []uint64,
+) (*graph.Token, error) {
 	if len(s.lists) == 0 || len(candidates) == 0 {
 		return nil, nil
 	}

@@ -20,7 +20,9 @@ func TestIntersectionsUseBitmapsOfLikers(t *testing.T) {
 	times := map[[2]uint64]int64{} // by user and note
 	var ms []graph.Mutation
 	toggle := func(user, note uint64) {
-		m, key := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: int64(user + note)}, [2]uint64{user, note}
+		m, key := graph.Mutation{
+			Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: int64(user + note),
+		}, [2]uint64{user, note}
 		if times[key] == 0 {
 			times[key] = m.Time
 		} else {

@@ -16,12 +16,15 @@ func (admin *Admin) LocalStats() []backend.CacheStat {
 		s := admin.Feeder.Stats()
 		f.counter("feeder", "changes_total", "Changes sent to Redis, including retries.", &s.Changes)
 		f.counter("feeder", "pushes_total", "Batches of changes successfully applied to Redis.", &s.Pushes)
-		f.counter("feeder", "slot_inits_total", "Hash slots initialized in the cache because Redis had no metadata for them.", &s.SlotInits)
-		f.counter("feeder", "slot_resets_total", "Times this node invalidated all Redis cache entries of a hash slot.", &s.SlotResets)
+		f.counter("feeder", "slot_inits_total",
+			"Hash slots initialized in the cache because Redis had no metadata for them.", &s.SlotInits)
+		f.counter("feeder", "slot_resets_total",
+			"Times this node invalidated all Redis cache entries of a hash slot.", &s.SlotResets)
 		f.counter("feeder", "errors_total", "Redis calls that failed while pushing changes to the cache.", &s.Errors)
 		f.add("feeder", "breakers_open", breakersHelp, float64(admin.Feeder.OpenBreakers()))
 		f.add("feeder", "lag_seconds",
-			"Time since Redis was last known to have all changes of the shards that this node leads.", admin.Feeder.Lag().Seconds())
+			"Time since Redis was last known to have all changes of the shards that this node leads.",
+			admin.Feeder.Lag().Seconds())
 	}
 	return f
 }
@@ -74,7 +77,8 @@ func (f *statList) addGatewayStats(admin *Admin) {
 	f.counter("redis", "fills_rejected_total",
 		"Entries not stored in Redis because they may have become stale while being loaded.", &t.FillsRejected)
 	f.counter("redis", "throttled_total",
-		"Redis lookups and entry writes skipped because of rate or size limits, a concurrent load of the same entry, or a full Redis.", &t.Throttled)
+		"Redis lookups and entry writes skipped because of rate or size limits, "+
+			"a concurrent load of the same entry, or a full Redis.", &t.Throttled)
 	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
 	a := admin.Auditor.Stats()
 	f.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
@@ -83,5 +87,6 @@ func (f *statList) addGatewayStats(admin *Admin) {
 		"Sampled cache entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
 	f.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
 	f.add("audit", "audit_staleness_seconds_total",
-		"Maximum possible staleness of each sampled cache entry, summed over all samples.", float64(a.StalenessSum.Load())/1e9)
+		"Maximum possible staleness of each sampled cache entry, summed over all samples.",
+		float64(a.StalenessSum.Load())/1e9)
 }

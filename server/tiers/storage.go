@@ -53,7 +53,8 @@ func fillRequest(w *cache.Request) graph.FillRequest {
 	case cache.KindWindow:
 		req.Kind, req.Edges = graph.FillNewest, cache.WindowEdges
 	case cache.KindChunk:
-		req.Kind, req.First, req.Span, req.MinNeighbors = graph.FillNeighbors, w.Key.Chunk*cache.ChunkNeighbors, cache.ChunkNeighbors, cache.MinChunkEdges
+		req.Kind, req.First, req.Span, req.MinNeighbors = graph.FillNeighbors, w.Key.Chunk*cache.ChunkNeighbors,
+			cache.ChunkNeighbors, cache.MinChunkEdges
 	}
 	return req
 }

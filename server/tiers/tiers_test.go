@@ -43,7 +43,9 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 		_, _ = state.Close(), log.Close()
 	})
 	eventually(t, "the shard is ready", func() bool { return g.Ready() == nil })
-	return g, router.New(router.Config{Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} }})
+	return g, router.New(router.Config{
+		Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} },
+	})
 }
 
 func eventually(t *testing.T, desc string, ok func() bool) {
@@ -61,7 +63,8 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 	note := graph.Vertex{Type: 2, ID: 2}
 	_, err := storetest.SetCounter(ctx, g, graph.CounterRef{Vertex: note, Metric: 1}, 5, 0)
 	must(t, err)
-	_, err = storetest.SetCounter(ctx, g, graph.CounterRef{Vertex: note, Metric: 2}, 6, time.Now().Add(time.Hour).UnixMicro())
+	_, err = storetest.SetCounter(ctx, g, graph.CounterRef{Vertex: note, Metric: 2}, 6,
+		time.Now().Add(time.Hour).UnixMicro())
 	must(t, err)
 	got := make([]cache.Entry, 1)
 	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.RowKey(graph.SlotOf(note), note)}}, got))
@@ -70,7 +73,9 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 		t.Fatalf("%+v", got[0])
 	}
 	likes := cache.CountField(graph.ListKey{Type: 1, Dir: graph.In})
-	if f := r.Fields(); f[cache.MetricField(1)] != 5 || f[cache.MetricField(2)] != cache.Unknown || f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
+	f := r.Fields()
+	if f[cache.MetricField(1)] != 5 || f[cache.MetricField(2)] != cache.Unknown ||
+		f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
 		t.Errorf("unexpected fields %v", f)
 	}
 	high := rowOf(&graph.Fill{Counts: []graph.ListCount{{List: graph.ListKey{Type: 60000}, Count: 3}}})
@@ -84,7 +89,8 @@ func TestLinearizableReadsAreCounted(t *testing.T) {
 	s := NewStorage(router)
 	c := cache.NewReader(s, s, cache.NewPoller(time.Second))
 	lists := []graph.ListKey{{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}}
-	_, err := storetest.CountEdges(t.Context(), NewReader(router, c), graph.ReadOptions{Level: graph.Linearizable}, lists, graph.Window{Since: math.MinInt64, Until: math.MaxInt64}, make([]uint64, 1))
+	_, err := storetest.CountEdges(t.Context(), NewReader(router, c), graph.ReadOptions{Level: graph.Linearizable},
+		lists, graph.Window{Since: math.MinInt64, Until: math.MaxInt64}, make([]uint64, 1))
 	must(t, err)
 	if n := c.Stats().Linearizable.Load(); n != 1 {
 		t.Errorf("got %d linearizable reads, want 1", n)
@@ -95,7 +101,8 @@ func TestLinearizableReadsAreCounted(t *testing.T) {
 func TestReadOfUnknownVariantIsRetryable(t *testing.T) {
 	g, _ := open(t)
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
-	_, listErr := g.ListEdges(t.Context(), graph.ReadOptions{}, graph.ListQuery{List: list, NeighborTypes: []graph.VertexType{2, 9}})
+	_, listErr := g.ListEdges(t.Context(), graph.ReadOptions{},
+		graph.ListQuery{List: list, NeighborTypes: []graph.VertexType{2, 9}})
 	list.Type = 9
 	_, countErr := g.Lookup(t.Context(), graph.ReadOptions{}, []graph.Lookup{{Kind: graph.LookupCount, List: list}},
 		graph.AllTime(), make([]graph.LookupResult, 1))

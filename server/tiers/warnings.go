@@ -12,17 +12,20 @@ const lagWarningThreshold = 5 * time.Second
 func (a *Admin) Warnings() (out []string) {
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {
-			out = append(out, fmt.Sprintf("node %s: cannot read from %s; reads fall back to storage", a.Self, formatServers(n)))
+			out = append(out, fmt.Sprintf("node %s: cannot read from %s; reads fall back to storage",
+				a.Self, formatServers(n)))
 		}
 	}
 	if a.Feeder == nil {
 		return out
 	}
 	if n := a.Feeder.OpenBreakers(); n > 0 {
-		out = append(out, fmt.Sprintf("node %s: cannot write changes to %s; reads of changed data fall back to storage", a.Self, formatServers(n)))
+		out = append(out, fmt.Sprintf("node %s: cannot write changes to %s; reads of changed data fall back to storage",
+			a.Self, formatServers(n)))
 	}
 	if lag := a.Feeder.Lag(); lag > lagWarningThreshold {
-		out = append(out, fmt.Sprintf("node %s: Redis is %v behind storage; reads of changed data fall back to storage", a.Self, lag.Round(time.Second)))
+		out = append(out, fmt.Sprintf("node %s: Redis is %v behind storage; reads of changed data fall back to storage",
+			a.Self, lag.Round(time.Second)))
 	}
 	return out
 }

@@ -49,17 +49,21 @@ func startSecureNode(t *testing.T) *secureNode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	path := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("%stls:\n  cert: %s\n  key: %s\n", conf, sn.ca.file("server.pem"), sn.ca.file("server.key")))
+	path := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("%stls:\n  cert: %s\n  key: %s\n",
+		conf, sn.ca.file("server.pem"), sn.ca.file("server.key")))
 	sn.daemon = startDaemon(t, t.TempDir(), "--config", path)
 	sn.conn = sn.dial()
-	sn.graph, sn.counters, sn.daemon.admin = pb.NewGraphClient(sn.conn), pb.NewCountersClient(sn.conn), pb.NewAdminClient(sn.conn)
+	sn.graph = pb.NewGraphClient(sn.conn)
+	sn.counters = pb.NewCountersClient(sn.conn)
+	sn.daemon.admin = pb.NewAdminClient(sn.conn)
 	keys := pb.NewAuthClient(sn.conn)
 	created, err := keys.CreateKey(testCtx(t), &pb.CreateKeyRequest{Name: "ops", Role: "admin"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	sn.adminKey = created.GetSecret()
-	if created, err = keys.CreateKey(withKey(testCtx(t), sn.adminKey), &pb.CreateKeyRequest{Name: "feed", Role: "read"}); err != nil {
+	created, err = keys.CreateKey(withKey(testCtx(t), sn.adminKey), &pb.CreateKeyRequest{Name: "feed", Role: "read"})
+	if err != nil {
 		t.Fatal(err)
 	}
 	sn.readKey = created.GetSecret()
@@ -87,7 +91,8 @@ func (a *testCA) clientConfig(certificate string) *tls.Config {
 
 func (sn *secureNode) dial() *grpc.ClientConn {
 	sn.t.Helper()
-	conn, err := grpc.NewClient(sn.info["grpc"], grpc.WithTransportCredentials(credentials.NewTLS(sn.ca.clientConfig(""))))
+	conn, err := grpc.NewClient(sn.info["grpc"],
+		grpc.WithTransportCredentials(credentials.NewTLS(sn.ca.clientConfig(""))))
 	if err != nil {
 		sn.t.Fatal(err)
 	}
@@ -162,7 +167,8 @@ func TestAttacksOnEveryPort(t *testing.T) {
 
 func (sn *secureNode) testUnauthorized(t *testing.T) {
 	incr := func(ctx context.Context) error {
-		_, err := sn.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}})
+		_, err := sn.counters.IncrBy(ctx,
+			&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}})
 		return err
 	}
 	if err := incr(testCtx(t)); status.Code(err) != codes.Unauthenticated {
@@ -171,22 +177,27 @@ func (sn *secureNode) testUnauthorized(t *testing.T) {
 	if err := incr(withKey(testCtx(t), sn.readKey)); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("with a read-only key: got %v, want PermissionDenied", err)
 	}
-	const request = "%s HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+	const request = "%s HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\n" +
+		"Content-Length: %d\r\n\r\n%s"
 	for what, want := range map[string]string{
 		"GET /metrics": "401", "GET /debug/pprof/heap": "401", "GET /v1/schema": "401", "POST /v1/counters:incr": "40",
 	} {
-		if got := sn.sendUntilClosed("http", sn.ca.clientConfig(""), fmt.Appendf(nil, request, what, 2, "{}")); !strings.HasPrefix(got, "HTTP/1.1 "+want) {
+		got := sn.sendUntilClosed("http", sn.ca.clientConfig(""), fmt.Appendf(nil, request, what, 2, "{}"))
+		if !strings.HasPrefix(got, "HTTP/1.1 "+want) {
 			t.Errorf("%s: %.200s", what, got)
 		}
 	}
-	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte("INCRBY k 1\r\nAUTH "+sn.readKey+"x\r\nINCRBY k 1\r\nQUIT\r\n")); strings.Count(got, "-NOAUTH") != 2 || !strings.Contains(got, "-WRONGPASS") {
+	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte("INCRBY k 1\r\nAUTH "+sn.readKey+
+		"x\r\nINCRBY k 1\r\nQUIT\r\n")); strings.Count(got, "-NOAUTH") != 2 || !strings.Contains(got, "-WRONGPASS") {
 		t.Errorf("RESP: got %q, want two NOAUTH errors and one WRONGPASS", got)
 	}
-	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte("POST / HTTP/1.1\r\nHost: x\r\n\r\nINCRBY k 1\r\n")); strings.Contains(got, ":") {
+	if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""),
+		[]byte("POST / HTTP/1.1\r\nHost: x\r\n\r\nINCRBY k 1\r\n")); strings.Contains(got, ":") {
 		t.Errorf("HTTP request to the RESP port: got %q, want no command executed", got)
 	}
 	for _, port := range []string{"grpc", "http", "resp", "peer"} {
-		if got := sn.sendUntilClosed(port, nil, []byte("PING\r\nINCRBY k 1\r\n")); strings.Contains(got, "PONG") || strings.Contains(got, ":8") {
+		got := sn.sendUntilClosed(port, nil, []byte("PING\r\nINCRBY k 1\r\n"))
+		if strings.Contains(got, "PONG") || strings.Contains(got, ":8") {
 			t.Errorf("%s without TLS: %q", port, got)
 		}
 	}
@@ -198,7 +209,9 @@ func (sn *secureNode) testForgedPeers(t *testing.T) {
 	hello := append([]byte(shard.HandshakeMagic), 1, 1, 3, 'x', 'y', 'z', 0, 0, 0, 0)
 	preface := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	for _, sent := range [][]byte{hello, preface} {
-		for caller, conf := range map[string]*tls.Config{"no TLS": nil, "no certificate": sn.ca.clientConfig(""), "client certificate": sn.ca.clientConfig("client")} {
+		for caller, conf := range map[string]*tls.Config{
+			"no TLS": nil, "no certificate": sn.ca.clientConfig(""), "client certificate": sn.ca.clientConfig("client"),
+		} {
 			if conf != nil {
 				conf.ServerName = "liana-node"
 			}
@@ -270,12 +283,14 @@ func (sn *secureNode) testOversizedRequests(t *testing.T) {
 			t.Fatalf("3 MiB without a key: %v", err)
 		}
 	}
-	got := sn.sendUntilClosed("http", sn.ca.clientConfig(""), []byte("POST /v1/edges HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: 4000000\r\n\r\n{"))
+	got := sn.sendUntilClosed("http", sn.ca.clientConfig(""), []byte("POST /v1/edges HTTP/1.1\r\nHost: "+
+		"127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: 4000000\r\n\r\n{"))
 	if !strings.HasPrefix(got, "HTTP/1.1 401") {
 		t.Errorf("4 MB announced without a key: %.200s", got)
 	}
 	for _, sent := range []string{"*60000\r\n", "*2\r\n$1000000\r\n"} {
-		if got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte(sent)); !strings.Contains(got, "-ERR Protocol error") {
+		got := sn.sendUntilClosed("resp", sn.ca.clientConfig(""), []byte(sent))
+		if !strings.Contains(got, "-ERR Protocol error") {
 			t.Errorf("%q without a key: %q", sent, got)
 		}
 	}
@@ -353,7 +368,8 @@ func (sn *secureNode) p99(calls int) time.Duration {
 			for i := next.Add(1) - 1; i < int64(calls); i = next.Add(1) - 1 {
 				ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 				start := time.Now()
-				if _, err := sn.graph.HasEdge(withKey(ctx, sn.readKey), &pb.HasEdgeRequest{Src: like(1, 1).Src, Type: "like", Dst: like(1, 1).Dst}); err != nil {
+				if _, err := sn.graph.HasEdge(withKey(ctx, sn.readKey),
+					&pb.HasEdgeRequest{Src: like(1, 1).Src, Type: "like", Dst: like(1, 1).Dst}); err != nil {
 					sn.t.Error(err)
 				}
 				elapsed[i] = time.Since(start)
@@ -387,14 +403,16 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 		}
 	}
 	replace("key")
-	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(sn.stderr.String(), "failed to reload TLS"); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(sn.stderr.String(),
+		"failed to reload TLS"); time.Sleep(100 * time.Millisecond) {
 		if got := servedCert("http"); got != "server" || time.Now().After(deadline) {
 			t.Fatalf("after replacing only the key: got certificate %s, want the old one and a logged warning", got)
 		}
 	}
 	replace("pem")
 	for _, port := range []string{"grpc", "http", "resp"} {
-		for deadline := time.Now().Add(2 * time.Minute); servedCert(port) != "renewed"; time.Sleep(100 * time.Millisecond) {
+		for deadline := time.Now().
+			Add(2 * time.Minute); servedCert(port) != "renewed"; time.Sleep(100 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s still presents the old certificate", port)
 			}
@@ -421,16 +439,22 @@ func TestClientCARequiresClientCertificates(t *testing.T) {
 	sn.ca.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
 	other := newTestCA(t)
 	other.issue("client", &x509.Certificate{DNSNames: []string{"some-client"}})
-	sn.daemon = startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("tls:\n  cert: %s\n  key: %s\n  client_ca: %s\n",
-		sn.ca.file("server.pem"), sn.ca.file("server.key"), sn.ca.file("ca.pem"))))
+	sn.daemon = startDaemon(t, t.TempDir(), "--config",
+		testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("tls:\n  cert: %s\n  key: %s\n  client_ca: %s\n",
+			sn.ca.file("server.pem"), sn.ca.file("server.key"), sn.ca.file("ca.pem"))))
 	untrusted := sn.ca.clientConfig("")
 	pair, err := tls.LoadX509KeyPair(other.file("client.pem"), other.file("client.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	untrusted.Certificates = []tls.Certificate{pair}
-	for port, hello := range map[string]string{"http": "GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n", "resp": "PING\r\nQUIT\r\n", "grpc": ""} {
-		for caller, conf := range map[string]*tls.Config{"no certificate": sn.ca.clientConfig(""), "a certificate from another CA": untrusted} {
+	for port, hello := range map[string]string{
+		"http": "GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n",
+		"resp": "PING\r\nQUIT\r\n", "grpc": "",
+	} {
+		for caller, conf := range map[string]*tls.Config{
+			"no certificate": sn.ca.clientConfig(""), "a certificate from another CA": untrusted,
+		} {
 			if got := sn.sendUntilClosed(port, conf, []byte(hello)); got != "" {
 				t.Errorf("%s with %s: %q", port, caller, got)
 			}
@@ -438,7 +462,8 @@ func TestClientCARequiresClientCertificates(t *testing.T) {
 		if hello == "" {
 			continue
 		}
-		if got := sn.sendUntilClosed(port, sn.ca.clientConfig("client"), []byte(hello)); !strings.Contains(got, "200 OK") && !strings.Contains(got, "+PONG") {
+		got := sn.sendUntilClosed(port, sn.ca.clientConfig("client"), []byte(hello))
+		if !strings.Contains(got, "200 OK") && !strings.Contains(got, "+PONG") {
 			t.Errorf("%s with a client's certificate: %q", port, got)
 		}
 	}

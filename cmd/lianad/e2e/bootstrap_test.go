@@ -48,12 +48,14 @@ func TestNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
 	third.addLike(2, 1)
 	first.destroy()
 
-	changes := regexp.MustCompile(`changing its members" shard=0 change="(add|promote)`).FindAllStringSubmatch(first.daemon().stderr.String(), -1)
+	changes := regexp.MustCompile(`changing its members" shard=0 change="(add|promote)`).
+		FindAllStringSubmatch(first.daemon().stderr.String(), -1)
 	if len(changes) > 1 && changes[1][1] != "add" {
 		t.Fatalf("membership changes of shard 0: got %q, want two learners before any promotion", changes)
 	}
 	tc.await("the shards have new leaders", func(a *pb.GetClusterResponse) bool {
-		return a != nil && !slices.ContainsFunc(a.GetShards(), func(s *pb.ClusterShard) bool { return s.GetLeader() == "" })
+		return a != nil && !slices.ContainsFunc(a.GetShards(),
+			func(s *pb.ClusterShard) bool { return s.GetLeader() == "" })
 	})
 	if got := third.countLikes(1); got != 1 {
 		t.Errorf("got %d likes, want 1", got)

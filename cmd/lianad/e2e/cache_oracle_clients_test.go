@@ -60,11 +60,14 @@ func (p *subgraph) write(r *rand.Rand, s *clientSession) {
 	default:
 		at = 0
 		call = func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Wait: wait})
+			resp, err := d.graph.DeleteEdge(ctx,
+				&pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Wait: wait})
 			return resp.GetToken(), err
 		}
 	}
-	written := map[objectKey]objectState{likesOf(user): likes.withEdge(note, at), likersOf(note): likers.withEdge(user, at)}
+	written := map[objectKey]objectState{
+		likesOf(user): likes.withEdge(note, at), likersOf(note): likers.withEdge(user, at),
+	}
 	p.commit(r, s, written, e.GetDst(), call)
 }
 
@@ -87,23 +90,29 @@ func (p *subgraph) share(r *rand.Rand, s *clientSession) {
 	ref := &pb.CounterRef{Vertex: key.vertexRef(), Metric: key.name}
 	if st.exists && r.Intn(6) == 0 {
 		st.exists, st.value = false, 0
-		p.commit(r, s, map[objectKey]objectState{key: st}, key.vertexRef(), func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: ref})
-			return resp.GetToken(), err
-		})
+		p.commit(r, s, map[objectKey]objectState{key: st}, key.vertexRef(),
+			func(ctx context.Context, d *daemon) (string, error) {
+				resp, err := d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: ref})
+				return resp.GetToken(), err
+			})
 		return
 	}
 	by := 1 + r.Int63n(5)
 	st.exists, st.value = true, st.value+by
 	id := fmt.Sprint(r.Uint64())
-	p.commit(r, s, map[objectKey]objectState{key: st}, key.vertexRef(), func(ctx context.Context, d *daemon) (string, error) {
-		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: ref, Delta: by}, RequestId: id})
-		return resp.GetToken(), err
-	})
+	p.commit(r, s, map[objectKey]objectState{key: st}, key.vertexRef(),
+		func(ctx context.Context, d *daemon) (string, error) {
+			resp, err := d.counters.IncrBy(ctx,
+				&pb.IncrByRequest{Increment: &pb.Increment{Counter: ref, Delta: by}, RequestId: id})
+			return resp.GetToken(), err
+		})
 }
 
 // commit sends a write to a random gateway and records it in the history.
-func (p *subgraph) commit(r *rand.Rand, s *clientSession, written map[objectKey]objectState, dst *pb.Vertex, call func(context.Context, *daemon) (string, error)) {
+func (p *subgraph) commit(
+	r *rand.Rand, s *clientSession, written map[objectKey]objectState, dst *pb.Vertex,
+	call func(context.Context, *daemon) (string, error),
+) {
 	p.history.startWrite(written)
 	d := p.o.randomGateway(r)
 	token, err := call(testCtx(p.o.t), d)
@@ -220,10 +229,13 @@ func (rd *subgraphReader) hasEdges(q *checkedRead) {
 		notes = append(notes, rd.p.note(rd.r))
 	}
 	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{SrcIds: pb.FormatIDs([]uint64{s.id}), Type: s.name, DstIds: pb.FormatIDs(notes), Consistency: c})
+		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{
+			SrcIds: pb.FormatIDs([]uint64{s.id}), Type: s.name, DstIds: pb.FormatIDs(notes), Consistency: c,
+		})
 		for i := 0; err == nil && i < len(notes); i++ {
 			is := resp.GetExists()[i]
-			err = q.check(s, func(st *objectState) bool { return st.has(notes[i]) == is }, fmt.Sprint(notes[i], " ", is))
+			err = q.check(s,
+				func(st *objectState) bool { return st.has(notes[i]) == is }, fmt.Sprint(notes[i], " ", is))
 		}
 		return resp.GetToken(), err
 	}
@@ -258,7 +270,9 @@ func (rd *subgraphReader) list() objectKey {
 func (rd *subgraphReader) window(q *checkedRead) {
 	s, since := rd.list(), time.Now().Add(-time.Duration(rd.r.Intn(20_000))*time.Millisecond).UnixMicro()
 	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		resp, err := d.graph.CountEdges(testCtx(d.t), &pb.CountEdgesRequest{Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, Window: &pb.Window{Since: &since}, Consistency: c})
+		resp, err := d.graph.CountEdges(testCtx(d.t), &pb.CountEdgesRequest{
+			Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, Window: &pb.Window{Since: &since}, Consistency: c,
+		})
 		if err == nil {
 			n := resp.GetCount()
 			err = q.check(s, func(st *objectState) bool { return st.count(since, maxTime) == n }, n)
@@ -270,10 +284,14 @@ func (rd *subgraphReader) window(q *checkedRead) {
 func (rd *subgraphReader) shares(q *checkedRead) {
 	s := sharesOf(rd.p.note(rd.r))
 	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		resp, err := d.counters.Get(testCtx(d.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c})
+		resp, err := d.counters.Get(testCtx(d.t), &pb.GetCounterRequest{
+			Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c,
+		})
 		if err == nil {
 			n := resp.GetCounters()[0]
-			err = q.check(s, func(st *objectState) bool { return st.exists == n.GetExists() && st.value == n.GetValue() }, n)
+			err = q.check(s, func(st *objectState) bool {
+				return st.exists == n.GetExists() && st.value == n.GetValue()
+			}, n)
 		}
 		return resp.GetToken(), err
 	}
@@ -284,7 +302,9 @@ func (rd *subgraphReader) shares(q *checkedRead) {
 func (rd *subgraphReader) pages(q *checkedRead) {
 	s, size, maxPages := rd.list(), 1+rd.r.Intn(20), 1+rd.r.Intn(4)
 	q.send = func(d *daemon, c *pb.Consistency) (token string, err error) {
-		req := &pb.ListEdgesRequest{Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, PageSize: int32(size), Consistency: c}
+		req := &pb.ListEdgesRequest{
+			Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, PageSize: int32(size), Consistency: c,
+		}
 		var below *cache.Edge
 		for range maxPages {
 			resp, err := d.graph.ListEdges(testCtx(d.t), req)

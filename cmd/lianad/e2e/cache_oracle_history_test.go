@@ -123,7 +123,9 @@ func (c *stateHistory) token() (string, map[objectKey]int) {
 
 // findVersion returns the oldest version that matches a response, is at least minVersion and was
 // still current within the staleness bound.
-func (c *stateHistory) findVersion(s objectKey, sentAt time.Time, minVersion int, matches func(*objectState) bool) (int, error) {
+func (c *stateHistory) findVersion(
+	s objectKey, sentAt time.Time, minVersion int, matches func(*objectState) bool,
+) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ensureInitial(s)
@@ -138,7 +140,10 @@ func (c *stateHistory) findVersion(s objectKey, sentAt time.Time, minVersion int
 	}
 	for i := len(states) - 1; i >= 0; i-- {
 		if matches(&states[i]) {
-			return 0, fmt.Errorf("%v: got version %d of %d; the token requires at least %d and the staleness bound at least %d", s, i, len(states)-1, minVersion, oldest)
+			return 0,
+				fmt.Errorf(
+					"%v: got version %d of %d; the token requires at least %d and the staleness bound at least %d",
+					s, i, len(states)-1, minVersion, oldest)
 		}
 	}
 	return 0, fmt.Errorf("%v matches none of its %d versions; the latest is %v", s, len(states), states[len(states)-1])

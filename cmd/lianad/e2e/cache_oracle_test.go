@@ -55,7 +55,9 @@ func (p *subgraph) fill(users, notes uint64) {
 	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{Allow1970: true}
 	for i := range users * notes {
 		user, note, at := p.base+1+i/notes, p.base+1+i%notes, int64(i+1)
-		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(user), DstId: pb.FormatID(note), Time: at})
+		req.Mutations = append(req.Mutations, &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(user), DstId: pb.FormatID(note), Time: at,
+		})
 		written[likesOf(user)] = written[likesOf(user)].withEdge(note, at)
 		written[likersOf(note)] = written[likersOf(note)].withEdge(user, at)
 	}
@@ -93,9 +95,13 @@ func (o *cacheOracle) run(duration time.Duration, faults ...[]redisNemesis) {
 	o.injectFaults(rng, duration, faults)
 	o.waitForHits("after all faults", 500)
 	// These events are sampled or depend on the read rate, so a slow machine needs more time for them.
-	for _, stat := range [][3]string{{"memory", "hits_total"}, {"redis", "misses_total", "stale"}, {"audit", "audit_matches_total"}} {
+	for _, stat := range [][3]string{
+		{"memory", "hits_total"}, {"redis", "misses_total", "stale"}, {"audit", "audit_matches_total"},
+	} {
 		isPositive := func(d *daemon) bool { return d.cacheMetric(stat[0], stat[1], stat[2]) > 0 }
-		waitFor(o.t, fmt.Sprint(stat, " is positive"), func() bool { return !o.running() || slices.ContainsFunc(o.gateways, isPositive) })
+		waitFor(o.t, fmt.Sprint(stat, " is positive"), func() bool {
+			return !o.running() || slices.ContainsFunc(o.gateways, isPositive)
+		})
 	}
 	close(o.stop)
 	o.clients.Wait()
@@ -119,9 +125,12 @@ func (o *cacheOracle) injectFaults(rng *rand.Rand, duration time.Duration, group
 	injected := map[string]int{}
 	// On a slow machine the time can run out before any fault has made a Redis request fail.
 	sawFailure := func() bool {
-		return slices.ContainsFunc(o.gateways, func(d *daemon) bool { return d.cacheMetric("redis", "misses_total", "unavailable") > 0 })
+		return slices.ContainsFunc(o.gateways, func(d *daemon) bool {
+			return d.cacheMetric("redis", "misses_total", "unavailable") > 0
+		})
 	}
-	for n, deadline := 0, time.Now().Add(duration); (time.Now().Before(deadline) || n < len(all) && !sawFailure()) && o.running(); n++ {
+	for n, deadline := 0, time.Now().Add(duration); (time.Now().Before(deadline) || n < len(all) && !sawFailure()) &&
+		o.running(); n++ {
 		one := all[n%len(all)]
 		if n >= len(all) {
 			one = all[rng.Intn(len(all))]
@@ -146,7 +155,8 @@ func (o *cacheOracle) waitForHits(when string, hits float64) {
 	o.t.Helper()
 	for _, d := range o.gateways {
 		from := d.cacheMetric("redis", "hits_total", "")
-		for deadline := time.Now().Add(2 * time.Minute); o.running() && d.cacheMetric("redis", "hits_total", "") < from+hits; time.Sleep(20 * time.Millisecond) {
+		for deadline := time.Now().Add(2 * time.Minute); o.running() &&
+			d.cacheMetric("redis", "hits_total", "") < from+hits; time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				o.t.Logf("gateway metrics: %s", d.get("/metrics"))
 				o.env.nodes.dumpGoroutines()
@@ -176,8 +186,10 @@ func (o *cacheOracle) checkCoverage() {
 	o.t.Helper()
 	var output []string
 	for _, f := range [][3]string{
-		{"reader", "hits_total"}, {"reader", "storage_reads_total"}, {"memory", "hits_total"}, {"redis", "hits_total"}, {"redis", "fills_total"}, {"redis", "fills_rejected_total"},
-		{"redis", "misses_total", "stale"}, {"redis", "misses_total", "unavailable"}, {"audit", "audit_matches_total"}, {"audit", "audit_mismatches_total"},
+		{"reader", "hits_total"}, {"reader", "storage_reads_total"}, {"memory", "hits_total"}, {"redis", "hits_total"},
+		{"redis", "fills_total"}, {"redis", "fills_rejected_total"},
+		{"redis", "misses_total", "stale"}, {"redis", "misses_total", "unavailable"}, {"audit", "audit_matches_total"},
+		{"audit", "audit_mismatches_total"},
 	} {
 		sum := 0.0
 		for _, d := range o.gateways {

@@ -33,7 +33,8 @@ func (o *cacheOracle) verifyQuiescent() {
 			o.t.Error(err)
 		}
 	})
-	o.t.Logf("compared %d rows, %d windows and %d chunks in Redis with storage", kinds[cache.KindRow], kinds[cache.KindWindow], kinds[cache.KindChunk])
+	o.t.Logf("compared %d rows, %d windows and %d chunks in Redis with storage",
+		kinds[cache.KindRow], kinds[cache.KindWindow], kinds[cache.KindChunk])
 	if kinds[cache.KindRow] < 10 || kinds[cache.KindWindow] < 10 || kinds[cache.KindChunk] < 1 {
 		o.t.Error("too few entries were cached for a meaningful comparison")
 	}
@@ -45,7 +46,8 @@ func (o *cacheOracle) verifyQuiescent() {
 			want := p.history.latest(s)
 			for _, d := range o.gateways {
 				for _, level := range []pb.ReadLevel{pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE} {
-					if got := o.read(d, s, level); !slices.Equal(got.edges, want.edges) || got.exists != want.exists || got.value != want.value {
+					got := o.read(d, s, level)
+					if !slices.Equal(got.edges, want.edges) || got.exists != want.exists || got.value != want.value {
 						o.t.Errorf("%v: got %v through %s (%v), want %v", s, got, d.info["grpc"], level, want)
 					}
 				}
@@ -78,7 +80,9 @@ func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objec
 	o.t.Helper()
 	c := &pb.Consistency{Level: level}
 	if s.dir == pb.Direction_DIRECTION_UNSPECIFIED {
-		resp, err := d.counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c})
+		resp, err := d.counters.Get(testCtx(o.t), &pb.GetCounterRequest{
+			Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c,
+		})
 		if err != nil {
 			o.t.Fatal(err)
 		}
@@ -138,7 +142,9 @@ func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 	vertex := &pb.Vertex{Type: o.schema.VertexTypeName(v.Type), Id: pb.FormatID(v.ID)}
 	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	for _, m := range o.schema.Metrics(v.Type) {
-		resp, err := o.gateways[0].counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex}, Metrics: []string{m.Name}, Consistency: linearizable})
+		resp, err := o.gateways[0].counters.Get(testCtx(o.t), &pb.GetCounterRequest{
+			Counter: &pb.CounterRef{Vertex: vertex}, Metrics: []string{m.Name}, Consistency: linearizable,
+		})
 		if err != nil {
 			o.t.Fatal(err)
 		}
@@ -156,8 +162,9 @@ func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 			if in {
 				l.Dir, dir = graph.In, pb.Direction_IN
 			}
-			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir,
-				NeighborType: o.schema.VertexTypeName(def.NeighborType(l.Dir)), Consistency: linearizable})
+			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t),
+				&pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir,
+					NeighborType: o.schema.VertexTypeName(def.NeighborType(l.Dir)), Consistency: linearizable})
 			if err != nil || resp.GetCount() > math.MaxInt32 {
 				o.t.Fatal(resp, err)
 			}

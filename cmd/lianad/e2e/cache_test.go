@@ -103,14 +103,18 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 			dsts = append(dsts, s.randomNote(r))
 		}
 		return func(d *daemon, c *pb.Consistency) (string, error) {
-			resp, err := d.graph.HasEdges(testCtx(t), &pb.HasEdgesRequest{SrcIds: pb.FormatIDs([]uint64{u}), Type: "like", DstIds: pb.FormatIDs(dsts), Consistency: c})
+			resp, err := d.graph.HasEdges(testCtx(t), &pb.HasEdgesRequest{
+				SrcIds: pb.FormatIDs([]uint64{u}), Type: "like", DstIds: pb.FormatIDs(dsts), Consistency: c,
+			})
 			return format(resp, err, func() { resp.Token = "" })
 		}
 	case 1:
 		return func(d *daemon, c *pb.Consistency) (string, error) {
 			resp, err := d.graph.CountEdgesBatch(testCtx(t), &pb.CountEdgesBatchRequest{
-				Vertices:    pb.NewVertexBatch(note(n), note(s.base+(n-s.base)%workloadNotes+1)),
-				Lists:       []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN}},
+				Vertices: pb.NewVertexBatch(note(n), note(s.base+(n-s.base)%workloadNotes+1)),
+				Lists: []*pb.ListKind{
+					{Type: "like", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN},
+				},
 				Consistency: c,
 			})
 			return format(resp, err, func() { resp.Token = "" })
@@ -123,7 +127,8 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 			w = &pb.Window{Since: &since, Until: &until, Allow1970: true}
 		}
 		return func(d *daemon, c *pb.Consistency) (string, error) {
-			resp, err := d.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(u), Type: "like", Window: w, Consistency: c})
+			resp, err := d.graph.CountEdges(testCtx(t),
+				&pb.CountEdgesRequest{Vertex: user(u), Type: "like", Window: w, Consistency: c})
 			return format(resp, err, func() { resp.Token = "" })
 		}
 	case 3, 4:
@@ -135,7 +140,8 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 		return func(d *daemon, c *pb.Consistency) (string, error) { return d.formatPages(u, order, size, skip, c) }
 	default:
 		return func(d *daemon, c *pb.Consistency) (string, error) {
-			resp, err := d.counters.Get(testCtx(t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(n)}, Consistency: c})
+			resp, err := d.counters.Get(testCtx(t),
+				&pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: note(n)}, Consistency: c})
 			return format(resp, err, func() { resp.Token = "" })
 		}
 	}
@@ -190,7 +196,8 @@ func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 		}
 		call = func(ctx context.Context) (interface{ GetToken() string }, error) {
 			resp, err := d.counters.Set(ctx, set)
-			if status.Code(err) == codes.InvalidArgument && set.ExpireAt != 0 && set.ExpireAt <= time.Now().UnixMicro() {
+			if status.Code(err) == codes.InvalidArgument && set.ExpireAt != 0 &&
+				set.ExpireAt <= time.Now().UnixMicro() {
 				set.ExpireAt = 0 // The time passed before the request arrived.
 				return d.counters.Set(ctx, set)
 			}
@@ -201,7 +208,10 @@ func (d *daemon) randomWrite(r *rand.Rand, s *clientSession) {
 			return d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: counter})
 		}
 	default:
-		incr := &pb.IncrByRequest{Increment: &pb.Increment{Counter: counter, Delta: int64(r.Intn(7) - 3)}, RequestId: fmt.Sprint("random ", r.Int63())}
+		incr := &pb.IncrByRequest{
+			Increment: &pb.Increment{Counter: counter, Delta: int64(r.Intn(7) - 3)},
+			RequestId: fmt.Sprint("random ", r.Int63()),
+		}
 		call = func(ctx context.Context) (interface{ GetToken() string }, error) { return d.counters.IncrBy(ctx, incr) }
 	}
 	var token string
@@ -314,10 +324,14 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 	waitFor(t, "Redis is used again", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		// Pushing changes to Redis also causes keyspace hits, so check the node's own hit metric too.
-		return server.stat("keyspace_hits") > 100 && !strings.Contains(d.get("/metrics"), "\nliana_cache_hits_total{tier=\"redis\"} 0\n")
+		return server.stat("keyspace_hits") > 100 &&
+			!strings.Contains(d.get("/metrics"), "\nliana_cache_hits_total{tier=\"redis\"} 0\n")
 	})
 	metrics := d.get("/metrics")
-	for _, m := range []string{`liana_cache_hits_total{tier="redis"} `, `liana_cache_misses_total{reason="unavailable",tier="redis"} `, `liana_cache_lag_seconds{tier="feeder"} `} {
+	for _, m := range []string{
+		`liana_cache_hits_total{tier="redis"} `, `liana_cache_misses_total{reason="unavailable",tier="redis"} `,
+		`liana_cache_lag_seconds{tier="feeder"} `,
+	} {
 		if !strings.Contains(metrics, "\n"+m) || strings.Contains(metrics, "\n"+m+"0\n") {
 			t.Errorf("metric %s is missing or zero", m)
 		}
@@ -326,7 +340,8 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 	waitFor(t, "the cluster status warns about Redis", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		all := strings.Join(d.overview(t).GetWarnings(), "\n")
-		return strings.Contains(all, "cannot read from 1 Redis server") && strings.Contains(all, "cannot write changes to 1 Redis server")
+		return strings.Contains(all, "cannot read from 1 Redis server") &&
+			strings.Contains(all, "cannot write changes to 1 Redis server")
 	})
 	d.readUntil("WarmCache finds hot keys", func() bool {
 		warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{})
@@ -335,7 +350,8 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 		}
 		return warm.GetHot() > 0
 	})
-	if _, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)}); reason(err) != "CACHE_UNAVAILABLE" {
+	_, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)})
+	if reason(err) != "CACHE_UNAVAILABLE" {
 		t.Errorf("DropCached without Redis: got %v, want CACHE_UNAVAILABLE", err)
 	}
 	if ready := d.get("/readyz"); !strings.Contains(ready, `"ready":true`) {
@@ -381,7 +397,8 @@ func TestThreeNodesShareACache(t *testing.T) {
 	})
 	checkCacheAdmin(t, server, gateway.daemon())
 	for _, stat := range []string{
-		"reader hits_total", "redis hits_total", "redis fills_total", "feeder pushes_total", "audit audit_matches_total",
+		"reader hits_total", "redis hits_total", "redis fills_total", "feeder pushes_total",
+		"audit audit_matches_total",
 	} {
 		gateway.daemon().readUntil(stat+" is positive", func() bool {
 			runWorkloadSteps(t, ds, r, s, 10)
@@ -502,7 +519,8 @@ func TestCachedReadsHonorStalenessBound(t *testing.T) {
 		defer close(read)
 		for !stop.Load() {
 			sentAt := time.Now()
-			resp, err := gateway.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: note(1), Type: "like", Direction: pb.Direction_IN})
+			resp, err := gateway.graph.CountEdges(testCtx(t),
+				&pb.CountEdgesRequest{Vertex: note(1), Type: "like", Direction: pb.Direction_IN})
 			if err != nil {
 				t.Error(err)
 				return
@@ -525,7 +543,8 @@ func TestCachedReadsHonorStalenessBound(t *testing.T) {
 				}
 			}
 			if got.likes < lowerBound {
-				t.Fatalf("got %d likes, want at least the %d acknowledged more than a second earlier", got.likes, lowerBound)
+				t.Fatalf("got %d likes, want at least the %d acknowledged more than a second earlier",
+					got.likes, lowerBound)
 			}
 			if lowerBound >= 50 && got.at.Sub(steps[0].at) > 3*staleness {
 				return

@@ -132,7 +132,8 @@ func TestClusterCheckComparesReplicas(t *testing.T) {
 	tc.restart(1)
 	tc.waitForStable()
 	r := tc.runFullCheck()
-	expectFindings(t, r, "differs from other replicas", "-> note:3: the inverse edge is missing", "total of incoming like edges")
+	expectFindings(t, r, "differs from other replicas", "-> note:3: the inverse edge is missing",
+		"total of incoming like edges")
 	tc.repairUnderLoad()
 }
 
@@ -177,7 +178,8 @@ func (tc *testCluster) repairUnderLoad() {
 	writer.Go(func() {
 		for ctx := testCtx(t); likes == 0 || !stop.Load(); likes++ {
 			for ctx.Err() == nil {
-				if _, err := tc.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(10_000+likes, 500)}); err == nil {
+				_, err := tc.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(10_000+likes, 500)})
+				if err == nil {
 					break
 				}
 			}
@@ -207,13 +209,17 @@ func TestScrubRepairsCorruption(t *testing.T) {
 	}
 	tc.nodes[0].deleteList(graph.Vertex{Type: 2, ID: 3}, graph.In)
 	tc.restart(0)
-	tc.nodes[0].overwriteList(graph.Vertex{Type: 2, ID: 2}, graph.In, []byte("not a list")) // There is no other replica.
+	// There is no other replica.
+	tc.nodes[0].overwriteList(graph.Vertex{Type: 2, ID: 2}, graph.In, []byte("not a list"))
 	tc.restart(0)
 	count := func(note uint64) string {
-		r, err := tc.node(0).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: "like", Direction: pb.Direction_IN})
+		r, err := tc.node(0).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{
+			Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: "like", Direction: pb.Direction_IN,
+		})
 		return fmt.Sprint(r.GetCount(), err)
 	}
-	for deadline := time.Now().Add(2 * time.Minute); count(2)+count(3) != "10 <nil>10 <nil>"; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); count(2)+
+		count(3) != "10 <nil>10 <nil>"; time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("likes of notes 2 and 3: got %s and %s, want 10 each", count(2), count(3))
 		}

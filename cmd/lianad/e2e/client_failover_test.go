@@ -52,7 +52,8 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		return wantResult("increment", r.Value, u.views, err)
 	case 2:
 		page, err := u.session.GetVertices(ctx, []liana.Vertex{u.note}, liana.VertexQuery{
-			Counts: []liana.ListKind{liana.In("like")}, Metrics: []string{"views"}, Viewer: u.user, ViewerEdges: []string{"like"},
+			Counts: []liana.ListKind{liana.In("like")}, Metrics: []string{"views"}, Viewer: u.user,
+			ViewerEdges: []string{"like"},
 		})
 		if err != nil {
 			return fmt.Errorf("session read: %w", err)
@@ -68,7 +69,9 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 	case 5:
 		kept, undone := u.nextFollow(), liana.E(u.user, "favorite", u.note)
 		changed, err := u.session.Mutate(ctx,
-			[]liana.Mutation{{Op: liana.Add, Edge: undone}, {Op: liana.Add, Edge: kept}, {Op: liana.Delete, Edge: undone}})
+			[]liana.Mutation{
+				{Op: liana.Add, Edge: undone}, {Op: liana.Add, Edge: kept}, {Op: liana.Delete, Edge: undone},
+			})
 		return wantResult("mutate", fmt.Sprint(changed), "[true true true]", err)
 	case 6:
 		n, err := u.client.Linearizable().Count(ctx, u.user.Out("follow"))
@@ -82,8 +85,10 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		return wantResult("delete counter", existed, true, err)
 	default:
 		u.views, u.batches = u.views+1, u.batches+1
-		r, err := u.session.IncrBatch(ctx, []liana.Increment{{Counter: views, Delta: 1}, {Counter: liana.Counter{Key: "k" + u.user.ID}, Delta: 1}})
-		return wantResult("batch increment", fmt.Sprint(r), fmt.Sprintf("[{%d true} {%d true}]", u.views, u.batches), err)
+		r, err := u.session.IncrBatch(ctx,
+			[]liana.Increment{{Counter: views, Delta: 1}, {Counter: liana.Counter{Key: "k" + u.user.ID}, Delta: 1}})
+		return wantResult("batch increment", fmt.Sprint(r), fmt.Sprintf("[{%d true} {%d true}]",
+			u.views, u.batches), err)
 	}
 }
 
@@ -156,7 +161,9 @@ func TestClientSurvivesNodeFailure(t *testing.T) {
 	users := make([]*failoverUser, 3*failoverCalls)
 	for i := range users {
 		id := strconv.Itoa(i + 1)
-		users[i] = &failoverUser{client: c, session: c.Session(""), user: liana.V("user", id), note: liana.V("note", id)}
+		users[i] = &failoverUser{
+			client: c, session: c.Session(""), user: liana.V("user", id), note: liana.V("note", id),
+		}
 		callers.Go(func() { users[i].run(t, running, i) })
 	}
 	awaitProgress := func() {
@@ -166,7 +173,9 @@ func TestClientSurvivesNodeFailure(t *testing.T) {
 		}
 		var toggles int64
 		for i, u := range users {
-			waitFor(t, "each kind of call", func() bool { return t.Failed() || u.calls.Load() > before[i]+failoverCalls })
+			waitFor(t, "each kind of call", func() bool {
+				return t.Failed() || u.calls.Load() > before[i]+failoverCalls
+			})
 			toggles += u.calls.Load() / failoverCalls
 		}
 		for _, n := range changes {

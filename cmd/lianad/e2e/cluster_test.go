@@ -25,8 +25,9 @@ func TestEveryNodeServesEveryShard(t *testing.T) {
 		for j := range srcs {
 			srcs[j], dsts[j] = uint64(j)+1, uint64(j)%7+1
 		}
-		resp, err := retryRead(tc.node(i), tc.node(i).graph.HasEdges, &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts),
-			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}})
+		resp, err := retryRead(tc.node(i), tc.node(i).graph.HasEdges,
+			&pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts),
+				Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}})
 		if err != nil {
 			t.Fatal(err)
 		}

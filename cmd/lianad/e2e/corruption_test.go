@@ -181,14 +181,17 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 	}
 
 	node := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
-	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "is corrupt and will be rebuilt") })
+	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool {
+		return hasWarning(a, "is corrupt and will be rebuilt")
+	})
 	t.Logf("warnings: %q", a.GetWarnings())
 	p.mu.Lock()
 	p.d, p.up = node.daemon(), true
 	p.mu.Unlock()
 	// These reads hit the remaining corruption and must still succeed.
 	for i := range uint64(likes) {
-		r, err := p.d.graph.HasEdge(testCtx(t), &pb.HasEdgeRequest{Src: like(i+1, 1).Src, Type: "like", Dst: like(1, i%20+1).Dst})
+		r, err := p.d.graph.HasEdge(testCtx(t),
+			&pb.HasEdgeRequest{Src: like(i+1, 1).Src, Type: "like", Dst: like(1, i%20+1).Dst})
 		if err != nil || !r.GetExists() {
 			t.Fatalf("edge %d: %v, %v", i, r.GetExists(), err)
 		}

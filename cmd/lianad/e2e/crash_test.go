@@ -48,7 +48,8 @@ func (j *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
 		j.state[k] = add
 		delete(j.ambiguous, k)
 		j.mu.Unlock()
-		if _, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "n"}, Delta: 1}}); err != nil {
+		if _, err := d.counters.IncrBy(ctx,
+			&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "n"}, Delta: 1}}); err != nil {
 			return
 		}
 		j.mu.Lock()
@@ -69,7 +70,8 @@ func (j *crashModel) verify(d *daemon) {
 	}
 	for len(srcs) > 0 {
 		n := min(len(srcs), 5_000)
-		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs[:n]), DstIds: pb.FormatIDs(dsts[:n])})
+		resp, err := d.graph.HasEdges(testCtx(d.t),
+			&pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs[:n]), DstIds: pb.FormatIDs(dsts[:n])})
 		if err != nil {
 			d.t.Fatal(err)
 		}

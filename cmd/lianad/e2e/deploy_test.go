@@ -55,7 +55,8 @@ func TestComposeFileRunsACluster(t *testing.T) {
 	for _, p := range processes {
 		p.daemon().awaitReady()
 	}
-	commands := regexp.MustCompile(`(?m)^docker compose .* exec (\S+) liana (.*)$`).FindAllSubmatch(deployFile(t, "README.md"), -1)
+	commands := regexp.MustCompile(`(?m)^docker compose .* exec (\S+) liana (.*)$`).FindAllSubmatch(deployFile(t,
+		"README.md"), -1)
 	if len(commands) == 0 {
 		t.Fatal("the README has no docker compose exec commands")
 	}

@@ -80,7 +80,9 @@ func (d *daemon) mutateBulky(op pb.MutationOp, batch uint64) bool {
 	req := &pb.MutateEdgesRequest{}
 	users, notes := idsInShard("user", 0, bulkyBatchEdges), idsInShard("note", 0, bulkyBatchEdges)
 	for i := range uint64(bulkyBatchEdges) {
-		m := &pb.Mutation{Op: op, Type: "like", SrcId: pb.FormatID(users[i]), DstId: pb.FormatID(notes[(i+batch)%bulkyBatchEdges])}
+		m := &pb.Mutation{
+			Op: op, Type: "like", SrcId: pb.FormatID(users[i]), DstId: pb.FormatID(notes[(i+batch)%bulkyBatchEdges]),
+		}
 		if op == pb.MutationOp_ADD {
 			noise := make([]byte, bulkyPropBytes*3/4)
 			rand.Read(noise)
@@ -104,9 +106,11 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 	t.Parallel()
 	const reserve, batches = 256 << 20, 75
 	dir := filepath.Join(t.TempDir(), "data")
-	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
+	cfg := testenv.WriteFile(t, "liana.yaml",
+		fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
 	start := func() *daemon {
-		return launchWith(t, []string{simulateDiskEnv + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
+		return launchWith(t, []string{simulateDiskEnv + "=1"},
+			startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
 	}
 	d := start()
 	for batch := range uint64(batches) {
@@ -140,7 +144,8 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 	t.Parallel()
 	const batches, changeLog = 75, 1 << 20
 	dir := filepath.Join(t.TempDir(), "data")
-	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("memory: 256MiB\nstorage:\n  change_log_bytes: %d\n", changeLog))
+	cfg := testenv.WriteFile(t, "liana.yaml",
+		fmt.Sprintf("memory: 256MiB\nstorage:\n  change_log_bytes: %d\n", changeLog))
 	d := startDaemon(t, dir, "--shards", "2", "--config", cfg)
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)

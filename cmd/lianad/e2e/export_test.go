@@ -24,7 +24,8 @@ func TestCanceledExportsReleaseSnapshots(t *testing.T) {
 	canceledAt := time.Now()
 	waitFor(t, "all iterators are closed", func() bool {
 		// A leaked snapshot would expire after one minute.
-		return strings.Contains(d.get("/metrics"), "\nliana_store_open_iterators{store=\"state\"} 0\n") || time.Since(canceledAt) > 50*time.Second
+		return strings.Contains(d.get("/metrics"), "\nliana_store_open_iterators{store=\"state\"} 0\n") ||
+			time.Since(canceledAt) > 50*time.Second
 	})
 	if elapsed := time.Since(canceledAt); elapsed > 50*time.Second {
 		t.Errorf("iterators were still open after %v", elapsed)

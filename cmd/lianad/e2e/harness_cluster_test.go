@@ -78,7 +78,9 @@ func startThreeNodes(t *testing.T, args ...string) *testCluster {
 
 func (tc *testCluster) addNode(args ...string) *clusterNode {
 	tc.t.Helper()
-	p := &clusterNode{cluster: tc, name: fmt.Sprint(len(tc.nodes) + tc.forgotten), dir: filepath.Join(tc.t.TempDir(), "data")}
+	p := &clusterNode{
+		cluster: tc, name: fmt.Sprint(len(tc.nodes) + tc.forgotten), dir: filepath.Join(tc.t.TempDir(), "data"),
+	}
 	tc.nodes = append(tc.nodes, p)
 	p.start(append(args, "--peer-addr", freeport.Addr())...)
 	return p
@@ -120,7 +122,8 @@ func (p *clusterNode) start(args ...string) {
 
 func (p *clusterNode) launch(args ...string) *process {
 	p.cluster.t.Helper()
-	launched := launchWith(p.cluster.t, p.cluster.proxy.env(p.name), startArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)...)
+	launched := launchWith(p.cluster.t, p.cluster.proxy.env(p.name),
+		startArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)...)
 	p.cluster.mu.Lock()
 	defer p.cluster.mu.Unlock()
 	p.cluster.launched = append(p.cluster.launched, launched)
@@ -238,7 +241,8 @@ func (tc *testCluster) dumpGoroutines() {
 
 func isStable(a *pb.GetClusterResponse) bool {
 	for _, s := range a.GetShards() {
-		if s.GetLeader() == "" || s.GetMovingTo()+s.GetMovingFrom() != "" || s.GetSplittingAt() > 0 || len(s.GetReplicas()) != int(a.GetReplication()) {
+		if s.GetLeader() == "" || s.GetMovingTo()+s.GetMovingFrom() != "" || s.GetSplittingAt() > 0 ||
+			len(s.GetReplicas()) != int(a.GetReplication()) {
 			return false
 		}
 		for _, r := range s.GetReplicas() {
@@ -309,7 +313,8 @@ func (tc *testCluster) stall(i int, stalled bool) {
 // in order.
 func retryOnAnyNode(t *testing.T, tc *testCluster, rng *rand.Rand, call func(context.Context, *daemon) error) {
 	var err error
-	for attempt, deadline := 0, time.Now().Add(2*time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+	for attempt, deadline := 0,
+		time.Now().Add(2*time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
 		attempt++
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		at := attempt % len(tc.nodes)

@@ -30,7 +30,9 @@ type containerEnv struct {
 func newContainerEnv(t *testing.T) *containerEnv {
 	t.Helper()
 	cli := testenv.Binary(t, "liana")
-	return &containerEnv{t: t, cli: cli, hosts: map[string]string{}, external: map[string]string{}, ports: map[string]int{}}
+	return &containerEnv{
+		t: t, cli: cli, hosts: map[string]string{}, external: map[string]string{}, ports: map[string]int{},
+	}
 }
 
 // localAddr returns the address that stands for host:port in the given pod. A port that is bound

@@ -123,7 +123,8 @@ func TestFaultProxyDelaysAndResets(t *testing.T) {
 		t.Errorf("with a delay: %v, %v", elapsed, err)
 	}
 	l.proxy.set("a", "b", linkFault{rate: 100_000})
-	if elapsed, err := echo(conn, string(make([]byte, 50_000)), time.Minute); err != nil || elapsed < 400*time.Millisecond {
+	elapsed, err := echo(conn, string(make([]byte, 50_000)), time.Minute)
+	if err != nil || elapsed < 400*time.Millisecond {
 		t.Errorf("50 kB at 100 kB/s: %v, %v", elapsed, err)
 	}
 	l.proxy.heal()

@@ -90,7 +90,8 @@ func helmTemplate(t *testing.T, values string, args ...string) (map[string]kubeO
 	chart := filepath.Join(deployDir, "helm")
 	var stderr bytes.Buffer
 	cmd := exec.Command(testenv.Program(t, "helm"), append([]string{
-		"template", "liana", chart, "--namespace", "social", "--kube-version", "1.30.0", "--values", filepath.Join(chart, "ci", values),
+		"template", "liana", chart, "--namespace", "social", "--kube-version", "1.30.0", "--values",
+		filepath.Join(chart, "ci", values),
 	}, args...)...)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -143,7 +144,8 @@ func newHelmRelease(t *testing.T, values string) *helmRelease {
 	}
 	set := objects["StatefulSet/liana-storage"]
 	service := objects["Service/"+set.Spec.ServiceName]
-	if service.Spec.ClusterIP != "None" || !service.Spec.PublishNotReadyAddresses || !r.selects(service, set.Spec.Template.Metadata) {
+	if service.Spec.ClusterIP != "None" || !service.Spec.PublishNotReadyAddresses ||
+		!r.selects(service, set.Spec.Template.Metadata) {
 		t.Fatalf("Service %q does not give DNS names to storage pods that are not ready", set.Spec.ServiceName)
 	}
 	for i := range set.Spec.Replicas {
@@ -249,7 +251,8 @@ func (r *helmRelease) startPod(owner kubeObject, i int) *kubePod {
 	template := owner.Spec.Template
 	spec := template.Spec.Containers[0]
 	budget := r.objects["PodDisruptionBudget/"+owner.Metadata.Name]
-	if spec.Command[0] != "/bin/lianad" || !r.selects(owner, template.Metadata) || !r.selects(budget, template.Metadata) {
+	if spec.Command[0] != "/bin/lianad" || !r.selects(owner, template.Metadata) ||
+		!r.selects(budget, template.Metadata) {
 		r.t.Fatalf("%s has the wrong command or labels: %+v", owner.Metadata.Name, template)
 	}
 	c, args := r.newContainer(fmt.Sprintf("%s-%d", owner.Metadata.Name, i), template, spec)

@@ -32,7 +32,9 @@ func startRedis(t *testing.T, args ...string) *redisServer {
 	t.Helper()
 	s := newRedisServer(t)
 	_, port, _ := net.SplitHostPort(s.addr)
-	s.args = append([]string{"--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", t.TempDir()}, args...)
+	s.args = append([]string{
+		"--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", t.TempDir(),
+	}, args...)
 	s.start()
 	return s
 }
@@ -54,7 +56,8 @@ func (s *redisServer) start() {
 	}
 	c := s.client()
 	defer c.Close()
-	for deadline := time.Now().Add(2 * time.Minute); c.Ping(context.Background()).Err() != nil; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); c.Ping(context.Background()).
+		Err() != nil; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			s.t.Fatal("timed out waiting for redis-server")
 		}
@@ -143,7 +146,8 @@ func (c *redisCluster) cli(args ...string) {
 }
 
 func clusterCLI(args ...string) ([]byte, error) {
-	return exec.Command("redis-cli", append(append([]string{"--cluster"}, args...), "--cluster-yes")...).CombinedOutput()
+	return exec.Command("redis-cli",
+		append(append([]string{"--cluster"}, args...), "--cluster-yes")...).CombinedOutput()
 }
 
 // waitForSlotAgreement waits until all servers agree on slot ownership. It repairs migrations that
@@ -167,7 +171,8 @@ func (c *redisCluster) waitForMembership() {
 		one := s.client()
 		waitFor(c.t, "the Redis Cluster is healthy", func() bool {
 			info, err := one.ClusterInfo(context.Background()).Result()
-			return err == nil && strings.Contains(info, "cluster_state:ok") && strings.Contains(info, fmt.Sprintf("cluster_known_nodes:%d", len(c.servers)))
+			return err == nil && strings.Contains(info, "cluster_state:ok") &&
+				strings.Contains(info, fmt.Sprintf("cluster_known_nodes:%d", len(c.servers)))
 		})
 		one.Close()
 	}

@@ -267,7 +267,10 @@ func testCtx(t *testing.T) context.Context {
 }
 
 func like(src, dst uint64) *pb.Edge {
-	return &pb.Edge{Src: &pb.Vertex{Type: "user", Id: pb.FormatID(src)}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: pb.FormatID(dst)}}
+	return &pb.Edge{
+		Src: &pb.Vertex{Type: "user", Id: pb.FormatID(src)}, Type: "like",
+		Dst: &pb.Vertex{Type: "note", Id: pb.FormatID(dst)},
+	}
 }
 
 func (d *daemon) addLike(src, dst uint64) {
@@ -284,7 +287,9 @@ func (d *daemon) retryWrite(call func(context.Context) error) {
 	d.t.Helper()
 	err := call(testCtx(d.t))
 	for range 10 {
-		if reason, _ := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" && reason != "NO_LEADER" && reason != "UNREACHABLE" || !d.clustered {
+		reason, _ := reasonOf(err)
+		if reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" && reason != "NO_LEADER" &&
+			reason != "UNREACHABLE" || !d.clustered {
 			break
 		}
 		err = call(testCtx(d.t))
@@ -296,10 +301,13 @@ func (d *daemon) retryWrite(call func(context.Context) error) {
 
 // retryRead runs a read. In a cluster it retries errors that a leader change can cause, because an
 // election on a busy machine can take longer than the server waits for a leader.
-func retryRead[Req, Resp any](d *daemon, call func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) (Resp, error) {
+func retryRead[Req, Resp any](
+	d *daemon, call func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
+) (Resp, error) {
 	for retries := 0; ; retries++ {
 		resp, err := call(testCtx(d.t), req)
-		if r := reason(err); r != "NO_LEADER" && r != "UNREACHABLE" && r != "CONNECTION_LOST" || !d.clustered || retries == 10 {
+		r := reason(err)
+		if r != "NO_LEADER" && r != "UNREACHABLE" && r != "CONNECTION_LOST" || !d.clustered || retries == 10 {
 			return resp, err
 		}
 	}

@@ -39,7 +39,8 @@ func TestQuorumLossIsReported(t *testing.T) {
 	tc.nodes[1].kill()
 	d.awaitHealth(t, "unhealthy", "no_quorum", false)
 	waitFor(t, "all leaders step down", func() bool {
-		return !slices.ContainsFunc(tc.overview().GetShards(), func(s *pb.ClusterShard) bool { return s.GetLeader() != "" })
+		return !slices.ContainsFunc(tc.overview().GetShards(),
+			func(s *pb.ClusterShard) bool { return s.GetLeader() != "" })
 	})
 
 	ctx, e := testCtx(t), like(1, 2)
@@ -65,14 +66,16 @@ func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	waitFor(t, "every node leads a shard", func() bool {
 		a := tc.overview()
-		return isStable(a) && !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
+		return isStable(a) && !slices.ContainsFunc(a.GetNodes(),
+			func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
 	})
 	d := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
 	d.awaitHealth(t, "healthy", "", true)
 	tc.partition(0, 1)
 	req := &pb.MutateEdgesRequest{Wait: pb.Wait_FORWARD}
 	for i := range uint64(200) {
-		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(i + 1), DstId: pb.FormatID(i + 1000)})
+		req.Mutations = append(req.Mutations,
+			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(i + 1), DstId: pb.FormatID(i + 1000)})
 	}
 	if _, err := d.graph.MutateEdges(testCtx(t), req); err != nil {
 		t.Fatal(err)

@@ -32,7 +32,9 @@ func newFullRelease(t *testing.T) (*helmRelease, *redisServer) {
 	}
 	tlsSecret := func(ca *testCA, names ...string) map[string]string {
 		ca.issue("tls", &x509.Certificate{DNSNames: names})
-		return map[string]string{"tls.crt": read(ca, "tls.pem"), "tls.key": read(ca, "tls.key"), "ca.crt": read(ca, "ca.pem")}
+		return map[string]string{
+			"tls.crt": read(ca, "tls.pem"), "tls.key": read(ca, "tls.key"), "ca.crt": read(ca, "ca.pem"),
+		}
 	}
 	clientCA, secured := newTestCA(t), newSecuredRedis(t)
 	r.secrets = map[string]map[string]string{
@@ -63,7 +65,8 @@ func (p *kubePod) awaitHealthy(nodes, removed int) *pb.GetClusterResponse {
 		if err == nil {
 			err = protojson.Unmarshal([]byte(out), status)
 		}
-		members := slices.DeleteFunc(slices.Clone(status.GetNodes()), func(n *pb.ClusterNode) bool { return n.GetState() == "removed" })
+		members := slices.DeleteFunc(slices.Clone(status.GetNodes()),
+			func(n *pb.ClusterNode) bool { return n.GetState() == "removed" })
 		if err == nil && (len(members) != nodes || len(status.GetNodes()) != nodes+removed || !isStable(status)) {
 			err = fmt.Errorf("want a stable cluster of %d nodes and %d removed ones: %s", nodes, removed, out)
 		}
@@ -117,7 +120,9 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	r.awaitStatus(schemaURL, r.secrets["admin"]["key"], http.StatusOK)
 	client := redis.client()
 	defer client.Close()
-	waitFor(t, "the sink has written to Redis", func() bool { return len(client.Keys(t.Context(), "liana:changes:*").Val()) > 0 })
+	waitFor(t, "the sink has written to Redis", func() bool {
+		return len(client.Keys(t.Context(), "liana:changes:*").Val()) > 0
+	})
 	waitFor(t, "the cache has written to Redis", func() bool { return len(client.Keys(t.Context(), "l2{*").Val()) > 0 })
 
 	checkBackupJob(r)
@@ -183,8 +188,10 @@ func checkServiceMonitor(r *helmRelease, pods map[string]*kubePod) {
 		if i < 0 || !r.selects(monitor, service.Metadata) {
 			r.t.Fatalf("the ServiceMonitor does not scrape %s", name)
 		}
-		url, ref := endpoint.Scheme+"://"+p.addr(service.Spec.Ports[i].TargetPort)+endpoint.Path, endpoint.Authorization.Credentials
-		if body := r.awaitStatus(url, r.secret(ref.Name)[ref.Key], http.StatusOK); !strings.Contains(string(body), "liana_ready") {
+		url, ref := endpoint.Scheme+"://"+p.addr(service.Spec.Ports[i].TargetPort)+endpoint.Path,
+			endpoint.Authorization.Credentials
+		body := r.awaitStatus(url, r.secret(ref.Name)[ref.Key], http.StatusOK)
+		if !strings.Contains(string(body), "liana_ready") {
 			r.t.Errorf("%s returned no metrics: %s", url, body)
 		}
 	}

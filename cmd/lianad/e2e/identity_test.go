@@ -72,7 +72,9 @@ func TestAllAddressesChange(t *testing.T) {
 	d.signal(syscall.SIGTERM)
 	d.wait()
 	tc.nodes[1].start("--peer-addr", "127.0.0.1:0")
-	tc.await("the map has the moved node's address", func(a *pb.GetClusterResponse) bool { return nodeAt(a, tc.nodes[1].peer) != nil && isStable(a) })
+	tc.await("the map has the moved node's address", func(a *pb.GetClusterResponse) bool {
+		return nodeAt(a, tc.nodes[1].peer) != nil && isStable(a)
+	})
 	for i := range tc.nodes {
 		tc.node(i).addLike(uint64(100+i), 1)
 		if got := tc.node(i).countLikes(1); got != uint64(11+i) {
@@ -331,7 +333,8 @@ func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 			}
 		}
 		if a := tc.node(0).overview(t); a.GetClusterId() != before.GetClusterId() || len(a.GetNodes()) != 2 {
-			t.Errorf("got cluster %s with %d nodes, want %s with 2", a.GetClusterId(), len(a.GetNodes()), before.GetClusterId())
+			t.Errorf("got cluster %s with %d nodes, want %s with 2",
+				a.GetClusterId(), len(a.GetNodes()), before.GetClusterId())
 		}
 	}
 	tc.corruptMap(0)
@@ -342,7 +345,9 @@ func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 		_, err := tc.node(1).cluster.DrainNode(testCtx(t), &pb.DrainNodeRequest{Node: firstNode})
 		return err
 	})
-	tc.await("the first node has no replicas", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, firstNode) && isStable(a) })
+	tc.await("the first node has no replicas", func(a *pb.GetClusterResponse) bool {
+		return hasNoReplicas(a, firstNode) && isStable(a)
+	})
 	tc.nodes[0].waitForReplicaDeletion()
 	tc.corruptMap(0)
 	launchWith(t, tc.proxy.env("0"), startArgs(tc.nodes[0].dir, "--peer-addr", tc.nodes[0].peer)...).

@@ -48,10 +48,15 @@ func (r *kafkaRun) write() {
 	for range 10 {
 		var ms []*pb.Mutation
 		for _, user := range r.rng.Perm(30)[:10] {
-			m := &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: fmt.Sprint("did:", user), DstId: strconv.Itoa(1 + r.rng.Intn(5))}
+			m := &pb.Mutation{
+				Op: pb.MutationOp_DELETE, Type: "like", SrcId: fmt.Sprint("did:", user),
+				DstId: strconv.Itoa(1 + r.rng.Intn(5)),
+			}
 			key := sinktest.EdgeKey{Src: "user:" + m.SrcId, Type: "like", Dst: "note:" + m.DstId}
 			if delete(r.want.Edges, key); r.rng.Intn(3) > 0 {
-				m.Op, m.Time, m.Properties = pb.MutationOp_UPSERT, 1+r.rng.Int63n(1000), map[string]string{"p": strconv.Itoa(r.rng.Int())}
+				m.Op = pb.MutationOp_UPSERT
+				m.Time = 1 + r.rng.Int63n(1000)
+				m.Properties = map[string]string{"p": strconv.Itoa(r.rng.Int())}
 				r.want.Edges[key] = sinktest.Edge{Time: m.Time, Properties: m.Properties}
 			}
 			ms = append(ms, m)
@@ -64,16 +69,20 @@ func (r *kafkaRun) write() {
 			return err
 		})
 		id := uint64(1 + r.rng.Intn(5))
-		r.increment(fmt.Sprintf("note:%d views", id), &pb.Increment{Counter: &pb.CounterRef{Vertex: note(id), Metric: "views"}, Delta: 2})
+		r.increment(fmt.Sprintf("note:%d views", id),
+			&pb.Increment{Counter: &pb.CounterRef{Vertex: note(id), Metric: "views"}, Delta: 2})
 	}
-	r.increment("expiring", &pb.Increment{Counter: &pb.CounterRef{Key: "expiring"}, Delta: 1, ExpireAt: time.Now().Add(24 * time.Hour).UnixMicro()})
+	r.increment("expiring", &pb.Increment{
+		Counter: &pb.CounterRef{Key: "expiring"}, Delta: 1, ExpireAt: time.Now().Add(24 * time.Hour).UnixMicro(),
+	})
 }
 
 func (r *kafkaRun) increment(name string, in *pb.Increment) {
 	r.writes++
 	r.want.Counters[name] += in.Delta
 	r.retry(func(ctx context.Context) error {
-		_, err := r.gateway.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: in, RequestId: fmt.Sprint("write-", r.writes)})
+		_, err := r.gateway.counters.IncrBy(ctx,
+			&pb.IncrByRequest{Increment: in, RequestId: fmt.Sprint("write-", r.writes)})
 		return err
 	})
 }
@@ -126,7 +135,8 @@ func TestKafkaSinkInCluster(t *testing.T) {
 	testenv.Integration(t)
 	cli := testenv.Binary(t, "liana")
 	broker := sinktest.StartBroker(t)
-	tc := startCluster(t, 3, "--config", testenv.WriteFile(t, "sink.yaml", broker.Config()), "--schema", testenv.WriteFile(t, "schema.yaml", kafkaSchema))
+	tc := startCluster(t, 3, "--config", testenv.WriteFile(t, "sink.yaml", broker.Config()), "--schema",
+		testenv.WriteFile(t, "schema.yaml", kafkaSchema))
 	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
 	r := &kafkaRun{t: t, gateway: gateway, cli: cli, rng: rand.New(rand.NewSource(1)), want: sinktest.NewData()}
 	r.waitForStates("publishing", 4)
@@ -184,7 +194,8 @@ func TestKafkaSinkIsReadableByKcat(t *testing.T) {
 	}
 	want := broker.Replay(t, func(c *sinktest.Copy) error { return wantLikes(c, 20) }).Data
 	run := func(stdin string, args ...string) string {
-		cmd := exec.CommandContext(testCtx(t), kcat, append([]string{"-q", "-b", strings.Join(broker.Addrs, ","), "-t", broker.Topic}, args...)...)
+		cmd := exec.CommandContext(testCtx(t), kcat,
+			append([]string{"-q", "-b", strings.Join(broker.Addrs, ","), "-t", broker.Topic}, args...)...)
 		cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), t.Output()
 		out, err := cmd.Output()
 		if err != nil {
@@ -232,8 +243,12 @@ func TestKafkaSinkWithTLSAndSASL(t *testing.T) {
 	start := func(t *testing.T, mechanism, secret string) (*sinktest.Broker, *daemon) {
 		broker := sinktest.StartFake(t, kfake.TLS(serverTLS), kfake.EnableSASL(),
 			kfake.Superuser(mechanism, "liana", password), kfake.Superuser("PLAIN", "reader", password))
-		broker.ClientOptions = []kgo.Opt{kgo.DialTLSConfig(ca.clientConfig("client")), kgo.SASL(plain.Auth{User: "reader", Pass: password}.AsMechanism())}
-		config := broker.Config() + fmt.Sprintf("    tls: {enabled: true, ca: %q, cert: %q, key: %q}\n    sasl: {mechanism: %s, username: liana}\n",
+		broker.ClientOptions = []kgo.Opt{
+			kgo.DialTLSConfig(ca.clientConfig("client")),
+			kgo.SASL(plain.Auth{User: "reader", Pass: password}.AsMechanism()),
+		}
+		config := broker.Config() + fmt.Sprintf(
+			"    tls: {enabled: true, ca: %q, cert: %q, key: %q}\n    sasl: {mechanism: %s, username: liana}\n",
 			ca.file("ca.pem"), ca.file("client.pem"), ca.file("client.key"), mechanism)
 		args := startArgs(t.TempDir(), "--shards", "1", "--config", testenv.WriteFile(t, "sink.yaml", config))
 		d := launchWith(t, []string{"LIANA_KAFKA_PASSWORD=" + secret}, args...).daemon()
@@ -253,7 +268,8 @@ func TestKafkaSinkWithTLSAndSASL(t *testing.T) {
 		var status *pb.GetSinkStatusResponse
 		waitFor(t, "the sink reports the failure", func() bool {
 			status, _ = pb.NewSinkClient(d.conn).GetSinkStatus(testCtx(t), &pb.GetSinkStatusRequest{})
-			return slices.ContainsFunc(status.GetShards(), func(s *pb.SinkShardStatus) bool { return s.GetState() == "retrying" })
+			return slices.ContainsFunc(status.GetShards(),
+				func(s *pb.SinkShardStatus) bool { return s.GetState() == "retrying" })
 		})
 		if text := status.String() + d.stderr.String(); strings.Contains(text, wrong) {
 			t.Errorf("the password is visible: %s", text)
@@ -263,7 +279,8 @@ func TestKafkaSinkWithTLSAndSASL(t *testing.T) {
 
 func TestSinkCallsFailWithoutSink(t *testing.T) {
 	d := startDaemon(t, t.TempDir())
-	if _, err := pb.NewSinkClient(d.conn).ResumeSink(testCtx(t), &pb.ResumeSinkRequest{}); reason(err) != "SINK_DISABLED" {
+	_, err := pb.NewSinkClient(d.conn).ResumeSink(testCtx(t), &pb.ResumeSinkRequest{})
+	if reason(err) != "SINK_DISABLED" {
 		t.Errorf("got %v, want SINK_DISABLED", err)
 	}
 }

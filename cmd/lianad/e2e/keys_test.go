@@ -43,7 +43,8 @@ func (d *daemon) authCode(secret string) codes.Code {
 func (tc *testCluster) waitForAuthCode(secret string, want codes.Code) {
 	tc.t.Helper()
 	for i := range tc.nodes {
-		for deadline := time.Now().Add(2 * time.Minute); tc.node(i).authCode(secret) != want; time.Sleep(10 * time.Millisecond) {
+		for deadline := time.Now().Add(2 * time.Minute); tc.node(i).
+			authCode(secret) != want; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				tc.t.Fatalf("node %d: got %v, want %v", i, tc.node(i).authCode(secret), want)
 			}
@@ -79,10 +80,12 @@ func TestAPIKeysApplyOnEveryNode(t *testing.T) {
 		t.Errorf("new key on the node that created it: got %v, want OK", got)
 	}
 	tc.waitForAuthCode(reader.GetSecret(), codes.OK)
-	if _, err := create(withKey(testCtx(t), reader.GetSecret()), "mine", "admin"); status.Code(err) != codes.PermissionDenied {
+	_, err = create(withKey(testCtx(t), reader.GetSecret()), "mine", "admin")
+	if status.Code(err) != codes.PermissionDenied {
 		t.Errorf("CreateKey with a read-only key: got %v, want PermissionDenied", err)
 	}
-	if _, err := keys.RevokeKey(ops, &pb.RevokeKeyRequest{Id: admin.GetKey().GetId()}); status.Code(err) != codes.InvalidArgument {
+	_, err = keys.RevokeKey(ops, &pb.RevokeKeyRequest{Id: admin.GetKey().GetId()})
+	if status.Code(err) != codes.InvalidArgument {
 		t.Errorf("revoking the last admin key: got %v, want InvalidArgument", err)
 	}
 	if _, err := keys.RevokeKey(ops, &pb.RevokeKeyRequest{Id: reader.GetKey().GetId()}); err != nil {
@@ -95,7 +98,8 @@ func TestAPIKeysApplyOnEveryNode(t *testing.T) {
 		t.Errorf("anonymous request after a restart: got %v, want Unauthenticated", got)
 	}
 	tc.waitForAuthCode(admin.GetSecret(), codes.OK)
-	if list, err := keys.ListKeys(ops, &pb.ListKeysRequest{}); err != nil || len(list.GetKeys()) != 1 || list.GetKeys()[0].GetName() != "ops" {
+	list, err := keys.ListKeys(ops, &pb.ListKeysRequest{})
+	if err != nil || len(list.GetKeys()) != 1 || list.GetKeys()[0].GetName() != "ops" {
 		t.Errorf("%v, %v", list, err)
 	}
 }
@@ -114,7 +118,8 @@ func TestKeyWithAClientGeneratedSecret(t *testing.T) {
 		{key.ID, key.Hash, codes.OK},
 		{key.ID, make([]byte, len(key.Hash)), codes.InvalidArgument},
 	} {
-		created, err := d.auth().CreateKey(withKey(testCtx(t), secret), &pb.CreateKeyRequest{Name: "ops", Role: "admin", Id: step.id, SecretSha256: step.hash})
+		created, err := d.auth().CreateKey(withKey(testCtx(t), secret),
+			&pb.CreateKeyRequest{Name: "ops", Role: "admin", Id: step.id, SecretSha256: step.hash})
 		if status.Code(err) != step.want || created.GetSecret() != "" {
 			t.Fatalf("%+v: %v, %v", step, created, err)
 		}

@@ -81,8 +81,10 @@ func toggleEdge(ctx context.Context, d *daemon, e *pb.Edge, add bool) (changed b
 // retryable reports whether docs/api.md allows retrying an edge write after err.
 func retryable(err error) bool {
 	reason, _ := reasonOf(err)
-	return nothingChanged(err) || slices.Contains([]string{"OUTCOME_UNKNOWN", "INVERSE_PENDING", "CONNECTION_LOST"}, reason) ||
-		reason == "" && slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled}, status.Code(err))
+	return nothingChanged(err) ||
+		slices.Contains([]string{"OUTCOME_UNKNOWN", "INVERSE_PENDING", "CONNECTION_LOST"}, reason) ||
+		reason == "" &&
+			slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled}, status.Code(err))
 }
 
 // The leader of the destination shard is repeatedly killed, paused or replaced during edge writes.
@@ -154,9 +156,11 @@ func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
 			out := uint64(0)
 			for n := range uint64(toggledEdges) {
 				e := s.edge(n)
-				r, err := retryRead(tc.node(i), tc.node(i).graph.HasEdge, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable})
+				r, err := retryRead(tc.node(i), tc.node(i).graph.HasEdge,
+					&pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable})
 				if err != nil || r.GetExists() != s.present[n] {
-					tc.t.Errorf("node %d: edge %d of writer %d: got %v, %v; want %v", i, n, s.id, r.GetExists(), err, s.present[n])
+					tc.t.Errorf("node %d: edge %d of writer %d: got %v, %v; want %v",
+						i, n, s.id, r.GetExists(), err, s.present[n])
 				}
 				if s.present[n] {
 					in[n]++
@@ -199,7 +203,8 @@ func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 			t.Fatal(err)
 		}
 		// A call whose request is never sent lasts until the port closes its connections.
-		stream, err := c.NewStream(testCtx(t), &grpc.StreamDesc{ClientStreams: true}, peerv1.Cluster_GetReplicas_FullMethodName)
+		stream, err := c.NewStream(testCtx(t), &grpc.StreamDesc{ClientStreams: true},
+			peerv1.Cluster_GetReplicas_FullMethodName)
 		if err != nil {
 			t.Fatal(err)
 		}

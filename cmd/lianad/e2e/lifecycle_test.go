@@ -21,17 +21,21 @@ import (
 func TestDataAndTokensSurviveRestart(t *testing.T) {
 	dir, ctx := filepath.Join(t.TempDir(), "data"), testCtx(t)
 	d := startDaemon(t, dir)
-	if d.info["data-dir"] != dir || d.info["shards"] != "4" || !strings.HasPrefix(d.info["resp"], "127.0.0.1:") || !strings.HasPrefix(d.info["peer"], "127.0.0.1:") || d.info["pid"] != pidText(d.process) {
+	if d.info["data-dir"] != dir || d.info["shards"] != "4" || !strings.HasPrefix(d.info["resp"], "127.0.0.1:") ||
+		!strings.HasPrefix(d.info["peer"], "127.0.0.1:") || d.info["pid"] != pidText(d.process) {
 		t.Errorf("unexpected startup line: %v", d.info)
 	}
 	for i := range uint64(20) {
 		d.addLike(i+1, 7)
 	}
-	incr, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 3}})
+	incr, err := d.counters.IncrBy(ctx,
+		&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 3}})
 	if err != nil || incr.Value != 3 {
 		t.Fatalf("incr: %v, %v", incr, err)
 	}
-	page, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, PageSize: 15})
+	page, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{
+		Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, PageSize: 15,
+	})
 	if err != nil || len(page.Edges) != 15 {
 		t.Fatalf("page: %v, %v", page, err)
 	}
@@ -39,7 +43,9 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, want := range map[string]string{"/healthz": "ok", "/readyz": `"ready":true`, "/metrics": `liana_store_disk_bytes{store="log"}`} {
+	for path, want := range map[string]string{
+		"/healthz": "ok", "/readyz": `"ready":true`, "/metrics": `liana_store_disk_bytes{store="log"}`,
+	} {
 		if body := d.get(path); !strings.Contains(body, want) {
 			t.Errorf("%s: %.300s", path, body)
 		}
@@ -60,7 +66,8 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 		t.Errorf("second page: %v, %v", rest, err)
 	}
 	status2, err := d.admin.GetStatus(ctx, &pb.GetStatusRequest{})
-	if err != nil || status2.ClusterId != status1.ClusterId || status2.NodeId != status1.NodeId || status1.NodeId == "" {
+	if err != nil || status2.ClusterId != status1.ClusterId || status2.NodeId != status1.NodeId ||
+		status1.NodeId == "" {
 		t.Errorf("the identity changed from %v to %v: %v", status1, status2, err)
 	}
 	d.signal(syscall.SIGINT)
@@ -173,7 +180,8 @@ edges:
 	if err != nil || strings.Contains(got.Yaml, "favorite") || !strings.Contains(got.Yaml, "like") {
 		t.Errorf("schema: %v, %v", got, err)
 	}
-	limited := strings.NewReplacer("to: note", "to: note, max_out_degree: 1", "views,", "views, min: 0,").Replace(schema)
+	limited := strings.NewReplacer("to: note", "to: note, max_out_degree: 1", "views,",
+		"views, min: 0,").Replace(schema)
 	if _, err := d.admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: limited}); err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +193,8 @@ edges:
 	for file, difference := range map[string]string{good: "max_out_degree 1 -> unset", added: "add edge type follow"} {
 		d = startDaemon(t, dir, "--schema", file)
 		waitFor(t, "a warning about the file", func() bool {
-			return strings.Contains(d.stderr.String(), difference) && strings.Contains(d.stderr.String(), "liana schema put")
+			return strings.Contains(d.stderr.String(), difference) &&
+				strings.Contains(d.stderr.String(), "liana schema put")
 		})
 		if got := d.schema().GetYaml(); got != want {
 			t.Errorf("the restart changed the schema to\n%s\nwant\n%s", got, want)
@@ -204,7 +213,9 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := idle.Send(&pb.StreamMutationsRequest{Sequence: 1, Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "1"}}}); err != nil {
+	if err := idle.Send(&pb.StreamMutationsRequest{
+		Sequence: 1, Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "1"}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := idle.Recv(); err != nil {
@@ -247,7 +258,9 @@ func TestSecondSignalForcesExit(t *testing.T) {
 	tc.stallAndWait(0)
 	var write sync.WaitGroup
 	write.Go(func() { _, _ = d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)}) })
-	waitFor(t, "a write is blocked on the disk", func() bool { return strings.Contains(d.get("/metrics"), "\nliana_grpc_calls_in_flight 1\n") })
+	waitFor(t, "a write is blocked on the disk", func() bool {
+		return strings.Contains(d.get("/metrics"), "\nliana_grpc_calls_in_flight 1\n")
+	})
 	d.signal(syscall.SIGTERM)
 	if _, err := idle.Recv(); reason(err) != "STOPPING" {
 		t.Errorf("idle stream: got %v, want STOPPING", err)
@@ -290,7 +303,9 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 	if status.Code(err) != codes.ResourceExhausted || reason(err) != "DISK_FULL" {
 		t.Errorf("add: %v", err)
 	}
-	_, err = d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}})
+	_, err = d.counters.IncrBy(ctx, &pb.IncrByRequest{
+		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
+	})
 	if status.Code(err) != codes.ResourceExhausted || reason(err) != "DISK_FULL" {
 		t.Errorf("increment: %v", err)
 	}

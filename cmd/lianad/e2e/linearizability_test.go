@@ -129,7 +129,9 @@ func (h *history) record(client int, in opInput, d *daemon) {
 	case err != nil:
 		out, end = opOutput{unknown: true}, math.MaxInt64
 	}
-	h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: in, Call: start.UnixNano(), Output: out, Return: end})
+	h.ops = append(h.ops, porcupine.Operation{
+		ClientId: client, Input: in, Call: start.UnixNano(), Output: out, Return: end,
+	})
 }
 
 func (in opInput) call(d *daemon, opt grpc.CallOption) (opOutput, error) {
@@ -144,10 +146,13 @@ func (in opInput) call(d *daemon, opt grpc.CallOption) (opOutput, error) {
 	e, linearizable := like(1000+id, 7*id+1), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	switch in.kind {
 	case opIncr:
-		r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: in.key}, Delta: 1}}, opt)
+		r, err := d.counters.IncrBy(ctx,
+			&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: in.key}, Delta: 1}}, opt)
 		return opOutput{value: r.GetValue()}, err
 	case opGet:
-		r, err := d.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: in.key}, Consistency: linearizable}, opt)
+		r, err := d.counters.Get(ctx, &pb.GetCounterRequest{
+			Counter: &pb.CounterRef{Key: in.key}, Consistency: linearizable,
+		}, opt)
 		if err != nil || len(r.GetCounters()) == 0 {
 			return opOutput{}, err
 		}
@@ -159,7 +164,9 @@ func (in opInput) call(d *daemon, opt grpc.CallOption) (opOutput, error) {
 		r, err := d.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst}, opt)
 		return opOutput{flag: r.GetChanged()}, err
 	}
-	r, err := d.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable}, opt)
+	r, err := d.graph.HasEdge(ctx, &pb.HasEdgeRequest{
+		Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable,
+	}, opt)
 	return opOutput{flag: r.GetExists()}, err
 }
 
@@ -225,7 +232,8 @@ func (l *sequenceWriter) run(t *testing.T, tc *testCluster, rng *rand.Rand, stop
 		n := l.done.Load() + 1
 		retryOnAnyNode(t, tc, rng, func(ctx context.Context, d *daemon) error {
 			r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
-				Increment: &pb.Increment{Counter: l.counter(), Delta: 1}, RequestId: fmt.Sprintf("writer-%d-%d", l.id, n),
+				Increment: &pb.Increment{Counter: l.counter(), Delta: 1},
+				RequestId: fmt.Sprintf("writer-%d-%d", l.id, n),
 			})
 			if err == nil && r.GetValue() != int64(n) {
 				t.Errorf("writer %d: increment %d returned %d", l.id, n, r.GetValue())
@@ -261,7 +269,9 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 		if len(srcs) == 0 {
 			continue
 		}
-		has, err := retryRead(d, d.graph.HasEdges, &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts), Consistency: linearizable})
+		has, err := retryRead(d, d.graph.HasEdges, &pb.HasEdgesRequest{
+			Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts), Consistency: linearizable,
+		})
 		if err != nil {
 			tc.t.Fatal(err)
 		}

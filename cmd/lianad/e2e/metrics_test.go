@@ -32,7 +32,8 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 		return strings.Contains(text, "liana_change_log_oldest") && strings.Contains(text, "liana_sink_lag")
 	})
 	text := d.get("/metrics")
-	if want := fmt.Sprintf("liana_certificate_expiry_timestamp_seconds{file=%q} %g\n", ca.file("ca.pem"), float64(ca.cert.NotAfter.Unix())); !strings.Contains(text, want) {
+	if want := fmt.Sprintf("liana_certificate_expiry_timestamp_seconds{file=%q} %g\n",
+		ca.file("ca.pem"), float64(ca.cert.NotAfter.Unix())); !strings.Contains(text, want) {
 		t.Errorf("the metrics lack %s", want)
 	}
 	exported := map[string]string{} // metric type by name
@@ -60,14 +61,16 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"", "jobs", "caches", "heat", "explore?vertex=note:7&list=like:in"} {
-		if page := d.get("/console/" + path); !strings.Contains(page, "</html>") || strings.Contains(page, `class="problem"`) {
+		page := d.get("/console/" + path)
+		if !strings.Contains(page, "</html>") || strings.Contains(page, `class="problem"`) {
 			t.Errorf("/console/%s: %s", path, page)
 		}
 	}
 	if page := d.get("/console/explore?vertex=note:7&list=like:in"); !strings.Contains(page, "user:1<") {
 		t.Errorf("the explorer does not show the edge: %s", page)
 	}
-	shape, err := d.activity.GetListShape(testCtx(t), &pb.GetListShapeRequest{Vertex: note(7), Type: "like", Direction: pb.Direction_IN})
+	shape, err := d.activity.GetListShape(testCtx(t),
+		&pb.GetListShapeRequest{Vertex: note(7), Type: "like", Direction: pb.Direction_IN})
 	if err != nil || shape.GetCount() != 1 || shape.GetPages() != 1 {
 		t.Errorf("shape: %v, %v", shape, err)
 	}
@@ -80,7 +83,8 @@ func compareWithDocument(t *testing.T, exported map[string]string) {
 		t.Fatal(err)
 	}
 	rows := map[string]string{}
-	for _, m := range regexp.MustCompile("(?m)^\\| `(liana_\\w+)` \\| (\\w+) \\|").FindAllStringSubmatch(string(doc), -1) {
+	for _, m := range regexp.MustCompile("(?m)^\\| `(liana_\\w+)` \\| (\\w+) \\|").FindAllStringSubmatch(string(doc),
+		-1) {
 		rows[m[1]] = m[2]
 	}
 	for name, kind := range exported {
@@ -135,7 +139,8 @@ func alertQueries(t *testing.T) (queries []string) {
 		t.Fatalf("docs/alerts.yml: %d groups, %v", len(file.Groups), err)
 	}
 	for _, r := range file.Groups[0].Rules {
-		if r.Alert == "" || r.Expr == "" || r.Labels["severity"] == "" || r.Annotations.Summary == "" || r.Annotations.Description == "" {
+		if r.Alert == "" || r.Expr == "" || r.Labels["severity"] == "" || r.Annotations.Summary == "" ||
+			r.Annotations.Description == "" {
 			t.Errorf("docs/alerts.yml: incomplete: %+v", r)
 		}
 		queries = append(queries, r.Expr)

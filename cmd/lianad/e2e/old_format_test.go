@@ -22,7 +22,8 @@ func TestOlderDataDirectoryIsRejectedUntouched(t *testing.T) {
 		{"recover", "log", "--yes", "--data-dir", dir},
 	} {
 		code, _, stderr := runInProcess(args...)
-		if code != exitFailed || !strings.Contains(stderr, "older version of Liana") || !strings.Contains(stderr, "liana export") {
+		if code != exitFailed || !strings.Contains(stderr, "older version of Liana") ||
+			!strings.Contains(stderr, "liana export") {
 			t.Errorf("%v: got exit code %d and %q, want a format error with a remedy", args, code, stderr)
 		}
 		entries, _ := os.ReadDir(dir)

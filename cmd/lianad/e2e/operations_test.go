@@ -74,11 +74,16 @@ func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	}
 	lost := tc.id(2)
 	tc.nodes[2].destroy()
-	tc.await("a warning about the unreachable node", func(a *pb.GetClusterResponse) bool { return hasWarning(a, "without a spare node") })
+	tc.await("a warning about the unreachable node",
+		func(a *pb.GetClusterResponse) bool { return hasWarning(a, "without a spare node") })
 	fourth := tc.join().daemon()
 	start := time.Now()
-	tc.await("the node is declared dead", func(a *pb.GetClusterResponse) bool { return hasWarning(a, lost+" is considered dead") })
-	tc.await("the node's replicas are rebuilt", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, lost) && isStable(a) })
+	tc.await("the node is declared dead", func(a *pb.GetClusterResponse) bool {
+		return hasWarning(a, lost+" is considered dead")
+	})
+	tc.await("the node's replicas are rebuilt", func(a *pb.GetClusterResponse) bool {
+		return hasNoReplicas(a, lost) && isStable(a)
+	})
 	t.Logf("the replicas were rebuilt %v after the spare node joined", time.Since(start))
 	// The dead node is still in the cluster map, but must not count as a destination for replicas.
 	_, err := tc.node(0).cluster.DrainNode(testCtx(t), &pb.DrainNodeRequest{Node: tc.id(1)})
@@ -232,7 +237,8 @@ func (l *writeLoad) stopAndVerify() {
 	total := int64(0)
 	for c := range uint64(loadClients) {
 		got, err := l.cluster.node(0).counters.Get(testCtx(t), &pb.GetCounterRequest{
-			Counter: &pb.CounterRef{Key: fmt.Sprint("load ", c)}, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
+			Counter:     &pb.CounterRef{Key: fmt.Sprint("load ", c)},
+			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -273,7 +279,9 @@ func TestRollingUpgradeUnderLoad(t *testing.T) {
 			t.Errorf("level %d with %d of 3 nodes upgraded", a.GetLevel(), i+1)
 		}
 	}
-	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == catalog.CurrentLevel+1 })
+	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool {
+		return a.GetLevel() == catalog.CurrentLevel+1
+	})
 	l.stopAndVerify()
 
 	// The older binary can no longer join or restart.
@@ -408,7 +416,8 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	}
 	for _, p := range left {
 		output := run(append([]string{"apply", "--yes", "--data-dir", p.dir}, reports...)...)
-		if strings.Contains(output, "catalog: ") || !strings.Contains(output, "remove-node "+ids[0]) || !strings.Contains(output, "remove-node "+ids[1]) {
+		if strings.Contains(output, "catalog: ") || !strings.Contains(output, "remove-node "+ids[0]) ||
+			!strings.Contains(output, "remove-node "+ids[1]) {
 			t.Errorf("unexpected output:\n%s", output)
 		}
 	}
@@ -444,7 +453,8 @@ func (tc *testCluster) findShardOnlyMajority() []int {
 	both := func(x, y string) (shard, catalog bool) {
 		for _, s := range a.GetShards() {
 			on := func(node string) bool {
-				return slices.ContainsFunc(s.GetReplicas(), func(r *pb.ClusterReplica) bool { return r.GetNode() == node })
+				return slices.ContainsFunc(s.GetReplicas(),
+					func(r *pb.ClusterReplica) bool { return r.GetNode() == node })
 			}
 			if on(x) && on(y) {
 				shard, catalog = shard || !s.GetCatalog(), catalog || s.GetCatalog()
@@ -471,7 +481,8 @@ func (tc *testCluster) waitForBalance() {
 	tc.t.Helper()
 	tc.await("no replica move remains", func(a *pb.GetClusterResponse) bool {
 		// The plan omits moves to unreachable nodes.
-		if !isStable(a) || slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return !n.GetReachable() }) {
+		if !isStable(a) ||
+			slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return !n.GetReachable() }) {
 			return false
 		}
 		stream, err := tc.node(0).cluster.Rebalance(testCtx(tc.t), &pb.RebalanceRequest{DryRun: true})

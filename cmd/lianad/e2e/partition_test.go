@@ -40,14 +40,24 @@ func partitionCases(nodes, x, y int) []partitionCase {
 	}
 	return []partitionCase{
 		{name: "port drops all packets", rules: []firewallRule{in(port + " drop")}, broken: toX, short: true},
-		{name: "port drops new connections", rules: []firewallRule{in(port + " ct state new drop")}, broken: toX, restart: true},
+		{
+			name: "port drops new connections", rules: []firewallRule{in(port + " ct state new drop")},
+			broken: toX, restart: true,
+		},
 		{name: "port resets connections", rules: []firewallRule{in(port + " reject with tcp reset")}, broken: toX},
 		{name: "no packets to other ports", rules: []firewallRule{out(port + " drop")}, broken: fromX},
-		{name: "no new outgoing connections", rules: []firewallRule{out(port + " ct state new drop")}, broken: fromX, restart: true},
-		{name: "link drops all packets", rules: []firewallRule{in(fromY + "drop"), out(toY + "drop")}, broken: between, short: true},
+		{
+			name: "no new outgoing connections", rules: []firewallRule{out(port + " ct state new drop")},
+			broken: fromX, restart: true,
+		},
+		{
+			name: "link drops all packets", rules: []firewallRule{in(fromY + "drop"), out(toY + "drop")},
+			broken: between, short: true,
+		},
 		{name: "link drops one direction", rules: []firewallRule{in(fromY + "drop")}, broken: between},
 		{
-			name: "link drops new connections", rules: []firewallRule{in(fromY + "ct state new drop"), out(toY + "ct state new drop")},
+			name:   "link drops new connections",
+			rules:  []firewallRule{in(fromY + "ct state new drop"), out(toY + "ct state new drop")},
 			broken: between, restart: true,
 		},
 		{name: "packet loss", rules: loss},
@@ -103,7 +113,9 @@ func (nc netnsCluster) testIsolation(t *testing.T) {
 	defer nc.setFirewall(t)
 	rest := netnsCluster{&testCluster{t: nc.t, nodes: nc.nodes[:last]}}
 	rest.awaitRecovery(t, "of the other nodes")
-	waitFor(t, "only the isolated node is not ready", func() bool { return nc.readyNodes(t) == last && rest.readyNodes(t) == last })
+	waitFor(t, "only the isolated node is not ready", func() bool {
+		return nc.readyNodes(t) == last && rest.readyNodes(t) == last
+	})
 }
 
 // awaitBalanced waits until all nodes report a healthy cluster in which every storage node leads a shard.
@@ -115,12 +127,15 @@ func (nc netnsCluster) awaitBalanced(t *testing.T) (catalogLeader int) {
 			a, _ := nc.node(i).cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
 			for _, s := range a.GetShards() {
 				if s.GetCatalog() {
-					catalogLeader = slices.IndexFunc(nc.nodes, func(p *clusterNode) bool { return nodeAt(a, p.peer).GetId() == s.GetLeader() })
+					catalogLeader = slices.IndexFunc(nc.nodes, func(p *clusterNode) bool {
+						return nodeAt(a, p.peer).GetId() == s.GetLeader()
+					})
 				}
 			}
-			return isStable(a) && a.GetHealth().GetState() == "healthy" && !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool {
-				return slices.Contains(n.GetRoles(), "storage") && n.GetLeaders() == 0
-			})
+			return isStable(a) && a.GetHealth().GetState() == "healthy" &&
+				!slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool {
+					return slices.Contains(n.GetRoles(), "storage") && n.GetLeaders() == 0
+				})
 		})
 	}
 	return catalogLeader
@@ -132,7 +147,8 @@ func (nc netnsCluster) runPartitionCase(t *testing.T, c partitionCase, x int) {
 	nc.awaitRecovery(t, "after the fault")
 	if c.broken != nil {
 		for i := range nc.nodes {
-			waitFor(t, "the status names exactly the broken links", func() bool { return nc.reportsBrokenLinks(t, i, c.broken) })
+			waitFor(t, "the status names exactly the broken links",
+				func() bool { return nc.reportsBrokenLinks(t, i, c.broken) })
 		}
 	}
 	if c.restart { // Until now, the connections from before the fault have kept working.
@@ -208,8 +224,10 @@ func (nc netnsCluster) awaitRecovery(t *testing.T, when string) {
 			lastTrouble = time.Now()
 		}
 		stable := slices.MinFunc(lastSuccess, time.Time.Compare).Sub(lastTrouble) > period
-		summary := fmt.Sprintf("longest outage of a node %.1fs, last election at %.1fs, stable from %.1fs, at least %d of %d nodes ready",
-			longestOutage.Seconds(), lastElection.Sub(start).Seconds(), lastTrouble.Sub(start).Seconds(), fewestReady, len(nc.nodes))
+		summary := fmt.Sprintf("longest outage of a node %.1fs, last election at %.1fs, stable from %.1fs, "+
+			"at least %d of %d nodes ready",
+			longestOutage.Seconds(), lastElection.Sub(start).Seconds(), lastTrouble.Sub(start).Seconds(),
+			fewestReady, len(nc.nodes))
 		err := lastErr
 		mu.Unlock()
 		if stable {
@@ -228,7 +246,8 @@ func useAllShards(ctx context.Context, t *testing.T, d *daemon, node int) error 
 	first := uint64(time.Now().UnixMicro())*10_000 + uint64(node)*1000
 	req := &pb.MutateEdgesRequest{Wait: pb.Wait_BOTH}
 	for id := first; id < first+100; id++ {
-		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(id), DstId: pb.FormatID(id + 100)})
+		req.Mutations = append(req.Mutations,
+			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(id), DstId: pb.FormatID(id + 100)})
 	}
 	resp, err := d.graph.MutateEdges(ctx, req)
 	if err != nil {
@@ -239,7 +258,9 @@ func useAllShards(ctx context.Context, t *testing.T, d *daemon, node int) error 
 	}
 	for i := range uint64(6) {
 		level := []*pb.Consistency{{Token: resp.GetToken()}, {Level: pb.ReadLevel_LINEARIZABLE}}[i%2]
-		count, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(first + 100 + i), Type: "like", Direction: pb.Direction_IN, Consistency: level})
+		count, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{
+			Vertex: note(first + 100 + i), Type: "like", Direction: pb.Direction_IN, Consistency: level,
+		})
 		if err != nil {
 			return err
 		}

@@ -109,12 +109,14 @@ type grpcAPI struct {
 }
 
 func (g grpcAPI) incr(ref counterName, delta int64) (int64, string, error) {
-	resp, err := g.d.counters.IncrBy(testCtx(g.t), &pb.IncrByRequest{Increment: &pb.Increment{Counter: ref.ref(), Delta: delta}})
+	resp, err := g.d.counters.IncrBy(testCtx(g.t),
+		&pb.IncrByRequest{Increment: &pb.Increment{Counter: ref.ref(), Delta: delta}})
 	return resp.GetValue(), resp.GetToken(), mapOverflow(err)
 }
 
 func (g grpcAPI) get(ref counterName, token string) (int64, bool, error) {
-	resp, err := g.d.counters.BatchGet(testCtx(g.t), &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{ref.ref()}, Consistency: consistencyFor(token)})
+	resp, err := g.d.counters.BatchGet(testCtx(g.t),
+		&pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{ref.ref()}, Consistency: consistencyFor(token)})
 	if err != nil {
 		return 0, false, err
 	}
@@ -137,19 +139,23 @@ func (g grpcAPI) deleteEdge(e *pb.Edge) (bool, string, error) {
 }
 
 func (g grpcAPI) hasEdge(e *pb.Edge, token string) (bool, error) {
-	resp, err := g.d.graph.HasEdge(testCtx(g.t), &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: consistencyFor(token)})
+	resp, err := g.d.graph.HasEdge(testCtx(g.t),
+		&pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: consistencyFor(token)})
 	return resp.GetExists(), err
 }
 
 func (g grpcAPI) count(edge string, note uint64, token string) (uint64, error) {
 	resp, err := g.d.graph.CountEdges(testCtx(g.t), &pb.CountEdgesRequest{
-		Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: edge, Direction: pb.Direction_IN, Consistency: consistencyFor(token)})
+		Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: edge, Direction: pb.Direction_IN,
+		Consistency: consistencyFor(token)})
 	return resp.GetCount(), err
 }
 
 func (g grpcAPI) list(edge string, note uint64, token string) ([]*pb.Edge, error) {
-	req := &pb.ListEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: edge, Direction: pb.Direction_IN,
-		Order: pb.Order_ID_ASCENDING, PageSize: 3, Consistency: consistencyFor(token)}
+	req := &pb.ListEdgesRequest{
+		Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: edge, Direction: pb.Direction_IN,
+		Order: pb.Order_ID_ASCENDING, PageSize: 3, Consistency: consistencyFor(token),
+	}
 	return readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
 		return g.d.graph.ListEdges(testCtx(g.t), req)
@@ -240,7 +246,8 @@ func consistencyQuery(token string) string {
 
 func (j jsonAPI) incr(ref counterName, delta int64) (int64, string, error) {
 	resp := &pb.IncrByResponse{}
-	err := j.do("POST", "/v1/counters:incr", &pb.IncrByRequest{Increment: &pb.Increment{Counter: ref.ref(), Delta: delta}}, resp)
+	err := j.do("POST", "/v1/counters:incr",
+		&pb.IncrByRequest{Increment: &pb.Increment{Counter: ref.ref(), Delta: delta}}, resp)
 	return resp.GetValue(), resp.GetToken(), mapOverflow(err)
 }
 
@@ -286,14 +293,17 @@ func (j jsonAPI) hasEdge(e *pb.Edge, token string) (bool, error) {
 
 func (j jsonAPI) count(edge string, note uint64, token string) (uint64, error) {
 	resp := &pb.CountEdgesResponse{}
-	err := j.do("GET", fmt.Sprintf("/v1/vertices/note/%d/edges/%s:count?direction=IN&%s", note, edge, consistencyQuery(token)), nil, resp)
+	err := j.do("GET", fmt.Sprintf("/v1/vertices/note/%d/edges/%s:count?direction=IN&%s",
+		note, edge, consistencyQuery(token)), nil, resp)
 	return resp.GetCount(), err
 }
 
 func (j jsonAPI) list(edge string, note uint64, token string) ([]*pb.Edge, error) {
 	return readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		resp := &pb.ListEdgesResponse{}
-		path := fmt.Sprintf("/v1/vertices/note/%d/edges/%s?direction=IN&order=ID_ASCENDING&page_size=3&page_token=%s&%s", note, edge, page, consistencyQuery(token))
+		path := fmt.Sprintf(
+			"/v1/vertices/note/%d/edges/%s?direction=IN&order=ID_ASCENDING&page_size=3&page_token=%s&%s",
+			note, edge, page, consistencyQuery(token))
 		return resp, j.do("GET", path, nil, resp)
 	})
 }

@@ -104,18 +104,21 @@ func countOf(edges map[edgeName]int64, kind string, note uint64) (n uint64) {
 func (v *protocolClient) step() error {
 	switch n := v.rnd.Intn(40); {
 	case n == 0:
-		return v.stepVertex(pick(v.rnd, []vertexOp{vertexDelete, vertexHide, vertexHide, vertexRestore}), vertexName{pick(v.rnd, []string{"user", "note"}), v.id()})
+		return v.stepVertex(pick(v.rnd, []vertexOp{vertexDelete, vertexHide, vertexHide, vertexRestore}),
+			vertexName{pick(v.rnd, []string{"user", "note"}), v.id()})
 	case n < 20:
 		return v.stepCounter(v.name(), pick(v.rnd, v.counters))
 	default:
-		return v.stepEdge(edgeName{pick(v.rnd, []string{"like", "like", "published"}), v.id(), v.id()}, pick(v.rnd, v.edges))
+		return v.stepEdge(edgeName{pick(v.rnd, []string{"like", "like", "published"}), v.id(), v.id()},
+			pick(v.rnd, v.edges))
 	}
 }
 
 // stepVertex starts a vertex job and waits for it to finish.
 func (v *protocolClient) stepVertex(op vertexOp, x vertexName) error {
 	job, err := pick(v.rnd, v.edges).job(op, x)
-	for start := time.Now(); err == nil && job.State != pb.VertexState_VERTEX_ACTIVE && job.State != pb.VertexState_VERTEX_HIDDEN; {
+	for start := time.Now(); err == nil && job.State != pb.VertexState_VERTEX_ACTIVE &&
+		job.State != pb.VertexState_VERTEX_HIDDEN; {
 		if time.Since(start) > time.Minute {
 			return fmt.Errorf("%s %v: the job did not finish: %v", op, x, job)
 		}
@@ -247,7 +250,8 @@ func (v *protocolClient) verifyAll() error {
 func (v *protocolClient) verifyLikesReceived(user uint64, want int64) error {
 	for _, api := range v.counters {
 		got, _, err := api.get(likesReceived(user), "")
-		for start := time.Now(); err == nil && got != want && time.Since(start) < time.Minute; got, _, err = api.get(likesReceived(user), "") {
+		for start := time.Now(); err == nil && got != want &&
+			time.Since(start) < time.Minute; got, _, err = api.get(likesReceived(user), "") {
 			time.Sleep(5 * time.Millisecond)
 		}
 		if err != nil || got != want {
@@ -268,7 +272,9 @@ func timesOf(edges []*pb.Edge) map[edgeName]int64 {
 // apply applies changes from a watch. A duplicate edge change is an error.
 func (k graphState) apply(m *pb.WatchResponse) error {
 	for _, c := range m.GetChanges() {
-		e := edgeName{c.GetEdge().GetType(), pb.IntID(c.GetEdge().GetSrc().GetId()), pb.IntID(c.GetEdge().GetDst().GetId())}
+		e := edgeName{
+			c.GetEdge().GetType(), pb.IntID(c.GetEdge().GetSrc().GetId()), pb.IntID(c.GetEdge().GetDst().GetId()),
+		}
 		_, present := k.edges[e]
 		switch kind := c.GetKind(); {
 		case kind == pb.ChangeKind_COUNTER_CHANGED:
@@ -294,7 +300,9 @@ func (k graphState) apply(m *pb.WatchResponse) error {
 var errCaughtUp = errors.New("caught up")
 
 // checkReplay verifies that applying all changes to an empty state produces want.
-func checkReplay(t *testing.T, api string, want graphState, replay func(context.Context, func(*pb.WatchResponse) error) error) {
+func checkReplay(
+	t *testing.T, api string, want graphState, replay func(context.Context, func(*pb.WatchResponse) error) error,
+) {
 	t.Helper()
 	k := newGraphState()
 	err := replay(testCtx(t), func(m *pb.WatchResponse) error {
@@ -318,7 +326,8 @@ func TestAllProtocolsMatchModel(t *testing.T) {
 		steps = 10_000
 	}
 	seed := seedOf(t, time.Now().UnixNano())
-	d := startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "jobs.yaml", "storage:\n  job_edges_per_second: 100000\n"))
+	d := startDaemon(t, t.TempDir(), "--config",
+		testenv.WriteFile(t, "jobs.yaml", "storage:\n  job_edges_per_second: 100000\n"))
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8}}
 	t.Cleanup(client.CloseIdleConnections)
 	overJSON, overGRPC := jsonAPI{"http://" + d.info["http"], client}, grpcAPI{t, d}
@@ -330,7 +339,8 @@ func TestAllProtocolsMatchModel(t *testing.T) {
 			number: uint64(i), rnd: rand.New(rand.NewSource(seed + int64(i))),
 			edges:    []edgeAPI{overGRPC, overJSON},
 			counters: []counterAPI{overGRPC, overJSON, respAPI{dialRESP(t, d.info["resp"])}},
-			all:      newGraphState(), hidden: map[vertexName]bool{}, touched: map[counterName]bool{}, tokens: map[string]string{},
+			all:      newGraphState(), hidden: map[vertexName]bool{}, touched: map[counterName]bool{},
+			tokens: map[string]string{},
 		}
 		clients = append(clients, v)
 		all.Go(func() error {

@@ -47,7 +47,9 @@ func (tr *trackedCounter) last(until time.Time) ackedValue {
 }
 
 func (tr *trackedCounter) incr(ctx context.Context, d *daemon) error {
-	r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: tr.key}, Delta: 1}})
+	r, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
+		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: tr.key}, Delta: 1},
+	})
 	if err != nil {
 		return err
 	}
@@ -110,7 +112,8 @@ func testReadsOnPartitionedNode(t *testing.T, tc *testCluster) {
 	write := func(d *daemon) {
 		t.Helper()
 		for _, tr := range counters {
-			retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, _ *daemon) error { return tr.incr(ctx, d) })
+			retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)),
+				func(ctx context.Context, _ *daemon) error { return tr.incr(ctx, d) })
 		}
 	}
 	const isolated = 1
@@ -134,7 +137,8 @@ func testReadsOnPartitionedNode(t *testing.T, tc *testCluster) {
 				retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, _ *daemon) error {
 					got, err := tr.read(ctx, tc.node(isolated), l.c)
 					if err == nil && got < l.minValue {
-						t.Errorf("healed (%s), %s, %s: got %d, want at least %d", how.name, tr.key, name, got, l.minValue)
+						t.Errorf("healed (%s), %s, %s: got %d, want at least %d",
+							how.name, tr.key, name, got, l.minValue)
 					}
 					return err
 				})
@@ -157,7 +161,8 @@ func (tc *testCluster) readPartitioned(isolated int, how string, counters []*tra
 					case err != nil:
 						rejected.Add(1)
 					case got < l.minValue:
-						tc.t.Errorf("partitioned (%s), %s, %s: got %d, want at least %d", how, tr.key, name, got, l.minValue)
+						tc.t.Errorf("partitioned (%s), %s, %s: got %d, want at least %d",
+							how, tr.key, name, got, l.minValue)
 					case name == "linearizable":
 						tc.t.Errorf("partitioned (%s), %s: a linearizable read succeeded without a quorum", how, tr.key)
 					}
@@ -180,7 +185,9 @@ func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 	for i := range 4 {
 		tr := &trackedCounter{key: fmt.Sprintf("faults %d", i)}
 		wg.Go(func() {
-			repeatUntilStopped(stop, func() { tc.withShortTimeout(func(ctx context.Context) { _ = tr.incr(ctx, tc.node(0)) }) })
+			repeatUntilStopped(stop, func() {
+				tc.withShortTimeout(func(ctx context.Context) { _ = tr.incr(ctx, tc.node(0)) })
+			})
 		})
 		for node := range tc.nodes {
 			wg.Go(func() {
@@ -196,7 +203,8 @@ func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 							served[name]++
 							mu.Unlock()
 							if got < l.minValue {
-								t.Errorf("node %d, %s, %s: got %d, want at least %d", node, tr.key, name, got, l.minValue)
+								t.Errorf("node %d, %s, %s: got %d, want at least %d",
+									node, tr.key, name, got, l.minValue)
 							}
 						})
 						break // Read at one random level; the start time is valid for one read only.
@@ -322,7 +330,8 @@ func testReadsOnPausedLeader(t *testing.T, tc *testCluster) {
 	write := func(d *daemon) {
 		t.Helper()
 		for _, tr := range counters {
-			retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, _ *daemon) error { return tr.incr(ctx, d) })
+			retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)),
+				func(ctx context.Context, _ *daemon) error { return tr.incr(ctx, d) })
 		}
 	}
 	for range 3 {

@@ -84,7 +84,10 @@ func newReadinessProbe(t *testing.T, p *process) *readinessProbe {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	return &readinessProbe{t: t, p: p, http: httpAddr, health: healthpb.NewHealthClient(conn), graph: pb.NewGraphClient(conn), states: map[string]int{}}
+	return &readinessProbe{
+		t: t, p: p, http: httpAddr, health: healthpb.NewHealthClient(conn), graph: pb.NewGraphClient(conn),
+		states: map[string]int{},
+	}
 }
 
 // poll checks health, readiness and one read, and returns the readiness.
@@ -172,7 +175,8 @@ func (l *readinessProbe) pollUntil(what string, wanted func(r readiness) bool) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	l.t.Logf("%s: %d reads served, %d rejected, %d probes not serving; states %v", what, l.served, l.rejected, l.notServing, l.states)
+	l.t.Logf("%s: %d reads served, %d rejected, %d probes not serving; states %v",
+		what, l.served, l.rejected, l.notServing, l.states)
 }
 
 // appliedIndexes returns the applied index of each shard's leader.
@@ -273,7 +277,8 @@ func (l *readinessProbe) waitForLeaderless() {
 				without++
 			}
 		}
-		if err == nil && h.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING && without > 0 && regexp.MustCompile(`shard \d+: no leader`).MatchString(r.Reason) {
+		if err == nil && h.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING && without > 0 &&
+			regexp.MustCompile(`shard \d+: no leader`).MatchString(r.Reason) {
 			return
 		}
 		if time.Now().After(deadline) {

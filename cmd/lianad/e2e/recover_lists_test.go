@@ -31,12 +31,14 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	}
 	p.stop()
 	again := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
-	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(again.stderr.String(), "corrupt"); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(again.stderr.String(),
+		"corrupt"); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the restarted node did not report the corruption")
 		}
 	}
-	if code, _, stderr := runInProcess("recover", "lists", "--data-dir", p.dir); code != exitFailed || !strings.Contains(stderr, "in use") {
+	if code, _, stderr := runInProcess("recover", "lists", "--data-dir", p.dir); code != exitFailed ||
+		!strings.Contains(stderr, "in use") {
 		t.Errorf("recovery of a running node: exit code %d, %s", code, stderr)
 	}
 	again.signal(syscall.SIGKILL)
@@ -44,7 +46,8 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 
 	known := fmt.Sprintf("user:%d like: unreadable; %d edges can be recovered", user, likes)
 	for _, step := range []struct{ flag, want string }{
-		{"--yes=false", known}, {"--yes=false", "Nothing was changed"}, {"--yes", known}, {"--yes", "All lists of outgoing edges are readable"},
+		{"--yes=false", known}, {"--yes=false", "Nothing was changed"}, {"--yes", known},
+		{"--yes", "All lists of outgoing edges are readable"},
 	} {
 		code, output, stderr := runInProcess("recover", "lists", step.flag, "--data-dir", p.dir)
 		if code != exitOK || !strings.Contains(output, step.want) {
@@ -59,12 +62,14 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	if r, err := tc.node(0).runCheck(testCtx(t), &pb.CheckRequest{Repair: true}); err != nil || r.GetFaults() > 0 {
 		t.Errorf("repair: %v, %q", err, r.GetFindings())
 	}
-	r, err := tc.node(0).graph.ListEdges(testCtx(t), &pb.ListEdgesRequest{Vertex: like(user, 1).Src, Type: "like", PageSize: 100})
+	r, err := tc.node(0).graph.ListEdges(testCtx(t),
+		&pb.ListEdgesRequest{Vertex: like(user, 1).Src, Type: "like", PageSize: 100})
 	if err != nil || len(r.GetEdges()) != likes+1 {
 		t.Fatalf("%d likes, want %d: %v", len(r.GetEdges()), likes+1, err)
 	}
 	for _, e := range r.GetEdges() {
-		if note := pb.IntID(e.GetDst().GetId()); note <= likes && e.GetProperties()["text"] != incompressibleText(user) {
+		note := pb.IntID(e.GetDst().GetId())
+		if note <= likes && e.GetProperties()["text"] != incompressibleText(user) {
 			t.Errorf("the like of note %d lost its properties", note)
 		}
 	}

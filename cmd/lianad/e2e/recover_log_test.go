@@ -122,8 +122,10 @@ func TestClusterNodeWithCorruptLogDoesNotVoteAndIsRebuilt(t *testing.T) {
 	corruptNewest(t, corrupt.dir, "log/*.log", 1500)
 
 	starting := behind.launch("--peer-addr", behind.peer)
-	wantStartupFailure(corrupt.launch("--peer-addr", corrupt.peer), "is corrupt", "--join", intact.peer, "remove-node "+id)
-	if code, _, errs := runInProcess("recover", "log", "--data-dir", corrupt.dir, "--yes"); code != exitFailed || !strings.Contains(errs, "remove-node "+id) {
+	wantStartupFailure(corrupt.launch("--peer-addr", corrupt.peer),
+		"is corrupt", "--join", intact.peer, "remove-node "+id)
+	code, _, errs := runInProcess("recover", "log", "--data-dir", corrupt.dir, "--yes")
+	if code != exitFailed || !strings.Contains(errs, "remove-node "+id) {
 		t.Fatalf("recover log on a replicated node: %d, %s", code, errs)
 	}
 	intact.restart()

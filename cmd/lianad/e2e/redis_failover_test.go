@@ -19,7 +19,8 @@ func TestRedisClusterFailover(t *testing.T) {
 			t.Parallel()
 			cluster := startReplicatedRedisCluster(t)
 			config := fmt.Sprintf("sink: {redis: {addrs: %q}}\n", cluster.addrs())
-			d := startDaemon(t, t.TempDir(), "--shards", "1", "--redis", cluster.addrs(), "--config", testenv.WriteFile(t, "sink.yaml", config))
+			d := startDaemon(t, t.TempDir(), "--shards", "1", "--redis", cluster.addrs(), "--config",
+				testenv.WriteFile(t, "sink.yaml", config))
 			master, replica := cluster.serversOf("liana:changes:0")
 			c := replica.client()
 			defer c.Close()
@@ -38,7 +39,8 @@ func TestRedisClusterFailover(t *testing.T) {
 			}
 			waitFor(t, "the replica has the stream and cache entries", func() bool {
 				step()
-				return len(c.Keys(t.Context(), "liana:changes:0").Val()) > 0 && len(c.Keys(t.Context(), "l2*").Val()) > 0
+				return len(c.Keys(t.Context(), "liana:changes:0").Val()) > 0 &&
+					len(c.Keys(t.Context(), "l2*").Val()) > 0
 			})
 
 			fail(master)
@@ -50,7 +52,8 @@ func TestRedisClusterFailover(t *testing.T) {
 			// Only cache entries have an expiration time, and only reads store them.
 			sizes := func() map[string]int64 {
 				var keys, entries int64
-				_, _ = fmt.Sscanf(c.InfoMap(t.Context(), "keyspace").Item("Keyspace", "db0"), "keys=%d,expires=%d", &keys, &entries)
+				_, _ = fmt.Sscanf(c.InfoMap(t.Context(), "keyspace").Item("Keyspace", "db0"), "keys=%d,expires=%d",
+					&keys, &entries)
 				return map[string]int64{"the sink": c.XLen(t.Context(), "liana:changes:0").Val(), "the cache": entries}
 			}
 			waiting := sizes()

@@ -27,7 +27,8 @@ type redisFaultEnv struct {
 func redisNemeses() []redisNemesis {
 	return []redisNemesis{
 		{"kill", killRedis}, {"pause", pauseRedis},
-		{"partition a server", partitionRedis}, {"partition a node", partitionNodeFromRedis}, {"delayed replies", delayReplies}, {"dropped replies", dropReplies},
+		{"partition a server", partitionRedis}, {"partition a node", partitionNodeFromRedis},
+		{"delayed replies", delayReplies}, {"dropped replies", dropReplies},
 		{"slow", slowRedis}, {"flush", flushRedis}, {"flush scripts", flushScripts}, {"evict", forceEvictions},
 	}
 }
@@ -80,7 +81,8 @@ func partitionRedis(w *redisFaultEnv, rng *rand.Rand) {
 // partitionNodeFromRedis partitions one node from all Redis servers, so that either a gateway
 // cannot read from the cache or a storage node cannot push changes to it.
 func partitionNodeFromRedis(w *redisFaultEnv, rng *rand.Rand) {
-	w.setLinks(w.servers, []*clusterNode{w.nodes.nodes[rng.Intn(len(w.nodes.nodes))]}, linkFault{blocked: true}, linkFault{blocked: true})
+	w.setLinks(w.servers, []*clusterNode{w.nodes.nodes[rng.Intn(len(w.nodes.nodes))]}, linkFault{blocked: true},
+		linkFault{blocked: true})
 	sleepBetween(rng, 100, 1500)
 	w.nodes.proxy.heal()
 }
@@ -105,7 +107,8 @@ func dropReplies(w *redisFaultEnv, rng *rand.Rand) {
 // slowRedis delays replies by up to 50 ms.
 func slowRedis(w *redisFaultEnv, rng *rand.Rand) {
 	for range 5 {
-		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{delay: time.Duration(rng.Intn(50)) * time.Millisecond})
+		w.setLinks(w.servers, w.nodes.nodes, linkFault{},
+			linkFault{delay: time.Duration(rng.Intn(50)) * time.Millisecond})
 		sleepBetween(rng, 50, 400)
 	}
 	w.nodes.proxy.heal()
@@ -216,7 +219,8 @@ func reshard(w *redisFaultEnv, rng *rand.Rand) {
 	masters, _ := w.roles()
 	order := rng.Perm(len(masters))
 	from, to := masters[order[0]].id(), masters[order[1]].id()
-	w.cluster.cli("reshard", masters[0].addr, "--cluster-from", from, "--cluster-to", to, "--cluster-slots", fmt.Sprint(100+rng.Intn(300)))
+	w.cluster.cli("reshard", masters[0].addr, "--cluster-from", from, "--cluster-to", to, "--cluster-slots",
+		fmt.Sprint(100+rng.Intn(300)))
 }
 
 // id returns the server's Redis Cluster node ID.

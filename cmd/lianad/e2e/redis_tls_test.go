@@ -43,7 +43,9 @@ func newSecuredRedis(t *testing.T) *securedRedis {
 	a.issue("client", &x509.Certificate{})
 	return &securedRedis{
 		t: t, ca: a, passwordFile: testenv.WriteFile(t, "password", redisSecret+"\n"),
-		tls: node.ClientTLSConfig{Enabled: true, CA: a.file("ca.pem"), Cert: a.file("client.pem"), Key: a.file("client.key")},
+		tls: node.ClientTLSConfig{
+			Enabled: true, CA: a.file("ca.pem"), Cert: a.file("client.pem"), Key: a.file("client.key"),
+		},
 	}
 }
 
@@ -52,8 +54,10 @@ func (r *securedRedis) start(acl string, args []string, lines ...string) *redisS
 	r.t.Helper()
 	s := newRedisServer(r.t)
 	_, port, _ := net.SplitHostPort(s.addr)
-	lines = append(lines, "port 0", "tls-port "+port, "bind 127.0.0.1", `save ""`, "dir "+r.t.TempDir(), "tls-replication yes",
-		"tls-cert-file "+r.ca.file("redis.pem"), "tls-key-file "+r.ca.file("redis.key"), "tls-ca-cert-file "+r.ca.file("ca.pem"),
+	lines = append(lines, "port 0", "tls-port "+port, "bind 127.0.0.1", `save ""`, "dir "+r.t.TempDir(),
+		"tls-replication yes",
+		"tls-cert-file "+r.ca.file("redis.pem"), "tls-key-file "+r.ca.file("redis.key"),
+		"tls-ca-cert-file "+r.ca.file("ca.pem"),
 		"user default on >"+redisSecret+" ~* &* +@all", fmt.Sprintf("user %s on >%s %s", redisUser, redisSecret, acl))
 	conf := filepath.Join(r.t.TempDir(), "redis.conf")
 	if err := os.WriteFile(conf, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
@@ -80,7 +84,8 @@ func redisYAML(c node.RedisConfig) string {
   sentinel_username: %q
   sentinel_password_file: %q
   tls: {enabled: %t, ca: %q, cert: %q, key: %q}
-`, c.Addrs, c.SentinelMaster, c.Username, c.PasswordFile, c.SentinelUsername, c.SentinelPasswordFile, c.TLS.Enabled, c.TLS.CA, c.TLS.Cert, c.TLS.Key)
+`, c.Addrs, c.SentinelMaster, c.Username, c.PasswordFile, c.SentinelUsername, c.SentinelPasswordFile, c.TLS.Enabled,
+		c.TLS.CA, c.TLS.Cert, c.TLS.Key)
 }
 
 // sinkACL is the ACL that the documentation recommends for the change sink.
@@ -91,7 +96,8 @@ func TestSinkWithTLSAndACL(t *testing.T) {
 	r := newSecuredRedis(t)
 	s := r.start(sinkACL, nil)
 	text := redisYAML(node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.passwordFile, TLS: r.tls})
-	d := startDaemon(t, t.TempDir(), "--config", testenv.WriteFile(t, "sink.yaml", "sink:\n  "+strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n  ")+"\n"))
+	d := startDaemon(t, t.TempDir(), "--config",
+		testenv.WriteFile(t, "sink.yaml", "sink:\n  "+strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n  ")+"\n"))
 	d.addLike(1, 1)
 	c := s.client()
 	defer c.Close()
@@ -102,7 +108,9 @@ func TestSinkWithTLSAndACL(t *testing.T) {
 		}
 		return n > 4 // Each stream starts with a RESET.
 	})
-	waitFor(t, "the sink metrics appear", func() bool { return strings.Contains(d.get("/metrics"), "liana_sink_entries_total") })
+	waitFor(t, "the sink metrics appear", func() bool {
+		return strings.Contains(d.get("/metrics"), "liana_sink_entries_total")
+	})
 	if strings.Contains(d.stderr.String(), "cannot publish changes") {
 		t.Errorf("the sink logged errors:\n%s", d.stderr)
 	}
@@ -120,8 +128,10 @@ func TestCacheWithTLSAndACL(t *testing.T) {
 		change func(*node.RedisConfig)
 		used   bool
 	}{
-		"valid":          {func(*node.RedisConfig) {}, true},
-		"wrong password": {func(c *node.RedisConfig) { c.PasswordFile = testenv.WriteFile(t, "other", "guess\n") }, false},
+		"valid": {func(*node.RedisConfig) {}, true},
+		"wrong password": {func(c *node.RedisConfig) {
+			c.PasswordFile = testenv.WriteFile(t, "other", "guess\n")
+		}, false},
 		"no certificate": {func(c *node.RedisConfig) { c.TLS.Cert, c.TLS.Key = "", "" }, false},
 		"unknown CA":     {func(c *node.RedisConfig) { c.TLS.CA = newTestCA(t).file("ca.pem") }, false},
 		"no TLS":         {func(c *node.RedisConfig) { c.TLS = node.ClientTLSConfig{} }, false},
@@ -139,7 +149,9 @@ func TestCacheWithTLSAndACL(t *testing.T) {
 				if hits := d.cacheMetric("redis", "hits_total", ""); hits > 0 {
 					t.Errorf("got %v hits, want none", hits)
 				}
-				waitFor(t, "the node logs the Redis error", func() bool { return strings.Contains(d.stderr.String(), "cannot push changes to Redis") })
+				waitFor(t, "the node logs the Redis error", func() bool {
+					return strings.Contains(d.stderr.String(), "cannot push changes to Redis")
+				})
 			} else {
 				waitFor(t, "Redis hits", func() bool {
 					runBriefly()
@@ -167,20 +179,28 @@ func TestRedisSentinelWithTLS(t *testing.T) {
 	master := r.start(cacheACL, nil, repl...)
 	_, port, _ := net.SplitHostPort(master.addr)
 	r.start(cacheACL, nil, append(repl, "replicaof 127.0.0.1 "+port)...)
-	c := node.RedisConfig{SentinelMaster: "liana", Username: redisUser, PasswordFile: r.passwordFile, SentinelUsername: redisUser, SentinelPasswordFile: r.passwordFile, TLS: r.tls}
+	c := node.RedisConfig{
+		SentinelMaster: "liana", Username: redisUser, PasswordFile: r.passwordFile, SentinelUsername: redisUser,
+		SentinelPasswordFile: r.passwordFile, TLS: r.tls,
+	}
 	var sentinels []*redisServer
 	for range 3 {
-		s := r.start(sentinelACL, []string{"--sentinel"}, "sentinel monitor liana 127.0.0.1 "+port+" 2", "sentinel auth-pass liana "+redisSecret,
-			"sentinel sentinel-pass "+redisSecret, "sentinel down-after-milliseconds liana 500", "sentinel failover-timeout liana 3000")
+		s := r.start(sentinelACL, []string{"--sentinel"}, "sentinel monitor liana 127.0.0.1 "+port+" 2",
+			"sentinel auth-pass liana "+redisSecret,
+			"sentinel sentinel-pass "+redisSecret, "sentinel down-after-milliseconds liana 500",
+			"sentinel failover-timeout liana 3000")
 		sentinels = append(sentinels, s)
 		c.Addrs = strings.TrimPrefix(c.Addrs+","+s.addr, ",")
 	}
-	sentinel := redis.NewSentinelClient(&redis.Options{Addr: sentinels[0].addr, TLSConfig: master.options.TLSConfig, Password: redisSecret})
+	sentinel := redis.NewSentinelClient(&redis.Options{
+		Addr: sentinels[0].addr, TLSConfig: master.options.TLSConfig, Password: redisSecret,
+	})
 	defer sentinel.Close()
 	waitFor(t, "the sentinels know each other and the replica", func() bool {
 		replicas, err := sentinel.Replicas(context.Background(), "liana").Result()
 		others, other := sentinel.Sentinels(context.Background(), "liana").Result()
-		return err == nil && other == nil && len(others) == 2 && len(replicas) == 1 && replicas[0]["master-link-status"] == "ok"
+		return err == nil && other == nil && len(others) == 2 && len(replicas) == 1 &&
+			replicas[0]["master-link-status"] == "ok"
 	})
 	d := startDaemon(t, t.TempDir(), "--config", r.config(c))
 	rng, all := rand.New(rand.NewSource(4)), &clientSession{t: t}

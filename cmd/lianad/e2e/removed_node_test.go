@@ -43,7 +43,9 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		}
 		return false
 	}
-	tc.await("the node is removed", func(a *pb.GetClusterResponse) bool { return removed(a) && hasNoReplicas(a, lost) && isStable(a) })
+	tc.await("the node is removed", func(a *pb.GetClusterResponse) bool {
+		return removed(a) && hasNoReplicas(a, lost) && isStable(a)
+	})
 	before, since, changes := leaders(tc.overview()), time.Now(), 0
 	tc.await("leadership balancing has finished", func(a *pb.GetClusterResponse) bool {
 		if now := leaders(a); !maps.Equal(now, before) {
@@ -78,7 +80,8 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	tc.join()
-	tc.await("the cluster is stable with the new node", func(a *pb.GetClusterResponse) bool { return allHaveLeaders(a) && isStable(a) })
+	tc.await("the cluster is stable with the new node",
+		func(a *pb.GetClusterResponse) bool { return allHaveLeaders(a) && isStable(a) })
 	for n := range uint64(4) {
 		if got := tc.node(4).countLikes(n + 1); got != 10 {
 			t.Errorf("note %d has %d likes, want 10", n+1, got)

@@ -24,39 +24,70 @@ var exclusions = []struct {
 	applies   func(o *respOracle, args []string) bool
 	errPrefix string
 }{
-	{"values that are not integers", []string{"set", "setnx", "getset", "setex", "psetex", "mset", "hset", "hmset", "hsetnx"}, hasNonInteger, "ERR value is not an integer"},
-	{"hash writes to keys that are not vertices", []string{"hincrby", "hset", "hmset", "hsetnx"}, isHashOnPlainKey, "ERR a hash key must be a vertex"},
-	{"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, hasUnknownMetric, "ERR unknown metric"},
+	{
+		"values that are not integers",
+		[]string{"set", "setnx", "getset", "setex", "psetex", "mset", "hset", "hmset", "hsetnx"}, hasNonInteger,
+		"ERR value is not an integer",
+	},
+	{
+		"hash writes to keys that are not vertices", []string{"hincrby", "hset", "hmset", "hsetnx"}, isHashOnPlainKey,
+		"ERR a hash key must be a vertex",
+	},
+	{
+		"fields that the schema does not have", []string{"hincrby", "hset", "hmset", "hsetnx"}, hasUnknownMetric,
+		"ERR unknown metric",
+	},
 	{"expiry of a whole vertex", expireCommands, targetsVertex, "ERR expiry is not supported on the hash"},
-	{"an expiry past the year 9999", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...), hasHugeExpiry, "ERR invalid expire time"},
-	{"an absolute expiry in 1970", []string{"set", "getex", "expireat", "pexpireat"}, hasExpiryIn1970, "ERR invalid expire time"},
-	{"empty keys", nil, func(_ *respOracle, args []string) bool { return slices.Contains(args[1:], "") }, "ERR invalid key"},
-	{"databases 1 to 15", []string{"select"}, func(_ *respOracle, args []string) bool { return args[1] == "1" }, "ERR DB index"},
+	{
+		"an expiry past the year 9999", append([]string{"set", "setex", "psetex", "getex"}, expireCommands...),
+		hasHugeExpiry, "ERR invalid expire time",
+	},
+	{
+		"an absolute expiry in 1970", []string{"set", "getex", "expireat", "pexpireat"}, hasExpiryIn1970,
+		"ERR invalid expire time",
+	},
+	{
+		"empty keys", nil, func(_ *respOracle, args []string) bool { return slices.Contains(args[1:], "") },
+		"ERR invalid key",
+	},
+	{
+		"databases 1 to 15", []string{"select"}, func(_ *respOracle, args []string) bool { return args[1] == "1" },
+		"ERR DB index",
+	},
 	{"DBSIZE", []string{"dbsize"}, func(*respOracle, []string) bool { return true }, "ERR DBSIZE"},
 }
 
 var (
 	expireCommands = []string{"expire", "pexpire", "expireat", "pexpireat"}
-	numberCommands = []string{"incr", "decr", "incrby", "decrby", "get", "getdel", "getex", "getset", "set", "setnx", "setex", "psetex"}
+	numberCommands = []string{
+		"incr", "decr", "incrby", "decrby", "get", "getdel", "getex", "getset", "set", "setnx", "setex", "psetex",
+	}
 )
 
 func commandName(args []string) string { return strings.ToLower(args[0]) }
 
 // These arguments cover boundary values and number formats that other parsers accept.
 var (
-	plainKeys  = []string{"k", "key:2", "user:42:daily", "\x00\xff\r\n", "{a}b", "\u00e9", "e\u0301", "note:07", "nosuch:7"}
+	plainKeys = []string{
+		"k", "key:2", "user:42:daily", "\x00\xff\r\n", "{a}b", "\u00e9", "e\u0301", "note:07", "nosuch:7",
+	}
 	vertexKeys = []string{"note:7", "note:18446744073709551614"}
 	metrics    = []string{"views", "replies", "shares"}
 	numbers    = []string{
-		"0", "1", "-1", "5", "42", "-7", "3000000000", "17179869184", "2147483647", "2147483648", "-2147483649", "4294967295", "4294967296",
-		"9223372036854775806", "9223372036854775807", "9223372036854775808", "-9223372036854775807", "-9223372036854775808", "-9223372036854775809",
+		"0", "1", "-1", "5", "42", "-7", "3000000000", "17179869184", "2147483647", "2147483648", "-2147483649",
+		"4294967295", "4294967296",
+		"9223372036854775806", "9223372036854775807", "9223372036854775808", "-9223372036854775807",
+		"-9223372036854775808", "-9223372036854775809",
 		"18446744073709551615", "18446744073709551616", "99999999999999999999", "100000000000000000000000",
 		"", " 10", "10 ", "0x10", "+5", "1.0", "-0", "007", "1e3", "--1", "-", "1\x00", "\n1", "nan", "\uff11", "1,000",
 	}
 	// No expiry falls within the test, because the two servers would not expire a key at the same
 	// instant.
-	expiryArgs = []string{"0", "-1", "100000", "1000000", "5000000", "40000000", "33177117420", "33177117420000", "9223372036854775807", "9223372036854775", "-9223372036854775808", "x", ""}
-	units      = []string{"EX", "PX", "EXAT", "PXAT", "ex", "Px"}
+	expiryArgs = []string{
+		"0", "-1", "100000", "1000000", "5000000", "40000000", "33177117420", "33177117420000", "9223372036854775807",
+		"9223372036854775", "-9223372036854775808", "x", "",
+	}
+	units = []string{"EX", "PX", "EXAT", "PXAT", "ex", "Px"}
 )
 
 // respOracle sends the same commands to Liana and Redis.
@@ -76,7 +107,8 @@ func TestRESPRepliesMatchRedis(t *testing.T) {
 	r := startRedis(t)
 	d := startDaemon(t, t.TempDir()+"/data")
 	o := &respOracle{
-		t: t, rnd: rand.New(rand.NewSource(seedOf(t, oracleSeed))), liana: dialRESP(t, d.info["resp"]), redis: dialRESP(t, r.addr),
+		t: t, rnd: rand.New(rand.NewSource(seedOf(t, oracleSeed))), liana: dialRESP(t, d.info["resp"]),
+		redis:    dialRESP(t, r.addr),
 		excluded: map[string]int{}, kinds: map[string]int{},
 	}
 	for o.compared < oracleLines && o.mismatches < 20 {
@@ -100,7 +132,10 @@ func TestRESPRepliesMatchRedis(t *testing.T) {
 func TestRESPBoundaryValuesMatchRedis(t *testing.T) {
 	r := startRedis(t)
 	d := startDaemon(t, t.TempDir()+"/data")
-	o := &respOracle{t: t, liana: dialRESP(t, d.info["resp"]), redis: dialRESP(t, r.addr), excluded: map[string]int{}, kinds: map[string]int{}}
+	o := &respOracle{
+		t: t, liana: dialRESP(t, d.info["resp"]), redis: dialRESP(t, r.addr), excluded: map[string]int{},
+		kinds: map[string]int{},
+	}
 	do := func(line ...string) { o.compare(line) }
 	for _, start := range []string{"9223372036854775800", "-9223372036854775800", "0", "41"} {
 		for _, n := range numbers {
@@ -114,7 +149,10 @@ func TestRESPBoundaryValuesMatchRedis(t *testing.T) {
 			do("HGET", "note:9", "views")
 		}
 	}
-	for _, cmd := range []string{"INCR", "DECR", "INCRBY", "DECRBY", "HINCRBY", "GET", "SET", "MGET", "HGET", "HMGET", "HGETALL", "EXPIRE", "TTL", "DEL", "EXISTS", "TYPE", "PERSIST"} {
+	for _, cmd := range []string{
+		"INCR", "DECR", "INCRBY", "DECRBY", "HINCRBY", "GET", "SET", "MGET", "HGET", "HMGET", "HGETALL",
+		"EXPIRE", "TTL", "DEL", "EXISTS", "TYPE", "PERSIST",
+	} {
 		do(cmd)
 		do(strings.ToLower(cmd), "c", "1", "2", "3", "4", "5", "6")
 	}
@@ -135,7 +173,8 @@ func (o *respOracle) compare(args []string) {
 		o.t.Fatalf("%q to Liana: %v", args, err)
 	}
 	for _, e := range exclusions {
-		if liana.kind == '-' && strings.HasPrefix(liana.text, e.errPrefix) && (e.commands == nil || slices.Contains(e.commands, commandName(args))) && e.applies(o, args) {
+		if liana.kind == '-' && strings.HasPrefix(liana.text, e.errPrefix) && (e.commands == nil ||
+			slices.Contains(e.commands, commandName(args))) && e.applies(o, args) {
 			o.excluded[e.what]++
 			return
 		}
@@ -168,7 +207,8 @@ func repliesMatch(args []string, a, b respReply) bool {
 		a.items, b.items = sortHashFields(args, a.items), sortHashFields(args, b.items)
 		for i := range a.items {
 			// The commands inside a transaction are not known here, so any item may be a TTL.
-			if !repliesMatch([]string{""}, a.items[i], b.items[i]) && !(commandName(args) == "exec" && timesAreClose(a.items[i].text, b.items[i].text)) {
+			if !repliesMatch([]string{""}, a.items[i], b.items[i]) &&
+				!(commandName(args) == "exec" && timesAreClose(a.items[i].text, b.items[i].text)) {
 				return false
 			}
 		}
@@ -227,8 +267,10 @@ func (o *respOracle) transaction() [][]string {
 	key := o.plain()
 	for range o.rnd.Intn(6) {
 		all = append(all, pick(o.rnd, [][]string{
-			{"INCR", key}, {"INCRBY", key, o.number()}, {"DECRBY", key, o.number()}, {"GET", key}, {"SET", key, "5", "GET"}, {"SET", key, "6", "NX"}, {"TTL", key},
-			{"EXPIRE", key, "1000"}, {"PERSIST", key}, {"GETDEL", key}, {"TYPE", key}, {"EXISTS", key, key}, {"HGET", key, "views"}, {"PING"}, {"SET", key, "7", "WHAT"},
+			{"INCR", key}, {"INCRBY", key, o.number()}, {"DECRBY", key, o.number()}, {"GET", key},
+			{"SET", key, "5", "GET"}, {"SET", key, "6", "NX"}, {"TTL", key},
+			{"EXPIRE", key, "1000"}, {"PERSIST", key}, {"GETDEL", key}, {"TYPE", key}, {"EXISTS", key, key},
+			{"HGET", key, "views"}, {"PING"}, {"SET", key, "7", "WHAT"},
 			{"MULTI"}, {"NOSUCH"}, {"WATCH", key}, {"INCR"},
 		}))
 	}
@@ -250,7 +292,9 @@ func (o *respOracle) randomCommand() []string {
 		return o.miscCommand()
 	}
 	if o.rnd.Intn(3) == 0 {
-		args[0] = pick(o.rnd, []string{strings.ToLower(args[0]), strings.ToTitle(args[0][:1]) + strings.ToLower(args[0][1:])})
+		args[0] = pick(o.rnd, []string{
+			strings.ToLower(args[0]), strings.ToTitle(args[0][:1]) + strings.ToLower(args[0][1:]),
+		})
 	}
 	return args
 }
@@ -275,7 +319,8 @@ func (o *respOracle) stringCommand(key string) []string {
 	case 8:
 		args := []string{"GETEX", key, pick(o.rnd, units), pick(o.rnd, expiryArgs)}
 		if o.rnd.Intn(3) == 0 {
-			args = append(args, pick(o.rnd, [][]string{{"PERSIST"}, {args[2], "1000000"}, {pick(o.rnd, units), pick(o.rnd, expiryArgs)}})...)
+			args = append(args, pick(o.rnd,
+				[][]string{{"PERSIST"}, {args[2], "1000000"}, {pick(o.rnd, units), pick(o.rnd, expiryArgs)}})...)
 		}
 		return args
 	case 9:
@@ -346,14 +391,22 @@ func (o *respOracle) multiKeyCommand() []string {
 func (o *respOracle) miscCommand() []string {
 	switch o.rnd.Intn(6) {
 	case 0:
-		return []string{pick(o.rnd, []string{"NOSUCH", "", "incr ", "\xff", strings.Repeat("x", 300)}), o.plain(), o.number()}
+		return []string{
+			pick(o.rnd, []string{"NOSUCH", "", "incr ", "\xff", strings.Repeat("x", 300)}), o.plain(), o.number(),
+		}
 	case 1:
 		return pick(o.rnd, [][]string{
-			{"PING"}, {"PING", "x"}, {"PING", "x", "y"}, {"ECHO", "\r\n"}, {"ECHO"}, {"SELECT", "0"}, {"SELECT", "1"}, {"SELECT", "16"}, {"SELECT", "-1"}, {"SELECT", "x"}, {"SELECT"},
-			{"DBSIZE"}, {"DBSIZE", "x"}, {"AUTH", "x"}, {"AUTH", "default", "x"}, {"AUTH", "someone", "x"}, {"AUTH", "a", "b", "c"}, {"AUTH"}, {"HELLO"}, {"HELLO", "2"}, {"HELLO", "9"}, {"HELLO", "x"},
-			{"HELLO", "2", "AUTH", "no", "x"}, {"HELLO", "2", "WHAT"}, {"HELLO", "2", "SETNAME", "a b"}, {"EXEC"}, {"DISCARD"}, {"UNWATCH"}, {"RESET"},
-			{"CLIENT"}, {"CLIENT", "ID"}, {"CLIENT", "ID", "x"}, {"CLIENT", "GETNAME"}, {"CLIENT", "SETNAME", "a b"}, {"CLIENT", "SETNAME", "ok"}, {"CLIENT", "NOSUCH"}, {"CLIENT", "INFO"}, {"CLIENT", "LIST"},
-			{"COMMAND", "COUNT"}, {"COMMAND", "COUNT", "x"}, {"COMMAND", "NOSUCH"}, {"COMMAND", "DOCS", "get"}, {"COMMAND", "INFO", "get", "nosuch"}, {"CONFIG", "GET", "save"}, {"CONFIG", "GET"}, {"CONFIG"}, {"CONFIG", "NOSUCH"},
+			{"PING"}, {"PING", "x"}, {"PING", "x", "y"}, {"ECHO", "\r\n"}, {"ECHO"}, {"SELECT", "0"}, {"SELECT", "1"},
+			{"SELECT", "16"}, {"SELECT", "-1"}, {"SELECT", "x"}, {"SELECT"},
+			{"DBSIZE"}, {"DBSIZE", "x"}, {"AUTH", "x"}, {"AUTH", "default", "x"}, {"AUTH", "someone", "x"},
+			{"AUTH", "a", "b", "c"}, {"AUTH"}, {"HELLO"}, {"HELLO", "2"}, {"HELLO", "9"}, {"HELLO", "x"},
+			{"HELLO", "2", "AUTH", "no", "x"}, {"HELLO", "2", "WHAT"}, {"HELLO", "2", "SETNAME", "a b"},
+			{"EXEC"}, {"DISCARD"}, {"UNWATCH"}, {"RESET"},
+			{"CLIENT"}, {"CLIENT", "ID"}, {"CLIENT", "ID", "x"}, {"CLIENT", "GETNAME"}, {"CLIENT", "SETNAME", "a b"},
+			{"CLIENT", "SETNAME", "ok"}, {"CLIENT", "NOSUCH"}, {"CLIENT", "INFO"}, {"CLIENT", "LIST"},
+			{"COMMAND", "COUNT"}, {"COMMAND", "COUNT", "x"}, {"COMMAND", "NOSUCH"}, {"COMMAND", "DOCS", "get"},
+			{"COMMAND", "INFO", "get", "nosuch"}, {"CONFIG", "GET", "save"}, {"CONFIG", "GET"}, {"CONFIG"},
+			{"CONFIG", "NOSUCH"},
 			{"INFO"}, {"INFO", "server"},
 		})
 	}
@@ -404,7 +457,8 @@ func (o *respOracle) mixesTypes(args []string) bool {
 		return false
 	}
 	holds := o.typeOf(args[1])
-	return holds == "hash" && slices.Contains(numberCommands, commandName(args)) || holds == "string" && strings.HasPrefix(commandName(args), "h")
+	return holds == "hash" && slices.Contains(numberCommands, commandName(args)) ||
+		holds == "string" && strings.HasPrefix(commandName(args), "h")
 }
 
 func isHashOnPlainKey(o *respOracle, args []string) bool {
@@ -426,7 +480,9 @@ func hasHugeExpiry(_ *respOracle, args []string) bool {
 }
 
 func hasExpiryIn1970(_ *respOracle, args []string) bool {
-	return hasExpiry(args, func(seconds float64, absolute bool) bool { return absolute && seconds > 0 && seconds < 365*86400 })
+	return hasExpiry(args, func(seconds float64, absolute bool) bool {
+		return absolute && seconds > 0 && seconds < 365*86400
+	})
 }
 
 // hasExpiry reports whether a command has an expiry argument that satisfies match.
@@ -440,7 +496,8 @@ func hasExpiry(args []string, match func(seconds float64, absolute bool) bool) b
 		if strings.HasPrefix(unit, "p") {
 			n /= 1000
 		}
-		if err == nil && (strings.Contains(unit, "ex") || strings.HasPrefix(unit, "px")) && match(n, strings.HasSuffix(unit, "at")) {
+		if err == nil && (strings.Contains(unit, "ex") || strings.HasPrefix(unit, "px")) &&
+			match(n, strings.HasSuffix(unit, "at")) {
 			return true
 		}
 	}

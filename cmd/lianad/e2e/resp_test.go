@@ -53,7 +53,8 @@ func TestRedisClientCompatibility(t *testing.T) {
 
 	t.Run("redis-cli", func(t *testing.T) {
 		for _, s := range []struct{ args, want string }{
-			{"incrby cli 3", "3\n"}, {"-3 hincrby note:7 views 2", "2\n"}, {"-3 hgetall note:7", "views 2\n"}, {"get none", "\n"}, {"ping", "PONG\n"},
+			{"incrby cli 3", "3\n"}, {"-3 hincrby note:7 views 2", "2\n"}, {"-3 hgetall note:7", "views 2\n"},
+			{"get none", "\n"}, {"ping", "PONG\n"},
 			{"nosuch", "ERR unknown command 'nosuch', with args beginning with: \n\n"},
 		} {
 			if got := runRedisTool(t, addr, "", "redis-cli", strings.Fields(s.args)...); got != s.want {
@@ -104,7 +105,8 @@ func TestRedisClientCompatibility(t *testing.T) {
 		if err != nil || cmds[0].(*redis.IntCmd).Val() != 6 {
 			t.Error(cmds, err)
 		}
-		if ttl, err := c.TTL(ctx, "go").Result(); err != nil || ttl > time.Hour || ttl < (time.Hour-time.Since(start)).Round(time.Second) {
+		if ttl, err := c.TTL(ctx, "go").Result(); err != nil || ttl > time.Hour ||
+			ttl < (time.Hour-time.Since(start)).Round(time.Second) {
 			t.Error(ttl, err)
 		}
 		cmds, err = c.Pipelined(ctx, func(p redis.Pipeliner) error {
@@ -119,7 +121,8 @@ func TestRedisClientCompatibility(t *testing.T) {
 	})
 	t.Run("ioredis", func(t *testing.T) {
 		testenv.Program(t, "node")
-		modules, err := filepath.Abs("../../../docs/examples/node/node_modules") // installed for the documentation examples
+		// Installed for the documentation examples.
+		modules, err := filepath.Abs("../../../docs/examples/node/node_modules")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -168,7 +171,8 @@ func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 			t.Errorf("%q: %v", args, r)
 		}
 	}
-	_, err := d.counters.IncrBy(testCtx(t), &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "top"}, Delta: 100}})
+	_, err := d.counters.IncrBy(testCtx(t),
+		&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "top"}, Delta: 100}})
 	if err == nil || !strings.Contains(err.Error(), "OutOfRange") {
 		t.Errorf("gRPC: got %v, want OutOfRange", err)
 	}
@@ -268,7 +272,8 @@ func (w *respWriter) run(addr func() string, rng *rand.Rand, stop <-chan struct{
 		}
 		n := 1 + rng.Intn(20)
 		w.upperBound += int64(n)
-		if _, err := c.net.Write(bytes.Repeat([]byte(fmt.Sprintf("*2\r\n$4\r\nINCR\r\n$%d\r\n%s\r\n", len(w.key), w.key)), n)); err != nil {
+		if _, err := c.net.Write(bytes.Repeat([]byte(fmt.Sprintf("*2\r\n$4\r\nINCR\r\n$%d\r\n%s\r\n",
+			len(w.key), w.key)), n)); err != nil {
 			_ = c.net.Close()
 			c, w.disconnects = nil, w.disconnects+1
 			continue
@@ -288,7 +293,9 @@ func waitForProgress(t *testing.T, writers []respWriter) {
 	t.Helper()
 	for i := range writers {
 		want := writers[i].progress.Load() + 60
-		waitFor(t, writers[i].key+" is incremented", func() bool { return t.Failed() || writers[i].progress.Load() >= want })
+		waitFor(t, writers[i].key+" is incremented", func() bool {
+			return t.Failed() || writers[i].progress.Load() >= want
+		})
 	}
 }
 
@@ -399,7 +406,8 @@ func testRESPFailover(t *testing.T, tc *testCluster) {
 			t.Fatal(err)
 		}
 		if got := resp.Counters[0].Value; got < w.acked || got > w.upperBound || w.disconnects > 0 || w.acked == 0 {
-			t.Errorf("%s is %d, acknowledged %d, at most %d; %d connections ended", w.key, got, w.acked, w.upperBound, w.disconnects)
+			t.Errorf("%s is %d, acknowledged %d, at most %d; %d connections ended",
+				w.key, got, w.acked, w.upperBound, w.disconnects)
 		}
 		unknown += w.unknownOutcomes
 	}

@@ -77,7 +77,8 @@ func sharedCounter() *pb.CounterRef { return &pb.CounterRef{Vertex: note(1), Met
 func (c *scalingWorkload) incrementLoop(r *rand.Rand) {
 	for c.running() {
 		c.attempted.Add(1)
-		if _, err := c.pickGateways(r)[0].counters.IncrBy(testCtx(c.t), &pb.IncrByRequest{Increment: &pb.Increment{Counter: sharedCounter(), Delta: 1}}); err != nil {
+		if _, err := c.pickGateways(r)[0].counters.IncrBy(testCtx(c.t),
+			&pb.IncrByRequest{Increment: &pb.Increment{Counter: sharedCounter(), Delta: 1}}); err != nil {
 			c.t.Errorf("increment: %v", err)
 			return
 		}
@@ -162,7 +163,10 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 			t.Errorf("%q: %v, %v, want %s", args, got, err, want)
 		}
 	}
-	keys := []string{"{", "}", "{}", "}{", "{{", "{a}b", "a{b}c", "{{a}}", "{}a", "note:{7}", "{note}:7", "{note:7}", "l2{000}:1", "l2{123}00000000c1.1"}
+	keys := []string{
+		"{", "}", "{}", "}{", "{{", "{a}b", "a{b}c", "{{a}}", "{}a", "note:{7}", "{note}:7", "{note:7}",
+		"l2{000}:1", "l2{123}00000000c1.1",
+	}
 	all := []string{"MGET"}
 	for i, key := range keys {
 		do("OK", "SET", key, fmt.Sprint(i))

@@ -78,8 +78,11 @@ func TestSchemaChangeReachesAllNodes(t *testing.T) {
 	if err != nil || resp.GetChanged() {
 		t.Errorf("repeated PutSchema: got %v, %v; want no change", resp, err)
 	}
-	for _, bad := range []string{first.GetYaml(), strings.Replace(withEdgeType(first, "bookmark", 77), "name: follow", "name: followed", 1)} {
-		if _, err := tc.node(0).admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: bad}); status.Code(err) != codes.InvalidArgument {
+	for _, bad := range []string{
+		first.GetYaml(), strings.Replace(withEdgeType(first, "bookmark", 77), "name: follow", "name: followed", 1),
+	} {
+		_, err := tc.node(0).admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: bad})
+		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("removing or renaming a type: got %v, want InvalidArgument", err)
 		}
 	}
@@ -96,7 +99,8 @@ func TestSchemaChangeReachesAllNodes(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 6 {
 		wg.Go(func() {
-			resp, err := tc.node(i%3).admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: withEdgeType(second, fmt.Sprint("pick", i), 78)})
+			resp, err := tc.node(i%3).admin.PutSchema(testCtx(t),
+				&pb.PutSchemaRequest{Yaml: withEdgeType(second, fmt.Sprint("pick", i), 78)})
 			switch {
 			case err == nil && resp.GetChanged():
 				won.Add(1)

@@ -24,7 +24,8 @@ func staleSchema(names ...string) string {
 	for _, name := range names {
 		metrics, edges = append(metrics, "{name: "+name+"}"), append(edges, "{name: "+name+", from: user, to: note}")
 	}
-	return fmt.Sprintf("{vertices: [{name: user}, {name: note, metrics: [%s]}], edges: [%s]}", strings.Join(metrics, ","), strings.Join(edges, ","))
+	return fmt.Sprintf("{vertices: [{name: user}, {name: note, metrics: [%s]}], edges: [%s]}",
+		strings.Join(metrics, ","), strings.Join(edges, ","))
 }
 
 // A gateway is paused while the name "like" moves to another type. The requests that wait for it
@@ -33,7 +34,8 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 	testenv.Integration(t)
 	cli := testenv.Binary(t, "liana")
 	run := func(t *testing.T, d *daemon, args ...string) {
-		if out, err := exec.Command(cli, append([]string{"--addr", d.info["grpc"]}, args...)...).CombinedOutput(); err != nil {
+		out, err := exec.Command(cli, append([]string{"--addr", d.info["grpc"]}, args...)...).CombinedOutput()
+		if err != nil {
 			t.Fatalf("liana %v: %v: %s", args, err, out)
 		}
 	}
@@ -46,7 +48,8 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 			time.Sleep(staleness) // Until then, the cache may return the data that it has.
 		},
 		"restore": func(t *testing.T, storage *daemon) {
-			other := startDaemon(t, filepath.Join(t.TempDir(), "data"), "--schema", testenv.WriteFile(t, "schema.yaml", staleSchema("old", "like")))
+			other := startDaemon(t, filepath.Join(t.TempDir(), "data"), "--schema",
+				testenv.WriteFile(t, "schema.yaml", staleSchema("old", "like")))
 			backup := t.TempDir()
 			run(t, other, "edge", "add", "user:1", "old", "note:1")
 			run(t, other, "counter", "incr", "note:1", "old")
@@ -56,7 +59,8 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			redis := startRedis(t).addr
-			tc := startClusterWithReplication(t, 1, 1, "--redis", redis, "--schema", testenv.WriteFile(t, "schema.yaml", staleSchema("like")))
+			tc := startClusterWithReplication(t, 1, 1, "--redis", redis, "--schema",
+				testenv.WriteFile(t, "schema.yaml", staleSchema("like")))
 			storage, gateway := tc.node(0), tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
 			gateway.addLike(1, 1)
 			run(t, gateway, "counter", "incr", "note:1", "like")
@@ -74,7 +78,8 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 					t.Errorf("%s has %d of the new edges (error: %v), want %d", edgeType, got.GetCount(), err, want)
 				}
 			}
-			if got, err := dialRESP(t, storage.info["resp"]).do("HGET", "note:2", "old"); err != nil || got.kind != '_' {
+			got, err := dialRESP(t, storage.info["resp"]).do("HGET", "note:2", "old")
+			if err != nil || got.kind != '_' {
 				t.Errorf("the metric old has the increments of like: %v, %v", got, err)
 			}
 		})
@@ -101,7 +106,9 @@ func sendToPausedGateway(t *testing.T, gateway *daemon) (likes uint64) {
 		})
 	}
 	for range 5 {
-		for _, conn := range []grpc.ClientConnInterface{gateway.conn, jsonConn{gateway.conn, "http://" + gateway.info["http"]}} {
+		for _, conn := range []grpc.ClientConnInterface{
+			gateway.conn, jsonConn{gateway.conn, "http://" + gateway.info["http"]},
+		} {
 			likes += 2
 			graph, single, batched := pb.NewGraphClient(conn), likes, likes+1
 			send(func() error {

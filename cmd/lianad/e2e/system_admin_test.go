@@ -37,8 +37,14 @@ func systemAdminOps() []adminOp {
 	type s = systemRun
 	cluster := systemConfig{cluster: true}
 	return []adminOp{
-		{name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup", run: (*s).backup},
-		{name: "restore", rpcs: "Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload", before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true},
+		{
+			name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup",
+			run: (*s).backup,
+		},
+		{
+			name: "restore", rpcs: "Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
+			before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true,
+		},
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
@@ -49,11 +55,23 @@ func systemAdminOps() []adminOp {
 		{name: "idle", run: (*s).idle},
 		{name: "verify --repair", run: (*s).repairFromSource},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
-		{name: "cache warm and drop", rpcs: "Cache.WarmCache Cache.DropCached", needs: systemConfig{cache: true}, run: (*s).warmAndDropCache},
+		{
+			name: "cache warm and drop", rpcs: "Cache.WarmCache Cache.DropCached", needs: systemConfig{cache: true},
+			run: (*s).warmAndDropCache,
+		},
 		{name: "join a gateway", needs: cluster, before: (*s).joinGateway},
-		{name: "join and rebalance", rpcs: "Cluster.Rebalance", needs: cluster, before: (*s).joinSpareNode, run: (*s).rebalance},
-		{name: "drain", rpcs: "Cluster.DrainNode Cluster.ActivateNode Cluster.RemoveNode", needs: cluster, before: (*s).joinSpareNode, run: (*s).drain, after: (*s).endDrain},
-		{name: "change replication", rpcs: "Cluster.SetReplication", needs: cluster, before: replicateTo(1), run: replicateTo(3)},
+		{
+			name: "join and rebalance", rpcs: "Cluster.Rebalance", needs: cluster, before: (*s).joinSpareNode,
+			run: (*s).rebalance,
+		},
+		{
+			name: "drain", rpcs: "Cluster.DrainNode Cluster.ActivateNode Cluster.RemoveNode", needs: cluster,
+			before: (*s).joinSpareNode, run: (*s).drain, after: (*s).endDrain,
+		},
+		{
+			name: "change replication", rpcs: "Cluster.SetReplication", needs: cluster, before: replicateTo(1),
+			run: replicateTo(3),
+		},
 	}
 }
 
@@ -122,7 +140,9 @@ func (s *systemRun) restore(rng *rand.Rand) error {
 }
 
 // changeCluster retries a cluster change, because changes are rejected while a node is down or a shard is moving.
-func (s *systemRun) changeCluster(rng *rand.Rand, change func(context.Context, *daemon, *pb.GetClusterResponse) error) error {
+func (s *systemRun) changeCluster(
+	rng *rand.Rand, change func(context.Context, *daemon, *pb.GetClusterResponse) error,
+) error {
 	return s.retry(rng, func(ctx context.Context, d *daemon) error {
 		cluster, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
 		if err == nil {

@@ -22,7 +22,8 @@ type bulkRound struct {
 func bulkLoadOp() adminOp {
 	b := new(bulkRound)
 	return adminOp{
-		name: "bulk load", rpcs: "Uploads.BeginLoad Uploads.InternLoadIds Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
+		name:   "bulk load",
+		rpcs:   "Uploads.BeginLoad Uploads.InternLoadIds Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
 		before: b.prepare, run: b.load, after: b.resynchronize,
 	}
 }
@@ -57,7 +58,8 @@ func (b *bulkRound) prepare(s *systemRun, rng *rand.Rand) error {
 		}
 		var deletes []edgeMutation
 		for _, e := range c.model.possibleEdges(b.kind.name) {
-			if c.model.stored[e].exists() && !slices.ContainsFunc(deletes, func(m edgeMutation) bool { return m.edge == e }) {
+			if c.model.stored[e].exists() && !slices.ContainsFunc(deletes,
+				func(m edgeMutation) bool { return m.edge == e }) {
 				deletes = append(deletes, c.drawMutationOf(e, pb.MutationOp_DELETE))
 			}
 		}
@@ -144,7 +146,8 @@ func (b *bulkRound) load(s *systemRun, rng *rand.Rand) error {
 
 func checkNoLoad(ctx context.Context, d *daemon) error {
 	resp, err := pb.NewUploadsClient(d.conn).GetUpload(ctx, &pb.GetUploadRequest{Kind: pb.UploadKind_UPLOAD_BULK_LOAD})
-	return cmp.Or(err, checkOneOf("a load is active", slices.ContainsFunc(resp.GetShards(), (*pb.UploadShard).GetActive), false))
+	return cmp.Or(err,
+		checkOneOf("a load is active", slices.ContainsFunc(resp.GetShards(), (*pb.UploadShard).GetActive), false))
 }
 
 // resynchronize checks that a watcher learns of the gap in the change log, and starts a new watcher.

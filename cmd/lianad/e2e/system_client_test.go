@@ -89,7 +89,9 @@ func (c *systemClient) connect() (err error) {
 	if !slices.Equal(addrs, c.connAddrs) {
 		c.disconnect()
 		c.connAddrs = addrs
-		c.conn, err = client.Dial(client.Config{Addrs: addrs, APIKey: defaultKey(), OnRetry: func(error) { c.connRetries++ }})
+		c.conn, err = client.Dial(client.Config{
+			Addrs: addrs, APIKey: defaultKey(), OnRetry: func(error) { c.connRetries++ },
+		})
 	}
 	return err
 }
@@ -103,7 +105,9 @@ func (c *systemClient) disconnect() {
 // write retries an idempotent write of some edges, counters or vertices. repeated is true if an
 // earlier attempt may have been applied, in which case the last one may report no change.
 // The do callback must send c.token. If it returns no token, the session ends.
-func (c *systemClient) write(keys []any, do func(context.Context, *daemon) (token string, err error)) (repeated bool, err error) {
+func (c *systemClient) write(
+	keys []any, do func(context.Context, *daemon) (token string, err error),
+) (repeated bool, err error) {
 	if c.token == "" || c.rng.Intn(12) == 0 {
 		c.token, c.covered = "", map[any]bool{}
 	}
@@ -133,7 +137,9 @@ func (c *systemClient) read(what any, do func(context.Context, *daemon, modelVie
 
 func (c *systemClient) view(level pb.ReadLevel) modelView {
 	// Tripling the staleness bound allows for a busy machine. TestReadLevels checks the exact bound.
-	v := modelView{systemModel: c.model, consistency: &pb.Consistency{Level: level}, cutoff: time.Now().Add(-3 * staleness)}
+	v := modelView{
+		systemModel: c.model, consistency: &pb.Consistency{Level: level}, cutoff: time.Now().Add(-3 * staleness),
+	}
 	switch {
 	case level == pb.ReadLevel_LINEARIZABLE:
 		v.cutoff = time.Now()
@@ -217,7 +223,8 @@ var errTransient = errors.New("transient failure")
 // isTransient reports whether a fault or overload explains err. Any other error fails the test.
 func isTransient(err error) bool {
 	var netErr net.Error
-	if errors.Is(err, errTransient) || errors.As(err, &netErr) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if errors.Is(err, errTransient) || errors.As(err, &netErr) || errors.Is(err, io.EOF) ||
+		errors.Is(err, io.ErrUnexpectedEOF) {
 		return true
 	}
 	reason, meta := reasonOf(err)
@@ -264,7 +271,8 @@ type jsonConn struct {
 }
 
 func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ...grpc.CallOption) error {
-	desc, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(method[1:], "/", ".")))
+	desc, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(method[1:],
+		"/", ".")))
 	if err != nil {
 		return err
 	}
@@ -287,7 +295,9 @@ func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ..
 			path, body = path+"?"+query.Encode(), nil
 		}
 		deadline, _ := ctx.Deadline()
-		client := &http.Client{Timeout: max(time.Until(deadline), 1), Transport: &http.Transport{DisableKeepAlives: true}}
+		client := &http.Client{
+			Timeout: max(time.Until(deadline), 1), Transport: &http.Transport{DisableKeepAlives: true},
+		}
 		return jsonAPI{j.base, client}.do(strings.ToUpper(string(verb.Name())), path, body, resp.(proto.Message))
 	}
 	return fmt.Errorf("no HTTP route of %s matches %v", method, req)

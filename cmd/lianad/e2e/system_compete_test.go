@@ -70,8 +70,11 @@ type contestOp struct {
 func (c *systemClient) compete() error {
 	// The edges share a list of outgoing edges with its limits, and a list of incoming edges.
 	e, k := c.drawRecentEdge(), &contest{counters: c.drawCounters(1), started: time.Now()}
-	for _, e := range []modelEdge{e, e.kind.edge(e.src, c.drawID(e.kind.to)), e.kind.edge(c.drawID(e.kind.from), e.dst)} {
-		if c.mayWrite(e) && !c.model.isHidden(e) && !slices.Contains(k.edges, e) && (!e.kind.symmetric || e.src != e.dst) {
+	for _, e := range []modelEdge{
+		e, e.kind.edge(e.src, c.drawID(e.kind.to)), e.kind.edge(c.drawID(e.kind.from), e.dst),
+	} {
+		if c.mayWrite(e) && !c.model.isHidden(e) && !slices.Contains(k.edges, e) &&
+			(!e.kind.symmetric || e.src != e.dst) {
 			k.edges = append(k.edges, e)
 		}
 	}
@@ -128,7 +131,9 @@ func (k *contest) record(run func() (contestOp, error)) error {
 	op, err := run()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.history = append(k.history, porcupine.Operation{Input: op, Call: int64(start), Return: int64(time.Since(k.started))})
+	k.history = append(k.history, porcupine.Operation{
+		Input: op, Call: int64(start), Return: int64(time.Since(k.started)),
+	})
 	return err
 }
 
@@ -158,20 +163,25 @@ func (k *contest) linearize(initial *systemModel) (final *systemModel, _ error) 
 	model := porcupine.Model{
 		Init: func() any { return k.fork(initial) },
 		Step: func(state, input, _ any) (bool, any) {
-			c := &systemClient{s: &systemRun{counts: map[string]int{}}, model: k.fork(state.(*systemModel)), covered: map[any]bool{}}
+			c := &systemClient{
+				s: &systemRun{counts: map[string]int{}}, model: k.fork(state.(*systemModel)), covered: map[any]bool{},
+			}
 			return input.(contestOp).apply(c) == nil, k.fork(c.model)
 		},
 		Equal: func(x, y any) bool {
 			a, b, n := x.(*systemModel), y.(*systemModel), k.counters[0]
-			return maps.Equal(a.stored, b.stored) && maps.Equal(a.quotas, b.quotas) && a.counters[n].latest() == b.counters[n].latest()
+			return maps.Equal(a.stored, b.stored) && maps.Equal(a.quotas, b.quotas) &&
+				a.counters[n].latest() == b.counters[n].latest()
 		},
 	}
-	if porcupine.CheckOperations(model, append(slices.Clone(k.history), porcupine.Operation{Input: last, Call: end, Return: end + 1})) {
+	if porcupine.CheckOperations(model,
+		append(slices.Clone(k.history), porcupine.Operation{Input: last, Call: end, Return: end + 1})) {
 		return final, nil
 	}
 	var lines []string
 	for _, op := range k.history {
-		lines = append(lines, fmt.Sprintf("%v to %v: %s", time.Duration(op.Call), time.Duration(op.Return), op.Input.(contestOp).text))
+		lines = append(lines, fmt.Sprintf("%v to %v: %s",
+			time.Duration(op.Call), time.Duration(op.Return), op.Input.(contestOp).text))
 	}
 	return nil, fmt.Errorf("these operations are not linearizable from the edges %v and the counter %v:\n%s",
 		k.fork(initial).stored, initial.counters[k.counters[0]].latest(), strings.Join(lines, "\n"))
@@ -198,7 +208,8 @@ func (c *systemClient) sendOnce(w edgeWrite) (resp edgeResponse, err error) {
 }
 
 func (c *systemClient) contestEdge(e modelEdge) (contestOp, error) {
-	m := c.drawMutationOf(e, pb.MutationOp_ADD, pb.MutationOp_DELETE, pb.MutationOp_UPDATE, pb.MutationOp_UPSERT, mutationToggle)
+	m := c.drawMutationOf(e, pb.MutationOp_ADD, pb.MutationOp_DELETE, pb.MutationOp_UPDATE, pb.MutationOp_UPSERT,
+		mutationToggle)
 	w := c.drawWrite([]edgeMutation{m})
 	w.wait, w.requestID = drawFrom(c.rng, pb.Wait_BOTH, pb.Wait_FORWARD), ""
 	resp, err := c.sendOnce(w)
@@ -225,12 +236,14 @@ func (c *systemClient) contestCounter(n counterName) (op contestOp, err error) {
 			return nil
 		}
 		send = func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.counters.Set(ctx, &pb.SetCounterRequest{Counter: n.ref(), Value: written.value, RequestId: id, Token: c.token})
+			resp, err := d.counters.Set(ctx,
+				&pb.SetCounterRequest{Counter: n.ref(), Value: written.value, RequestId: id, Token: c.token})
 			return resp.GetToken(), err
 		}
 	case 1:
 		send = func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: n.ref(), RequestId: id, Token: c.token})
+			resp, err := d.counters.Delete(ctx,
+				&pb.DeleteCounterRequest{Counter: n.ref(), RequestId: id, Token: c.token})
 			op.text = fmt.Sprint("delete: ", resp.GetChanged())
 			op.apply = func(c *systemClient) error {
 				defer c.model.setCounter(n, counterValue{})
@@ -239,14 +252,18 @@ func (c *systemClient) contestCounter(n counterName) (op contestOp, err error) {
 			return resp.GetToken(), err
 		}
 	default:
-		in := &pb.Increment{Counter: n.ref(), Delta: drawFrom[int64](c.rng, -3, 1, 2), Max: drawFrom(c.rng, nil, proto.Int64(5))}
+		in := &pb.Increment{
+			Counter: n.ref(), Delta: drawFrom[int64](c.rng, -3, 1, 2), Max: drawFrom(c.rng, nil, proto.Int64(5)),
+		}
 		if in.Delta > 0 && isPermanent(n.metric) {
 			in.Quota = c.drawQuota(10)
 		}
 		send = func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := c.sendIncrements(ctx, d, &pb.IncrByBatchRequest{Increments: []*pb.Increment{in}, RequestId: id})
+			resp, err := c.sendIncrements(ctx, d,
+				&pb.IncrByBatchRequest{Increments: []*pb.Increment{in}, RequestId: id})
 			got := resp.Results[0]
-			op.text, op.apply = fmt.Sprintf("{%v}: {%v}", in, got), func(c *systemClient) error { return c.applyIncrement(n, in, got) }
+			op.text = fmt.Sprintf("{%v}: {%v}", in, got)
+			op.apply = func(c *systemClient) error { return c.applyIncrement(n, in, got) }
 			written = counterValue{exists: true, value: got.Value}
 			return resp.GetToken(), err
 		}
@@ -257,7 +274,8 @@ func (c *systemClient) contestCounter(n counterName) (op contestOp, err error) {
 	op.allow = func(m *systemModel) {
 		m.counters[n] = append(m.counters[n], revision[counterValue]{value: written})
 		if written.exists {
-			m.counters[n] = append(m.counters[n], revision[counterValue]{value: counterValue{true, written.value, expireAt}})
+			m.counters[n] = append(m.counters[n],
+				revision[counterValue]{value: counterValue{true, written.value, expireAt}})
 		}
 	}
 	return op, err
@@ -358,7 +376,8 @@ func (c *systemClient) drawMutationsAt(v vertexName, n int) (ms []edgeMutation) 
 		} else {
 			continue
 		}
-		if other != v && !c.model.hidden[other] && c.mayWrite(e) && !slices.ContainsFunc(ms, func(m edgeMutation) bool { return m.edge == e }) {
+		if other != v && !c.model.hidden[other] && c.mayWrite(e) && !slices.ContainsFunc(ms,
+			func(m edgeMutation) bool { return m.edge == e }) {
 			ms = append(ms, c.drawMutationOf(e, pb.MutationOp_ADD, pb.MutationOp_ADD, pb.MutationOp_DELETE))
 		}
 	}
@@ -388,7 +407,8 @@ func (c *systemClient) settleEdges(op vertexOp, v vertexName, ms []edgeMutation,
 	stored, added := map[modelEdge]edgeValue{}, map[modelEdge]bool{}
 	for e, value := range c.model.stored {
 		// During a schema change, the model has edges of types that clients cannot name.
-		if value.exists() && (e.source() == v || e.destination() == v) && slices.Contains(c.model.schema.edgeTypes(), e.kind) {
+		if value.exists() && (e.source() == v || e.destination() == v) &&
+			slices.Contains(c.model.schema.edgeTypes(), e.kind) {
 			stored[e] = value
 		}
 	}

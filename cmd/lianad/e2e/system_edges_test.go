@@ -71,7 +71,8 @@ func (c *systemClient) mayWrite(e modelEdge) bool {
 func (c *systemClient) drawMutations(n int, types ...modelEdgeType) (ms []edgeMutation) {
 	for range n {
 		m := edgeMutation{
-			op:    drawFrom(c.rng, pb.MutationOp_ADD, pb.MutationOp_ADD, pb.MutationOp_DELETE, drawFrom(c.rng, pb.MutationOp_UPDATE, pb.MutationOp_UPSERT)),
+			op: drawFrom(c.rng, pb.MutationOp_ADD, pb.MutationOp_ADD, pb.MutationOp_DELETE,
+				drawFrom(c.rng, pb.MutationOp_UPDATE, pb.MutationOp_UPSERT)),
 			edge:  c.drawEdge(types...),
 			value: edgeValue{time: c.drawTime()},
 		}
@@ -192,29 +193,41 @@ func (c *systemClient) mutateEdge() error {
 
 func (c *systemClient) sendSingle(ctx context.Context, d *daemon, w edgeWrite) (_ edgeResponse, err error) {
 	m, resp := w.mutations[0], edgeResponse{results: make([]edgeResult, 1), single: true}
-	e, result := &pb.Edge{Src: m.src, Type: m.edge.kind.name, Dst: m.dst, Time: m.value.time, Properties: m.value.properties()}, &resp.results[0]
+	e, result := &pb.Edge{
+		Src: m.src, Type: m.edge.kind.name, Dst: m.dst, Time: m.value.time, Properties: m.value.properties(),
+	}, &resp.results[0]
 	switch m.op {
 	case mutationToggle:
 		var r *pb.ToggleEdgeResponse
-		req := &pb.ToggleEdgeRequest{Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount, Quota: m.quota}
+		req := &pb.ToggleEdgeRequest{
+			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount, Quota: m.quota,
+		}
 		if r, err = d.graph.ToggleEdge(ctx, req); err == nil {
 			result.changed, result.created, resp.count, resp.token = true, r.Exists, r.Count, r.Token
 		}
 	case pb.MutationOp_DELETE:
 		var r *pb.DeleteEdgeResponse
-		req := &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount}
+		req := &pb.DeleteEdgeRequest{
+			Src: e.Src, Type: e.Type, Dst: e.Dst, Wait: w.wait, Token: c.token, RequestId: w.requestID,
+			ReturnCount: w.returnCount,
+		}
 		if r, err = d.graph.DeleteEdge(ctx, req); err == nil {
 			result.changed, resp.count, resp.token = r.Changed, r.Count, r.Token
 		}
 	case pb.MutationOp_UPDATE:
 		var r *pb.UpdateEdgeResponse
-		req := &pb.UpdateEdgeRequest{Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount}
+		req := &pb.UpdateEdgeRequest{
+			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount,
+		}
 		if r, err = d.graph.UpdateEdge(ctx, req); err == nil {
 			result.changed, resp.count, resp.token = r.Changed, r.Count, r.Token
 		}
 	default:
 		var r *pb.AddEdgeResponse
-		req := &pb.AddEdgeRequest{Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount, Quota: m.quota, Upsert: m.op == pb.MutationOp_UPSERT}
+		req := &pb.AddEdgeRequest{
+			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount, Quota: m.quota,
+			Upsert: m.op == pb.MutationOp_UPSERT,
+		}
 		if r, err = d.graph.AddEdge(ctx, req); err == nil {
 			result.changed, result.created, resp.count, resp.token = r.Changed, r.Created, r.Count, r.Token
 		}
@@ -227,7 +240,10 @@ func (c *systemClient) sendSingle(ctx context.Context, d *daemon, w edgeWrite) (
 
 func (c *systemClient) encodeMutations(ms []edgeMutation) (out []*pb.Mutation) {
 	for i, m := range ms {
-		out = append(out, &pb.Mutation{Op: m.op, Type: m.edge.kind.name, SrcId: m.src.Id, DstId: m.dst.Id, Time: m.value.time, Properties: m.value.properties(), Quota: m.quota})
+		out = append(out, &pb.Mutation{
+			Op: m.op, Type: m.edge.kind.name, SrcId: m.src.Id, DstId: m.dst.Id, Time: m.value.time,
+			Properties: m.value.properties(), Quota: m.quota,
+		})
 		if m.edge.kind != c.model.schema.edgeType(m.edge.kind.name) { // The first type is the default.
 			out[i].DstType = m.dst.Type
 		}
@@ -259,7 +275,9 @@ func (c *systemClient) mutateEdges() error {
 }
 
 func (c *systemClient) sendBatch(ctx context.Context, d *daemon, w edgeWrite) (edgeResponse, error) {
-	resp, err := d.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: c.encodeMutations(w.mutations), Wait: w.wait, Token: c.token, RequestId: w.requestID})
+	resp, err := d.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{
+		Mutations: c.encodeMutations(w.mutations), Wait: w.wait, Token: c.token, RequestId: w.requestID,
+	})
 	results, err := batchResults(resp.GetOutcomes(), resp.GetErrors(), err)
 	return edgeResponse{results: results, token: resp.GetToken()}, err
 }
@@ -280,29 +298,33 @@ func (c *systemClient) readYourWrite() error {
 // streamMutations sends the same batch twice on one stream. The second batch must change nothing.
 func (c *systemClient) streamMutations() error {
 	ms := c.drawMutations(8, c.model.schema.unlimitedEdgeTypes()...)
-	return c.writeEdges(edgeWrite{mutations: ms}, func(ctx context.Context, d *daemon, w edgeWrite) (out edgeResponse, _ error) {
-		stream, err := d.graph.StreamMutations(ctx)
-		if err != nil {
-			return out, err
-		}
-		var results [2][]edgeResult
-		for i := range results {
-			// Recv reports why a send failed.
-			_ = stream.Send(&pb.StreamMutationsRequest{Sequence: uint64(i), Mutations: c.encodeMutations(ms), Wait: w.wait, Token: c.token})
-		}
-		for i := range results {
-			resp, err := stream.Recv()
-			if results[i], err = batchResults(resp.GetOutcomes(), resp.GetErrors(), err); isTransient(err) {
-				// Drop the status: it describes one batch, and the other may have been applied.
-				return out, fmt.Errorf("%w: %s", errTransient, err.Error())
-			}
-			if err := errors.Join(err, checkOneOf("sequence", resp.GetSequence(), uint64(i))); err != nil {
+	return c.writeEdges(edgeWrite{mutations: ms},
+		func(ctx context.Context, d *daemon, w edgeWrite) (out edgeResponse, _ error) {
+			stream, err := d.graph.StreamMutations(ctx)
+			if err != nil {
 				return out, err
 			}
-			out = edgeResponse{results: results[0], token: resp.GetToken()}
-		}
-		return out, checkOneOf("repeated batch changed an edge", slices.Contains(results[1], edgeResult{changed: true}), false)
-	})
+			var results [2][]edgeResult
+			for i := range results {
+				// Recv reports why a send failed.
+				_ = stream.Send(&pb.StreamMutationsRequest{
+					Sequence: uint64(i), Mutations: c.encodeMutations(ms), Wait: w.wait, Token: c.token,
+				})
+			}
+			for i := range results {
+				resp, err := stream.Recv()
+				if results[i], err = batchResults(resp.GetOutcomes(), resp.GetErrors(), err); isTransient(err) {
+					// Drop the status: it describes one batch, and the other may have been applied.
+					return out, fmt.Errorf("%w: %s", errTransient, err.Error())
+				}
+				if err := errors.Join(err, checkOneOf("sequence", resp.GetSequence(), uint64(i))); err != nil {
+					return out, err
+				}
+				out = edgeResponse{results: results[0], token: resp.GetToken()}
+			}
+			return out, checkOneOf("repeated batch changed an edge",
+				slices.Contains(results[1], edgeResult{changed: true}), false)
+		})
 }
 
 // replay repeats a completed write that had a request ID, and compares the result with the original.

@@ -50,7 +50,8 @@ func (m *systemModel) expiringCounters() []counterName {
 
 // isExpiring reports whether n is one of the expiringCounters. A copy of the data may or may not have them.
 func (n copiedName) isExpiring() bool {
-	return strings.HasPrefix(n.name, expiringPrefix) || n.src.kind == "note" && n.src.id%clientIDRange == clientIDRange-1
+	return strings.HasPrefix(n.name, expiringPrefix) ||
+		n.src.kind == "note" && n.src.id%clientIDRange == clientIDRange-1
 }
 
 // clockProbe returns an increment that always exceeds its quota. The error tells when the current second ends.
@@ -59,8 +60,11 @@ func clockProbe(n counterName) *pb.Increment {
 }
 
 // incrementAt applies increments of n, and returns their results and the second in which the shard applied them.
-func (d *daemon) incrementAt(ctx context.Context, n counterName, requestID string, ins ...*pb.Increment) (now int64, _ []*pb.IncrementResult, _ error) {
-	resp, err := d.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: append(ins, clockProbe(n)), RequestId: requestID})
+func (d *daemon) incrementAt(
+	ctx context.Context, n counterName, requestID string, ins ...*pb.Increment,
+) (now int64, _ []*pb.IncrementResult, _ error) {
+	resp, err := d.counters.IncrByBatch(ctx,
+		&pb.IncrByBatchRequest{Increments: append(ins, clockProbe(n)), RequestId: requestID})
 	if err != nil {
 		return 0, nil, err
 	}
@@ -122,7 +126,8 @@ func (c *systemClient) incrementExpiring(n counterName) error {
 		case in.ExpireAt <= now:
 			err = errors.Join(err, checkOneOf(n, got.ErrorReason, "INVALID_FIELD"))
 		case state.used == expiringLimit:
-			err = errors.Join(err, checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED"), checkOneOf("reset_at", got.ResetAt, state.resetAt))
+			err = errors.Join(err, checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED"),
+				checkOneOf("reset_at", got.ResetAt, state.resetAt))
 		default:
 			state.used++
 			state.counterValue = counterValue{true, state.value + 1, cmp.Or(state.expireAt, in.ExpireAt)}

@@ -125,10 +125,12 @@ func (s *systemRun) checkKeys(rng *rand.Rand) error {
 		list, err := pb.NewAuthClient(d.conn).ListKeys(ctx, &pb.ListKeysRequest{})
 		listed := map[string][]string{}
 		for _, k := range list.GetKeys() {
-			listed[k.GetId()] = slices.DeleteFunc(k.GetEdgeTypes(), func(name string) bool { return strings.HasSuffix(name, " (revoked)") })
+			listed[k.GetId()] = slices.DeleteFunc(k.GetEdgeTypes(),
+				func(name string) bool { return strings.HasSuffix(name, " (revoked)") })
 		}
 		for _, k := range s.keys.active {
-			err = cmp.Or(err, checkOneOf("edge types of "+k.id, fmt.Sprint(listed[k.id]), fmt.Sprint(s.allowed(k))), s.checkAccess(ctx, d, k))
+			err = cmp.Or(err, checkOneOf("edge types of "+k.id, fmt.Sprint(listed[k.id]), fmt.Sprint(s.allowed(k))),
+				s.checkAccess(ctx, d, k))
 		}
 		for _, k := range revoked {
 			_, got := d.graph.CountEdges(withKey(ctx, k.secret()), linearizableCount("like"))
@@ -147,7 +149,8 @@ func (s *systemRun) checkAccess(ctx context.Context, d *daemon, k modelKey) (err
 		if slices.Contains(s.allowed(k), name) {
 			want = codes.OK
 		}
-		_, got := d.graph.CountEdges(withKey(ctx, k.secret()), &pb.CountEdgesRequest{Vertex: vertexName{t.to, 1}.ref(), Type: t.inverse()})
+		_, got := d.graph.CountEdges(withKey(ctx, k.secret()),
+			&pb.CountEdgesRequest{Vertex: vertexName{t.to, 1}.ref(), Type: t.inverse()})
 		if code := status.Code(got); code == codes.OK && want != codes.OK {
 			return s.abortOn(fmt.Errorf("%s can read %s", k.id, name))
 		} else if code != want {

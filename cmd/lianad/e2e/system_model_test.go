@@ -292,7 +292,8 @@ func (m *systemModel) inversesDelivered() {
 // snapshot returns a function that restores the current state. The restore is recorded like a
 // write, because a stale read may still return what preceded it.
 func (m *systemModel) snapshot() (restore func()) {
-	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters), maps.Clone(m.quotas)
+	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters),
+		maps.Clone(m.quotas)
 	return func() {
 		m.hidden, m.quotas = maps.Clone(hidden), maps.Clone(quotas)
 		clear(m.expiring)
@@ -334,7 +335,9 @@ func (m *systemModel) writableCounters() (names []counterName) {
 		names = append(names, counterName{key: fmt.Sprint("key-", id)})
 		for _, metric := range m.schema.metrics() {
 			if metric.sum == "" {
-				names = append(names, counterName{vertex: vertexName{metric.vertex, m.ids[metric.vertex][i]}, metric: metric.name})
+				names = append(names, counterName{
+					vertex: vertexName{metric.vertex, m.ids[metric.vertex][i]}, metric: metric.name,
+				})
 			}
 		}
 	}
@@ -468,7 +471,8 @@ func (b idBounds) check(what any, got []vertexName) error {
 
 func (b idBounds) checkCount(what any, got uint64) error {
 	if got < uint64(len(b.must)) || got > uint64(len(b.may)) {
-		return fmt.Errorf("%v: got count %d, want %d to %d (certain %v, possible %v)", what, got, len(b.must), len(b.may), b.must, idsWithout(b.may, b.must))
+		return fmt.Errorf("%v: got count %d, want %d to %d (certain %v, possible %v)",
+			what, got, len(b.must), len(b.may), b.must, idsWithout(b.may, b.must))
 	}
 	return nil
 }

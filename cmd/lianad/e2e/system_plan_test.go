@@ -60,19 +60,23 @@ func systemRestarts() []systemFault {
 }
 
 func systemFaults() []systemFault {
-	faults := append(systemRestarts(), systemFault{"Redis faults", systemConfig{cache: true}, func(s *systemRun, rng *rand.Rand) {
-		for _, n := range shuffledCopy(rng, redisNemeses())[:2] {
-			s.logf("  Redis fault: %s", n.name)
-			n.inject(s.cache, rng)
-		}
-	}})
+	faults := append(systemRestarts(), systemFault{
+		"Redis faults", systemConfig{cache: true}, func(s *systemRun, rng *rand.Rand) {
+			for _, n := range shuffledCopy(rng, redisNemeses())[:2] {
+				s.logf("  Redis fault: %s", n.name)
+				n.inject(s.cache, rng)
+			}
+		},
+	})
 	faults = append(faults, systemFault{"two power cuts", systemConfig{cluster: true}, (*systemRun).cutPowerTwice})
 	for _, n := range nemeses() {
 		if n.name == "move" { // This fault would cancel the "drain" admin operation, which covers moves.
 			continue
 		}
 		needs := systemConfig{cluster: !slices.Contains([]string{"kill", "pause", "split", "skew", "stall"}, n.name)}
-		faults = append(faults, systemFault{n.name, needs, func(s *systemRun, rng *rand.Rand) { n.inject(s.cluster, rng) }})
+		faults = append(faults, systemFault{
+			n.name, needs, func(s *systemRun, rng *rand.Rand) { n.inject(s.cluster, rng) },
+		})
 	}
 	return append(faults, systemPartitions()...)
 }
@@ -116,7 +120,9 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 	}
 	plans := map[systemConfig][]systemRound{}
 	for _, r := range shuffledCopy(rng, rounds) {
-		suitable := slices.DeleteFunc(systemConfigs(), func(c systemConfig) bool { return !c.provides(r.admin.needs) || !c.provides(r.fault.needs) })
+		suitable := slices.DeleteFunc(systemConfigs(), func(c systemConfig) bool {
+			return !c.provides(r.admin.needs) || !c.provides(r.fault.needs)
+		})
 		suitable = shuffledCopy(rng, suitable)
 		c := suitable[0]
 		if group == 0 { // Keep the default seeds fast by giving single-node setups more rounds.
@@ -135,7 +141,8 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Multiplexer.Multiplex": "carries the other RPCs whenever the Go client is busy; see graph/callmux",
-		"Uploads.AbortUpload":   "is called only if a fault happens to interrupt an upload; see import_bulk_test.go in cmd/liana",
+		"Uploads.AbortUpload": "is called only if a fault happens to interrupt an upload; " +
+			"see import_bulk_test.go in cmd/liana",
 	}
 	var listed []string
 	for _, op := range slices.Concat(systemWrites(), systemReads()) {
@@ -165,7 +172,8 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	})
 	for rpc := range public {
 		if !slices.Contains(listed, rpc) {
-			t.Errorf("TestWholeSystem does not exercise %s: add it to systemWrites, systemReads, systemAdminOps or systemChecks, or excuse it here", rpc)
+			t.Errorf("TestWholeSystem does not exercise %s: add it to systemWrites, systemReads, "+
+				"systemAdminOps or systemChecks, or excuse it here", rpc)
 		}
 	}
 	for _, rpc := range listed {

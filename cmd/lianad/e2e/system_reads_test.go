@@ -43,7 +43,8 @@ func (c *systemClient) getEdge() error {
 	e := c.drawRecentEdge()
 	src, name, dst := c.drawEdgeArgs(e)
 	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
-		resp, err := d.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
+		resp, err := d.graph.GetEdge(ctx,
+			&pb.GetEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
 		if err != nil && !hasReason(err, "EDGE_NOT_FOUND") {
 			return err
 		}
@@ -63,7 +64,8 @@ func (c *systemClient) hasEdge() error {
 	e := c.drawRecentEdge()
 	src, name, dst := c.drawEdgeArgs(e)
 	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
-		resp, err := d.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
+		resp, err := d.graph.HasEdge(ctx,
+			&pb.HasEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
 		return cmp.Or(err, v.checkExists(e, resp.GetExists()))
 	})
 }
@@ -99,14 +101,18 @@ func (c *systemClient) countEdges() error {
 	l, w := c.drawList(), c.drawWindow()
 	return c.read(l, func(ctx context.Context, d *daemon, v modelView) error {
 		k := l.selector()
-		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: w, Consistency: v.consistency})
+		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{
+			Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType,
+			Window: w, Consistency: v.consistency,
+		})
 		return cmp.Or(err, v.peers(l, w).checkCount(l, resp.GetCount()))
 	})
 }
 
 func (c *systemClient) countEdgesBatch() error {
 	lists, w := shuffledCopy(c.rng, c.model.listsLike(c.drawList())), c.drawWindow()
-	return c.read(lists[0], func(ctx context.Context, d *daemon, v modelView) error { return v.checkCounts(ctx, d, lists, w) })
+	return c.read(lists[0],
+		func(ctx context.Context, d *daemon, v modelView) error { return v.checkCounts(ctx, d, lists, w) })
 }
 
 // checkCounts fetches the lengths of lists of one edge type and direction, and compares them with the model.
@@ -135,7 +141,9 @@ func (c *systemClient) listEdges() error {
 		if !v.stable(l) {
 			size = onePage
 		}
-		return v.checkList(ctx, d, l, &pb.ListEdgesRequest{Order: order, Window: w, PageSize: size, AllowPacked: size != 10})
+		return v.checkList(ctx, d, l, &pb.ListEdgesRequest{
+			Order: order, Window: w, PageSize: size, AllowPacked: size != 10,
+		})
 	})
 }
 
@@ -143,7 +151,9 @@ func (c *systemClient) listEdges() error {
 func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResponse {
 	p := resp.GetPacked()
 	for i, id := range p.GetNeighborIds() {
-		e := &pb.Edge{Src: owner, Type: p.Type, Dst: &pb.Vertex{Type: p.NeighborType, Id: pb.FormatID(id)}, Time: p.Times[i]}
+		e := &pb.Edge{
+			Src: owner, Type: p.Type, Dst: &pb.Vertex{Type: p.NeighborType, Id: pb.FormatID(id)}, Time: p.Times[i],
+		}
 		if p.Incoming {
 			e.Src, e.Dst = e.Dst, e.Src
 		}
@@ -155,7 +165,11 @@ func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResp
 // checkList reads all pages of a list with the options in req, and compares the edges with the model.
 func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *pb.ListEdgesRequest) error {
 	k := l.selector()
-	req.Vertex, req.Type, req.Direction, req.NeighborType, req.Consistency = l.vertex().ref(), k.Type, k.Direction, k.NeighborType, v.consistency
+	req.Vertex = l.vertex().ref()
+	req.Type = k.Type
+	req.Direction = k.Direction
+	req.NeighborType = k.NeighborType
+	req.Consistency = v.consistency
 	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
 		resp, err := d.graph.ListEdges(ctx, req)
@@ -209,7 +223,9 @@ func (c *systemClient) drawListPair() (a, b modelList) {
 
 func (l modelList) operand(w *pb.Window) *pb.EdgeList {
 	k := l.selector()
-	return &pb.EdgeList{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: w}
+	return &pb.EdgeList{
+		Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: w,
+	}
 }
 
 func setMemberIDs(members []*pb.SetMember) (ids []vertexName) {
@@ -235,13 +251,22 @@ func (c *systemClient) combineLists() error {
 			switch op {
 			case "intersect":
 				want = v.peers(a, w).intersection(v.peers(b, nil))
-				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_INTERSECTION, A: a.operand(w), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
+				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{
+					Op: pb.SetOp_INTERSECTION, A: a.operand(w), B: b.operand(nil), PageSize: size, PageToken: page,
+					Consistency: v.consistency,
+				})
 			case "difference":
 				want = v.peers(a, nil).difference(v.peers(b, w))
-				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_DIFFERENCE, A: a.operand(nil), B: b.operand(w), PageSize: size, PageToken: page, Consistency: v.consistency})
+				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{
+					Op: pb.SetOp_DIFFERENCE, A: a.operand(nil), B: b.operand(w), PageSize: size, PageToken: page,
+					Consistency: v.consistency,
+				})
 			default:
 				want = v.peers(a, nil).union(v.peers(b, nil))
-				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{Op: pb.SetOp_UNION, A: a.operand(nil), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
+				resp, err = d.graph.CombineLists(ctx, &pb.CombineListsRequest{
+					Op: pb.SetOp_UNION, A: a.operand(nil), B: b.operand(nil), PageSize: size, PageToken: page,
+					Consistency: v.consistency,
+				})
 			}
 			got = append(got, setMemberIDs(resp.GetMembers())...)
 			if page = resp.GetNextPageToken(); page == "" {
@@ -257,7 +282,10 @@ func (c *systemClient) intersectMany() error {
 		b.kind.to = "" // The request has no peer type for these lists.
 	}
 	lists := shuffledCopy(c.rng, c.model.listsLike(b))
-	req := &pb.IntersectManyRequest{A: a.operand(nil), Type: b.selector().Type, Direction: b.selector().Direction, Window: c.drawWindow(), Limit: onePage}
+	req := &pb.IntersectManyRequest{
+		A: a.operand(nil), Type: b.selector().Type, Direction: b.selector().Direction, Window: c.drawWindow(),
+		Limit: onePage,
+	}
 	for _, l := range lists {
 		req.Vertices = req.Vertices.Append(l.vertex().ref())
 	}
@@ -266,7 +294,8 @@ func (c *systemClient) intersectMany() error {
 		resp, err := d.graph.IntersectMany(ctx, req)
 		first := v.peers(a, nil)
 		for i := 0; i < len(lists) && err == nil; i++ {
-			err = first.intersection(v.peers(lists[i], req.Window)).check(lists[i], setMemberIDs(resp.GetResults()[i].GetMembers()))
+			err = first.intersection(v.peers(lists[i], req.Window)).check(lists[i],
+				setMemberIDs(resp.GetResults()[i].GetMembers()))
 		}
 		return err
 	})
@@ -284,7 +313,9 @@ func (c *systemClient) traverse() error {
 	req := &pb.TraverseRequest{Start: start.ref()}
 	for _, l := range hops {
 		k := l.selector()
-		req.Steps = append(req.Steps, &pb.Step{Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: c.drawWindow()})
+		req.Steps = append(req.Steps, &pb.Step{
+			Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType, Window: c.drawWindow(),
+		})
 	}
 	return c.read(hops, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency
@@ -301,7 +332,8 @@ func (c *systemClient) traverse() error {
 			for _, from := range byDepth[i] {
 				want = want.union(v.neighborsAt(from, l, req.Steps[i].Window))
 			}
-			err = cmp.Or(err, want.difference(idBounds{visited, visited}).check(fmt.Sprint("depth ", i+1), byDepth[i+1]))
+			err = cmp.Or(err,
+				want.difference(idBounds{visited, visited}).check(fmt.Sprint("depth ", i+1), byDepth[i+1]))
 			visited = append(visited, byDepth[i+1]...)
 		}
 		return err
@@ -334,9 +366,11 @@ func (c *systemClient) getVertices() error {
 			if req.EdgeDetails {
 				allowed = v.edgeValues(own.lists()[0], own.destination(), nil)
 			}
-			err = errors.Join(v.checkExists(own, edge.Exists), checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
+			err = errors.Join(v.checkExists(own, edge.Exists),
+				checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
 			for j, l := range lists {
-				err = errors.Join(err, v.neighborsAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, got.Counts[j]))
+				err = errors.Join(err,
+					v.neighborsAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, got.Counts[j]))
 			}
 			for j, metric := range req.Metrics {
 				name, values := counterName{vertex: vertex, metric: metric}, []int64{}

@@ -96,13 +96,16 @@ func (s modelSchema) edgeTypes() []modelEdgeType {
 		{name: "like", from: "user", to: "note"}, {name: "like", from: "user", to: "post"},
 		{name: "published", from: "user", to: "note"}, {name: "published", from: "user", to: "user"},
 		{name: "friend", from: "user", to: "user", symmetric: true},
-		{name: "follow", from: "user", to: "user", maxOutDegree: 6}, {name: "follow", from: "user", to: "post", maxOutDegree: 6},
+		{name: "follow", from: "user", to: "user", maxOutDegree: 6},
+		{name: "follow", from: "user", to: "post", maxOutDegree: 6},
 	}
 	if !s.permanentOnly {
-		types = append(types, modelEdgeType{name: s.renamed(), from: "post", to: "user"}, modelEdgeType{name: s.dropped(), from: "post", to: "post"})
+		types = append(types, modelEdgeType{name: s.renamed(), from: "post", to: "user"},
+			modelEdgeType{name: s.dropped(), from: "post", to: "post"})
 	}
 	if s.extensions > 0 {
-		types = append(types, modelEdgeType{name: "like", from: "user", to: "user"}, modelEdgeType{name: "published", from: "user", to: "post"})
+		types = append(types, modelEdgeType{name: "like", from: "user", to: "user"},
+			modelEdgeType{name: "published", from: "user", to: "post"})
 	}
 	for i := range s.extensions {
 		types = append(types, modelEdgeType{name: fmt.Sprint("link", i), from: "note", to: "note", symmetric: i%2 == 0})
@@ -142,14 +145,18 @@ func (s modelSchema) neighborTypes(l modelList) []string {
 
 func (s modelSchema) metrics() []modelMetric {
 	metrics := []modelMetric{
-		{vertex: "note", name: "views"}, {vertex: "post", name: "views"}, {vertex: "user", name: "credit", limit: 10 + int64(s.slack)},
+		{vertex: "note", name: "views"}, {vertex: "post", name: "views"},
+		{vertex: "user", name: "credit", limit: 10 + int64(s.slack)},
 		{vertex: "user", name: "likes_received", sum: "like", over: "published"},
 	}
 	if !s.permanentOnly {
-		metrics = append(metrics, modelMetric{vertex: "post", name: s.renamed()}, modelMetric{vertex: "note", name: s.dropped()})
+		metrics = append(metrics, modelMetric{vertex: "post", name: s.renamed()},
+			modelMetric{vertex: "note", name: s.dropped()})
 	}
 	for i := range s.extensions {
-		metrics = append(metrics, modelMetric{vertex: "user", name: fmt.Sprint("authors_liked", i), sum: "published", over: "like"})
+		metrics = append(metrics, modelMetric{
+			vertex: "user", name: fmt.Sprint("authors_liked", i), sum: "published", over: "like",
+		})
 	}
 	return metrics
 }
@@ -189,7 +196,8 @@ func (s modelSchema) yaml() string {
 		case t.maxOutDegree > 0:
 			options += fmt.Sprint(", max_out_degree: ", t.maxOutDegree+s.slack)
 		}
-		fmt.Fprintf(&b, "- {%s, from: %s, to: [%s], %s}\n", nameFields(t.name), t.from, strings.Join(s.destinations(t.name), ", "), options)
+		fmt.Fprintf(&b, "- {%s, from: %s, to: [%s], %s}\n",
+			nameFields(t.name), t.from, strings.Join(s.destinations(t.name), ", "), options)
 	}
 	return b.String()
 }

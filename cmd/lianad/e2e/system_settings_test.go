@@ -14,7 +14,9 @@ import (
 
 // linearizableCount returns a request for the number of user 1's edges of a type.
 func linearizableCount(edgeType string) *pb.CountEdgesRequest {
-	return &pb.CountEdgesRequest{Vertex: user(1), Type: edgeType, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}}
+	return &pb.CountEdgesRequest{
+		Vertex: user(1), Type: edgeType, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
+	}
 }
 
 // raiseLimits changes only settings. The nodes' --schema file keeps the old ones. The clients expect
@@ -35,7 +37,8 @@ func (s *systemRun) checkSettings(rng *rand.Rand) error {
 // checkSchemaOf compares a node's schema with the model, including all settings.
 func (s *systemRun) checkSchemaOf(ctx context.Context, d *daemon) error {
 	resp, err := d.admin.PutSchema(ctx, &pb.PutSchemaRequest{Yaml: s.schema.yaml(), DryRun: true})
-	return cmp.Or(err, checkOneOf(fmt.Sprint("the schema lacks the changes ", resp.GetChanges()), resp.GetChanged(), false))
+	return cmp.Or(err,
+		checkOneOf(fmt.Sprint("the schema lacks the changes ", resp.GetChanges()), resp.GetChanged(), false))
 }
 
 // restoreIntoNewCluster restores a new backup into a node with the default schema and another number of
@@ -52,7 +55,8 @@ func (s *systemRun) restoreIntoNewCluster(rng *rand.Rand) error {
 	defer func() { d.signal(syscall.SIGKILL); d.wait() }()
 	ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, s.cli, "--addr", d.info["grpc"], "restore", dir, "--yes").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, s.cli, "--addr", d.info["grpc"], "restore", dir,
+		"--yes").CombinedOutput(); err != nil {
 		return fmt.Errorf("liana restore: %w: %s", err, out)
 	}
 	if err := cmp.Or(s.checkSchemaOf(ctx, d), s.checkExportOf(ctx, d)); err != nil {
@@ -61,7 +65,9 @@ func (s *systemRun) restoreIntoNewCluster(rng *rand.Rand) error {
 	const unusedID = 1 << 40
 	limit := s.schema.edgeType("follow").maxOutDegree + s.schema.slack
 	for i := range limit + 1 {
-		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: user(unusedID), Type: "follow", Dst: user(uint64(unusedID + 1 + i))}})
+		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{
+			Edge: &pb.Edge{Src: user(unusedID), Type: "follow", Dst: user(uint64(unusedID + 1 + i))},
+		})
 		if hasReason(err, "DEGREE_LIMIT_EXCEEDED") != (i == limit) {
 			return fmt.Errorf("edge %d with max_out_degree %d: error %v", i+1, limit, err)
 		}

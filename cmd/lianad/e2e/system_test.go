@@ -124,7 +124,9 @@ type systemRun struct {
 
 func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	config, rounds := systemPlan(seed)
-	s := &systemRun{t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, cli: cli, dir: t.TempDir(), source: startRedis(t)}
+	s := &systemRun{
+		t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, cli: cli, dir: t.TempDir(), source: startRedis(t),
+	}
 	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
 	s.isDefaultSeed = seed < int64(len(systemConfigs()))
 	s.ctx, s.abort = context.WithCancelCause(t.Context())
@@ -135,7 +137,8 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
 	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
 	args := []string{
-		"--config", testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+s.startSink(seed)),
+		"--config",
+		testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+s.startSink(seed)),
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
 	}
 	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
@@ -154,7 +157,9 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	s.requireKeys()
 	for i := range 2 {
 		base := uint64(i * clientIDRange * (1 + s.rng.Intn(99))) // The first client owns ID 0.
-		s.clients = append(s.clients, &systemClient{s: s, name: fmt.Sprint("client", i), model: newSystemModel(base), inDoubt: map[any]bool{}})
+		s.clients = append(s.clients, &systemClient{
+			s: s, name: fmt.Sprint("client", i), model: newSystemModel(base), inDoubt: map[any]bool{},
+		})
 		t.Cleanup(s.clients[i].disconnect)
 	}
 	return s

@@ -57,7 +57,8 @@ func (s *systemRun) awaitCluster(rng *rand.Rand, what string, ok func(*pb.GetClu
 // onEveryNode waits until a check passes on each node.
 func (s *systemRun) onEveryNode(rng *rand.Rand, check nodeCall) error {
 	for _, p := range s.cluster.nodes {
-		if err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return check(ctx, p.daemon()) }); err != nil {
+		err := s.eventually(rng, func(ctx context.Context, _ *daemon) error { return check(ctx, p.daemon()) })
+		if err != nil {
 			return fmt.Errorf("node %s: %w", p.peer, err)
 		}
 	}
@@ -118,7 +119,8 @@ func (s *systemRun) checkReplicas(rng *rand.Rand) error {
 					kind.to = "" // One list covers all destination types.
 				}
 				lists := v.listsLike(modelList{kind: kind, in: in})
-				checks = append(checks, func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
+				checks = append(checks,
+					func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
 				for _, l := range lists {
 					if len(v.peers(l, nil).must) == 0 && (len(s.cache.servers) == 0 || rng.Intn(4) > 0) {
 						continue // Counts verify empty lists; list a sample only if counts may be cached.
@@ -337,7 +339,8 @@ func (s *systemRun) checkWatcher(rng *rand.Rand) error {
 // checkNoSelfRepair fails if a node noticed wrong data. Nodes repair such data, which would hide
 // the bug from the other checks.
 func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
-	nonzero := regexp.MustCompile(`(?m)^liana_(shard_inverse_mismatches|cache_audit_mismatches|scrub_repaired)_total\S* [1-9].*`)
+	nonzero := regexp.MustCompile(
+		`(?m)^liana_(shard_inverse_mismatches|cache_audit_mismatches|scrub_repaired)_total\S* [1-9].*`)
 	for _, p := range s.cluster.nodes {
 		if line := nonzero.FindString(p.daemon().get("/metrics")); line != "" {
 			return fmt.Errorf("node %s reports %s", p.peer, line)

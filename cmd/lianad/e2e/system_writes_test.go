@@ -57,7 +57,8 @@ func (c *systemClient) mayChangeVertex(v vertexName) bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(c.model.writableCounters(), func(n counterName) bool { return n.vertex == v && !c.mayWriteCounter(n) })
+	return !slices.ContainsFunc(c.model.writableCounters(),
+		func(n counterName) bool { return n.vertex == v && !c.mayWriteCounter(n) })
 }
 
 func (c *systemClient) changeVertex() error {
@@ -134,7 +135,8 @@ func (c *systemClient) mayWriteCounter(n counterName) bool {
 
 // drawCounters returns up to n different counters that may be written.
 func (c *systemClient) drawCounters(n int) []counterName {
-	return slices.DeleteFunc(shuffledCopy(c.rng, c.model.writableCounters())[:n], func(n counterName) bool { return !c.mayWriteCounter(n) })
+	return slices.DeleteFunc(shuffledCopy(c.rng, c.model.writableCounters())[:n],
+		func(n counterName) bool { return !c.mayWriteCounter(n) })
 }
 
 // drawExpiry randomly returns 0, meaning no expiry, or an expiry time far in the future.
@@ -180,9 +182,12 @@ func (c *systemClient) increment() error {
 }
 
 // sendIncrements uses IncrBy for a batch of one.
-func (c *systemClient) sendIncrements(ctx context.Context, d *daemon, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
+func (c *systemClient) sendIncrements(
+	ctx context.Context, d *daemon, req *pb.IncrByBatchRequest,
+) (*pb.IncrByBatchResponse, error) {
 	if len(req.Increments) == 1 {
-		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId, Token: c.token})
+		resp, err := d.counters.IncrBy(ctx,
+			&pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId, Token: c.token})
 		result := &pb.IncrementResult{Value: resp.GetValue(), Changed: resp.GetChanged()}
 		if reason, _ := reasonOf(err); isLimitReason(reason) {
 			result.ErrorReason, err = reason, nil
@@ -212,7 +217,8 @@ func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.I
 	if c.model.setCounter(n, want); changed {
 		c.model.consumeQuota(n, in.Quota, in.Delta)
 	}
-	return errors.Join(checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, want.value), checkOneOf(n, got.Changed, changed))
+	return errors.Join(checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, want.value),
+		checkOneOf(n, got.Changed, changed))
 }
 
 func (c *systemClient) setCounter() (err error) {
@@ -220,7 +226,8 @@ func (c *systemClient) setCounter() (err error) {
 		v := counterValue{true, c.rng.Int63n(10), c.drawExpiry()}
 		c.logf("  %v = %v", n, v)
 		_, err = c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.counters.Set(ctx, &pb.SetCounterRequest{Counter: n.ref(), Value: v.value, ExpireAt: v.expireAt, Token: c.token})
+			resp, err := d.counters.Set(ctx,
+				&pb.SetCounterRequest{Counter: n.ref(), Value: v.value, ExpireAt: v.expireAt, Token: c.token})
 			return resp.GetToken(), err
 		})
 		c.model.setCounter(n, v)

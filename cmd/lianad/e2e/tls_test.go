@@ -35,7 +35,8 @@ func newTestCA(t *testing.T) *testCA {
 	t.Helper()
 	a := &testCA{t: t, dir: t.TempDir()}
 	a.cert = &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}, IsCA: true,
+		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
 	a.key = a.newKey()
@@ -88,7 +89,9 @@ func (a *testCA) issue(name string, cert *x509.Certificate) {
 	}
 	a.write(name+".key", "EC PRIVATE KEY", secret)
 	cert.Subject.CommonName = name // Without a subject, OpenSSL treats the certificate as self-signed.
-	cert.SerialNumber, cert.NotBefore, cert.NotAfter = big.NewInt(2), time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	cert.SerialNumber = big.NewInt(2)
+	cert.NotBefore = time.Now().Add(-time.Hour)
+	cert.NotAfter = time.Now().Add(time.Hour)
 	a.sign(name+".pem", cert, key)
 }
 

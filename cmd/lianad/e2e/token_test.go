@@ -13,7 +13,9 @@ import (
 // comes last and the write was too large for the token to list all its slots.
 func TestBatchReadsHonorTokensAcrossNodes(t *testing.T) {
 	t.Run("without cache", func(t *testing.T) { checkBatchReadsHonorTokens(t, startThreeNodes(t)) })
-	t.Run("with cache", func(t *testing.T) { checkBatchReadsHonorTokens(t, startThreeNodes(t, "--redis", startRedis(t).addr)) })
+	t.Run("with cache", func(t *testing.T) {
+		checkBatchReadsHonorTokens(t, startThreeNodes(t, "--redis", startRedis(t).addr))
+	})
 }
 
 func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
@@ -29,7 +31,9 @@ func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 			first = 1
 		}
 		for id := first; id <= notes; id++ {
-			write.Mutations = append(write.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(round + 1)), DstId: pb.FormatID(id)})
+			write.Mutations = append(write.Mutations, &pb.Mutation{
+				Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(round + 1)), DstId: pb.FormatID(id),
+			})
 		}
 		waitFor(t, "an acknowledged write", func() bool {
 			resp, err := tc.node(round%3).graph.MutateEdges(testCtx(t), write)
@@ -46,7 +50,8 @@ func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 			t.Fatal(err)
 		}
 		if got := resp.GetCounts()[notes-1]; got != uint64(round+1) {
-			t.Fatalf("after %d mutations with wait %v: %d likes, want %d", len(write.Mutations), write.Wait, got, round+1)
+			t.Fatalf("after %d mutations with wait %v: %d likes, want %d",
+				len(write.Mutations), write.Wait, got, round+1)
 		}
 	}
 }

@@ -43,7 +43,9 @@ func startCollector(t *testing.T) *collector {
 	return c
 }
 
-func (c *collector) Export(_ context.Context, req *collectorpb.ExportTraceServiceRequest) (*collectorpb.ExportTraceServiceResponse, error) {
+func (c *collector) Export(
+	_ context.Context, req *collectorpb.ExportTraceServiceRequest,
+) (*collectorpb.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range req.GetResourceSpans() {
@@ -68,9 +70,11 @@ func (c *collector) parentOf(s *tracepb.Span) *tracepb.Span {
 // lists the same steps.
 func TestTracesAndSlowCallLogListSteps(t *testing.T) {
 	c := startCollector(t)
-	cfg := testenv.WriteFile(t, "liana.yaml", "slow_call_threshold: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  sample_ratio: 1\n")
+	cfg := testenv.WriteFile(t, "liana.yaml",
+		"slow_call_threshold: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  sample_ratio: 1\n")
 	storage := startDaemon(t, t.TempDir(), "--config", cfg)
-	gateway := launch(t, startArgs(t.TempDir(), "--config", cfg, "--join", storage.info["peer"], "--roles", "gateway")...).daemon()
+	gateway := launch(t,
+		startArgs(t.TempDir(), "--config", cfg, "--join", storage.info["peer"], "--roles", "gateway")...).daemon()
 	gateway.addLike(1, 7)
 	storage.addLike(2, 7)
 	r := redis.NewClient(&redis.Options{Addr: storage.info["resp"]})
@@ -82,10 +86,13 @@ func TestTracesAndSlowCallLogListSteps(t *testing.T) {
 		d.signal(syscall.SIGTERM)
 		d.wantExit(exitOK)
 	}
-	if log := storage.stderr.String(); !regexp.MustCompile(`slow call.*AddEdge.*steps_ms="storage \d+\.\d-\d+\.\d, log \d+\.\d-\d+\.\d, inverses `).MatchString(log) {
+	if log := storage.stderr.String(); !regexp.MustCompile(
+		`slow call.*AddEdge.*steps_ms="storage \d+\.\d-\d+\.\d, log \d+\.\d-\d+\.\d, inverses `).MatchString(log) {
 		t.Errorf("no steps in the log of slow calls:\n%s", log)
 	}
-	if log := storage.stderr.String(); !regexp.MustCompile(`slow call.*method="resp incr".*steps_ms="log \d+\.\d-\d+\.\d".*commands=1`).MatchString(log) {
+	log := storage.stderr.String()
+	if !regexp.MustCompile(`slow call.*method="resp incr".*steps_ms="log \d+\.\d-\d+\.\d".*commands=1`).
+		MatchString(log) {
 		t.Errorf("no steps of a Redis command in the log of slow calls:\n%s", log)
 	}
 	c.mu.Lock()

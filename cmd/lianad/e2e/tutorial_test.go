@@ -186,7 +186,9 @@ func (run *tutorialRun) load(addrs []string, ratings []movieRating) {
 	defer conn.Close()
 	var all []*pb.Mutation
 	for id, movie := range run.movies {
-		all = append(all, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "published", SrcId: run.id(movie % tutorialAuthors), DstId: id})
+		all = append(all, &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: "published", SrcId: run.id(movie % tutorialAuthors), DstId: id,
+		})
 	}
 	for _, r := range ratings {
 		u, movie := run.users[r.user], run.id(r.movie)
@@ -229,7 +231,8 @@ func (run *tutorialRun) call(u *tutorialUser, method, path string, out any) {
 func (run *tutorialRun) checkFeed(u *tutorialUser, ids []string) (notes []tutorialNote) {
 	run.call(u, "GET", "/feed?"+url.Values{"note": ids}.Encode(), &notes)
 	if !slices.EqualFunc(notes, ids, func(n tutorialNote, id string) bool {
-		return n.ID == id && n.Liked == slices.Contains(u.likes, id) && n.Favorited == slices.Contains(u.favorites, id) &&
+		return n.ID == id && n.Liked == slices.Contains(u.likes, id) &&
+			n.Favorited == slices.Contains(u.favorites, id) &&
 			(!n.Liked || n.Likes > 0) && (!n.Favorited || n.Favorites > 0)
 	}) {
 		run.t.Errorf("user %s with likes %v and favorites %v got the feed %+v", u.id, u.likes, u.favorites, notes)
@@ -260,7 +263,8 @@ func (run *tutorialRun) rate(r movieRating, page []string) {
 	write := func(method, path, field string) {
 		var result map[string]any
 		if run.call(u, method, "/notes/"+movie+path, &result); result[field] != true {
-			run.t.Errorf("user %s: %s %s of %s returned %v, want %s to be true", u.id, method, path, movie, result, field)
+			run.t.Errorf("user %s: %s %s of %s returned %v, want %s to be true",
+				u.id, method, path, movie, result, field)
 		}
 		run.checkFeed(u, page)
 	}

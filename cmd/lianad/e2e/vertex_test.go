@@ -20,7 +20,9 @@ func (d *daemon) addLikers(n int, note uint64) {
 		var ms []*pb.Mutation
 		for u := from; u < min(from+2500, n+1); u++ {
 			for _, dst := range []uint64{note, note + 1} {
-				ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(u)), DstId: pb.FormatID(dst)})
+				ms = append(ms, &pb.Mutation{
+					Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(u)), DstId: pb.FormatID(dst),
+				})
 			}
 		}
 		waitFor(d.t, "a batch of likes is acknowledged", func() bool {
@@ -43,7 +45,8 @@ func (d *daemon) addLikers(n int, note uint64) {
 func (d *daemon) job(note uint64) *pb.VertexJob {
 	d.t.Helper()
 	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		j, err := d.graph.GetVertexJob(testCtx(d.t), &pb.GetVertexJobRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
+		j, err := d.graph.GetVertexJob(testCtx(d.t),
+			&pb.GetVertexJobRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
 		if err == nil {
 			return j
 		}
@@ -87,7 +90,8 @@ func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startDaemon(t, dir)
 	d.addLikers(likers, note)
-	start, err := d.graph.DeleteVertex(testCtx(t), &pb.DeleteVertexRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
+	start, err := d.graph.DeleteVertex(testCtx(t),
+		&pb.DeleteVertexRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
 	if err != nil || start.State != pb.VertexState_VERTEX_DELETING || start.Total != uint64(likers) {
 		t.Fatal(start, err)
 	}
@@ -165,7 +169,8 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 		}
 		got := int64(-1)
 		for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(20 * time.Millisecond) {
-			resp, err := d.counters.Get(testCtx(t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: author, Metric: "likes_received"}})
+			resp, err := d.counters.Get(testCtx(t),
+				&pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: author, Metric: "likes_received"}})
 			if status.Code(err) == codes.Unavailable { // The author's shard may still be electing a leader.
 				continue
 			}
@@ -186,7 +191,8 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 		return err
 	})
 	waitForState(pb.VertexState_VERTEX_ACTIVE)
-	for start := time.Now(); d.countLikes(note) != likers && time.Since(start) < time.Minute; time.Sleep(20 * time.Millisecond) {
+	for start := time.Now(); d.countLikes(note) != likers &&
+		time.Since(start) < time.Minute; time.Sleep(20 * time.Millisecond) {
 	}
 	likes(likers)
 	tc.waitForStable()

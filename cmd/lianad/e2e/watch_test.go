@@ -61,7 +61,9 @@ func (c *edgeCopy) watch(ctx context.Context, tc *testCluster) error {
 			continue
 		}
 		c.mu.Lock()
-		req := &pb.WatchRequest{ResumeToken: c.token, Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"like"}, HeartbeatMs: 200}
+		req := &pb.WatchRequest{
+			ResumeToken: c.token, Start: pb.WatchStart_OLDEST, EdgeTypes: []string{"like"}, HeartbeatMs: 200,
+		}
 		c.mu.Unlock()
 		// Each round gets more time, so that a busy machine also makes progress.
 		short, cancel := context.WithTimeout(ctx, time.Duration(1+i/len(tc.nodes))*time.Second)
@@ -85,7 +87,8 @@ func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) er
 			return nil
 		}
 		for _, x := range m.Changes {
-			if err := c.put(x.Kind.String(), edgeText(pb.IntID(x.Edge.Src.Id), pb.IntID(x.Edge.Dst.Id)), x.Edge.Time); err != nil {
+			err := c.put(x.Kind.String(), edgeText(pb.IntID(x.Edge.Src.Id), pb.IntID(x.Edge.Dst.Id)), x.Edge.Time)
+			if err != nil {
 				return err
 			}
 		}
@@ -114,7 +117,10 @@ func (l *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) 
 		default:
 		}
 		src, dst := l.base+uint64(rng.Intn(50)), uint64(1+rng.Intn(20))
-		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(dst), Time: int64(1 + rng.Intn(1000))}
+		m := &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(dst),
+			Time: int64(1 + rng.Intn(1000)),
+		}
 		if _, present := l.want[edgeText(src, dst)]; present {
 			m.Op, m.Time = pb.MutationOp_DELETE, 0
 			delete(l.want, edgeText(src, dst))
@@ -133,7 +139,9 @@ func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *ran
 	tc.nodes[victim].kill()
 	tc.fillLogs(t, rng)
 	tc.restart(victim)
-	waitFor(t, "the restarted node applies a snapshot", func() bool { return tc.node(victim).shardsWithSnapshots() > 0 })
+	waitFor(t, "the restarted node applies a snapshot", func() bool {
+		return tc.node(victim).shardsWithSnapshots() > 0
+	})
 	killRedis(w, rng)
 	tc.split(0, 0)
 	dropReplies(w, rng)
@@ -146,7 +154,8 @@ func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *ran
 // crashes, snapshots, moves, splits and Redis faults.
 func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	server := startRedis(t)
-	file := testenv.WriteFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n")
+	file := testenv.WriteFile(t, "sink.yaml",
+		"sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n")
 	tc := startCluster(t, 4, "--config", file)
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching, writing sync.WaitGroup
@@ -213,7 +222,8 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 // shardsWithSnapshots returns the number of local replicas that have applied a snapshot.
 func (d *daemon) shardsWithSnapshots() (n int) {
 	for line := range strings.Lines(d.get("/metrics")) {
-		if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, "liana_shard_snapshots_applied_total{") && value != "0" {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if strings.HasPrefix(name, "liana_shard_snapshots_applied_total{") && value != "0" {
 			n++
 		}
 	}
@@ -226,7 +236,10 @@ func (tc *testCluster) fillLogs(t *testing.T, rng *rand.Rand) {
 	for from := uint64(1); from < 12_000; from += 1000 {
 		var ms []*pb.Mutation
 		for i := range uint64(1000) {
-			ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "favorite", SrcId: pb.FormatID(from + i), DstId: pb.FormatID(1 + i), Time: 1, Properties: props})
+			ms = append(ms, &pb.Mutation{
+				Op: pb.MutationOp_ADD, Type: "favorite", SrcId: pb.FormatID(from + i), DstId: pb.FormatID(1 + i),
+				Time: 1, Properties: props,
+			})
 		}
 		if !tc.mutate(rng, ms...) {
 			t.Fatal("no node accepted the write")

@@ -45,7 +45,8 @@ func TestTutorialRequests(t *testing.T) {
 		time.Sleep(left) // The daily limit must not reset during the test.
 	}
 	service := newService(t, 2)
-	steps := regexp.MustCompile(`(?m)^call (\w+) (\w+) '?([^' \n]+)'?\s+# → (.*)$`).FindAllStringSubmatch(readFile(t, "../../tutorial.md"), -1)
+	steps := regexp.MustCompile(`(?m)^call (\w+) (\w+) '?([^' \n]+)'?\s+# → (.*)$`).FindAllStringSubmatch(readFile(t,
+		"../../tutorial.md"), -1)
 	if len(steps) < 12 {
 		t.Fatalf("found %d requests, want at least 12", len(steps))
 	}
@@ -53,7 +54,8 @@ func TestTutorialRequests(t *testing.T) {
 		user, method, path, want := step[1], step[2], step[3], step[4]+"\n"
 		w := send(service, user, method, path)
 		// An author's total is updated asynchronously.
-		for start := time.Now(); strings.HasPrefix(path, "/authors/") && w.Body.String() != want && time.Since(start) < time.Minute; {
+		for start := time.Now(); strings.HasPrefix(path, "/authors/") && w.Body.String() != want &&
+			time.Since(start) < time.Minute; {
 			time.Sleep(10 * time.Millisecond)
 			w = send(service, user, method, path)
 		}
@@ -71,7 +73,8 @@ func TestPagesAndErrors(t *testing.T) {
 	for i := range 21 {
 		send(service, "1", "PUT", fmt.Sprintf("/notes/%d/like", i))
 	}
-	next := regexp.MustCompile(`"next":"(.*?)"`).FindStringSubmatch(send(service, "1", "GET", "/me/likes").Body.String())[1]
+	next := regexp.MustCompile(`"next":"(.*?)"`).FindStringSubmatch(send(service, "1", "GET",
+		"/me/likes").Body.String())[1]
 	for _, test := range []struct {
 		user, path string
 		code       int
@@ -83,7 +86,8 @@ func TestPagesAndErrors(t *testing.T) {
 		{"1", "/me/likes?page=x", 400, "page_token"},
 		{"", "/feed", 401, "X-User"},
 	} {
-		if w := send(service, test.user, "GET", test.path); w.Code != test.code || !strings.Contains(w.Body.String(), test.body) {
+		w := send(service, test.user, "GET", test.path)
+		if w.Code != test.code || !strings.Contains(w.Body.String(), test.body) {
 			t.Errorf("%s: got %d %s, want %d %s", test.path, w.Code, w.Body, test.code, test.body)
 		}
 	}
@@ -95,7 +99,8 @@ func TestTutorialQuotesTheCode(t *testing.T) {
 		t.Errorf("handlers.go has %d lines, but the tutorial promises fewer than 100", n)
 	}
 	code := handlers + readFile(t, "main.go") + readFile(t, "handlers_test.go")
-	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "../../tutorial.md"), -1) {
+	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t,
+		"../../tutorial.md"), -1) {
 		for part := range strings.SplitSeq(block[1], "\n\n") {
 			if !strings.Contains(code, part) {
 				t.Errorf("this part of the tutorial is not in the code:\n%s", part)

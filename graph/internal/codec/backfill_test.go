@@ -8,7 +8,10 @@ import (
 )
 
 func TestBackfillCursorsRoundTrip(t *testing.T) {
-	b := BackfillCursors{{DerivedName{Vertex: 1, Metric: 2}, PrefixOf(graph.Vertex{Type: 2, ID: 7})}, {DerivedName{Vertex: 3, Metric: 4}, VertexPrefix{}}}
+	b := BackfillCursors{
+		{DerivedName{Vertex: 1, Metric: 2}, PrefixOf(graph.Vertex{Type: 2, ID: 7})},
+		{DerivedName{Vertex: 3, Metric: 4}, VertexPrefix{}},
+	}
 	decoded, err := DecodeBackfills(b.Encode())
 	if err != nil {
 		t.Fatal(err)

@@ -20,7 +20,10 @@ func TestFieldEncodingRoundTripsAndRejectsOtherLengths(t *testing.T) {
 		Nested []graph.Vertex
 		Keys   [][]byte
 	}
-	want := &all{200, -3, true, "t", []byte{1, 2}, [2]uint16{3, 65535}, []graph.Vertex{{Type: 1, ID: 1 << 63}, {}}, [][]byte{{4}}}
+	want := &all{
+		200, -3, true, "t", []byte{1, 2}, [2]uint16{3, 65535}, []graph.Vertex{{Type: 1, ID: 1 << 63}, {}},
+		[][]byte{{4}},
+	}
 	row := encode(7, want)
 	got, err := decodeRow[*all](7, row)
 	if err != nil || !reflect.DeepEqual(got, want) {

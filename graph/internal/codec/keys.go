@@ -42,7 +42,8 @@ const (
 // LocalFamilies lists the key family bytes of all rows that belong to a shard itself rather than to
 // a hash slot.
 var LocalFamilies = []byte{
-	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalPurge, LocalLoad,
+	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
+	LocalPurge, LocalLoad,
 	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreams,
 }
 
@@ -91,7 +92,8 @@ func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
 	l.Vertex = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[2:])), ID: binary.BigEndian.Uint64(k[4:])}
 	l.Type = graph.EdgeType(binary.BigEndian.Uint16(k[13:]))
 	l.Dir = graph.Direction(k[15])
-	return l, k[HeadSize:], l.Dir <= graph.HiddenIn && binary.BigEndian.Uint16(k) < graph.NumSlots && l.Vertex.Type <= graph.MaxTypeID
+	return l, k[HeadSize:], l.Dir <= graph.HiddenIn && binary.BigEndian.Uint16(k) < graph.NumSlots &&
+		l.Vertex.Type <= graph.MaxTypeID
 }
 
 // IsListKey reports whether key belongs to a page of an edge list, including the head page.
@@ -108,7 +110,8 @@ func CompareLists(a, b *graph.ListKey) int {
 
 // IsCounterKey reports whether key belongs to a vertex's counter row or to a free-form counter.
 func IsCounterKey(key []byte) bool {
-	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff || len(key) > 4 && key[2] == 0xff && key[3] == 0xff
+	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff ||
+		len(key) > 4 && key[2] == 0xff && key[3] == 0xff
 }
 
 // MarkKey appends the key of the row that holds a vertex's state and job progress (see Mark).
@@ -124,7 +127,9 @@ func ParseMarkKey(k []byte) (graph.Vertex, bool) {
 	if len(k) != 14 || binary.BigEndian.Uint16(k[2:]) != TypeMark {
 		return graph.Vertex{}, false
 	}
-	return graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])), ID: binary.BigEndian.Uint64(k[6:])}, true
+	return graph.Vertex{
+		Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])), ID: binary.BigEndian.Uint64(k[6:]),
+	}, true
 }
 
 // SlotSpan returns the key range [lower, upper) of the slots [first, last].

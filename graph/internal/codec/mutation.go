@@ -66,7 +66,9 @@ func AppendMutationArgs(b []byte, m graph.Mutation) []byte {
 // DecodeMutation reads one mutation of a CmdMutate that has the given request ID.
 func DecodeMutation(d *wire.Decoder, requestID string) graph.Mutation {
 	first := d.Byte()
-	m := graph.Mutation{Op: graph.Op(first &^ mutationFlags), TimeAssigned: first&mutationTimeAssigned != 0, RequestID: requestID}
+	m := graph.Mutation{
+		Op: graph.Op(first &^ mutationFlags), TimeAssigned: first&mutationTimeAssigned != 0, RequestID: requestID,
+	}
 	if m.Op < graph.OpAdd || m.Op > graph.OpToggle {
 		d.Failf("edge mutation has unknown operation %d", m.Op)
 	}

@@ -37,5 +37,7 @@ func VertexOfKey(key []byte) (graph.Vertex, bool) {
 	if len(key) <= len(VertexPrefix{}) || binary.BigEndian.Uint16(key[2:]) > graph.MaxTypeID {
 		return ParseMarkKey(key)
 	}
-	return graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(key[2:])), ID: binary.BigEndian.Uint64(key[4:])}, true
+	return graph.Vertex{
+		Type: graph.VertexType(binary.BigEndian.Uint16(key[2:])), ID: binary.BigEndian.Uint64(key[4:]),
+	}, true
 }

@@ -305,7 +305,9 @@ func changeOf(r *Record) (graph.Change, error) {
 	c := graph.Change{Position: r.Position, List: r.List, Slot: graph.SlotOf(r.List.Vertex)}
 	switch r.Kind {
 	case RecAdd, RecDelete, RecUpdate:
-		c.Kind = [...]graph.ChangeKind{RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated}[r.Kind]
+		c.Kind = [...]graph.ChangeKind{
+			RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated,
+		}[r.Kind]
 		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
 		c.OldProps = r.OldProps
 	case RecSync:

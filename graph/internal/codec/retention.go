@@ -54,7 +54,8 @@ func markInterval(b *graph.Retention) int64 {
 // exceedsBounds reports whether the changes up to m fall outside the retention limits and must be deleted.
 func (r *LogRetention) exceedsBounds(m LogMark, pos graph.Position, now int64) bool {
 	b := &r.Bounds
-	return b.Entries > 0 && pos-m.Position >= graph.Position(b.Entries) || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
+	return b.Entries > 0 && pos-m.Position >= graph.Position(b.Entries) ||
+		b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
 		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
 }
 
@@ -62,7 +63,8 @@ func (r *LogRetention) exceedsBounds(m LogMark, pos graph.Position, now int64) b
 // one is due and drops those outside the retention limits. It reports whether r.Marks changed.
 func (r *LogRetention) Advance(pos graph.Position, now int64) (changed bool) {
 	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
-	if pos > last.Position && (pos-last.Position >= graph.Position(markSpacing(b.Entries, MinMarkEntries)) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
+	if pos > last.Position && (pos-last.Position >= graph.Position(markSpacing(b.Entries, MinMarkEntries)) ||
+		r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
 		now-last.Time >= markInterval(b)) {
 		r.Marks, changed = append(r.Marks, LogMark{pos, now, r.Written}), true
 	}

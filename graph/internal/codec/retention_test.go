@@ -11,7 +11,10 @@ import (
 )
 
 func FuzzLogRetention(f *testing.F) {
-	r := LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 6, Age: time.Second}, Written: 9, Marks: []LogMark{{1, 2, 3}, {5, 2, 9}}}
+	r := LogRetention{
+		Bounds: graph.Retention{Entries: 5, Bytes: 6, Age: time.Second}, Written: 9,
+		Marks: []LogMark{{1, 2, 3}, {5, 2, 9}},
+	}
 	f.Add(r.Encode())
 	f.Add([]byte{retentionVersion, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, row []byte) {
@@ -31,7 +34,10 @@ func FuzzLogRetention(f *testing.F) {
 
 func TestTrimmingAChangeLogAlwaysMakesProgress(t *testing.T) {
 	const mib = 1 << 20
-	r := LogRetention{Written: 15 * mib, Marks: []LogMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}}}
+	r := LogRetention{
+		Written: 15 * mib,
+		Marks:   []LogMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}},
+	}
 	for _, want := range []uint64{11 * mib, 7 * mib, 3 * mib, 3 * mib} {
 		if bounds, ok := r.Reduced(0.5); ok {
 			r.Bounds = bounds
@@ -55,8 +61,10 @@ func TestIdleLogIsTrimmedSoonAfterAgeLimit(t *testing.T) {
 			now = r.NextTrimTime(1)
 			r.Advance(1, now)
 		}
-		if kept := time.Duration(now)*time.Microsecond - written; r.Marks[0].Position != 1 || kept < age || kept > age+age/64 {
-			t.Errorf("change written at %v: floor = %d after %v, want 1 after %v to %v", written, r.Marks[0].Position, kept, age, age+age/64)
+		kept := time.Duration(now)*time.Microsecond - written
+		if r.Marks[0].Position != 1 || kept < age || kept > age+age/64 {
+			t.Errorf("change written at %v: floor = %d after %v, want 1 after %v to %v",
+				written, r.Marks[0].Position, kept, age, age+age/64)
 		}
 	}
 }

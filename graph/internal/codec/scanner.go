@@ -73,7 +73,8 @@ func (w *VertexScanner) findVertex(ok bool) bool {
 		k := w.Iter.Key()
 		slot, t := binary.BigEndian.Uint16(k), graph.VertexType(binary.BigEndian.Uint16(k[2:]))
 		if t < w.Type.To {
-			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot), uint16(w.Type.To)))
+			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot),
+				uint16(w.Type.To)))
 			continue
 		}
 		if t > w.Type.To { // This also skips the reserved types, whose keys may be shorter.

@@ -22,7 +22,9 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	d := rowDecoder("owners", ownersVersion, b)
 	var o graph.Owners
 	for len(d.Rest) > 0 {
-		c := graph.ShardDescriptor{First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Version: d.Uint32()}
+		c := graph.ShardDescriptor{
+			First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Version: d.Uint32(),
+		}
 		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= graph.MaxShards {
 			d.Failf("slot ownership table: descriptor of shard %d is out of order or out of range", c.Shard)
 		} else if n > 0 {

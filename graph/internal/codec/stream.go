@@ -60,7 +60,8 @@ func EncodeStreams(streams ...*Stream) []byte {
 		} else if s.Last == 0 {
 			continue
 		}
-		b = appendUvarints(b, uint64(s.Remote), uint64(s.Trimmed), uint64(s.Spilled), uint64(s.Last), uint64(s.Reach), uint64(s.Predecessor.Shard), uint64(s.Predecessor.Base), uint64(cursor))
+		b = appendUvarints(b, uint64(s.Remote), uint64(s.Trimmed), uint64(s.Spilled), uint64(s.Last), uint64(s.Reach),
+			uint64(s.Predecessor.Shard), uint64(s.Predecessor.Base), uint64(cursor))
 	}
 	return b
 }
@@ -69,7 +70,10 @@ func EncodeStreams(streams ...*Stream) []byte {
 func DecodeStreams(dst map[uint32]*Stream, row []byte) error {
 	d := rowDecoder("stream", streamVersion, row)
 	for len(d.Rest) > 0 {
-		s := &Stream{Remote: d.Uint32(), Trimmed: graph.Position(d.Uvarint()), Spilled: graph.Position(d.Uvarint()), Last: graph.Position(d.Uvarint()), Reach: graph.Position(d.Uvarint())}
+		s := &Stream{
+			Remote: d.Uint32(), Trimmed: graph.Position(d.Uvarint()), Spilled: graph.Position(d.Uvarint()),
+			Last: graph.Position(d.Uvarint()), Reach: graph.Position(d.Uvarint()),
+		}
 		s.Predecessor = Predecessor{d.Uint32(), graph.Position(d.Uvarint())}
 		if cursor := d.Uvarint(); cursor > 0 {
 			s.HasCursor, s.Cursor = true, graph.Position(cursor-1)
@@ -112,7 +116,8 @@ func (v *Delivery) Encode() []byte { return v.AppendTo([]byte{CmdDeliver}) }
 // AppendTo appends v to a CmdDeliver.
 func (v *Delivery) AppendTo(cmd []byte) []byte {
 	cmd = appendUvarints(cmd,
-		v.SchemaVersion, uint64(v.From), uint64(v.Epoch), uint64(v.After), uint64(v.UpTo), uint64(v.Predecessor.Shard), uint64(v.Predecessor.Base), uint64(len(v.Rows)))
+		v.SchemaVersion, uint64(v.From), uint64(v.Epoch), uint64(v.After), uint64(v.UpTo), uint64(v.Predecessor.Shard),
+		uint64(v.Predecessor.Base), uint64(len(v.Rows)))
 	for _, r := range v.Rows {
 		cmd = wire.AppendBytes(cmd, r)
 	}
@@ -128,7 +133,11 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 	}
 	d, v := wire.Decoder{Rest: b}, &buf.Delivery
 	for v.Rows = buf.rows[:0]; ; v.Rows = v.Rows[:0] {
-		v.SchemaVersion, v.From, v.Epoch, v.After, v.UpTo = d.Uvarint(), d.Uint32(), Epoch(d.Uvarint()), graph.Position(d.Uvarint()), graph.Position(d.Uvarint())
+		v.SchemaVersion = d.Uvarint()
+		v.From = d.Uint32()
+		v.Epoch = Epoch(d.Uvarint())
+		v.After = graph.Position(d.Uvarint())
+		v.UpTo = graph.Position(d.Uvarint())
 		v.Predecessor = Predecessor{d.Uint32(), graph.Position(d.Uvarint())}
 		for n := d.Count(); n > 0 && d.Err == nil; n-- {
 			v.Rows = append(v.Rows, d.Bytes())

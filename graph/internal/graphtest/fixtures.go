@@ -50,7 +50,8 @@ func ExtendedSchema(version uint64, friends, favorites bool) (*graph.Schema, err
 	}
 	if favorites {
 		const last = `"over":"published"}}`
-		text = strings.Replace(text, last, last+`,{"name":"favorites_received","id":2,"derived":{"sum":"favorite",`+last, 1)
+		text = strings.Replace(text, last,
+			last+`,{"name":"favorites_received","id":2,"derived":{"sum":"favorite",`+last, 1)
 	}
 	return graph.DecodeSchema([]byte(text))
 }

@@ -136,7 +136,9 @@ func (c *cluster) toggle(from uint32, n int, to ...uint32) {
 	graphtest.Must(c.t, err)
 	var cmds [][]byte
 	for _, shard := range to {
-		m := graph.Mutation{Op: graph.OpToggle, Type: 1, Src: c.vertex(1, from), Dst: c.vertex(2, shard), Time: 1, Props: props}
+		m := graph.Mutation{
+			Op: graph.OpToggle, Type: 1, Src: c.vertex(1, from), Dst: c.vertex(2, shard), Time: 1, Props: props,
+		}
 		cmds = append(cmds, slices.Repeat([][]byte{graphtest.MutateCommand(m)}, n)...)
 		c.sent[m.Dst] += n
 	}
@@ -165,7 +167,8 @@ func (c *cluster) verify() {
 			}
 		}
 		if mismatches := m.Views().Mismatches.Load(); err != nil || got != c.sent[note] || mismatches > 0 {
-			c.t.Errorf("shard %d: got %d changes, %d mismatches and error %v, want %d changes", i, got, mismatches, err, c.sent[note])
+			c.t.Errorf("shard %d: got %d changes, %d mismatches and error %v, want %d changes",
+				i, got, mismatches, err, c.sent[note])
 		}
 		if rows, pending := c.storedRows(uint32(i)), c.outboxes[i].Pending(); rows > 0 || pending > 0 {
 			c.t.Errorf("shard %d has %d stored and %d pending outbox rows, want none", i, rows, pending)

@@ -51,7 +51,8 @@ func TestBacklogGroupsRows(t *testing.T) {
 		n += r.rows
 	}
 	if n != rows || s.backlog.bytes != rows*len(row) || len(s.backlog.groups) > rows/100 {
-		t.Errorf("got %d rows and %d bytes in %d groups, want all rows in few groups", n, s.backlog.bytes, len(s.backlog.groups))
+		t.Errorf("got %d rows and %d bytes in %d groups, want all rows in few groups",
+			n, s.backlog.bytes, len(s.backlog.groups))
 	}
 	if s.ack(rows); len(s.backlog.groups) > 0 || s.backlog.bytes != 0 {
 		t.Errorf("backlog = %d bytes, want 0", s.backlog.bytes)

@@ -27,7 +27,8 @@ func (s *Stream) handleLostRecords(cursor graph.Position) {
 	}
 	skip, sender := skipCommand{From: s.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}, s.dest.sender
 	s.remedy = func() { sender.transport.Send(sender.ctx, s.To(), skip) }
-	s.fail(fmt.Errorf("shard %d lost records %d to %d, which are already trimmed from the sender's outbox and cannot be resent",
+	s.fail(fmt.Errorf(
+		"shard %d lost records %d to %d, which are already trimmed from the sender's outbox and cannot be resent",
 		s.To(), cursor+1, s.trimmed))
 }
 

@@ -19,7 +19,10 @@ func (s *Stream) resume() {
 		return
 	}
 	attempt, remedy := s.attempt, s.remedy
-	read := storeRead{to: s.To(), after: s.loaded, upTo: s.last, reach: s.reach, recount: s.backlog.stale, since: s.backlog.oldest(time.Now())}
+	read := storeRead{
+		to: s.To(), after: s.loaded, upTo: s.last, reach: s.reach, recount: s.backlog.stale,
+		since: s.backlog.oldest(time.Now()),
+	}
 	s.remedy = nil
 	s.dest.mu.Unlock()
 

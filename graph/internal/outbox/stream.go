@@ -97,7 +97,8 @@ func (s *Stream) pauseUntil(t time.Time) {
 }
 
 func (s *Stream) canSend() bool {
-	return !s.stopped && !s.paused && !s.awaitsResult && (s.queue.hasUnsent() || s.probe || s.sent < min(s.reach, s.loaded))
+	return !s.stopped && !s.paused && !s.awaitsResult && (s.queue.hasUnsent() || s.probe ||
+		s.sent < min(s.reach, s.loaded))
 }
 
 // advance schedules the stream's next step, which is either a delivery or a read from the store.
@@ -115,7 +116,9 @@ func (s *Stream) advance() {
 // appendDelivery appends the stream's next delivery to cmd. cmd must be shorter than
 // MaxDeliveryBytes.
 func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64) []byte {
-	d := codec.Delivery{From: s.views.Shard(), Epoch: s.epoch, After: s.sent, SchemaVersion: schemaVersion, Rows: s.dest.rows[:0]}
+	d := codec.Delivery{
+		From: s.views.Shard(), Epoch: s.epoch, After: s.sent, SchemaVersion: schemaVersion, Rows: s.dest.rows[:0],
+	}
 	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {
 		r := s.queue.takeUnsent()
 		d.Rows, s.sent, size = append(d.Rows, r.records), r.last, size+len(r.records)

@@ -41,7 +41,8 @@ func (s *Stream) poll(pos graph.Position, routesVersion uint64) (<-chan struct{}
 	case s.acked >= pos:
 		return nil, nil
 	case s.stopped || s.unavailable:
-		return nil, fmt.Errorf("shard %d changed leaders or shard %d is unavailable: %w", s.views.Shard(), s.To(), graph.ErrInversePending)
+		return nil, fmt.Errorf("shard %d changed leaders or shard %d is unavailable: %w",
+			s.views.Shard(), s.To(), graph.ErrInversePending)
 	}
 	if r := s.queue.find(pos); r != nil {
 		return r.removed.wait(), nil

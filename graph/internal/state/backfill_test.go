@@ -31,7 +31,8 @@ func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Met
 	s.t.Helper()
 	for user := uint64(1); user <= 30; user++ {
 		want := s.model.Received(user, sum)
-		if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: metric}); got != want {
+		got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: metric})
+		if got != want {
 			s.t.Errorf("metric %d of user %d = %d, want %d", metric, user, got, want)
 		}
 	}
@@ -80,7 +81,8 @@ func runRandomBackfill(t *testing.T, seed int64) {
 		case n == 17 && len(s.machines) < 6:
 			m := pick()
 			if m.Applied().Descriptor.First < m.Applied().Descriptor.Last {
-				at := max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: 2, ID: uint64(1 + rng.Intn(12))})))
+				at := max(m.Applied().Descriptor.First+1,
+					min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: 2, ID: uint64(1 + rng.Intn(12))})))
 				s.apply(m, false, codec.Split{Child: uint32(len(s.machines)), At: at}.Encode())
 			}
 		case n == 18 && step%40 == 0:
@@ -149,7 +151,8 @@ func TestBackfillSkipsNonVertexKeys(t *testing.T) {
 	for note := uint64(1); note <= 6; note++ {
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: note, Time: 1}, false)
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 9, Dst: note, Time: 1}, true)
-		s.apply(m, true, graphtest.EditCommand("", graph.CounterEdit{Counter: graph.CounterRef{Key: string(rune('a' + note))}, Kind: counter.Put, Value: 1}))
+		s.apply(m, true, graphtest.EditCommand("",
+			graph.CounterEdit{Counter: graph.CounterRef{Key: string(rune('a' + note))}, Kind: counter.Put, Value: 1}))
 	}
 	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
 	for s.stepBackfill(m, true, 2, 100) {
@@ -177,7 +180,8 @@ func TestBackfillStepSeesUnwrittenChanges(t *testing.T) {
 	graphtest.Must(t, err)
 	s.mutate(add(4, 1, 2), false)
 	s.mutate(add(2, 5, 2), false)
-	s.apply(m, true, graphtest.MutateCommand(add(4, 1, 3), add(2, 5, 3), add(2, 6, 3)), all.Encode(), graphtest.MutateCommand(add(2, 7, 3)))
+	s.apply(m, true, graphtest.MutateCommand(add(4, 1, 3), add(2, 5, 3), add(2, 6, 3)), all.Encode(),
+		graphtest.MutateCommand(add(2, 7, 3)))
 	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 5 {
 		t.Errorf("counter = %d, want 5", got)
 	}

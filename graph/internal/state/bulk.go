@@ -86,7 +86,9 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 			return "the edge type is not in the schema"
 		case def.MaxOutDegree > 0:
 			return fmt.Sprintf("edge type %q has a max_out_degree, which a bulk load cannot enforce", def.Name)
-		case slices.ContainsFunc(bl.lists.totals, func(x codec.Total) bool { return x.Type == t && x.Edges != [4]uint64{} }):
+		case slices.ContainsFunc(bl.lists.totals, func(x codec.Total) bool {
+			return x.Type == t && x.Edges != [4]uint64{}
+		}):
 			if bl.meta.lineage != nil { // After a split, the totals are only upper bounds.
 				return fmt.Sprintf("edge type %q is not empty, or had edges when a shard was split", def.Name)
 			}
@@ -94,7 +96,8 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 		}
 		for v := range bl.marks.byVertex { // any order: one match is enough
 			if v.Type == def.From || v.Type == def.To {
-				return fmt.Sprintf("a vertex of a source or destination type of edge type %q is hidden or is being deleted", def.Name)
+				return fmt.Sprintf(
+					"a vertex of a source or destination type of edge type %q is hidden or is being deleted", def.Name)
 			}
 		}
 	}

@@ -20,7 +20,9 @@ import (
 //
 // A malformed list would stop every replica at the next write to it. A list that spans several parts
 // is nevertheless verified only page by page, because reading all of it could block the shard for long.
-func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, trees []graph.ListKey, err error) {
+func (bl *bulkLoader) decodePart(
+	content []byte,
+) (rows []kv.Row, totals codec.Totals, trees []graph.ListKey, err error) {
 	const typicalRowBytes = 80
 	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.Load.Totals)
 	err = backup.EachRow(content, func(key, value []byte) error {
@@ -89,7 +91,9 @@ func inspectList(rows []kv.Row, first, last bool) (count uint64, isTree bool, er
 
 // treePageID returns the ID in the key of a page other than the head.
 func treePageID(key []byte) edgelist.PageID {
-	return edgelist.PageID{Order: edgelist.Order(key[codec.HeadSize]), Num: binary.BigEndian.Uint32(key[codec.HeadSize+1:])}
+	return edgelist.PageID{
+		Order: edgelist.Order(key[codec.HeadSize]), Num: binary.BigEndian.Uint32(key[codec.HeadSize+1:]),
+	}
 }
 
 // partPages is an edgelist.Source for the encoded pages of one list.

@@ -18,9 +18,12 @@ func (s *testCluster) loadStep(op codec.UploadOp, part graph.UploadPart) (reject
 
 // onlyPart returns the part that loads one like into a cluster with a single shard.
 func (s *testCluster) onlyPart(user, note uint64) (part graph.UploadPart) {
-	b := bulk.NewBuilder(bulk.Config{PartBytes: 1 << 10, RunBytes: 1 << 10, TempDir: s.t.TempDir(), Lists: edgelist.DefaultOptions()})
+	b := bulk.NewBuilder(bulk.Config{
+		PartBytes: 1 << 10, RunBytes: 1 << 10, TempDir: s.t.TempDir(), Lists: edgelist.DefaultOptions(),
+	})
 	defer b.Close()
-	graphtest.Must(s.t, b.Add(graphtest.EdgeDef(1), &graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: 1}))
+	graphtest.Must(s.t,
+		b.Add(graphtest.EdgeDef(1), &graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: 1}))
 	_, err := b.Build(s.owners(), 1, func(p graph.UploadPart, _ float64) error {
 		part = p
 		return nil

@@ -49,9 +49,11 @@ func TestChecksumChangesWithContent(t *testing.T) {
 	expectNewChecksum("setting properties")
 	graphtest.MustApply(t, m, 4, edge(graph.OpDelete, 0, nil))
 	expectNewChecksum("deleting the edge")
-	graphtest.MustApply(t, m, 5, graphtest.EditCommand("a", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}))
+	graphtest.MustApply(t, m, 5,
+		graphtest.EditCommand("a", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}))
 	expectNewChecksum("incrementing a counter")
-	graphtest.MustApply(t, m, 6, graphtest.EditCommand("b", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 0}))
+	graphtest.MustApply(t, m, 6,
+		graphtest.EditCommand("b", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 0}))
 	expectNewChecksum("recording another request ID")
 }
 
@@ -64,7 +66,8 @@ func TestChecksumIgnoresPageLayout(t *testing.T) {
 	var checksums []check.Checksum
 	for _, m := range []*state.Machine{packed, tree} {
 		for i := range int64(200) {
-			graphtest.MustApply(t, m, i+1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(i + 1), Dst: 2, Time: i}))
+			graphtest.MustApply(t, m, i+1,
+				graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(i + 1), Dst: 2, Time: i}))
 		}
 		sum := computeChecksum(t, m)
 		checksums = append(checksums, sum)

@@ -34,7 +34,10 @@ type testCluster struct {
 }
 
 func newTestCluster(t *testing.T, numShards int) *testCluster {
-	s := &testCluster{t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{}, acked: map[[2]uint32]graph.Position{}, model: graphtest.Model{}}
+	s := &testCluster{
+		t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{},
+		acked: map[[2]uint32]graph.Position{}, model: graphtest.Model{},
+	}
 	for i := range numShards {
 		s.machines[uint32(i)] = graphtest.OpenInitialized(t, s.store, uint32(i), uint32(numShards))
 	}
@@ -70,7 +73,9 @@ func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any
 
 func (s *testCluster) open(id uint32) {
 	s.t.Helper()
-	m, err := state.Open(state.Config{ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), OnMismatch: func(err error) { s.t.Error(err) }}, pagecache.New(1<<20))
+	m, err := state.Open(state.Config{
+		ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), OnMismatch: func(err error) { s.t.Error(err) },
+	}, pagecache.New(1<<20))
 	graphtest.Must(s.t, err)
 	s.machines[id] = m
 	s.configurePages(m)
@@ -137,7 +142,9 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 	}
 	acked := s.acked[[2]uint32{from, to}]
 	rows := graphtest.OutboxAfter(s.t, m, to, acked)
-	d := &codec.Delivery{From: from, Epoch: m.Epoch(), After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows}
+	d := &codec.Delivery{
+		From: from, Epoch: m.Epoch(), After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows,
+	}
 	if len(rows) > n {
 		d.Rows = rows[:n]
 	}
@@ -225,7 +232,8 @@ func (s *testCluster) drain() {
 	for _, from := range s.ids() {
 		for _, to := range s.ids() {
 			if d := s.nextDelivery(from, to, 100); d != nil && from != to {
-				s.t.Fatalf("stream from shard %d to %d is stuck: delivery %+v, result %+v", from, to, d, s.deliver(to, d, false))
+				s.t.Fatalf("stream from shard %d to %d is stuck: delivery %+v, result %+v",
+					from, to, d, s.deliver(to, d, false))
 			}
 		}
 	}

@@ -248,7 +248,8 @@ func (cs *counterSet) finishEntry() error {
 		if first { // The first element for a counter holds its value before the entry.
 			cs.log.append(graph.Slot(ref.Slot), codec.Record{
 				Kind: codec.RecCounter, List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Key: c.Key,
-				Value: current.Value, Delta: current.Value - c.before, Deleted: !current.Exists, ExpireAt: current.ExpireAt,
+				Value: current.Value, Delta: current.Value - c.before, Deleted: !current.Exists,
+				ExpireAt: current.ExpireAt,
 			})
 		}
 	}

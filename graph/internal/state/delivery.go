@@ -65,7 +65,8 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 		r := codec.ReadRow(d.Rows[i])
 		for r.Next() {
 			if r.Rec.Position > s.Cursor && !m.meta.serves(graph.SlotOf(r.Rec.List.Vertex)) {
-				res.Rejected, res.Owners = "a delivered record belongs to a slot that the receiving shard does not serve", m.meta.owners
+				res.Rejected = "a delivered record belongs to a slot that the receiving shard does not serve"
+				res.Owners = m.meta.owners
 			}
 		}
 		if err := r.Err(); err != nil {
@@ -80,7 +81,8 @@ func (m *Machine) applyRecord(rec *codec.Record) error {
 		return nil // The sender wrote the record before it learned of the drop.
 	}
 	switch rec.Kind {
-	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecHide, codec.RecShow, codec.RecDeleteHidden, codec.RecSync:
+	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecHide, codec.RecShow, codec.RecDeleteHidden,
+		codec.RecSync:
 		return m.edges.applyInverse(rec)
 	case codec.RecRequestDelete, codec.RecRequestHide, codec.RecRequestShow:
 		return m.edges.applyRequest(rec)

@@ -120,7 +120,8 @@ func (dc *derivedCounters) finishEntry() error {
 		}
 		if shard, local := dc.meta.shardOf(c.Vertex); !local {
 			dc.streams.send(shard, &codec.Record{
-				Kind: codec.RecDerived, Position: dc.log.reserve(), List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Value: delta,
+				Kind: codec.RecDerived, Position: dc.log.reserve(), List: graph.ListKey{Vertex: c.Vertex},
+				Metric: c.Metric, Value: delta,
 			})
 		} else if err := dc.counters.addDerived(c, delta); err != nil {
 			return err
@@ -155,7 +156,9 @@ func (dc *derivedCounters) restartBackfills(types []graph.EdgeType) {
 	for _, d := range dc.meta.schema.DerivedCounters() {
 		if slices.Contains(types, d.Sum) || slices.Contains(types, d.Over) {
 			affected = append(affected, d)
-			next = slices.DeleteFunc(next, func(c codec.BackfillCursor) bool { return c.DerivedName == codec.DerivedNameOf(d) })
+			next = slices.DeleteFunc(next, func(c codec.BackfillCursor) bool {
+				return c.DerivedName == codec.DerivedNameOf(d)
+			})
 		}
 	}
 	dc.addBackfills(next, affected)
@@ -203,7 +206,9 @@ func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 
 // reportIfBackfilled reports a finished job if the last of a metric's backfills has ended.
 func (dc *derivedCounters) reportIfBackfilled(name codec.DerivedName) {
-	if slices.ContainsFunc(dc.backfills, func(c codec.BackfillCursor) bool { return c.Vertex == name.Vertex && c.Metric == name.Metric }) {
+	if slices.ContainsFunc(dc.backfills, func(c codec.BackfillCursor) bool {
+		return c.Vertex == name.Vertex && c.Metric == name.Metric
+	}) {
 		return
 	}
 	if def, ok := dc.meta.schema.MetricByID(name.Vertex, name.Metric); ok {

@@ -24,8 +24,10 @@ func TestLikePublishLikeInOneEntry(t *testing.T) {
 	publish := graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}
 	s.apply(s.machines[0], true, graphtest.MutateCommand(publish))
 	// Deliver the inverse of the publish edge between the two likes.
-	s.apply(s.machines[1], true, graphtest.MutateCommand(s.like(graph.OpAdd, liker, note)), s.nextDelivery(0, 1, 9).Encode(),
-		graphtest.MutateCommand(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 2), note)))
+	s.apply(s.machines[1], true, graphtest.MutateCommand(s.like(graph.OpAdd, liker, note)),
+		s.nextDelivery(0, 1, 9).Encode(),
+		graphtest.MutateCommand(s.like(graph.OpAdd,
+			graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 2), note)))
 	s.drain()
 	if got := s.counterValue(ref); got != 2 {
 		t.Errorf("likes_received = %d, want 2", got)
@@ -38,16 +40,19 @@ func TestDerivedCounterIncludesBlindAdds(t *testing.T) {
 	s, author, note, ref := setUpAuthorAndNote(t)
 	m := s.machines[1]
 	for i := range 10 {
-		s.apply(m, true, graphtest.MutateCommand(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, i+1), note)))
+		s.apply(m, true, graphtest.MutateCommand(s.like(graph.OpAdd,
+			graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, i+1), note)))
 		m.Views().Invalidate() // Clear the cache so that the next add also skips reading the list.
 	}
 	for i := range 5 {
-		s.apply(m, false, graphtest.MutateCommand(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, i+11), note)))
+		s.apply(m, false, graphtest.MutateCommand(s.like(graph.OpAdd,
+			graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, i+11), note)))
 	}
 	if !m.HasBlindAdds(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}) {
 		t.Fatal("test setup: the batch has no blind adds for the list")
 	}
-	s.apply(s.machines[0], true, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}))
+	s.apply(s.machines[0], true,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}))
 	s.apply(m, true, s.nextDelivery(0, 1, 9).Encode())
 	s.drain()
 	if got := s.counterValue(ref); got != 15 {
@@ -62,8 +67,12 @@ func TestDerivedCounterRejectsClientWrites(t *testing.T) {
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), note), true)
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}, true)
 	s.drain()
-	incr := graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 5, Bounds: counter.Bounds{HasMax: true, Max: 100}, ExpireAt: 1 << 60})
-	res := s.apply(s.machines[0], true, incr, graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Put, Value: 77}), graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Remove}))
+	incr := graphtest.EditCommand("", graph.CounterEdit{
+		Counter: ref, Kind: counter.Add, Value: 5, Bounds: counter.Bounds{HasMax: true, Max: 100}, ExpireAt: 1 << 60,
+	})
+	res := s.apply(s.machines[0], true, incr, graphtest.EditCommand("", graph.CounterEdit{
+		Counter: ref, Kind: counter.Put, Value: 77,
+	}), graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Remove}))
 	if slices.ContainsFunc(res, func(r any) bool { return r.([]graph.EditResult)[0] != graph.EditResult{} }) {
 		t.Errorf("results = %+v, want all three writes rejected", res)
 	}

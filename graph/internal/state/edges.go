@@ -148,7 +148,8 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 			ew.logRecord(rec)
 		}
 	}
-	if err := ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind)); err != nil || rec.Kind != codec.RecAdd {
+	err := ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind))
+	if err != nil || rec.Kind != codec.RecAdd {
 		return err
 	}
 	return ew.enforceMark(rec)

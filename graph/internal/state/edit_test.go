@@ -97,7 +97,8 @@ func TestEditsAppearInChangeLog(t *testing.T) {
 	row, err := m.Config().Store.Get(nil, codec.ChangeKey(nil, 0, m.Applied().Position))
 	graphtest.Must(t, err)
 	r := codec.ReadRow(row)
-	if !r.Next() || r.Rec.Kind != codec.RecCounter || r.Rec.Key != "a" || r.Rec.Value != 2 || bytes.Contains(row, []byte("b")) {
+	if !r.Next() || r.Rec.Kind != codec.RecCounter || r.Rec.Key != "a" || r.Rec.Value != 2 ||
+		bytes.Contains(row, []byte("b")) {
 		t.Errorf("change = %+v, want only counter a with value 2", r.Rec)
 	}
 }

@@ -29,7 +29,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 
 	user, note := graph.Vertex{Type: 1, ID: 42}, graph.Vertex{Type: 2, ID: 1<<62 + 7}
 	l := graph.ListKey{Vertex: note, Type: 3, Dir: graph.In}
-	line("slots", []byte(fmt.Sprint(graph.SlotOf(user), graph.SlotOf(note), graph.SlotOfKey("hits"), graph.SlotOfKey(""))))
+	line("slots",
+		[]byte(fmt.Sprint(graph.SlotOf(user), graph.SlotOf(note), graph.SlotOfKey("hits"), graph.SlotOfKey(""))))
 	line("key head", codec.AppendHeadKey(nil, l))
 	line("key page", codec.AppendPageKey(nil, l, edgelist.PageID{Order: edgelist.ByTime, Num: 0x01020304}))
 	line("key counter row", codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: user, Metric: 1}))
@@ -60,34 +61,53 @@ func TestFormatsMatchGolden(t *testing.T) {
 	}
 	line("cmd mutate with options", graphtest.MutateCommand(toggle))
 	line("mutation arguments", codec.AppendMutationArgs(nil, toggle))
-	line("mutation effect", (&codec.MutationEffect{Outcome: graph.RejectedDegree, Created: true, Detail: 3}).Append(nil))
-	edited := counter.EditResult{Before: counter.Counter{Value: 1, Exists: true, ExpireAt: 2}, Value: 3, Outcome: counter.Capped}
+	line("mutation effect",
+		(&codec.MutationEffect{Outcome: graph.RejectedDegree, Created: true, Detail: 3}).Append(nil))
+	edited := counter.EditResult{
+		Before: counter.Counter{Value: 1, Exists: true, ExpireAt: 2}, Value: 3, Outcome: counter.Capped,
+	}
 	line("edit effect", (&codec.EditEffect{EditResult: edited, QuotaResetAt: 4}).Append(nil))
 	clap := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1, Quota: quota}
 	line("cmd increment with quota", graphtest.EditCommand("", clap))
 	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
-	d = codec.Delivery{From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4, Rows: [][]byte{{1, 2}}}
+	d = codec.Delivery{
+		From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4,
+		Rows: [][]byte{{1, 2}},
+	}
 	line("cmd deliver after split", d.Encode())
 	line("cmd set owners", codec.EncodeSetOwners(graph.InitialOwners(2)))
 	line("cmd split", codec.Split{Child: 5, At: 700}.Encode())
 	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
 	line("lineage", f.Encode())
-	line("stream out", codec.EncodeStreams(&codec.Stream{Remote: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}))
+	line("stream out", codec.EncodeStreams(&codec.Stream{
+		Remote: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5},
+	}))
 	line("cmd trim", trimCommand(2, 1, 3))
 	inc := sampleIncrements()
 	line("cmd increment", inc)
-	line("cmd set", graphtest.EditCommand("r", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, Value: -5, ExpireAt: 7, RejectPastExpiry: true}))
-	line("cmd remove", graphtest.EditCommand("r", graph.CounterEdit{Counter: graph.CounterRef{Vertex: user, Metric: 2}, Kind: counter.Remove}))
+	line("cmd set", graphtest.EditCommand("r", graph.CounterEdit{
+		Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, Value: -5, ExpireAt: 7, RejectPastExpiry: true,
+	}))
+	line("cmd remove", graphtest.EditCommand("r",
+		graph.CounterEdit{Counter: graph.CounterRef{Vertex: user, Metric: 2}, Kind: counter.Remove}))
 	line("cmd edit", codec.EncodeEdits(sampleEdits(), []int{0, 1, 2}))
 	line("cmd init", codec.EncodeInit(99, graph.DefaultSchema(), 4))
-	line("cmd purge", codec.PurgeStep{Job: 300, From: []byte{1}, To: []byte{2, 3}, Keys: [][]byte{codec.MarkKey(nil, note)}}.Encode())
+	line("cmd purge",
+		codec.PurgeStep{Job: 300, From: []byte{1}, To: []byte{2, 3}, Keys: [][]byte{codec.MarkKey(nil, note)}}.Encode())
 	line("purge", (&codec.Purge{Job: 300, Since: 2, Next: []byte{2, 3}}).Encode())
 	line("schema after drops", onlyFollows(t).Encode())
-	line("cmd backfill", codec.BackfillStep{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, From: codec.BeforeSlot(3), To: codec.AfterSlot(700)}.Encode())
-	line("backfills", codec.BackfillCursors{{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, UpTo: codec.PrefixOf(note)}, {DerivedName: codec.DerivedName{Vertex: 3, Metric: 4}, UpTo: codec.VertexPrefix{}}}.Encode())
+	line("cmd backfill", codec.BackfillStep{
+		DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, From: codec.BeforeSlot(3), To: codec.AfterSlot(700),
+	}.Encode())
+	line("backfills", codec.BackfillCursors{
+		{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, UpTo: codec.PrefixOf(note)},
+		{DerivedName: codec.DerivedName{Vertex: 3, Metric: 4}, UpTo: codec.VertexPrefix{}},
+	}.Encode())
 	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
-	line("cmd step", codec.JobStep{Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128}.Encode())
+	line("cmd step", codec.JobStep{
+		Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128,
+	}.Encode())
 	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
 	line("cmd stream end", codec.EncodeStreamEnd(4095))
 	line("cmd drain", codec.EncodeDrain(300))
@@ -102,7 +122,10 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
 	line("cmd recover", []byte{codec.CmdRecover})
 	line("cmd retain", codec.EncodeSetRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
-	log := codec.LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70, Marks: []codec.LogMark{{Position: 3, Time: 1000, Written: 7}, {Position: 300, Time: 1001, Written: 60}}}
+	log := codec.LogRetention{
+		Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70,
+		Marks: []codec.LogMark{{Position: 3, Time: 1000, Written: 7}, {Position: 300, Time: 1001, Written: 60}},
+	}
 	line("retained", log.Encode())
 	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
@@ -125,7 +148,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	tok := sampleToken()
 	line("token", []byte(tok.Encode()))
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
-	line("page token", []byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q)))
+	line("page token",
+		[]byte(graph.PageCursor{Time: -1, ID: 2, Token: &graph.Token{Timeline: 7}}.Encode(graphtest.PageKey, &q)))
 
 	goldentest.Check(t, "formats.txt", []byte(b.String()))
 }
@@ -135,19 +159,32 @@ func sampleRecords() []codec.Record {
 	return []codec.Record{
 		{Position: 1000, Kind: codec.RecAdd, List: l, Neighbor: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
 		{Position: 1001, Kind: codec.RecDelete, List: l, Neighbor: 1 << 63, Time: 1_700_000_000_000_005},
-		{Position: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Neighbor: 3, Time: 5, OldTime: -9, OldProps: []byte("o")},
-		{Position: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17, Delta: -20},
+		{
+			Position: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2},
+			Neighbor: 3, Time: 5, OldTime: -9, OldProps: []byte("o"),
+		},
+		{
+			Position: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}},
+			Metric: 3, Value: -17, Delta: -20,
+		},
 		{Position: 1007, Kind: codec.RecCounter, Key: "free", Value: 1 << 62},
-		{Position: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},
+		{
+			Position: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}},
+			Metric: 3, Deleted: true,
+		},
 		{Position: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, ExpireAt: 1_700_000_000_000_000},
-		{Position: 1009, Kind: codec.RecDerived, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 4}}, Metric: 1, Value: 12},
+		{
+			Position: 1009, Kind: codec.RecDerived, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 4}},
+			Metric: 1, Value: 12,
+		},
 	}
 }
 
 func sampleUploadCommand() codec.UploadCommand {
 	return codec.UploadCommand{
-		Op: codec.UploadOpStage, UploadID: loadID(1), Source: 5, Types: []graph.EdgeType{3, 4}, Position: 300, Schema: []byte("s"),
-		Part: graph.UploadPart{Shard: 6, Index: 7, Last: true, Digest: 8, Rows: []byte{9}},
+		Op: codec.UploadOpStage, UploadID: loadID(1), Source: 5, Types: []graph.EdgeType{3, 4}, Position: 300,
+		Schema: []byte("s"),
+		Part:   graph.UploadPart{Shard: 6, Index: 7, Last: true, Digest: 8, Rows: []byte{9}},
 	}
 }
 
@@ -157,8 +194,12 @@ func sampleUploadState() codec.UploadState {
 			UploadID: restoreID(2), Phase: graph.UploadCommitting, Active: true, Types: []graph.EdgeType{3, 4},
 			Source: 5, Time: 6, Parts: 7, Digest: 8, LastCommitted: 9,
 		},
-		Restore: codec.RestoreProgress{Epoch: 10, Position: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12},
-		Load:    codec.LoadProgress{FencePosition: 13, NextSlot: graph.NumSlots, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}},
+		Restore: codec.RestoreProgress{
+			Epoch: 10, Position: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12,
+		},
+		Load: codec.LoadProgress{
+			FencePosition: 13, NextSlot: graph.NumSlots, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
+		},
 	}
 }
 
@@ -172,29 +213,43 @@ func fuzzFields[T interface{ Encode() []byte }](t *testing.T, b []byte) {
 }
 
 func sampleAdjustment() *codec.Adjustment {
-	return &codec.Adjustment{ID: "test:1", Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 42}, Metric: 2}, Delta: -3, Type: 1, TotalDeltas: [4]int64{1, -1, 0, 2}}
+	return &codec.Adjustment{
+		ID: "test:1", Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 42}, Metric: 2}, Delta: -3,
+		Type: 1, TotalDeltas: [4]int64{1, -1, 0, 2},
+	}
 }
 
 func repairRecords() []codec.Record {
 	at := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
 	return []codec.Record{
-		{Position: 5, Kind: codec.RecSync, List: at, Neighbor: 9, Time: 44, Props: []byte("p"), Bits: codec.SyncVisible},
+		{
+			Position: 5, Kind: codec.RecSync, List: at, Neighbor: 9, Time: 44, Props: []byte("p"),
+			Bits: codec.SyncVisible,
+		},
 		{Position: 6, Kind: codec.RecSync, List: at, Neighbor: 9, Bits: codec.SyncAbsent},
 		{Position: 7, Kind: codec.RecRepaired, List: at, Neighbor: 9, Time: 44},
 	}
 }
 
 func sampleMark() *codec.Mark {
-	return &codec.Mark{State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80, Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Next: 9}, Scanned: true}
+	return &codec.Mark{
+		State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80,
+		Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Next: 9}, Scanned: true,
+	}
 }
 
 func hiddenRecords() []codec.Record {
-	at, to := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 1}
+	at, to := graph.ListKey{
+		Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In,
+	}, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 1}
 	return []codec.Record{
 		{Position: 5, Kind: codec.RecRequestDelete, List: to, Neighbor: 7},
 		{Position: 6, Kind: codec.RecRequestHide, List: to, Neighbor: 7},
 		{Position: 7, Kind: codec.RecRequestShow, List: to, Neighbor: 7},
-		{Position: 9, Kind: codec.RecHide, List: at, Neighbor: 9, Time: 1000, Bits: codec.HiddenBySource | codec.HiddenByDestination},
+		{
+			Position: 9, Kind: codec.RecHide, List: at, Neighbor: 9, Time: 1000,
+			Bits: codec.HiddenBySource | codec.HiddenByDestination,
+		},
 		{Position: 10, Kind: codec.RecShow, List: at, Neighbor: 9, Time: 1000, Props: []byte("p")},
 		{Position: 300, Kind: codec.RecDeleteHidden, List: at, Neighbor: 9, Time: 1000},
 	}
@@ -219,8 +274,14 @@ func sampleIncrements() []byte {
 func sampleEdits() []graph.CounterEdit {
 	return []graph.CounterEdit{
 		{Counter: graph.CounterRef{Key: "k\xff"}, Kind: counter.Add, Value: -2},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}, Kind: counter.Put, If: counter.IfAbsent, Value: 7, KeepExpiry: true},
-		{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Expire, If: counter.IfExpiring | counter.IfLater, ExpireAt: 99},
+		{
+			Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}, Kind: counter.Put,
+			If: counter.IfAbsent, Value: 7, KeepExpiry: true,
+		},
+		{
+			Counter: graph.CounterRef{Key: "k"}, Kind: counter.Expire, If: counter.IfExpiring | counter.IfLater,
+			ExpireAt: 99,
+		},
 	}
 }
 
@@ -299,7 +360,8 @@ func TestDataKeysAreDistinctAndWithinSlotSpan(t *testing.T) {
 	for id := uint64(1); id < 200; id++ {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1}
 		keys = append(keys, codec.AppendHeadKey(nil, l), codec.AppendPageKey(nil, l, edgelist.PageID{Num: 1}),
-			codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: l.Vertex, Metric: 1}), codec.AppendCounterKey(nil, &graph.CounterRef{Key: fmt.Sprint(id)}))
+			codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: l.Vertex, Metric: 1}), codec.AppendCounterKey(nil,
+				&graph.CounterRef{Key: fmt.Sprint(id)}))
 	}
 	slices.SortFunc(keys, bytes.Compare)
 	for i := 1; i < len(keys); i++ {
@@ -326,7 +388,10 @@ func FuzzDecoders(f *testing.F) {
 	}
 	inc := sampleIncrements()
 	d := codec.Delivery{From: 1, Rows: [][]byte{w.Buf}}
-	for _, seed := range [][]byte{w.Buf, inc, d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5))} {
+	for _, seed := range [][]byte{
+		w.Buf, inc, d.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}),
+		codec.EncodeInit(1, graph.DefaultSchema(), 4), codec.EncodeOwners(graph.InitialOwners(5)),
+	} {
 		f.Add(seed)
 	}
 	f.Add(sampleUploadCommand().Encode()[1:])
@@ -407,7 +472,14 @@ func FuzzSchema(f *testing.F) {
 // command that is accepted.
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
-	for _, seed := range [][]byte{inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeDrain(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
+	for _, seed := range [][]byte{
+		inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover},
+		codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(),
+		codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3),
+		codec.EncodeDrain(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}),
+		codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}),
+		sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {},
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, cmd []byte) {

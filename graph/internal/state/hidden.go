@@ -104,7 +104,8 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 		return err
 	}
 	if len(e.Props) == 0 {
-		return hidden.wrap(kv.Corruptionf("the hidden edge to vertex %d lacks the flags that record whether its source or destination vertex is hidden", f.dst))
+		return hidden.wrap(kv.Corruptionf("the hidden edge to vertex %d lacks the flags that record whether its "+
+			"source or destination vertex is hidden", f.dst))
 	}
 	bits := (e.Props[0] | set) &^ unset
 	if bits == e.Props[0] {
@@ -132,7 +133,9 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 
 // move moves edge e from the list of visible edges to the list of hidden edges (RecHide) or back
 // (RecShow). It returns the position of the change.
-func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge) (graph.Position, error) {
+func (ew *edgeWriter) move(
+	key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge,
+) (graph.Position, error) {
 	visible, err := ew.lists.open(key)
 	if err != nil {
 		return 0, err

@@ -45,10 +45,13 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 		return codec.MarkResult{Rejected: graph.ErrLoading}, nil
 	}
 	if _, running := jr.marks.running[v]; !running && len(jr.marks.running) >= maxRunningJobs {
-		res.Rejected = fmt.Errorf("shard %d already runs %d jobs: %w", jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
+		res.Rejected = fmt.Errorf("shard %d already runs %d jobs: %w",
+			jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
 		return res, nil
 	}
-	mark := codec.Mark{State: next, Job: uint64(jr.log.reserve()), StartTime: jr.meta.clock.Now, LastRequest: old.LastRequest}
+	mark := codec.Mark{
+		State: next, Job: uint64(jr.log.reserve()), StartTime: jr.meta.clock.Now, LastRequest: old.LastRequest,
+	}
 	for _, l := range listsToScan(schema, v, next) {
 		n, err := jr.lists.count(l)
 		if err != nil {

@@ -28,7 +28,10 @@ type jobCluster struct {
 }
 
 func newJobCluster(t *testing.T, numShards int) *jobCluster {
-	s := &jobCluster{testCluster: newTestCluster(t, numShards), states: map[graph.Vertex]graph.VertexState{}, uncertain: map[graphtest.EdgeKey]bool{}}
+	s := &jobCluster{
+		testCluster: newTestCluster(t, numShards), states: map[graph.Vertex]graph.VertexState{},
+		uncertain: map[graphtest.EdgeKey]bool{},
+	}
 	for _, m := range s.machines {
 		s.apply(m, true, codec.EncodeInit(77, graphtest.WithFriends(), numShards))
 	}
@@ -107,7 +110,8 @@ func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 		return got
 	}
 	if want := s.model.Apply(mu); got != want {
-		s.t.Fatalf("%+v (exists %v, source %v, destination %v): outcome = %v, want %v", mu, exists, s.states[src], s.states[dst], got, want)
+		s.t.Fatalf("%+v (exists %v, source %v, destination %v): outcome = %v, want %v",
+			mu, exists, s.states[src], s.states[dst], got, want)
 	}
 	return got
 }
@@ -152,7 +156,8 @@ func (s *jobCluster) isCaughtUp(m *state.Machine, v graph.Vertex) bool {
 			continue
 		}
 		res := s.apply(other, false, codec.EncodeStreamEnd(graph.SlotOf(v)))[0].(codec.DeliverResult)
-		if res.Owners.OfSlot(graph.SlotOf(v)).Shard != m.Config().ID || res.Cursor > m.Stream(id).Cursor || m.Applied().Owners.OlderThan(res.Owners) {
+		if res.Owners.OfSlot(graph.SlotOf(v)).Shard != m.Config().ID || res.Cursor > m.Stream(id).Cursor ||
+			m.Applied().Owners.OlderThan(res.Owners) {
 			return false
 		}
 	}
@@ -240,7 +245,8 @@ func (s *jobCluster) finishAndVerify() {
 		}
 	}
 	for user := uint64(1); user <= 30; user++ {
-		if got, want := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), visible.Received(user, 1); got != want {
+		if got, want := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}),
+			visible.Received(user, 1); got != want {
 			s.t.Errorf("likes_received of user %d = %d, want %d", user, got, want)
 		}
 	}
@@ -324,7 +330,8 @@ func (s *jobCluster) randomStep(rng *rand.Rand) {
 	case n == 22 && rng.Intn(3) == 0 && len(s.machines) < 6:
 		m := s.randomMachine(rng)
 		if m.Applied().Descriptor.First < m.Applied().Descriptor.Last {
-			at := max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(6))})))
+			at := max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last,
+				graph.SlotOf(graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(6))})))
 			s.apply(m, false, codec.Split{Child: uint32(len(s.machines)), At: at}.Encode())
 		}
 	case n == 23 && rng.Intn(20) == 0:
@@ -382,7 +389,8 @@ func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 	if rows := graphtest.OutboxAfter(t, s.machines[0], 1, s.acked[[2]uint32{0, 1}]); len(rows) > 0 {
 		t.Errorf("shard 0 has %d unacknowledged outbox rows for shard 1, want none", len(rows))
 	}
-	if s.countEdges(graph.ListKey{Vertex: note, Type: add.Type, Dir: graph.In}) != 0 || s.countEdges(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: x}, Type: add.Type, Dir: graph.Out}) != 0 {
+	if s.countEdges(graph.ListKey{Vertex: note, Type: add.Type, Dir: graph.In}) != 0 ||
+		s.countEdges(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: x}, Type: add.Type, Dir: graph.Out}) != 0 {
 		t.Error("edge still exists after its destination was deleted")
 	}
 	s.mutateEdge(add, true) // The vertex ID can be reused after the deletion.
@@ -409,7 +417,8 @@ func TestSourceChangesEdgeDuringDeletion(t *testing.T) {
 	s.drainStream(1, 0)
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.finishJobs()
-	if s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}) != 0 || s.countEdges(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: x}, Type: 1, Dir: graph.Out}) != 0 {
+	if s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}) != 0 ||
+		s.countEdges(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: x}, Type: 1, Dir: graph.Out}) != 0 {
 		t.Error("edge still exists after its destination was deleted")
 	}
 	s.finishAndVerify()
@@ -426,7 +435,8 @@ func TestHideAndRestoreEdges(t *testing.T) {
 	expectEdges := func(want uint64, when string) {
 		t.Helper()
 		s.finishJobs()
-		if out, in := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}), s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}); out != want || in != want {
+		if out, in := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}),
+			s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}); out != want || in != want {
 			t.Errorf("%s: got %d forward and %d inverse edges, want %d of each", when, out, in, want)
 		}
 	}
@@ -531,7 +541,9 @@ func TestDerivedCounterOfDeletedAuthor(t *testing.T) {
 func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 	s := newJobCluster(t, 1)
 	note := graph.Vertex{Type: 2, ID: 7}
-	inc := graphtest.EditCommand("", graph.CounterEdit{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Kind: counter.Add, Value: 7})
+	inc := graphtest.EditCommand("", graph.CounterEdit{
+		Counter: graph.CounterRef{Vertex: note, Metric: 1}, Kind: counter.Add, Value: 7,
+	})
 	m := s.machines[0]
 	s.apply(m, true, inc)
 	s.markVertex(graph.VertexDelete, note, true)

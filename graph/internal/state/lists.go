@@ -219,7 +219,8 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 	// A shard that was recovered after losing quorum may send the same edge twice. One merge
 	// operand cannot hold duplicates, so the second add must read the list.
 	adds, _ := ls.blindAdds(&rec.List)
-	return !slices.ContainsFunc(adds, func(e edgelist.Edge) bool { return e.Neighbor == rec.Neighbor }) && ls.blind.allow(&rec.List)
+	return !slices.ContainsFunc(adds, func(e edgelist.Edge) bool { return e.Neighbor == rec.Neighbor }) &&
+		ls.blind.allow(&rec.List)
 }
 
 // addBlind adds rec's edge to its list without reading the list, and sets the list's version to
@@ -231,7 +232,8 @@ func (ls *listSet) addBlind(rec *codec.Record, pos graph.Position) {
 func (ls *listSet) reportMismatch(rec *codec.Record) {
 	ls.views.Mismatches.Add(1)
 	if ls.cfg.OnMismatch != nil {
-		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v, neighbor %d: delivered edge change %d (kind %d) did not match the inverse list's contents",
+		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v, neighbor %d: "+
+			"delivered edge change %d (kind %d) did not match the inverse list's contents",
 			ls.rows.shard, rec.List, rec.Neighbor, rec.Position, rec.Kind))
 	}
 }

@@ -132,10 +132,12 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		deltas: map[graph.CounterRef]int64{},
 	}
 	m.edges = &edgeWriter{
-		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, derived: m.derived,
+		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
+		derived: m.derived,
 	}
 	m.jobs = &jobRunner{
-		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, edges: m.edges,
+		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
+		edges: m.edges,
 	}
 	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
 	m.bulk = &bulkLoader{
@@ -144,7 +146,8 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	if found, err := m.log.load(); err != nil || !found {
 		return err
 	}
-	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load(), m.purge.load(), m.bulk.load()); err != nil {
+	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load(),
+		m.purge.load(), m.bulk.load()); err != nil {
 		return err
 	}
 	return m.openSlots()
@@ -225,7 +228,8 @@ func (m *Machine) applyInit(body []byte) error {
 	// overlap. Such a replica normally starts from a snapshot instead.
 	for _, other := range m.otherReplicas() {
 		if other.First <= own.Last && other.Last >= own.First {
-			return fmt.Errorf("cannot replay the Raft log because the log begins before a split: slots %d to %d belong to shard %d on this node",
+			return fmt.Errorf("cannot replay the Raft log because the log begins before a split: "+
+				"slots %d to %d belong to shard %d on this node",
 				other.First, other.Last, other.Shard)
 		}
 	}

@@ -91,7 +91,8 @@ func (r *reopenTest) replay(id uint32, e kv.LogEntry, want []any) {
 	running, s := r.running.machines[id], r.reopened
 	s.clockOffset = r.running.clockOffset
 	if got := s.apply(s.machines[id], true, e.Commands...); !reflect.DeepEqual(got, want) {
-		r.t.Fatalf("shard %d, entry %d (%.40x): the reopened machine returned %+v, want %+v", id, e.Index, e.Commands, got, want)
+		r.t.Fatalf("shard %d, entry %d (%.40x): the reopened machine returned %+v, want %+v",
+			id, e.Index, e.Commands, got, want)
 	}
 	s.machines[id].Close()
 	s.open(id)
@@ -100,20 +101,25 @@ func (r *reopenTest) replay(id uint32, e kv.LogEntry, want []any) {
 	if running.AfterEntry().Write || running.Applied().Restoring {
 		return // The running machine completes a split or a restore when it writes its batch.
 	}
-	r.compare(fmt.Sprintf("shard %d after entry %d (%.40x)", id, e.Index, e.Commands), replicatedState(s.machines[id]), replicatedState(running))
+	r.compare(fmt.Sprintf("shard %d after entry %d (%.40x)", id, e.Index, e.Commands), replicatedState(s.machines[id]),
+		replicatedState(running))
 }
 
 // replicatedState formats the fields that must survive a restart.
 func replicatedState(m *state.Machine) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %d\n", m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor, m.Recoveries())
-	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n", m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
-	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n", m.Applied().Backfills, m.Marks(), m.Applied().Jobs, m.RestoreRow())
+	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %d\n",
+		m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor, m.Recoveries())
+	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n",
+		m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
+	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n",
+		m.Applied().Backfills, m.Marks(), m.Applied().Jobs, m.RestoreRow())
 	fmt.Fprintln(&b, "purge", m.Applied().Purge)
 	fmt.Fprintf(&b, "load %+v\n", m.Applied().Load)
 	for _, s := range m.Streams() {
 		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {
-			fmt.Fprintln(&b, "stream", s.Remote, "out", s.Trimmed, s.Spilled, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
+			fmt.Fprintln(&b, "stream", s.Remote, "out", s.Trimmed, s.Spilled, s.Last, s.Reach, s.Predecessor,
+				"in", s.HasCursor, s.Cursor)
 		}
 	}
 	return b.String()
@@ -175,10 +181,13 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 	expiry := rng.Int63n(2) * (s.clockOffset + rng.Int63n(time.Minute.Microseconds()))
 	switch rng.Intn(28) {
 	case 0:
-		inc := graphtest.EditCommand(fmt.Sprint(rng.Intn(5)), graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 1, ExpireAt: expiry})
+		inc := graphtest.EditCommand(fmt.Sprint(rng.Intn(5)),
+			graph.CounterEdit{Counter: ref, Kind: counter.Add, Value: 1, ExpireAt: expiry})
 		return inc
 	case 1:
-		return graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Put, Value: rng.Int63n(9), ExpireAt: expiry, RejectPastExpiry: true})
+		return graphtest.EditCommand("", graph.CounterEdit{
+			Counter: ref, Kind: counter.Put, Value: rng.Int63n(9), ExpireAt: expiry, RejectPastExpiry: true,
+		})
 	case 2:
 		return graphtest.EditCommand("", graph.CounterEdit{Counter: ref, Kind: counter.Remove})
 	case 3:
@@ -191,7 +200,9 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		return codec.EncodeSetOwners(s.machines[remote].Applied().Owners)
 	case 7:
 		if !r.restoring && len(s.machines) < 5 && rng.Intn(3) == 0 {
-			return codec.Split{Child: uint32(len(s.machines)), At: (m.Applied().Descriptor.First + m.Applied().Descriptor.Last) / 2}.Encode()
+			return codec.Split{
+				Child: uint32(len(s.machines)), At: (m.Applied().Descriptor.First + m.Applied().Descriptor.Last) / 2,
+			}.Encode()
 		}
 	case 8:
 		return codec.MarkCommand{Op: graph.VertexOp(1 + rng.Intn(3)), Vertex: vertex}.Encode()
@@ -218,7 +229,10 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 	case 15:
 		return codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(rng.Intn(12))}})
 	case 16:
-		return (&codec.Adjustment{ID: fmt.Sprint(rng.Intn(9)), Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: vertex.ID}, Metric: 1}, Delta: 1}).Encode()
+		return (&codec.Adjustment{
+			ID:      fmt.Sprint(rng.Intn(9)),
+			Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: vertex.ID}, Metric: 1}, Delta: 1,
+		}).Encode()
 	case 17:
 		return codec.EncodeCheckpoint(1 + uint64(rng.Intn(9)))
 	case 18:
@@ -240,7 +254,8 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 	default:
 		var ms []graph.Mutation
 		for range 12 {
-			if mu := graphtest.RandomMutation(rng, []graph.EdgeType{1, 1, 2, 3, 4, graphtest.FriendType}); mu.Type != graphtest.FriendType || mu.Src < mu.Dst {
+			mu := graphtest.RandomMutation(rng, []graph.EdgeType{1, 1, 2, 3, 4, graphtest.FriendType})
+			if mu.Type != graphtest.FriendType || mu.Src < mu.Dst {
 				ms = append(ms, mu)
 			}
 		}
@@ -263,9 +278,12 @@ func (r *reopenTest) bulkLoad(commit bool) {
 		// The test injects CmdRecover at random. If a shard applies it before the first part of the
 		// load, the shard aborts the load and must reject all parts.
 		m := s.machines[id]
-		wantRejected := c.Op == codec.UploadOpStage && m.Recoveries() > 0 && m.Applied().Load.Phase == graph.UploadAborting
-		if res := s.apply(m, r.rng.Intn(2) == 0, c.Encode())[0].(codec.DeliverResult); (res.Rejected != "") != wantRejected {
-			r.t.Fatalf("shard %d, load operation %d: got rejection %q, want rejected %v", id, c.Op, res.Rejected, wantRejected)
+		wantRejected := c.Op == codec.UploadOpStage && m.Recoveries() > 0 &&
+			m.Applied().Load.Phase == graph.UploadAborting
+		res := s.apply(m, r.rng.Intn(2) == 0, c.Encode())[0].(codec.DeliverResult)
+		if (res.Rejected != "") != wantRejected {
+			r.t.Fatalf("shard %d, load operation %d: got rejection %q, want rejected %v",
+				id, c.Op, res.Rejected, wantRejected)
 		}
 	}
 	phase := func(op codec.UploadOp) {
@@ -276,10 +294,14 @@ func (r *reopenTest) bulkLoad(commit bool) {
 	}
 	phase(codec.UploadOpBegin)
 	phase(codec.UploadOpStart)
-	b := bulk.NewBuilder(bulk.Config{PartBytes: 500, RunBytes: 1 << 20, TempDir: r.t.TempDir(), Lists: edgelist.DefaultOptions()})
+	b := bulk.NewBuilder(bulk.Config{
+		PartBytes: 500, RunBytes: 1 << 20, TempDir: r.t.TempDir(), Lists: edgelist.DefaultOptions(),
+	})
 	defer b.Close()
 	for range 50 {
-		m := graph.Mutation{Op: graph.OpAdd, Type: def.ID, Src: uint64(r.rng.Intn(12)), Dst: uint64(r.rng.Intn(12)), Time: 1}
+		m := graph.Mutation{
+			Op: graph.OpAdd, Type: def.ID, Src: uint64(r.rng.Intn(12)), Dst: uint64(r.rng.Intn(12)), Time: 1,
+		}
 		graphtest.Must(r.t, b.Add(def, &m))
 	}
 	_, err := b.Build(s.machines[0].Applied().Owners, 1, func(p graph.UploadPart, _ float64) error {
@@ -350,7 +372,9 @@ func (r *reopenTest) backupAndRestore() {
 	}
 	current := s.machines[0].Applied().Schema
 	schema := current.Restored(current).Encode()
-	phases := []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease}
+	phases := []codec.UploadOp{
+		codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease,
+	}
 	if r.rng.Intn(4) == 0 {
 		phases = []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpAbort}
 	}
@@ -358,7 +382,9 @@ func (r *reopenTest) backupAndRestore() {
 	r.restoring = true
 	for _, op := range phases {
 		for _, id := range s.ids() {
-			c := codec.UploadCommand{Op: op, UploadID: restoreID(r.restores), Position: position, Schema: schema, Part: lastPart(rows[id])}
+			c := codec.UploadCommand{
+				Op: op, UploadID: restoreID(r.restores), Position: position, Schema: schema, Part: lastPart(rows[id]),
+			}
 			if rejected := s.applyRestore(id, c); rejected != "" {
 				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, rejected)
 			}

@@ -70,16 +70,20 @@ func TestRestartBeforeInit(t *testing.T) {
 	m.Close()
 	m = graphtest.OpenInitialized(t, store, 0, 1)
 	defer m.Close()
-	graphtest.MustApply(t, m, 10, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+	graphtest.MustApply(t, m, 10,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	if m.Applied().Schema == nil || m.Applied().Timeline != 77 {
-		t.Errorf("got schema %v and timeline %d, want a schema and timeline 77", m.Applied().Schema, m.Applied().Timeline)
+		t.Errorf("got schema %v and timeline %d, want a schema and timeline 77",
+			m.Applied().Schema, m.Applied().Timeline)
 	}
 }
 
 func TestInvalidCommandsStopShard(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
-	for _, cmd := range [][]byte{{}, {200}, {codec.CmdMutate}, {codec.CmdMutate, 1, 9}, {codec.CmdDeliver, 1}, {codec.CmdInit, 1}} {
+	for _, cmd := range [][]byte{
+		{}, {200}, {codec.CmdMutate}, {codec.CmdMutate, 1, 9}, {codec.CmdDeliver, 1}, {codec.CmdInit, 1},
+	} {
 		_, err := graphtest.ApplyCommands(m, 1, cmd)
 		if !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("command %x: error = %v, want ErrCorruption", cmd, err)
@@ -112,11 +116,15 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	graphtest.Must(t, err)
 	var cmds [][]byte
 	for i := range 9000 {
-		cmds = append(cmds, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: int64(i), Props: props}),
+		cmds = append(cmds, graphtest.MutateCommand(graph.Mutation{
+			Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: int64(i), Props: props,
+		}),
 			graphtest.MutateCommand(graph.Mutation{Op: graph.OpDelete, Type: 1, Src: src, Dst: dst}))
 	}
-	graphtest.MustApply(t, a, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: src, Dst: src + 1, Time: 1}))
-	graphtest.MustApply(t, a, 2, append(cmds, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 7}))...)
+	graphtest.MustApply(t, a, 1,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: src, Dst: src + 1, Time: 1}))
+	graphtest.MustApply(t, a, 2,
+		append(cmds, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 7}))...)
 	st := a.Stream(1)
 	commands := make(chan []byte, 100)
 	sender := outbox.NewSender(graphtest.Transport(func(_ uint32, cmd []byte) codec.DeliverResult {
@@ -135,14 +143,16 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 			t.Fatalf("delivery is too large or makes no progress: %d bytes, positions %d to %d", len(cmd), sent, last)
 		}
 		for range 2 { // Send it twice, as if the first response were lost.
-			if res := graphtest.MustApply(t, b, int64(parts), cmd)[0].([]codec.DeliverResult)[0]; res.Cursor != last || res.Rejected != "" {
+			res := graphtest.MustApply(t, b, int64(parts), cmd)[0].([]codec.DeliverResult)[0]
+			if res.Cursor != last || res.Rejected != "" {
 				t.Fatalf("delivery result = %+v, want cursor %d", res, last)
 			}
 		}
 		sent, size = last, size+len(cmd)
 	}
 	if size < shard.MaxCommandBytes || sent != st.Last {
-		t.Errorf("sent %d bytes in %d parts up to position %d, want at least MaxCommandBytes up to %d", size, parts, sent, st.Last)
+		t.Errorf("sent %d bytes in %d parts up to position %d, want at least MaxCommandBytes up to %d",
+			size, parts, sent, st.Last)
 	}
 	v, err := b.Views().Acquire()
 	graphtest.Must(t, err)
@@ -164,7 +174,8 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 		if i%2 == 1 {
 			op = graph.OpDelete
 		}
-		graphtest.MustApply(t, a, int64(i+1), graphtest.MutateCommand(graph.Mutation{Op: op, Type: 1, Src: src, Dst: dst, Time: int64(i + 1)}))
+		graphtest.MustApply(t, a, int64(i+1),
+			graphtest.MutateCommand(graph.Mutation{Op: op, Type: 1, Src: src, Dst: dst, Time: int64(i + 1)}))
 	}
 	rows := graphtest.OutboxTo(t, a, 1)
 	if len(rows) != 6 {
@@ -217,7 +228,10 @@ func TestDeliveryWaitsForSchema(t *testing.T) {
 	defer m.Close()
 	_, dst := graphtest.CrossShardPair()
 	w := codec.RowWriter{}
-	w.Add(&codec.Record{Position: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Neighbor: 1, Time: 1})
+	w.Add(&codec.Record{
+		Position: 5, Kind: codec.RecAdd,
+		List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Neighbor: 1, Time: 1,
+	})
 	d := codec.Delivery{From: 0, SchemaVersion: 2, Rows: [][]byte{w.Buf}}
 	if r := graphtest.MustApply(t, m, 1, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" || r.Cursor != 0 {
 		t.Fatalf("delivery result = %+v, want a rejection", r)
@@ -236,12 +250,16 @@ func TestApplyRejectsUnownedSlots(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 2)
 	defer m.Close()
 	src, dst := graphtest.CrossShardPair()
-	res := graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: userInSecondShard(), Dst: dst, Time: 1}))
+	res := graphtest.MustApply(t, m, 1,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: userInSecondShard(), Dst: dst, Time: 1}))
 	if out := res[0].([]codec.MutationEffect)[0].Outcome; out != graph.Failed {
 		t.Errorf("mutation in another shard's slot: outcome = %d, want Failed", out)
 	}
 	w := codec.RowWriter{}
-	w.Add(&codec.Record{Position: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Neighbor: src, Time: 1})
+	w.Add(&codec.Record{
+		Position: 5, Kind: codec.RecAdd,
+		List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Neighbor: src, Time: 1,
+	})
 	d := codec.Delivery{From: 1, SchemaVersion: 1, Rows: [][]byte{w.Buf}}
 	if r := graphtest.MustApply(t, m, 2, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" || r.Cursor != 0 {
 		t.Errorf("delivery for another shard's slot: got %+v, want a rejection", r)
@@ -287,7 +305,8 @@ func TestDerivedCountersSeeEarlierOperationsInEntry(t *testing.T) {
 			graphtest.MustApply(t, m, 1, graphtest.MutateCommand(chunk...))
 			done += len(chunk)
 			if got := value(m); got != want[done-1] {
-				t.Errorf("entry size %d: likes_received after %d operations = %d, want %d", size, done, got, want[done-1])
+				t.Errorf("entry size %d: likes_received after %d operations = %d, want %d",
+					size, done, got, want[done-1])
 			}
 		}
 		m.Close()

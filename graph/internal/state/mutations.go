@@ -80,7 +80,8 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (codec.MutationE
 	e := edgelist.Edge{Neighbor: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
 	limited := mu.Quota != nil || f.def.MaxOutDegree > 0
 	exists := false
-	if mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle || mu.Op == graph.OpAdd && limited { // Other writes skip this lookup.
+	if mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle || mu.Op == graph.OpAdd && limited {
+		// Other writes skip this lookup.
 		var err error
 		if _, _, exists, err = ew.lists.get(f.list(), f.dst); err != nil {
 			return codec.MutationEffect{}, err

@@ -50,7 +50,8 @@ func (mem *Memory) maxUnwrittenBytes() int { return mem.bufferBytes / max(1, int
 // mustWrite reports whether the applied entries must be written before they become visible.
 func (m *Machine) mustWrite() bool {
 	counters := m.counters.state
-	if !m.batch.deferrable || counters == nil || m.views.Peek() == nil || len(m.marks.dirty) > 0 || len(m.lists.discarded) > 0 {
+	if !m.batch.deferrable || counters == nil || m.views.Peek() == nil || len(m.marks.dirty) > 0 ||
+		len(m.lists.discarded) > 0 {
 		return true
 	}
 	return m.bufferFull() || counters.CacheFull() ||

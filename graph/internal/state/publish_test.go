@@ -87,7 +87,8 @@ func TestHotCounterBoundsUnwrittenChanges(t *testing.T) {
 		var cmds [][]byte
 		for range 1000 {
 			unwritten++
-			inc := graphtest.EditCommand(fmt.Sprint("request ", unwritten), graph.CounterEdit{Counter: graph.CounterRef{Key: "hot"}, Kind: counter.Add, Value: 1})
+			inc := graphtest.EditCommand(fmt.Sprint("request ", unwritten),
+				graph.CounterEdit{Counter: graph.CounterRef{Key: "hot"}, Kind: counter.Add, Value: 1})
 			cmds = append(cmds, inc)
 		}
 		_, err := graphtest.ApplyCommands(m, int64(entry), cmds...)

@@ -49,7 +49,8 @@ func (p *purger) start(since uint64) {
 	if len(schema.DroppedSince(since)) == 0 || p.meta.own == nil {
 		return
 	}
-	p.lists.totals = slices.DeleteFunc(p.lists.totals, func(t codec.Total) bool { return schema.EdgeTypeDropped(t.Type) })
+	p.lists.totals = slices.DeleteFunc(p.lists.totals,
+		func(t codec.Total) bool { return schema.EdgeTypeDropped(t.Type) })
 	if p.running != nil {
 		since = min(since, p.running.Since)
 	}
@@ -91,7 +92,9 @@ func (p *purger) purgeRow(v graph.Vertex, key []byte) error {
 			if !schema.MetricDropped(v.Type, m) {
 				continue
 			}
-			remove := counter.Edit{Ref: codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m}), Kind: counter.Remove}
+			remove := counter.Edit{
+				Ref: codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m}), Kind: counter.Remove,
+			}
 			if _, err := p.counters.state.Edit(remove, p.meta.clock.Now); err != nil {
 				return err
 			}

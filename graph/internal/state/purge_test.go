@@ -54,7 +54,9 @@ func nextPurgeStep(t *testing.T, m *state.Machine) []byte {
 func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 	var kept, dropped []graph.Mutation
 	for i := range uint64(3000) {
-		dropped = append(dropped, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i, Dst: 7, Time: int64(graph.Mix64(i) >> 20)})
+		dropped = append(dropped, graph.Mutation{
+			Op: graph.OpAdd, Type: 1, Src: i, Dst: 7, Time: int64(graph.Mix64(i) >> 20),
+		})
 		if i < 50 {
 			kept = append(kept, graph.Mutation{Op: graph.OpAdd, Type: 3, Src: i, Dst: i + 1})
 			dropped = append(dropped, graph.Mutation{Op: graph.OpAdd, Type: 4, Src: i, Dst: i})
@@ -73,7 +75,9 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 	}
 	want := replay(graphtest.MutateCommand(kept...))
 	note := graph.Vertex{Type: 2, ID: 8}
-	views := graphtest.EditCommand("", graph.CounterEdit{Counter: graph.CounterRef{Vertex: note, Metric: 1}, Kind: counter.Add, Value: 1, ExpireAt: 1e9})
+	views := graphtest.EditCommand("", graph.CounterEdit{
+		Counter: graph.CounterRef{Vertex: note, Metric: 1}, Kind: counter.Add, Value: 1, ExpireAt: 1e9,
+	})
 	for _, split := range []bool{false, true} {
 		store := kvtest.NewMem(graph.Merger())
 		m := graphtest.OpenInitialized(t, store, 0, 1)
@@ -105,7 +109,8 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 		}
 		apply(graphtest.MutateCommand(kept...), graphtest.MutateCommand(dropped...), views,
 			codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
-		if list, err := edgelist.Open(&codec.UncachedSource{Key: graphtest.LikesOfNote(7), Rows: store}); err != nil || !list.IsTree() {
+		list, err := edgelist.Open(&codec.UncachedSource{Key: graphtest.LikesOfNote(7), Rows: store})
+		if err != nil || !list.IsTree() {
 			t.Fatalf("the test needs a list in tree form (error %v)", err)
 		}
 		apply(codec.EncodeInit(77, onlyFollows(t), 1), graphtest.MutateCommand(dropped[0]))
@@ -130,7 +135,8 @@ func TestDeliveryOfDroppedTypeIsAcknowledgedAndIgnored(t *testing.T) {
 	defer sender.Close()
 	defer receiver.Close()
 	user, note := graphtest.CrossShardPair()
-	graphtest.MustApply(t, sender, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}))
+	graphtest.MustApply(t, sender, 1,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}))
 	graphtest.MustApply(t, receiver, 1, codec.EncodeInit(77, onlyFollows(t), 2))
 	graphtest.MustApply(t, receiver, 1, nextPurgeStep(t, receiver))
 	d := codec.Delivery{SchemaVersion: 1, UpTo: sender.Views().Peek().Position, Rows: graphtest.OutboxTo(t, sender, 1)}

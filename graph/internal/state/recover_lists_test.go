@@ -146,7 +146,8 @@ func runRandomListLoss(t *testing.T, seed int64) {
 			pages = append(pages, bytes.Clone(it.Key()))
 		}
 		b := s.store.NewBatch()
-		graphtest.Must(t, errors.Join(it.Close(), b.Set(pages[rng.Intn(len(pages))], []byte("no page")), b.Commit(kv.NoSync), b.Close()))
+		graphtest.Must(t, errors.Join(it.Close(), b.Set(pages[rng.Intn(len(pages))], []byte("no page")),
+			b.Commit(kv.NoSync), b.Close()))
 	}
 	lost, _, err := check.FindLostLists(t.Context(), s.store, lagging)
 	graphtest.Must(t, err)
@@ -158,7 +159,8 @@ func runRandomListLoss(t *testing.T, seed int64) {
 		if l.Dir == graph.HiddenOut { // Hidden inverse edges have no properties to recover.
 			got = graphtest.WithoutProps(got)
 			for _, e := range original[l] {
-				if k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor}); s.model[k].Time == e.Time {
+				k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor})
+				if s.model[k].Time == e.Time {
 					s.model[k] = edgelist.Edge{Time: e.Time}
 				}
 			}

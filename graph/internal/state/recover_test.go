@@ -28,7 +28,8 @@ func TestSkipRequiresRecovery(t *testing.T) {
 	if got := res[2].(codec.DeliverResult).Cursor; got != 9 {
 		t.Errorf("cursor after recovery = %d, want 9", got)
 	}
-	res, err = graphtest.ApplyCommands(m, 3, codec.Skip{From: 1, Cursor: 0, To: 20}.Encode(), codec.Skip{From: 1, Cursor: 9, To: 4}.Encode())
+	res, err = graphtest.ApplyCommands(m, 3, codec.Skip{From: 1, Cursor: 0, To: 20}.Encode(),
+		codec.Skip{From: 1, Cursor: 9, To: 4}.Encode())
 	graphtest.Must(t, err)
 	if got := res[1].(codec.DeliverResult).Cursor; got != 9 {
 		t.Errorf("cursor after stale skips = %d, want 9", got)
@@ -53,10 +54,12 @@ func TestJobsFinishAfterRecovery(t *testing.T) {
 
 // The log of the surviving replica may end before the init command.
 func TestRecoverUninitializedShard(t *testing.T) {
-	m, err := state.Open(state.Config{Store: kvtest.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
+	m, err := state.Open(state.Config{Store: kvtest.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()},
+		pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer m.Close()
-	_, err = graphtest.ApplyCommands(m, 1, []byte{codec.CmdRecover}, codec.EncodeSetOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))
+	_, err = graphtest.ApplyCommands(m, 1, []byte{codec.CmdRecover},
+		codec.EncodeSetOwners([]graph.ShardDescriptor{{Last: graph.NumSlots - 1}}))
 	graphtest.Must(t, err)
 	_, err = graphtest.ApplyCommands(m, 2, codec.EncodeInit(77, graph.DefaultSchema(), 1))
 	graphtest.Must(t, err)

@@ -61,7 +61,8 @@ func (m *Machine) applyAdjust(a codec.Adjustment) error {
 // applyClearList empties a list of incoming edges so that a repair can rebuild it. It does not decrement
 // edge totals or counters, because the repair adds the edges back without incrementing them.
 func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
-	if !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) || ew.meta.bulk.Fences(key.Type) {
+	if !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) ||
+		ew.meta.bulk.Fences(key.Type) {
 		return nil
 	}
 	l, err := ew.lists.openEmpty(key)
@@ -133,7 +134,8 @@ func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
 	}
 	if changed {
 		// Log the repair, so that caches drop the data that they read while the list was wrong.
-		ew.log.append(graph.SlotOf(rec.List.Vertex), codec.Record{Kind: codec.RecRepaired, List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time})
+		ew.log.append(graph.SlotOf(rec.List.Vertex),
+			codec.Record{Kind: codec.RecRepaired, List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time})
 	}
 	if rec.Bits == codec.SyncAbsent {
 		return nil

@@ -24,7 +24,9 @@ func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
-	add, del := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5}, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: src, Dst: dst}
+	add, del := graph.Mutation{
+		Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5,
+	}, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: src, Dst: dst}
 	// Adding an edge with properties always reads the inverse list, so the mismatch is detected.
 	update := graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: src, Dst: dst, Time: 9, Props: props}
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
@@ -65,7 +67,8 @@ func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 			list, err := v.List(in)
 			graphtest.Must(t, err)
 			times := []int64{}
-			graphtest.Must(t, view.ForEachEdge(context.Background(), list, func(e *edgelist.Edge) error { times = append(times, e.Time); return nil }))
+			graphtest.Must(t, view.ForEachEdge(context.Background(), list,
+				func(e *edgelist.Edge) error { times = append(times, e.Time); return nil }))
 			if got := fmt.Sprint(times); got != c.want {
 				t.Errorf("edge times in the inverse list = %s, want %s", got, c.want)
 			}
@@ -109,7 +112,9 @@ func duplicateAddDeliveries(l graph.ListKey, src uint64) (ds []codec.Delivery) {
 		rec.Kind, rec.List, rec.Neighbor = codec.RecAdd, l, src
 		w := codec.RowWriter{}
 		w.Add(&rec)
-		ds = append(ds, codec.Delivery{From: 0, SchemaVersion: 1, After: graph.Position(uint64(i) * 5), Rows: [][]byte{w.Buf}})
+		ds = append(ds, codec.Delivery{
+			From: 0, SchemaVersion: 1, After: graph.Position(uint64(i) * 5), Rows: [][]byte{w.Buf},
+		})
 	}
 	return ds
 }
@@ -119,7 +124,9 @@ func TestDuplicateAddInOneBatch(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	m := graphtest.NewMachine(t, 1, 2)
 	defer m.Close()
-	for i, d := range duplicateAddDeliveries(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, src) {
+	for i, d := range duplicateAddDeliveries(graph.ListKey{
+		Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In,
+	}, src) {
 		_, err := graphtest.ApplyCommands(m, int64(i+2), d.Encode())
 		graphtest.Must(t, err)
 	}
@@ -201,7 +208,9 @@ func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 	}
 	var recs []codec.Record
 	for i := range uint64(600) { // These are enough edges to make the list a tree.
-		r := codec.Record{Kind: codec.RecAdd, List: in, Neighbor: i + 1, Time: int64(i + 1), Position: graph.Position(2*i + 1)}
+		r := codec.Record{
+			Kind: codec.RecAdd, List: in, Neighbor: i + 1, Time: int64(i + 1), Position: graph.Position(2*i + 1),
+		}
 		h := r
 		h.Kind, h.Position, h.Bits = codec.RecHide, r.Position+1, codec.HiddenBySource
 		recs = append(recs, r, h)

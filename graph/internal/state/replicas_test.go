@@ -61,15 +61,22 @@ func runRandomReplicas(t *testing.T, seed int64) {
 		case n == 11:
 			s.clockOffset += int64(rng.Intn(200e6)) // Advance up to 200 seconds so that request IDs expire.
 		case n == 12 && rng.Intn(4) == 0:
-			s.apply(m, false, codec.EncodeSetRetention(graph.Retention{Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18))}))
+			s.apply(m, false, codec.EncodeSetRetention(graph.Retention{
+				Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18)),
+			}))
 		default:
-			s.apply(m, true, randomCounterCommand(rng, int64(s.index)+s.clockOffset), randomCounterCommand(rng, int64(s.index)+s.clockOffset))
-			log[len(log)-1].counters, log[len(log)-1].lists = readCounters(t, m), readLists(t, m, func() bool { return true })
+			s.apply(m, true, randomCounterCommand(rng, int64(s.index)+s.clockOffset),
+				randomCounterCommand(rng, int64(s.index)+s.clockOffset))
+			log[len(log)-1].counters, log[len(log)-1].lists = readCounters(t, m), readLists(t, m,
+				func() bool { return true })
 		}
 	}
 	want := s.dumpAll()
 	for range 2 {
-		r := replica{jobCluster: newJobCluster(t, numShards), rng: rng, counterRows: 1 + rng.Intn(50), unwritten: map[uint32][]*appliedEntry{}}
+		r := replica{
+			jobCluster: newJobCluster(t, numShards), rng: rng, counterRows: 1 + rng.Intn(50),
+			unwritten: map[uint32][]*appliedEntry{},
+		}
 		r.smallPages = rng.Intn(2) == 0
 		for _, id := range r.ids() {
 			r.restart(id)
@@ -90,7 +97,8 @@ func (s *testCluster) dumpAll() (out string) {
 		graphtest.Commit(s.t, s.machines[id])
 	}
 	for _, id := range s.ids() {
-		out += fmt.Sprintf("shard %d: checksum %x\n%s", id, computeChecksum(s.t, s.machines[id]).Hash, dumpState(s.t, s.machines[id]))
+		out += fmt.Sprintf("shard %d: checksum %x\n%s",
+			id, computeChecksum(s.t, s.machines[id]).Hash, dumpState(s.t, s.machines[id]))
 	}
 	return out
 }
@@ -108,7 +116,9 @@ func (r *replica) restart(id uint32) {
 	if m := r.machines[id]; m != nil {
 		m.Close()
 	}
-	m, err := state.Open(state.Config{ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.counterRows}, pagecache.New(1<<20))
+	m, err := state.Open(state.Config{
+		ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.counterRows,
+	}, pagecache.New(1<<20))
 	graphtest.Must(r.t, err)
 	r.machines[id] = m
 	r.configurePages(m)
@@ -208,7 +218,10 @@ func readCounters(t *testing.T, m *state.Machine) []graph.CounterValue {
 	defer v.Release()
 	out := []graph.CounterValue{}
 	for n := range uint64(20) {
-		for _, c := range []graph.CounterRef{{Key: fmt.Sprint(n)}, {Vertex: graph.Vertex{Type: 2, ID: 1 + n/3}, Metric: graph.Metric(1 + n%3)}, {Vertex: graph.Vertex{Type: 1, ID: n + 1}, Metric: 1}} {
+		for _, c := range []graph.CounterRef{
+			{Key: fmt.Sprint(n)}, {Vertex: graph.Vertex{Type: 2, ID: 1 + n/3}, Metric: graph.Metric(1 + n%3)},
+			{Vertex: graph.Vertex{Type: 1, ID: n + 1}, Metric: 1},
+		} {
 			if v.Descriptor.Owns(c.Slot()) {
 				value, err := v.Counter(&c)
 				graphtest.Must(t, err)
@@ -226,20 +239,24 @@ func randomCounterCommand(rng *rand.Rand, now int64) []byte {
 		if rng.Intn(2) == 0 {
 			return graph.CounterRef{Key: fmt.Sprint(rng.Intn(4))}
 		}
-		return graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: uint64(1 + rng.Intn(4))}, Metric: graph.Metric(1 + rng.Intn(3))}
+		return graph.CounterRef{
+			Vertex: graph.Vertex{Type: 2, ID: uint64(1 + rng.Intn(4))}, Metric: graph.Metric(1 + rng.Intn(3)),
+		}
 	}
 	expiry := [...]int64{0, 0, max(0, now-5+int64(rng.Intn(40))), now + int64(rng.Intn(100e6))}[rng.Intn(4)]
 	c, value := randomRef(), int64(rng.Intn(9)-3)
 	switch rng.Intn(8) {
 	case 0:
-		return graphtest.EditCommand("", graph.CounterEdit{Counter: c, Kind: counter.Put, Value: value, ExpireAt: expiry, RejectPastExpiry: true})
+		return graphtest.EditCommand("",
+			graph.CounterEdit{Counter: c, Kind: counter.Put, Value: value, ExpireAt: expiry, RejectPastExpiry: true})
 	case 1:
 		return graphtest.EditCommand("", graph.CounterEdit{Counter: c, Kind: counter.Remove})
 	case 2:
 		return []byte{codec.CmdExpire}
 	case 3, 4:
 		es := []graph.CounterEdit{{Counter: c, Kind: counter.Read}, {
-			Counter: randomRef(), Kind: counter.EditKind(1 + rng.Intn(5)), If: counter.Condition(rng.Intn(64) & rng.Intn(64)),
+			Counter: randomRef(), Kind: counter.EditKind(1 + rng.Intn(5)),
+			If:    counter.Condition(rng.Intn(64) & rng.Intn(64)),
 			Value: value, ExpireAt: expiry, KeepExpiry: rng.Intn(2) == 0,
 		}}
 		return codec.EncodeEdits(es, []int{0, 1})
@@ -248,5 +265,8 @@ func randomCounterCommand(rng *rand.Rand, now int64) []byte {
 	if rng.Intn(2) == 0 {
 		id = fmt.Sprint(rng.Intn(20))
 	}
-	return graphtest.EditCommand(id, graph.CounterEdit{Counter: c, Kind: counter.Add, Value: value, ExpireAt: expiry}, graph.CounterEdit{Counter: randomRef(), Kind: counter.Add, Value: 5, Bounds: counter.Bounds{HasMax: true, Max: 20}})
+	return graphtest.EditCommand(id, graph.CounterEdit{Counter: c, Kind: counter.Add, Value: value, ExpireAt: expiry},
+		graph.CounterEdit{
+			Counter: randomRef(), Kind: counter.Add, Value: 5, Bounds: counter.Bounds{HasMax: true, Max: 20},
+		})
 }

@@ -154,7 +154,9 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 			t.Errorf("case %d with a new request ID: got %+v, want it applied", i, res)
 		}
 	}
-	views := graph.CounterEdit{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}, Kind: counter.Add}
+	views := graph.CounterEdit{
+		Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}, Kind: counter.Add,
+	}
 	ed.want("0", "c", views)
 	views.Counter.Metric++
 	ed.want("reused", "c", views)
@@ -163,7 +165,9 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 // The schema's bounds are not arguments of the request, so a retry still matches after they change.
 func TestRetryMatchesAfterBoundsChange(t *testing.T) {
 	ed := newEditor(t)
-	e := graph.CounterEdit{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}, Kind: counter.Add, Value: 5}
+	e := graph.CounterEdit{
+		Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}, Kind: counter.Add, Value: 5,
+	}
 	ed.want("5", "a", e)
 	ed.apply(codec.EncodeInit(77, withMaxViews(t, 6), 1))
 	ed.want("5", "a", e)
@@ -180,7 +184,9 @@ func TestQuotaOfIncrements(t *testing.T) {
 	const exceeded = "quota until 16h" // midnight at UTC+8
 	slotRows := codec.AppendSlotRowPrefix(nil, uint16(views.Slot()))
 	capped, otherMetric, otherZone := clap("a", 3), clap("a", 5), clap("a", 1)
-	capped.Bounds, otherMetric.Counter.Metric, otherZone.Quota.UTCOffsetSeconds = counter.Bounds{Max: 1, HasMax: true}, 2, 0
+	capped.Bounds = counter.Bounds{Max: 1, HasMax: true}
+	otherMetric.Counter.Metric = 2
+	otherZone.Quota.UTCOffsetSeconds = 0
 
 	ed.want("0 unchanged, "+exceeded, "", capped, clap("a", 6))
 	if rows := ed.rows(slotRows[:2]); rows != nil {

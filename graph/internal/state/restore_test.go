@@ -33,8 +33,12 @@ func restoredDefault() []byte { return graph.DefaultSchema().Restored(graph.Defa
 func TestRestoreInstallsBackupSchema(t *testing.T) {
 	s := newTestCluster(t, 1)
 	m, restored := s.machines[0], graph.DefaultSchema().Restored(graphtest.WithFavorites(t))
-	for _, op := range []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease} {
-		if reason := s.applyRestore(0, codec.UploadCommand{Op: op, UploadID: restoreID(5), Schema: restored.Encode(), Part: lastPart(nil)}); reason != "" {
+	for _, op := range []codec.UploadOp{
+		codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare, codec.UploadOpCommit, codec.UploadOpRelease,
+	} {
+		if reason := s.applyRestore(0, codec.UploadCommand{
+			Op: op, UploadID: restoreID(5), Schema: restored.Encode(), Part: lastPart(nil),
+		}); reason != "" {
 			t.Fatal(reason)
 		}
 	}
@@ -43,7 +47,8 @@ func TestRestoreInstallsBackupSchema(t *testing.T) {
 	raced.Version = restored.Version + 1
 	s.apply(m, true, codec.EncodeInit(77, raced, 1))
 	if v := m.Views().Peek(); string(v.Schema.Encode()) != string(restored.Encode()) || len(v.Backfills) > 0 {
-		t.Errorf("got the schema %s and %d backfills, want the restored schema and none", v.Schema.Encode(), len(v.Backfills))
+		t.Errorf("got the schema %s and %d backfills, want the restored schema and none",
+			v.Schema.Encode(), len(v.Backfills))
 	}
 	mutate := func(schema *graph.Schema) any {
 		add := codec.EncodeMutate([]graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}}, []int{0})
@@ -59,14 +64,18 @@ func TestRestoreInstallsBackupSchema(t *testing.T) {
 
 func TestSchemaChangeAbortsPendingRestore(t *testing.T) {
 	s := newTestCluster(t, 1)
-	if reason := s.applyRestore(0, codec.UploadCommand{Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault()}); reason != "" {
+	if reason := s.applyRestore(0, codec.UploadCommand{
+		Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault(),
+	}); reason != "" {
 		t.Fatal(reason)
 	}
 	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
 	if phase := s.machines[0].RestorePhase(); phase != graph.UploadAborted {
 		t.Errorf("restore phase = %v, want aborted", phase)
 	}
-	reason := s.applyRestore(0, codec.UploadCommand{Op: codec.UploadOpBegin, UploadID: restoreID(6), Schema: restoredDefault()})
+	reason := s.applyRestore(0, codec.UploadCommand{
+		Op: codec.UploadOpBegin, UploadID: restoreID(6), Schema: restoredDefault(),
+	})
 	if !strings.Contains(reason, "schema has changed") {
 		t.Errorf("rejection = %q, want one about the changed schema", reason)
 	}
@@ -79,12 +88,15 @@ func TestRestoreResetsStreams(t *testing.T) {
 	m := s.machines[0]
 	s.apply(m, true, []byte{codec.CmdRecover})
 	var b backup.Builder
-	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out}
+	list := graph.ListKey{
+		Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out,
+	}
 	for page := range uint32(2) { // Stage more data than one UploadOpCommit command can move.
 		b.Add(codec.AppendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, state.MaxSwitchBytes))
 	}
 	for _, c := range []codec.UploadCommand{
-		{Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault()}, {Op: codec.UploadOpStage, UploadID: restoreID(5), Part: lastPart(b.Content)},
+		{Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault()},
+		{Op: codec.UploadOpStage, UploadID: restoreID(5), Part: lastPart(b.Content)},
 		{Op: codec.UploadOpPrepare, UploadID: restoreID(5)}, {Op: codec.UploadOpCommit, UploadID: restoreID(5)},
 	} {
 		if reason := s.applyRestore(0, c); reason != "" {
@@ -120,16 +132,21 @@ func TestAbandonedRestoreDoesNotBlockSplits(t *testing.T) {
 	}
 	do(0, (&codec.UploadCommand{Op: codec.UploadOpBegin, UploadID: restoreID(5), Schema: restoredDefault()}).Encode())
 	do(9*time.Minute, (&codec.UploadCommand{Op: codec.UploadOpStatus, UploadID: restoreID(5)}).Encode())
-	if decoded, err := codec.DecodeUploadState(m.RestoreRow()); err != nil || decoded.Restore.LastActive != start.Add(9*time.Minute).UnixMicro() {
+	decoded, err := codec.DecodeUploadState(m.RestoreRow())
+	if err != nil || decoded.Restore.LastActive != start.Add(9*time.Minute).UnixMicro() {
 		t.Fatalf("restore row = %+v, %v; want the time of the status command", decoded, err)
 	}
-	if res := do(18*time.Minute, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected == "" {
+	if res := do(18*time.Minute,
+		codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected == "" {
 		t.Fatal("split was accepted during an active restore")
 	}
-	if res := do(20*time.Minute, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected != "" {
+	if res := do(20*time.Minute,
+		codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected != "" {
 		t.Fatal(res.Rejected)
 	}
-	if res := do(20*time.Minute, (&codec.UploadCommand{Op: codec.UploadOpStage, UploadID: restoreID(5), Part: lastPart(nil)}).Encode()).(codec.DeliverResult); res.Rejected == "" {
+	if res := do(20*time.Minute, (&codec.UploadCommand{
+		Op: codec.UploadOpStage, UploadID: restoreID(5), Part: lastPart(nil),
+	}).Encode()).(codec.DeliverResult); res.Rejected == "" {
 		t.Error("stage command was accepted after the split, want the restore aborted")
 	}
 }
@@ -139,7 +156,9 @@ func TestPreparedRestoreIsNeitherReplacedNorAborted(t *testing.T) {
 	s := newTestCluster(t, 1)
 	m := s.machines[0]
 	step := func(op codec.UploadOp, id uint64) string {
-		return s.applyRestore(0, codec.UploadCommand{Op: op, UploadID: restoreID(id), Schema: restoredDefault(), Part: lastPart(nil)})
+		return s.applyRestore(0, codec.UploadCommand{
+			Op: op, UploadID: restoreID(id), Schema: restoredDefault(), Part: lastPart(nil),
+		})
 	}
 	for _, op := range []codec.UploadOp{codec.UploadOpBegin, codec.UploadOpStage, codec.UploadOpPrepare} {
 		step(op, 5)

@@ -27,7 +27,10 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 		"entries": {{Entries: 3000}},
 		"bytes":   {{Bytes: 100 << 10}},
 		"age":     {{Age: 90 * time.Second}},
-		"all":     {{Entries: 9000, Bytes: 200 << 10, Age: 200 * time.Second}, {Entries: 2000, Age: time.Minute}, {Bytes: 100 << 10}},
+		"all": {
+			{Entries: 9000, Bytes: 200 << 10, Age: 200 * time.Second}, {Entries: 2000, Age: time.Minute},
+			{Bytes: 100 << 10},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -45,11 +48,14 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 				ms := make([]graph.Mutation, 1+rng.Intn(100))
 				for j := range ms {
 					n++
-					ms[j] = graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1 + n%50, Dst: n, Time: 1, Props: make([]byte, rng.Intn(50))}
+					ms[j] = graph.Mutation{
+						Op: graph.OpAdd, Type: 1, Src: 1 + n%50, Dst: n, Time: 1, Props: make([]byte, rng.Intn(50)),
+					}
 				}
 				written := m.Applied().Retention.Written
 				graphtest.MustApply(t, m, now, graphtest.MutateCommand(ms...))
-				history = append(history, loggedEntry{m.Applied().Position, m.Applied().Retention.Written - written, now})
+				history = append(history,
+					loggedEntry{m.Applied().Position, m.Applied().Retention.Written - written, now})
 				if rng.Intn(20) == 0 {
 					m.Close()
 					m = graphtest.OpenInitialized(t, m.Config().Store, 0, 1)
@@ -59,7 +65,8 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 				}
 			}
 			if m.Applied().ChangeFloor == 0 || len(m.Applied().Retention.Encode()) > 4<<10 {
-				t.Errorf("change floor = %d, retention row = %d bytes; want a nonzero floor and at most 4 KiB", m.Applied().ChangeFloor, len(m.Applied().Retention.Encode()))
+				t.Errorf("change floor = %d, retention row = %d bytes; want a nonzero floor and at most 4 KiB",
+					m.Applied().ChangeFloor, len(m.Applied().Retention.Encode()))
 			}
 		})
 	}
@@ -75,14 +82,17 @@ func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prev
 		e := history[i]
 		exceedsLimits := func(slack uint64) bool {
 			entries, size, age := m.Applied().Position-e.pos, bytes, uint64(now-e.at)
-			return b.Entries > 0 && entries >= graph.Position(b.Entries+slack*2*codec.MinMarkEntries) || b.Bytes > 0 && size >= b.Bytes+slack*2*codec.MinMarkBytes ||
+			return b.Entries > 0 && entries >= graph.Position(b.Entries+slack*2*codec.MinMarkEntries) ||
+				b.Bytes > 0 && size >= b.Bytes+slack*2*codec.MinMarkBytes ||
 				b.Age > 0 && age >= uint64(b.Age.Microseconds())+slack*5_000_000
 		}
 		switch trimmed := e.pos <= m.Applied().ChangeFloor; {
 		case trimmed && e.pos > prevFloor && !exceedsLimits(0):
-			t.Fatalf("change within limits %+v was trimmed: it is %d changes, %d bytes and %d µs old", b, m.Applied().Position-e.pos, bytes, now-e.at)
+			t.Fatalf("change within limits %+v was trimmed: it is %d changes, %d bytes and %d µs old",
+				b, m.Applied().Position-e.pos, bytes, now-e.at)
 		case !trimmed && exceedsLimits(1):
-			t.Fatalf("change outside limits %+v was kept: it is %d changes, %d bytes and %d µs old", b, m.Applied().Position-e.pos, bytes, now-e.at)
+			t.Fatalf("change outside limits %+v was kept: it is %d changes, %d bytes and %d µs old",
+				b, m.Applied().Position-e.pos, bytes, now-e.at)
 		}
 		bytes += e.bytes
 	}
@@ -110,12 +120,15 @@ func TestChildInheritsRetention(t *testing.T) {
 	}
 	s.split(0, 1, graphtest.HalfSlot)
 	for id, m := range s.machines {
-		if m.Applied().Retention.Bounds != (graph.Retention{Entries: 5000, Age: time.Hour}) || m.Applied().Retention.Marks[0].Position != m.Applied().ChangeFloor {
-			t.Errorf("shard %d: retention = %+v, want the parent's limits and a first mark at %d", id, m.Applied().Retention, m.Applied().ChangeFloor)
+		if m.Applied().Retention.Bounds != (graph.Retention{Entries: 5000, Age: time.Hour}) ||
+			m.Applied().Retention.Marks[0].Position != m.Applied().ChangeFloor {
+			t.Errorf("shard %d: retention = %+v, want the parent's limits and a first mark at %d",
+				id, m.Applied().Retention, m.Applied().ChangeFloor)
 		}
 	}
 	if c := s.machines[1]; c.Applied().ChangeFloor != c.Applied().Position || c.Applied().Retention.Written != 0 {
-		t.Errorf("child's log starts at %d with %d bytes, want an empty log at %d", c.Applied().ChangeFloor, c.Applied().Retention.Written, c.Applied().Position)
+		t.Errorf("child's log starts at %d with %d bytes, want an empty log at %d",
+			c.Applied().ChangeFloor, c.Applied().Retention.Written, c.Applied().Position)
 	}
 	s.restart(1)
 	s.drain()

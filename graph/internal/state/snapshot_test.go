@@ -34,19 +34,23 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 	s.stepJob(m, 0, 4, true)
 	s.markVertex(graph.VertexDelete, graph.Vertex{Type: 2, ID: 5}, true)
 
-	to, err := state.Open(state.Config{Store: kvtest.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
+	to, err := state.Open(state.Config{Store: kvtest.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()},
+		pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer to.Close()
 	_, err = graphtest.ApplyCommands(to, 0, codec.EncodeInit(77, graph.DefaultSchema(), 1))
 	graphtest.Must(t, err)
-	_, err = graphtest.ApplyCommands(to, 1, codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: 99}}.Encode())
+	_, err = graphtest.ApplyCommands(to, 1,
+		codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: 99}}.Encode())
 	graphtest.Must(t, err)
 	graphtest.Commit(t, to)
 	replaceStore(t, to.Config().Store, s.store)
 	graphtest.Must(t, to.Restore())
 	graphtest.Must(t, to.RenewView())
-	if !maps.Equal(to.Marks(), m.Marks()) || len(to.Applied().Jobs) != 2 || !slices.Equal(to.Applied().Backfills, m.Applied().Backfills) || len(to.Applied().Backfills) != 1 {
-		t.Fatalf("got marks %+v and backfills %+v, want %+v and %+v", to.Marks(), to.Applied().Backfills, m.Marks(), m.Applied().Backfills)
+	if !maps.Equal(to.Marks(), m.Marks()) || len(to.Applied().Jobs) != 2 ||
+		!slices.Equal(to.Applied().Backfills, m.Applied().Backfills) || len(to.Applied().Backfills) != 1 {
+		t.Fatalf("got marks %+v and backfills %+v, want %+v and %+v",
+			to.Marks(), to.Applied().Backfills, m.Marks(), m.Applied().Backfills)
 	}
 	s.machines[0] = to
 	m.Close()
@@ -58,7 +62,10 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 		l    graph.ListKey
 		want uint64
 	}{
-		{graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 2}, Type: 2, Dir: graph.Out}, 0}, {graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 2}, Type: 2, Dir: graph.HiddenOut}, 8}, {graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 4, Dir: graph.Out}, 8}, {graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 4, Dir: graph.In}, 0},
+		{graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 2}, Type: 2, Dir: graph.Out}, 0},
+		{graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 2}, Type: 2, Dir: graph.HiddenOut}, 8},
+		{graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 4, Dir: graph.Out}, 8},
+		{graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 4, Dir: graph.In}, 0},
 	} {
 		if got := s.countEdges(c.l); got != c.want {
 			t.Errorf("list %v has %d edges, want %d", c.l, got, c.want)
@@ -105,7 +112,8 @@ func TestNewReplicaAcceptsWholeSnapshot(t *testing.T) {
 // snapshot of the parent arrives when the child already exists.
 func TestSnapshotOverlappingAnotherReplicaIsRejected(t *testing.T) {
 	s := newTestCluster(t, 1)
-	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)), true)
+	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1),
+		graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)), true)
 	old := s.machines[0].Parts()
 	s.split(0, 1, graphtest.HalfSlot)
 	parent, child := s.machines[0], s.machines[1]
@@ -135,7 +143,8 @@ func TestSnapshotOverlappingAnotherReplicaIsRejected(t *testing.T) {
 		got, err = withReplicas(lagging, tc.others...).PartsToReplace(parent.Parts())
 		graphtest.Must(t, err)
 		if first, end, _ := slotsOf(got.Data); first != 0 || end != tc.end {
-			t.Errorf("with other replicas %v: snapshot replaces slots %d to %d, want 0 to %d", tc.others, first, end-1, tc.end-1)
+			t.Errorf("with other replicas %v: snapshot replaces slots %d to %d, want 0 to %d",
+				tc.others, first, end-1, tc.end-1)
 		}
 	}
 }

@@ -63,7 +63,9 @@ func (m *Machine) split(s codec.Split) {
 	totals := slices.Clone(m.lists.totals)
 	child := &childShard{rows: rows, firstSlot: s.At}
 	child.components = append(child.components,
-		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{rows: rows, totals: totals, unwritten: new(view.Unwritten)},
+		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{
+			rows: rows, totals: totals, unwritten: new(view.Unwritten),
+		},
 		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
 	m.batch.child, m.batch.lostSlots = child, true
 	m.entry.effects = kv.Effects{Write: true, Split: true, Child: s.Child}
@@ -187,8 +189,9 @@ func (m *Machine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) {
 		case other.Last < first:
 			lo = max(lo, other.Last+1)
 		default:
-			return in, fmt.Errorf("shard %d: the snapshot of slots %d to %d overlaps slots %d to %d of shard %d on this node",
-				m.cfg.ID, first, end-1, other.First, other.Last, other.Shard)
+			return in,
+				fmt.Errorf("shard %d: the snapshot of slots %d to %d overlaps slots %d to %d of shard %d on this node",
+					m.cfg.ID, first, end-1, other.First, other.Last, other.Shard)
 		}
 	}
 	in.Data = codec.DataSpan(&graph.ShardDescriptor{First: lo, Last: hi - 1})

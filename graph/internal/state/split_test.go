@@ -78,10 +78,14 @@ func TestSplitIncludesUnwrittenChanges(t *testing.T) {
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), hot), false)
 	}
 	for i := range 200 {
-		s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1), uint64(i+1)), false)
+		s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1),
+			uint64(i+1)), false)
 		s.mutate(s.like(graph.OpDelete, uint64(i+1), hot), false)
 	}
-	inc := graph.CounterEdit{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: hot}, Metric: viewsMetric}, Kind: counter.Add, Value: 7}
+	inc := graph.CounterEdit{
+		Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: hot}, Metric: viewsMetric},
+		Kind:    counter.Add, Value: 7,
+	}
 	once := graphtest.EditCommand("once", inc)
 	s.apply(s.machines[0], false, once)
 	s.split(0, 1, graphtest.HalfSlot)
@@ -103,19 +107,28 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	for i := range 1500 {
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), hot), i%100 == 0)
 	}
-	for _, c := range []graph.CounterRef{{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: viewsMetric}, {Key: "page"}, {Key: "\xff\x10"}} {
+	for _, c := range []graph.CounterRef{
+		{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: viewsMetric},
+		{Key: "page"}, {Key: "\xff\x10"},
+	} {
 		for _, m := range s.machines {
 			in := graph.CounterEdit{Counter: c, Kind: counter.Add, Value: 1, ExpireAt: 1 << 50}
 			s.apply(m, true, graphtest.EditCommand("r", in))
 		}
 	}
-	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
+	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1),
+		graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
 	s.drainStream(0, 1)
-	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 2), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
+	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 2),
+		graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
 	for _, kind := range []graph.EdgeType{2, 4} { // These edges make the new schema start a backfill.
-		s.apply(s.machines[1], true, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: kind, Src: graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), Dst: hot, Time: 1}))
+		s.apply(s.machines[1], true, graphtest.MutateCommand(graph.Mutation{
+			Op: graph.OpAdd, Type: kind, Src: graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1),
+			Dst: hot, Time: 1,
+		}))
 	}
-	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2), codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
+	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2),
+		codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))
 	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
 	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}).Encode())
@@ -123,7 +136,13 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.updateOwners(0)
 	s.apply(s.machines[0], true, codec.EncodeInit(77, onlyFollows(t), 2))
 	restored := s.machines[0].Applied().Schema.Restored(graph.DefaultSchema()).Encode()
-	for _, c := range []codec.UploadCommand{{Op: codec.UploadOpBegin, UploadID: restoreID(1), Schema: restored}, {Op: codec.UploadOpStage, UploadID: restoreID(1), Part: graph.UploadPart{Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}}} {
+	for _, c := range []codec.UploadCommand{
+		{Op: codec.UploadOpBegin, UploadID: restoreID(1), Schema: restored},
+		{
+			Op: codec.UploadOpStage, UploadID: restoreID(1),
+			Part: graph.UploadPart{Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))},
+		},
+	} {
 		if res := s.apply(s.machines[0], true, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
 			t.Fatal(res.Rejected)
 		}
@@ -148,7 +167,9 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	}
 	for _, key := range [][]byte{
 		nil, {1, 2}, codec.AppendLocalKey(nil, 0, 'Z'), codec.AppendLocalKey(nil, 0, 0)[:6],
-		append(codec.AppendVertexKey(nil, graph.Vertex{Type: 2, ID: 7}), 0x30), codec.AppendVertexKey(nil, graph.Vertex{Type: 2, ID: 7}), append(codec.AppendVertexKey(nil, graph.Vertex{Type: 2, ID: 7}), codec.FamilyList),
+		append(codec.AppendVertexKey(nil, graph.Vertex{Type: 2, ID: 7}), 0x30),
+		codec.AppendVertexKey(nil, graph.Vertex{Type: 2, ID: 7}),
+		append(codec.AppendVertexKey(nil, graph.Vertex{Type: 2, ID: 7}), codec.FamilyList),
 		{0x10, 0, 0, 1, 9}, {0, 1, 0xff, 0xfc, 9}, {0, 1, 0xff, 0xfd, 9}, {0xff, 0xf1, 0, 0, 0, 0, 'm'},
 	} {
 		if err := m.ValidateKey(key); !errors.Is(err, kv.ErrCorruption) {
@@ -171,7 +192,8 @@ func (s *testCluster) counterValue(c graph.CounterRef) int64 {
 // original result without applying the increment again.
 func TestRetryAfterSplitIsDeduplicated(t *testing.T) {
 	s := newTestCluster(t, 1)
-	stays, moves := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
+	stays, moves := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot,
+		graph.NumSlots-1, 1)
 	type request struct {
 		ref   graph.CounterRef
 		cmd   []byte
@@ -226,7 +248,8 @@ func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
 	s := newTestCluster(t, 2) // Shard 1 is the unreachable receiver.
 	src := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1)
 	moved := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1)
-	unreachableDst, childDst := graphtest.IDInSlots(2, graphtest.HalfSlot, graphtest.ThreeQuarterSlot-1, 1), graphtest.IDInSlots(2, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
+	unreachableDst, childDst := graphtest.IDInSlots(2, graphtest.HalfSlot, graphtest.ThreeQuarterSlot-1,
+		1), graphtest.IDInSlots(2, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
 	s.mutate(s.like(graph.OpAdd, src, unreachableDst), true)
 	s.mutate(s.like(graph.OpAdd, src, childDst), true)
 	s.mutate(s.like(graph.OpAdd, moved, unreachableDst), true)
@@ -265,7 +288,8 @@ func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
 // add, the inverse edge would remain forever.
 func TestRecordsStayOrderedWhenSenderAndReceiverSplit(t *testing.T) {
 	s := newTestCluster(t, 2)
-	x, n := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
+	x, n := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2,
+		graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
 	edge := s.like(graph.OpAdd, x, n)
 	s.mutate(edge, true)                 // Shard 0 queues the add for shard 1.
 	s.split(0, 2, graphtest.QuarterSlot) // The user moves to shard 2.
@@ -302,7 +326,8 @@ func TestRecordsStayOrderedWhenSenderAndReceiverSplit(t *testing.T) {
 // exists, so the recovered parent must give up the child's slots and deliver inverse edges to it.
 func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 	s := newTestCluster(t, 2)
-	src, dst := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1), graphtest.IDInSlots(2, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1)
+	src, dst := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1), graphtest.IDInSlots(2, graphtest.QuarterSlot,
+		graphtest.HalfSlot-1, 1)
 	s.mutate(s.like(graph.OpAdd, src, dst), true)
 	before := s.startLagging(s.machines[0])
 	s.split(0, 2, graphtest.QuarterSlot)
@@ -413,9 +438,11 @@ func runRandomSplits(t *testing.T, seed int64) {
 			if m.Applied().Descriptor.First == m.Applied().Descriptor.Last {
 				continue
 			}
-			at := m.Applied().Descriptor.First + 1 + graph.Slot(rng.Intn(int(m.Applied().Descriptor.Last-m.Applied().Descriptor.First)))
+			at := m.Applied().Descriptor.First + 1 +
+				graph.Slot(rng.Intn(int(m.Applied().Descriptor.Last-m.Applied().Descriptor.First)))
 			if rng.Intn(2) == 0 { // Split at the slot of a vertex that the test uses.
-				at = max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: 1, ID: uint64(1 + rng.Intn(30))})))
+				at = max(m.Applied().Descriptor.First+1,
+					min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: 1, ID: uint64(1 + rng.Intn(30))})))
 			}
 			s.apply(m, false, codec.Split{Child: next, At: at}.Encode())
 			next++

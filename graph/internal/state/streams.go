@@ -192,7 +192,9 @@ func (ss *streamSet) applyTrim(t codec.Trim, epoch codec.Epoch) error {
 		if s := ss.get(acked.Shard); acked.Position > s.Trimmed && acked.Position <= s.Last {
 			if s.Spilled > s.Trimmed {
 				ss.deletes = append(ss.deletes, ss.span(s.Remote, 0, acked.Position))
-				ss.spilled = slices.DeleteFunc(ss.spilled, func(r codec.OutboxRow) bool { return r.To == s.Remote && r.Last <= acked.Position })
+				ss.spilled = slices.DeleteFunc(ss.spilled, func(r codec.OutboxRow) bool {
+					return r.To == s.Remote && r.Last <= acked.Position
+				})
 			}
 			s.Trimmed = acked.Position
 			ss.markDirty(s)

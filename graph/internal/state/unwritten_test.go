@@ -137,7 +137,8 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 			pending = append(pending, func() {
 				defer v.Release()
 				want.check(t, v)
-				if rows, _, err := v.ChangeRows(t.Context(), after); err != nil || !slices.EqualFunc(rows, wantRows, bytes.Equal) {
+				rows, _, err := v.ChangeRows(t.Context(), after)
+				if err != nil || !slices.EqualFunc(rows, wantRows, bytes.Equal) {
 					t.Errorf("changes %d to %d = %x, %v; want %x", after, v.Position, rows, err, wantRows)
 				}
 			})
@@ -164,7 +165,8 @@ func TestUnwrittenMemoryIsBounded(t *testing.T) {
 		m.Config().Memory.SetMachines(64)
 		deferred := true
 		for i := int64(1); i < 400 && deferred; i++ {
-			_, err := graphtest.ApplyCommands(m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpUpsert, Type: 1, Src: 1, Dst: 2, Time: i}))
+			_, err := graphtest.ApplyCommands(m, 1,
+				graphtest.MutateCommand(graph.Mutation{Op: graph.OpUpsert, Type: 1, Src: 1, Dst: 2, Time: i}))
 			graphtest.Must(t, err)
 			if deferred = m.PublishUnwritten(0); holdView && i == 1 {
 				v, err := m.Views().Acquire()

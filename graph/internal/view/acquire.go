@@ -58,7 +58,8 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 		case <-ctx.Done():
 			return nil, fmt.Errorf("shard %d: waiting for change log position %d: %w", p.shard, f.Position, ctx.Err())
 		case <-timeout.C:
-			return nil, fmt.Errorf("shard %d: timed out waiting for change log position %d: %w", p.shard, f.Position, graph.ErrNotFresh)
+			return nil, fmt.Errorf("shard %d: timed out waiting for change log position %d: %w",
+				p.shard, f.Position, graph.ErrNotFresh)
 		}
 	}
 }

@@ -48,7 +48,9 @@ func (v *View) BackfillProgress() []graph.Backfill {
 	var out []graph.Backfill
 	for _, f := range v.Backfills {
 		done := max(0, float64(f.UpTo.Slot())-float64(v.Descriptor.First))
-		b := graph.Backfill{Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1)}
+		b := graph.Backfill{
+			Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1),
+		}
 		// A metric is backfilled separately for each destination vertex type. Report the progress of
 		// the slowest.
 		if n := len(out) - 1; n >= 0 && out[n].Vertex == b.Vertex && out[n].Metric == b.Metric {

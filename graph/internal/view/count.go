@@ -74,7 +74,9 @@ func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
 // scanCounts returns the counts of the vertices that have an ID in [from, to) and the same slot and
 // type as like. The scan stops after about pagecache.ScanRows rows and returns the vertex ID at
 // which it stopped.
-func scanCounts(r kv.Reader, like graph.Vertex, from uint64, count rowCounter) (counts []pagecache.VertexCount, to uint64, err error) {
+func scanCounts(
+	r kv.Reader, like graph.Vertex, from uint64, count rowCounter,
+) (counts []pagecache.VertexCount, to uint64, err error) {
 	prefix := codec.AppendVertexKey(nil, like)
 	prefix = prefix[:len(prefix)-8] // Remove the vertex ID.
 	span := kv.PrefixSpan(prefix)

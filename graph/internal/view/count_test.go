@@ -27,7 +27,9 @@ type countFixture struct {
 }
 
 func newCountFixture(t *testing.T, cacheBytes int) *countFixture {
-	f := &countFixture{t: t, store: kvtest.NewMem(graph.Merger()), cache: pagecache.New(cacheBytes), model: map[graph.ListKey]uint64{}}
+	f := &countFixture{
+		t: t, store: kvtest.NewMem(graph.Merger()), cache: pagecache.New(cacheBytes), model: map[graph.ListKey]uint64{},
+	}
 	f.views = NewPublisher(0, f.cache, rowcache.New(0), new(Activity), nil)
 	t.Cleanup(f.views.Close)
 	for x := (graph.Vertex{Type: 1}); len(f.lists) < 600; x.ID++ {
@@ -116,7 +118,8 @@ func (f *countFixture) checkList(v *View, l graph.ListKey, model map[graph.ListK
 		version = n + 1
 	}
 	if has, err := list.Has(n - 1); err != nil || has != (n > 0) || list.Count() != n || list.Version() != version {
-		f.t.Fatalf("list %v has %d edges, version %d, last edge %v, %v; want %d edges", l, list.Count(), list.Version(), has, err, n)
+		f.t.Fatalf("list %v has %d edges, version %d, last edge %v, %v; want %d edges",
+			l, list.Count(), list.Version(), has, err, n)
 	}
 }
 

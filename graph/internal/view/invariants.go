@@ -59,9 +59,11 @@ func (v *View) assertFollows(old *View) {
 	if v.Snapshot != old.Snapshot {
 		return
 	}
-	if v.cacheVersion != old.cacheVersion || v.OverlayVersion <= old.OverlayVersion || len(v.UnwrittenLog) < len(old.UnwrittenLog) {
+	if v.cacheVersion != old.cacheVersion || v.OverlayVersion <= old.OverlayVersion ||
+		len(v.UnwrittenLog) < len(old.UnwrittenLog) {
 		v.failf("cache version %d, overlay %d and %d log rows follow %d, %d and %d on the same snapshot",
-			v.cacheVersion, v.OverlayVersion, len(v.UnwrittenLog), old.cacheVersion, old.OverlayVersion, len(old.UnwrittenLog))
+			v.cacheVersion, v.OverlayVersion, len(v.UnwrittenLog), old.cacheVersion, old.OverlayVersion,
+			len(old.UnwrittenLog))
 		return
 	}
 	previous := old.Position
@@ -86,7 +88,8 @@ func (s *pageSource) assertPage(id edgelist.PageID, cached *edgelist.Page) {
 
 // assertCount asserts that a cached count equals the length of the stored list.
 func (v *View) assertCount(l graph.ListKey, cached uint64) {
-	if list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: v.Snapshot}); err == nil && list.Count() != cached {
+	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: v.Snapshot})
+	if err == nil && list.Count() != cached {
 		v.failf("the cached count of list %v is %d, but the snapshot has %d edges", l, cached, list.Count())
 	}
 }

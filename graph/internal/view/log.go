@@ -41,7 +41,9 @@ type LogRow struct {
 
 // ChangeRows returns the change log rows for positions in (after, through]. It chooses
 // through so that the rows total at most about graph.MaxChangeBytes.
-func (v *View) ChangeRows(ctx context.Context, after graph.Position) (rows [][]byte, through graph.Position, err error) {
+func (v *View) ChangeRows(
+	ctx context.Context, after graph.Position,
+) (rows [][]byte, through graph.Position, err error) {
 	size := 0
 	add := func(row []byte, last graph.Position) (more bool, err error) {
 		rows, size, after = append(rows, slices.Clone(row)), size+len(row), last

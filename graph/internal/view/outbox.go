@@ -8,9 +8,12 @@ import (
 // ScanOutbox calls fn, in order, with the outbox rows for one destination shard that end after the
 // given position. It stops if fn returns false or an error. A row is valid only during the call.
 // Rows that the destination has already acknowledged may have been deleted.
-func (v *View) ScanOutbox(to uint32, after graph.Position, fn func(row []byte, last graph.Position) (bool, error)) error {
+func (v *View) ScanOutbox(
+	to uint32, after graph.Position, fn func(row []byte, last graph.Position) (bool, error),
+) error {
 	scan := func(prefix uint32, fn func([]byte, graph.Position) (bool, error)) (bool, error) {
-		return v.scanRows(codec.OutboxKey(nil, v.Shard, prefix, after+1), codec.OutboxKey(nil, v.Shard, prefix+1, 0), fn)
+		return v.scanRows(codec.OutboxKey(nil, v.Shard, prefix, after+1),
+			codec.OutboxKey(nil, v.Shard, prefix+1, 0), fn)
 	}
 	visitShared := func(shared []byte, _ graph.Position) (bool, error) {
 		var part codec.OutboxRow

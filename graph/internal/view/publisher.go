@@ -58,7 +58,9 @@ type paddedCounter struct {
 
 // NewPublisher returns a Publisher that has not published a View yet. onCorrupt, if non-nil, is called with
 // the first error passed to Fail, and returns true if it stopped the replica. onCorrupt must not block.
-func NewPublisher(shard uint32, cache *pagecache.Cache, counters *rowcache.Cache, activity *Activity, onCorrupt func(error) bool) *Publisher {
+func NewPublisher(
+	shard uint32, cache *pagecache.Cache, counters *rowcache.Cache, activity *Activity, onCorrupt func(error) bool,
+) *Publisher {
 	p := &Publisher{shard: shard, cache: cache, counters: counters, activity: activity, onCorrupt: onCorrupt}
 	p.blockedFrom.Store(NoSlot)
 	p.Invalidate()

@@ -43,7 +43,9 @@ func (v *View) MayLoseData(next *graph.Schema, maxScanned int) (bool, error) {
 	// A zero edge count proves that there are no edges to lose. A nonzero count still requires a
 	// scan, because the counts are only upper bounds after a shard split.
 	if next.DroppedOnlyEdgesSince(v.Schema.Version) &&
-		!slices.ContainsFunc(v.Totals, func(t codec.Total) bool { return d.edgeType(t.Type) && t.Edges != [4]uint64{} }) {
+		!slices.ContainsFunc(v.Totals, func(t codec.Total) bool {
+			return d.edgeType(t.Type) && t.Edges != [4]uint64{}
+		}) {
 		return false, nil
 	}
 	keys, reached, err := v.findDropped(d, nil, 1, maxScanned)
@@ -110,7 +112,8 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 		return false, err
 	}
 	for field := range uint16(row.Fields()) {
-		if m := graph.Metric(field + 1); row.Get(field, 0).Exists && d.after.MetricDropped(owner.Type, m) && !d.before.MetricDropped(owner.Type, m) {
+		m := graph.Metric(field + 1)
+		if row.Get(field, 0).Exists && d.after.MetricDropped(owner.Type, m) && !d.before.MetricDropped(owner.Type, m) {
 			return true, nil
 		}
 	}

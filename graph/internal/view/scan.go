@@ -75,7 +75,9 @@ func (r *StoredRow) ConsumeList(it kv.Iterator) bool {
 		if len(page) == 0 {
 			r.Head = true
 		} else {
-			r.Pages = append(r.Pages, edgelist.PageID{Order: edgelist.Order(page[0]), Num: binary.BigEndian.Uint32(page[1:])})
+			r.Pages = append(r.Pages, edgelist.PageID{
+				Order: edgelist.Order(page[0]), Num: binary.BigEndian.Uint32(page[1:]),
+			})
 		}
 		if !it.Next() {
 			return false

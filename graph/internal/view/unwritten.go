@@ -97,7 +97,8 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 		v.bytes += page.MemSize()
 	}
 	if invariants.Enabled && (oldestInUse >= version || v.prev != nil && v.prev.version > version) {
-		panic(fmt.Sprintf("bug: version %d of a page of list %v is not the newest; %d is in use", version, *l, oldestInUse))
+		panic(fmt.Sprintf("bug: version %d of a page of list %v is not the newest; %d is in use",
+			version, *l, oldestInUse))
 	}
 	u.bytes += v.bytes
 	u.markChanged(l)
@@ -123,7 +124,8 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 func (u *Unwritten) Add(a BlindAdd) {
 	if invariants.Enabled && (len(u.adds) > 0 && a.Position <= u.adds[len(u.adds)-1].Position ||
 		u.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil) {
-		panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page", a.Position, a.List))
+		panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page",
+			a.Position, a.List))
 	}
 	u.bytes += entryBytes
 	u.markChanged(&a.List)
@@ -149,7 +151,9 @@ func (u *Unwritten) Adds() []BlindAdd { return u.adds }
 
 // AppendAdds appends to dst the edges that were added to l with positions up to pos. It also
 // returns the highest of those numbers.
-func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos graph.Position) (_ []edgelist.Edge, last graph.Position) {
+func (u *Unwritten) AppendAdds(
+	dst []edgelist.Edge, l *graph.ListKey, pos graph.Position,
+) (_ []edgelist.Edge, last graph.Position) {
 	if len(u.adds) == 0 {
 		return dst, 0
 	}

@@ -88,7 +88,8 @@ func (v *View) WithOwners(s graph.Slot, err error) error {
 // using the data that it read from the view.
 func (v *View) Validate() error {
 	if v.publisher.closed.Load() || !pagecache.SameRange(v.cacheVersion, v.publisher.CacheVersion()) {
-		return fmt.Errorf("shard %d: the replica was replaced or closed during the read: %w", v.Shard, graph.ErrReplicaBehind)
+		return fmt.Errorf("shard %d: the replica was replaced or closed during the read: %w",
+			v.Shard, graph.ErrReplicaBehind)
 	}
 	return nil
 }
@@ -102,7 +103,9 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 		return edgelist.Empty(), nil
 	}
 	p := v.publisher
-	list, err := edgelist.Open(&pageSource{view: v, key: l, cache: p.cache, read: v.Snapshot, cacheVersion: v.cacheVersion, latest: &p.cacheVersion})
+	list, err := edgelist.Open(&pageSource{
+		view: v, key: l, cache: p.cache, read: v.Snapshot, cacheVersion: v.cacheVersion, latest: &p.cacheVersion,
+	})
 	if err != nil {
 		return nil, v.ListError(err, l)
 	}

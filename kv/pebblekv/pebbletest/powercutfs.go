@@ -29,7 +29,8 @@ func NewPowerCutFS(disk vfs.FS, dirs ...string) (*PowerCutFS, error) {
 		p.disk = vfs.Default
 	}
 	for _, dir := range dirs {
-		if err := errors.Join(p.mirror.mem.MkdirAll(filepath.Dir(dir), 0o755), copyTree(vfs.Default, dir, p.mirror.mem, dir)); err != nil {
+		if err := errors.Join(p.mirror.mem.MkdirAll(filepath.Dir(dir), 0o755),
+			copyTree(vfs.Default, dir, p.mirror.mem, dir)); err != nil {
 			return nil, err
 		}
 	}

@@ -15,12 +15,14 @@ func TestQuantilesAreWithinTheirBucket(t *testing.T) {
 		latencies := make([]float64, 1+r.Intn(500))
 		for i := range latencies {
 			latencies[i] = math.Exp(r.Float64()*9 - 10) // 45 µs to 0.4 s
-			c.Latencies[slices.IndexFunc(append(LatencyBounds(), math.Inf(1)), func(b float64) bool { return latencies[i] <= b })]++
+			c.Latencies[slices.IndexFunc(append(LatencyBounds(), math.Inf(1)),
+				func(b float64) bool { return latencies[i] <= b })]++
 		}
 		slices.Sort(latencies)
 		for _, q := range []float64{0.5, 0.99} {
 			exact := latencies[int(math.Ceil(q*float64(len(latencies))))-1]
-			if got := c.quantile(q); got > 2*max(exact, firstBound) || got < exact/2 && got < firstBound/2 && exact > firstBound {
+			got := c.quantile(q)
+			if got > 2*max(exact, firstBound) || got < exact/2 && got < firstBound/2 && exact > firstBound {
 				t.Fatalf("quantile %g of %d latencies = %g, want about %g", q, len(latencies), got, exact)
 			}
 		}
@@ -33,7 +35,10 @@ func TestQuantilesAreWithinTheirBucket(t *testing.T) {
 // sampleAt returns a sample with the given totals, taken the given number of intervals after the
 // start.
 func sampleAt(intervals int, reads, writes, failed uint64) Sample {
-	m := Sample{At: time.Unix(1_700_000_000, 0).Add(time.Duration(intervals) * SampleInterval), CPU: time.Duration(intervals) * SampleInterval / 2}
+	m := Sample{
+		At:  time.Unix(1_700_000_000, 0).Add(time.Duration(intervals) * SampleInterval),
+		CPU: time.Duration(intervals) * SampleInterval / 2,
+	}
 	m.Methods = []Method{{Name: "Read", Kind: Read}, {Name: "Write", Kind: Write}, {Name: "Look", Kind: Other}}
 	m.Methods[0].Calls.Count, m.Methods[0].Calls.Latencies[3] = reads, reads
 	m.Methods[1].Calls.Count, m.Methods[1].Calls.Failed = writes, failed
@@ -51,7 +56,8 @@ func TestRecorderComputesRates(t *testing.T) {
 		t.Fatalf("got %d points, want 2", len(points))
 	}
 	p := points[1]
-	if p.GetReads().GetRate() != 50 || p.GetWrites().GetRate() != 20 || p.GetWrites().GetFailures() != 2 || p.GetCpu() != 0.5 {
+	if p.GetReads().GetRate() != 50 || p.GetWrites().GetRate() != 20 || p.GetWrites().GetFailures() != 2 ||
+		p.GetCpu() != 0.5 {
 		t.Errorf("unexpected point: %v", p)
 	}
 	if p99 := p.GetReads().GetP99(); p99 < 200e-6 || p99 > 400e-6 {
@@ -65,7 +71,8 @@ func TestRecorderComputesRates(t *testing.T) {
 		r.Record(sampleAt(3+i, 1500, 200, 20))
 	}
 	if len(r.Points(10_000)) != maxPoints || len(r.samples) != samplesPerMinute+1 || len(r.Methods()) != 1 {
-		t.Errorf("history is not bounded: %d points, %d samples, methods %v", len(r.Points(10_000)), len(r.samples), r.Methods())
+		t.Errorf("history is not bounded: %d points, %d samples, methods %v",
+			len(r.Points(10_000)), len(r.samples), r.Methods())
 	}
 }
 
@@ -108,7 +115,8 @@ func TestMergeHeatMap(t *testing.T) {
 			c, at := cell{got.GetFirst() + int64(m), i}, m*Ranges+i
 			lost := m == 0 // the node that is ahead does not report the first minute
 			if got.Reads[at] != wantReads[c] && !lost || got.Writes[at] != wantWrites[c] {
-				t.Fatalf("minute %d, range %d: %d reads and %d writes, want %d and %d", m, i, got.Reads[at], got.Writes[at], wantReads[c], wantWrites[c])
+				t.Fatalf("minute %d, range %d: %d reads and %d writes, want %d and %d",
+					m, i, got.Reads[at], got.Writes[at], wantReads[c], wantWrites[c])
 			}
 		}
 	}

@@ -138,7 +138,8 @@ func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot i
 	row := r.heat.row(now.Unix() / 60)
 	for i := range totals {
 		t, b, c := &totals[i], &r.slotTotals[i], &row.ranges[i]
-		c.reads, c.writes = saturatingAdd(c.reads, Saturate(t.reads-b.reads)), saturatingAdd(c.writes, Saturate(t.writes-b.writes))
+		c.reads = saturatingAdd(c.reads, Saturate(t.reads-b.reads))
+		c.writes = saturatingAdd(c.writes, Saturate(t.writes-b.writes))
 	}
 	r.slotTotals = totals
 }

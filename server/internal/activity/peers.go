@@ -74,7 +74,8 @@ func (p *Peers) Activity(since time.Time) map[string]*pb.NodeActivity {
 			continue
 		}
 		report := proto.CloneOf(n.report)
-		report.Points = slices.DeleteFunc(report.Points, func(point *pb.ActivityPoint) bool { return point.GetTime() <= since.Unix() })
+		report.Points = slices.DeleteFunc(report.Points,
+			func(point *pb.ActivityPoint) bool { return point.GetTime() <= since.Unix() })
 		out[id] = report
 	}
 	return out

@@ -48,7 +48,8 @@ func TestHotVerticesAreMerged(t *testing.T) {
 	for range 2 { // Merging must not change the stored counts.
 		heat := local.HeatMap(now, 2)
 		peers.AddHeatMaps(heat)
-		if hot := heat.GetHotVertices(); len(hot) != HotPerMinute || hot[0].GetReads() != 220 || hot[0].GetWrites() != 100 {
+		hot := heat.GetHotVertices()
+		if len(hot) != HotPerMinute || hot[0].GetReads() != 220 || hot[0].GetWrites() != 100 {
 			t.Errorf("got %v, want %d vertices, the first with 220 reads and 100 writes", hot, HotPerMinute)
 		}
 	}
@@ -58,16 +59,22 @@ func TestFinishedJobsAreMergedAndBounded(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	end := now.UnixMicro()
 	var set FinishedJobs
-	set.Merge(now, []*pb.FinishedJob{{Id: "a", Kind: "rare", Shards: []uint32{2}, EndTime: end - 1, Vertex: &pb.Vertex{Type: "post"}}})
-	reports := []*pb.FinishedJob{{Id: "a", Kind: "rare", Shards: []uint32{1, 2}, EndTime: end - 2, Vertex: &pb.Vertex{Type: "post", Id: "x"}}}
+	set.Merge(now, []*pb.FinishedJob{
+		{Id: "a", Kind: "rare", Shards: []uint32{2}, EndTime: end - 1, Vertex: &pb.Vertex{Type: "post"}},
+	})
+	reports := []*pb.FinishedJob{
+		{Id: "a", Kind: "rare", Shards: []uint32{1, 2}, EndTime: end - 2, Vertex: &pb.Vertex{Type: "post", Id: "x"}},
+	}
 	for i := range int64(2 * maxJobsPerKind) {
 		reports = append(reports, &pb.FinishedJob{Id: fmt.Sprint(i), Kind: "frequent", EndTime: end + i})
 	}
 	jobs := set.Merge(now, reports)
 	if len(jobs) != maxJobsPerKind+1 || jobs[0].GetId() != fmt.Sprint(2*maxJobsPerKind-1) {
-		t.Fatalf("got %d jobs starting with %v, want the newest %d and the rare one", len(jobs), jobs[0], maxJobsPerKind)
+		t.Fatalf("got %d jobs starting with %v, want the newest %d and the rare one",
+			len(jobs), jobs[0], maxJobsPerKind)
 	}
-	if j := jobs[maxJobsPerKind]; !slices.Equal(j.GetShards(), []uint32{1, 2}) || j.GetEndTime() != end-1 || j.GetVertex().GetId() != "x" {
+	j := jobs[maxJobsPerKind]
+	if !slices.Equal(j.GetShards(), []uint32{1, 2}) || j.GetEndTime() != end-1 || j.GetVertex().GetId() != "x" {
 		t.Errorf("got %v, want both shards, the later end and the vertex ID", j)
 	}
 	if left := set.Merge(now.Add(maxJobAge+time.Second), nil); len(left) > 0 {

@@ -80,8 +80,9 @@ func (r *Recorder) Record(s Sample) {
 	}
 	resp := s.RESP.sub(&last.RESP)
 	r.points = append(r.points, &pb.ActivityPoint{
-		Time: s.At.Unix(), Reads: toProto(&reads, elapsed), Writes: toProto(&writes, elapsed), Resp: toProto(&resp, elapsed),
-		Cpu: (s.CPU - last.CPU).Seconds() / elapsed.Seconds(),
+		Time: s.At.Unix(), Reads: toProto(&reads, elapsed), Writes: toProto(&writes, elapsed),
+		Resp: toProto(&resp, elapsed),
+		Cpu:  (s.CPU - last.CPU).Seconds() / elapsed.Seconds(),
 	})
 	r.points = slices.Delete(r.points, 0, max(0, len(r.points)-maxPoints))
 	r.samples = append(r.samples, s)
@@ -89,7 +90,10 @@ func (r *Recorder) Record(s Sample) {
 }
 
 func toProto(c *CallStats, elapsed time.Duration) *pb.CallActivity {
-	return &pb.CallActivity{Rate: perSecond(c.Count, elapsed), Failures: perSecond(c.Failed, elapsed), P50: c.quantile(0.5), P99: c.quantile(0.99)}
+	return &pb.CallActivity{
+		Rate: perSecond(c.Count, elapsed), Failures: perSecond(c.Failed, elapsed), P50: c.quantile(0.5),
+		P99: c.quantile(0.99),
+	}
 }
 
 // Points returns up to n of the latest points, oldest first.
@@ -107,7 +111,9 @@ func (r *Recorder) Methods() []*pb.MethodActivity {
 	var out []*pb.MethodActivity
 	for i := range last.Methods {
 		if delta := last.Methods[i].Calls.sub(&first.Methods[i].Calls); delta.Count > 0 {
-			out = append(out, &pb.MethodActivity{Method: last.Methods[i].Name, Calls: toProto(&delta, last.At.Sub(first.At))})
+			out = append(out, &pb.MethodActivity{
+				Method: last.Methods[i].Name, Calls: toProto(&delta, last.At.Sub(first.At)),
+			})
 		}
 	}
 	return out

@@ -39,7 +39,9 @@ func (s *activityService) otherNodes() map[string]pb.ActivityClient {
 	return s.local.deps.Load().otherNodes()
 }
 
-func (s *activityService) GetActivity(ctx context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
+func (s *activityService) GetActivity(
+	ctx context.Context, req *pb.GetActivityRequest,
+) (*pb.GetActivityResponse, error) {
 	since := time.Now().Add(-time.Duration(cmp.Or(req.GetMinutes(), defaultMinutes)) * time.Minute)
 	responded := map[string]bool{}
 	out, unreachable, err := gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity,
@@ -76,17 +78,23 @@ func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequ
 	return out, nil
 }
 
-func (s *activityService) ListFinishedJobs(ctx context.Context, req *pb.ListFinishedJobsRequest) (*pb.ListFinishedJobsResponse, error) {
+func (s *activityService) ListFinishedJobs(
+	ctx context.Context, req *pb.ListFinishedJobsRequest,
+) (*pb.ListFinishedJobsResponse, error) {
 	var reported []*pb.FinishedJob
 	_, unreachable, err := gather(ctx, s, req, (*localActivity).ListFinishedJobs, pb.ActivityClient.ListFinishedJobs,
 		func(_ string, r *pb.ListFinishedJobsResponse) { reported = append(reported, r.GetJobs()...) })
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ListFinishedJobsResponse{Jobs: s.local.jobs.Merge(time.Now(), reported), UnreachableNodes: unreachable}, nil
+	return &pb.ListFinishedJobsResponse{
+		Jobs: s.local.jobs.Merge(time.Now(), reported), UnreachableNodes: unreachable,
+	}, nil
 }
 
-func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
+func (s *activityService) ListLongest(
+	ctx context.Context, req *pb.ListLongestRequest,
+) (*pb.ListLongestResponse, error) {
 	type key struct {
 		vertexType   string
 		id           string
@@ -109,7 +117,8 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	}
 	out := &pb.ListLongestResponse{UnreachableNodes: unreachable}
 	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *pb.LongList) int {
-		return cmp.Or(cmp.Compare(b.GetCount(), a.GetCount()), cmp.Compare(a.GetVertex().GetId(), b.GetVertex().GetId()),
+		return cmp.Or(cmp.Compare(b.GetCount(), a.GetCount()),
+			cmp.Compare(a.GetVertex().GetId(), b.GetVertex().GetId()),
 			cmp.Compare(a.GetType(), b.GetType()), cmp.Compare(a.GetDirection(), b.GetDirection()),
 			cmp.Compare(a.GetNeighborType(), b.GetNeighborType()))
 	})
@@ -119,14 +128,17 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 
 // GetListShape describes how an edge list is divided into storage pages. It queries the other nodes
 // if this node has no replica of the list's shard.
-func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
+func (s *activityService) GetListShape(
+	ctx context.Context, req *pb.GetListShapeRequest,
+) (*pb.GetListShapeResponse, error) {
 	out, err := s.local.GetListShape(ctx, req)
 	if !errors.Is(err, kv.ErrNotLeader) {
 		return out, err
 	}
-	backend.FanOut(ctx, s.otherNodes(), func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
-		return c.GetListShape(ctx, req)
-	}, func(_ string, r *pb.GetListShapeResponse) { out = r })
+	backend.FanOut(ctx, s.otherNodes(),
+		func(ctx context.Context, c pb.ActivityClient) (*pb.GetListShapeResponse, error) {
+			return c.GetListShape(ctx, req)
+		}, func(_ string, r *pb.GetListShapeResponse) { out = r })
 	if out != nil {
 		return out, nil
 	}

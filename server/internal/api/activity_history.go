@@ -35,7 +35,8 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 	}
 	enc := a.ids.encoder(a.ids.codec(), activity.HotPerMinute)
 	loads := slices.DeleteFunc(a.local.TakeHotKeys(), func(l graph.HotKeyLoad) bool {
-		return l.Key == "" && (!enc.HasVertexType(l.Vertex.Type) || enc.StringIDs(l.Vertex.Type) && l.Vertex.IsPlaceholder())
+		return l.Key == "" && (!enc.HasVertexType(l.Vertex.Type) ||
+			enc.StringIDs(l.Vertex.Type) && l.Vertex.IsPlaceholder())
 	})
 	slices.SortFunc(loads, func(a, b graph.HotKeyLoad) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) })
 	var hot []*pb.HotVertex
@@ -54,7 +55,9 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 }
 
 // ListFinishedJobs returns the jobs that finished on this node or that other nodes have reported.
-func (s *localActivity) ListFinishedJobs(ctx context.Context, _ *pb.ListFinishedJobsRequest) (*pb.ListFinishedJobsResponse, error) {
+func (s *localActivity) ListFinishedJobs(
+	ctx context.Context, _ *pb.ListFinishedJobsRequest,
+) (*pb.ListFinishedJobsResponse, error) {
 	a, err := s.attached()
 	if err != nil {
 		return nil, err

@@ -113,7 +113,8 @@ func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequ
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
 			Vertex: enc.vertex(l.List.Vertex),
-			Type:   def.Name, Direction: encodeDirection(l.List.Dir), NeighborType: enc.VariantLabel(l.List), Count: l.Count,
+			Type:   def.Name, Direction: encodeDirection(l.List.Dir), NeighborType: enc.VariantLabel(l.List),
+			Count: l.Count,
 		})
 	}
 	return out, enc.flush(ctx)
@@ -126,7 +127,9 @@ func encodeDirection(d graph.Direction) pb.Direction {
 	return pb.Direction_OUT
 }
 
-func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
+func (s *localActivity) GetListShape(
+	ctx context.Context, req *pb.GetListShapeRequest,
+) (*pb.GetListShapeResponse, error) {
 	a, err := s.attached()
 	if err != nil {
 		return nil, err

@@ -45,12 +45,15 @@ const maxScans = 2
 func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
 	_, polled := s.cluster.Overview(ctx)
 	report := health.Evaluate(s.node.Health(), polled)
-	resp := &pb.GetStatusResponse{Version: s.node.Version, ClusterId: s.node.ClusterID, NodeId: s.node.ID, Health: report.Proto()}
+	resp := &pb.GetStatusResponse{
+		Version: s.node.Version, ClusterId: s.node.ClusterID, NodeId: s.node.ID, Health: report.Proto(),
+	}
 	schema := s.schema()
 	for _, st := range s.backend.Status() {
 		resp.Shards = append(resp.Shards, &pb.ShardStatus{
 			Id: st.ID, FirstSlot: uint32(st.FirstSlot), LastSlot: uint32(st.LastSlot), Leader: st.Leader,
-			Applied: st.Applied, Position: uint64(st.Position), OutboxPending: st.OutboxPending, Fault: rpcerr.FirstLine(st.Fault),
+			Applied: st.Applied, Position: uint64(st.Position), OutboxPending: st.OutboxPending,
+			Fault:     rpcerr.FirstLine(st.Fault),
 			Backfills: encodeBackfills(schema, st.Backfills), Health: report.ShardState(st.ID).String(),
 		})
 	}

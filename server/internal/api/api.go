@@ -154,7 +154,9 @@ func (s *Services) Attach(d Dependencies) {
 		maxMessageBytes: d.MaxMessageBytes,
 	}
 	s.activity = activityService{local: &s.localActivity}
-	s.localActivity.deps.Store(&activityDeps{ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers})
+	s.localActivity.deps.Store(&activityDeps{
+		ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers,
+	})
 	s.sink = sinkService{local: &s.localSink, peers: d.SinkPeers, owners: d.Owners}
 	if d.Sink != nil {
 		s.localSink.deps.Store(&sinkDeps{d.Sink, d.Node.ID})

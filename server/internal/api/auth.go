@@ -30,11 +30,14 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if err != nil {
 		return nil, err
 	}
-	key, secret := auth.GenerateKey(auth.Key{Name: req.GetName(), Role: role, Grants: grants, Rate: req.GetRate(), Created: time.Now().Unix()})
+	key, secret := auth.GenerateKey(auth.Key{
+		Name: req.GetName(), Role: role, Grants: grants, Rate: req.GetRate(), Created: time.Now().Unix(),
+	})
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
 		if !auth.ValidID(key.ID) {
-			return nil, graph.Invalidf("id", "8 lowercase letters or digits", "%.64q is not a valid key ID", auth.Redact(key.ID))
+			return nil, graph.Invalidf("id", "8 lowercase letters or digits", "%.64q is not a valid key ID",
+				auth.Redact(key.ID))
 		}
 		if len(key.Hash) != sha256.Size {
 			return nil, graph.Invalidf("secret_sha256", "32 bytes", "the hash has %d bytes", len(key.Hash))
@@ -98,7 +101,8 @@ func (s *authService) RevokeKey(ctx context.Context, req *pb.RevokeKeyRequest) (
 	return &pb.RevokeKeyResponse{}, s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		rest := slices.DeleteFunc(slices.Clone(keys), func(k auth.Key) bool { return k.ID == req.GetId() })
 		if len(rest) == len(keys) {
-			return nil, graph.Invalidf("id", "an ID returned by ListKeys", "key %.64q does not exist", auth.Redact(req.GetId()))
+			return nil, graph.Invalidf("id", "an ID returned by ListKeys", "key %.64q does not exist",
+				auth.Redact(req.GetId()))
 		}
 		if !slices.ContainsFunc(rest, func(k auth.Key) bool { return k.Role == auth.Admin }) {
 			return nil, graph.Invalidf("id", "any key except the last admin key",

@@ -44,7 +44,9 @@ func (s *cacheService) WarmCache(ctx context.Context, req *pb.WarmCacheRequest) 
 	return s.cache.Warm(ctx, n)
 }
 
-func (s *cacheService) GetCacheStats(ctx context.Context, _ *pb.GetCacheStatsRequest) (*pb.GetCacheStatsResponse, error) {
+func (s *cacheService) GetCacheStats(
+	ctx context.Context, _ *pb.GetCacheStatsRequest,
+) (*pb.GetCacheStatsResponse, error) {
 	if s.cache == nil {
 		return nil, backend.ErrCacheDisabled
 	}

@@ -95,7 +95,8 @@ func (sc schemaCodec) checkFilterNames(req *pb.WatchRequest, current schemaCodec
 	}
 	changed := func(field, name string) error {
 		return graph.Invalidf(field, "a type in the current schema",
-			"type %q was renamed or dropped during the watch; update the filter and continue from the resume token", name)
+			"type %q was renamed or dropped during the watch; update the filter and continue from the resume token",
+			name)
 	}
 	for i, name := range req.GetEdgeTypes() {
 		before, _, _ := sc.decodeDirectedType("", name, graph.Out)
@@ -237,7 +238,9 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	if err := sc.Covers(c); err != nil {
 		return nil, err
 	}
-	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot), Position: uint64(c.Position), CommitTime: c.CommitTime}
+	out := &pb.Change{
+		Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot), Position: uint64(c.Position), CommitTime: c.CommitTime,
+	}
 	if c.Kind == graph.CounterChanged {
 		out.Counter, out.Value, out.Delta = sc.encodeCounter(c.Counter, c.StringID), c.Value, c.Delta
 		out.Deleted, out.ExpireAt = c.Deleted, c.ExpireAt

@@ -37,7 +37,9 @@ func (s *clusterService) DrainNode(ctx context.Context, req *pb.DrainNodeRequest
 	return &pb.DrainNodeResponse{}, updateNode(ctx, req.GetNode(), s.cluster.Drain)
 }
 
-func (s *clusterService) ActivateNode(ctx context.Context, req *pb.ActivateNodeRequest) (*pb.ActivateNodeResponse, error) {
+func (s *clusterService) ActivateNode(
+	ctx context.Context, req *pb.ActivateNodeRequest,
+) (*pb.ActivateNodeResponse, error) {
 	return &pb.ActivateNodeResponse{}, updateNode(ctx, req.GetNode(), s.cluster.Activate)
 }
 
@@ -45,18 +47,25 @@ func (s *clusterService) RemoveNode(ctx context.Context, req *pb.RemoveNodeReque
 	return &pb.RemoveNodeResponse{}, updateNode(ctx, req.GetNode(), s.cluster.Remove)
 }
 
-func (s *clusterService) SplitShard(req *pb.SplitShardRequest, stream grpc.ServerStreamingServer[pb.SplitShardResponse]) error {
+func (s *clusterService) SplitShard(
+	req *pb.SplitShardRequest, stream grpc.ServerStreamingServer[pb.SplitShardResponse],
+) error {
 	if at := req.GetAt(); at >= graph.NumSlots {
-		return graph.Invalidf("at", fmt.Sprintf("1 to %d, or 0 to split the data in half", graph.NumSlots-1), "slot %d is out of range", at)
+		return graph.Invalidf("at", fmt.Sprintf("1 to %d, or 0 to split the data in half", graph.NumSlots-1),
+			"slot %d is out of range", at)
 	}
 	return s.cluster.SplitShard(stream.Context(), req.GetShard(), uint16(req.GetAt()), stream.Send)
 }
 
-func (s *clusterService) Rebalance(req *pb.RebalanceRequest, stream grpc.ServerStreamingServer[pb.RebalanceResponse]) error {
+func (s *clusterService) Rebalance(
+	req *pb.RebalanceRequest, stream grpc.ServerStreamingServer[pb.RebalanceResponse],
+) error {
 	return s.cluster.Rebalance(stream.Context(), req.GetDryRun(), stream.Send)
 }
 
-func (s *clusterService) SetReplication(ctx context.Context, req *pb.SetReplicationRequest) (*pb.SetReplicationResponse, error) {
+func (s *clusterService) SetReplication(
+	ctx context.Context, req *pb.SetReplicationRequest,
+) (*pb.SetReplicationResponse, error) {
 	n := req.GetReplicas()
 	if n == 0 || n > 7 || n%2 == 0 {
 		return nil, graph.Invalidf("replicas", "1, 3, 5 or 7", "%d is not a supported number of replicas", n)

@@ -112,7 +112,9 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		}
 		return nil
 	})
-	if err == nil && !slices.ContainsFunc(results, func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
+	if err == nil && !slices.ContainsFunc(results, func(r graph.EditResult) bool {
+		return !errors.Is(r.Err, graph.ErrSchemaChanged)
+	}) {
 		err = graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
 	}
 	if err != nil {
@@ -165,7 +167,8 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 	}
 	if counterKey(ref) != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
-			return nil, graph.Invalidf("metrics", "only with counter.vertex", "metric names cannot be used without a vertex")
+			return nil, graph.Invalidf("metrics", "only with counter.vertex",
+				"metric names cannot be used without a vertex")
 		}
 		return []*pb.CounterRef{ref}, sc.addCounterLookup(b, ref)
 	}
@@ -206,7 +209,8 @@ func checkKeyBytes(field string, refs []*pb.CounterRef) error {
 		n += len(counterKey(ref)) + len(ref.GetVertex().GetType()) + len(ref.GetVertex().GetId()) + len(ref.GetMetric())
 	}
 	if n > maxKeyBytes {
-		return graph.Invalidf(field, fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "the request has %d bytes of keys, IDs and names", n)
+		return graph.Invalidf(field, fmt.Sprintf("at most %d bytes of keys", maxKeyBytes),
+			"the request has %d bytes of keys, IDs and names", n)
 	}
 	return nil
 }

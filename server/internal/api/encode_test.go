@@ -48,7 +48,9 @@ func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
 	if worst := n*long.edgeOverhead(longDef) + 3*graph.MaxPageBytes; err != nil || worst > clientLimit || n < 1000 {
 		t.Errorf("longest names: %d edges, up to %d bytes, %v", n, worst, err)
 	}
-	edges, err := idCodec{}.encoder(long, 1).encodePage(&pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)}, longDef, graph.Out,
+	edges, err := idCodec{}.encoder(long, 1).encodePage(&pb.Vertex{
+		Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID),
+	}, longDef, graph.Out,
 		graph.ListPage{Edges: []edgelist.Edge{{Neighbor: graph.MaxID, Time: -1}}})
 	if err != nil {
 		t.Fatal(err)

@@ -42,7 +42,8 @@ func decodeOrder(o pb.Order) (graph.Order, error) {
 	case pb.Order_ID_DESCENDING:
 		return graph.IDDescending, nil
 	}
-	return 0, graph.Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING, ID_DESCENDING", "unknown enum value %d", o)
+	return 0, graph.Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING, ID_DESCENDING",
+		"unknown enum value %d", o)
 }
 
 func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
@@ -73,7 +74,8 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	case pb.ReadLevel_MINIMIZE_LATENCY:
 	case pb.ReadLevel_AT_LEAST_AS_FRESH:
 		if token == nil {
-			return opts, graph.Invalidf("consistency.token", "a token from an earlier response", "is required for AT_LEAST_AS_FRESH")
+			return opts, graph.Invalidf("consistency.token", "a token from an earlier response",
+				"is required for AT_LEAST_AS_FRESH")
 		}
 		opts.Level = graph.AtLeastAsFresh
 	case pb.ReadLevel_LINEARIZABLE:

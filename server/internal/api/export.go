@@ -18,7 +18,9 @@ import (
 // gRPC's 4 MiB limit even with the longest type names and the largest properties.
 const exportMessageRows = 1000
 
-func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {
+func (s *adminService) ExportEdges(
+	req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse],
+) error {
 	var q snapshot.ExportQuery
 	first := s.ids.codec()
 	if req.GetType() != "" {
@@ -40,9 +42,10 @@ func (s *adminService) ExportCounters(
 ) error {
 	q := snapshot.ExportQuery{Counters: true}
 	return s.export(stream, s.ids.codec(), q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
-		return sendInChunks(stream.Context(), enc, part.Counters, enc.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
-			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
-		})
+		return sendInChunks(stream.Context(), enc, part.Counters, enc.encodeExportedCounter,
+			func(counters []*pb.ExportedCounter) error {
+				return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
+			})
 	})
 }
 
@@ -50,7 +53,8 @@ func (s *adminService) ExportCounters(
 // the snapshot may contain types that were added or dropped after the call started. first holds
 // the schema with which q was decoded.
 func (s *adminService) export(
-	stream grpc.ServerStream, first schemaCodec, q snapshot.ExportQuery, visit func(*encoder, snapshot.ExportPage, float64) error,
+	stream grpc.ServerStream, first schemaCodec, q snapshot.ExportQuery,
+	visit func(*encoder, snapshot.ExportPage, float64) error,
 ) error {
 	end, err := s.startScan()
 	if err != nil {
@@ -69,7 +73,8 @@ func (s *adminService) export(
 			return graph.ErrSchemaChanged
 		}
 		started = true
-		part.Edges = slices.DeleteFunc(part.Edges, func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
+		part.Edges = slices.DeleteFunc(part.Edges,
+			func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
 		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
 			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
 		})

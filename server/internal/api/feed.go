@@ -14,7 +14,9 @@ const (
 	maxFeedColumns  = 100 // elements in each of counts, metrics and viewer_edges
 )
 
-func (s *graphService) GetVertices(ctx context.Context, req *pb.GetVerticesRequest) (_ *pb.GetVerticesResponse, err error) {
+func (s *graphService) GetVertices(
+	ctx context.Context, req *pb.GetVerticesRequest,
+) (_ *pb.GetVerticesResponse, err error) {
 	if err := checkFeedSize(req); err != nil {
 		return nil, err
 	}
@@ -54,7 +56,8 @@ func checkFeedValues(n int) error {
 	if n <= graph.MaxBatch {
 		return nil
 	}
-	return graph.Invalidf("vertices", fmt.Sprintf("at most %d counts, metrics and viewer edges in total", graph.MaxBatch),
+	return graph.Invalidf("vertices", fmt.Sprintf("at most %d counts, metrics and viewer edges in total",
+		graph.MaxBatch),
 		"the request reads at least %d values; request fewer vertices", n)
 }
 
@@ -125,7 +128,8 @@ func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, k
 	variants := def.Select(viewer.Type, dir, 0)
 	if len(variants) == 0 {
 		allowed := slices.Compact(graph.NeighborTypes(def.Variants(), graph.In-dir))
-		return graph.Invalidf("viewer.type", p.sc.VertexTypeNames(allowed), "vertex type %q has no %q edges", p.sc.VertexTypeName(viewer.Type), name)
+		return graph.Invalidf("viewer.type", p.sc.VertexTypeNames(allowed), "vertex type %q has no %q edges",
+			p.sc.VertexTypeName(viewer.Type), name)
 	}
 	for _, variant := range variants {
 		for row, v := range p.vertices {
@@ -185,7 +189,8 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 	isDestination := func(v graph.Vertex) bool { return len(k.def.Select(v.Type, graph.In, 0)) > 0 }
 	if len(p.batch.qs) == before && k.dir == graph.Out && req.GetDirection() != pb.Direction_OUT &&
 		slices.ContainsFunc(p.vertices, isDestination) {
-		return graph.Invalidf("direction", "IN or OUT", "none of the vertices has outgoing %q edges; use the opposite direction", k.def.Name)
+		return graph.Invalidf("direction", "IN or OUT",
+			"none of the vertices has outgoing %q edges; use the opposite direction", k.def.Name)
 	}
 	return nil
 }
@@ -209,7 +214,8 @@ func (p *feedPlan) encode(req *pb.GetVerticesRequest, results []graph.LookupResu
 			// Limit the total size of edge properties, so that the response fits in a gRPC message (see
 			// maxPageOverhead). Only a request for several edges per vertex can exceed the limit.
 			if propBytes += len(r.Props); propBytes > graph.MaxPageBytes {
-				return nil, graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties", graph.MaxPageBytes),
+				return nil, graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties",
+					graph.MaxPageBytes),
 					"the response is too large; request fewer vertices or viewer edges")
 			}
 			props, err := graph.DecodeProps(r.Props)

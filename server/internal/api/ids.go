@@ -23,7 +23,9 @@ type idCodec struct {
 //
 // decode may run twice: once to collect the string IDs, and again after they have been looked up in one
 // batch. It must decode the same IDs in the same order each time, and overwrite its earlier results.
-func (c idCodec) read(ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error) (schemaCodec, error) {
+func (c idCodec) read(
+	ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error,
+) (schemaCodec, error) {
 	sc := c.codec()
 	if err := decode(sc); err != nil || sc.stringIDs == nil {
 		return sc, err
@@ -118,8 +120,9 @@ func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (u
 	if text == "" {
 		return 0, graph.Invalidf(field, limit, "is missing")
 	}
-	return 0, graph.Invalidf(field, limit, "%q is not an unsigned 64-bit integer; for other IDs, declare vertex type %q with `ids: string` "+
-		"and run `liana schema put`, which drops the type's existing data",
+	return 0, graph.Invalidf(field, limit,
+		"%q is not an unsigned 64-bit integer; for other IDs, declare vertex type %q with `ids: string` "+
+			"and run `liana schema put`, which drops the type's existing data",
 		rpcerr.Truncate(text, 64), sc.VertexTypeName(t))
 }
 
@@ -141,7 +144,8 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 			return nil, graph.Invalidf("packed_"+field, field+" or packed_"+field, "cannot be combined with %s", field)
 		}
 		if sc.StringIDs(t) {
-			return nil, graph.Invalidf("packed_"+field, "only for integer IDs", "vertex type %q has string IDs; use %s", sc.VertexTypeName(t), field)
+			return nil, graph.Invalidf("packed_"+field, "only for integer IDs", "vertex type %q has string IDs; use %s",
+				sc.VertexTypeName(t), field)
 		}
 		for i, id := range packed {
 			if graph.ValidateID("", id) != nil { // Format the field path only on failure.

@@ -8,7 +8,9 @@ import (
 // decodeDirectedType resolves the edge type name in a read request. An edge type may have an
 // inverse name, such as "liked_by" for "like". Given an inverse name, decodeDirectedType returns
 // the underlying edge type and the opposite of dir.
-func (sc schemaCodec) decodeDirectedType(field, name string, dir graph.Direction) (*graph.EdgeTypeDef, graph.Direction, error) {
+func (sc schemaCodec) decodeDirectedType(
+	field, name string, dir graph.Direction,
+) (*graph.EdgeTypeDef, graph.Direction, error) {
 	if def, ok := sc.EdgeTypeByInverse(name); ok {
 		return def, graph.In - dir, nil
 	}
@@ -25,7 +27,9 @@ type edgeRequest interface {
 
 // addEdgeLookup adds a lookup of the edge that req names, and returns its type. It also accepts an edge
 // type's inverse name, such as "liked_by" for "like". In that case it swaps the source and destination.
-func (sc schemaCodec) addEdgeLookup(b *lookupBatch, kind graph.LookupKind, req edgeRequest) (*graph.EdgeTypeDef, error) {
+func (sc schemaCodec) addEdgeLookup(
+	b *lookupBatch, kind graph.LookupKind, req edgeRequest,
+) (*graph.EdgeTypeDef, error) {
 	name, from, to := req.GetType(), req.GetSrc(), req.GetDst()
 	var fields fieldMap
 	if forward, ok := sc.EdgeTypeByInverse(name); ok {

@@ -91,7 +91,9 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (_ *
 	return &pb.GetEdgeResponse{Edge: edge, Token: token}, err
 }
 
-func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest) (_ *pb.CountEdgesResponse, err error) {
+func (s *graphService) CountEdges(
+	ctx context.Context, req *pb.CountEdgesRequest,
+) (_ *pb.CountEdgesResponse, err error) {
 	resp := &pb.CountEdgesResponse{}
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
 		list, err := decodeList(sc, req)
@@ -218,8 +220,9 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		return nil, err
 	}
 	page, err := s.backend.ListEdges(ctx, session.ReadOptions, graph.ListQuery{
-		List: list.ListKey, NeighborTypes: list.mergedTypes(), Order: order, PageSize: size, PageToken: req.GetPageToken(),
-		Skip: req.GetSkip(), Window: window,
+		List: list.ListKey, NeighborTypes: list.mergedTypes(), Order: order, PageSize: size,
+		PageToken: req.GetPageToken(),
+		Skip:      req.GetSkip(), Window: window,
 	})
 	if err != nil {
 		return nil, readFields.rename(err)
@@ -274,7 +277,8 @@ func pageSize(requested int32, overhead int) (int, error) {
 		requested = graph.DefaultPageSize
 	}
 	if requested < 0 || requested > graph.MaxPageSize {
-		return 0, graph.Invalidf("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize), "%d is out of range", requested)
+		return 0, graph.Invalidf("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize),
+			"%d is out of range", requested)
 	}
 	return min(int(requested), maxPageOverhead/overhead), nil
 }

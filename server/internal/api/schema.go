@@ -52,13 +52,17 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		case err != nil:
 			return nil, err
 		case want != 0 && want != current.Version && next != current:
-			return nil, fmt.Errorf("%w: if_version: the cluster has version %d, not %d; review the change again with a dry run",
-				graph.ErrSchema, current.Version, want)
+			return nil,
+				fmt.Errorf("%w: if_version: the cluster has version %d, not %d; review the change again with a dry run",
+					graph.ErrSchema, current.Version, want)
 		case current.Version != firstVersion && next.RenamesOrDrops(current):
-			return nil, fmt.Errorf("%w: another change created version %d during this call; review the change again with a dry run",
+			return nil, fmt.Errorf(
+				"%w: another change created version %d during this call; review the change again with a dry run",
 				graph.ErrSchema, current.Version)
 		}
-		resp = &pb.PutSchemaResponse{Version: next.Version, Changed: next != current, Changes: abbreviate(next.Diff(current), maxListedChanges)}
+		resp = &pb.PutSchemaResponse{
+			Version: next.Version, Changed: next != current, Changes: abbreviate(next.Diff(current), maxListedChanges),
+		}
 		if req.GetDryRun() || !req.GetConfirm() {
 			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)
 		}
@@ -67,7 +71,8 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 			return current, nil
 		}
 		if resp.ConfirmationReason != "" {
-			return nil, fmt.Errorf("%w: %s; set confirm (--yes) to apply it", graph.ErrUnconfirmed, resp.ConfirmationReason)
+			return nil, fmt.Errorf("%w: %s; set confirm (--yes) to apply it",
+				graph.ErrUnconfirmed, resp.ConfirmationReason)
 		}
 		applied = next
 		return next, nil
@@ -91,7 +96,9 @@ func (s *adminService) awaitSchema(ctx context.Context, applied *graph.Schema) (
 	defer cancel()
 	pending = s.schemas.AwaitSchema(ctx, applied.Revision()) != nil
 	if s.schema().Restores != applied.Restores {
-		err = fmt.Errorf("%w: a restore has replaced the schema during this call; review the change again with a dry run", graph.ErrSchema)
+		err = fmt.Errorf(
+			"%w: a restore has replaced the schema during this call; review the change again with a dry run",
+			graph.ErrSchema)
 	}
 	return pending, err
 }

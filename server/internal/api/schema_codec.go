@@ -30,7 +30,8 @@ func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, er
 		return def, nil
 	}
 	if def, ok := sc.EdgeTypeByInverse(name); ok {
-		return nil, graph.Invalidf(field, def.Name, "%q is an inverse name (a read-only, reversed view of an edge type); use %q, which has the opposite direction", name, def.Name)
+		return nil, graph.Invalidf(field, def.Name, "%q is an inverse name (a read-only, "+
+			"reversed view of an edge type); use %q, which has the opposite direction", name, def.Name)
 	}
 	var known []string
 	for _, d := range sc.EdgeTypes() {
@@ -63,7 +64,9 @@ func (sc schemaCodec) decodeVertexType(field, name string) (graph.VertexType, er
 
 // decodeEndpoints returns the edge type definition that matches name and dst's vertex type, along
 // with the IDs of src and dst.
-func (sc schemaCodec) decodeEndpoints(name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
+func (sc schemaCodec) decodeEndpoints(
+	name string, src, dst *pb.Vertex,
+) (def *graph.EdgeTypeDef, s, d uint64, err error) {
 	if def, err = sc.decodeEdgeType("type", name); err != nil {
 		return nil, 0, 0, err
 	}
@@ -102,7 +105,8 @@ func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Cou
 		return graph.CounterRef{Key: key}, nil
 	}
 	if ref.GetVertex() == nil {
-		return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key", "a counter needs a vertex or a key")
+		return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key",
+			"a counter needs a vertex or a key")
 	}
 	v, err := sc.decodeVertex(field+".vertex", ref.GetVertex())
 	if err != nil {
@@ -192,7 +196,8 @@ func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", fiel
 // decodeLimit validates a numeric field in which 0 selects the default.
 func decodeLimit(field string, requested uint32, defaultValue, maxValue int) (int, error) {
 	if int64(requested) > int64(maxValue) {
-		return 0, graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", maxValue, defaultValue), "%d is out of range", requested)
+		return 0, graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", maxValue, defaultValue),
+			"%d is out of range", requested)
 	}
 	return cmp.Or(int(requested), defaultValue), nil
 }

@@ -11,11 +11,17 @@ import (
 type setQuerier interface {
 	Combine(ctx context.Context, opts graph.ReadOptions, q query.SetQuery) (query.SetPage, error)
 	// IntersectMany returns one result per element of q.Lists.
-	IntersectMany(ctx context.Context, opts graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, *graph.Token, error)
+	IntersectMany(
+		ctx context.Context, opts graph.ReadOptions, q query.ManyQuery,
+	) ([]query.ManyResult, *graph.Token, error)
 }
 
-func (s *graphService) CombineLists(ctx context.Context, req *pb.CombineListsRequest) (_ *pb.CombineListsResponse, err error) {
-	q := query.SetQuery{PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
+func (s *graphService) CombineLists(
+	ctx context.Context, req *pb.CombineListsRequest,
+) (_ *pb.CombineListsResponse, err error) {
+	q := query.SetQuery{
+		PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges()),
+	}
 	if q.Op, err = decodeSetOp(req.GetOp()); err != nil {
 		return nil, err
 	}
@@ -107,7 +113,9 @@ func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
 	return out
 }
 
-func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyRequest) (*pb.IntersectManyResponse, error) {
+func (s *graphService) IntersectMany(
+	ctx context.Context, req *pb.IntersectManyRequest,
+) (*pb.IntersectManyResponse, error) {
 	var q query.ManyQuery
 	session, err := s.sessions.read(ctx, req, func(sc schemaCodec) (err error) {
 		q, err = sc.decodeIntersectMany(req)
@@ -124,7 +132,8 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 	enc := s.ids.encoder(session.sc, len(results))
 	for _, r := range results {
 		n := session.sc.fittingMembers(r.Members, maxMemberBytes/len(results))
-		resp.Results = append(resp.Results, &pb.IntersectManyResult{Members: enc.encodeMembers(r.Members[:n]), More: r.More || n < len(r.Members)})
+		resp.Results = append(resp.Results,
+			&pb.IntersectManyResult{Members: enc.encodeMembers(r.Members[:n]), More: r.More || n < len(r.Members)})
 	}
 	return resp, enc.flush(ctx)
 }

@@ -41,7 +41,8 @@ type sinkService struct {
 // a leader change, several nodes may report on a shard. Result a then replaces b if better(a, b).
 func gatherShards[R interface{ GetShard() uint32 }](
 	ctx context.Context, s *sinkService, timeout time.Duration,
-	call func(context.Context, pb.SinkClient) (string, []R, error), better func(a, b R) bool, missing func(shard uint32) R,
+	call func(context.Context, pb.SinkClient) (string, []R, error), better func(a, b R) bool,
+	missing func(shard uint32) R,
 ) (destination string, results []R, err error) {
 	nodes := map[string]pb.SinkClient{"": localSinkClient{s.local}}
 	if s.peers != nil {
@@ -52,17 +53,18 @@ func gatherShards[R interface{ GetShard() uint32 }](
 		results     []R
 	}
 	byShard := map[uint32]R{}
-	unreachable := backend.FanOutWithin(ctx, timeout, nodes, func(ctx context.Context, c pb.SinkClient) (r response, err error) {
-		r.destination, r.results, err = call(ctx, c)
-		return r, err
-	}, func(_ string, r response) {
-		destination = max(destination, r.destination)
-		for _, result := range r.results {
-			if old, ok := byShard[result.GetShard()]; !ok || better(result, old) {
-				byShard[result.GetShard()] = result
+	unreachable := backend.FanOutWithin(ctx, timeout, nodes,
+		func(ctx context.Context, c pb.SinkClient) (r response, err error) {
+			r.destination, r.results, err = call(ctx, c)
+			return r, err
+		}, func(_ string, r response) {
+			destination = max(destination, r.destination)
+			for _, result := range r.results {
+				if old, ok := byShard[result.GetShard()]; !ok || better(result, old) {
+					byShard[result.GetShard()] = result
+				}
 			}
-		}
-	})
+		})
 	if destination == "" && len(unreachable) == 0 {
 		return "", nil, backend.ErrSinkDisabled
 	}
@@ -79,7 +81,9 @@ func gatherShards[R interface{ GetShard() uint32 }](
 
 const noPublisherText = "no node publishes the shard; it has no reachable leader, or its leader has no sink configured"
 
-func (s *sinkService) GetSinkStatus(ctx context.Context, req *pb.GetSinkStatusRequest) (*pb.GetSinkStatusResponse, error) {
+func (s *sinkService) GetSinkStatus(
+	ctx context.Context, req *pb.GetSinkStatusRequest,
+) (*pb.GetSinkStatusResponse, error) {
 	destination, shards, err := gatherShards(ctx, s, backend.FanOutTimeout,
 		func(ctx context.Context, c pb.SinkClient) (string, []*pb.SinkShardStatus, error) {
 			resp, err := c.GetSinkStatus(ctx, req)
@@ -131,7 +135,8 @@ func (l *localSink) GetSinkStatus(context.Context, *pb.GetSinkStatusRequest) (*p
 	out.Destination = s.Destination()
 	for _, h := range s.Health() {
 		out.Shards = append(out.Shards, &pb.SinkShardStatus{
-			Shard: h.Shard, Node: s.node, State: string(h.State), LagSeconds: h.Lag.Seconds(), Position: h.Position, Message: errorText(h.Err),
+			Shard: h.Shard, Node: s.node, State: string(h.State), LagSeconds: h.Lag.Seconds(), Position: h.Position,
+			Message: errorText(h.Err),
 		})
 	}
 	return out, nil
@@ -150,7 +155,8 @@ func (l *localSink) ResumeSink(ctx context.Context, req *pb.ResumeSinkRequest) (
 	}
 	out.Destination = s.Destination()
 	for _, r := range s.Resume(ctx, start, req.GetAll()) {
-		out.Shards = append(out.Shards, &pb.SinkResumeResult{Shard: r.Shard, Resumed: r.Resumed, Error: errorText(r.Err)})
+		out.Shards = append(out.Shards,
+			&pb.SinkResumeResult{Shard: r.Shard, Resumed: r.Resumed, Error: errorText(r.Err)})
 	}
 	return out, nil
 }
@@ -169,10 +175,14 @@ const maxSinkErrorBytes = 400
 // localSinkClient lets sinkService call this node in the same way as the others.
 type localSinkClient struct{ local *localSink }
 
-func (c localSinkClient) GetSinkStatus(ctx context.Context, req *pb.GetSinkStatusRequest, _ ...grpc.CallOption) (*pb.GetSinkStatusResponse, error) {
+func (c localSinkClient) GetSinkStatus(
+	ctx context.Context, req *pb.GetSinkStatusRequest, _ ...grpc.CallOption,
+) (*pb.GetSinkStatusResponse, error) {
 	return c.local.GetSinkStatus(ctx, req)
 }
 
-func (c localSinkClient) ResumeSink(ctx context.Context, req *pb.ResumeSinkRequest, _ ...grpc.CallOption) (*pb.ResumeSinkResponse, error) {
+func (c localSinkClient) ResumeSink(
+	ctx context.Context, req *pb.ResumeSinkRequest, _ ...grpc.CallOption,
+) (*pb.ResumeSinkResponse, error) {
 	return c.local.ResumeSink(ctx, req)
 }

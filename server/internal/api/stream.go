@@ -193,7 +193,8 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 	defer cancel()
 	start := time.Now()
 	result, err := s.mutateBatch(ctx, mutations, group[0].req.GetWait(), "")
-	if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) { // The rejection has updated this node's schema.
+	if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
+		// The rejection has updated this node's schema.
 		result, err = s.mutateBatch(ctx, mutations, group[0].req.GetWait(), "")
 	}
 	if err != nil && len(group) > 1 && ctx.Err() == nil && !graph.IsOutcomeUnknown(err) {
@@ -227,7 +228,9 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 		p.token.Merge(result.token)
 		p.service.schema().StampToken(&p.token)
 		end := start + uint32(len(b.req.GetMutations()))
-		resp := &pb.StreamMutationsResponse{Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode()}
+		resp := &pb.StreamMutationsResponse{
+			Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode(),
+		}
 		for ; len(result.errors) > 0 && result.errors[0].Index < end; result.errors = result.errors[1:] {
 			result.errors[0].Index -= start
 			resp.Errors = append(resp.Errors, result.errors[0])

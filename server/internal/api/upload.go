@@ -50,7 +50,8 @@ func (s *uploadService) BeginRestore(
 
 func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest) (*pb.BeginLoadResponse, error) {
 	if req.GetFormat() != graph.LoadFormat {
-		return nil, fmt.Errorf("%w: the client writes format %d, but the server requires format %d; use a client of the same version",
+		return nil, fmt.Errorf(
+			"%w: the client writes format %d, but the server requires format %d; use a client of the same version",
 			graph.ErrLoadRejected, req.GetFormat(), graph.LoadFormat)
 	}
 	if err := s.schemas.SyncSchema(ctx); err != nil {
@@ -72,7 +73,9 @@ func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest)
 	}, nil
 }
 
-func (s *uploadService) InternLoadIds(ctx context.Context, req *pb.InternLoadIdsRequest) (*pb.InternLoadIdsResponse, error) {
+func (s *uploadService) InternLoadIds(
+	ctx context.Context, req *pb.InternLoadIdsRequest,
+) (*pb.InternLoadIdsResponse, error) {
 	if err := graph.ValidateBatchSize("ids", len(req.GetIds())); err != nil {
 		return nil, err
 	}

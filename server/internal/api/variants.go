@@ -31,7 +31,8 @@ func endpointTypeError(field, side string, def *graph.EdgeTypeDef, got, allowed 
 	if got == "" {
 		return graph.Invalidf(field, allowed, "is missing")
 	}
-	return graph.Invalidf(field, allowed, "edge type %q does not accept %s type %q", def.Name, side, rpcerr.Truncate(got, 64))
+	return graph.Invalidf(field, allowed, "edge type %q does not accept %s type %q",
+		def.Name, side, rpcerr.Truncate(got, 64))
 }
 
 // listKind selects which edges of a vertex to read, by edge type, direction and, optionally, the
@@ -83,7 +84,9 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 	if err != nil {
 		return edgeList{}, err
 	}
-	l := edgeList{ListKey: graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir}, neighbor: k.neighbor, variants: variants}
+	l := edgeList{
+		ListKey: graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir}, neighbor: k.neighbor, variants: variants,
+	}
 	for _, def := range variants[1:] {
 		l.Type = min(l.Type, def.ID)
 	}

@@ -66,7 +66,8 @@ func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
-	r, err := s.writeEdge(ctx, graph.OpDelete, &pb.Edge{Src: req.GetSrc(), Type: req.GetType(), Dst: req.GetDst()}, nil, req)
+	r, err := s.writeEdge(ctx, graph.OpDelete,
+		&pb.Edge{Src: req.GetSrc(), Type: req.GetType(), Dst: req.GetDst()}, nil, req)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +112,8 @@ func (s *graphService) writeEdge(
 		return r, err
 	}
 	if opts.GetReturnCount() && wait == graph.WaitForward {
-		return r, graph.Invalidf("return_count", "only if wait is BOTH", "with wait FORWARD, the write returns before the destination's count is updated")
+		return r, graph.Invalidf("return_count", "only if wait is BOTH",
+			"with wait FORWARD, the write returns before the destination's count is updated")
 	}
 	early, ok := opts.(interface{ GetAllow1970() bool }) // A delete has no time.
 	if err := graph.ValidateTimeUnit("edge.time", e.GetTime(), ok && early.GetAllow1970()); err != nil {
@@ -123,7 +125,8 @@ func (s *graphService) writeEdge(
 	}
 	var def *graph.EdgeTypeDef
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, m.RequestID)).decodeEndpoints(e.GetType(), e.GetSrc(), e.GetDst())
+		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, m.RequestID)).decodeEndpoints(e.GetType(),
+			e.GetSrc(), e.GetDst())
 		if err != nil && op != graph.OpDelete {
 			return prefixField("edge", err)
 		}
@@ -170,7 +173,8 @@ func (s *graphService) mutateOne(
 		return r, nil, graph.ErrNoEdge
 	case graph.InversePending:
 		return r, nil, rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
-			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token", session.extend(ctx, token))
+			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token",
+			session.extend(ctx, token))
 	}
 	return r, token, r.Err
 }
@@ -200,7 +204,9 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 	if q == nil {
 		return nil
 	}
-	return &graph.Quota{Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: int64(q.UtcOffsetSeconds)}
+	return &graph.Quota{
+		Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: int64(q.UtcOffsetSeconds),
+	}
 }
 
 func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
@@ -218,7 +224,8 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 	for i, m := range batch {
 		// decodeMutations has a better message for a delete with a time.
-		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil && m.GetOp() != pb.MutationOp_DELETE {
+		err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970)
+		if err != nil && m.GetOp() != pb.MutationOp_DELETE {
 			return prefixField(elementPath("mutations", i), err)
 		}
 	}
@@ -232,7 +239,9 @@ type batchResult struct {
 }
 
 // mutateBatch applies a batch. An error means that no mutation was applied.
-func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wait pb.Wait, requestID string) (batchResult, error) {
+func (s *graphService) mutateBatch(
+	ctx context.Context, batch []*pb.Mutation, wait pb.Wait, requestID string,
+) (batchResult, error) {
 	w, err := decodeWait(wait)
 	if err != nil {
 		return batchResult{}, err
@@ -248,7 +257,9 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 		return batchResult{}, err
 	}
 	results, token, err := s.backend.Mutate(ctx, ms, w)
-	if err == nil && !slices.ContainsFunc(results, func(r graph.MutationResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
+	if err == nil && !slices.ContainsFunc(results, func(r graph.MutationResult) bool {
+		return !errors.Is(r.Err, graph.ErrSchemaChanged)
+	}) {
 		err = graph.ErrSchemaChanged // No mutation was applied, so the whole batch can be repeated.
 	}
 	if err != nil {
@@ -262,7 +273,8 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 		}
 		v := rpcerr.Report(ctx, s.log, r.Err)
 		a.errors = append(a.errors, &pb.MutationError{
-			Index: uint32(i), Reason: v.Reason, Message: v.Message, Retryable: v.Retryable(), Limit: v.Limit, ResetAt: v.ResetAt,
+			Index: uint32(i), Reason: v.Reason, Message: v.Message, Retryable: v.Retryable(), Limit: v.Limit,
+			ResetAt: v.ResetAt,
 		})
 	}
 	s.metrics.CountOutcomes(a.outcomes)

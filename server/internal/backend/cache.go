@@ -32,7 +32,8 @@ type CacheStat struct {
 }
 
 // ErrCacheDisabled means that the node has no cache.
-var ErrCacheDisabled = errors.New("caching is disabled on this node; start the nodes with --redis and connect to a gateway")
+var ErrCacheDisabled = errors.New(
+	"caching is disabled on this node; start the nodes with --redis and connect to a gateway")
 
 // ErrCacheUnavailable means that an operation failed because Redis did not respond.
 var ErrCacheUnavailable = errors.New("the Redis cache is unavailable")

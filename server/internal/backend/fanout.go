@@ -20,7 +20,8 @@ func FanOut[N, R any](
 
 // FanOutWithin is like FanOut, but waits for the given time.
 func FanOutWithin[N, R any](
-	ctx context.Context, timeout time.Duration, nodes map[string]N, call func(context.Context, N) (R, error), merge func(node string, r R),
+	ctx context.Context, timeout time.Duration, nodes map[string]N, call func(context.Context, N) (R, error),
+	merge func(node string, r R),
 ) (unreachable []string) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

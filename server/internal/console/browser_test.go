@@ -91,7 +91,9 @@ func (b *browser) emulate(width int64, theme string) {
 		options = append(options, chromedp.EmulateMobile)
 	}
 	run(b, chromedp.EmulateViewport(width, 900, options...))
-	media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}}}
+	media := emulation.SetEmulatedMediaParams{
+		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}},
+	}
 	if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, media); err != nil {
 		b.t.Fatal(err)
 	}
@@ -100,7 +102,8 @@ func (b *browser) emulate(width int64, theme string) {
 func (b *browser) saveScreenshot(name string) {
 	b.t.Helper()
 	if dir := os.Getenv("LIANA_SCREENSHOTS"); dir != "" {
-		if err := os.WriteFile(filepath.Join(dir, name+".png"), run(b, chromedp.FullScreenshot(100)), 0o644); err != nil {
+		err := os.WriteFile(filepath.Join(dir, name+".png"), run(b, chromedp.FullScreenshot(100)), 0o644)
+		if err != nil {
 			b.t.Fatal(err)
 		}
 	}
@@ -191,7 +194,10 @@ func checkLayout(b *browser, scenario string, width int64, theme, background str
 	} {
 		name := fmt.Sprintf("%s-%s-%d-%s", scenario, page.name, width, theme)
 		b.open("/console/" + page.path)
-		want := pageState{Title: page.title + " · Liana", Background: background, Canvases: page.canvases, DrawnCanvases: page.canvases}
+		want := pageState{
+			Title: page.title + " · Liana", Background: background, Canvases: page.canvases,
+			DrawnCanvases: page.canvases,
+		}
 		if got := eval[pageState](b, pageStateScript); got != want {
 			b.t.Errorf("%s: got %+v, want %+v", name, got, want)
 		}
@@ -207,7 +213,8 @@ func checkHeatMapCursor(b *browser) {
 	  for (const key of ["ArrowDown", "ArrowLeft"]) map.dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true }));
 	  return document.querySelector("output").textContent;
 	})()`)
-	if want := "slots 16 to 31 (shard 0): "; !strings.Contains(got, want) || !strings.HasSuffix(got, "Hot: counter "+xssPayload) {
+	if want := "slots 16 to 31 (shard 0): "; !strings.Contains(got, want) ||
+		!strings.HasSuffix(got, "Hot: counter "+xssPayload) {
 		b.t.Errorf("heat map cursor shows %q, want it to contain %q and the hot counter", got, want)
 	}
 	scale := eval[string](b, `[...document.querySelector(".scale ol").children].map((e) => e.textContent).join(" ")`)

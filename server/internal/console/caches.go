@@ -59,10 +59,13 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 	hot, hotErr := waitHot()
 	cluster, _ := waitCluster() // Without it, the page names nodes by ID.
 	p := cachesPage{HotUnknown: hotErr != nil, LongestUnknown: longestErr != nil}
-	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(slices.Concat(longest.GetUnreachableNodes(), stats.GetUnreachableNodes()))))
+	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(slices.Concat(longest.GetUnreachableNodes(),
+		stats.GetUnreachableNodes()))))
 	p.Unreachable = nameNodes(cluster).ofAll(p.Unreachable)
 	for _, l := range longest.GetLists() {
-		p.Longest = append(p.Longest, longListRow{l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+formatDirection(l.GetDirection()))})
+		p.Longest = append(p.Longest, longListRow{
+			l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+formatDirection(l.GetDirection())),
+		})
 	}
 	if status.Code(statsErr) == codes.FailedPrecondition {
 		p.Disabled = status.Convert(statsErr).Message()

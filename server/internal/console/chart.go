@@ -86,7 +86,10 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 	build := func(title string, value metric) chart {
 		c := chart{Title: title, Times: times}
 		for _, n := range nodes {
-			s := series{Name: names.Of(n.GetId()), Color: n.Color, Values: make([]*float64, len(times)), Silent: n.Activity == nil}
+			s := series{
+				Name: names.Of(n.GetId()), Color: n.Color, Values: make([]*float64, len(times)),
+				Silent: n.Activity == nil,
+			}
 			for _, p := range n.History.GetPoints() {
 				if v, ok := value(p); ok && p.GetTime() >= times[0] {
 					s.Values[(p.GetTime()-times[0])/pointSeconds] = &v
@@ -108,10 +111,12 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 		build("CPU (cores)", func(p *pb.ActivityPoint) (float64, bool) { return p.GetCpu(), true }),
 	}
 	usesRedis := slices.ContainsFunc(nodes, func(n nodeRow) bool {
-		return slices.ContainsFunc(n.History.GetPoints(), func(p *pb.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
+		return slices.ContainsFunc(n.History.GetPoints(),
+			func(p *pb.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
 	})
 	if usesRedis {
-		charts = append(charts, build("Redis batches per second", rateOf(redis)), build("Redis latency, p99 (ms)", p99Of(redis)))
+		charts = append(charts, build("Redis batches per second", rateOf(redis)),
+			build("Redis latency, p99 (ms)", p99Of(redis)))
 	}
 	return charts
 }

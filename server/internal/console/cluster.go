@@ -71,7 +71,10 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	}
 	report := health.Report{Problems: health.Decode(cluster.GetHealth().GetProblems())}
 	names := nameNodes(cluster)
-	p := clusterPage{Cluster: cluster, Names: names, Problems: groupProblems(report, names), Methods: mergeMethods(activity.GetNodes())}
+	p := clusterPage{
+		Cluster: cluster, Names: names, Problems: groupProblems(report, names),
+		Methods: mergeMethods(activity.GetNodes()),
+	}
 	nodes := nodeRows(cluster, activity)
 	p.Charts = buildCharts(nodes, names)
 	p.Nodes = slices.DeleteFunc(nodes, func(n nodeRow) bool { return n.GetState() == "removed" })
@@ -212,6 +215,8 @@ func mergeMethods(nodes []*pb.NodeActivity) []*pb.MethodActivity {
 			addCalls(out[i].GetCalls(), m.GetCalls())
 		}
 	}
-	slices.SortStableFunc(out, func(a, b *pb.MethodActivity) int { return cmp.Compare(b.GetCalls().GetRate(), a.GetCalls().GetRate()) })
+	slices.SortStableFunc(out, func(a, b *pb.MethodActivity) int {
+		return cmp.Compare(b.GetCalls().GetRate(), a.GetCalls().GetRate())
+	})
 	return out
 }

@@ -44,7 +44,8 @@ type page struct {
 func New(conn grpc.ClientConnInterface, logError func(error)) *Console {
 	return &Console{
 		admin: pb.NewAdminClient(conn), activity: pb.NewActivityClient(conn), cache: pb.NewCacheClient(conn),
-		cluster: pb.NewClusterClient(conn), counters: pb.NewCountersClient(conn), graph: pb.NewGraphClient(conn), logError: logError,
+		cluster: pb.NewClusterClient(conn), counters: pb.NewCountersClient(conn), graph: pb.NewGraphClient(conn),
+		logError: logError,
 	}
 }
 
@@ -59,7 +60,8 @@ func (c *Console) pages() []page {
 }
 
 func parseTemplate(name string) *template.Template {
-	return template.Must(template.New("layout.html").Funcs(templateFuncs()).ParseFS(files, "templates/layout.html", "templates/"+name))
+	return template.Must(template.New("layout.html").Funcs(templateFuncs()).ParseFS(files, "templates/layout.html",
+		"templates/"+name))
 }
 
 // Handler serves all paths under /console/.
@@ -85,8 +87,8 @@ func (c *Console) Handler() http.Handler {
 }
 
 // contentSecurityPolicy forbids inline code and resources from other servers.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
-	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
+	"connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
 // loadTimeout limits the RPCs that load one page. It allows for the 2-second wait for an unreachable node.
 const loadTimeout = 8 * time.Second

@@ -24,14 +24,27 @@ func get(t *testing.T, f *fakeConn, path string) (int, string, http.Header) {
 
 // wantContent lists the strings that each page must contain.
 var wantContent = map[string][]string{
-	"/console/":                                   {"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 10.0.0.1:7400: ", ">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`},
-	"/console/explore":                            {"user:42"},
-	"/console/explore?vertex=note:7":              {"note:7", "like in", "2,468", "30 days", "1,234,567"},
-	"/console/explore?vertex=note:7&list=like:in": {"B+ tree", "height 1", "user:1007", "device", "page=second"},
+	"/console/": {
+		"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 10.0.0.1:7400: ",
+		">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`,
+	},
+	"/console/explore": {"user:42"},
+	"/console/explore?vertex=note:7": {
+		"note:7", "like in", "2,468", "30 days", "1,234,567",
+	},
+	"/console/explore?vertex=note:7&list=like:in": {
+		"B+ tree", "height 1", "user:1007", "device", "page=second",
+	},
 	"/console/explore?vertex=note:7&list=like:in&order=id&page=second": {"First page"},
-	"/console/jobs":             {"user:42", "hide vertex", "45,000", "likes_received", "37.0%", "becomes shard 4", "user:77", "8,765", "4.2 s", "0, 1, 2, 3"},
-	"/console/caches":           {"95.7%", "104,857,600", "counts and metrics", "window of like in", "230 ms"},
-	"/console/heat":             {"1232–1247", "90,000", `"slotsPerRange":16`, ">post:at://a/1</a>", "89,000", "post with unknown ID", "counter &lt;/script"},
+	"/console/jobs": {
+		"user:42", "hide vertex", "45,000", "likes_received", "37.0%", "becomes shard 4", "user:77", "8,765",
+		"4.2 s", "0, 1, 2, 3",
+	},
+	"/console/caches": {"95.7%", "104,857,600", "counts and metrics", "window of like in", "230 ms"},
+	"/console/heat": {
+		"1232–1247", "90,000", `"slotsPerRange":16`, ">post:at://a/1</a>", "89,000", "post with unknown ID",
+		"counter &lt;/script",
+	},
 	"/console/heat?minutes=360": {`aria-current="true">6 h`},
 }
 
@@ -46,10 +59,13 @@ func TestPageContent(t *testing.T) {
 				t.Errorf("%s does not contain %q", path, want)
 			}
 		}
-		if strings.Contains(body, "<img src=x") || strings.Contains(body, "<script>alert") || strings.Contains(body, "ZgotmplZ") {
+		if strings.Contains(body, "<img src=x") || strings.Contains(body, "<script>alert") ||
+			strings.Contains(body, "ZgotmplZ") {
 			t.Errorf("%s: user input is not escaped correctly", path)
 		}
-		if p := h.Get("Content-Security-Policy"); !strings.Contains(p, "default-src 'none'") || strings.Contains(p, "unsafe") || h.Get("Cache-Control") != "no-store" {
+		p := h.Get("Content-Security-Policy")
+		if !strings.Contains(p, "default-src 'none'") || strings.Contains(p, "unsafe") ||
+			h.Get("Cache-Control") != "no-store" {
 			t.Errorf("%s: unexpected security or cache headers: %v", path, h)
 		}
 		if strings.Contains(body, "style=") || strings.Contains(body, "http://") || strings.Contains(body, "https://") {
@@ -71,7 +87,9 @@ func TestErrorsAndEmptyStates(t *testing.T) {
 	}
 	justStarted := newFakeConn()
 	justStarted.handlers[pb.Activity_GetActivity_FullMethodName] = func(proto.Message) (proto.Message, error) {
-		return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{{Node: nodeIDs[0]}}, UnreachableNodes: nodeIDs[1:]}, nil
+		return &pb.GetActivityResponse{
+			Nodes: []*pb.NodeActivity{{Node: nodeIDs[0]}}, UnreachableNodes: nodeIDs[1:],
+		}, nil
 	}
 	for _, c := range []struct {
 		f    *fakeConn
@@ -84,10 +102,14 @@ func TestErrorsAndEmptyStates(t *testing.T) {
 		{noCache, "/console/caches", http.StatusOK, "no cache: start with --redis"},
 		{justStarted, "/console/", http.StatusOK, "Charts appear"},
 		{newFakeConn(), "/console/explore?vertex=" + "%3Cscript%3Ealert(1)", http.StatusBadRequest, "invalid vertex"},
-		{newFakeConn(), "/console/explore?vertex=note:7&list=like:in&page=%3Cimg%20src=x", http.StatusBadRequest, "&lt;img src=x"},
+		{
+			newFakeConn(), "/console/explore?vertex=note:7&list=like:in&page=%3Cimg%20src=x", http.StatusBadRequest,
+			"&lt;img src=x",
+		},
 		{newFakeConn(), "/console/nothing", http.StatusNotFound, "not found"},
 	} {
-		if code, body, _ := get(t, c.f, c.path); code != c.code || !strings.Contains(body, c.want) || strings.Contains(body, "<script>alert(1)") {
+		code, body, _ := get(t, c.f, c.path)
+		if code != c.code || !strings.Contains(body, c.want) || strings.Contains(body, "<script>alert(1)") {
 			t.Errorf("%s: got status %d, want %d with %q in the body: %s", c.path, code, c.code, c.want, body)
 		}
 	}
@@ -95,10 +117,18 @@ func TestErrorsAndEmptyStates(t *testing.T) {
 
 func TestPagesDuringOutage(t *testing.T) {
 	unconfirmed, cluster := newFakeConn(), fakeCluster()
-	cluster.Health = &pb.Health{State: "unknown", Problems: []*pb.HealthProblem{{Condition: "unconfirmed"}, {Condition: "from_a_newer_version", Message: "details"}}}
+	cluster.Health = &pb.Health{
+		State: "unknown",
+		Problems: []*pb.HealthProblem{
+			{Condition: "unconfirmed"}, {Condition: "from_a_newer_version", Message: "details"},
+		},
+	}
 	unconfirmed.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
 	failing := newFakeConn()
-	for _, method := range []string{pb.Activity_GetActivity_FullMethodName, pb.Cache_GetCacheStats_FullMethodName, pb.Activity_ListLongest_FullMethodName} {
+	for _, method := range []string{
+		pb.Activity_GetActivity_FullMethodName, pb.Cache_GetCacheStats_FullMethodName,
+		pb.Activity_ListLongest_FullMethodName,
+	} {
 		failing.respond(method, nil, status.Error(codes.Unavailable, "injected"))
 	}
 	tile := func(label, value string) string { return "<dt>" + label + "</dt><dd>" + value + " <" }
@@ -112,20 +142,32 @@ func TestPagesDuringOutage(t *testing.T) {
 			tile("Under-replicated shards", "0"), tile("Sink lag", "1.3 s"), tile("Last backup", "3 h ago"),
 		}, nil},
 		{"one node down", newFakeConnWithNodesDown(1), "/console/", []string{
-			">degraded</span></h1>", tile("Unreachable nodes", "1"), tile("Shards without quorum", "0"), tile("Under-replicated shards", "4"),
+			">degraded</span></h1>", tile("Unreachable nodes", "1"), tile("Shards without quorum", "0"),
+			tile("Under-replicated shards", "4"),
 			tile("Sink lag", "unknown"), "Reads/s (2 of 3 nodes)", "5 min ago", "<summary>3 more</summary>",
 		}, []string{">failed<", ">healthy<"}},
 		{"no quorum", newFakeConnWithNodesDown(2), "/console/", []string{
 			">unhealthy</span></h1>", tile("Shards without quorum", "4"), tile("Under-replicated shards", "4"),
 			tile("Sink lag", "unknown"), tile("Last backup", "unknown"), "last known: ", "waiting for a leader",
 		}, []string{">follower<", ">learner<"}},
-		{"no quorum", newFakeConnWithNodesDown(2), "/console/jobs", []string{"unknown which jobs are running", "user:77", "<td>1, 3</td>"}, []string{"No background jobs"}},
+		{
+			"no quorum", newFakeConnWithNodesDown(2), "/console/jobs",
+			[]string{"unknown which jobs are running", "user:77", "<td>1, 3</td>"}, []string{"No background jobs"},
+		},
 		{"partly finished backfill", newFakeConn(), "/console/jobs", nil, []string{"<td>1, 3</td>"}},
 		{"unconfirmed", unconfirmed, "/console/", []string{
-			tile("Shards without quorum", "unknown"), tile("Under-replicated shards", "unknown"), "<dt>from_a_newer_version</dt><dd><p>details",
+			tile("Shards without quorum", "unknown"), tile("Under-replicated shards", "unknown"),
+			"<dt>from_a_newer_version</dt><dd><p>details",
 		}, []string{">healthy<"}},
-		{"failed RPC", failing, "/console/", []string{"injected", ">unhealthy</span></h1>", tile("Reads/s", "unknown"), tile("Sink lag", "unknown")}, nil},
-		{"failed RPC", failing, "/console/caches", []string{"statistics are unknown", "lists are unknown", "note:7"}, []string{"Audit mismatches"}},
+		{
+			"failed RPC", failing, "/console/",
+			[]string{"injected", ">unhealthy</span></h1>", tile("Reads/s", "unknown"), tile("Sink lag", "unknown")},
+			nil,
+		},
+		{
+			"failed RPC", failing, "/console/caches", []string{"statistics are unknown", "lists are unknown", "note:7"},
+			[]string{"Audit mismatches"},
+		},
 	} {
 		_, body, _ := get(t, c.f, c.path)
 		for _, want := range c.want {
@@ -143,7 +185,9 @@ func TestPagesDuringOutage(t *testing.T) {
 
 // Only the ID column of the node table shows IDs.
 func TestNodesAreNamedByAddress(t *testing.T) {
-	for path, ids := range map[string]int{"/console/": 2, "/console/jobs": 0, "/console/caches": 0, "/console/heat": 0} {
+	for path, ids := range map[string]int{
+		"/console/": 2, "/console/jobs": 0, "/console/caches": 0, "/console/heat": 0,
+	} {
 		_, body, _ := get(t, newFakeConnWithNodesDown(1), path)
 		for _, id := range nodeIDs {
 			if got := strings.Count(body, abbreviateID(id)); got != ids {
@@ -157,7 +201,8 @@ func TestNodesAreNamedByAddress(t *testing.T) {
 		{Id: nodeIDs[2], GrpcAddr: "db2:7400"},
 	}})
 	got := names.In("3f0c51d2a9, 91be7704, d4e8a12f63 and 00000000: run `liana cluster drain 3f0c51d2a9`")
-	if want := "db1:7403, db2:7400 (91be7704), db2:7400 and 00000000: run `liana cluster drain 3f0c51d2a9`"; got != want {
+	want := "db1:7403, db2:7400 (91be7704), db2:7400 and 00000000: run `liana cluster drain 3f0c51d2a9`"
+	if got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -179,9 +224,12 @@ func TestNodeColorsAreDistinct(t *testing.T) {
 
 func TestNumberFormatting(t *testing.T) {
 	for got, want := range map[string]string{
-		formatCount(1234567): "1,234,567", formatCount(-1000): "-1,000", formatCount(999): "999", formatCount(2.5e6): "2,500,000",
-		formatRate(0.25): "0.2", formatRate(1234.6): "1,235", formatSeconds(0): "–", formatSeconds(0.00021): "210 µs", formatSeconds(0.0021): "2.1 ms", formatSeconds(0.021): "21 ms", formatSeconds(2.1): "2.1 s",
-		formatBytes(0): "–", formatBytes(999): "999 B", formatBytes(1500): "1.5 kB", formatBytes(53e9): "53 GB", formatBytes(530e9): "530 GB", formatPercent(1, 3): "33.3%", formatPercent(0, 0): "–",
+		formatCount(1234567): "1,234,567", formatCount(-1000): "-1,000", formatCount(999): "999",
+		formatCount(2.5e6): "2,500,000",
+		formatRate(0.25):   "0.2", formatRate(1234.6): "1,235", formatSeconds(0): "–", formatSeconds(0.00021): "210 µs",
+		formatSeconds(0.0021): "2.1 ms", formatSeconds(0.021): "21 ms", formatSeconds(2.1): "2.1 s",
+		formatBytes(0): "–", formatBytes(999): "999 B", formatBytes(1500): "1.5 kB", formatBytes(53e9): "53 GB",
+		formatBytes(530e9): "530 GB", formatPercent(1, 3): "33.3%", formatPercent(0, 0): "–",
 	} {
 		if got != want {
 			t.Errorf("got %s, want %s", got, want)

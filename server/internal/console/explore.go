@@ -189,12 +189,17 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 var orders = []struct {
 	name, text string
 	order      pb.Order
-}{{"", "newest", pb.Order_NEWEST_FIRST}, {"oldest", "oldest", pb.Order_OLDEST_FIRST}, {"id", "by ID", pb.Order_ID_ASCENDING}}
+}{
+	{"", "newest", pb.Order_NEWEST_FIRST}, {"oldest", "oldest", pb.Order_OLDEST_FIRST},
+	{"id", "by ID", pb.Order_ID_ASCENDING},
+}
 
 func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.Values) (*listDetail, error) {
 	out := &listDetail{Type: l.Type, Direction: l.Direction}
 	name := l.Type + ":" + formatDirection(l.Direction)
-	req := &pb.ListEdgesRequest{Vertex: v, Type: l.Type, Direction: l.Direction, PageSize: edgesPerPage, PageToken: q.Get("page")}
+	req := &pb.ListEdgesRequest{
+		Vertex: v, Type: l.Type, Direction: l.Direction, PageSize: edgesPerPage, PageToken: q.Get("page"),
+	}
 	for _, o := range orders {
 		selected := q.Get("order") == o.name
 		if selected {
@@ -203,7 +208,9 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		out.Orders = append(out.Orders, option{o.text, exploreLink(v, "list", name, "order", o.name), selected})
 	}
 	var err error
-	if out.Shape, err = c.activity.GetListShape(ctx, &pb.GetListShapeRequest{Vertex: v, Type: l.Type, Direction: l.Direction}); err != nil {
+	out.Shape, err = c.activity.GetListShape(ctx,
+		&pb.GetListShapeRequest{Vertex: v, Type: l.Type, Direction: l.Direction})
+	if err != nil {
 		return nil, err
 	}
 	page, err := c.graph.ListEdges(ctx, req)

@@ -46,26 +46,37 @@ func newFakeConn() *fakeConn {
 		pb.Cluster_GetCluster_FullMethodName:   fakeCluster(),
 		pb.Activity_GetActivity_FullMethodName: fakeActivity(),
 		pb.Graph_ListJobs_FullMethodName: &pb.ListJobsResponse{
-			Vertices:  []*pb.VertexJob{{Vertex: &pb.Vertex{Type: "user", Id: "42"}, State: pb.VertexState_VERTEX_HIDING, StartTime: time.Now().UnixMicro(), Total: 120_000, Done: 45_000}},
+			Vertices: []*pb.VertexJob{
+				{
+					Vertex: &pb.Vertex{Type: "user", Id: "42"}, State: pb.VertexState_VERTEX_HIDING,
+					StartTime: time.Now().UnixMicro(), Total: 120_000, Done: 45_000,
+				},
+			},
 			Backfills: []*pb.Backfill{{VertexType: "user", Metric: "likes_received", Done: 0.37}},
 		},
 		pb.Activity_ListFinishedJobs_FullMethodName: fakeFinishedJobs(),
 		pb.Graph_GetVertexJob_FullMethodName:        &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
 		pb.Counters_Get_FullMethodName: &pb.GetCounterResponse{Counters: []*pb.Counter{
-			{Counter: &pb.CounterRef{Metric: "views"}, Value: 1_234_567, Exists: true}, {Counter: &pb.CounterRef{Metric: "shares"}, Value: 12},
+			{Counter: &pb.CounterRef{Metric: "views"}, Value: 1_234_567, Exists: true},
+			{Counter: &pb.CounterRef{Metric: "shares"}, Value: 12},
 		}},
 		pb.Cache_GetCacheStats_FullMethodName: fakeCaches(),
 		pb.Cache_ListHotKeys_FullMethodName: &pb.ListHotKeysResponse{Keys: []*pb.HotKey{
 			{Kind: "row", Vertex: &pb.Vertex{Type: "note", Id: "7"}, Reads: 5120},
-			{Kind: "window", Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, Reads: 890},
+			{
+				Kind: "window", Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like",
+				Direction: pb.Direction_IN, Reads: 890,
+			},
 		}},
 		pb.Activity_ListLongest_FullMethodName: &pb.ListLongestResponse{Lists: []*pb.LongList{
 			{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, Count: 104_857_600},
 			{Vertex: &pb.Vertex{Type: "user", Id: "3"}, Type: "follow", Direction: pb.Direction_IN, Count: 2_345_678},
 		}},
-		pb.Activity_GetListShape_FullMethodName: &pb.GetListShapeResponse{Count: 1234, Pages: 12, PropertyBytes: 4096, Trees: []*pb.TreeShape{
-			{Order: "id", Height: 1, Leaves: 5, Branches: 1}, {Order: "time", Height: 1, Leaves: 4, Branches: 1},
-		}},
+		pb.Activity_GetListShape_FullMethodName: &pb.GetListShapeResponse{
+			Count: 1234, Pages: 12, PropertyBytes: 4096, Trees: []*pb.TreeShape{
+				{Order: "id", Height: 1, Leaves: 5, Branches: 1}, {Order: "time", Height: 1, Leaves: 4, Branches: 1},
+			},
+		},
 		pb.Activity_GetHeatMap_FullMethodName: fakeHeat(),
 	} {
 		f.handlers[method] = func(proto.Message) (proto.Message, error) { return m, nil }
@@ -77,7 +88,9 @@ func newFakeConn() *fakeConn {
 		}
 		return out, nil
 	}
-	f.handlers[pb.Graph_ListEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) { return fakePage(req.(*pb.ListEdgesRequest)) }
+	f.handlers[pb.Graph_ListEdges_FullMethodName] = func(req proto.Message) (proto.Message, error) {
+		return fakePage(req.(*pb.ListEdgesRequest))
+	}
 	return f
 }
 
@@ -87,7 +100,10 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 	}
 	out := &pb.ListEdgesResponse{NextPageToken: "second"}
 	for i := range uint64(edgesPerPage) {
-		e := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: pb.FormatID(1000 + i)}, Type: req.GetType(), Dst: req.GetVertex(), Time: time.Now().Add(-time.Duration(i) * time.Hour).UnixMicro()}
+		e := &pb.Edge{
+			Src: &pb.Vertex{Type: "user", Id: pb.FormatID(1000 + i)}, Type: req.GetType(), Dst: req.GetVertex(),
+			Time: time.Now().Add(-time.Duration(i) * time.Hour).UnixMicro(),
+		}
 		if i%7 == 0 {
 			e.Properties = map[string]string{"device": "phone", "note": xssPayload}
 		}
@@ -97,11 +113,18 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 }
 
 func fakeCluster() *pb.GetClusterResponse {
-	c := &pb.GetClusterResponse{ClusterId: "c1a5e0f7b3", Replication: 3, Warnings: []string{"Shard 2 is waiting for a node with free space: " + xssPayload}}
-	c.Health = &pb.Health{State: "unhealthy", Problems: []*pb.HealthProblem{{Condition: "outbox_stuck", Node: nodeIDs[0], Message: xssPayload}}}
+	c := &pb.GetClusterResponse{
+		ClusterId: "c1a5e0f7b3", Replication: 3,
+		Warnings: []string{"Shard 2 is waiting for a node with free space: " + xssPayload},
+	}
+	c.Health = &pb.Health{
+		State:    "unhealthy",
+		Problems: []*pb.HealthProblem{{Condition: "outbox_stuck", Node: nodeIDs[0], Message: xssPayload}},
+	}
 	for i, id := range nodeIDs {
 		c.Nodes = append(c.Nodes, &pb.ClusterNode{
-			Id: id, GrpcAddr: fmt.Sprintf("10.0.0.%d:7400", i+1), State: "active", Reachable: true, Zone: string(rune('a' + i)), Replicas: 4, Leaders: uint32(2 - i%2), Roles: []string{"gateway", "storage"},
+			Id: id, GrpcAddr: fmt.Sprintf("10.0.0.%d:7400", i+1), State: "active", Reachable: true,
+			Zone: string(rune('a' + i)), Replicas: 4, Leaders: uint32(2 - i%2), Roles: []string{"gateway", "storage"},
 		})
 	}
 	for i := range uint32(4) {
@@ -111,7 +134,9 @@ func fakeCluster() *pb.GetClusterResponse {
 		}
 		c.Shards = append(c.Shards, s)
 	}
-	c.Shards = append(c.Shards, &pb.ClusterShard{Id: math.MaxUint32, Catalog: true, Leader: nodeIDs[0], Replicas: c.Shards[0].Replicas})
+	c.Shards = append(c.Shards, &pb.ClusterShard{
+		Id: math.MaxUint32, Catalog: true, Leader: nodeIDs[0], Replicas: c.Shards[0].Replicas,
+	})
 	c.LastBackupTime = time.Now().Add(-210 * time.Minute).Unix()
 	c.Shards[1].MovingFrom, c.Shards[1].MovingTo = nodeIDs[0], nodeIDs[2]
 	c.Shards[3].SplittingInto, c.Shards[3].SplittingAt = 4, 3500
@@ -123,10 +148,14 @@ func fakeActivity() *pb.GetActivityResponse {
 	end := time.Now().Unix() / 10 * 10
 	for n, id := range nodeIDs {
 		node := &pb.NodeActivity{
-			Node: id, Version: "v1.2.3", Started: end - 7200, Ready: true, DiskFreeBytes: 53e9, DiskUsedBytes: uint64(12e9 + 1e9*n), MemoryBytes: 812e6,
+			Node: id, Version: "v1.2.3", Started: end - 7200, Ready: true, DiskFreeBytes: 53e9,
+			DiskUsedBytes: uint64(12e9 + 1e9*n), MemoryBytes: 812e6,
 			Methods: []*pb.MethodActivity{
 				{Method: "liana.v1.Graph/HasEdges", Calls: &pb.CallActivity{Rate: 812, P50: 210e-6, P99: 1.9e-3}},
-				{Method: "liana.v1.Graph/MutateEdges", Calls: &pb.CallActivity{Rate: 120, Failures: 0.4, P50: 2.1e-3, P99: 14e-3}},
+				{
+					Method: "liana.v1.Graph/MutateEdges",
+					Calls:  &pb.CallActivity{Rate: 120, Failures: 0.4, P50: 2.1e-3, P99: 14e-3},
+				},
 			},
 		}
 		node.Time, node.HasSink, node.SinkLagSeconds = end, true, map[uint32]float64{}
@@ -151,10 +180,18 @@ func fakeCaches() *pb.GetCacheStatsResponse {
 	out := &pb.GetCacheStatsResponse{}
 	for _, id := range nodeIDs {
 		out.Nodes = append(out.Nodes, &pb.NodeCacheStats{Node: id, Stats: []*pb.CacheStat{
-			{Tier: "reader", Name: "hits_total", Value: 912_345}, {Tier: "reader", Name: "storage_reads_total", Value: 40_123}, {Tier: "reader", Name: "linearizable_reads_total", Value: 1200},
-			{Tier: "memory", Name: "hits_total", Value: 500_000}, {Tier: "memory", Name: "misses_total", Reason: "absent", Value: 400_000}, {Tier: "memory", Name: "misses_total", Reason: "stale", Value: 20_000},
-			{Tier: "redis", Name: "hits_total", Value: 380_000}, {Tier: "redis", Name: "misses_total", Reason: "absent", Value: 39_000}, {Tier: "redis", Name: "misses_total", Reason: "unavailable", Value: 12},
-			{Tier: "audit", Name: "audit_matches_total", Value: 9000}, {Tier: "audit", Name: "audits_total", Value: 100}, {Tier: "audit", Name: "audit_staleness_seconds_total", Value: 23},
+			{Tier: "reader", Name: "hits_total", Value: 912_345},
+			{Tier: "reader", Name: "storage_reads_total", Value: 40_123},
+			{Tier: "reader", Name: "linearizable_reads_total", Value: 1200},
+			{Tier: "memory", Name: "hits_total", Value: 500_000},
+			{Tier: "memory", Name: "misses_total", Reason: "absent", Value: 400_000},
+			{Tier: "memory", Name: "misses_total", Reason: "stale", Value: 20_000},
+			{Tier: "redis", Name: "hits_total", Value: 380_000},
+			{Tier: "redis", Name: "misses_total", Reason: "absent", Value: 39_000},
+			{Tier: "redis", Name: "misses_total", Reason: "unavailable", Value: 12},
+			{Tier: "audit", Name: "audit_matches_total", Value: 9000},
+			{Tier: "audit", Name: "audits_total", Value: 100},
+			{Tier: "audit", Name: "audit_staleness_seconds_total", Value: 23},
 			{Tier: "feeder", Name: "lag_seconds", Value: 0.08},
 		}})
 	}
@@ -177,7 +214,10 @@ func fakeHeat() *pb.GetHeatMapResponse {
 		}
 		minute := out.GetFirst() + int64(m)
 		out.HotVertices = append(out.HotVertices,
-			&pb.HotVertex{Minute: minute, Vertex: &pb.Vertex{Type: "post", Id: "at://a/1"}, Slot: 1240, Reads: 89_000, Writes: 3900},
+			&pb.HotVertex{
+				Minute: minute, Vertex: &pb.Vertex{Type: "post", Id: "at://a/1"}, Slot: 1240, Reads: 89_000,
+				Writes: 3900,
+			},
 			&pb.HotVertex{Minute: minute, Key: xssPayload, Slot: 20, Reads: 48},
 			&pb.HotVertex{Minute: minute, Vertex: &pb.Vertex{Type: "post"}, Slot: 3000, Reads: 48})
 	}
@@ -187,9 +227,13 @@ func fakeHeat() *pb.GetHeatMapResponse {
 func fakeFinishedJobs() *pb.ListFinishedJobsResponse {
 	end := time.Now().UnixMicro()
 	return &pb.ListFinishedJobsResponse{Jobs: []*pb.FinishedJob{
-		{Kind: "delete vertex", Vertex: &pb.Vertex{Type: "user", Id: "77"}, Shards: []uint32{2}, StartTime: end - 4_200_000, EndTime: end, Edges: 8765},
+		{
+			Kind: "delete vertex", Vertex: &pb.Vertex{Type: "user", Id: "77"}, Shards: []uint32{2},
+			StartTime: end - 4_200_000, EndTime: end, Edges: 8765,
+		},
 		{Kind: "delete dropped data", Description: "edge type favorite", Shards: []uint32{0, 1, 2, 3}, EndTime: end},
-		{Kind: "backfill counter", Description: "user likes_received", Shards: []uint32{1, 3}, EndTime: end}, // is still running
+		// Is still running.
+		{Kind: "backfill counter", Description: "user likes_received", Shards: []uint32{1, 3}, EndTime: end},
 	}}
 }
 

@@ -35,7 +35,8 @@ func groupProblems(report health.Report, names nodeNames) (groups []problemGroup
 	for _, p := range report.Problems {
 		i := slices.IndexFunc(groups, func(g problemGroup) bool { return g.Condition == string(p.Condition) })
 		if i < 0 {
-			i, groups = len(groups), append(groups, problemGroup{Condition: string(p.Condition), State: p.Condition.State().String()})
+			i, groups = len(groups), append(groups,
+				problemGroup{Condition: string(p.Condition), State: p.Condition.State().String()})
 		}
 		text := names.In(p.Message)
 		if p.Node != "" {
@@ -59,7 +60,8 @@ func coversAllShards(report health.Report) bool {
 
 func hasProblem(report health.Report, s *pb.ClusterShard, c health.Condition) bool {
 	return slices.ContainsFunc(report.Problems, func(p health.Problem) bool {
-		return p.Condition == c && (s.GetCatalog() && p.Shard == nil || !s.GetCatalog() && p.Shard != nil && *p.Shard == s.GetId())
+		return p.Condition == c && (s.GetCatalog() && p.Shard == nil ||
+			!s.GetCatalog() && p.Shard != nil && *p.Shard == s.GetId())
 	})
 }
 
@@ -96,13 +98,17 @@ func shardTiles(cluster *pb.GetClusterResponse, report health.Report) []tile {
 		}
 		// The report lists only the more severe condition for a shard that has both.
 		if hasProblem(report, s, health.UnderReplicated) ||
-			lost && slices.ContainsFunc(s.GetReplicas(), func(r *pb.ClusterReplica) bool { return r.GetFault() != "" }) {
+			lost && slices.ContainsFunc(s.GetReplicas(),
+				func(r *pb.ClusterReplica) bool { return r.GetFault() != "" }) {
 			under++
 		}
 	}
 	return []tile{
 		{noQuorumLabel, formatCount(noQuorum), fmt.Sprintf("of %d", total), toneIf(noQuorum > 0, "bad")},
-		{underLabel, formatCount(under), fmt.Sprintf("of %d, replication %d", total, cluster.GetReplication()), toneIf(under > 0, "warn")},
+		{
+			underLabel, formatCount(under), fmt.Sprintf("of %d, replication %d", total, cluster.GetReplication()),
+			toneIf(under > 0, "warn"),
+		},
 	}
 }
 
@@ -127,7 +133,9 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 		}
 	}
 	if !configured {
-		if slices.ContainsFunc(nodes, func(n nodeRow) bool { return n.History == nil && slices.Contains(n.GetRoles(), "storage") }) {
+		if slices.ContainsFunc(nodes, func(n nodeRow) bool {
+			return n.History == nil && slices.Contains(n.GetRoles(), "storage")
+		}) {
 			return unknownTile(label, "a storage node has not reported")
 		}
 		return tile{Label: label, Value: "no sink", Note: "none is configured"}
@@ -147,9 +155,13 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 	case highest < 0:
 		return unknownTile(label, "no shard reports its lag")
 	case missing > 0:
-		return unknownTile(label, fmt.Sprintf("for %s; others up to %s", plural(missing, "shard"), formatSeconds(highest)))
+		return unknownTile(label, fmt.Sprintf("for %s; others up to %s",
+			plural(missing, "shard"), formatSeconds(highest)))
 	}
-	return tile{label, formatSeconds(highest), fmt.Sprintf("highest, on shard %d", worst), toneIf(highest > highSinkLag, "warn")}
+	return tile{
+		label, formatSeconds(highest), fmt.Sprintf("highest, on shard %d", worst),
+		toneIf(highest > highSinkLag, "warn"),
+	}
 }
 
 // maxBackupAge matches the alert LianaBackupTooOld.
@@ -159,7 +171,8 @@ const maxBackupAge = 25 * time.Hour
 // be outdated while it cannot reach a catalog leader.
 func backupTile(cluster *pb.GetClusterResponse, now time.Time) tile {
 	const label = "Last backup"
-	confirmed := slices.ContainsFunc(cluster.GetShards(), func(s *pb.ClusterShard) bool { return s.GetCatalog() && s.GetLeader() != "" })
+	confirmed := slices.ContainsFunc(cluster.GetShards(),
+		func(s *pb.ClusterShard) bool { return s.GetCatalog() && s.GetLeader() != "" })
 	at := time.Unix(cluster.GetLastBackupTime(), 0)
 	date := at.UTC().Format("2006-01-02 15:04") + " UTC"
 	switch never := cluster.GetLastBackupTime() == 0; {

@@ -121,7 +121,9 @@ func (p *heatPage) addHotVertices(all []*pb.HotVertex) {
 		row.Reads, row.Writes = max(row.Reads, v.GetReads()), max(row.Writes, v.GetWrites())
 		row.LastHot = time.Unix(60*v.GetMinute(), 0).UTC().Format("15:04")
 	}
-	slices.SortStableFunc(p.Vertices, func(a, b hotVertex) int { return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes)) })
+	slices.SortStableFunc(p.Vertices, func(a, b hotVertex) int {
+		return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes))
+	})
 	p.Vertices = p.Vertices[:min(len(p.Vertices), topRows)]
 }
 
@@ -158,7 +160,9 @@ func (m *heatMap) hottest() []hotRange {
 		r.Reads, r.Writes = max(r.Reads, m.Reads[i]), max(r.Writes, m.Writes[i])
 	}
 	ranges = slices.DeleteFunc(ranges, func(r hotRange) bool { return sum(r.Reads, r.Writes) == 0 })
-	slices.SortStableFunc(ranges, func(a, b hotRange) int { return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes)) })
+	slices.SortStableFunc(ranges, func(a, b hotRange) int {
+		return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes))
+	})
 	ranges = ranges[:min(len(ranges), topRows)]
 	for i := range ranges {
 		ranges[i].Shard = m.shardOf(uint32(ranges[i].First))

@@ -83,15 +83,18 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 	}
 	names := nameNodes(cluster)
 	p := jobsPage{
-		Running:      append(dataJobs(running), shardJobs(cluster, names)...),
-		RunningError: status.Convert(cmp.Or(runningErr, clusterErr)).Message(), FinishedError: status.Convert(finishedErr).Message(),
-		Unreachable: names.ofAll(finished.GetUnreachableNodes()),
+		Running:       append(dataJobs(running), shardJobs(cluster, names)...),
+		RunningError:  status.Convert(cmp.Or(runningErr, clusterErr)).Message(),
+		FinishedError: status.Convert(finishedErr).Message(),
+		Unreachable:   names.ofAll(finished.GetUnreachableNodes()),
 	}
 	for _, j := range finished.GetJobs() {
 		row := finishedJob{j, target{Name: names.In(j.GetDescription())}}
 		if j.GetVertex() != nil {
 			row.Target = vertexTarget(j.GetVertex())
-		} else if slices.ContainsFunc(p.Running, func(r runningJob) bool { return string(r.Kind) == j.GetKind() && r.Target == row.Target }) {
+		} else if slices.ContainsFunc(p.Running, func(r runningJob) bool {
+			return string(r.Kind) == j.GetKind() && r.Target == row.Target
+		}) {
 			continue // The job has finished on only some of the shards.
 		}
 		p.Finished = append(p.Finished, row)
@@ -106,12 +109,16 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 	}
 	for _, j := range jobs.GetVertices() {
 		out = append(out, runningJob{
-			Kind: kinds[j.GetState()], Target: vertexTarget(j.GetVertex()), Done: float64(j.GetDone()), Max: float64(j.GetTotal()),
-			Progress: formatCount(j.GetDone()) + " of " + formatCount(j.GetTotal()) + " edges", StartTime: j.GetStartTime(),
+			Kind: kinds[j.GetState()], Target: vertexTarget(j.GetVertex()), Done: float64(j.GetDone()),
+			Max:       float64(j.GetTotal()),
+			Progress:  formatCount(j.GetDone()) + " of " + formatCount(j.GetTotal()) + " edges",
+			StartTime: j.GetStartTime(),
 		})
 	}
 	add := func(kind graph.JobKind, name string, done float64) {
-		out = append(out, runningJob{Kind: kind, Target: target{Name: name}, Done: done, Max: 1, Progress: formatPercent(done, 1)})
+		out = append(out, runningJob{
+			Kind: kind, Target: target{Name: name}, Done: done, Max: 1, Progress: formatPercent(done, 1),
+		})
 	}
 	for _, b := range jobs.GetBackfills() {
 		add(graph.JobBackfill, b.GetVertexType()+" "+b.GetMetric(), b.GetDone())
@@ -149,7 +156,8 @@ func shardJobs(cluster *pb.GetClusterResponse, names nodeNames) (out []runningJo
 func describeOperation(s *pb.ClusterShard, names nodeNames) string {
 	switch from, to := s.GetMovingFrom(), s.GetMovingTo(); {
 	case s.GetSplittingInto() != 0:
-		return fmt.Sprintf("splitting at slot %d; the upper part becomes shard %d", s.GetSplittingAt(), s.GetSplittingInto())
+		return fmt.Sprintf("splitting at slot %d; the upper part becomes shard %d",
+			s.GetSplittingAt(), s.GetSplittingInto())
 	case from != "" && to != "":
 		return "moving a replica from " + names.Of(from) + " to " + names.Of(to)
 	case from != "":

@@ -25,7 +25,8 @@ func nameNodes(cluster *pb.GetClusterResponse) nodeNames {
 		}
 	}
 	for _, n := range cluster.GetNodes() {
-		if addr := names[n.GetId()]; addr != "" && (members[addr] > 1 || members[addr] == 1 && n.GetState() == "removed") {
+		addr := names[n.GetId()]
+		if addr != "" && (members[addr] > 1 || members[addr] == 1 && n.GetState() == "removed") {
 			names[n.GetId()] += " (" + abbreviateID(n.GetId()) + ")"
 		}
 	}

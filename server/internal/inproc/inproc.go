@@ -95,7 +95,9 @@ func shallowCopy(to, from any) error {
 }
 
 // NewStream implements grpc.ClientConnInterface. It supports only server-streaming methods.
-func (c *Conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *Conn) NewStream(
+	ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	s, ok := c.streamMethods[method]
 	if !ok || s.info.IsClientStream {
 		return nil, status.Errorf(codes.Unimplemented, "%s is not a server-streaming method", method)

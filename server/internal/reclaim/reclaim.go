@@ -175,7 +175,8 @@ func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 		return nil
 	}
 	// Flush the state store first, because a Raft log entry must be kept until its changes are on disk.
-	err := errors.Join(r.cfg.State.Flush(), r.cfg.TruncateRaftLogs(), r.cfg.RaftLog.ShrinkWAL(), r.cfg.RaftLog.Reclaim(ctx))
+	err := errors.Join(r.cfg.State.Flush(), r.cfg.TruncateRaftLogs(), r.cfg.RaftLog.ShrinkWAL(),
+		r.cfg.RaftLog.Reclaim(ctx))
 	if err == nil {
 		r.shrinkAt = written + minGarbageBytes
 	}
@@ -218,7 +219,8 @@ func (r *Reclaimer) trimChangeLogs(shortfall uint64) {
 	// Trim twice the shortfall to compensate, and at least half of the logs to avoid many attempts.
 	fraction := min(max(2*float64(shortfall)/float64(r.changeLog), 0.5), 1)
 	if shards := r.cfg.Replicas.TrimChangeLogs(fraction); shards > 0 {
-		r.cfg.Logger.Warn("disk: space is still low after deletes; trimming the change logs, so watchers that are behind will miss changes",
+		r.cfg.Logger.Warn("disk: space is still low after deletes; trimming the change logs, "+
+			"so watchers that are behind will miss changes",
 			"shards", shards, "fraction", fraction, "missing_bytes", shortfall)
 	}
 }

@@ -88,7 +88,9 @@ func TestPolicy(t *testing.T) {
 							t.Fatal(err)
 						}
 					}
-					got, want := [3]int{n.state.reclaims, n.log.shrinks, n.trims}, [3]int{p.compactions, p.shrinks, p.trims}
+					got, want := [3]int{
+						n.state.reclaims, n.log.shrinks, n.trims,
+					}, [3]int{p.compactions, p.shrinks, p.trims}
 					if got != want {
 						t.Fatalf("phase %d: compactions, log shrinks and trims are %v, want %v", i, got, want)
 					}

@@ -23,7 +23,8 @@ func (c *conn) clearCaller() {
 	if c.caller != nil || c.preAuthSince.IsZero() {
 		c.caller, c.preAuthSince = nil, time.Now()
 	}
-	c.in.maxArgs, c.in.maxBytes = min(preAuthMaxArgs, c.server.cfg.MaxArgs), min(preAuthMaxBytes, c.server.cfg.MaxCommandBytes)
+	c.in.maxArgs = min(preAuthMaxArgs, c.server.cfg.MaxArgs)
+	c.in.maxBytes = min(preAuthMaxBytes, c.server.cfg.MaxCommandBytes)
 	c.out.max = preAuthMaxOutput
 }
 
@@ -44,9 +45,12 @@ func (c *conn) setCaller(caller *auth.Caller) {
 // These errors match those of Redis.
 const (
 	errNoAuth      = "NOAUTH Authentication required."
-	errHelloNoAuth = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"
-	errNoPassword  = "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?"
-	errWrongPass   = "WRONGPASS invalid username-password pair or user is disabled."
+	errHelloNoAuth = "NOAUTH HELLO must be called with the client already authenticated, " +
+		"otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select " +
+		"the RESP protocol version at the same time"
+	errNoPassword = "ERR AUTH <password> called without any password configured for the default user. " +
+		"Are you sure your configuration is correct?"
+	errWrongPass = "WRONGPASS invalid username-password pair or user is disabled."
 )
 
 // login checks the credentials of AUTH or HELLO. The only user is "default", and its passwords are

@@ -33,21 +33,27 @@ func TestAuthentication(t *testing.T) {
 		t.Fatal(got)
 	}
 	s := r.setKeys(1, auth.Key{Name: "admin", Role: auth.Admin}, auth.Key{Name: "writer", Role: auth.Write},
-		auth.Key{Name: "reader", Role: auth.Read}, auth.Key{Name: "likes", Role: auth.Write, Grants: []auth.Grant{{Identity: 1, Name: "like"}}})
+		auth.Key{
+			Name: "reader", Role: auth.Read,
+		}, auth.Key{Name: "likes", Role: auth.Write, Grants: []auth.Grant{{Identity: 1, Name: "like"}}})
 	admin, writer, reader, likes := s[0], s[1], s[2], s[3]
 	if got := before.doLine("INCR k"); got != "-"+errNoAuth {
 		t.Errorf("connection opened before the first key: got %s, want NOAUTH", got)
 	}
 	c := r.dial()
 	for _, step := range []struct{ line, want string }{
-		{"GET k", "-" + errNoAuth}, {"PING", "-" + errNoAuth}, {"MULTI", "-" + errNoAuth}, {"NONSENSE", "-ERR unkno"}, {"GET", "-ERR wrong"},
-		{"HELLO 3", "-" + errHelloNoAuth}, {"HELLO 2 AUTH default wrong", "-" + errWrongPass}, {"HELLO 2 AUTH me " + admin, "-" + errWrongPass},
+		{"GET k", "-" + errNoAuth}, {"PING", "-" + errNoAuth}, {"MULTI", "-" + errNoAuth}, {"NONSENSE", "-ERR unkno"},
+		{"GET", "-ERR wrong"},
+		{"HELLO 3", "-" + errHelloNoAuth}, {"HELLO 2 AUTH default wrong", "-" + errWrongPass},
+		{"HELLO 2 AUTH me " + admin, "-" + errWrongPass},
 		{"AUTH wrong", "-" + errWrongPass}, {"AUTH me " + admin, "-" + errWrongPass}, {"AUTH a b c", "-" + errSyntax},
-		{"AUTH " + reader, "+OK"}, {"GET k", "$1"}, {"INCR k", "-NOPERM this user has no permissions to run the 'incr' command"},
+		{"AUTH " + reader, "+OK"}, {"GET k", "$1"},
+		{"INCR k", "-NOPERM this user has no permissions to run the 'incr' command"},
 		{"AUTH wrong", "-" + errWrongPass}, {"GET k", "$1"}, // as in Redis, a failed AUTH keeps the previous identity
 		{"AUTH default " + writer, "+OK"}, {"INCR k", ":2"}, {"CONFIG GET save", "-NOPERM"},
 		{"MULTI", "+OK"}, {"INCR k", "+QUEUED"}, {"EXEC", "[:3]"},
-		{"RESET", "+RESET"}, {"GET k", "-" + errNoAuth}, {"HELLO 2 AUTH default " + admin, "[$server"}, {"CONFIG GET save", "[$save $]"},
+		{"RESET", "+RESET"}, {"GET k", "-" + errNoAuth}, {"HELLO 2 AUTH default " + admin, "[$server"},
+		{"CONFIG GET save", "[$save $]"},
 		{"AUTH " + likes, "+OK"}, {"INCR k", "-NOPERM"},
 	} {
 		if got := c.doLine(step.line); !strings.HasPrefix(got, step.want) {
@@ -59,11 +65,15 @@ func TestAuthentication(t *testing.T) {
 	for _, line := range []string{"AUTH " + admin, "CONFIG SET requirepass secret"} {
 		c.doLine(line)
 	}
-	want := []string{"writer (: config GET save -> NOPERM", "admin (: config GET save -> ", "admin (: config SET requirepass -> ERR CONFIG SET"}
+	want := []string{
+		"writer (: config GET save -> NOPERM", "admin (: config GET save -> ",
+		"admin (: config SET requirepass -> ERR CONFIG SET",
+	}
 	r.mu.Lock()
 	for i, got := range r.auditLog {
 		name, what, _ := strings.Cut(got, ")")
-		if got = name[:strings.IndexByte(name, '(')+1] + what; i >= len(want) || !strings.HasPrefix(got, want[i]) || strings.Contains(got, "secret") {
+		got = name[:strings.IndexByte(name, '(')+1] + what
+		if i >= len(want) || !strings.HasPrefix(got, want[i]) || strings.Contains(got, "secret") {
 			t.Errorf("unexpected audit record %d: %s", i, got)
 		}
 	}
@@ -73,7 +83,8 @@ func TestAuthentication(t *testing.T) {
 	r.mu.Unlock()
 	// In a pipeline, AUTH applies to the commands after it only if it succeeds.
 	c = r.dial()
-	c.send(encodeCommand("AUTH", "wrong") + encodeCommand("INCR", "k") + encodeCommand("AUTH", writer) + encodeCommand("INCR", "k"))
+	c.send(encodeCommand("AUTH", "wrong") + encodeCommand("INCR", "k") + encodeCommand("AUTH",
+		writer) + encodeCommand("INCR", "k"))
 	for _, want := range []string{"-" + errWrongPass, "-" + errNoAuth, "+OK", ":4"} {
 		if got := c.reply(); got != want {
 			t.Errorf("pipeline: got %s, want %s", got, want)
@@ -98,7 +109,9 @@ func TestRejectedExecEndsTransaction(t *testing.T) {
 			c.doLine(line)
 		}
 		next := r.setKeys(uint64(2+len(end)), auth.Key{Name: "next", Role: auth.Write})[0]
-		for _, step := range []struct{ line, want string }{{end, "-" + errNoAuth}, {"AUTH " + next, "+OK"}, {"SET b 1", "+OK"}, {"GET a", "nil"}} {
+		for _, step := range []struct{ line, want string }{
+			{end, "-" + errNoAuth}, {"AUTH " + next, "+OK"}, {"SET b 1", "+OK"}, {"GET a", "nil"},
+		} {
 			if got := c.doLine(step.line); got != step.want {
 				t.Errorf("after %s: %s: got %s, want %s", end, step.line, got, step.want)
 			}

@@ -74,7 +74,11 @@ func (b *batch) reset() {
 	clear(b.edits)
 	clear(b.results)
 	b.schema, b.stringEdits, b.stringID = nil, nil, ""
-	b.replies, b.edits, b.startsKey, b.transactions, b.results = b.replies[:0], b.edits[:0], b.startsKey[:0], b.transactions[:0], b.results[:0]
+	b.replies = b.replies[:0]
+	b.edits = b.edits[:0]
+	b.startsKey = b.startsKey[:0]
+	b.transactions = b.transactions[:0]
+	b.results = b.results[:0]
 }
 
 // isOversized reports whether the batch has grown too large to return to the pool.
@@ -195,7 +199,8 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 		}
 		v := &values[i-from]
 		b.results[i] = graph.EditResult{EditResult: counter.EditResult{
-			Before: counter.Counter{Value: v.Value, Exists: v.Found, ExpireAt: v.Time}, Value: v.Value, Outcome: counter.Applied,
+			Before: counter.Counter{Value: v.Value, Exists: v.Found, ExpireAt: v.Time}, Value: v.Value,
+			Outcome: counter.Applied,
 		}}
 	}
 	if err == nil {

@@ -58,17 +58,24 @@ func (s *Server) infoSections() []infoSection {
 	uptime := int(time.Since(s.startedAt).Seconds())
 	return []infoSection{
 		{"Server", []string{
-			"redis_version:" + redisVersion, "redis_mode:standalone", "server_name:liana", "liana_version:" + s.host.Version(),
+			"redis_version:" + redisVersion, "redis_mode:standalone", "server_name:liana",
+			"liana_version:" + s.host.Version(),
 			fmt.Sprintf("process_id:%d", os.Getpid()), fmt.Sprintf("tcp_port:%d", s.port()),
 			fmt.Sprintf("uptime_in_seconds:%d", uptime), fmt.Sprintf("uptime_in_days:%d", uptime/86400),
 		}},
 		{"Clients", []string{
 			fmt.Sprintf("connected_clients:%d", st.Connections), fmt.Sprintf("maxclients:%d", s.cfg.MaxConnections),
 		}},
-		{"Memory", []string{fmt.Sprintf("mem_clients_normal:%d", st.BufferBytes), "maxmemory:0", "maxmemory_policy:noeviction"}},
+		{
+			"Memory",
+			[]string{
+				fmt.Sprintf("mem_clients_normal:%d", st.BufferBytes), "maxmemory:0", "maxmemory_policy:noeviction",
+			},
+		},
 		{"Persistence", []string{"loading:0", "aof_enabled:1", "aof_last_write_status:ok"}},
 		{"Stats", []string{
-			fmt.Sprintf("total_connections_received:%d", st.Accepted), fmt.Sprintf("total_commands_processed:%d", calls),
+			fmt.Sprintf("total_connections_received:%d", st.Accepted),
+			fmt.Sprintf("total_commands_processed:%d", calls),
 			fmt.Sprintf("rejected_connections:%d", st.Rejected),
 		}},
 		{"Replication", []string{"role:master", "connected_slaves:0"}},

@@ -86,7 +86,9 @@ func planExec(p *planner, _ [][]byte) {
 		return
 	}
 	replies, from := len(p.batch.replies), len(p.batch.edits)
-	p.addReply(func(c *conn, s *pendingReply, _ []graph.EditResult) { c.w.arrayHeader(int(s.n)) }).n = int64(len(tx.queue))
+	p.addReply(func(c *conn, s *pendingReply, _ []graph.EditResult) {
+		c.w.arrayHeader(int(s.n))
+	}).n = int64(len(tx.queue))
 	for _, args := range tx.queue {
 		p.planQueued(args)
 	}

@@ -65,12 +65,12 @@ func commandSpecs() []commandSpec {
 		{"expire", -3, "write fast", 1, 1, 1, planExpire, "Sets the expiry of a key in seconds"},
 		{"pexpire", -3, "write fast", 1, 1, 1, planPExpire, "Sets the expiry of a key in milliseconds"},
 		{"expireat", -3, "write fast", 1, 1, 1, planExpireAt, "Sets the expiry of a key as a Unix time"},
-		{"pexpireat", -3, "write fast", 1, 1, 1, planPExpireAt, "Sets the expiry of a key as a Unix time in milliseconds"},
+		{"pexpireat", -3, "write fast", 1, 1, 1, planPExpireAt, "Sets the expiry as a Unix time in milliseconds"},
 		{"persist", 2, "write fast", 1, 1, 1, planPersist, "Removes the expiry of a key"},
 		{"ttl", 2, "readonly fast", 1, 1, 1, planTTL, "Returns the TTL in seconds"},
 		{"pttl", 2, "readonly fast", 1, 1, 1, planPTTL, "Returns the TTL in milliseconds"},
 		{"expiretime", 2, "readonly fast", 1, 1, 1, planExpireTime, "Returns the expiry as a Unix time"},
-		{"pexpiretime", 2, "readonly fast", 1, 1, 1, planPExpireTime, "Returns the expiry as a Unix time in milliseconds"},
+		{"pexpiretime", 2, "readonly fast", 1, 1, 1, planPExpireTime, "Returns the expiry in Unix milliseconds"},
 
 		{"hincrby", 4, "write denyoom fast", 1, 1, 1, planHIncrBy, "Increments a metric of a vertex"},
 		{"hget", 3, "readonly fast", 1, 1, 1, planHGet, "Returns a metric of a vertex"},
@@ -100,9 +100,9 @@ func commandSpecs() []commandSpec {
 		{"multi", 1, "noscript loading stale fast", 0, 0, 0, planMulti, "Starts a transaction on one key"},
 		{"exec", 1, "noscript loading stale", 0, 0, 0, planExec, "Executes a transaction"},
 		{"discard", 1, "noscript loading stale fast", 0, 0, 0, planDiscard, "Discards a transaction"},
-		{"watch", -2, "noscript loading stale fast", 1, -1, 1, planWatch, "Not supported: there is no optimistic locking"},
+		{"watch", -2, "noscript loading stale fast", 1, -1, 1, planWatch, "Not supported: no optimistic locking"},
 		{"unwatch", 1, "noscript loading stale fast", 0, 0, 0, planUnwatch, "Has no effect"},
-		{"liana.token", -1, "fast", 0, 0, 0, planToken, "Returns the connection's consistency token, or merges a token into it"},
+		{"liana.token", -1, "fast", 0, 0, 0, planToken, "Returns or extends the connection's consistency token"},
 	}
 }
 

@@ -86,7 +86,8 @@ func (c *conn) run() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			c.server.stats.panics.Add(1)
-			c.server.host.Log.Error("panic in a command handler", "panic", p, "stack", string(debug.Stack()), "peer", c.net.RemoteAddr())
+			c.server.host.Log.Error("panic in a command handler", "panic", p, "stack", string(debug.Stack()),
+				"peer", c.net.RemoteAddr())
 			err = errPanic
 		}
 	}()
@@ -237,7 +238,8 @@ func (c *conn) processBatch(args [][]byte) error {
 		c.session = graph.NewSession(backend.Timeline())
 	}
 	decodeErr := c.planBatch(args)
-	ctx, end := c.server.host.TraceBatch(c.timeout.get(c.server.ctx, start), start, c.batch.replies[0].cmd.name, c.net.RemoteAddr())
+	ctx, end := c.server.host.TraceBatch(c.timeout.get(c.server.ctx, start), start, c.batch.replies[0].cmd.name,
+		c.net.RemoteAddr())
 	commands := len(c.batch.replies)
 	err := c.executeAndReply(ctx, backend)
 	end(commands)

@@ -49,7 +49,8 @@ func TestHTTPRequestIsNotExecuted(t *testing.T) {
 	for i, request := range []string{
 		"POST / HTTP/1.1\r\nHost: localhost:7402\r\nContent-Length: 14\r\n\r\nINCRBY k 1\r\n",
 		"GET / HTTP/1.1\r\nHost: localhost:7402\r\n\r\nINCRBY k 1\r\n",
-		"host: x\r\nINCRBY k 1\r\n", " post x\r\nINCRBY k 1\r\n", encodeCommand("POST", "x") + encodeCommand("INCRBY", "k", "1"),
+		"host: x\r\nINCRBY k 1\r\n", " post x\r\nINCRBY k 1\r\n",
+		encodeCommand("POST", "x") + encodeCommand("INCRBY", "k", "1"),
 		"PUT / HTTP/1.1\r\nHOST: x\r\n\r\nINCRBY k 1\r\n",
 	} {
 		c := r.dial()
@@ -61,7 +62,8 @@ func TestHTTPRequestIsNotExecuted(t *testing.T) {
 	if got := r.dial().do("GET", "k"); got != "nil" {
 		t.Fatalf("GET k = %s, want nil", got)
 	}
-	waitFor(t, "six attacks are counted", func() bool { return r.disconnects("attack") == 6 }) // counted only after the connection closes
+	// Counted only after the connection closes.
+	waitFor(t, "six attacks are counted", func() bool { return r.disconnects("attack") == 6 })
 }
 
 func TestProtocolErrorClosesConnection(t *testing.T) {
@@ -72,12 +74,18 @@ func TestProtocolErrorClosesConnection(t *testing.T) {
 		{"2^63 arguments", "*9223372036854775808\r\n", "-ERR Protocol error: invalid multibulk length"},
 		{"non-numeric count", "*x\r\n", "-ERR Protocol error: invalid multibulk length"},
 		{"512 MB", "*2\r\n$3\r\nGET\r\n$536870912\r\n", "-ERR Protocol error: invalid bulk length"},
-		{"just over the limit", fmt.Sprintf("*2\r\n$3\r\nGET\r\n$%d\r\n", limit-2), "-ERR Protocol error: invalid bulk length"},
+		{
+			"just over the limit", fmt.Sprintf("*2\r\n$3\r\nGET\r\n$%d\r\n", limit-2),
+			"-ERR Protocol error: invalid bulk length",
+		},
 		{"negative length", "*2\r\n$3\r\nGET\r\n$-1\r\n", "-ERR Protocol error: invalid bulk length"},
 		{"not a bulk string", "*1\r\n:5\r\n", "-ERR Protocol error: expected '$', got ':'"},
 		{"unterminated line", strings.Repeat("x", maxLine+2), "-ERR Protocol error: too big inline request"},
 		{"unterminated count", "*" + strings.Repeat("1", maxLine+2), "-ERR Protocol error: too big mbulk count string"},
-		{"unterminated length", "*1\r\n$" + strings.Repeat("1", maxLine+2), "-ERR Protocol error: too big bulk count string"},
+		{
+			"unterminated length", "*1\r\n$" + strings.Repeat("1", maxLine+2),
+			"-ERR Protocol error: too big bulk count string",
+		},
 		{"quotes", "GET \"k\r\n", "-ERR Protocol error: unbalanced quotes in request"},
 		{"text after closing quote", "GET \"k\"x\r\n", "-ERR Protocol error: unbalanced quotes in request"},
 	} {
@@ -177,7 +185,9 @@ func TestOpenTransactionsAreBounded(t *testing.T) {
 	for _, c := range open {
 		c.do("DISCARD")
 	}
-	waitFor(t, "the discarded transactions release their memory", func() bool { return r.Stats().BufferBytes < int64(r.cfg.MaxCommandBytes)/4 })
+	waitFor(t, "the discarded transactions release their memory", func() bool {
+		return r.Stats().BufferBytes < int64(r.cfg.MaxCommandBytes)/4
+	})
 }
 
 // loopbackConn makes a connection appear local.
@@ -358,7 +368,8 @@ func TestSlowReader(t *testing.T) {
 // it received.
 func FuzzDecoder(f *testing.F) {
 	for _, seed := range []string{
-		encodeCommand("INCR", "k") + "PING\r\n", "*0\r\n*-1\r\n\r\nGET 'a\\'b' \"\\x41\\n\"\n", "*2\r\n$3\r\nGET\r\n$0\r\n\r\n", "*1\r\n$-1\r\n", "*1\r$4\rPING\r\n",
+		encodeCommand("INCR", "k") + "PING\r\n", "*0\r\n*-1\r\n\r\nGET 'a\\'b' \"\\x41\\n\"\n",
+		"*2\r\n$3\r\nGET\r\n$0\r\n\r\n", "*1\r\n$-1\r\n", "*1\r$4\rPING\r\n",
 		"POST x\r\n", "*1\r\n:1\r\n", "*3\r\n$3\r\nSET\r\n$1\r\n\r\r\n$1\r\n\n\r\n",
 	} {
 		f.Add([]byte(seed), uint8(3))

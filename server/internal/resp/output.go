@@ -60,7 +60,9 @@ type outputBuffer struct {
 }
 
 func newOutputBuffer(c net.Conn, cfg *Config, b *budget, written *atomic.Uint64, isTLS bool) *outputBuffer {
-	o := &outputBuffer{net: c, timeout: cfg.WriteTimeout, max: cfg.MaxOutputBytes, budget: b, written: written, isTLS: isTLS}
+	o := &outputBuffer{
+		net: c, timeout: cfg.WriteTimeout, max: cfg.MaxOutputBytes, budget: b, written: written, isTLS: isTLS,
+	}
 	o.changed = sync.NewCond(&o.mu)
 	return o
 }

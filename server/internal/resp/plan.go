@@ -31,7 +31,8 @@ func newPlanner(c *conn, b *batch) planner {
 // addReply queues the reply to the current command. After the batch runs, render receives the
 // results of the command's counter operations.
 func (p *planner) addReply(render replyFunc) *pendingReply {
-	p.batch.replies = append(p.batch.replies, pendingReply{cmd: p.cmd, from: p.from, to: len(p.batch.edits), render: render})
+	p.batch.replies = append(p.batch.replies,
+		pendingReply{cmd: p.cmd, from: p.from, to: len(p.batch.edits), render: render})
 	return &p.batch.replies[len(p.batch.replies)-1]
 }
 
@@ -86,7 +87,8 @@ func (p *planner) audit(args [][]byte) {
 		return
 	}
 	request := string(truncate(bytes.Join(args[1:min(3, len(args))], []byte(" ")), maxEcho))
-	p.conn.server.host.Audit(p.conn.caller, p.conn.net.RemoteAddr(), p.cmd.name, request, p.batch.replies[len(p.batch.replies)-1].text)
+	p.conn.server.host.Audit(p.conn.caller, p.conn.net.RemoteAddr(), p.cmd.name, request,
+		p.batch.replies[len(p.batch.replies)-1].text)
 }
 
 // planQueued adds a command queued by MULTI to the batch. The command is already validated and authorized.

@@ -43,7 +43,8 @@ func newFakeBackend(t testing.TB) *fakeBackend {
 	prefix := func(dst []byte, slot uint16) []byte {
 		return append(binary.BigEndian.AppendUint16(dst, slot), 0xff, 0xfe)
 	}
-	state, err := counter.Open(counter.Config{Expiry: expiry.Keys{Prefix: prefix, EndSlot: graph.NumSlots}}, kvtest.NewMem(nil))
+	state, err := counter.Open(counter.Config{Expiry: expiry.Keys{Prefix: prefix, EndSlot: graph.NumSlots}},
+		kvtest.NewMem(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,10 +87,13 @@ func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 	for i, e := range es {
 		bounds := counter.Bounds{}
 		if def, ok := s.Schema().MetricByID(e.Counter.Vertex.Type, e.Counter.Metric); ok {
-			bounds = counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.Min != math.MinInt64, HasMax: def.Max != math.MaxInt64}
+			bounds = counter.Bounds{
+				Min: def.Min, Max: def.Max, HasMin: def.Min != math.MinInt64, HasMax: def.Max != math.MaxInt64,
+			}
 		}
 		r, err := s.state.Edit(counter.Edit{
-			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry,
+			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: bounds, ExpireAt: e.ExpireAt,
+			KeepExpiry: e.KeepExpiry,
 		}, now)
 		if err != nil {
 			return nil, err

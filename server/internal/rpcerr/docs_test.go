@@ -27,7 +27,10 @@ func readAPIDoc(t *testing.T) string {
 
 func TestEveryCallIsDocumented(t *testing.T) {
 	doc := readAPIDoc(t)
-	for _, desc := range []grpc.ServiceDesc{pb.Graph_ServiceDesc, pb.Counters_ServiceDesc, pb.Changes_ServiceDesc, pb.Admin_ServiceDesc, pb.Cache_ServiceDesc, pb.Activity_ServiceDesc, pb.Sink_ServiceDesc} {
+	for _, desc := range []grpc.ServiceDesc{
+		pb.Graph_ServiceDesc, pb.Counters_ServiceDesc, pb.Changes_ServiceDesc, pb.Admin_ServiceDesc,
+		pb.Cache_ServiceDesc, pb.Activity_ServiceDesc, pb.Sink_ServiceDesc,
+	} {
 		for _, m := range desc.Methods {
 			if !strings.Contains(doc, "`"+m.MethodName+"`") {
 				t.Errorf("docs/api.md does not mention %s", m.MethodName)

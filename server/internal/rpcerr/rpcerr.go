@@ -149,7 +149,9 @@ func (e Error) RESP() string {
 
 // Status returns a gRPC status with an ErrorInfo and, if the error is retryable, a RetryInfo.
 func (e Error) Status() error {
-	details := []protoadapt.MessageV1{&errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain, Metadata: e.metadata}}
+	details := []protoadapt.MessageV1{
+		&errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain, Metadata: e.metadata},
+	}
 	if e.Retryable() {
 		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(e.retryAfter)})
 	}

@@ -50,41 +50,43 @@ var expectedErrors = map[string]struct {
 	"graph.ErrHidden":              {graph.ErrHidden, codes.FailedPrecondition, "VERTEX_HIDDEN", false},
 	"graph.ErrTooManyJobs":         {graph.ErrTooManyJobs, codes.ResourceExhausted, "TOO_MANY_JOBS", true},
 	"graph.ErrSnapshotUnavailable": {graph.ErrSnapshotUnavailable, codes.Unavailable, "BACKUP_UNAVAILABLE", true},
-	"graph.ErrSnapshotExpired":     {graph.ErrSnapshotExpired, codes.FailedPrecondition, "BACKUP_SNAPSHOT_EXPIRED", false},
-	"graph.ErrRestore":             {graph.ErrRestore, codes.FailedPrecondition, "RESTORE_REJECTED", false},
-	"graph.ErrLoadRejected":        {graph.ErrLoadRejected, codes.FailedPrecondition, "BULK_LOAD_REJECTED", false},
-	"graph.ErrLoading":             {graph.ErrLoading, codes.Unavailable, "BULK_LOAD_IN_PROGRESS", true},
-	"graph.ErrSplitRejected":       {graph.ErrSplitRejected, codes.FailedPrecondition, "SPLIT_REJECTED", false},
-	"graph.ErrUnconfirmed":         {graph.ErrUnconfirmed, codes.FailedPrecondition, "CONFIRMATION_REQUIRED", false},
-	"graph.ErrSchemaChanged":       {graph.ErrSchemaChanged, codes.Unavailable, "SCHEMA_CHANGED", true},
-	"graph.ErrSchema":              {graph.ErrSchema, codes.InvalidArgument, "INVALID_SCHEMA", false},
-	"edgelist.ErrCorrupt":          {edgelist.ErrCorrupt, codes.DataLoss, "CORRUPTION", false},
-	"edgelist.ErrPropsTooLarge":    {edgelist.ErrPropsTooLarge, codes.InvalidArgument, "INVALID_FIELD", false},
-	"edgelist.ErrFull":             {edgelist.ErrFull, codes.ResourceExhausted, "LIST_FULL", false},
-	"kv.ErrNotFound":               {kv.ErrNotFound, codes.Internal, "INTERNAL", false},
-	"kv.ErrClosed":                 {kv.ErrClosed, codes.Unavailable, "STOPPING", true},
-	"kv.ErrLocked":                 {kv.ErrLocked, codes.Internal, "INTERNAL", false},
-	"kv.ErrCorruption":             {kv.ErrCorruption, codes.DataLoss, "CORRUPTION", false},
-	"kv.ErrTooLarge":               {kv.ErrTooLarge, codes.Internal, "INTERNAL", false},
-	"kv.ErrReplacementKey":         {kv.ErrReplacementKey, codes.Internal, "INTERNAL", false},
-	"kv.ErrCommitted":              {kv.ErrCommitted, codes.Internal, "INTERNAL", false},
-	"kv.ErrEmptyKey":               {kv.ErrEmptyKey, codes.Internal, "INTERNAL", false},
-	"kv.ErrNotOperand":             {kv.ErrNotOperand, codes.Internal, "INTERNAL", false},
-	"kv.ErrNotLeader":              {kv.ErrNotLeader, codes.Unavailable, "NO_LEADER", true},
-	"kv/shard.ErrBusy":             {shard.ErrBusy, codes.ResourceExhausted, "OVERLOADED", true},
-	"kv/shard.ErrTooLarge":         {shard.ErrTooLarge, codes.InvalidArgument, "COMMAND_TOO_LARGE", false},
-	"graph.ErrInvalid":             {graph.ErrInvalid, codes.InvalidArgument, "INVALID_FIELD", false},
-	"graph.ErrReplicaBehind":       {graph.ErrReplicaBehind, codes.Unavailable, "REPLICA_BEHIND", true},
-	"kv.ErrStopped":                {kv.ErrStopped, codes.Unavailable, "STOPPING", true},
-	"kv.ErrReplicaFailed":          {kv.ErrReplicaFailed, codes.Unavailable, "SHARD_FAILED", true},
-	"kv.ErrOutcomeUnknown":         {kv.ErrOutcomeUnknown, codes.Unknown, "OUTCOME_UNKNOWN", false},
-	"kv/shard.ErrRunning":          {shard.ErrRunning, codes.Internal, "INTERNAL", false},
-	"kv/shard.ErrStableCorrupt":    {shard.ErrStableCorrupt, codes.Internal, "INTERNAL", false},
-	"kv/shard.ErrForeignStore":     {shard.ErrForeignStore, codes.Internal, "INTERNAL", false},
-	"kv/shard.ErrNoReplica":        {shard.ErrNoReplica, codes.Internal, "INTERNAL", false},
-	"kv/shard.ErrLagging":          {shard.ErrLagging, codes.Internal, "INTERNAL", false},
-	"kv/shard.ErrNoQuorum":         {shard.ErrNoQuorum, codes.Internal, "INTERNAL", false},
-	"kv/shard.ErrLogLost":          {shard.ErrLogLost, codes.DataLoss, "LOG_LOST", false},
+	"graph.ErrSnapshotExpired": {
+		graph.ErrSnapshotExpired, codes.FailedPrecondition, "BACKUP_SNAPSHOT_EXPIRED", false,
+	},
+	"graph.ErrRestore":          {graph.ErrRestore, codes.FailedPrecondition, "RESTORE_REJECTED", false},
+	"graph.ErrLoadRejected":     {graph.ErrLoadRejected, codes.FailedPrecondition, "BULK_LOAD_REJECTED", false},
+	"graph.ErrLoading":          {graph.ErrLoading, codes.Unavailable, "BULK_LOAD_IN_PROGRESS", true},
+	"graph.ErrSplitRejected":    {graph.ErrSplitRejected, codes.FailedPrecondition, "SPLIT_REJECTED", false},
+	"graph.ErrUnconfirmed":      {graph.ErrUnconfirmed, codes.FailedPrecondition, "CONFIRMATION_REQUIRED", false},
+	"graph.ErrSchemaChanged":    {graph.ErrSchemaChanged, codes.Unavailable, "SCHEMA_CHANGED", true},
+	"graph.ErrSchema":           {graph.ErrSchema, codes.InvalidArgument, "INVALID_SCHEMA", false},
+	"edgelist.ErrCorrupt":       {edgelist.ErrCorrupt, codes.DataLoss, "CORRUPTION", false},
+	"edgelist.ErrPropsTooLarge": {edgelist.ErrPropsTooLarge, codes.InvalidArgument, "INVALID_FIELD", false},
+	"edgelist.ErrFull":          {edgelist.ErrFull, codes.ResourceExhausted, "LIST_FULL", false},
+	"kv.ErrNotFound":            {kv.ErrNotFound, codes.Internal, "INTERNAL", false},
+	"kv.ErrClosed":              {kv.ErrClosed, codes.Unavailable, "STOPPING", true},
+	"kv.ErrLocked":              {kv.ErrLocked, codes.Internal, "INTERNAL", false},
+	"kv.ErrCorruption":          {kv.ErrCorruption, codes.DataLoss, "CORRUPTION", false},
+	"kv.ErrTooLarge":            {kv.ErrTooLarge, codes.Internal, "INTERNAL", false},
+	"kv.ErrReplacementKey":      {kv.ErrReplacementKey, codes.Internal, "INTERNAL", false},
+	"kv.ErrCommitted":           {kv.ErrCommitted, codes.Internal, "INTERNAL", false},
+	"kv.ErrEmptyKey":            {kv.ErrEmptyKey, codes.Internal, "INTERNAL", false},
+	"kv.ErrNotOperand":          {kv.ErrNotOperand, codes.Internal, "INTERNAL", false},
+	"kv.ErrNotLeader":           {kv.ErrNotLeader, codes.Unavailable, "NO_LEADER", true},
+	"kv/shard.ErrBusy":          {shard.ErrBusy, codes.ResourceExhausted, "OVERLOADED", true},
+	"kv/shard.ErrTooLarge":      {shard.ErrTooLarge, codes.InvalidArgument, "COMMAND_TOO_LARGE", false},
+	"graph.ErrInvalid":          {graph.ErrInvalid, codes.InvalidArgument, "INVALID_FIELD", false},
+	"graph.ErrReplicaBehind":    {graph.ErrReplicaBehind, codes.Unavailable, "REPLICA_BEHIND", true},
+	"kv.ErrStopped":             {kv.ErrStopped, codes.Unavailable, "STOPPING", true},
+	"kv.ErrReplicaFailed":       {kv.ErrReplicaFailed, codes.Unavailable, "SHARD_FAILED", true},
+	"kv.ErrOutcomeUnknown":      {kv.ErrOutcomeUnknown, codes.Unknown, "OUTCOME_UNKNOWN", false},
+	"kv/shard.ErrRunning":       {shard.ErrRunning, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrStableCorrupt": {shard.ErrStableCorrupt, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrForeignStore":  {shard.ErrForeignStore, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrNoReplica":     {shard.ErrNoReplica, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrLagging":       {shard.ErrLagging, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrNoQuorum":      {shard.ErrNoQuorum, codes.Internal, "INTERNAL", false},
+	"kv/shard.ErrLogLost":       {shard.ErrLogLost, codes.DataLoss, "LOG_LOST", false},
 }
 
 func TestEveryExportedErrorIsClassified(t *testing.T) {
@@ -148,7 +150,8 @@ func TestClassify(t *testing.T) {
 		for _, err := range []error{row.err, fmt.Errorf("shard 3: user:42: %w", row.err)} {
 			v := Classify(err)
 			if v.Code != row.code || v.Reason != row.reason || (v.retryAfter > 0) != row.retryable {
-				t.Errorf("%s: %v %s retryable=%v, want %v %s %v", name, v.Code, v.Reason, v.retryAfter > 0, row.code, row.reason, row.retryable)
+				t.Errorf("%s: %v %s retryable=%v, want %v %s %v",
+					name, v.Code, v.Reason, v.retryAfter > 0, row.code, row.reason, row.retryable)
 			}
 			if v.Message == "" {
 				t.Errorf("%s: no message", name)
@@ -189,7 +192,8 @@ func TestMessagesAreBounded(t *testing.T) {
 	err := &graph.InvalidError{Field: "f", Limit: "l", Msg: strings.Repeat("é", 1000)}
 	v := Classify(err)
 	if len(v.Message) > short || !utf8.ValidString(v.Message) {
-		t.Errorf("the message has %d bytes (valid UTF-8: %v), want it truncated and valid", len(v.Message), utf8.ValidString(v.Message))
+		t.Errorf("the message has %d bytes (valid UTF-8: %v), want it truncated and valid",
+			len(v.Message), utf8.ValidString(v.Message))
 	}
 	if st := status.Convert(v.Status()); len(st.Details()) != 1 {
 		t.Errorf("details = %v, want one ErrorInfo", st.Details())

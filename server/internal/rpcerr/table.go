@@ -30,12 +30,13 @@ var (
 
 // Errors that reject an HTTP request before it becomes an RPC.
 var (
-	ErrNoRoute      = errors.New("unknown API path; see /docs for the list of routes")
-	ErrMethod       = errors.New("method not allowed for this path; see /docs for the list of routes")
-	ErrHost         = errors.New("the Host header does not match this server; add the name to the setting http.hosts")
-	ErrOrigin       = errors.New("origin is not allowed; add it to http.cors_origins in the configuration")
-	ErrBody         = errors.New("invalid request body")
-	ErrContentType  = errors.New("request body must be uncompressed JSON with the header Content-Type: application/json")
+	ErrNoRoute     = errors.New("unknown API path; see /docs for the list of routes")
+	ErrMethod      = errors.New("method not allowed for this path; see /docs for the list of routes")
+	ErrHost        = errors.New("the Host header does not match this server; add the name to the setting http.hosts")
+	ErrOrigin      = errors.New("origin is not allowed; add it to http.cors_origins in the configuration")
+	ErrBody        = errors.New("invalid request body")
+	ErrContentType = errors.New(
+		"request body must be uncompressed JSON with the header Content-Type: application/json")
 	ErrBodyTooLarge = errors.New("request body exceeds the limit")
 	ErrSlowBody     = errors.New("request body did not arrive")
 )

@@ -97,7 +97,8 @@ func (t *Tracer) statsHandler() stats.Handler {
 	return otelgrpc.NewServerHandler(
 		otelgrpc.WithTracerProvider(t.provider), otelgrpc.WithPropagators(t.propagator),
 		otelgrpc.WithFilter(func(info *stats.RPCTagInfo) bool {
-			return info.FullMethodName != "/grpc.health.v1.Health/Check" && info.FullMethodName != "/liana.v1.Multiplexer/Multiplex"
+			return info.FullMethodName != "/grpc.health.v1.Health/Check" &&
+				info.FullMethodName != "/liana.v1.Multiplexer/Multiplex"
 		}),
 	)
 }

@@ -42,7 +42,8 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 	_ = rc.SetReadDeadline(time.Time{}) // Clear the deadline: net/http keeps reading to detect a disconnect.
 	// Tolerate "{}" even if the method takes no body, because some HTTP libraries send it with every request.
 	if content := bytes.TrimSpace(b); !hasBody && len(content) > 0 && string(content) != "{}" {
-		return fmt.Errorf("%w: a %s request takes no body; put its fields in the query string", rpcerr.ErrBody, r.Method)
+		return fmt.Errorf("%w: a %s request takes no body; put its fields in the query string",
+			rpcerr.ErrBody, r.Method)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	return nil

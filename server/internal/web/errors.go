@@ -45,7 +45,9 @@ func writeError(w http.ResponseWriter, err error) {
 }
 
 // handleRPCError writes the HTTP response for a failed RPC or a request that could not be decoded.
-func handleRPCError(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
+func handleRPCError(
+	_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error,
+) {
 	st := status.Convert(err)
 	_, malformed := errors.AsType[*runtime.HTTPStatusError](err)
 	if malformed || len(st.Details()) == 0 && st.Code() == codes.InvalidArgument {
@@ -101,7 +103,9 @@ func enumValues(field string) string {
 }
 
 // handleRoutingError responds to an unknown path or method.
-func handleRoutingError(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, code int) {
+func handleRoutingError(
+	_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, code int,
+) {
 	err := rpcerr.ErrNoRoute
 	if code == http.StatusMethodNotAllowed {
 		err = rpcerr.ErrMethod

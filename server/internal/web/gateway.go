@@ -114,7 +114,9 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	body := &meteredBody{ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)), reserve: g.cfg.ReserveBytes}
+	body := &meteredBody{
+		ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)), reserve: g.cfg.ReserveBytes,
+	}
 	defer body.release()
 	r.Body = body
 	if err := g.readBody(w, r); err != nil {

@@ -38,7 +38,8 @@ func buildOpenAPI() ([]byte, error) {
 		Tags  []jsonObject
 		Paths map[string]map[string]jsonObject
 	}
-	err := errors.Join(json.Unmarshal(examplesJSON, &examples), json.Unmarshal(generatedOpenAPI, &raw), json.Unmarshal(generatedOpenAPI, &parsed))
+	err := errors.Join(json.Unmarshal(examplesJSON, &examples), json.Unmarshal(generatedOpenAPI, &raw),
+		json.Unmarshal(generatedOpenAPI, &parsed))
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +60,8 @@ func buildOpenAPI() ([]byte, error) {
 	for name, value := range raw { // any order: fills a map
 		doc[name] = value // A raw value keeps the fields of each message in their declared order.
 	}
-	doc["paths"], doc["tags"] = parsed.Paths, slices.DeleteFunc(parsed.Tags, func(tag jsonObject) bool { return !services[tag["name"]] })
+	doc["paths"] = parsed.Paths
+	doc["tags"] = slices.DeleteFunc(parsed.Tags, func(tag jsonObject) bool { return !services[tag["name"]] })
 	return json.Marshal(doc)
 }
 

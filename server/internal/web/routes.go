@@ -24,7 +24,8 @@ import (
 func serviceFiles() []protoreflect.FileDescriptor {
 	return []protoreflect.FileDescriptor{
 		pb.File_liana_v1_graph_proto, pb.File_liana_v1_counters_proto, pb.File_liana_v1_admin_proto,
-		pb.File_liana_v1_cluster_proto, pb.File_liana_v1_cache_proto, pb.File_liana_v1_changes_proto, pb.File_liana_v1_activity_proto,
+		pb.File_liana_v1_cluster_proto, pb.File_liana_v1_cache_proto, pb.File_liana_v1_changes_proto,
+		pb.File_liana_v1_activity_proto,
 	}
 }
 

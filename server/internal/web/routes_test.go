@@ -53,7 +53,8 @@ func TestEveryRPCHasRouteOrIsGRPCOnly(t *testing.T) {
 		seen[m.FullName()] = true
 		rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
 		if _, listed := grpcOnly[m.FullName()]; listed == (rule != nil) {
-			t.Errorf("%s: HTTP rule %v, listed in grpcOnly: %v; want either a google.api.http option or an entry in grpcOnly",
+			t.Errorf("%s: HTTP rule %v, listed in grpcOnly: %v; "+
+				"want either a google.api.http option or an entry in grpcOnly",
 				m.FullName(), rule, listed)
 		}
 	})
@@ -74,7 +75,9 @@ func (c *recordingConn) Invoke(_ context.Context, method string, _, _ any, _ ...
 	return errRecorded
 }
 
-func (c *recordingConn) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *recordingConn) NewStream(
+	_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	c.method = method
 	return nil, errRecorded
 }

@@ -39,7 +39,9 @@ func (t *gcTuner) adjust() {
 		return
 	}
 	// The runtime applies the percentage to the sum of these sizes.
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
+	samples := []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
+	}
 	metrics.Read(samples)
 	var live uint64
 	for _, s := range samples {

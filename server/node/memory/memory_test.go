@@ -10,7 +10,9 @@ import (
 )
 
 func TestSizeText(t *testing.T) {
-	for text, want := range map[string]Size{"auto": Auto, "1GiB": 1 << 30, "1.5GB": 15e8, "512Mi": 512 << 20, "1000001": 1000001} {
+	for text, want := range map[string]Size{
+		"auto": Auto, "1GiB": 1 << 30, "1.5GB": 15e8, "512Mi": 512 << 20, "1000001": 1000001,
+	} {
 		var got, again Size
 		if err := got.UnmarshalText([]byte(text)); err != nil || got != want {
 			t.Errorf("%q = %d, %v; want %d", text, got, err, want)
@@ -48,7 +50,8 @@ func TestBudgetLeavesRoomForGarbage(t *testing.T) {
 			heap := b.WriteBuffer + b.PageCache + b.Dictionary + b.ReadCache
 			all := heap + b.State.bytes() + b.Log.bytes()
 			smallest := min(b.PageCache, b.Dictionary, b.State.BlockCache, b.State.Memtable, b.Log.Memtable)
-			if all > int64(total)*6/10 || all < int64(total)*4/10 || heap > b.GoLimit*2/3 || b.GoLimit >= int64(total) || smallest < 512<<10 {
+			if all > int64(total)*6/10 || all < int64(total)*4/10 || heap > b.GoLimit*2/3 ||
+				b.GoLimit >= int64(total) || smallest < 512<<10 {
 				t.Errorf("unbalanced budget with a read cache of %d%%: %+v", percent, b)
 			}
 		}

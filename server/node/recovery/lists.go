@@ -20,7 +20,8 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 	}
 	for _, r := range replicas {
 		if r.Shard != catalog.CatalogShard && !isSoleMember(r) {
-			return fmt.Errorf("shard %d has other replicas: start their nodes, and the cluster will rebuild the corrupt replica; "+
+			return fmt.Errorf("shard %d has other replicas: start their nodes, "+
+				"and the cluster will rebuild the corrupt replica; "+
 				"if those nodes are permanently lost, run `lianad recover apply` first", r.Shard)
 		}
 	}
@@ -36,10 +37,12 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		fmt.Fprintf(d.out, "%s: unreadable; %d edges can be recovered from their inverse edges\n", l.Name, len(l.Edges))
 	}
 	if lostInverse > 0 {
-		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. An edge is lost if both of its copies are unreadable.\n", lostInverse)
+		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. "+
+			"An edge is lost if both of its copies are unreadable.\n", lostInverse)
 	}
 	if !apply {
-		fmt.Fprintln(d.out, "Nothing was changed. Pass --yes to rebuild the lists from these edges; all other edges in those lists will be lost.")
+		fmt.Fprintln(d.out, "Nothing was changed. Pass --yes to rebuild the lists from these edges; "+
+			"all other edges in those lists will be lost.")
 		return nil
 	}
 	path, err := d.saveRows(lost)

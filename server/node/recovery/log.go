@@ -23,7 +23,10 @@ func (d *Dir) RecoverLog(apply bool) error {
 		err    error
 		action string
 	}{
-		{pebblekv.Verify(d.dir.LogPath()), "truncate the write-ahead log at the corrupt record; acknowledged writes after that offset may be lost"},
+		{
+			pebblekv.Verify(d.dir.LogPath()),
+			"truncate the write-ahead log at the corrupt record; acknowledged writes after that offset may be lost",
+		},
 		{pebblekv.Verify(d.dir.StatePath()), "reset the state store's write-ahead log, which holds no data"},
 		{shard.VerifyStable(d.dir.StablePath()), "rebuild raft.db from the Raft log; raft.db holds no user data"},
 		{storage.CheckRecoveryFinished(d.dir), "finish the interrupted recovery"},
@@ -48,7 +51,8 @@ func (d *Dir) RecoverLog(apply bool) error {
 	if err := d.repairLog(problems); err != nil {
 		return fmt.Errorf("%w; if running this command again does not help, %s", err, storage.RestoreRemedy)
 	}
-	fmt.Fprintln(d.out, "Done. Start the node and run `liana check --repair`. If the node uses a Redis cache, also empty the cache.")
+	fmt.Fprintln(d.out,
+		"Done. Start the node and run `liana check --repair`. If the node uses a Redis cache, also empty the cache.")
 	return nil
 }
 

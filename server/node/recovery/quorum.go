@@ -84,7 +84,9 @@ func (d *Dir) readReports(paths []string) ([]cluster.Survivor, error) {
 		}
 	}
 	if !slices.ContainsFunc(reports, func(r cluster.Survivor) bool { return r.Node == local.Node }) {
-		return nil, fmt.Errorf("the report of this node (%s) is missing from the arguments; create it with `lianad recover report`", local.Node)
+		return nil,
+			fmt.Errorf("the report of this node (%s) is missing from the arguments; "+
+				"create it with `lianad recover report`", local.Node)
 	}
 	return reports, nil
 }
@@ -133,7 +135,8 @@ func (d *Dir) checkUnreachable(ctx context.Context, nodeIDs []string) error {
 		cancel()
 		_ = client.Close()
 		if err == nil && resp.GetNodeId() == id {
-			return fmt.Errorf("node %s responds at %s, so it is not lost; stop it and include its report", id, n.PeerAddr)
+			return fmt.Errorf("node %s responds at %s, so it is not lost; stop it and include its report",
+				id, n.PeerAddr)
 		}
 	}
 	return ctx.Err()
@@ -168,7 +171,8 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 			fmt.Fprintf(d.out, "%s was already recovered\n", shardName(s.ID))
 		}
 	}
-	fmt.Fprintln(d.out, "Done. Repeat this command on every surviving node. Then start those nodes, add new nodes and run `liana check --repair`.")
+	fmt.Fprintln(d.out, "Done. Repeat this command on every surviving node. Then start those nodes, "+
+		"add new nodes and run `liana check --repair`.")
 	if !catalogRecovered {
 		fmt.Fprintln(d.out, "The catalog kept its majority and still lists the lost nodes. Remove them with:")
 		for _, id := range plan.LostNodes {

@@ -42,7 +42,9 @@ func Open(cfg node.Config, out io.Writer) (*Dir, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	return &Dir{cfg: cfg, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), out: out, dir: dir, lastMap: lastMap}, nil
+	return &Dir{
+		cfg: cfg, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), out: out, dir: dir, lastMap: lastMap,
+	}, nil
 }
 
 // Close closes the stores and unlocks the directory.

@@ -31,7 +31,8 @@ func describeTopic(ctx context.Context, client *kgo.Client, name string) (topicI
 	resp, err := req.RequestWith(ctx, client)
 	switch {
 	case errors.Is(err, io.EOF):
-		return topicInfo{}, errors.New("connect to Kafka: the broker closed the connection; check the sink.kafka.tls and sink.kafka.sasl settings")
+		return topicInfo{}, errors.New("connect to Kafka: the broker closed the connection; " +
+			"check the sink.kafka.tls and sink.kafka.sasl settings")
 	case err != nil:
 		return topicInfo{}, fmt.Errorf("connect to Kafka: %w", err)
 	case len(resp.Topics) != 1:

@@ -102,7 +102,9 @@ func (d *Destination) Open(ctx context.Context, shard uint32) (sink.Writer, erro
 		client.Close()
 		return nil, err
 	}
-	return &writer{client: client, shard: shard, log: log, partitioner: kgo.StickyKeyPartitioner(nil).ForTopic(d.Topic)}, nil
+	return &writer{
+		client: client, shard: shard, log: log, partitioner: kgo.StickyKeyPartitioner(nil).ForTopic(d.Topic),
+	}, nil
 }
 
 type writer struct {
@@ -177,7 +179,8 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 	if err := produce(ctx, w.client, records); err != nil {
 		return err
 	}
-	if next.Generation == w.saved.Generation && next.Pending == w.saved.Pending && time.Since(w.checkedAt) < checkpointInterval {
+	if next.Generation == w.saved.Generation && next.Pending == w.saved.Pending &&
+		time.Since(w.checkedAt) < checkpointInterval {
 		return nil
 	}
 	w.checkedAt = time.Now()
@@ -232,7 +235,8 @@ func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) err
 	}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("the Kafka brokers did not acknowledge the records for topic %s within %v", topic, callTimeout)
+		return fmt.Errorf("the Kafka brokers did not acknowledge the records for topic %s within %v",
+			topic, callTimeout)
 	case err != nil:
 		return fmt.Errorf("write to Kafka topic %s: %w", topic, err)
 	}

@@ -194,7 +194,8 @@ func (w *writer) Trimmed(ctx context.Context, generation sink.Generation) (bool,
 	if err != nil || s.last.generation != generation {
 		return false, err
 	}
-	return s.first == entryID{} || s.first.generation == generation && s.first.number > 1 || s.deleted.generation == generation, nil
+	return s.first == entryID{} || s.first.generation == generation && s.first.number > 1 ||
+		s.deleted.generation == generation, nil
 }
 
 func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {

@@ -47,7 +47,8 @@ func StartBroker(t testing.TB) *Broker {
 		defer client.Close()
 		remove := kmsg.NewPtrDeleteTopicsRequest()
 		for _, name := range []string{b.Topic, b.Topic + "-checkpoints"} {
-			remove.TopicNames, remove.Topics = append(remove.TopicNames, name), append(remove.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
+			remove.TopicNames = append(remove.TopicNames, name)
+			remove.Topics = append(remove.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
 		}
 		if _, err := remove.RequestWith(context.Background(), client); err != nil {
 			t.Errorf("delete the Kafka topics: %v", err)
@@ -74,7 +75,8 @@ func StartFake(t testing.TB, opts ...kfake.Opt) *Broker {
 		return faultyListener{l, &b.down}, err
 	}
 	var err error
-	b.Fake, err = kfake.NewCluster(append(opts, kfake.NumBrokers(2), kfake.SeedTopics(Partitions, b.Topic), kfake.ListenFn(listen))...)
+	b.Fake, err = kfake.NewCluster(append(opts, kfake.NumBrokers(2), kfake.SeedTopics(Partitions, b.Topic),
+		kfake.ListenFn(listen))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +119,8 @@ func (b *Broker) Config() string {
 
 func (b *Broker) client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append(append(opts, kgo.SeedBrokers(b.Addrs...), kgo.DisableClientMetrics()), b.ClientOptions...)...)
+	client, err := kgo.NewClient(append(append(opts, kgo.SeedBrokers(b.Addrs...), kgo.DisableClientMetrics()),
+		b.ClientOptions...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +136,9 @@ type TopicConsumer struct {
 // NewConsumer returns a consumer that starts at the oldest records. The caller must close it.
 func (b *Broker) NewConsumer(t testing.TB) *TopicConsumer {
 	t.Helper()
-	return &TopicConsumer{NewCopy(), b.client(t, kgo.ConsumeTopics(b.Topic), kgo.FetchMaxWait(pollWait), kgo.MetadataMinAge(pollWait))}
+	return &TopicConsumer{
+		NewCopy(), b.client(t, kgo.ConsumeTopics(b.Topic), kgo.FetchMaxWait(pollWait), kgo.MetadataMinAge(pollWait)),
+	}
 }
 
 const pollWait = 100 * time.Millisecond

@@ -73,7 +73,8 @@ func entryJSON(e redis.XMessage) []byte {
 	for name, value := range e.Values {
 		text := fmt.Sprint(value)
 		switch name {
-		case "slot", "last_slot", "commit_time", "time", "old_time", "value", "delta", "expire_at", "properties", "old_properties":
+		case "slot", "last_slot", "commit_time", "time", "old_time", "value", "delta", "expire_at", "properties",
+			"old_properties":
 			fields[name] = json.RawMessage(text)
 		case "deleted", "snapshot", "repair":
 			fields[name] = text == "1"

@@ -41,7 +41,9 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, resp any, opts ..
 }
 
 // NewStream implements grpc.ClientConnInterface. Streams have no deadline; see Watchdog.
-func (c *Conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *Conn) NewStream(
+	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	if err := c.connect(); err != nil {
 		return nil, err
 	}
@@ -62,11 +64,14 @@ func (c *Conn) connect() error {
 }
 
 func (c *Conn) dial() (*client.Conn, error) {
-	cfg := client.Config{FailFast: true, AllowInsecureAPIKey: c.TLS.Insecure, DisableRequestIDs: c.bulk, OnRetry: c.OnRetry}
+	cfg := client.Config{
+		FailFast: true, AllowInsecureAPIKey: c.TLS.Insecure, DisableRequestIDs: c.bulk, OnRetry: c.OnRetry,
+	}
 	for addr := range strings.SplitSeq(c.Addr, ",") {
 		addr = strings.TrimSpace(addr)
 		if _, port, err := net.SplitHostPort(addr); err != nil || port == "" || strings.ContainsAny(addr, "/ ") {
-			return nil, Usagef("--addr: want host:port, such as %s, or several separated by commas; got %q", DefaultAddr, addr)
+			return nil, Usagef("--addr: want host:port, such as %s, or several separated by commas; got %q",
+				DefaultAddr, addr)
 		}
 		cfg.Addrs = append(cfg.Addrs, addr)
 	}
@@ -79,7 +84,8 @@ func (c *Conn) dial() (*client.Conn, error) {
 	}
 	conn, err := client.Dial(cfg)
 	if errors.Is(err, client.ErrInsecureAPIKey) {
-		return nil, Usagef("--addr: refusing to send the API key to remote host %s without TLS; add --ca FILE, --tls or --insecure", c.Addr)
+		return nil, Usagef("--addr: refusing to send the API key to remote host %s without TLS; add --ca FILE, "+
+			"--tls or --insecure", c.Addr)
 	}
 	if err != nil {
 		return nil, Usagef("%v", err)

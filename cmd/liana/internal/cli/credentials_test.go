@@ -21,8 +21,10 @@ func TestLoadKey(t *testing.T) {
 		want               string
 		wantErr            bool
 	}{
-		{"", "", "", "", false}, {good, "other", "nothing", "liana_a_B", false}, {"", "other", good, "other", false}, {"", "", good, "liana_a_B", false},
-		{"nothing", "", "", "", true}, {file("empty", "\n"), "", "", "", true}, {file("two", "a\nb\n"), "", "", "", true},
+		{"", "", "", "", false}, {good, "other", "nothing", "liana_a_B", false}, {"", "other", good, "other", false},
+		{"", "", good, "liana_a_B", false},
+		{"nothing", "", "", "", true}, {file("empty", "\n"), "", "", "", true},
+		{file("two", "a\nb\n"), "", "", "", true},
 	} {
 		t.Setenv("LIANA_KEY", c.env)
 		t.Setenv("LIANA_KEY_FILE", c.envFile)
@@ -40,9 +42,12 @@ func TestKeyRequiresTLSForRemoteHosts(t *testing.T) {
 		key     string
 		wantErr bool
 	}{
-		{TLSOptions{}, "127.0.0.1:7400", "k", false}, {TLSOptions{}, "10.0.0.1:7400", "", false}, {TLSOptions{}, "10.0.0.1:7400", "k", true},
+		{TLSOptions{}, "127.0.0.1:7400", "k", false}, {TLSOptions{}, "10.0.0.1:7400", "", false},
+		{TLSOptions{}, "10.0.0.1:7400", "k", true},
 		{TLSOptions{}, "127.0.0.1:7400,10.0.0.1:7400", "k", true},
-		{TLSOptions{Insecure: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{Enabled: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{CAFile: "nothing"}, "127.0.0.1:7400", "", true},
+		{TLSOptions{Insecure: true}, "10.0.0.1:7400", "k", false},
+		{TLSOptions{Enabled: true}, "10.0.0.1:7400", "k", false},
+		{TLSOptions{CAFile: "nothing"}, "127.0.0.1:7400", "", true},
 	} {
 		t.Setenv("LIANA_KEY", c.key)
 		conn := &Conn{Addr: c.addr, TLS: c.flags}

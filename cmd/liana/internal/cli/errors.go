@@ -104,26 +104,34 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
 		return "the server may require TLS (use --ca FILE or --tls), or --addr may not be its gRPC port"
 	case code == codes.Unimplemented && info == nil && strings.HasPrefix(message, "unknown service"):
-		return fmt.Sprintf("the server does not offer this service: either %s is a peer port, not a client port, or the server is older than this client", c.Addr)
+		return fmt.Sprintf("the server does not offer this service: either %s is a peer port, not a client port, "+
+			"or the server is older than this client", c.Addr)
 	case code == codes.Unavailable && info == nil:
-		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR", c.Addr)
+		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR",
+			c.Addr)
 	case code == codes.DeadlineExceeded:
-		return fmt.Sprintf("no response within %s; a write may still have been applied (use --timeout to wait longer)", c.Timeout)
+		return fmt.Sprintf("no response within %s; a write may still have been applied (use --timeout to wait longer)",
+			c.Timeout)
 	case reason == "API_KEY_MISSING" || reason == "API_KEY_INVALID":
-		return "provide an API key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin can create one with: liana auth create-key NAME --role read\n" +
+		return "provide an API key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; " +
+			"an admin can create one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
 		return "to continue the watch, use the same --resume-file, or --token " + info.Metadata["resume_token"]
 	case reason == "REQUEST_ID_REUSED":
-		return "use a new --request-id for each write; to retry one, use absolute times, because a time such as -1h changes with each run"
+		return "use a new --request-id for each write; to retry one, use absolute times, " +
+			"because a time such as -1h changes with each run"
 	case reason == "DISK_FULL":
 		return "free up space on the server's data disk; it rejects writes when less than disk.reserve_bytes is free"
 	case reason == "NO_LEADER" || reason == "UNREACHABLE":
-		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: liana cluster status"
+		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: " +
+			"liana cluster status"
 	case reason == "OUTCOME_UNKNOWN":
-		return "the write may or may not have been applied; it is safe to retry, but an increment or toggle needs the same --request-id"
+		return "the write may or may not have been applied; it is safe to retry, " +
+			"but an increment or toggle needs the same --request-id"
 	case reason == "INVERSE_PENDING":
-		return "the edge is durable, and its inverse (the copy stored with the destination vertex) will be written automatically; nothing needs to be done"
+		return "the edge is durable, and its inverse (the copy stored with the destination vertex) will be written " +
+			"automatically; nothing needs to be done"
 	default:
 		return ""
 	}

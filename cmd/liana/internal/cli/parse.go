@@ -32,14 +32,16 @@ func ParseInt(name, text string) (int64, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
 	case errors.Is(err, strconv.ErrRange):
-		return 0, Usagef("%s: %s does not fit into 64 bits (%d to %d)", name, text, int64(math.MinInt64), int64(math.MaxInt64))
+		return 0, Usagef("%s: %s does not fit into 64 bits (%d to %d)",
+			name, text, int64(math.MinInt64), int64(math.MaxInt64))
 	case err != nil:
 		return 0, Usagef("%s: want an integer, such as 5 or -3, got %q", name, text)
 	}
 	return n, nil
 }
 
-const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
+const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, ` +
+	`an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
 
 // A timestamp in this range is ambiguous and must have a unit. Read as microseconds, it would be before
 // March 1973, so the user more likely meant seconds, milliseconds or a date such as 20130901.
@@ -68,7 +70,8 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 		return 0, Usagef("%s: want %s, got %q", name, timeFormats, text)
 	}
 	if unit == "" && n >= minAmbiguousTime && n < maxAmbiguousTime {
-		return 0, Usagef("%[1]s: %[2]d microseconds since 1970 is %[3]s, which is probably a mistake; add the unit that you mean: %[2]ds, %[2]dms or %[2]dus", name, n, FormatTime(n))
+		return 0, Usagef("%[1]s: %[2]d microseconds since 1970 is %[3]s, which is probably a mistake; "+
+			"add the unit that you mean: %[2]ds, %[2]dms or %[2]dus", name, n, FormatTime(n))
 	}
 	micros := n * scale
 	if micros/scale != n {
@@ -158,5 +161,6 @@ func Reject1970(name string, micros int64, allow bool) error {
 	if micros == 0 || micros >= graph.StartOf1971 || allow {
 		return nil
 	}
-	return Usagef("%s: %s is before 1971; check the unit, or use --allow-1970 if the time is correct", name, FormatTime(micros))
+	return Usagef("%s: %s is before 1971; check the unit, or use --allow-1970 if the time is correct",
+		name, FormatTime(micros))
 }

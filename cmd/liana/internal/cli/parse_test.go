@@ -59,8 +59,10 @@ func TestParseTime(t *testing.T) {
 			t.Errorf("%s: got %d, %v, want %d", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "yesterday", "5h", "5d", "s", "-", "-h", "1.5s", "2013-13-01", "9223372036854775808",
-		"9223372036854775807s", "-1y", "1365029107 s", "h5", "1365029107", "1365029107001", "20130901"} {
+	for _, text := range []string{
+		"", "yesterday", "5h", "5d", "s", "-", "-h", "1.5s", "2013-13-01", "9223372036854775808",
+		"9223372036854775807s", "-1y", "1365029107 s", "h5", "1365029107", "1365029107001", "20130901",
+	} {
 		if got, err := parseTime("--time", text, now); err == nil {
 			t.Errorf("%q: got %d, want an error", text, got)
 		}
@@ -74,7 +76,8 @@ func TestParseTime(t *testing.T) {
 
 func TestParseProperties(t *testing.T) {
 	got, err := ParseProperties([]string{"device=phone", "note=a=b,c", "empty="})
-	if want := (map[string]string{"device": "phone", "note": "a=b,c", "empty": ""}); err != nil || !maps.Equal(got, want) {
+	want := (map[string]string{"device": "phone", "note": "a=b,c", "empty": ""})
+	if err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %v, %v", got, err)
 	}
 	for _, pairs := range [][]string{{"x"}, {"=x"}, {"a=1", "a=2"}} {

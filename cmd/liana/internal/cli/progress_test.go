@@ -10,7 +10,9 @@ import (
 func TestProgress(t *testing.T) {
 	var out bytes.Buffer
 	now := time.Unix(1000, 0)
-	p := &Progress{w: &out, unit: "rows", now: func() time.Time { return now }, start: now, lastShown: now, Resumed: 500}
+	p := &Progress{
+		w: &out, unit: "rows", now: func() time.Time { return now }, start: now, lastShown: now, Resumed: 500,
+	}
 	now = now.Add(9 * time.Second)
 	p.Update(900, 0.4)
 	if out.Len() > 0 {

@@ -33,7 +33,8 @@ func (f *QuotaFlag) Set(text string) error {
 	}
 	parts := quotaSyntax.FindStringSubmatch(text)
 	if parts == nil || !utf8.ValidString(text) {
-		return errors.New("want NAME=LIMIT/PERIOD, such as likes=100/1d or likes=100/1d+08:00; the units are s, m, h, d and w")
+		return errors.New(
+			"want NAME=LIMIT/PERIOD, such as likes=100/1d or likes=100/1d+08:00; the units are s, m, h, d and w")
 	}
 	limit, err := ParseInt("LIMIT", parts[2])
 	if err != nil {
@@ -50,6 +51,8 @@ func (f *QuotaFlag) Set(text string) error {
 		_, offset = zone.Zone()
 	}
 	f.text = text
-	f.Quota = &lianav1.Quota{Name: parts[1], Limit: limit, PeriodSeconds: periods * (unit / 1e6), UtcOffsetSeconds: int32(offset)}
+	f.Quota = &lianav1.Quota{
+		Name: parts[1], Limit: limit, PeriodSeconds: periods * (unit / 1e6), UtcOffsetSeconds: int32(offset),
+	}
 	return nil
 }

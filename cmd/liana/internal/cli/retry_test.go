@@ -11,7 +11,9 @@ import (
 func TestRetryPolicyStopsAtPermanentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var attempts, notices int
-		policy := RetryPolicy{Retryable: func(err error) bool { return err != io.EOF }, OnFirstRetry: func(error) { notices++ }}
+		policy := RetryPolicy{
+			Retryable: func(err error) bool { return err != io.EOF }, OnFirstRetry: func(error) { notices++ },
+		}
 		last := time.Now()
 		err := policy.Do(t.Context(), func() error {
 			if delay := time.Since(last); delay > 2*time.Second {

@@ -56,7 +56,9 @@ type Watchdog struct {
 // NewWatchdog starts a Watchdog and returns the context that it cancels.
 func NewWatchdog(ctx context.Context, limit time.Duration) (context.Context, *Watchdog, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	w := &Watchdog{timeout: limit, timer: time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, limit)) })}
+	w := &Watchdog{
+		timeout: limit, timer: time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, limit)) }),
+	}
 	return ctx, w, func() { w.timer.Stop(); cancel(context.Canceled) }
 }
 

@@ -65,7 +65,8 @@ A sink publishes no events for a rename or a drop. Once all nodes have the new s
 		},
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "print the changes without applying them")
-	cmd.Flags().BoolVar(&req.Confirm, "yes", false, "confirm that the data of dropped types and metrics will be deleted")
+	cmd.Flags().BoolVar(&req.Confirm, "yes", false,
+		"confirm that the data of dropped types and metrics will be deleted")
 	cmd.Flags().Uint64Var(&req.IfVersion, "if-version", 0, "fail unless the current schema has this version")
 	return cmd
 }
@@ -79,7 +80,8 @@ func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool
 	}
 	switch {
 	case resp.GetPending():
-		fmt.Fprintf(w, "schema version %d is stored, but not every shard has confirmed it; check `liana cluster status` and repeat this command\n",
+		fmt.Fprintf(w, "schema version %d is stored, but not every shard has confirmed it; "+
+			"check `liana cluster status` and repeat this command\n",
 			resp.GetVersion())
 	case !resp.GetChanged():
 		fmt.Fprintf(w, "schema unchanged (version %d)\n", resp.GetVersion())
@@ -118,7 +120,8 @@ func newStatusCommand(env *cli.Env) *cobra.Command {
 }
 
 func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
-	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n", status.GetVersion(), status.GetClusterId(), status.GetNodeId())
+	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n",
+		status.GetVersion(), status.GetClusterId(), status.GetNodeId())
 	fmt.Fprintf(w, "health\t%s\n\n", healthState(status.GetHealth().GetState()))
 	fmt.Fprintln(w, "SHARD\tSLOTS\tLEADER\tAPPLIED\tPOSITION\tOUTBOX\tSTATE")
 	for _, shard := range status.GetShards() {

@@ -44,15 +44,20 @@ func TestCheckExitCodes(t *testing.T) {
 	}
 	liana("check", "--data-dir", "d", "--cluster").expect(t, exitUsage, "cannot be used with --cluster")
 
-	f.check = []*lianav1.CheckResponse{{Lists: 2, Edges: 5, Faults: 3, Findings: []string{"note:7 like IN: count 4, entries 5"}, Done: true}}
+	f.check = []*lianav1.CheckResponse{
+		{Lists: 2, Edges: 5, Faults: 3, Findings: []string{"note:7 like IN: count 4, entries 5"}, Done: true},
+	}
 	r := liana("check", "--addr", addr)
 	r.expect(t, exitFaults)
 	if r.stdout != "note:7 like IN: count 4, entries 5\n... and 2 more\n2 lists, 5 edges: 3 faults\n" {
 		t.Errorf("got %q", r.stdout)
 	}
 
-	f.check = []*lianav1.CheckResponse{{Lists: 2, Edges: 5, RepairedFaults: 3, Repaired: []string{"note:7 lacked an edge"}, Done: true}}
-	if out := mustRun(t, "check", "--repair", "--addr", addr); out != "repaired: note:7 lacked an edge\n2 lists, 5 edges: 3 faults, 3 repaired, 0 left\n" {
+	f.check = []*lianav1.CheckResponse{
+		{Lists: 2, Edges: 5, RepairedFaults: 3, Repaired: []string{"note:7 lacked an edge"}, Done: true},
+	}
+	out := mustRun(t, "check", "--repair", "--addr", addr)
+	if out != "repaired: note:7 lacked an edge\n2 lists, 5 edges: 3 faults, 3 repaired, 0 left\n" {
 		t.Errorf("got %q", out)
 	}
 	f.check = []*lianav1.CheckResponse{{Lists: 1}}
@@ -60,28 +65,50 @@ func TestCheckExitCodes(t *testing.T) {
 	liana("check", "--data-dir", "absent-dir").expect(t, exitNotChecked, "absent-dir")
 }
 
-func (f *fakeServer) ListHotKeys(_ context.Context, req *lianav1.ListHotKeysRequest) (*lianav1.ListHotKeysResponse, error) {
+func (f *fakeServer) ListHotKeys(
+	_ context.Context, req *lianav1.ListHotKeysRequest,
+) (*lianav1.ListHotKeysResponse, error) {
 	note := &lianav1.Vertex{Type: "note", Id: "7"}
 	keys := []*lianav1.HotKey{
 		{Kind: "row", Vertex: note, Reads: 90},
 		{Kind: "window", Vertex: note, Type: "like", Direction: lianav1.Direction_IN, Reads: 8},
-		{Kind: "chunk", Vertex: &lianav1.Vertex{Type: "user", Id: "1"}, Type: "like", Direction: lianav1.Direction_OUT, FirstId: 4096, Reads: 2},
+		{
+			Kind: "chunk", Vertex: &lianav1.Vertex{Type: "user", Id: "1"}, Type: "like",
+			Direction: lianav1.Direction_OUT, FirstId: 4096, Reads: 2,
+		},
 	}
-	return &lianav1.ListHotKeysResponse{Keys: keys[:min(len(keys), int(req.GetLimit()))], UnreachableNodes: []string{"n9"}}, nil
+	return &lianav1.ListHotKeysResponse{
+		Keys: keys[:min(len(keys), int(req.GetLimit()))], UnreachableNodes: []string{"n9"},
+	}, nil
 }
 
 func (f *fakeServer) WarmCache(_ context.Context, req *lianav1.WarmCacheRequest) (*lianav1.WarmCacheResponse, error) {
 	return &lianav1.WarmCacheResponse{Hot: req.GetTop(), Warm: req.GetTop() - 1}, nil
 }
 
-func (f *fakeServer) GetCacheStats(context.Context, *lianav1.GetCacheStatsRequest) (*lianav1.GetCacheStatsResponse, error) {
+func (f *fakeServer) GetCacheStats(
+	context.Context, *lianav1.GetCacheStatsRequest,
+) (*lianav1.GetCacheStatsResponse, error) {
 	return &lianav1.GetCacheStatsResponse{Nodes: []*lianav1.NodeCacheStats{
-		{Node: "a", Stats: []*lianav1.CacheStat{{Tier: "redis", Name: "hits_total", Value: 12345678}, {Tier: "redis", Name: "misses_total", Reason: "stale", Value: 2}}},
-		{Node: "b", Stats: []*lianav1.CacheStat{{Tier: "redis", Name: "hits_total", Value: 1}, {Tier: "feeder", Name: "lag_seconds", Value: 0.25}}},
+		{
+			Node: "a",
+			Stats: []*lianav1.CacheStat{
+				{Tier: "redis", Name: "hits_total", Value: 12345678},
+				{Tier: "redis", Name: "misses_total", Reason: "stale", Value: 2},
+			},
+		},
+		{
+			Node: "b",
+			Stats: []*lianav1.CacheStat{
+				{Tier: "redis", Name: "hits_total", Value: 1}, {Tier: "feeder", Name: "lag_seconds", Value: 0.25},
+			},
+		},
 	}}, nil
 }
 
-func (f *fakeServer) DropCached(_ context.Context, req *lianav1.DropCachedRequest) (*lianav1.DropCachedResponse, error) {
+func (f *fakeServer) DropCached(
+	_ context.Context, req *lianav1.DropCachedRequest,
+) (*lianav1.DropCachedResponse, error) {
 	if v := req.GetVertex(); v.GetType() != "note" || v.GetId() != "7" {
 		return nil, status.Errorf(codes.InvalidArgument, "%v", v)
 	}
@@ -94,10 +121,22 @@ func TestCacheCommands(t *testing.T) {
 		args []string
 		want []string
 	}{
-		{[]string{"hot"}, []string{"90     note:7  row", "8      note:7  window of like in", "2      user:1  chunk of like out from id 4096", "node n9 is unreachable"}},
+		{
+			[]string{"hot"},
+			[]string{
+				"90     note:7  row", "8      note:7  window of like in",
+				"2      user:1  chunk of like out from id 4096", "node n9 is unreachable",
+			},
+		},
 		{[]string{"hot", "--top", "1"}, []string{"note:7  row"}},
 		{[]string{"warm", "--top", "30"}, []string{"29 of the 30 hottest entries are in Redis"}},
-		{[]string{"stats"}, []string{"TIER    METRIC", "redis   hits           12345678  1", "redis   misses: stale  2         -", "feeder  lag_seconds    -         0.25"}},
+		{
+			[]string{"stats"},
+			[]string{
+				"TIER    METRIC", "redis   hits           12345678  1", "redis   misses: stale  2         -",
+				"feeder  lag_seconds    -         0.25",
+			},
+		},
 		{[]string{"drop", "note:7"}, []string{"dropped"}},
 	} {
 		out := mustRun(t, append([]string{"cache", "--addr", addr}, c.args...)...)

@@ -64,9 +64,11 @@ out. If the command fails after printing, keep the output and follow its instruc
 			return createKey(cmd.Context(), env, req)
 		},
 	}
-	cmd.Flags().StringVar(&req.Role, "role", "read", "role of the key: read, write (includes read) or admin (includes write)")
+	cmd.Flags().StringVar(&req.Role, "role", "read",
+		"role of the key: read, write (includes read) or admin (includes write)")
 	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "restrict the key to these edge types")
-	cmd.Flags().Uint32Var(&req.Rate, "rate", 0, "maximum requests per second that each node accepts with this key (default: unlimited)")
+	cmd.Flags().Uint32Var(&req.Rate, "rate", 0,
+		"maximum requests per second that each node accepts with this key (default: unlimited)")
 	return cmd
 }
 
@@ -90,7 +92,8 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 	key, secret := auth.GenerateKey(auth.Key{})
 	req.Id, req.SecretSha256 = key.ID, key.Hash
 	out := &lianav1.CreateKeyResponse{Secret: secret, Key: &lianav1.ApiKey{
-		Id: key.ID, Name: req.Name, Role: req.Role, EdgeTypes: req.EdgeTypes, Rate: req.Rate, Created: time.Now().UnixMicro(),
+		Id: key.ID, Name: req.Name, Role: req.Role, EdgeTypes: req.EdgeTypes, Rate: req.Rate,
+		Created: time.Now().UnixMicro(),
 	}}
 	if err := env.Out.Message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
 		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
@@ -98,7 +101,8 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 	_, err := env.Auth().CreateKey(ctx, req)
 	switch status.Code(err) {
 	case codes.OK:
-		fmt.Fprintf(env.Stderr, "created key %s for %s with role %s; it will not be shown again\n", key.ID, req.Name, req.Role)
+		fmt.Fprintf(env.Stderr, "created key %s for %s with role %s; it will not be shown again\n",
+			key.ID, req.Name, req.Role)
 	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
 		fmt.Fprintf(env.Stderr, "key %s was not created; discard the printed key\n", key.ID)
 	default:
@@ -117,6 +121,7 @@ func printKeys(w io.Writer, resp *lianav1.ListKeysResponse) {
 		if k.GetRate() > 0 {
 			rate = strconv.Itoa(int(k.GetRate())) + "/s"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", k.GetId(), k.GetName(), k.GetRole(), types, rate, cli.FormatTime(k.GetCreated()))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
+			k.GetId(), k.GetName(), k.GetRole(), types, rate, cli.FormatTime(k.GetCreated()))
 	}
 }

@@ -25,7 +25,9 @@ func (*fakeAuthServer) ListKeys(context.Context, *lianav1.ListKeysRequest) (*lia
 	return &lianav1.ListKeysResponse{}, nil
 }
 
-func (f *fakeAuthServer) CreateKey(_ context.Context, req *lianav1.CreateKeyRequest) (*lianav1.CreateKeyResponse, error) {
+func (f *fakeAuthServer) CreateKey(
+	_ context.Context, req *lianav1.CreateKeyRequest,
+) (*lianav1.CreateKeyResponse, error) {
 	f.created.Store(req)
 	if req.GetName() == "lost" {
 		return nil, status.Error(codes.Unavailable, "connection reset")
@@ -54,10 +56,12 @@ func TestAKeyIsPrintedEvenIfTheResponseIsLost(t *testing.T) {
 		var stdout, stderr bytes.Buffer
 		code := Run(t.Context(), []string{"auth", "create-key", name, "--role", "admin", "--addr", addr},
 			Config{Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr})
-		if sum := sha256.Sum256(bytes.TrimSuffix(stdout.Bytes(), []byte("\n"))); !bytes.Equal(sum[:], f.keys.created.Load().GetSecretSha256()) {
+		sum := sha256.Sum256(bytes.TrimSuffix(stdout.Bytes(), []byte("\n")))
+		if !bytes.Equal(sum[:], f.keys.created.Load().GetSecretSha256()) {
 			t.Errorf("%s: printed %q, which is not the key that was created", name, &stdout)
 		}
-		if lost := name == "lost"; (code != 0) != lost || strings.Contains(stderr.String(), "liana auth list --key-file") != lost {
+		lost := name == "lost"
+		if (code != 0) != lost || strings.Contains(stderr.String(), "liana auth list --key-file") != lost {
 			t.Errorf("%s: exit code %d:\n%s", name, code, &stderr)
 		}
 	}

@@ -75,7 +75,10 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			}
 			defer unlockRepository(env, repo)
 			env.UseBulkMode()
-			s := backupWriter{client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB")}
+			s := backupWriter{
+				client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20),
+				bar: env.NewProgress("MiB"),
+			}
 			if !full {
 				// If the previous backup is unreadable, fall back to a full backup.
 				if s.previous, err = previousShards(cmd.Context(), repo); err != nil && cmd.Context().Err() == nil {
@@ -105,7 +108,8 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 
 // printTotals prints the totals that a full verification has counted.
 func (i backupInfo) printTotals(w io.Writer) {
-	fmt.Fprintf(w, "lists\t%d\nedges\t%d (forward and inverse edges count separately)\ncounters\t%d\n", i.Lists, i.Edges, i.Counters)
+	fmt.Fprintf(w, "lists\t%d\nedges\t%d (forward and inverse edges count separately)\ncounters\t%d\n",
+		i.Lists, i.Edges, i.Counters)
 }
 
 func formatSize(n int64) string {
@@ -172,7 +176,8 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	defer func() {
 		stop()
 		<-stopped
-		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx), &lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
+		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx),
+			&lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
 	}()
 	for _, sh := range start.GetShards() {
 		shard := backup.Shard{
@@ -192,7 +197,9 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 
 // copyShard adds the blocks of a shard to w. The server omits the content of the blocks that the
 // previous backup has.
-func (s *backupWriter) copyShard(ctx context.Context, w *backup.ShardWriter, backupID uint64, sh *lianav1.BackupShard) error {
+func (s *backupWriter) copyShard(
+	ctx context.Context, w *backup.ShardWriter, backupID uint64, sh *lianav1.BackupShard,
+) error {
 	var previous backup.Shard
 	if i := slices.IndexFunc(s.previous, func(p backup.Shard) bool { return p.ID == sh.GetId() }); i >= 0 {
 		previous = s.previous[i]
@@ -214,12 +221,16 @@ func (s *backupWriter) copyShard(ctx context.Context, w *backup.ShardWriter, bac
 		}
 		content := resp.GetContent()
 		if len(content) > 0 {
-			b = &backup.Block{Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content), LastKey: resp.GetLast()}
+			b = &backup.Block{
+				Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content),
+				LastKey: resp.GetLast(),
+			}
 			if string(b.Digest[:]) != string(resp.GetChecksum()) {
 				return errors.New("checksum mismatch in a block received from the server")
 			}
 		} else if b == nil || string(resp.GetChecksum()) != string(b.Digest[:]) {
-			return errors.New("the server skipped a data block that should already be in the backup location, but the location has no matching block")
+			return errors.New("the server skipped a data block that should already be in the backup location, " +
+				"but the location has no matching block")
 		}
 		if err := w.Add(ctx, *b, content); err != nil {
 			return err
@@ -278,7 +289,8 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 						fmt.Fprintf(w, "%s\tUNREADABLE: %s\n", i.Name, i.Error)
 						continue
 					}
-					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes))
+					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n",
+						i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes))
 				}
 			})
 		},
@@ -315,7 +327,8 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 				return err
 			}
 			for _, id := range p.OtherClusters {
-				env.Logf("kept the backups of cluster %s, which did not write the newest backup; to delete them, add --remove-cluster %[1]s", id)
+				env.Logf("kept the backups of cluster %s, which did not write the newest backup; to delete them, "+
+					"add --remove-cluster %[1]s", id)
 			}
 			return env.Out.Value(p, func(w io.Writer) {
 				fmt.Fprintf(w, "removed\t%d\nfreed\t%s\n", len(p.Backups), formatSize(p.Bytes))
@@ -323,7 +336,8 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 		},
 	}
 	cmd.Flags().IntVar(&keep, "keep", 0, "number of most recent backups to keep for each cluster")
-	cmd.Flags().StringSliceVar(&removeClusters, "remove-cluster", nil, "delete all backups of the cluster with this `ID`, as shown by \"liana backup list\"")
+	cmd.Flags().StringSliceVar(&removeClusters, "remove-cluster", nil,
+		"delete all backups of the cluster with this `ID`, as shown by \"liana backup list\"")
 	_ = cmd.MarkFlagRequired("keep")
 	return withLocation(cmd)
 }

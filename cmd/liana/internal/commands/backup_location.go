@@ -20,7 +20,8 @@ func withLocation(cmd *cobra.Command) *cobra.Command {
 LOCATION is a local directory or s3://BUCKET/PREFIX. S3 credentials come from the AWS environment
 variables, the profile in ~/.aws, a web identity token, or the container or instance role.`
 	cmd.Flags().String(s3EndpointFlag, "",
-		"URL of an S3-compatible server (default: $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL, the profile's endpoint_url or Amazon S3)")
+		"URL of an S3-compatible server (default: $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL, "+
+			"the profile's endpoint_url or Amazon S3)")
 	return cmd
 }
 

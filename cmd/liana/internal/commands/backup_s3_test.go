@@ -50,7 +50,8 @@ func TestLastBackupTimeSurvivesRestart(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	if before == "0" || after != before {
-		t.Errorf("the last backup time is %s before a restart and %s after it, want equal times that are not 0", before, after)
+		t.Errorf("the last backup time is %s before a restart and %s after it, want equal times that are not 0",
+			before, after)
 	}
 }
 
@@ -89,7 +90,8 @@ func TestBackupAndRestoreWithS3(t *testing.T) {
 
 	n.want("edge add user:2 like note:7", "")
 	n.want("backup create "+location, "")
-	n.want("-o json backup prune --keep 1 "+location, `"blocks": ?[1-9]`) // Only the interrupted backup has unused blocks.
+	// Only the interrupted backup has unused blocks.
+	n.want("-o json backup prune --keep 1 "+location, `"blocks": ?[1-9]`)
 	n.want("edge add user:3 like note:7", "")
 	n.want("backup create "+location, "")
 	n.want("backup prune --keep 1 "+location, `removed\s+1`)

@@ -26,7 +26,8 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	}
 	// The target cluster lacks this derived counter, so the restore must recreate both its
 	// definition and its values from the backup.
-	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n            sum: favorite\n            over: published\n"
+	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n" +
+		"            sum: favorite\n            over: published\n"
 	schema := filepath.Join(t.TempDir(), "schema.yaml")
 	text := strings.Replace(first.run("schema show"), "  metrics:\n", derived, 1)
 	if err := os.WriteFile(schema, []byte(text), 0o600); err != nil {
@@ -56,7 +57,8 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	last := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
 	again := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
 	if *again.WrittenBytes*10 > last.StoredBytes {
-		t.Errorf("a backup of unchanged data wrote %d of %d bytes, want at most a tenth", *again.WrittenBytes, last.StoredBytes)
+		t.Errorf("a backup of unchanged data wrote %d of %d bytes, want at most a tenth",
+			*again.WrittenBytes, last.StoredBytes)
 	}
 
 	to := startLianad(t, "--shards", "3")
@@ -135,7 +137,9 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for what, bad := range map[string][]byte{"truncated": good[:len(good)-1], "flipped": append([]byte{good[0] ^ 1}, good[1:]...)} {
+	for what, bad := range map[string][]byte{
+		"truncated": good[:len(good)-1], "flipped": append([]byte{good[0] ^ 1}, good[1:]...),
+	} {
 		if err := os.WriteFile(block, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}

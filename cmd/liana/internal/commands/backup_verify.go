@@ -22,7 +22,9 @@ import (
 // openScratchStore opens a store for the rows of a backup. Its caches are small, so that the
 // command can run in a container with little memory.
 func openScratchStore(dir string) (kv.Store, error) {
-	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: 16 << 20, MemTableBytes: 8 << 20})
+	return pebblekv.Open(dir, pebblekv.Options{
+		Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: 16 << 20, MemTableBytes: 8 << 20,
+	})
 }
 
 func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
@@ -73,7 +75,8 @@ The command verifies every checksum. It then loads the data into a temporary sto
 }
 
 func addScratchFlag(cmd *cobra.Command, scratch *string) {
-	cmd.Flags().StringVar(scratch, "scratch", os.TempDir(), "directory for temporary files; needs space for the uncompressed backup")
+	cmd.Flags().StringVar(scratch, "scratch", os.TempDir(),
+		"directory for temporary files; needs space for the uncompressed backup")
 }
 
 // openBackup opens the backup named by the arguments LOCATION [BACKUP]. The default is the newest.
@@ -116,7 +119,9 @@ func newBlockReader(env *cli.Env, m *backup.Manifest) *blockReader {
 }
 
 // read passes each row of a shard to add, and checks each block against its index entry.
-func (r *blockReader) read(ctx context.Context, repo *backup.Repository, s *backup.Shard, add func(key, value []byte) error) error {
+func (r *blockReader) read(
+	ctx context.Context, repo *backup.Repository, s *backup.Shard, add func(key, value []byte) error,
+) error {
 	return repo.ReadEach(ctx, s, func(b *backup.Block, content []byte) error {
 		rows, last := 0, []byte(nil)
 		err := backup.EachRow(content, func(key, value []byte) error {
@@ -161,7 +166,9 @@ func (a *unpackedBackup) close() error {
 
 // unpackBackup loads a backup into a temporary store and verifies it, so that a corrupt backup
 // never reaches a cluster.
-func unpackBackup(ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest, scratch string) (a *unpackedBackup, err error) {
+func unpackBackup(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest, scratch string,
+) (a *unpackedBackup, err error) {
 	a = &unpackedBackup{}
 	defer func() {
 		if err != nil {
@@ -194,10 +201,12 @@ func unpackBackup(ctx context.Context, env *cli.Env, repo *backup.Repository, m 
 	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > a.report.LostStringIDs {
 		err = fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
 	} else if err == nil && a.report.Skipped > 0 {
-		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data", cli.Plural(a.report.Skipped, "item"))
+		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data",
+			cli.Plural(a.report.Skipped, "item"))
 	} else if err == nil && a.report.LostStringIDs > 0 {
 		r.bar.Clear()
-		env.Logf("warning: the cluster had lost %s before the backup; see liana check", cli.Plural(a.report.LostStringIDs, "string ID"))
+		env.Logf("warning: the cluster had lost %s before the backup; see liana check",
+			cli.Plural(a.report.LostStringIDs, "string ID"))
 	}
 	return a, err
 }

@@ -25,7 +25,9 @@ const checkStallTimeout = 10 * time.Minute
 
 // offlineChecker checks the data directory of a stopped node and returns the final report. Faults
 // in the data are part of the report. An error means that the check could not be completed.
-type offlineChecker func(ctx context.Context, dir string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error)
+type offlineChecker func(
+	ctx context.Context, dir string, progress func(*lianav1.CheckResponse),
+) (*lianav1.CheckResponse, error)
 
 func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 	if checkOffline == nil {
@@ -82,7 +84,8 @@ Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`
 			if offline {
 				last, err = checkOffline(cmd.Context(), dir, report)
 			} else {
-				last, err = checkServer(cmd.Context(), env, &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}, report)
+				req := &lianav1.CheckRequest{Cluster: cluster || repair, Repair: repair}
+				last, err = checkServer(cmd.Context(), env, req, report)
 			}
 			bar.Clear()
 			if err != nil {
@@ -93,7 +96,7 @@ Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`
 	}
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "check all nodes of the cluster")
 	cmd.Flags().BoolVar(&repair, "repair", false, "repair the inconsistencies that the check finds; implies --cluster")
-	cmd.Flags().StringVar(&dir, "data-dir", "", "check this data directory of a stopped node instead of a running server")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "check this data directory of a stopped node instead of a server")
 	return cmd
 }
 
@@ -133,9 +136,11 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 			outcome += fmt.Sprintf(", %d repaired, %d left", n, last.GetFaults())
 		}
 		if n := last.GetSkipped(); n > 0 {
-			fmt.Fprintf(w, "%s not verified: the data has queued updates, changed during the check, or is at least partly on another node\n", cli.Plural(n, "item"))
+			fmt.Fprintf(w, "%s not verified: the data has queued updates, changed during the check, "+
+				"or is at least partly on another node\n", cli.Plural(n, "item"))
 		}
-		fmt.Fprintf(w, "%s, %s: %s\n", cli.Plural(last.GetLists(), "list"), cli.Plural(last.GetEdges(), "edge"), outcome)
+		fmt.Fprintf(w, "%s, %s: %s\n",
+			cli.Plural(last.GetLists(), "list"), cli.Plural(last.GetEdges(), "edge"), outcome)
 	})
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: err}

@@ -18,14 +18,17 @@ import (
 )
 
 // checkDirectoryOffline implements offlineChecker. It opens the directory read-only.
-func checkDirectoryOffline(ctx context.Context, dir string, progress func(*lianav1.CheckResponse)) (_ *lianav1.CheckResponse, err error) {
+func checkDirectoryOffline(
+	ctx context.Context, dir string, progress func(*lianav1.CheckResponse),
+) (_ *lianav1.CheckResponse, err error) {
 	d, err := datadir.Open(dir, datadir.Options{ReadOnly: true})
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
 	if _, err := os.Stat(d.RecoveryMarkerPath()); !errors.Is(err, fs.ErrNotExist) {
-		return nil, cmp.Or(err, errors.New("a log recovery was interrupted; run `lianad recover log` on this directory to finish it"))
+		return nil, cmp.Or(err,
+			errors.New("a log recovery was interrupted; run `lianad recover log` on this directory to finish it"))
 	}
 	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{
 		Profile: pebblekv.State, Merger: graph.Merger(), ReadOnly: true,
@@ -54,9 +57,12 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 		return nil, err
 	}
 	if unapplied > 0 && report.Faults == 0 {
-		return nil, fmt.Errorf("the check is incomplete: the state store (%d lists, %d edges) has no faults, but %d commands are "+
-			"only in the Raft log, which is normal after a crash; start the node to apply them, then run `liana check`",
-			report.Lists, report.Edges, unapplied)
+		return nil,
+			fmt.Errorf("the check is incomplete: the state store (%d lists, %d edges) has no faults, "+
+				"but %d commands are "+
+				"only in the Raft log, which is normal after a crash; start the node to apply them, "+
+				"then run `liana check`",
+				report.Lists, report.Edges, unapplied)
 	}
 	return &lianav1.CheckResponse{
 		Lists: report.Lists, Edges: report.Edges, ListsTotal: report.Lists, Counters: report.Counters,
@@ -97,7 +103,9 @@ func checkStateNotLost(d *datadir.Dir, state kv.Store) error {
 		return fmt.Errorf("reading the state store: %w", err)
 	}
 	if !hasData {
-		return fmt.Errorf("the state store %s is empty although a node has used this directory; restore it from a backup", d.StatePath())
+		return fmt.Errorf(
+			"the state store %s is empty although a node has used this directory; restore it from a backup",
+			d.StatePath())
 	}
 	return nil
 }

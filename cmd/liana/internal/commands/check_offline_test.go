@@ -46,11 +46,15 @@ func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
 func TestCheckOffline(t *testing.T) {
 	var dir string
 	resp, checkErr := &lianav1.CheckResponse{Lists: 3, Done: true}, error(nil)
-	s := Config{checkOffline: func(_ context.Context, d string, progress func(*lianav1.CheckResponse)) (*lianav1.CheckResponse, error) {
-		dir = d
-		progress(&lianav1.CheckResponse{Lists: 1, ListsTotal: 3})
-		return resp, checkErr
-	}}
+	s := Config{
+		checkOffline: func(_ context.Context, d string, progress func(
+			*lianav1.CheckResponse,
+		)) (*lianav1.CheckResponse, error) {
+			dir = d
+			progress(&lianav1.CheckResponse{Lists: 1, ListsTotal: 3})
+			return resp, checkErr
+		},
+	}
 	lianaWith(s, "check", "--data-dir", "/data").expect(t, 0)
 	if dir != "/data" {
 		t.Errorf("checked directory %q, want /data", dir)

@@ -21,8 +21,10 @@ import (
 
 func newClusterCommand(env *cli.Env) *cobra.Command {
 	return newGroup("cluster", "Manage nodes, replicas and shards",
-		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env), newClusterActivateCommand(env),
-		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env), newClusterReplicationCommand(env))
+		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env),
+		newClusterActivateCommand(env),
+		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env),
+		newClusterReplicationCommand(env))
 }
 
 func newClusterStatusCommand(env *cli.Env) *cobra.Command {
@@ -64,7 +66,8 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 		if s.GetCatalog() {
 			name, slots = "catalog", "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n",
+			name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
 	}
 	printProblems(w, resp.GetHealth())
 	if len(resp.GetWarnings()) > 0 {
@@ -127,7 +130,8 @@ and the cluster then moves replicas to it.`,
 			return env.Out.Message(resp, func(w io.Writer) {
 				for _, n := range resp.GetNodes() {
 					if n.GetReachable() && n.GetPeerAddr() != "" {
-						fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS --http-addr ADDRESS --peer-addr ADDRESS\n",
+						fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS "+
+							"--http-addr ADDRESS --peer-addr ADDRESS\n",
 							n.GetPeerAddr())
 						return
 					}
@@ -202,9 +206,10 @@ the command; run it again to keep waiting. To cancel the drain, use "liana clust
 const nodePollInterval = 500 * time.Millisecond
 
 func awaitEmpty(ctx context.Context, env *cli.Env, node string, _ *lianav1.GetClusterResponse) error {
-	return pollNode(ctx, env, node, "replicas moved", "node drained", func(resp *lianav1.GetClusterResponse) (bool, error) {
-		return replicasOn(resp, node) == 0, nil
-	})
+	return pollNode(ctx, env, node, "replicas moved",
+		"node drained", func(resp *lianav1.GetClusterResponse) (bool, error) {
+			return replicasOn(resp, node) == 0, nil
+		})
 }
 
 // awaitRemoved waits until the replicas of a node have been rebuilt on other nodes.
@@ -360,7 +365,8 @@ again to keep waiting.`,
 			if err != nil {
 				return cli.Usagef("SHARD: want a number that liana cluster status lists as a shard ID, got %q", args[0])
 			}
-			stream, err := env.Cluster().SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
+			stream, err := env.Cluster().SplitShard(cmd.Context(),
+				&lianav1.SplitShardRequest{Shard: uint32(id), At: at})
 			if err != nil {
 				return err
 			}

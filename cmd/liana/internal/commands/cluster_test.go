@@ -22,35 +22,53 @@ func (f *fakeServer) GetCluster(context.Context, *lianav1.GetClusterRequest) (*l
 	return &lianav1.GetClusterResponse{
 		ClusterId: f.cluster, Replication: 1, MapVersion: 7, Level: 2, Health: f.health(),
 		Nodes: []*lianav1.ClusterNode{
-			{Id: "aaaa-1", PeerAddr: "h:1", GrpcAddr: "h:2", Roles: []string{"gateway", "storage"}, State: "active", Reachable: true, Replicas: 1, Leaders: 1},
+			{
+				Id: "aaaa-1", PeerAddr: "h:1", GrpcAddr: "h:2", Roles: []string{"gateway", "storage"}, State: "active",
+				Reachable: true, Replicas: 1, Leaders: 1,
+			},
 			{Id: "bbbb-2", PeerAddr: "h:3", Roles: []string{"storage"}, State: "draining"},
 		},
 		Shards: []*lianav1.ClusterShard{
-			{Id: 0, LastSlot: 2047, Leader: "aaaa-1", Replicas: []*lianav1.ClusterReplica{{Node: "aaaa-1", Voter: true}}, SplittingInto: 5, SplittingAt: 1024},
-			{Id: 1, FirstSlot: 2048, LastSlot: 4095, Replicas: []*lianav1.ClusterReplica{{Node: "bbbb-2", Voter: true, Fault: "corrupt page"}}, MovingFrom: "bbbb-2", MovingTo: "aaaa-1"},
+			{
+				Id: 0, LastSlot: 2047, Leader: "aaaa-1",
+				Replicas: []*lianav1.ClusterReplica{{Node: "aaaa-1", Voter: true}}, SplittingInto: 5, SplittingAt: 1024,
+			},
+			{
+				Id: 1, FirstSlot: 2048, LastSlot: 4095,
+				Replicas:   []*lianav1.ClusterReplica{{Node: "bbbb-2", Voter: true, Fault: "corrupt page"}},
+				MovingFrom: "bbbb-2", MovingTo: "aaaa-1",
+			},
 		},
 		Warnings: []string{"node bbbb-2 is unreachable"},
 	}, nil
 }
 
-func (f *fakeServer) SplitShard(req *lianav1.SplitShardRequest, stream grpc.ServerStreamingServer[lianav1.SplitShardResponse]) error {
+func (f *fakeServer) SplitShard(
+	req *lianav1.SplitShardRequest, stream grpc.ServerStreamingServer[lianav1.SplitShardResponse],
+) error {
 	f.record("split", req)
 	for i := range 3 {
 		done := i == 2
 		if done && req.GetShard() == 9 {
 			return nil // Simulate a server shutdown.
 		}
-		if err := stream.Send(&lianav1.SplitShardResponse{NewShard: 5, At: 1024, Done: done, Phase: map[bool]string{true: "shard 5 has slots 1024 to 2047"}[done]}); err != nil {
+		if err := stream.Send(&lianav1.SplitShardResponse{
+			NewShard: 5, At: 1024, Done: done, Phase: map[bool]string{true: "shard 5 has slots 1024 to 2047"}[done],
+		}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (f *fakeServer) Rebalance(req *lianav1.RebalanceRequest, stream grpc.ServerStreamingServer[lianav1.RebalanceResponse]) error {
+func (f *fakeServer) Rebalance(
+	req *lianav1.RebalanceRequest, stream grpc.ServerStreamingServer[lianav1.RebalanceResponse],
+) error {
 	f.record("rebalance", req)
 	for i := range uint32(3) {
-		if err := stream.Send(&lianav1.RebalanceResponse{MovesDone: i, MovesLeft: 2 - i, Done: i == 2, Moves: []string{"shard 1: bbbb to aaaa"}}); err != nil {
+		if err := stream.Send(&lianav1.RebalanceResponse{
+			MovesDone: i, MovesLeft: 2 - i, Done: i == 2, Moves: []string{"shard 1: bbbb to aaaa"},
+		}); err != nil {
 			return err
 		}
 	}
@@ -94,7 +112,9 @@ func TestClusterStatus(t *testing.T) {
 
 // A drained node cannot be removed until all replica moves away from it have finished.
 func TestReplicasOnCountsUnfinishedMoves(t *testing.T) {
-	a := &lianav1.GetClusterResponse{Shards: []*lianav1.ClusterShard{{MovingFrom: "a", Replicas: []*lianav1.ClusterReplica{{Node: "b"}}}}}
+	a := &lianav1.GetClusterResponse{
+		Shards: []*lianav1.ClusterShard{{MovingFrom: "a", Replicas: []*lianav1.ClusterReplica{{Node: "b"}}}},
+	}
 	for node, want := range map[string]int{"a": 1, "b": 1, "c": 0} {
 		if got := replicasOn(a, node); got != want {
 			t.Errorf("%d replicas on %s, want %d", got, node, want)
@@ -132,7 +152,8 @@ func TestRemoveNodeThroughThatNode(t *testing.T) {
 	serving.Go(func() { _ = server.Serve(listener) })
 	defer serving.Wait()
 	defer server.Stop()
-	resp := runJSON(t, new(lianav1.GetClusterResponse), "cluster", "remove-node", "aaaa", "--addr", listener.Addr().String())
+	resp := runJSON(t, new(lianav1.GetClusterResponse), "cluster", "remove-node", "aaaa", "--addr",
+		listener.Addr().String())
 	if state := resp.GetNodes()[0].GetState(); state != "removed" {
 		t.Errorf("the node is %s, want removed", state)
 	}
@@ -140,7 +161,8 @@ func TestRemoveNodeThroughThatNode(t *testing.T) {
 
 func TestSplitAndRebalanceWaitForCompletion(t *testing.T) {
 	f, addr := startFake(t)
-	if out := mustRun(t, "cluster", "split", "0", "--at", "1024", "--addr", addr); out != "shard 5 has slots 1024 to 2047\n" {
+	if out := mustRun(t, "cluster", "split", "0", "--at", "1024", "--addr",
+		addr); out != "shard 5 has slots 1024 to 2047\n" {
 		t.Errorf("split printed %q", out)
 	}
 	if req := f.last["split"].(*lianav1.SplitShardRequest); req.GetShard() != 0 || req.GetAt() != 1024 {
@@ -151,7 +173,8 @@ func TestSplitAndRebalanceWaitForCompletion(t *testing.T) {
 	}
 	liana("cluster", "split", "9", "--addr", addr).expect(t, 1, "before the operation finished")
 	liana("cluster", "split", "x", "--addr", addr).expect(t, exitUsage, "want a number")
-	if out := mustRun(t, "cluster", "rebalance", "--dry-run", "--addr", addr); out != "shard 1: bbbb to aaaa\nmoves completed: 2, remaining: 0\n" {
+	out := mustRun(t, "cluster", "rebalance", "--dry-run", "--addr", addr)
+	if out != "shard 1: bbbb to aaaa\nmoves completed: 2, remaining: 0\n" {
 		t.Errorf("rebalance printed %q", out)
 	}
 	if !f.last["rebalance"].(*lianav1.RebalanceRequest).GetDryRun() {
@@ -171,7 +194,8 @@ func TestSchemaPut(t *testing.T) {
 	if out := mustRun(t, "schema", "put", file, "--addr", addr); out != "schema unchanged (version 2)\n" {
 		t.Errorf("the second put printed %q", out)
 	}
-	if a := runJSON(t, new(lianav1.PutSchemaResponse), "schema", "put", file, "--addr", addr); a.GetChanged() || a.GetVersion() != 2 {
+	a := runJSON(t, new(lianav1.PutSchemaResponse), "schema", "put", file, "--addr", addr)
+	if a.GetChanged() || a.GetVersion() != 2 {
 		t.Errorf("put in JSON: %v", a)
 	}
 	liana("schema", "put", writeTempFile(t, "bad"), "--addr", addr).expect(t, 1, "edge type like is missing")

@@ -20,7 +20,8 @@ func newCounterCommand(env *cli.Env) *cobra.Command {
 type keyFlag struct{ key string }
 
 func (f *keyFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.key, "key", "", "key of a named counter, to use instead of the VERTEX and METRIC arguments")
+	cmd.Flags().StringVar(&f.key, "key", "",
+		"key of a named counter, to use instead of the VERTEX and METRIC arguments")
 }
 
 // counter parses the counter from --key or the first two arguments, and returns the other
@@ -64,8 +65,11 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	f.counterWriteFlags.register(cmd)
 	cmd.Flags().Int64Var(&f.min, "min", 0, "skip the increment if the result would be below this value")
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
-	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; ignored if the counter already has an expiration time")
-	cmd.Flags().Var(&f.quota, "quota", "quota as NAME=LIMIT/PERIOD: increments that pass user:42=5/1d can add at most 5 per day in total; "+cli.QuotaZoneHelp)
+	cmd.Flags().StringVar(&f.expireAt, "expire-at", "",
+		"expiration time, such as +1d; ignored if the counter already has an expiration time")
+	cmd.Flags().Var(&f.quota, "quota",
+		"quota as NAME=LIMIT/PERIOD: increments that pass user:42=5/1d can add at most 5 per day in total; "+
+			cli.QuotaZoneHelp)
 }
 
 func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByRequest, error) {
@@ -242,7 +246,8 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 			if len(rest) > 0 {
 				return cli.Usagef("unexpected arguments %q; want either VERTEX METRIC or --key KEY", rest)
 			}
-			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter, Token: flags.token, RequestId: flags.requestID})
+			resp, err := env.Counters().Delete(cmd.Context(),
+				&lianav1.DeleteCounterRequest{Counter: counter, Token: flags.token, RequestId: flags.requestID})
 			if err != nil {
 				return err
 			}

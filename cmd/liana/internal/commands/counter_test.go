@@ -47,18 +47,22 @@ func TestCounterCommands(t *testing.T) {
 	if len(one.Counters) != 2 || one.Counters[0].Value != -5 || one.Counters[1].Exists {
 		t.Errorf("got %v", one)
 	}
-	if all := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "--addr", addr); len(all.Counters) != 3 {
+	all := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:7", "--addr", addr)
+	if len(all.Counters) != 3 {
 		t.Errorf("got %v", all)
 	}
-	runJSON(t, new(lianav1.SetCounterResponse), "counter", "set", "--key", "daily", "-25", "--expire-at", "2030-01-01", "--addr", addr)
+	runJSON(t, new(lianav1.SetCounterResponse), "counter", "set", "--key", "daily", "-25", "--expire-at",
+		"2030-01-01", "--addr", addr)
 	want := "COUNTER  VALUE  EXISTS  EXPIRES\ndaily    -25    yes     2030-01-01T00:00:00Z\n"
 	if got := mustRun(t, "counter", "get", "--key", "daily", "--addr", addr); got != want {
 		t.Errorf("got\n%s", got)
 	}
-	if d := runJSON(t, new(lianav1.DeleteCounterResponse), "counter", "delete", "--key", "daily", "--addr", addr); !d.Changed {
+	d := runJSON(t, new(lianav1.DeleteCounterResponse), "counter", "delete", "--key", "daily", "--addr", addr)
+	if !d.Changed {
 		t.Errorf("got %v", d)
 	}
-	if got := mustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr); !strings.Contains(got, "limit reached") {
+	got := mustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr)
+	if !strings.Contains(got, "limit reached") {
 		t.Errorf("got %q", got)
 	}
 }

@@ -76,14 +76,17 @@ func startMariaDB(t *testing.T) *databaseServer {
 	attrs := serviceAccount(t, dir)
 	data := filepath.Join(dir, "data")
 	install := exec.Command("mariadb-install-db", "--no-defaults", "--auth-root-authentication-method=normal",
-		"--skip-test-db", "--datadir="+data, "--tmpdir="+dir) // At startup, MariaDB deletes all temporary tables in tmpdir.
+		// At startup, MariaDB deletes all temporary tables in tmpdir.
+		"--skip-test-db", "--datadir="+data, "--tmpdir="+dir)
 	install.SysProcAttr, install.Dir = attrs, dir
 	runTool(t, install)
 	s := &databaseServer{t: t, scheme: "mysql", addr: freeport.Addr()}
 	_, port, _ := strings.Cut(s.addr, ":")
 	s.command = func() *exec.Cmd {
-		c := exec.Command(binary, "--no-defaults", "--datadir="+data, "--socket="+filepath.Join(dir, "socket"), "--port="+port,
-			"--bind-address=127.0.0.1", "--default-time-zone=+05:30", "--innodb-flush-log-at-trx-commit=1", "--sql-mode=",
+		c := exec.Command(binary, "--no-defaults", "--datadir="+data, "--socket="+filepath.Join(dir, "socket"),
+			"--port="+port,
+			"--bind-address=127.0.0.1", "--default-time-zone=+05:30", "--innodb-flush-log-at-trx-commit=1",
+			"--sql-mode=",
 			"--innodb-buffer-pool-size=64M", "--performance-schema=off", "--skip-log-bin", "--tmpdir="+dir)
 		c.SysProcAttr, c.Dir = attrs, dir
 		return c
@@ -91,7 +94,8 @@ func startMariaDB(t *testing.T) *databaseServer {
 	s.start()
 	t.Cleanup(s.stop)
 	s.exec("root", "", "CREATE DATABASE shop CHARACTER SET utf8mb4",
-		"CREATE USER app@'%' IDENTIFIED BY '"+strings.ReplaceAll(sourcePassword, "'", "''")+"'", "GRANT SELECT ON shop.* TO app@'%'")
+		"CREATE USER app@'%' IDENTIFIED BY '"+strings.ReplaceAll(sourcePassword, "'", "''")+"'",
+		"GRANT SELECT ON shop.* TO app@'%'")
 	return s
 }
 
@@ -113,7 +117,8 @@ func startPostgres(t *testing.T) *databaseServer {
 	if err := os.WriteFile(password, []byte(sourcePassword), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	install := exec.Command(filepath.Join(bin, "initdb"), "-D", data, "-U", "root", "-A", "scram-sha-256", "--pwfile="+password,
+	install := exec.Command(filepath.Join(bin, "initdb"), "-D", data, "-U", "root", "-A", "scram-sha-256",
+		"--pwfile="+password,
 		"-E", "UTF8", "--locale=C", "--no-sync")
 	install.SysProcAttr, install.Dir = attrs, dir
 	runTool(t, install)

@@ -54,7 +54,10 @@ generates the same likes.`,
 			}
 			env.UseBulkMode()
 			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
-			opts := load.Options{Client: env.Graph(), Source: source, Wait: wait, InFlight: flags.InFlight, StallTimeout: env.StallTimeout}
+			opts := load.Options{
+				Client: env.Graph(), Source: source, Wait: wait, InFlight: flags.InFlight,
+				StallTimeout: env.StallTimeout,
+			}
 			return runDemo(cmd.Context(), env, opts, source.likes)
 		},
 	}

@@ -53,13 +53,15 @@ func TestDemoDataResemblesMovieTweetings(t *testing.T) {
 func TestDemo(t *testing.T) {
 	f, addr := startFake(t)
 	var result demoResult
-	if err := json.Unmarshal([]byte(mustRun(t, "demo", "--likes", "5000", "-o", "json", "--addr", addr)), &result); err != nil {
+	err := json.Unmarshal([]byte(mustRun(t, "demo", "--likes", "5000", "-o", "json", "--addr", addr)), &result)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if result.Created != 5000 || result.Existing != 0 || f.size() != 5000 {
 		t.Errorf("%+v, %d edges", result, f.size())
 	}
-	has := runJSON(t, new(lianav1.HasEdgeResponse), "edge", "has", result.Liker, "like", result.BusiestNote, "--addr", addr)
+	has := runJSON(t, new(lianav1.HasEdgeResponse), "edge", "has", result.Liker, "like", result.BusiestNote,
+		"--addr", addr)
 	if !has.Exists {
 		t.Error("Liker does not like BusiestNote")
 	}

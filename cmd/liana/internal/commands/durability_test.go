@@ -102,13 +102,18 @@ func (m *likeModel) add(user, note uint64) {
 		return slices.Insert(list, at, entry{neighbor, m.now})
 	}
 	m.out[user], m.in[note] = insert(m.out[user], note), insert(m.in[note], user)
-	m.pending = append(m.pending, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "like", SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(note), Time: m.now})
+	m.pending = append(m.pending, &lianav1.Mutation{
+		Op: lianav1.MutationOp_ADD, Type: "like", SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(note),
+		Time: m.now,
+	})
 }
 
 func (m *likeModel) delete(user, note uint64) {
 	m.out[user] = slices.DeleteFunc(m.out[user], func(e entry) bool { return e.neighbor == note })
 	m.in[note] = slices.DeleteFunc(m.in[note], func(e entry) bool { return e.neighbor == user })
-	m.pending = append(m.pending, &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: "like", SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(note)})
+	m.pending = append(m.pending, &lianav1.Mutation{
+		Op: lianav1.MutationOp_DELETE, Type: "like", SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(note),
+	})
 }
 
 // send sends the pending mutations to s, and retries until all of them are acknowledged.
@@ -139,7 +144,8 @@ func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d li
 			_ = retryFor(time.Minute, func() error { // The result is stored in err.
 				err = compareCounts(ctx, g, vertexType, d, ids, want, math.MaxInt64)
 				for i := 0; err == nil && i < len(ids); i++ {
-					err = compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(ids[i])}, d, want[ids[i]])
+					err = compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(ids[i])},
+						d, want[ids[i]])
 				}
 				if status.Code(err) == codes.Unavailable {
 					return err

@@ -173,7 +173,8 @@ func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
 	}
 	mustRun(t, importArgs(s.addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
 	list := func(flags ...string) *lianav1.ListEdgesResponse {
-		return runJSON(t, new(lianav1.ListEdgesResponse), append([]string{"--addr", s.addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
+		return runJSON(t, new(lianav1.ListEdgesResponse),
+			append([]string{"--addr", s.addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
 	}
 	newest := list("--all").Edges
 	oldest := list("--all", "--oldest").Edges
@@ -209,8 +210,10 @@ func srcIDs(edges []*lianav1.Edge) string {
 func TestReadYourWriteByToken(t *testing.T) {
 	s := startLianad(t)
 	for i := range 20 {
-		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1), "like", "note:1")
-		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1", "like", "--in", "--token", added.Token)
+		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1),
+			"like", "note:1")
+		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1",
+			"like", "--in", "--token", added.Token)
 		if count.Count != uint64(i+1) {
 			t.Errorf("after %d adds: got count %d", i+1, count.Count)
 		}
@@ -236,10 +239,12 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 	}
 	first := <-done
 	first.expect(t, exitPartial)
-	if !strings.HasPrefix(first.stdout, fmt.Sprintf("read %d = ", n)) || !strings.HasSuffix(first.stdout, " + rejected 3\n") {
+	if !strings.HasPrefix(first.stdout, fmt.Sprintf("read %d = ", n)) ||
+		!strings.HasSuffix(first.stdout, " + rejected 3\n") {
 		t.Errorf("got %q", first.stdout)
 	}
-	if again := importJSON(t, exitPartial, args...); again != (migrate.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
+	again := importJSON(t, exitPartial, args...)
+	if again != (migrate.Counts{Read: n, Created: 0, Existing: n - 3, Rejected: 3}) {
 		t.Errorf("second import: got %+v", again)
 	}
 	if out := s.run("check"); !strings.Contains(out, fmt.Sprintf("%d edges: clean", 2*(n-3))) {
@@ -255,7 +260,8 @@ func TestExportImportRoundTripOnRealServer(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "likes.csv")
 	s.run("export edges --type like --output " + name)
 	to := startLianad(t)
-	importLine := "import edges " + name + " --type like --from user --to note --columns src,type,dst,time,properties --header"
+	importLine := "import edges " + name +
+		" --type like --from user --to note --columns src,type,dst,time,properties --header"
 	if out := to.run(importLine); out != "read 3001 = created 3001 + existing 0 + rejected 0\n" {
 		t.Errorf("got %s", out)
 	}

@@ -35,7 +35,8 @@ func (f *listFlags) register(cmd *cobra.Command) {
 	addNeighborTypeFlag(cmd, &f.neighborType)
 	addWindowFlags(cmd, &f.window)
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
-	cmd.Flags().BoolVar(&f.byID, "by-id", false, "sort by the ID of the vertex at the other end of each edge instead of by time")
+	cmd.Flags().BoolVar(&f.byID, "by-id", false,
+		"sort by the ID of the vertex at the other end of each edge instead of by time")
 	cmd.Flags().BoolVar(&f.descending, "descending", false, "with --by-id, list the largest ID first")
 	cmd.Flags().Int64Var(&f.limit, "limit", defaultListLimit, "maximum number of edges to list")
 	cmd.Flags().BoolVar(&f.all, "all", false, "list all edges")

@@ -41,7 +41,8 @@ func TestEdgeCommands(t *testing.T) {
 	at := []string{"--addr", addr}
 	do := func(line string) []string { return append(strings.Fields(line), at...) }
 
-	added := runJSON(t, new(lianav1.AddEdgeResponse), do("edge add user:42 like note:7 --time 1365029107s --prop device=phone")...)
+	added := runJSON(t, new(lianav1.AddEdgeResponse),
+		do("edge add user:42 like note:7 --time 1365029107s --prop device=phone")...)
 	if !added.Changed || added.Token == "" {
 		t.Errorf("add: %v", added)
 	}
@@ -62,7 +63,8 @@ func TestEdgeCommands(t *testing.T) {
 	if c := runJSON(t, new(lianav1.CountEdgesResponse), do("edge count note:7 like --in")...); c.Count != 1 {
 		t.Errorf("count: %v", c)
 	}
-	if u := runJSON(t, new(lianav1.UpdateEdgeResponse), do("edge update user:42 like note:7 --time 2013-09-01")...); !u.Changed {
+	u := runJSON(t, new(lianav1.UpdateEdgeResponse), do("edge update user:42 like note:7 --time 2013-09-01")...)
+	if !u.Changed {
 		t.Errorf("update: %v", u)
 	}
 	if d := runJSON(t, new(lianav1.DeleteEdgeResponse), do("edge delete user:42 like note:7")...); !d.Changed {
@@ -77,7 +79,8 @@ func TestEdgeCommands(t *testing.T) {
 func TestEdgeTables(t *testing.T) {
 	_, addr := startFake(t)
 	do := func(line string) string { return mustRun(t, append(strings.Fields(line), "--addr", addr)...) }
-	if got := do("edge add user:42 like note:7 --time 1365029107s --prop device=phone"); got != "CHANGED  TOKEN\nyes      t1\n" {
+	if got := do(
+		"edge add user:42 like note:7 --time 1365029107s --prop device=phone"); got != "CHANGED  TOKEN\nyes      t1\n" {
 		t.Errorf("add:\n%s", got)
 	}
 	want := "SRC      TYPE  DST     TIME                  PROPERTIES\n" +
@@ -157,7 +160,8 @@ func TestReadLevelsAndWaitsReachTheServer(t *testing.T) {
 	f, addr := startFake(t)
 	addLikes(f, 1)
 	mustRun(t, "edge", "has", "user:1", "like", "note:1", "--token", "abc", "--addr", addr)
-	if c := f.last["has"].(*lianav1.HasEdgeRequest).Consistency; c.Level != lianav1.ReadLevel_AT_LEAST_AS_FRESH || c.Token != "abc" {
+	if c := f.last["has"].(*lianav1.HasEdgeRequest).Consistency; c.Level != lianav1.ReadLevel_AT_LEAST_AS_FRESH ||
+		c.Token != "abc" {
 		t.Errorf("got %v", c)
 	}
 	mustRun(t, "edge", "count", "user:1", "like", "--linearizable", "--addr", addr)

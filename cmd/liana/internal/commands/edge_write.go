@@ -42,7 +42,8 @@ func (w *edgeWrite) registerContent(cmd *cobra.Command) {
 }
 
 func (w *edgeWrite) registerQuota(cmd *cobra.Command) {
-	cmd.Flags().Var(&w.quota, "quota", "quota as NAME=LIMIT/PERIOD: likes=100/1d lets SRC add 100 edges per day; "+cli.QuotaZoneHelp)
+	cmd.Flags().Var(&w.quota, "quota",
+		"quota as NAME=LIMIT/PERIOD: likes=100/1d lets SRC add 100 edges per day; "+cli.QuotaZoneHelp)
 }
 
 // parse builds the edge from the arguments SRC TYPE DST and the flags.
@@ -131,7 +132,8 @@ func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana edge update user:42 like note:7 --time now --prop device=tablet`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().UpdateEdge(cmd.Context(), &lianav1.UpdateEdgeRequest{
-				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count, Allow1970: w.allow1970,
+				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
+				Allow1970: w.allow1970,
 			})
 			if err != nil {
 				return err
@@ -176,7 +178,8 @@ exists afterward. --time, --prop and --quota apply only if the edge is added.`,
   liana edge toggle user:42 like note:7 --count --request-id tap-2`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().ToggleEdge(cmd.Context(), &lianav1.ToggleEdgeRequest{
-				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count, Quota: w.quota.Quota,
+				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
+				Quota:     w.quota.Quota,
 				Allow1970: w.allow1970,
 			})
 			if err != nil {

@@ -59,8 +59,10 @@ edges:
 			{"edge count note:1 like --in --linearizable", 0, "2"},
 		} {
 			r := liana(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
-			if got := strings.Join(strings.Fields(r.stdout+r.stderr), " "); r.code != step.code || !strings.Contains(got, step.want) {
-				t.Errorf("%s%s: got exit code %d and %q, want %d and %q", step.line, ids, r.code, got, step.code, step.want)
+			got := strings.Join(strings.Fields(r.stdout+r.stderr), " ")
+			if r.code != step.code || !strings.Contains(got, step.want) {
+				t.Errorf("%s%s: got exit code %d and %q, want %d and %q",
+					step.line, ids, r.code, got, step.code, step.want)
 			}
 		}
 	}

@@ -22,11 +22,15 @@ import (
 
 func TestExportParquet(t *testing.T) {
 	_, addr := startFake(t)
-	mustRun(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time", "2013-09-01T12:00:00.5Z", "--prop", "device=phone")
+	mustRun(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time",
+		"2013-09-01T12:00:00.5Z", "--prop", "device=phone")
 	name := filepath.Join(t.TempDir(), "likes.parquet")
 	mustRun(t, "--addr", addr, "export", "edges", "--format", "parquet", "--output", name)
 	rows, err := parquet.ReadFile[export.ParquetEdge](name)
-	want := export.ParquetEdge{SrcType: "user", SrcID: "18446744073709551614", Type: "like", DstType: "note", DstID: "7", Time: 1378036800500000, Properties: `{"device":"phone"}`}
+	want := export.ParquetEdge{
+		SrcType: "user", SrcID: "18446744073709551614", Type: "like", DstType: "note", DstID: "7",
+		Time: 1378036800500000, Properties: `{"device":"phone"}`,
+	}
 	if err != nil || len(rows) != 1 || rows[0] != want {
 		t.Errorf("%v: got %+v", err, rows)
 	}
@@ -53,10 +57,12 @@ func TestExportCounters(t *testing.T) {
 	if rows[0].Key != "" {
 		slices.Reverse(rows)
 	}
-	if r := rows[0]; r.VertexType != "note" || r.VertexID != "7" || r.Metric != "views" || r.Value != 5 || r.ExpireAt != nil {
+	if r := rows[0]; r.VertexType != "note" || r.VertexID != "7" || r.Metric != "views" || r.Value != 5 ||
+		r.ExpireAt != nil {
 		t.Errorf("got %+v", r)
 	}
-	if r := rows[1]; r.Key != "a,b" || r.Value != -3 || r.VertexID != "" || !r.ExpireAt.Equal(time.UnixMicro(4533710400000000)) {
+	r := rows[1]
+	if r.Key != "a,b" || r.Value != -3 || r.VertexID != "" || !r.ExpireAt.Equal(time.UnixMicro(4533710400000000)) {
 		t.Errorf("got %+v", r)
 	}
 }
@@ -130,7 +136,8 @@ func TestExportImportRoundTrip(t *testing.T) {
 		t.Errorf("imported %d edges, want 51", len(to.edges))
 	}
 	for key, e := range from.edges {
-		if got := to.edges[key]; got.GetTime() != e.Time || cli.FormatProperties(got.GetProperties()) != cli.FormatProperties(e.Properties) {
+		got := to.edges[key]
+		if got.GetTime() != e.Time || cli.FormatProperties(got.GetProperties()) != cli.FormatProperties(e.Properties) {
 			t.Errorf("%v: got %v, want %v", key, got, e)
 		}
 	}

@@ -12,13 +12,16 @@ import (
 func TestExportVertex(t *testing.T) {
 	t.Parallel()
 	s, _ := startWithMixedIDs(t)
-	for _, edge := range []string{"a like note:1 --prop k=v", "a like comment:c", "a follow user:a", "b follow user:a --prop k=w",
-		"b friend user:a", "a friend user:c", "hidden follow user:a", "b like note:1", "b friend user:c"} {
+	for _, edge := range []string{
+		"a like note:1 --prop k=v", "a like comment:c", "a follow user:a", "b follow user:a --prop k=w",
+		"b friend user:a", "a friend user:c", "hidden follow user:a", "b like note:1", "b friend user:c",
+	} {
 		s.run("edge add user:" + edge + " --time 1378036800s")
 	}
 	s.run("vertex hide user:hidden --wait")
 	for flags, want := range map[string][]string{
-		"user:a": {"user:a,follow,user:a,T,", "user:a,friend,user:b,T,", "user:a,friend,user:c,T,", "user:a,like,comment:c,T,",
+		"user:a": {"user:a,follow,user:a,T,", "user:a,friend,user:b,T,", "user:a,friend,user:c,T,",
+			"user:a,like,comment:c,T,",
 			`user:a,like,note:1,T,"{""k"":""v""}"`, `user:b,follow,user:a,T,"{""k"":""w""}"`},
 		"user:c --type friend": {"user:c,friend,user:a,T,", "user:c,friend,user:b,T,"},
 		"note:001":             {`user:a,like,note:1,T,"{""k"":""v""}"`, "user:b,like,note:1,T,"},

@@ -43,7 +43,9 @@ func (f *fakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*liana
 	return &lianav1.IncrByResponse{Value: sum, Changed: true, Token: f.token()}, nil
 }
 
-func (f *fakeServer) IncrByBatch(ctx context.Context, r *lianav1.IncrByBatchRequest) (*lianav1.IncrByBatchResponse, error) {
+func (f *fakeServer) IncrByBatch(
+	ctx context.Context, r *lianav1.IncrByBatchRequest,
+) (*lianav1.IncrByBatchResponse, error) {
 	resp := new(lianav1.IncrByBatchResponse)
 	for _, i := range r.GetIncrements() {
 		one, err := f.IncrBy(ctx, &lianav1.IncrByRequest{Increment: i})
@@ -55,13 +57,16 @@ func (f *fakeServer) IncrByBatch(ctx context.Context, r *lianav1.IncrByBatchRequ
 	return resp, nil
 }
 
-func (f *fakeServer) BatchGet(_ context.Context, r *lianav1.BatchGetCountersRequest) (*lianav1.BatchGetCountersResponse, error) {
+func (f *fakeServer) BatchGet(
+	_ context.Context, r *lianav1.BatchGetCountersRequest,
+) (*lianav1.BatchGetCountersResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	resp := new(lianav1.BatchGetCountersResponse)
 	for _, ref := range r.GetCounters() {
 		c := f.counter(ref)
-		resp.Counters = append(resp.Counters, &lianav1.Counter{Counter: ref, Value: c.Value, Exists: c.Exists, ExpireAt: c.ExpireAt})
+		resp.Counters = append(resp.Counters,
+			&lianav1.Counter{Counter: ref, Value: c.Value, Exists: c.Exists, ExpireAt: c.ExpireAt})
 	}
 	return resp, nil
 }
@@ -73,7 +78,8 @@ func (f *fakeServer) Get(_ context.Context, r *lianav1.GetCounterRequest) (*lian
 		f.failingCounterReads--
 		return nil, status.Error(codes.Unavailable, "the shard has no leader")
 	}
-	if n, err := strconv.ParseUint(strings.TrimPrefix(r.GetConsistency().GetToken(), "t"), 10, 64); err == nil && n < f.restored {
+	n, err := strconv.ParseUint(strings.TrimPrefix(r.GetConsistency().GetToken(), "t"), 10, 64)
+	if err == nil && n < f.restored {
 		return nil, invalidArgument("OLD_TIMELINE", "", "", "token is from before a restore")
 	}
 	resp := &lianav1.GetCounterResponse{Token: f.token()}
@@ -101,7 +107,9 @@ func (f *fakeServer) Set(_ context.Context, r *lianav1.SetCounterRequest) (*lian
 	return &lianav1.SetCounterResponse{Token: f.token()}, nil
 }
 
-func (f *fakeServer) Delete(_ context.Context, r *lianav1.DeleteCounterRequest) (*lianav1.DeleteCounterResponse, error) {
+func (f *fakeServer) Delete(
+	_ context.Context, r *lianav1.DeleteCounterRequest,
+) (*lianav1.DeleteCounterResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	exists := f.counter(r.GetCounter()).Exists
@@ -115,10 +123,12 @@ func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lia
 }
 
 func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {
-	return &lianav1.GetStatusResponse{Version: "test", ClusterId: f.cluster, NodeId: "n1", Health: f.health(), Shards: []*lianav1.ShardStatus{
-		{Id: 1, LastSlot: 2047, Leader: true, Applied: 12, Position: 7},
-		{Id: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "corrupt page", Health: "unhealthy"},
-	}}, nil
+	return &lianav1.GetStatusResponse{
+		Version: "test", ClusterId: f.cluster, NodeId: "n1", Health: f.health(), Shards: []*lianav1.ShardStatus{
+			{Id: 1, LastSlot: 2047, Leader: true, Applied: 12, Position: 7},
+			{Id: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "corrupt page", Health: "unhealthy"},
+		},
+	}, nil
 }
 
 func (f *fakeServer) Check(r *lianav1.CheckRequest, stream grpc.ServerStreamingServer[lianav1.CheckResponse]) error {
@@ -133,7 +143,9 @@ func (f *fakeServer) Check(r *lianav1.CheckRequest, stream grpc.ServerStreamingS
 	return nil
 }
 
-func (f *fakeServer) ExportEdges(r *lianav1.ExportEdgesRequest, stream grpc.ServerStreamingServer[lianav1.ExportEdgesResponse]) error {
+func (f *fakeServer) ExportEdges(
+	r *lianav1.ExportEdgesRequest, stream grpc.ServerStreamingServer[lianav1.ExportEdgesResponse],
+) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for key, e := range f.edges {
@@ -153,14 +165,17 @@ func (f *fakeServer) ExportEdges(r *lianav1.ExportEdgesRequest, stream grpc.Serv
 	return nil
 }
 
-func (f *fakeServer) ExportCounters(_ *lianav1.ExportCountersRequest, stream grpc.ServerStreamingServer[lianav1.ExportCountersResponse]) error {
+func (f *fakeServer) ExportCounters(
+	_ *lianav1.ExportCountersRequest, stream grpc.ServerStreamingServer[lianav1.ExportCountersResponse],
+) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	part := &lianav1.ExportCountersResponse{Done: 1}
 	for _, c := range f.counters {
 		ref := c.GetCounter()
 		part.Counters = append(part.Counters, &lianav1.ExportedCounter{
-			Vertex: ref.GetVertex(), Metric: ref.GetMetric(), Key: ref.GetKey(), Value: c.GetValue(), ExpireAt: c.GetExpireAt(),
+			Vertex: ref.GetVertex(), Metric: ref.GetMetric(), Key: ref.GetKey(), Value: c.GetValue(),
+			ExpireAt: c.GetExpireAt(),
 		})
 	}
 	return stream.Send(part)

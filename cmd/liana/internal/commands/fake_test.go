@@ -148,7 +148,8 @@ func checkEdgeType(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error 
 		return invalidArgument("UNKNOWN_TYPE", "edge.type", "", fmt.Sprintf("unknown edge type %q", kind))
 	}
 	if src.GetType() != ends[0] || dst.GetType() != ends[1] {
-		return invalidArgument("WRONG_ENDS", "edge.src.type", "", fmt.Sprintf("%s goes from %s to %s", kind, ends[0], ends[1]))
+		return invalidArgument("WRONG_ENDS", "edge.src.type", "", fmt.Sprintf("%s goes from %s to %s",
+			kind, ends[0], ends[1]))
 	}
 	return nil
 }
@@ -230,7 +231,8 @@ func (f *fakeServer) HasEdge(_ context.Context, r *lianav1.HasEdgeRequest) (*lia
 
 func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*lianav1.HasEdgesResponse, error) {
 	if r.GetSrcType() != "" {
-		if err := checkEdgeType(&lianav1.Vertex{Type: r.GetSrcType()}, r.GetType(), &lianav1.Vertex{Type: r.GetDstType()}); err != nil {
+		err := checkEdgeType(&lianav1.Vertex{Type: r.GetSrcType()}, r.GetType(), &lianav1.Vertex{Type: r.GetDstType()})
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -262,7 +264,8 @@ func (f *fakeServer) list(v *lianav1.Vertex, kind string, d lianav1.Direction, w
 		if a.Time != b.Time {
 			return int(a.Time - b.Time)
 		}
-		return int(lianav1.IntID(a.Src.Id)+lianav1.IntID(a.Dst.Id)) - int(lianav1.IntID(b.Src.Id)+lianav1.IntID(b.Dst.Id))
+		return int(lianav1.IntID(a.Src.Id)+lianav1.IntID(a.Dst.Id)) - int(lianav1.IntID(b.Src.Id)+
+			lianav1.IntID(b.Dst.Id))
 	})
 	return out
 }
@@ -285,7 +288,8 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	all := f.list(r.GetVertex(), r.GetType(), r.GetDirection(), r.GetWindow())
 	if r.GetOrder() == lianav1.Order_ID_ASCENDING || r.GetOrder() == lianav1.Order_ID_DESCENDING {
 		slices.SortFunc(all, func(a, b *lianav1.Edge) int {
-			return int(lianav1.IntID(a.Src.Id)+lianav1.IntID(a.Dst.Id)) - int(lianav1.IntID(b.Src.Id)+lianav1.IntID(b.Dst.Id))
+			return int(lianav1.IntID(a.Src.Id)+lianav1.IntID(a.Dst.Id)) - int(lianav1.IntID(b.Src.Id)+
+				lianav1.IntID(b.Dst.Id))
 		})
 	}
 	if r.GetOrder() == lianav1.Order_NEWEST_FIRST || r.GetOrder() == lianav1.Order_ID_DESCENDING {
@@ -293,7 +297,8 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	}
 	from := int(r.GetSkip())
 	if r.GetPageToken() != "" && r.GetSkip() > 0 {
-		return nil, invalidArgument("INVALID_FIELD", "skip", "not with page_token", "skip and page_token cannot be used together")
+		return nil, invalidArgument("INVALID_FIELD", "skip", "not with page_token",
+			"skip and page_token cannot be used together")
 	}
 	if r.GetPageToken() != "" {
 		var err error
@@ -321,7 +326,8 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 			if f.omitRowIndex {
 				field = ""
 			}
-			return nil, nil, invalidArgument("INVALID_FIELD", field, "5m", field+": the time is more than 5 minutes ahead")
+			return nil, nil, invalidArgument("INVALID_FIELD", field, "5m",
+				field+": the time is more than 5 minutes ahead")
 		}
 	}
 	outcomes := make([]lianav1.Outcome, len(batch))
@@ -356,7 +362,9 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 	return outcomes, failures, nil
 }
 
-func (f *fakeServer) MutateEdges(_ context.Context, r *lianav1.MutateEdgesRequest) (*lianav1.MutateEdgesResponse, error) {
+func (f *fakeServer) MutateEdges(
+	_ context.Context, r *lianav1.MutateEdgesRequest,
+) (*lianav1.MutateEdgesResponse, error) {
 	outcomes, failures, err := f.mutate(r.GetMutations())
 	if err != nil {
 		return nil, err
@@ -364,7 +372,9 @@ func (f *fakeServer) MutateEdges(_ context.Context, r *lianav1.MutateEdgesReques
 	return &lianav1.MutateEdgesResponse{Outcomes: outcomes, Errors: failures}, nil
 }
 
-func (f *fakeServer) StreamMutations(stream grpc.BidiStreamingServer[lianav1.StreamMutationsRequest, lianav1.StreamMutationsResponse]) error {
+func (f *fakeServer) StreamMutations(
+	stream grpc.BidiStreamingServer[lianav1.StreamMutationsRequest, lianav1.StreamMutationsResponse],
+) error {
 	for {
 		r, err := stream.Recv()
 		if err == io.EOF {
@@ -388,7 +398,9 @@ func (f *fakeServer) StreamMutations(stream grpc.BidiStreamingServer[lianav1.Str
 		} else if err != nil {
 			return err
 		}
-		if err := stream.Send(&lianav1.StreamMutationsResponse{Sequence: r.GetSequence(), Outcomes: outcomes, Errors: failures}); err != nil {
+		if err := stream.Send(&lianav1.StreamMutationsResponse{
+			Sequence: r.GetSequence(), Outcomes: outcomes, Errors: failures,
+		}); err != nil {
 			return err
 		}
 	}

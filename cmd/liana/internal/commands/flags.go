@@ -47,7 +47,8 @@ func (f *writeFlags) register(cmd *cobra.Command) {
 type waitFlag struct{ text string }
 
 func (f *waitFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.text, "wait", "both", "which copies of the edge must be durable before a write returns: both (source and destination) or forward (source only)")
+	cmd.Flags().StringVar(&f.text, "wait", "both", "which copies of the edge must be durable before a write "+
+		"returns: both (source and destination) or forward (source only)")
 }
 
 func (f *waitFlag) wait() (lianav1.Wait, error) {
@@ -66,7 +67,8 @@ func addDirectionFlag(cmd *cobra.Command, in *bool) {
 }
 
 func addNeighborTypeFlag(cmd *cobra.Command, neighborType *string) {
-	cmd.Flags().StringVar(neighborType, "neighbor-type", "", "include only edges that connect to a vertex of this type, such as comment (default: all types)")
+	cmd.Flags().StringVar(neighborType, "neighbor-type", "",
+		"include only edges that connect to a vertex of this type, such as comment (default: all types)")
 }
 
 func addWindowFlags(cmd *cobra.Command, f *cli.WindowFlags) {
@@ -81,12 +83,14 @@ func addAllow1970Flag(allow *bool, cmd *cobra.Command) {
 
 func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {
 	cmd.Flags().IntVar(&f.BatchSize, "batch", 1000, "edges per request, 1 to 10000")
-	cmd.Flags().IntVar(&f.InFlight, "in-flight", 16, "maximum number of unacknowledged requests, 1 to 256; the server commits waiting requests together")
+	cmd.Flags().IntVar(&f.InFlight, "in-flight", 16,
+		"maximum number of unacknowledged requests, 1 to 256; the server commits waiting requests together")
 }
 
 func addTLSFlags(f *cli.TLSOptions, flags *pflag.FlagSet) {
 	flags.BoolVar(&f.Enabled, "tls", false, "use TLS, and verify the server with the system's CA certificates")
-	flags.StringVar(&f.CAFile, "ca", "", "use TLS, and verify the server with the CA in this PEM file (default: $LIANA_CA)")
+	flags.StringVar(&f.CAFile, "ca", "",
+		"use TLS, and verify the server with the CA in this PEM file (default: $LIANA_CA)")
 	flags.StringVar(&f.CertFile, "cert", "", "PEM file with a client certificate for mutual TLS (default: $LIANA_CERT)")
 	flags.StringVar(&f.KeyFile, "cert-key", "", "PEM file with the private key for --cert (default: $LIANA_CERT_KEY)")
 	flags.BoolVar(&f.Insecure, "insecure", false, "allow sending the API key to a remote host without TLS")

@@ -15,7 +15,8 @@ func TestStatusExitCodes(t *testing.T) {
 		f.record("health", &lianav1.Health{State: state, Problems: []*lianav1.HealthProblem{
 			{Condition: "replica_failed", Node: "bbbb-2", Message: "shard 2: corrupt page"},
 		}})
-		want := regexp.MustCompile(`(?s)health +` + cmp.Or(state, "unknown") + `\n.*replica_failed +bbbb +shard 2: corrupt page`)
+		want := regexp.MustCompile(`(?s)health +` + cmp.Or(state,
+			"unknown") + `\n.*replica_failed +bbbb +shard 2: corrupt page`)
 		for _, command := range []string{"status", "cluster status"} {
 			args := append(strings.Fields(command), "--addr", addr)
 			if r := liana(args...); r.code != code || !want.MatchString(r.stdout) {

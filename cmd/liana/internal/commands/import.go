@@ -15,21 +15,28 @@ import (
 
 // configureImport turns cmd into an import command and adds the common import flags. The command
 // passes its argument to open and imports the source that open returns.
-func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(context.Context, string) (migrate.Source, error)) {
+func configureImport(
+	env *cli.Env, cmd *cobra.Command, source string, open func(context.Context, string) (migrate.Source, error),
+) {
 	var f migrate.ImportOptions
 	var wait waitFlag
 	wait.register(cmd)
 	addBatchFlags(&f.BatchOptions, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.Policy, "policy", "stop", "what to do with an invalid row: stop (end the import) or skip (report the row and continue)")
-	flags.StringVar(&f.Duplicates, "duplicates", "", "which version of a repeated edge wins: first (keep the stored time and properties), "+
-		"last (overwrite them) or, for a file, newest (default: first, but stop if that is doubtful)")
+	flags.StringVar(&f.Policy, "policy", "stop",
+		"what to do with an invalid row: stop (end the import) or skip (report the row and continue)")
+	flags.StringVar(&f.Duplicates, "duplicates", "",
+		"which version of a repeated edge wins: first (keep the stored time and properties), "+
+			"last (overwrite them) or, for a file, newest (default: first, but stop if that is doubtful)")
 	flags.StringVar(&f.RejectsFile, "rejects", "", "write rejected rows to this CSV file (default: standard error)")
-	flags.StringVar(&f.ProgressFile, "progress-file", "", "checkpoint file for resuming (default: "+source+".liana-progress)")
+	flags.StringVar(&f.ProgressFile, "progress-file", "",
+		"checkpoint file for resuming (default: "+source+".liana-progress)")
 	flags.IntVar(&f.Rate, "rate", 0, "maximum rows per second (default: unlimited)")
 	flags.StringVar(&f.Mode, "mode", "auto",
-		"online (ordinary writes), bulk (much faster; needs an empty edge type), or auto (bulk for files of 8 MiB or more, if possible)")
-	flags.StringVar(&f.TempDir, "temp-dir", "", "directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
+		"online (ordinary writes), bulk (much faster; needs an empty edge type), "+
+			"or auto (bulk for files of 8 MiB or more, if possible)")
+	flags.StringVar(&f.TempDir, "temp-dir", "",
+		"directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
 	dryRun := flags.Bool("dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	resume := flags.Bool("resume", true, "resume an interrupted import of the same source")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
@@ -84,7 +91,8 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 		}
 		fmt.Fprintln(w, "dry run: nothing was imported")
 	})
-	if err == nil && slices.ContainsFunc(preview.Rows, func(row migrate.PreviewRow) bool { return row.Rejected != "" }) {
+	if err == nil && slices.ContainsFunc(preview.Rows,
+		func(row migrate.PreviewRow) bool { return row.Rejected != "" }) {
 		return &cli.ExitError{Code: exitPartial}
 	}
 	return err

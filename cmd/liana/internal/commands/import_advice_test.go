@@ -21,8 +21,14 @@ func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 		want          []string
 		unwanted      string
 	}{
-		{"counters --header", views, exitUsage, []string{byVertex + " --vertex-type TYPE --metric METRIC", "key=NAME", `line 2: "503"`}, ""},
-		{"counters", "note_id,count\n503,1\n", exitUsage, []string{byVertex + " --vertex-type TYPE", `line 2: "503"`}, ""},
+		{
+			"counters --header", views, exitUsage,
+			[]string{byVertex + " --vertex-type TYPE --metric METRIC", "key=NAME", `line 2: "503"`}, "",
+		},
+		{
+			"counters", "note_id,count\n503,1\n", exitUsage,
+			[]string{byVertex + " --vertex-type TYPE", `line 2: "503"`}, "",
+		},
 		{ofNotes, views, exitUsage, []string{byVertex, `line 2: "503"`}, "key="},
 		{ofNotes + " --header", views, exitUsage, []string{byVertex}, "key="},
 		{ofNotes + " --columns key=note_id,value=views", views, exitUsage, []string{byVertex}, "key="},

@@ -80,7 +80,8 @@ func (m *bulkModel) compare(ctx context.Context, conn *grpc.ClientConn, vertex s
 	v, dir, want := &lianav1.Vertex{Type: typ, Id: id}, lianav1.Direction_IN, m.list(vertex)
 	if typ == "user" {
 		dir = lianav1.Direction_OUT
-		res, err := lianav1.NewCountersClient(conn).Get(ctx, &lianav1.GetCounterRequest{Counter: &lianav1.CounterRef{Vertex: v, Metric: "total"}})
+		res, err := lianav1.NewCountersClient(conn).Get(ctx,
+			&lianav1.GetCounterRequest{Counter: &lianav1.CounterRef{Vertex: v, Metric: "total"}})
 		if err != nil || res.Counters[0].Value != m.likesReceived(vertex) {
 			return fmt.Errorf("got counter %v and error %v, want %d", res.GetCounters(), err, m.likesReceived(vertex))
 		}
@@ -90,7 +91,9 @@ func (m *bulkModel) compare(ctx context.Context, conn *grpc.ClientConn, vertex s
 	if err != nil || count.Count != uint64(len(want)) {
 		return fmt.Errorf("got count %d and error %v, want %d", count.GetCount(), err, len(want))
 	}
-	page, err := client.ListEdges(ctx, &lianav1.ListEdgesRequest{Vertex: v, Type: "like", Direction: dir, PageSize: pageSize})
+	page, err := client.ListEdges(ctx, &lianav1.ListEdgesRequest{
+		Vertex: v, Type: "like", Direction: dir, PageSize: pageSize,
+	})
 	var got []string
 	for _, e := range page.GetEdges() {
 		neighbor := e.Src
@@ -114,7 +117,8 @@ func (m *bulkModel) await(t *testing.T, nodes []*lianadProcess) {
 		for n := range 8 {
 			for _, prefix := range []string{"user:", "note:", "clip:c"} {
 				vertex := fmt.Sprint(prefix, n)
-				if err := retryFor(time.Minute, func() error { return m.compare(t.Context(), conn, vertex) }); err != nil {
+				err := retryFor(time.Minute, func() error { return m.compare(t.Context(), conn, vertex) })
+				if err != nil {
 					t.Fatalf("node %d, %s: %v", i, vertex, err)
 				}
 			}
@@ -128,11 +132,12 @@ func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*lianadProcess) {
 	eventually(t, "every node has read from Redis", func() bool {
 		m.await(t, nodes)
 		res, _ := lianav1.NewCacheClient(nodes[0].dial()).GetCacheStats(t.Context(), new(lianav1.GetCacheStatsRequest))
-		return len(res.GetNodes()) == len(nodes) && !slices.ContainsFunc(res.GetNodes(), func(n *lianav1.NodeCacheStats) bool {
-			return !slices.ContainsFunc(n.GetStats(), func(s *lianav1.CacheStat) bool {
-				return s.GetTier() == "redis" && s.GetName() == "hits_total" && s.GetValue() > 0
+		return len(res.GetNodes()) == len(nodes) &&
+			!slices.ContainsFunc(res.GetNodes(), func(n *lianav1.NodeCacheStats) bool {
+				return !slices.ContainsFunc(n.GetStats(), func(s *lianav1.CacheStat) bool {
+					return s.GetTier() == "redis" && s.GetName() == "hits_total" && s.GetValue() > 0
+				})
 			})
-		})
 	})
 }
 
@@ -143,7 +148,9 @@ type hookedLoadClient struct {
 	hook  func()
 }
 
-func (c *hookedLoadClient) StageUpload(ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption) (*lianav1.StageUploadResponse, error) {
+func (c *hookedLoadClient) StageUpload(
+	ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption,
+) (*lianav1.StageUploadResponse, error) {
 	if c.parts++; c.parts == 3 {
 		c.hook()
 	}
@@ -176,7 +183,10 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 	t.Parallel()
 	redis := startCacheRedis(t).addr
 	first := startLianad(t, "--replication", "3", "--redis", redis, "--schema", clipSchemaFile(t))
-	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer, "--redis", redis), startLianad(t, "--join", first.peer, "--redis", redis)}
+	nodes := []*lianadProcess{
+		first, startLianad(t, "--join", first.peer, "--redis", redis),
+		startLianad(t, "--join", first.peer, "--redis", redis),
+	}
 	awaitThreeVoters(t, first)
 
 	m, rng := &bulkModel{likes: map[modelEdge]int64{}, authors: map[string]string{}}, rand.New(rand.NewPCG(1, 2))

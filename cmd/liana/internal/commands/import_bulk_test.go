@@ -33,18 +33,22 @@ func TestBulkImportMatchesOnlineImport(t *testing.T) {
 	rows := func(types ...string) string {
 		text := fmt.Sprintf("1,%[1]s,2,%d,\nbad\n", types[0], time.Now().Add(time.Hour).Unix())
 		for i := range 200 {
-			text += fmt.Sprintf("%d,%s,0%d,%d,%s\n", rng.IntN(12), types[i%len(types)], rng.IntN(12), 1e9+rng.IntN(50), "abc"[:i%3])
+			text += fmt.Sprintf("%d,%s,0%d,%d,%s\n",
+				rng.IntN(12), types[i%len(types)], rng.IntN(12), 1e9+rng.IntN(50), "abc"[:i%3])
 		}
 		return writeTempFile(t, text) + " --to " + strings.Join(types, ",")
 	}
 	imports := []string{
-		rows("note", "clip") + " --type like", rows("note", "clip") + " --type wrote --duplicates last", rows("user") + " --type friend",
+		rows("note", "clip") + " --type like", rows("note", "clip") + " --type wrote --duplicates last",
+		rows("user") + " --type friend",
 	}
 	run := func(mode string) (results []string) {
 		n := startBulkNode(t)
 		for _, args := range imports {
-			args = "import edges " + args + " --from user --columns src,dst_type,dst,time_s,prop:p --policy skip --mode " + mode
-			results = append(results, fmt.Sprintln(importJSON(t, exitPartial, append(strings.Fields(args), "--addr", n.Info().GRPCAddr)...)))
+			args = "import edges " + args +
+				" --from user --columns src,dst_type,dst,time_s,prop:p --policy skip --mode " + mode
+			results = append(results,
+				fmt.Sprintln(importJSON(t, exitPartial, append(strings.Fields(args), "--addr", n.Info().GRPCAddr)...)))
 		}
 		n.want("check", "")
 		return append(results, slices.Sorted(strings.Lines(n.want("export edges", "")))...)
@@ -64,7 +68,8 @@ func TestImportChoosesMode(t *testing.T) {
 	}
 	watchError := n.startWatch(new(lianav1.WatchRequest))
 	auto("like").expect(t, 0, "loading in bulk")
-	if err := watchError(); err == nil || err.Reason != "CHANGES_TRIMMED" || !strings.Contains(err.Error(), "bulk load") {
+	err := watchError()
+	if err == nil || err.Reason != "CHANGES_TRIMMED" || !strings.Contains(err.Error(), "bulk load") {
 		t.Errorf("the watch ended with %v, want CHANGES_TRIMMED and a mention of the bulk load", err)
 	}
 	auto("like").expect(t, 0, "ordinary writes", "is not empty")
@@ -73,7 +78,8 @@ func TestImportChoosesMode(t *testing.T) {
 	liana(importArgs(addr, large, "--type", "wrote", "--mode", "bulk")...).expect(t, 1, "is hidden")
 
 	friends := func(text string) result {
-		return lianaWith(Config{Stdin: strings.NewReader(text)}, importArgs(addr, "-", "--type", "friend", "--to", "user", "--mode", "bulk")...)
+		return lianaWith(Config{Stdin: strings.NewReader(text)},
+			importArgs(addr, "-", "--type", "friend", "--to", "user", "--mode", "bulk")...)
 	}
 	truncated := gzipText(t, "1,2\n1,3\n")
 	friends(truncated[:len(truncated)-4]).expect(t, 1, "aborted and imported nothing")
@@ -89,7 +95,9 @@ type failingLoadClient struct {
 	parts int
 }
 
-func (c *failingLoadClient) StageUpload(ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption) (*lianav1.StageUploadResponse, error) {
+func (c *failingLoadClient) StageUpload(
+	ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption,
+) (*lianav1.StageUploadResponse, error) {
 	if c.parts--; c.parts < 0 {
 		return nil, errors.New("injected failure")
 	}
@@ -105,13 +113,15 @@ func loadParts(t *testing.T, addr string, n, parts int) error {
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr}}
 	defer env.Conn.Close()
 	mapping := migrate.Mapping{Type: "like", From: "user", To: "note"}
-	source, err := migrate.OpenEdgeFile("-", strings.NewReader(text.String()), migrate.EdgeFileOptions{Mapping: mapping}, t.Logf)
+	source, err := migrate.OpenEdgeFile("-", strings.NewReader(text.String()),
+		migrate.EdgeFileOptions{Mapping: mapping}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	target := migrationTarget(env)
 	target.Uploads = &failingLoadClient{target.Uploads, parts}
-	_, err = migrate.Import(t.Context(), source, target, migrate.ImportOptions{Mode: "bulk", BatchOptions: load.BatchOptions{BatchSize: 100}}, env.Console)
+	_, err = migrate.Import(t.Context(), source, target,
+		migrate.ImportOptions{Mode: "bulk", BatchOptions: load.BatchOptions{BatchSize: 100}}, env.Console)
 	return err
 }
 
@@ -126,9 +136,13 @@ func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
 	}
 	status := func() string { return liana("status", "--addr", n.Info().GRPCAddr).stdout }
 	interrupt()
-	eventually(t, "the status shows the load", func() bool { return strings.Contains(status(), `blocked writes to edge type "like"`) })
+	eventually(t, "the status shows the load", func() bool {
+		return strings.Contains(status(), `blocked writes to edge type "like"`)
+	})
 	n.want("import abort", "aborted")
-	eventually(t, "the status no longer shows the load", func() bool { return !strings.Contains(status(), "bulk_load") })
+	eventually(t, "the status no longer shows the load", func() bool {
+		return !strings.Contains(status(), "bulk_load")
+	})
 	n.want("check", "")
 	interrupt()
 	if err := loadParts(t, n.Info().GRPCAddr, 20, 2); err != nil {

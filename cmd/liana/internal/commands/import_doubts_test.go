@@ -28,7 +28,8 @@ func startWithSchema(t *testing.T, schema string) string {
 func storedEdges(t *testing.T, addr, edgeType string) string {
 	t.Helper()
 	var edges []string
-	for line := range strings.Lines(mustRun(t, "export", "edges", "--type", edgeType, "--format", "jsonl", "--addr", addr)) {
+	for line := range strings.Lines(mustRun(t, "export", "edges", "--type", edgeType, "--format", "jsonl",
+		"--addr", addr)) {
 		var e struct {
 			Src, Dst struct{ ID string }
 			Time     int64 `json:",string"`
@@ -57,32 +58,51 @@ var doubtCases = []struct {
 	want       string
 }{
 	{"hyphens", "note-id,user\np1,ann\np2,bob\n", true,
-		[][2]string{{"--columns src,dst", `the header calls it "note-id"`}, {"", "dst=note-id,src=user"}}, "ann>p1 bob>p2"},
+		[][2]string{{"--columns src,dst", `the header calls it "note-id"`}, {"", "dst=note-id,src=user"}},
+		"ann>p1 bob>p2"},
 	{"unknown hyphens", "post-id,user\n1,5\n", false,
 		[][2]string{{"", "cannot tell which"}, {"--columns src=user,dst=post-id", ""}}, "5>1"},
 	{"unknown header", "what,who\n1,5\n", false,
 		[][2]string{{"--policy skip", "use --header or --header=false"}, {"--header --columns dst,src", ""}}, "5>1"},
-	{"no header", "ann,p1\nbob,p2\n", true, [][2]string{{"", "line 1: user:ann TYPE note:p1"}, {"--header=false", ""}}, "ann>p1 bob>p2"},
-	{"other order", "dst,src\n900112,5\n", false, [][2]string{{"--columns src,dst", "the header calls it"}, {}}, "5>900112"},
-	{"spaces", "11, 21\n12, 22\n", true, [][2]string{{"", "the IDs start with a space"}, {"--delimiter ,", ""}}, "11> 21 12> 22"},
+	{
+		"no header", "ann,p1\nbob,p2\n", true,
+		[][2]string{{"", "line 1: user:ann TYPE note:p1"}, {"--header=false", ""}}, "ann>p1 bob>p2",
+	},
+	{
+		"other order", "dst,src\n900112,5\n", false,
+		[][2]string{{"--columns src,dst", "the header calls it"}, {}}, "5>900112",
+	},
+	{
+		"spaces", "11, 21\n12, 22\n", true, [][2]string{{"", "the IDs start with a space"}, {"--delimiter ,", ""}},
+		"11> 21 12> 22",
+	},
 	{"unknown time", "user_id,note_id,liked_at\n1,501,2024-03-01T10:00:00+09:00\n", false, [][2]string{
-		{"", "use --columns src=user_id,dst=note_id,time=liked_at"}, {"--columns src=user_id,dst=note_id,time=liked_at", ""},
+		{"", "use --columns src=user_id,dst=note_id,time=liked_at"},
+		{"--columns src=user_id,dst=note_id,time=liked_at", ""},
 	}, "1>501@2024-03-01T01:00:00"},
 	{"votes", votesFile, false, [][2]string{
 		{"", `ignore "direction"; use --where`}, {"--where direction=true", "lines 4 and 5 are the same edge"},
-		{"--where direction=TRUE --duplicates newest", "matches none of the 4 rows"}, {"--where way=true", "its columns are"},
+		{"--where direction=TRUE --duplicates newest", "matches none of the 4 rows"},
+		{"--where way=true", "its columns are"},
 		{"--where direction=true --duplicates newest", "skipping 1 row that other rows supersede"},
 	}, "1>502@2024-01-02T00:00:00"},
-	{"all upvotes", votesFile, false, [][2]string{{"--where direction!=false --where user_id!=1 --duplicates first", ""}}, "3>502@2024-01-01T00:00:00"},
+	{
+		"all upvotes", votesFile, false,
+		[][2]string{{"--where direction!=false --where user_id!=1 --duplicates first", ""}},
+		"3>502@2024-01-01T00:00:00",
+	},
 	{"vote without a time", "1,2,up,2024-01-01\n1,2,down,\n", false, [][2]string{
 		{"--columns src,dst,-,time --where 3=up --duplicates newest", "line 2 could cancel"},
 		{"--columns src,dst,-,time --where 3=up --duplicates first", ""},
 	}, "1>2@2024-01-01T00:00:00"},
-	{"JSON", `{"src":1,"dst":2,"up":true,"time":"2024-01-01"}` + "\n" + `{"src":1,"dst":3,"up":false,"time":"2024-01-01"}`, false,
+	{"JSON", `{"src":1,"dst":2,"up":true,"time":"2024-01-01"}` + "\n" +
+		`{"src":1,"dst":3,"up":false,"time":"2024-01-01"}`, false,
 		[][2]string{{"", `ignore "up"`}, {"--where up=true", ""}}, "1>2@2024-01-01T00:00:00"},
-	{"float seconds", "source,target,rating,timestamp\n51,52,3,1500000001.25\n52,53,-2,1500000042.71234\n", false, [][2]string{
-		{"", `ignore "rating"`}, {"", "src=source,dst=target,time_s=timestamp"}, {"--columns src=source,dst=target,time_s=timestamp", ""},
-	}, "51>52@2017-07-14T02:40:01.25 52>53@2017-07-14T02:40:42.71234"},
+	{"float seconds", "source,target,rating,timestamp\n51,52,3,1500000001.25\n52,53,-2,1500000042.71234\n",
+		false, [][2]string{
+			{"", `ignore "rating"`}, {"", "src=source,dst=target,time_s=timestamp"},
+			{"--columns src=source,dst=target,time_s=timestamp", ""},
+		}, "51>52@2017-07-14T02:40:01.25 52>53@2017-07-14T02:40:42.71234"},
 	{"milliseconds", "User.id|Note.id|creationDate\n7000000000031|900000000102|1330837567089\n", false, [][2]string{
 		{"", "time_ms=creationDate"}, {"--columns src=User.id,dst=Note.id,time_ms=creationDate", ""},
 	}, "7000000000031>900000000102@2012-03-04T05:06:07.089"},
@@ -92,7 +112,10 @@ var doubtCases = []struct {
 	{"MySQL", "user_id,photo_id,created_at\n61,900104,\"2022-02-03 04:05:06\"\n", false, [][2]string{
 		{"", "cannot tell which"}, {"--columns src,dst,time", "no time zone; assuming UTC"},
 	}, "61>900104@2022-02-03T04:05:06"},
-	{"PostgreSQL", "id,user_id,note_id,created_at\n1,71,900106,2024-06-07 08:09:10.123456+00\n", false, [][2]string{{}}, "71>900106@2024-06-07T08:09:10.123456"},
+	{
+		"PostgreSQL", "id,user_id,note_id,created_at\n1,71,900106,2024-06-07 08:09:10.123456+00\n", false,
+		[][2]string{{}}, "71>900106@2024-06-07T08:09:10.123456",
+	},
 	{"SNAP", "# Directed graph\n# FromNodeId\tToNodeId\n0\t11\n12\t0\n", false, [][2]string{{}}, "0>11 12>0"},
 	{"UUIDs", "user_id,note_id\n3f2b8c1e-0000-4000-8000-00000000a001,64b000000000000000000a01\n", true, [][2]string{{}},
 		"3f2b8c1e-0000-4000-8000-00000000a001>64b000000000000000000a01"},
@@ -112,15 +135,18 @@ func TestImportStopsAtDoubtsUntilFlagsSettleThem(t *testing.T) {
 			}
 			name, edgeType := writeTempFile(t, c.text), fmt.Sprint("e", i)
 			for j, attempt := range c.attempts {
-				r := liana(strings.Fields(fmt.Sprintf("import edges %s --type %s --from user --to note --no-resume --mode %s --addr %s %s",
+				r := liana(strings.Fields(fmt.Sprintf(
+					"import edges %s --type %s --from user --to note --no-resume --mode %s --addr %s %s",
 					name, edgeType, mode, addr, attempt[0]))...)
 				last, want := j == len(c.attempts)-1, ""
 				if last {
 					want = c.want
 				}
 				got := storedEdges(t, addr, edgeType)
-				if got != want || (r.code == 0) != last || !strings.Contains(r.stderr, strings.Replace(attempt[1], "TYPE", edgeType, 1)) {
-					t.Errorf("%s, %s, %q: exit code %d and edges %q, want %q and %q in:\n%s", c.name, mode, attempt[0], r.code, got, want, attempt[1], r.stderr)
+				if got != want || (r.code == 0) != last ||
+					!strings.Contains(r.stderr, strings.Replace(attempt[1], "TYPE", edgeType, 1)) {
+					t.Errorf("%s, %s, %q: exit code %d and edges %q, want %q and %q in:\n%s",
+						c.name, mode, attempt[0], r.code, got, want, attempt[1], r.stderr)
 				}
 			}
 		}
@@ -134,7 +160,8 @@ func TestImportThatCorrectsTimesNeedsDuplicatesFlag(t *testing.T) {
 		return liana(importArgs(addr, name, strings.Fields("--columns src=user_id,dst=note_id"+flags)...)...)
 	}
 	run("").expect(t, 0)
-	run(",time=liked_at").expect(t, exitFailed, "2 of the first 2 edges already exist", "--duplicates last", "line 2: user:1 like note:501  2024-03-01")
+	run(",time=liked_at").expect(t, exitFailed, "2 of the first 2 edges already exist", "--duplicates last",
+		"line 2: user:1 like note:501  2024-03-01")
 	run(",time=liked_at --duplicates last").expect(t, 0)
 	run(",time=liked_at").expect(t, 0)
 	if got, want := storedEdges(t, addr, "like"), "1>501@2024-03-01T00:00:00 2>501@2024-03-02T00:00:00"; got != want {
@@ -144,8 +171,9 @@ func TestImportThatCorrectsTimesNeedsDuplicatesFlag(t *testing.T) {
 
 func TestImportNewestMatchesModel(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t, "vertices: [{name: user}]\nedges: [{name: online, from: user, to: user, symmetric: true}, "+
-		"{name: bulk, from: user, to: user, symmetric: true}]")
+	addr := startWithSchema(t,
+		"vertices: [{name: user}]\nedges: [{name: online, from: user, to: user, symmetric: true}, "+
+			"{name: bulk, from: user, to: user, symmetric: true}]")
 	type vote struct {
 		day int
 		up  bool
@@ -171,7 +199,8 @@ func TestImportNewestMatchesModel(t *testing.T) {
 			}
 			newest[edges[1]] = vote{9, true}
 		}
-		args := strings.Fields(fmt.Sprintf("import edges %s --type %s --mode %[2]s --from user --to user --columns src,dst,time,- "+
+		args := strings.Fields(fmt.Sprintf("import edges %s --type %s --mode %[2]s --from user --to user "+
+			"--columns src,dst,time,- "+
 			"--where 4=true --duplicates newest --batch 7 --addr %s", writeTempFile(t, text+"bad\n"), mode, addr))
 		liana(args...).expect(t, exitFailed, "line 301")
 		var want []string
@@ -186,21 +215,27 @@ func TestImportNewestMatchesModel(t *testing.T) {
 
 func TestImportCountersWithSeveralRows(t *testing.T) {
 	t.Parallel()
-	addr := startWithSchema(t, "vertices: [{name: user}, {name: note, metrics: [{name: views}]}]\nedges: [{name: like, from: user, to: note}]")
+	addr := startWithSchema(t,
+		"vertices: [{name: user}, {name: note, metrics: [{name: views}]}]\nedges: [{name: like, from: user, to: note}]")
 	const text = "note_id,day,views\n503,2024-01-01,10\n9,2024-01-01,1\n0503,2024-01-02,7\n"
 	args := func(name, flags string) []string {
-		return strings.Fields("import counters " + name + " --columns vertex_id=note_id,value=views --vertex-type note --metric views --addr " + addr + flags)
+		return strings.Fields("import counters " + name +
+			" --columns vertex_id=note_id,value=views --vertex-type note --metric views --addr " + addr + flags)
 	}
 	name := writeTempFile(t, text)
-	liana(args(name, "")...).expect(t, exitFailed, "lines 2 and 4 set the same counter", "--duplicates sum", "line 2: note:503 views = 10")
+	liana(args(name, "")...).expect(t, exitFailed, "lines 2 and 4 set the same counter", "--duplicates sum",
+		"line 2: note:503 views = 10")
 	lianaWith(Config{Stdin: strings.NewReader(text)}, args("-", "")...).expect(t, exitFailed, "set the same counter")
-	liana(args(writeTempFile(t, text+"9,x,9223372036854775807\n"), " --duplicates sum")...).expect(t, exitFailed, "does not fit")
+	liana(args(writeTempFile(t, text+"9,x,9223372036854775807\n"), " --duplicates sum")...).expect(t, exitFailed,
+		"does not fit")
 	for _, c := range [][2]string{
-		{" --dry-run --duplicates sum", "0"}, {" --duplicates sum", "17"}, {" --duplicates sum", "17"}, {" --duplicates first", "10"},
+		{" --dry-run --duplicates sum", "0"}, {" --duplicates sum", "17"}, {" --duplicates sum", "17"},
+		{" --duplicates first", "10"},
 		{" --duplicates last", "7"}, {" --where day=2024-01-01", "10"},
 	} {
 		mustRun(t, args(name, c[0])...)
-		got := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:503", "views", "--linearizable", "--addr", addr)
+		got := runJSON(t, new(lianav1.GetCounterResponse), "counter", "get", "note:503", "views", "--linearizable",
+			"--addr", addr)
 		if fmt.Sprint(got.Counters[0].Value) != c[1] {
 			t.Errorf("%s: got %v, want %s", c[0], got, c[1])
 		}
@@ -209,16 +244,21 @@ func TestImportCountersWithSeveralRows(t *testing.T) {
 
 // oddTexts are values that some file format or detection rule could take for something else.
 var oddTexts = []string{
-	"NULL", `\N`, "null", "NaN", "0", "007", "-1", "1e3", "1.0", " ", " a", "a ", "\t", "\r", "\n", "\r\n", "a\r", "\r\r\r\r", ",", ",,,,", ";", "|", "::", ":",
-	`"`, `""`, `"a"`, `'`, `\`, `a\`, `\\`, `\n`, `\.`, "#", "# a", "%", "sep=;", "{", `{"a":1}`, "[", "<", "\x00", "a\x00b\x00", "\x1a", "\x7f", "\ufeff",
-	"\ufeffa", "\ufffd", "\u2028", "\u0085", "é", "e\u0301", "\U0001f600", "\U0010ffff", "user:7", "tag:", "src", "src,type,dst,time,properties",
-	"PAR1", "=1+1", "a.b", strings.Repeat("é", 128), strings.Repeat("\x00", 256), strings.Repeat(`"`, 256), strings.Repeat("\r", 256),
+	"NULL", `\N`, "null", "NaN", "0", "007", "-1", "1e3", "1.0", " ", " a", "a ", "\t", "\r", "\n", "\r\n",
+	"a\r", "\r\r\r\r", ",", ",,,,", ";", "|", "::", ":",
+	`"`, `""`, `"a"`, `'`, `\`, `a\`, `\\`, `\n`, `\.`, "#", "# a", "%", "sep=;", "{", `{"a":1}`, "[", "<",
+	"\x00", "a\x00b\x00", "\x1a", "\x7f", "\ufeff",
+	"\ufeffa", "\ufffd", "\u2028", "\u0085", "é", "e\u0301", "\U0001f600", "\U0010ffff", "user:7", "tag:",
+	"src", "src,type,dst,time,properties",
+	"PAR1", "=1+1", "a.b", strings.Repeat("é", 128), strings.Repeat("\x00", 256), strings.Repeat(`"`, 256),
+	strings.Repeat("\r", 256),
 }
 
 // The expected values are those that were sent to the API, so a fault in the export cannot hide one in the import.
 func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 	t.Parallel()
-	const schema = "vertices: [{name: user, ids: string, metrics: [{name: visits}]}, {name: note}, {name: tag, ids: string}]\n" +
+	const schema = "vertices: [{name: user, ids: string, metrics: [{name: visits}]}, {name: note}, {name: tag, " +
+		"ids: string}]\n" +
 		"edges: [{name: like, from: user, to: [note, tag]}]"
 	ctx, from := t.Context(), startWithSchema(t, schema)
 	connect := func(addr string) *client.Client {
@@ -234,22 +274,36 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 	times := []int64{1, 999_999, graph.StartOf1971, 1_700_000_000_123_456, time.Now().Add(4 * time.Minute).UnixMicro()}
 	values := []int64{0, -1, math.MinInt64, math.MaxInt64, 1<<53 + 1}
 	expiries := []int64{0, graph.StartOf10000 - 1, time.Date(2300, 1, 1, 0, 0, 0, 1000, time.UTC).UnixMicro()}
-	for i, text := range append(slices.Clone(oddTexts), "\xff", "\xff\xfe\x00", strings.Repeat("\xe9", graph.MaxCounterKey)) {
-		counters = append(counters, &lianav1.SetCounterRequest{Counter: &lianav1.CounterRef{BinaryKey: []byte(text)}, Value: values[i%5], ExpireAt: expiries[i%3]})
+	for i, text := range append(slices.Clone(oddTexts), "\xff", "\xff\xfe\x00",
+		strings.Repeat("\xe9", graph.MaxCounterKey)) {
+		counters = append(counters, &lianav1.SetCounterRequest{
+			Counter: &lianav1.CounterRef{BinaryKey: []byte(text)}, Value: values[i%5], ExpireAt: expiries[i%3],
+		})
 		if !utf8.ValidString(text) {
 			continue
 		}
 		user, at := client.V("user", text), time.UnixMicro(times[i%5]).UTC()
 		counters = append(counters, &lianav1.SetCounterRequest{
-			Counter: &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: "user", Id: text}, Metric: "visits"}, Value: values[(i+1)%5], ExpireAt: expiries[(i+1)%3],
+			Counter: &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: "user", Id: text}, Metric: "visits"},
+			Value:   values[(i+1)%5], ExpireAt: expiries[(i+1)%3],
 		})
 		properties := map[string]string{text: text, "empty": ""}
 		if i == 0 {
 			properties = map[string]string{"p": strings.Repeat("\x01", graph.MaxProps-4)}
 		}
 		edges = append(edges,
-			client.Mutation{Op: client.Add, Edge: client.Edge{Src: user, Type: "like", Dst: client.V("tag", text), Time: at, Properties: properties}},
-			client.Mutation{Op: client.Add, Edge: client.Edge{Src: user, Type: "like", Dst: client.V("note", fmt.Sprint(uint64(i%2)*graph.MaxID)), Time: at}})
+			client.Mutation{
+				Op: client.Add,
+				Edge: client.Edge{
+					Src: user, Type: "like", Dst: client.V("tag", text), Time: at, Properties: properties,
+				},
+			},
+			client.Mutation{
+				Op: client.Add,
+				Edge: client.Edge{
+					Src: user, Type: "like", Dst: client.V("note", fmt.Sprint(uint64(i%2)*graph.MaxID)), Time: at,
+				},
+			})
 	}
 	source := connect(from)
 	if _, err := source.Mutate(ctx, edges, client.Allow1970()); err != nil {
@@ -264,7 +318,9 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 		addr := startWithSchema(t, schema)
 		copied := connect(addr)
 		for _, c := range counters[:20] { // The import must replace these values and expiration times.
-			old := &lianav1.SetCounterRequest{Counter: c.Counter, Value: -5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()}
+			old := &lianav1.SetCounterRequest{
+				Counter: c.Counter, Value: -5, ExpireAt: time.Now().Add(time.Hour).UnixMicro(),
+			}
 			if _, err := lianav1.NewCountersClient(copied.Conn()).Set(ctx, old); err != nil {
 				t.Fatal(err)
 			}
@@ -273,18 +329,22 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 			name := filepath.Join(t.TempDir(), kind)
 			mustRun(t, "export", kind, "--format", c[0], "--output", name, "--addr", from)
 			got := importJSON(t, 0, append([]string{"import", kind, name, "--addr", addr}, flags...)...)
-			if want := map[string]int{"edges": len(edges), "counters": len(counters)}[kind]; got.Created != uint64(want) {
+			want := map[string]int{"edges": len(edges), "counters": len(counters)}[kind]
+			if got.Created != uint64(want) {
 				t.Errorf("%s: got %+v, want %d %s", c, got, want, kind)
 			}
 		}
 		for _, want := range edges {
-			if got, err := copied.GetEdge(ctx, want.Edge); err != nil || !got.Time.Equal(want.Edge.Time) || !maps.Equal(got.Properties, want.Edge.Properties) {
+			got, err := copied.GetEdge(ctx, want.Edge)
+			if err != nil || !got.Time.Equal(want.Edge.Time) || !maps.Equal(got.Properties, want.Edge.Properties) {
 				t.Errorf("%s: got %q, %v; want %q", c, got, err, want.Edge)
 			}
 		}
 		for _, want := range counters {
 			resp, err := lianav1.NewCountersClient(copied.Conn()).Get(ctx,
-				&lianav1.GetCounterRequest{Counter: want.Counter, Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
+				&lianav1.GetCounterRequest{
+					Counter: want.Counter, Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+				})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,19 +13,27 @@ import (
 func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (finish func()) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.Columns, "columns", "",
-		"comma-separated ROLE=NAME pairs, or the role of each field in order (default: from the column names); the roles are "+roles)
+		"comma-separated ROLE=NAME pairs, or the role of each field in order (default: from the column names); "+
+			"the roles are "+roles)
 	header := flags.Bool("header", false, "whether the first row holds the column names (default: detect it)")
 	flags.StringVar(&f.Delimiter, "delimiter", "",
-		`text between fields, such as ';', '\t' or '::', or whitespace for any run of spaces and tabs (default: detect it)`)
+		`text between fields, such as ';', '\t' or '::', or whitespace `+
+			`for any run of spaces and tabs (default: detect it)`)
 	flags.StringVar(&f.Quoting, "quoting", "",
-		"csv, backslash (PostgreSQL COPY and MySQL INTO OUTFILE), enclosed (INTO OUTFILE with ENCLOSED BY '\"') or none "+
+		"csv, backslash (PostgreSQL COPY and MySQL INTO OUTFILE), "+
+			"enclosed (INTO OUTFILE with ENCLOSED BY '\"') or none "+
 			"(default: csv, or none for a delimiter such as '::')")
-	flags.StringVar(&f.Comment, "comment", "", "prefix of comment lines, or none (default: # or %, if the file starts with such a line)")
-	flags.StringSliceVar(&f.Nulls, "null", []string{`\N`, "NULL"}, "unquoted values that mean NULL in delimited text; '' for none")
-	flags.StringVar(&f.Encoding, "encoding", "", "text encoding, such as windows-1252 or shift_jis (default: UTF-8, or UTF-16 with a byte order mark)")
-	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone of dates that do not have one, such as Europe/Berlin or +05:30 (default: UTC)")
+	flags.StringVar(&f.Comment, "comment", "",
+		"prefix of comment lines, or none (default: # or %, if the file starts with such a line)")
+	flags.StringSliceVar(&f.Nulls, "null", []string{`\N`, "NULL"},
+		"unquoted values that mean NULL in delimited text; '' for none")
+	flags.StringVar(&f.Encoding, "encoding", "",
+		"text encoding, such as windows-1252 or shift_jis (default: UTF-8, or UTF-16 with a byte order mark)")
+	flags.StringVar(&f.TimeZone, "time-zone", "",
+		"time zone of dates that do not have one, such as Europe/Berlin or +05:30 (default: UTC)")
 	flags.StringArrayVar(&f.Where, "where", nil,
-		"read only the rows with COLUMN=VALUE or COLUMN!=VALUE; may be repeated; without a header, COLUMN is a number starting at 1")
+		"read only the rows with COLUMN=VALUE or COLUMN!=VALUE; may be repeated; without a header, "+
+			"COLUMN is a number starting at 1")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
 	return func() {
 		if flags.Changed("header") {
@@ -89,7 +97,8 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 	addMappingFlags(&opts.Mapping, cmd)
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
 	cmd.Flags().StringVar(&opts.NoTime, "no-time", "",
-		"time for rows that have none (default: reject a NULL time, and use the current time if there is no time column)")
+		"time for rows that have none (default: reject a NULL time, "+
+			"and use the current time if there is no time column)")
 	addAllow1970Flag(&opts.Allow1970, cmd)
 	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
 		finish()
@@ -117,7 +126,8 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 	}
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.CounterColumnRoles)
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
-	cmd.Flags().StringVar(&opts.Metric, "metric", "", "metric of all rows, such as views, if the file has no metric column")
+	cmd.Flags().StringVar(&opts.Metric, "metric", "",
+		"metric of all rows, such as views, if the file has no metric column")
 	edgeFlags := []string{"mode", "temp-dir", "wait"}
 	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
 		for _, flag := range edgeFlags {
@@ -128,7 +138,8 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 		finish()
 		return migrate.OpenCounterFile(name, env.Stdin, *opts, env.Logf)
 	})
-	cmd.Flags().Lookup("duplicates").Usage = "what to do if several rows set the same counter: sum, first or last (default: stop before writing)"
+	cmd.Flags().Lookup("duplicates").
+		Usage = "what to do if several rows set the same counter: sum, first or last (default: stop before writing)"
 	for _, flag := range edgeFlags {
 		cmd.Flags().Lookup(flag).Hidden = true
 	}

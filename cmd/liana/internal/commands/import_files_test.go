@@ -22,7 +22,10 @@ func TestImportInterpretsColumns(t *testing.T) {
 		{"dst,src\n9,5\n", "--header", 0, edge},
 		{"dst,src\n9,5\n", "--header --columns src,dst", exitUsage, `the header calls it "dst"`},
 		{"dst,src\n5,9\n", "--columns src=dst,dst=src", 0, edge},
-		{"id,noteId,User_ID,created_at\n1,9,5,2022-02-03 04:05:06\n", "--time-zone +01:00", 0, edge + "2022-02-03T03:05:06Z"},
+		{
+			"id,noteId,User_ID,created_at\n1,9,5,2022-02-03 04:05:06\n", "--time-zone +01:00", 0,
+			edge + "2022-02-03T03:05:06Z",
+		},
 		{"user_id,photo_id\n5,9\n", "", exitUsage, `which of the columns "user_id", "photo_id" is dst`},
 		{"user_id,photo_id\n5,9\n", "--columns src,dst", 0, "skipping the header"},
 		{"user_id,photo_id\n5,9\n", "--columns src,dst --header=false", exitPartial, "line 1  rejected: src"},
@@ -32,15 +35,20 @@ func TestImportInterpretsColumns(t *testing.T) {
 		{"src,dst\n5,9\nsrc,dst\n", "", exitPartial, "line 3  rejected: the row repeats the header"},
 		{"5,9\n", "--header --columns src,dst", exitFailed, "no rows were read"},
 		{"5,9,\\N\n", "--columns src,dst,time", exitPartial, "use --no-time"},
-		{"5,9,0000-00-00 00:00:00\n", "--columns src,dst,time_s --no-time 2001-02-03", 0, edge + "2001-02-03T00:00:00Z"},
+		{
+			"5,9,0000-00-00 00:00:00\n", "--columns src,dst,time_s --no-time 2001-02-03", 0,
+			edge + "2001-02-03T00:00:00Z",
+		},
 		{"5 9\n", "--no-time 2001-02-03", 0, edge + "2001-02-03T00:00:00Z"},
-		{`{"by":{"id":5},"post":"9","at":1500000001.25,"via":"web"}`, "--columns src=by.id,dst=post,time_s=at,prop:via", 0,
+		{`{"by":{"id":5},"post":"9","at":1500000001.25,"via":"web"}`,
+			"--columns src=by.id,dst=post,time_s=at,prop:via", 0,
 			edge + `2017-07-14T02:40:01.25Z  {"via":"web"}`},
 		{`{"user":{"id":5},"note_id":9}`, "", 0, edge},
 	} {
 		r := liana(importArgs(addr, writeTempFile(t, c.text), strings.Fields(c.flags+" --dry-run")...)...)
 		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
-			t.Errorf("%q %s: exit code %d, want %d and %q\n%s%s", c.text, c.flags, r.code, c.code, c.want, r.stdout, r.stderr)
+			t.Errorf("%q %s: exit code %d, want %d and %q\n%s%s",
+				c.text, c.flags, r.code, c.code, c.want, r.stdout, r.stderr)
 		}
 	}
 	if f.size() != 0 {
@@ -52,7 +60,10 @@ func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
 	f, addr := startFake(t)
 	for _, c := range [][3]string{
 		{"src,dst,timestamp\n1,2,1500000001.25\n", "", "--columns src=src,dst=dst,time_s=timestamp"},
-		{"1,2,1330837567089000\nbad\n1,3,1330837567089\n1,4,1330837567089\n", "--columns src,dst,time", "--columns src,dst,time_ms"},
+		{
+			"1,2,1330837567089000\nbad\n1,3,1330837567089\n1,4,1330837567089\n", "--columns src,dst,time",
+			"--columns src,dst,time_ms",
+		},
 		{"1,2,20240607\n", "--columns src,dst,time_s", "if these times are correct, use --allow-1970"},
 		{"1,2,45000.5\n", "--columns src,dst,time_s", "if these times are correct, use --allow-1970"},
 	} {
@@ -72,7 +83,8 @@ func TestImportNoticesLateJSONKeys(t *testing.T) {
 	run := func(flags string) result {
 		return liana(importArgs(addr, name, strings.Fields(flags+" --no-resume")...)...)
 	}
-	run("--policy skip").expect(t, exitPartial, `line 4: the key "via" does not occur`, `line 5: the key "created_at" does not occur`)
+	run("--policy skip").expect(t, exitPartial, `line 4: the key "via" does not occur`,
+		`line 5: the key "created_at" does not occur`)
 	run("--columns src,dst,time=created_at --no-time 2001-02-03").expect(t, exitFailed, "are in 1970")
 	run("--columns src,dst,time_s=created_at --no-time 2001-02-03").expect(t, 0)
 	if got := f.edges[edgeKey{"like", 1, 4}].GetTime(); got != 1500000001e6 {
@@ -82,22 +94,29 @@ func TestImportNoticesLateJSONKeys(t *testing.T) {
 
 func TestImportFailsIfEveryRowIsRejected(t *testing.T) {
 	_, addr := startFake(t)
-	liana(importArgs(addr, writeTempFile(t, "1,2,3\n4,5,6\n"), "--policy", "skip")...).expect(t, exitFailed, "every row was rejected")
+	liana(importArgs(addr, writeTempFile(t, "1,2,3\n4,5,6\n"), "--policy", "skip")...).expect(t, exitFailed,
+		"every row was rejected")
 }
 
 func TestImportCountersSkipsBadRows(t *testing.T) {
 	_, addr := startFake(t)
-	name := writeTempFile(t, "vertex,metric,key,value,expire_at\nnote:7,views,,5,\nnote:x,views,,5,\nnote:7,nope,,5,\nnope:7,views,,5,\n"+
-		"note:7,views,k,5,\n,,k,x,\n,,\xff,1,\n,,"+strings.Repeat("k", 513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n")
+	name := writeTempFile(t,
+		"vertex,metric,key,value,expire_at\nnote:7,views,,5,\nnote:x,views,,5,\nnote:7,nope,,5,\nnope:7,views,,5,\n"+
+			"note:7,views,k,5,\n,,k,x,\n,,\xff,1,\n,,"+strings.Repeat("k",
+			513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n")
 	r := liana("import", "counters", name, "--addr", addr, "--policy", "skip")
-	r.expect(t, exitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either", "line 7: value",
+	r.expect(t, exitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either",
+		"line 7: value",
 		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter")
 	if r.stdout != "read 9 = created 2 + existing 0 + rejected 7\n" {
 		t.Errorf("got %q", r.stdout)
 	}
-	liana("import", "counters", writeTempFile(t, "key,binary_key,value\n"+strings.Repeat("\n", 256<<10)+"\xff,,1\n,?,1\nk,/w==,1\n,/w==,1\n"),
-		"--addr", addr, "--policy", "skip").expect(t, exitPartial, "key: not valid UTF-8", "want base64", "either key or binary_key")
-	wantOutput(t, 0, "note:8 views = 6", "import", "counters", writeTempFile(t, "note,n\n8,6\n"), "--addr", addr, "--dry-run",
+	liana("import", "counters",
+		writeTempFile(t, "key,binary_key,value\n"+strings.Repeat("\n", 256<<10)+"\xff,,1\n,?,1\nk,/w==,1\n,/w==,1\n"),
+		"--addr", addr, "--policy", "skip").expect(t, exitPartial, "key: not valid UTF-8", "want base64",
+		"either key or binary_key")
+	wantOutput(t, 0, "note:8 views = 6", "import", "counters", writeTempFile(t, "note,n\n8,6\n"), "--addr",
+		addr, "--dry-run",
 		"--columns", "vertex_id=note,value=n", "--vertex-type", "note", "--metric", "views")
 }
 
@@ -129,7 +148,8 @@ edges:
 		from("import", "counters", export("counters", format))
 	}
 	for _, id := range []string{"NULL", `\N`, "#a", "user:7", " a,\"b\"\r\n\t|"} {
-		from("edge", "add", "user:"+id, "like", "comment:"+id, "--time", "1970-01-02", "--allow-1970", "--prop", "p="+id, "--prop", "empty=")
+		from("edge", "add", "user:"+id, "like", "comment:"+id, "--time", "1970-01-02", "--allow-1970", "--prop",
+			"p="+id, "--prop", "empty=")
 		from("edge", "add", "user:"+id, "like", "note:0", "--time", "1970-01-02", "--allow-1970")
 		from("counter", "set", "user:"+id, "visits", "0")
 		from("counter", "set", "--key", id, "-3", "--expire-at", "2113-09-01T12:00:00Z")
@@ -140,8 +160,10 @@ edges:
 	dump := func(run func(...string) string) []string {
 		text := run("export", "edges", "--format", "jsonl") + run("export", "counters", "--format", "jsonl")
 		// A symmetric edge with string IDs may be exported in either direction. Derived counters may lag.
-		text = strings.ReplaceAll(text, `"a"},"type":"friend","dst":{"type":"user","id":"#a"`, `"#a"},"type":"friend","dst":{"type":"user","id":"a"`)
-		return slices.DeleteFunc(slices.Sorted(strings.Lines(text)), func(line string) bool { return strings.Contains(line, `"liked"`) })
+		text = strings.ReplaceAll(text, `"a"},"type":"friend","dst":{"type":"user","id":"#a"`,
+			`"#a"},"type":"friend","dst":{"type":"user","id":"a"`)
+		return slices.DeleteFunc(slices.Sorted(strings.Lines(text)),
+			func(line string) bool { return strings.Contains(line, `"liked"`) })
 	}
 	for format, mode := range map[string]string{"csv": "auto", "jsonl": "bulk", "parquet": "auto"} {
 		n, to := start()
@@ -160,10 +182,12 @@ edges:
 func TestBulkImportOfSeveralTypesResumes(t *testing.T) {
 	t.Parallel()
 	n := startBulkNode(t)
-	name := writeTempFile(t, "src,type,dst\nuser:1,like,note:1\nbad\nuser:1,pin,note:1\nuser:1,friend,user:2\nuser:x,friend,user:2\n"+
-		"user:1,love,note:1\nuser:2,like,note:1\n")
+	name := writeTempFile(t,
+		"src,type,dst\nuser:1,like,note:1\nbad\nuser:1,pin,note:1\nuser:1,friend,user:2\nuser:x,friend,user:2\n"+
+			"user:1,love,note:1\nuser:2,like,note:1\n")
 	run := func(mode string) result {
-		return liana(strings.Fields(fmt.Sprintf("import edges %s --policy skip --mode %s --addr %s", name, mode, n.Info().GRPCAddr))...)
+		return liana(strings.Fields(fmt.Sprintf("import edges %s --policy skip --mode %s --addr %s",
+			name, mode, n.Info().GRPCAddr))...)
 	}
 	run("bulk").expect(t, exitFailed, `edge type "like" rejects writes`, "line 3: ", "line 7: ", "max_out_degree")
 	r := run("auto")

@@ -38,23 +38,28 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	t.Parallel()
 	s, addr := startWithMixedIDs(t)
 	importText := func(addr, text, flags string) result {
-		return liana(append([]string{"import", "edges", writeTempFile(t, text), "--addr", addr, "--from", "user"}, strings.Fields(flags)...)...)
+		return liana(append([]string{"import", "edges", writeTempFile(t, text), "--addr", addr, "--from", "user"},
+			strings.Fields(flags)...)...)
 	}
 	var file strings.Builder
 	var want []string
 	rows := csv.NewWriter(&file)
-	for _, id := range []string{"0", "7", "007", "-7", " 7", "7 ", "user:7", "note:7", "a,\"b\"\r\n\x00", strings.Repeat("é", 128)} {
+	for _, id := range []string{
+		"0", "7", "007", "-7", " 7", "7 ", "user:7", "note:7", "a,\"b\"\r\n\x00", strings.Repeat("é", 128),
+	} {
 		_ = rows.WriteAll([][]string{{id, id, "comment"}, {id, "0", "note"}, {id, "000", "note"}, {id, "0", "video"}})
 		want = append(want, id+"|comment|"+id, id+"|note|0", id+"|video|0")
 	}
 	slices.Sort(want)
 	file.WriteString(",1,note\na,x,note\na,1,user\n\xff,1,note\n" + strings.Repeat("x", 257) + ",1,note\n")
 	importText(addr, file.String(), "--type like --to note,comment,video --columns src,dst,dst_type --policy skip").
-		expect(t, exitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8", "the limit is 256", "prefix was kept")
+		expect(t, exitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8",
+			"the limit is 256", "prefix was kept")
 
 	copied, _ := startWithMixedIDs(t)
 	exported, flags := s.run("export edges"), "--type like --header --columns "+export.EdgeColumns
-	importText(copied.addr, exported, flags+" --dst-type comment --policy skip").expect(t, exitPartial, `"note" is not listed`)
+	importText(copied.addr, exported, flags+" --dst-type comment --policy skip").expect(t, exitPartial,
+		`"note" is not listed`)
 	importText(copied.addr, exported, flags+" --to video,comment,note").expect(t, 0)
 	name := filepath.Join(t.TempDir(), "edges")
 	copied.run("export edges --format parquet --output " + name)
@@ -66,9 +71,11 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v\nwant %q", got, err, want)
 	}
-	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--snapshot", "--until-idle", "--vertex", "note:00", "--addr", addr)
+	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--snapshot", "--until-idle", "--vertex", "note:00",
+		"--addr", addr)
 
-	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--type follow --to user --header=false").expect(t, exitFailed, "bad row", "later rows", "line 4:", "max_out_degree")
+	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--type follow --to user --header=false").expect(t, exitFailed,
+		"bad row", "later rows", "line 4:", "max_out_degree")
 	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
 	importText(copied.addr, s.run("export edges"), flags+" --to video,comment,note").
 		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --type")
@@ -88,7 +95,8 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 			repair := " --full --repair --save-dir " + t.TempDir()
 			s.run("edge add user:bob like video:7") // The source has no videos.
 			for _, source := range []string{likes, friends} {
-				run(0, "existing 0 + rejected 0", "import", source+" --batch 2 --progress-file "+filepath.Join(t.TempDir(), "progress"))
+				run(0, "existing 0 + rejected 0", "import",
+					source+" --batch 2 --progress-file "+filepath.Join(t.TempDir(), "progress"))
 				run(0, "no differences\n", "verify", source)
 				run(0, "no differences\n", "verify", source+repair)
 			}
@@ -116,13 +124,15 @@ func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
 func startMixedIDSource(t *testing.T, scheme string) (likes, friends string) {
 	var redis []string
 	sql := []string{
-		"CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), kind VARCHAR(9), what TEXT, t INT DEFAULT 1400000000)",
+		"CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), kind VARCHAR(9), what TEXT, " +
+			"t INT DEFAULT 1400000000)",
 		"CREATE TABLE friends (a UUID, b BIGINT, PRIMARY KEY (a, b))",
 	}
 	for i, r := range [][3]string{{"bob", "Note", "7"}, {"Bob", "Note", "0"}, {"did:x", "Note", "7"},
 		{"bob", "Comment", "7"}, {"bob", "Comment", "007"}, {"0", "Comment", "note:7"}} {
 		uuid := fmt.Sprintf("123e4567-e89b-42d3-a456-42661417400%d", i/2)
-		sql = append(sql, fmt.Sprintf("INSERT INTO likes (id, who, kind, what) VALUES (%d, '%s', '%s', '%s')", i-3, r[0], r[1], r[2]),
+		sql = append(sql, fmt.Sprintf("INSERT INTO likes (id, who, kind, what) VALUES (%d, '%s', '%s', '%s')",
+			i-3, r[0], r[1], r[2]),
 			fmt.Sprintf("INSERT INTO friends VALUES ('%s', %d)", uuid, -i))
 		prefix := map[string]string{"Note": "likes:", "Comment": "likes:c:"}[r[1]]
 		redis = append(redis, "SADD "+prefix+r[0]+" "+r[2], fmt.Sprintf("SADD friends:%s %d", uuid, -i))
@@ -131,12 +141,15 @@ func startMixedIDSource(t *testing.T, scheme string) (likes, friends string) {
 		s := startRedis(t)
 		s.run(append(redis, "SET visits:did:x 5")...)
 		source := "redis redis://" + s.addr
-		return source + " --set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --counter visits:{user}=user:visits",
+		return source + " --set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --counter " +
+				"visits:{user}=user:visits",
 			source + " --set friends:{src}=user:friend:user"
 	}
 	s := databases[scheme](t)
 	s.exec("root", "shop", sql...)
 	source := scheme + " " + s.url(s.account(), "shop") + " --from user"
-	return source + " --table likes --type like --to note=Note,comment=Comment --columns src=who,dst_type=kind,dst=what,time_s=t",
+	return source +
+			" --table likes --type like --to note=Note,comment=Comment --columns " +
+			"src=who,dst_type=kind,dst=what,time_s=t",
 		source + " --table friends --type friend --to user --columns src=a,dst=b"
 }

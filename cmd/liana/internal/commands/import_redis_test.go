@@ -19,13 +19,18 @@ func redisArgs(t *testing.T, command string, s *redisServer, addr string, more .
 func TestImportRedisKinds(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	s.run("SADD likes:1 11 12 note:13", "SADD likes:2 11 x", "SADD likes:2:cache 5", "SADD likes:x 5", "LPUSH likes:3 1",
+	s.run("SADD likes:1 11 12 note:13", "SADD likes:2 11 x", "SADD likes:2:cache 5", "SADD likes:x 5",
+		"LPUSH likes:3 1",
 		"ZADD likers:21 1378036800.5 1 1378036801 2", "ZADD {likers:22} 1378036802 3",
-		"HSET follows:1 2 1378036803 3 1378036804", "SETBIT reads:31 1 1", "SETBIT reads:31 8 1", "SETBIT reads:31 1000003 1",
-		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5", "SET quota:a:1 3 EXAT 4533710400", "SADD likes:9 91", "EXPIRE likes:9 1000")
+		"HSET follows:1 2 1378036803 3 1378036804", "SETBIT reads:31 1 1", "SETBIT reads:31 8 1",
+		"SETBIT reads:31 1000003 1",
+		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5",
+		"SET quota:a:1 3 EXAT 4533710400", "SADD likes:9 91", "EXPIRE likes:9 1000")
 	node := startLianad(t)
-	args := redisArgs(t, "import", s, node.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note",
-		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap", "reads:{note}=user:like:note",
+	args := redisArgs(t, "import", s, node.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note",
+		"--zset", "likers:{note}=user:like:note",
+		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap",
+		"reads:{note}=user:like:note",
 		"--hash", "stats:{note}=note:shares,views", "--counter", "views:{note}=note:views", "--counter", "quota:*")
 	r := liana(args...)
 	r.expect(t, exitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is not a 64-bit integer`,
@@ -92,12 +97,14 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 		}
 		return nil
 	})
-	r := liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views")...)
+	r := liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note",
+		"--counter", "views:{note}=note:views")...)
 	r.expect(t, 0, "has restarted")
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range n / 10 {
-		if f.edges[edgeKey{"like", uint64(i + 1), uint64(i + 1)}] == nil || f.edges[edgeKey{"like", uint64(i + 1), uint64(i + 2)}] == nil {
+		if f.edges[edgeKey{"like", uint64(i + 1), uint64(i + 1)}] == nil ||
+			f.edges[edgeKey{"like", uint64(i + 1), uint64(i + 2)}] == nil {
 			t.Fatalf("likes:%d is missing\n%s%s", i+1, r.stdout, r.stderr)
 		}
 	}
@@ -178,7 +185,8 @@ func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
 		}
 		return nil
 	})
-	liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note")...).expect(t, 0, "has restarted")
+	liana(redisArgs(t, "import", s, addr, "--batch", "500", "--set", "likes:{user}=user:like:note")...).expect(t, 0,
+		"has restarted")
 	if f.size() != n {
 		t.Errorf("%d of %d edges", f.size(), n)
 	}

@@ -138,7 +138,8 @@ func TestImportNoResume(t *testing.T) {
 	}
 	f.clearBatchHook()
 	got := importJSON(t, 0, append(args, "--no-resume")...)
-	if _, received := f.counts(); got != (migrate.Counts{Read: 300, Created: 200, Existing: 100, Rejected: 0}) || received != 300 {
+	_, received := f.counts()
+	if got != (migrate.Counts{Read: 300, Created: 200, Existing: 100, Rejected: 0}) || received != 300 {
 		t.Errorf("got %+v, %d received", got, received)
 	}
 }
@@ -219,12 +220,15 @@ func TestImportInterrupted(t *testing.T) {
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		output += lines.Text()
 	}
-	if err := command.Wait(); command.ProcessState.ExitCode() != exitFailed || !strings.Contains(output, "run the same command again") {
+	err = command.Wait()
+	if command.ProcessState.ExitCode() != exitFailed || !strings.Contains(output, "run the same command again") {
 		t.Errorf("%v: %s", err, output)
 	}
 	f.clearBatchHook()
 	close(ended)
-	if got := importJSON(t, 0, args...); got != (migrate.Counts{Read: 5000, Created: got.Created, Existing: got.Existing, Rejected: 0}) || !got.Balanced() {
+	got := importJSON(t, 0, args...)
+	if got != (migrate.Counts{Read: 5000, Created: got.Created, Existing: got.Existing, Rejected: 0}) ||
+		!got.Balanced() {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -37,7 +37,8 @@ func TestImportIsolatesRejectedRows(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f, addr := startFake(t)
 			set(f)
-			args := importArgs(addr, writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500)), "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")
+			args := importArgs(addr, writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500)), "--columns",
+				"src,dst,time_s", "--batch", "64", "--policy", "skip")
 			r := liana(args...)
 			r.expect(t, exitPartial, "line 1: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
 			if strings.Contains(r.stderr, "mutations[") {
@@ -111,7 +112,9 @@ func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 		seen[lianav1.IntID(m.SrcId)]++
 		switch {
 		case lianav1.IntID(m.SrcId)%50 == 0 && seen[lianav1.IntID(m.SrcId)] == 1:
-			return lianav1.Outcome_FAILED, &lianav1.MutationError{Reason: "OVERLOADED", Message: "busy", Retryable: true}
+			return lianav1.Outcome_FAILED, &lianav1.MutationError{
+				Reason: "OVERLOADED", Message: "busy", Retryable: true,
+			}
 		case lianav1.IntID(m.SrcId)%50 == 1 && seen[lianav1.IntID(m.SrcId)] <= 2:
 			return lianav1.Outcome_OUTCOME_UNKNOWN, &lianav1.MutationError{Reason: "OUTCOME_UNKNOWN"}
 		case m.SrcId == "99":
@@ -134,7 +137,8 @@ func TestImportLimitsBatchBytes(t *testing.T) {
 	for i := range 4000 {
 		fmt.Fprintf(&text, "%d,1,%01000d\n", i+1, i)
 	}
-	got := importJSON(t, 0, importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,prop:p", "--batch", "10000")...)
+	got := importJSON(t, 0,
+		importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,prop:p", "--batch", "10000")...)
 	if got.Created != 4000 || f.batches < 4 {
 		t.Errorf("%+v in %d batches", got, f.batches)
 	}

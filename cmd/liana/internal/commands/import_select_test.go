@@ -58,13 +58,18 @@ func testWhere(t *testing.T, s *databaseServer) {
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
-		votesArgs(t, s, "verify", node.addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post", "--full")...)
+		votesArgs(t, s, "verify", node.addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post",
+			"--full")...)
 
 	node.run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
-	wantOutput(t, 0, "1 difference, 1 repaired, 0 left", append(verify, "--full", "--repair", "--save-dir", t.TempDir())...)
+	wantOutput(t, 0,
+		"1 difference, 1 repaired, 0 left", append(verify, "--full", "--repair", "--save-dir", t.TempDir())...)
 
-	for _, bad := range []string{"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id"} {
-		liana(votesArgs(t, s, "import", node.addr, "--where", bad)...).expect(t, exitFailed, "--where: want an SQL condition")
+	for _, bad := range []string{
+		"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id",
+	} {
+		liana(votesArgs(t, s, "import", node.addr, "--where", bad)...).expect(t, exitFailed,
+			"--where: want an SQL condition")
 	}
 
 	// A selection that is doubtful or empty changes nothing.
@@ -81,17 +86,21 @@ func testWhere(t *testing.T, s *databaseServer) {
 		liana(append(args, "--where", where)...).expect(t, exitFailed, want)
 		liana(append(args, "--where", where+"\nAND true")...).expect(t, 0)
 	}
-	s.exec("root", "shop", "CREATE TABLE no_votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT)")
+	s.exec("root", "shop",
+		"CREATE TABLE no_votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT)")
 	for flags, want := range map[string]string{
 		"--where score=7": "matches nothing", "--table no_votes": "matches nothing",
 		"--where true --to note=post,comment=comment": "none is valid",
 	} {
-		liana(votesArgs(t, s, "import", node.addr, strings.Fields(flags+" --policy skip")...)...).expect(t, exitFailed, want)
+		liana(votesArgs(t, s, "import", node.addr, strings.Fields(flags+" --policy skip")...)...).expect(t,
+			exitFailed, want)
 		for _, more := range []string{"", " --full --repair --save-dir " + t.TempDir()} {
-			liana(votesArgs(t, s, "verify", node.addr, strings.Fields(flags+more)...)...).expect(t, exitNotChecked, want)
+			liana(votesArgs(t, s, "verify", node.addr, strings.Fields(flags+more)...)...).expect(t,
+				exitNotChecked, want)
 		}
 	}
-	liana(votesArgs(t, s, "verify", node.addr, "--where", "id = 1", "--full", "--repair", "--save-dir", t.TempDir())...).
+	liana(votesArgs(t, s, "verify", node.addr, "--where",
+		"id = 1", "--full", "--repair", "--save-dir", t.TempDir())...).
 		expect(t, exitNotChecked, "no valid like edges to a comment")
 	if after := node.sortedEdges(); after != before {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
@@ -113,8 +122,9 @@ func testKeyColumns(t *testing.T, s *databaseServer) {
 		return liana(votesArgs(t, s, "import", addr, args...)...)
 	}
 	for flags, want := range map[string]string{
-		"--table post_likes --key-columns id":                                    "read 2 ",
-		"--table post_likes --key-columns label":                                 "read 2 ", // An empty string is not NULL.
+		"--table post_likes --key-columns id": "read 2 ",
+		// An empty string is not NULL.
+		"--table post_likes --key-columns label":                                 "read 2 ",
 		"--table post_likes --key-columns user_id,target_id":                     "read 2 ",
 		"--where target_type='Post'+AND+true --key-columns target_id,user_id,id": "read 4 ",
 	} {
@@ -144,9 +154,11 @@ func testExtremeDates(t *testing.T, s *databaseServer) {
 		`INSERT INTO likes VALUES (1, '5874897-12-31', '294276-12-31'), (2, '4714-11-24 BC', '4714-11-24 BC'), (3, '2020-01-01', '2020-01-01')`)
 	_, addr := startFake(t)
 	for _, column := range []string{"day", "at"} {
-		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--no-time", "reject", "--policy", "skip",
+		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--no-time",
+			"reject", "--policy", "skip",
 			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)
-		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") || !strings.HasSuffix(r.stdout, "rejected 2\n") {
+		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") ||
+			!strings.HasSuffix(r.stdout, "rejected 2\n") {
 			t.Errorf("%s: exit code %d, want 2 of 3 rows rejected:\n%s%s", column, r.code, r.stdout, r.stderr)
 		}
 	}
@@ -156,13 +168,16 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
 	s.run("SET quota:good 1", "SET views:1 1", "HSET follows:1 4 1378036800", "ZADD likes:1 1378036800 1",
-		"SET quota:\xff 1", "SET quota:"+strings.Repeat("k", 600)+" 1", "SET quota:float 1.5", "SET quota:big 9223372036854775808",
+		"SET quota:\xff 1", "SET quota:"+strings.Repeat("k", 600)+" 1", "SET quota:float 1.5",
+		"SET quota:big 9223372036854775808",
 		"SADD quota:set 1", "SET views:99999999999999999999 1", "SET likes:2 text",
 		"ZADD likes:1 1378036800000 2 +inf 3 -inf 4 0 5 1378036800 \xff", "HSET follows:1 2 yesterday 3 NaN")
 	node := startLianad(t)
 	node.awaitReady()
-	keys := []string{"--counter", "quota:*", "--counter", "views:{note}=note:views", "--zset", "likes:{user}=user:like:note",
-		"--hash", "follows:{src}=user:follow:user"}
+	keys := []string{
+		"--counter", "quota:*", "--counter", "views:{note}=note:views", "--zset", "likes:{user}=user:like:note",
+		"--hash", "follows:{src}=user:follow:user",
+	}
 	r := liana(redisArgs(t, "import", s, node.addr, append(keys, "--policy", "skip")...)...)
 	r.expect(t, exitPartial, "the key is 606 bytes long", "is in the future")
 	if r.stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
@@ -182,7 +197,8 @@ func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
 			source := strings.Join(startPairSource(t, scheme, [][3]int{{1, 2, 1378036800}})("follow"), " ")
 			f, addr := startFake(t)
 			run := func(command, flags string) result {
-				return liana(strings.Fields(command + " " + strings.Replace(source, c.from, c.to, 1) + " --addr " + addr + " " + flags)...)
+				return liana(strings.Fields(command + " " + strings.Replace(source, c.from, c.to,
+					1) + " --addr " + addr + " " + flags)...)
 			}
 			progress := "--progress-file " + filepath.Join(t.TempDir(), "progress")
 			run("import", progress).expect(t, exitFailed, "are in 1970", c.remedy)

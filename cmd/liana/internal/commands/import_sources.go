@@ -20,7 +20,8 @@ func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")
 	cmd.Flags().StringVar(&m.To, "to", "",
-		"destination vertex types, such as note,comment; if the dst_type column holds codes, map them as note=1,comment=2")
+		"destination vertex types, such as note,comment; if the dst_type column holds codes, "+
+			"map them as note=1,comment=2")
 	cmd.Flags().StringVar(&m.To, "dst-type", "", "same as --to")
 	cmd.MarkFlagsMutuallyExclusive("to", "dst-type")
 }
@@ -28,14 +29,20 @@ func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.Sets, "set", nil, "Redis sets to read as edges, given as PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'")
-	flags.StringArrayVar(&f.SortedSets, "zset", nil, "Redis sorted sets to read as edges (same syntax as --set); each score is the edge's timestamp")
-	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil, "Redis bitmaps to read as edges (same syntax as --set); if bit N is set, vertex N is a member")
+	flags.StringArrayVar(&f.Sets, "set", nil,
+		"Redis sets to read as edges, given as PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'")
+	flags.StringArrayVar(&f.SortedSets, "zset", nil,
+		"Redis sorted sets to read as edges (same syntax as --set); each score is the edge's timestamp")
+	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil,
+		"Redis bitmaps to read as edges (same syntax as --set); if bit N is set, vertex N is a member")
 	flags.StringArrayVar(&f.Hashes, "hash", nil,
-		"Redis hashes to read as counters ('stats:{note}=note:views,shares') or as edges (same syntax as --set; field = ID, value = time)")
+		"Redis hashes to read as counters ('stats:{note}=note:views,shares') or as edges (same syntax as --set; "+
+			"field = ID, value = time)")
 	flags.StringArrayVar(&f.Counters, "counter", nil,
-		"Redis strings to read as counters of a vertex ('views:{note}=note:views') or as counters named by their key ('quota:*')")
-	flags.StringVar(&f.ScoreUnit, "score", "s", "unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
+		"Redis strings to read as counters of a vertex ('views:{note}=note:views') or as counters named by their "+
+			"key ('quota:*')")
+	flags.StringVar(&f.ScoreUnit, "score", "s",
+		"unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
 	addAllow1970Flag(&f.Allow1970, cmd)
 	flags.StringVar(&f.Expiring, "expiring", "keep",
@@ -81,13 +88,17 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addMappingFlags(&f.Mapping, cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.Table, "table", "", "table or view, such as likes or shop.likes")
-	flags.StringVar(&f.Where, "where", "", `SQL condition that selects the rows, such as "score = 1 AND deleted_at IS NULL" (default: all rows)`)
+	flags.StringVar(&f.Where, "where", "",
+		`SQL condition that selects the rows, such as "score = 1 AND deleted_at IS NULL" (default: all rows)`)
 	flags.StringSliceVar(&f.KeyColumns, "key-columns", nil,
-		"comma-separated columns that identify a row; required for a view (default: the primary key or another unique key)")
+		"comma-separated columns that identify a row; required for a view (default: "+
+			"the primary key or another unique key)")
 	flags.StringSliceVar(&f.Columns, "columns", nil,
 		"comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
-	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone to assume for date columns that do not store one, such as +05:30 (default: the database server's)")
-	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", `time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
+	flags.StringVar(&f.TimeZone, "time-zone", "",
+		"time zone to assume for date columns that do not store one, such as +05:30 (default: the database server's)")
+	flags.StringVar(&f.NoTime, "no-time", "1970-01-02",
+		`time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
 	addAllow1970Flag(&f.Allow1970, cmd)
 }
 
@@ -116,7 +127,8 @@ Dates without a time zone use --time-zone. NULL and invalid dates, such as '0000
 replaced by --no-time, with a warning.
 
 See "liana import edges --help" for the summary, rejected rows and resuming.`,
-		Example: fmt.Sprintf(`  liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
+		Example: fmt.Sprintf(
+			`  liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
     --type like --from user --to note
   liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client \
     --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv

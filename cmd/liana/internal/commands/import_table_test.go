@@ -34,7 +34,8 @@ func TestImportTableCornerCases(t *testing.T) {
 			s.exec("root", "shop", cornerCases[scheme]...)
 			f, addr := startFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")
-			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at,prop:name=name", "--progress-file", progress, "--policy", "skip")
+			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at,prop:name=name",
+				"--progress-file", progress, "--policy", "skip")
 			r := liana(args...)
 			r.expect(t, exitPartial,
 				"row 1: src: id 18446744073709551615 is outside 0 to 18446744073709551614",
@@ -69,7 +70,8 @@ func TestImportTableCornerCases(t *testing.T) {
 			r.expect(t, exitPartial, "time: must not be NULL")
 			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
 			// A column that has a time zone ignores --time-zone.
-			mustRun(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone", "+09:00", "--progress-file", progress)...)
+			mustRun(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone",
+				"+09:00", "--progress-file", progress)...)
 			check(4, 4, "2020-06-30T18:30:00Z", "")
 		})
 	}
@@ -107,9 +109,12 @@ func (s *databaseServer) fill(n int) {
 		"postgres": `CREATE TABLE likes (id BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, user_id BIGINT, post_id BIGINT, created_at TIMESTAMPTZ)`,
 	}[s.scheme]
 	numbers := map[string]string{"mysql": "seq_1_to_%d", "postgres": "generate_series(1, %d) seq"}[s.scheme]
-	timestamp := map[string]string{"mysql": "FROM_UNIXTIME(1500000000 + seq)", "postgres": "to_timestamp(1500000000 + seq)"}[s.scheme]
+	timestamp := map[string]string{
+		"mysql": "FROM_UNIXTIME(1500000000 + seq)", "postgres": "to_timestamp(1500000000 + seq)",
+	}[s.scheme]
 	s.exec("root", "shop", table,
-		fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) SELECT seq %% 5003 + 1, seq / 5003 + 1, %s FROM "+numbers, timestamp, n),
+		fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) SELECT seq %% 5003 + 1, seq / 5003 + 1, %s FROM "+
+			numbers, timestamp, n),
 		"CREATE INDEX pairs ON likes (user_id, post_id)") // Indexing after the insert is much faster.
 }
 
@@ -127,7 +132,8 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 			f.setBatchHook(func(batch int) error {
 				if batch%20 == 5 { // Insert rows during the import.
 					writes++
-					s.exec("root", "shop", fmt.Sprintf("INSERT INTO likes (user_id, post_id, created_at) VALUES (%d, 9999999, '2020-01-01')", writes))
+					s.exec("root", "shop", fmt.Sprintf(
+						"INSERT INTO likes (user_id, post_id, created_at) VALUES (%d, 9999999, '2020-01-01')", writes))
 				}
 				if batch == 13 {
 					s.stop()
@@ -135,7 +141,8 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 				}
 				return nil
 			})
-			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at", "--batch", "500", "--progress-file", progress)
+			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at",
+				"--batch", "500", "--progress-file", progress)
 			got := importJSON(t, 0, args...)
 			if got.Read != uint64(n+writes) || got.Created != got.Read || writes == 0 {
 				t.Errorf("got %+v of %d rows and %d added ones", got, n, writes)

@@ -28,7 +28,9 @@ func writeTempFile(t *testing.T, text string) string {
 
 // importArgs returns the arguments that import likes from a file.
 func importArgs(addr, file string, more ...string) []string {
-	return append([]string{"import", "edges", file, "--addr", addr, "--type", "like", "--from", "user", "--to", "note"}, more...)
+	return append([]string{
+		"import", "edges", file, "--addr", addr, "--type", "like", "--from", "user", "--to", "note",
+	}, more...)
 }
 
 // importJSON runs an import, checks its exit code and returns what it counted.
@@ -70,27 +72,74 @@ func TestImportFileFormats(t *testing.T) {
 		flags         []string
 		want          migrate.Counts
 	}{
-		"plain":                          {text: "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"no newline at the end":          {text: "1,2\n3,4", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"CRLF":                           {text: "1,2\r\n3,4\r\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"byte order mark":                {text: bom + "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"byte order mark before a quote": {text: bom + "\"1\",2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"blank lines":                    {text: "\n1,2\n\n\r\n3,4\n\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"empty file":                     {text: "", want: migrate.Counts{}},
-		"only a header":                  {text: "a,b\n", flags: []string{"--header"}, want: migrate.Counts{}},
-		"header":                         {text: bom + "\"a\nb\",c\n1,2\n", flags: []string{"--header"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"quoted":                         {text: "\"1\",\"2\"\r\n\"3\",4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"quoted newline, quote":          {text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"quoted delimiter":               {text: "1,\"a,b\",2\n", columns: "src,-,dst", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"other column order":             {text: "2013-09-01T00:00:00Z,9,x,8\n", columns: "time,dst,prop:device,src", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"tab":                            {text: "1\t2\n", flags: []string{"--delimiter", `\t`}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"semicolon":                      {text: "1;\"2\"\n", flags: []string{"--delimiter", ";"}, want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"long delimiter":                 {text: "1||2\r\n3||4", flags: []string{"--delimiter", "||"}, want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0}},
-		"repeated pairs":                 {text: "1,2\n1,2\n1,2\n", want: migrate.Counts{Read: 3, Created: 1, Existing: 2, Rejected: 0}},
-		"leading zeros":                  {text: "0001,0104257\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"largest id":                     {text: "18446744073709551614,9223372036854775808\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"IDs in export format":           {text: "user:1,note:2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0}},
-		"one row per batch":              {text: "1,2\n3,4\n5,6\n", flags: []string{"--batch", "1", "--in-flight", "1"}, want: migrate.Counts{Read: 3, Created: 3, Existing: 0, Rejected: 0}},
+		"plain": {
+			text: "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"no newline at the end": {
+			text: "1,2\n3,4", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"CRLF": {
+			text: "1,2\r\n3,4\r\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"byte order mark": {
+			text: bom + "1,2\n3,4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"byte order mark before a quote": {
+			text: bom + "\"1\",2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"blank lines": {
+			text: "\n1,2\n\n\r\n3,4\n\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"empty file":    {text: "", want: migrate.Counts{}},
+		"only a header": {text: "a,b\n", flags: []string{"--header"}, want: migrate.Counts{}},
+		"header": {
+			text: bom + "\"a\nb\",c\n1,2\n", flags: []string{"--header"},
+			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"quoted": {
+			text: "\"1\",\"2\"\r\n\"3\",4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"quoted newline, quote": {
+			text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst",
+			want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"quoted delimiter": {
+			text: "1,\"a,b\",2\n", columns: "src,-,dst",
+			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"other column order": {
+			text: "2013-09-01T00:00:00Z,9,x,8\n", columns: "time,dst,prop:device,src",
+			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"tab": {
+			text: "1\t2\n", flags: []string{"--delimiter", `\t`},
+			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"semicolon": {
+			text: "1;\"2\"\n", flags: []string{"--delimiter", ";"},
+			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"long delimiter": {
+			text: "1||2\r\n3||4", flags: []string{"--delimiter", "||"},
+			want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
+		},
+		"repeated pairs": {
+			text: "1,2\n1,2\n1,2\n", want: migrate.Counts{Read: 3, Created: 1, Existing: 2, Rejected: 0},
+		},
+		"leading zeros": {
+			text: "0001,0104257\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"largest id": {
+			text: "18446744073709551614,9223372036854775808\n",
+			want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"IDs in export format": {
+			text: "user:1,note:2\n", want: migrate.Counts{Read: 1, Created: 1, Existing: 0, Rejected: 0},
+		},
+		"one row per batch": {
+			text: "1,2\n3,4\n5,6\n", flags: []string{"--batch", "1", "--in-flight", "1"},
+			want: migrate.Counts{Read: 3, Created: 3, Existing: 0, Rejected: 0},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, addr := startFake(t)
@@ -136,10 +185,12 @@ func TestImportRejectsBadRows(t *testing.T) {
 	for _, r := range rows {
 		text.WriteString(r.row + "\n")
 	}
-	args := importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device", "--allow-1970", "--policy", "skip")
+	args := importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device",
+		"--allow-1970", "--policy", "skip")
 	r := liana(args...)
 	r.expect(t, exitPartial)
-	if want := fmt.Sprintf("read %d = created 2 + existing 0 + rejected %d\n", len(rows), len(rows)-2); r.stdout != want {
+	want := fmt.Sprintf("read %d = created 2 + existing 0 + rejected %d\n", len(rows), len(rows)-2)
+	if r.stdout != want {
 		t.Errorf("got %q, want %q", r.stdout, want)
 	}
 	output := strings.Split(strings.TrimSpace(r.stderr), "\n")
@@ -147,7 +198,8 @@ func TestImportRejectsBadRows(t *testing.T) {
 		if row.reason == "" {
 			continue
 		}
-		if len(output) == 0 || !strings.HasPrefix(output[0], fmt.Sprintf("line %d: ", i+1)) || !strings.Contains(output[0], row.reason) {
+		if len(output) == 0 || !strings.HasPrefix(output[0], fmt.Sprintf("line %d: ", i+1)) ||
+			!strings.Contains(output[0], row.reason) {
 			t.Fatalf("row %q: want %q, got %q", row.row, row.reason, output)
 		}
 		output = output[1:]
@@ -208,7 +260,9 @@ func TestImportPolicyStopRecordsRejectedRowOnce(t *testing.T) {
 		liana(importArgs(addr, name, "--rejects", rejects)...).expect(t, exitFailed, "line 2: dst: ")
 	}
 	liana(importArgs(addr, name, "--rejects", rejects, "--policy", "skip")...).expect(t, exitPartial)
-	if text, err := os.ReadFile(rejects); err != nil || strings.Count(string(text), "1,x") != 1 || !strings.HasPrefix(string(text), "line,reason,row\n2,") {
+	text, err := os.ReadFile(rejects)
+	if err != nil || strings.Count(string(text), "1,x") != 1 ||
+		!strings.HasPrefix(string(text), "line,reason,row\n2,") {
 		t.Errorf("%v:\n%s", err, text)
 	}
 }
@@ -260,7 +314,8 @@ func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
 	}
 	const reason = `"dst: id ""oops"" is not an unsigned decimal number; ` +
 		"for such IDs, the vertex type needs `ids: string` in the schema\""
-	want := fmt.Sprintf("line,reason,row\n1,%s,\"1,oops\"\n%d,%s,\"%d,oops\"\n%d,%s,\"%d,oops\"\n", reason, n/2, reason, n/2, n, reason, n)
+	want := fmt.Sprintf("line,reason,row\n1,%s,\"1,oops\"\n%d,%s,\"%d,oops\"\n%d,%s,\"%d,oops\"\n",
+		reason, n/2, reason, n/2, n, reason, n)
 	if string(text) != want {
 		t.Errorf("got\n%s\nwant\n%s", text, want)
 	}
@@ -284,7 +339,8 @@ func TestImportGzip(t *testing.T) {
 	whole := gzipText(t, bigFile(6_000))
 	for _, flag := range []string{"--gzip", "--gzip=false"} { // Compression is also detected without the flag.
 		f.edges = map[edgeKey]*lianav1.Edge{}
-		if got := importJSON(t, 0, importArgs(addr, writeTempFile(t, whole), flag)...); got != (migrate.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
+		got := importJSON(t, 0, importArgs(addr, writeTempFile(t, whole), flag)...)
+		if got != (migrate.Counts{Read: 6_000, Created: 6_000, Existing: 0, Rejected: 0}) {
 			t.Errorf("%s: got %+v", flag, got)
 		}
 	}

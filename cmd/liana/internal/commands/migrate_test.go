@@ -126,11 +126,15 @@ func startDualWriter(t *testing.T, addr string, source func(add bool, user, note
 				t.Error(err)
 				return
 			}
-			src, dst := &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(uint64(user))}, &lianav1.Vertex{Type: "note", Id: lianav1.FormatID(uint64(note))}
+			src, dst := &lianav1.Vertex{
+				Type: "user", Id: lianav1.FormatID(uint64(user)),
+			}, &lianav1.Vertex{Type: "note", Id: lianav1.FormatID(uint64(note))}
 			if add {
-				_, err = g.AddEdge(context.Background(), &lianav1.AddEdgeRequest{Edge: &lianav1.Edge{Src: src, Type: "like", Dst: dst}})
+				_, err = g.AddEdge(context.Background(),
+					&lianav1.AddEdgeRequest{Edge: &lianav1.Edge{Src: src, Type: "like", Dst: dst}})
 			} else {
-				_, err = g.DeleteEdge(context.Background(), &lianav1.DeleteEdgeRequest{Src: src, Type: "like", Dst: dst})
+				_, err = g.DeleteEdge(context.Background(),
+					&lianav1.DeleteEdgeRequest{Src: src, Type: "like", Dst: dst})
 			}
 			if err != nil {
 				t.Error(err)
@@ -142,7 +146,9 @@ func startDualWriter(t *testing.T, addr string, source func(add bool, user, note
 }
 
 // runMigration follows the documented procedure: write to both the source and Liana, import, then verify.
-func runMigration(t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string) {
+func runMigration(
+	t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string,
+) {
 	t.Helper()
 	stop := startDualWriter(t, addr, write)
 	importWithKills(t, n, imports)
@@ -152,7 +158,8 @@ func runMigration(t *testing.T, n int, write func(add bool, user, note int) erro
 	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--save-dir", t.TempDir())...)
 	t.Logf("verified under writes in %s: %+v", time.Since(start), v)
 	stop()
-	if v = verifyJSON(t, 0, append(verifies, "--full")...); v.SourceEdges != v.LianaEdges || v.SourceEdges < uint64(n)/2 {
+	v = verifyJSON(t, 0, append(verifies, "--full")...)
+	if v.SourceEdges != v.LianaEdges || v.SourceEdges < uint64(n)/2 {
 		t.Errorf("got %+v", v)
 	}
 }
@@ -178,7 +185,8 @@ func TestMigrateMariaDB(t *testing.T) {
 		return err
 	}
 	columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at", "--tolerance", "5s"}
-	runMigration(t, n, write, node.addr, tableArgs(s, "import", node.addr, columns[:2]...), tableArgs(s, "verify", node.addr, columns...))
+	runMigration(t, n, write, node.addr, tableArgs(s, "import", node.addr, columns[:2]...),
+		tableArgs(s, "verify", node.addr, columns...))
 }
 
 func TestMigrateRedis(t *testing.T) {

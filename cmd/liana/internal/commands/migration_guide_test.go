@@ -31,7 +31,9 @@ type votingApp struct {
 var voteTargetTypes = map[string]string{"Post": "note", "Comment": "comment"}
 
 func voteKey(user int, targetType string, target int) sinktest.EdgeKey {
-	return sinktest.EdgeKey{Src: fmt.Sprint("user:", user), Type: "like", Dst: fmt.Sprint(voteTargetTypes[targetType], ":", target)}
+	return sinktest.EdgeKey{
+		Src: fmt.Sprint("user:", user), Type: "like", Dst: fmt.Sprint(voteTargetTypes[targetType], ":", target),
+	}
 }
 
 // setLiked updates the expected edges, and the expected likes of the post's author.
@@ -55,7 +57,8 @@ func (a *votingApp) setLiked(user int, targetType string, target int, at time.Ti
 func (a *votingApp) createTable() {
 	var rows []string
 	for n := range guideUsers * guideTargets * 2 {
-		user, target, targetType := n%guideUsers, n/guideUsers%guideTargets, []string{"Post", "Comment"}[n/guideUsers/guideTargets]
+		user, target, targetType := n%guideUsers, n/guideUsers%guideTargets,
+			[]string{"Post", "Comment"}[n/guideUsers/guideTargets]
 		if a.rng.IntN(4) > 0 {
 			continue
 		}
@@ -68,12 +71,14 @@ func (a *votingApp) createTable() {
 		default:
 			a.setLiked(user, targetType, target, at, true)
 		}
-		rows = append(rows, fmt.Sprintf("(%d, '%s', %d, %d, '%s', %s)", user, targetType, target, score, at.Format(time.RFC3339), deletedAt))
+		rows = append(rows, fmt.Sprintf("(%d, '%s', %d, %d, '%s', %s)",
+			user, targetType, target, score, at.Format(time.RFC3339), deletedAt))
 	}
 	a.db.exec("root", "shop",
 		`CREATE TABLE votes (id serial PRIMARY KEY, user_id bigint, target_type text, target_id bigint, score int,
 			created_at timestamptz, deleted_at timestamptz)`,
-		"INSERT INTO votes (user_id, target_type, target_id, score, created_at, deleted_at) VALUES "+strings.Join(rows, ","))
+		"INSERT INTO votes (user_id, target_type, target_id, score, created_at, deleted_at) VALUES "+
+			strings.Join(rows, ","))
 }
 
 // writeToBoth adds or withdraws random likes in the database and in Liana.
@@ -85,10 +90,12 @@ func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
 		_, liked := a.want.Edges[key]
 		if liked {
 			a.db.exec("root", "shop", fmt.Sprintf(
-				"UPDATE votes SET deleted_at = now() WHERE (user_id, target_type, target_id) = (%d, '%s', %d)", user, targetType, target))
+				"UPDATE votes SET deleted_at = now() WHERE (user_id, target_type, target_id) = (%d, '%s', %d)",
+				user, targetType, target))
 			node.retry("edge delete " + edge)
 		} else {
-			a.db.exec("root", "shop", fmt.Sprintf("INSERT INTO votes (user_id, target_type, target_id, score, created_at) VALUES (%d, '%s', %d, 1, '%s')",
+			a.db.exec("root", "shop", fmt.Sprintf("INSERT INTO votes (user_id, target_type, target_id, score, "+
+				"created_at) VALUES (%d, '%s', %d, 1, '%s')",
 				user, targetType, target, at.Format(time.RFC3339)))
 			node.retry("edge add " + edge + " --time " + at.Format(time.RFC3339))
 		}
@@ -153,7 +160,10 @@ func startPublishingCluster(t *testing.T, broker *sinktest.Broker, shards string
 		t.Fatal(err)
 	}
 	first := startLianad(t, "--config", config, "--replication", "3", "--shards", shards)
-	nodes := []*lianadProcess{first, startLianad(t, "--config", config, "--join", first.peer), startLianad(t, "--config", config, "--join", first.peer)}
+	nodes := []*lianadProcess{
+		first, startLianad(t, "--config", config, "--join", first.peer),
+		startLianad(t, "--config", config, "--join", first.peer),
+	}
 	awaitThreeVoters(t, first)
 	return nodes
 }
@@ -171,7 +181,9 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	for n := range guideTargets {
 		author, note := fmt.Sprint("user:", n%guideAuthors), fmt.Sprint("note:", n)
 		nodes[0].retry("edge add " + author + " published " + note + " --time 2020-01-01")
-		app.want.Edges[sinktest.EdgeKey{Src: author, Type: "published", Dst: note}] = sinktest.Edge{Time: 1_577_836_800_000_000}
+		app.want.Edges[sinktest.EdgeKey{
+			Src: author, Type: "published", Dst: note,
+		}] = sinktest.Edge{Time: 1_577_836_800_000_000}
 		nodes[1].retry(fmt.Sprint("counter set ", note, " views ", 100+n))
 		app.want.Counters[note+" views"] = int64(100 + n)
 	}

@@ -18,7 +18,8 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 		"status --key-file URL", "status --ca URL", "status --cert URL", "status --cert-key URL",
 	} {
 		schemes := []string{"gs://", "s3://"}
-		if isLocation := strings.HasPrefix(line, "backup") || strings.HasPrefix(line, "restore"); isLocation && !strings.Contains(line, "--scratch") {
+		isLocation := strings.HasPrefix(line, "backup") || strings.HasPrefix(line, "restore")
+		if isLocation && !strings.Contains(line, "--scratch") {
 			schemes = schemes[:1] // A backup location may be in S3.
 		}
 		for _, scheme := range schemes {

@@ -103,8 +103,9 @@ func readRatings(t *testing.T, file string) (out, in lists) {
 func importAndCompare(t *testing.T, file string) (vertices int) {
 	t.Helper()
 	s := startLianad(t)
-	r := liana(append([]string{"-o", "json"}, importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
-		"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
+	r := liana(append([]string{"-o", "json"},
+		importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
+			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
 	r.expect(t, 0)
 	var c migrate.Counts
 	if err := json.Unmarshal([]byte(r.stdout), &c); err != nil {
@@ -142,7 +143,8 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, middle) })
 		workers.Go(func() error {
 			for _, id := range part {
-				if err := compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)}, d, want[id]); err != nil {
+				err := compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)}, d, want[id])
+				if err != nil {
 					return err
 				}
 			}
@@ -155,7 +157,10 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 }
 
 // compareCounts checks the server's edge count for each vertex in ids against want. until is the cutoff time.
-func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string, d lianav1.Direction, ids []uint64, want lists, until int64) error {
+func compareCounts(
+	ctx context.Context, g lianav1.GraphClient, vertexType string, d lianav1.Direction, ids []uint64, want lists,
+	until int64,
+) error {
 	req := &lianav1.CountEdgesBatchRequest{Lists: []*lianav1.ListKind{{Type: "like", Direction: d}}}
 	if until != math.MaxInt64 {
 		req.Window = &lianav1.Window{Until: &until}
@@ -182,7 +187,9 @@ func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string
 }
 
 // compareList reads every page of v's likes in direction d, and returns an error if they differ from want.
-func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, d lianav1.Direction, want []entry) error {
+func compareList(
+	ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, d lianav1.Direction, want []entry,
+) error {
 	req := &lianav1.ListEdgesRequest{Vertex: v, Type: "like", Direction: d, PageSize: 500}
 	at := 0
 	for {
@@ -196,7 +203,8 @@ func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, 
 				neighbor = e.Src
 			}
 			if at >= len(want) || neighbor.Id != lianav1.FormatID(want[at].neighbor) || e.Time != want[at].time {
-				return fmt.Errorf("%v: entry %d has ID %d and time %d, which does not match the file", v, at, lianav1.IntID(neighbor.Id), e.Time)
+				return fmt.Errorf("%v: entry %d has ID %d and time %d, which does not match the file",
+					v, at, lianav1.IntID(neighbor.Id), e.Time)
 			}
 			at++
 		}

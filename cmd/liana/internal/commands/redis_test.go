@@ -123,10 +123,12 @@ func startRedisCluster(t *testing.T) []*redisServer {
 	for range 3 {
 		// The default cluster bus port is the client port plus 10,000, which could exceed 65,535.
 		bus := strconv.Itoa(freeport.Port())
-		nodes = append(nodes, startRedis(t, "--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-node-timeout", "5000"))
+		nodes = append(nodes,
+			startRedis(t, "--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-node-timeout", "5000"))
 	}
 	for i, node := range nodes {
-		node.run(fmt.Sprintf("CLUSTER ADDSLOTSRANGE %d %d", i*16384/3, (i+1)*16384/3-1), fmt.Sprintf("CLUSTER SET-CONFIG-EPOCH %d", i+1))
+		node.run(fmt.Sprintf("CLUSTER ADDSLOTSRANGE %d %d", i*16384/3, (i+1)*16384/3-1),
+			fmt.Sprintf("CLUSTER SET-CONFIG-EPOCH %d", i+1))
 	}
 	for _, node := range nodes[1:] {
 		_, port, _ := net.SplitHostPort(nodes[0].addr)
@@ -135,7 +137,8 @@ func startRedisCluster(t *testing.T) []*redisServer {
 	}
 	for _, node := range nodes {
 		eventually(t, "the Redis cluster is ready", func() bool {
-			return strings.Contains(node.ClusterInfo(t.Context()).Val(), "cluster_state:ok") && len(node.ClusterShards(t.Context()).Val()) == 3
+			return strings.Contains(node.ClusterInfo(t.Context()).Val(), "cluster_state:ok") &&
+				len(node.ClusterShards(t.Context()).Val()) == 3
 		})
 	}
 	return nodes

@@ -51,7 +51,9 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				return cli.Usagef("a restore replaces all edges and counters in the cluster at %s; add --yes to confirm", env.Conn.Addr)
+				return cli.Usagef(
+					"a restore replaces all edges and counters in the cluster at %s; add --yes to confirm",
+					env.Conn.Addr)
 			}
 			repo, m, err := openBackup(cmd, env, args)
 			if err != nil {
@@ -123,7 +125,8 @@ func checkSingleCluster(ctx context.Context, repo *backup.Repository, location s
 		}
 	}
 	if len(newest) > 1 {
-		return fmt.Errorf("%s has backups of %d clusters, so nothing was changed; add the name of a backup after the location. "+
+		return fmt.Errorf("%s has backups of %d clusters, so nothing was changed; "+
+			"add the name of a backup after the location. "+
 			"The newest backup of each cluster is:\n  %s", location, len(newest), strings.Join(newest, "\n  "))
 	}
 	return nil
@@ -154,7 +157,9 @@ func runRestore(
 		}
 	}
 	started, err := env.Uploads().BeginRestore(ctx,
-		&lianav1.BeginRestoreRequest{Schema: schema, Position: uint64(position), Level: m.FeatureLevel, SlotBytes: sizes})
+		&lianav1.BeginRestoreRequest{
+			Schema: schema, Position: uint64(position), Level: m.FeatureLevel, SlotBytes: sizes,
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +181,8 @@ func completeRestore(
 		discard()
 		return err // The message already says that nothing was changed.
 	} else if err != nil {
-		return fmt.Errorf("the restore may or may not have been committed; check the cluster's data in a minute: %w", err)
+		return fmt.Errorf("the restore may or may not have been committed; check the cluster's data in a minute: %w",
+			err)
 	}
 	for u.WaitWhile(ctx, u.ActiveIn) != nil {
 		if wait.Sleep(ctx, restoreRetryDelay) != nil {

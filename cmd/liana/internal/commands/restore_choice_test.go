@@ -17,7 +17,8 @@ func TestRestoreRequiresNameIfClustersShareLocation(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, cluster := range []string{"lost", "lost", "empty"} {
-		if err := repo.Commit(t.Context(), &backup.Manifest{Name: backup.NameAt(time.Unix(int64(i), 0)), ClusterID: cluster}); err != nil {
+		if err := repo.Commit(t.Context(),
+			&backup.Manifest{Name: backup.NameAt(time.Unix(int64(i), 0)), ClusterID: cluster}); err != nil {
 			t.Fatal(err)
 		}
 		if err := checkSingleCluster(t.Context(), repo, dir); (err != nil) != (cluster == "empty") {

@@ -18,7 +18,8 @@ func TestClientSessionContinuesAfterRestore(t *testing.T) {
 	}
 	like := func(s *client.Session, user string) {
 		t.Helper()
-		if r, err := s.AddEdge(ctx, client.E(client.V("user", user), "like", clip), client.ForwardOnly()); err != nil || !r.Created {
+		r, err := s.AddEdge(ctx, client.E(client.V("user", user), "like", clip), client.ForwardOnly())
+		if err != nil || !r.Created {
 			t.Fatalf("like by user %s: got %+v, %v, want a new edge", user, r, err)
 		}
 	}

@@ -87,7 +87,8 @@ The check, verify and status commands list their own exit codes.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			if err := errors.Join(checkRootFlags(env, format), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
+			if err := errors.Join(checkRootFlags(env, format), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups(),
+				checkLocalPaths(cmd, args)); err != nil {
 				return err
 			}
 			env.Out = cli.Printer{W: env.Stdout, JSON: format == "json"}
@@ -120,8 +121,10 @@ The check, verify and status commands list their own exit codes.`,
 	root.AddCommand(
 		newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env), newWatchCommand(env),
 		newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env), newUnionCommand(env),
-		newImportCommand(env), newVerifyCommand(env), newExportCommand(env), newBackupCommand(env), newRestoreCommand(env),
-		newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline), newClusterCommand(env), newCacheCommand(env),
+		newImportCommand(env), newVerifyCommand(env), newExportCommand(env), newBackupCommand(env),
+		newRestoreCommand(env),
+		newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline), newClusterCommand(env),
+		newCacheCommand(env),
 		newSinkCommand(env), newSchemaCommand(env), newAuthCommand(env), newDemoCommand(env), newVersionCommand(env),
 	)
 	return root

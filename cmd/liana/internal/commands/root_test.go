@@ -38,7 +38,9 @@ func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
 	for _, cmd := range commands {
 		path := strings.Fields(cmd.CommandPath())[1:]
 		help := mustRun(t, append(path, "--help")...)
-		for _, part := range []string{"Usage:", "Examples:", "--addr", "--timeout", "liana " + strings.Join(path, " ")} {
+		for _, part := range []string{
+			"Usage:", "Examples:", "--addr", "--timeout", "liana " + strings.Join(path, " "),
+		} {
 			if !strings.Contains(help, part) {
 				t.Errorf("help of %q lacks %q", path, part)
 			}
@@ -94,7 +96,8 @@ func TestUsageErrors(t *testing.T) {
 		"import edges f --time-zone Mars":                      "--time-zone: want",
 	} {
 		r := liana(strings.Fields(line)...)
-		if r.code != exitUsage || !strings.Contains(r.stderr, text) || !strings.Contains(r.stderr, "--help' for usage") {
+		if r.code != exitUsage || !strings.Contains(r.stderr, text) ||
+			!strings.Contains(r.stderr, "--help' for usage") {
 			t.Errorf("liana %s: exit code %d, want 2 and %q\n%s", line, r.code, text, r.stderr)
 		}
 		if r.stdout != "" {
@@ -146,7 +149,9 @@ func TestNegativeNumbersAreNotFlags(t *testing.T) {
 }
 
 func TestUnreachableServerHint(t *testing.T) {
-	for _, line := range []string{"edge add user:1 like note:1", "edge list user:1 like", "status", "schema show", "export edges", "demo"} {
+	for _, line := range []string{
+		"edge add user:1 like note:1", "edge list user:1 like", "status", "schema show", "export edges", "demo",
+	} {
 		r := liana(append(strings.Fields(line), "--addr", "127.0.0.1:1")...)
 		r.expect(t, exitFailed, "error: ", "hint: cannot reach a server at 127.0.0.1:1", "lianad start")
 		if strings.Contains(r.stderr, "rpc error") {
@@ -163,7 +168,8 @@ func TestWrongPortHint(t *testing.T) {
 	}
 	server, done := grpc.NewServer(), make(chan error, 1)
 	go func() { done <- server.Serve(listener) }()
-	liana("status", "--addr", listener.Addr().String()).expect(t, exitFailed, "either "+listener.Addr().String()+" is a peer port")
+	liana("status", "--addr", listener.Addr().String()).expect(t, exitFailed,
+		"either "+listener.Addr().String()+" is a peer port")
 	server.Stop()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -173,7 +179,8 @@ func TestWrongPortHint(t *testing.T) {
 func TestServerErrorsShowReasonFieldAndLimit(t *testing.T) {
 	_, addr := startFake(t)
 	r := liana("edge", "add", "user:1", "like", "note:1", "--time", "+1h", "--addr", addr)
-	r.expect(t, exitFailed, "error: the time is more than 5 minutes ahead", "reason: TIME_IN_FUTURE", "field: edge.time", "limit: 5m")
+	r.expect(t, exitFailed, "error: the time is more than 5 minutes ahead", "reason: TIME_IN_FUTURE",
+		"field: edge.time", "limit: 5m")
 	r = liana("edge", "get", "user:1", "like", "note:1", "--addr", addr)
 	r.expect(t, exitFailed, "error: no such edge", "code: NotFound")
 }

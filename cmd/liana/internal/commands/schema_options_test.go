@@ -43,7 +43,8 @@ func (s *lianadProcess) sortedEdges() string {
 func wantOutput(t *testing.T, code int, want string, args ...string) {
 	t.Helper()
 	if r := liana(args...); r.code != code || !strings.Contains(r.stdout, want) {
-		t.Errorf("liana %s: exit code %d, want %d and %q in:\n%.1000s%s", strings.Join(args, " "), r.code, code, want, r.stdout, r.stderr)
+		t.Errorf("liana %s: exit code %d, want %d and %q in:\n%.1000s%s",
+			strings.Join(args, " "), r.code, code, want, r.stdout, r.stderr)
 	}
 }
 
@@ -60,7 +61,8 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.addr, "--allow-1970"}, more)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
-			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1", args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
+			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1",
+				args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
 			wantOutput(t, 0, "created 7", args("import", "follow", "--progress-file", progress)...)
 			before := s.sortedEdges()
 			verifyAll := func(want string) {
@@ -201,7 +203,9 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
 	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes")
 	copied.run("vertex restore user:1000001 --wait")
-	eventually(t, "the vertex jobs finish", func() bool { return !strings.Contains(copied.run("vertex jobs"), "user:") })
+	eventually(t, "the vertex jobs finish", func() bool {
+		return !strings.Contains(copied.run("vertex jobs"), "user:")
+	})
 	for user, want := range []string{"200\n", "200\n", "0\n", "0\n"} {
 		if got := copied.run(fmt.Sprintf("edge count user:%d friend --linearizable", base+1+user)); got != want {
 			t.Errorf("user %d has %q friends, want %q", base+1+user, got, want)

@@ -18,7 +18,8 @@ func TestRestoreIntoNewClusterKeepsLimits(t *testing.T) {
 	source.want("backup create "+backup, "")
 
 	n := startSchemaNode(t, func(*node.Config) {})
-	n.want("restore --yes "+backup, "(?s)views: min unset -> 0.*inverse liked_by -> fans.*max_out_degree unset -> 1.*- drop edge type follow")
+	n.want("restore --yes "+backup,
+		"(?s)views: min unset -> 0.*inverse liked_by -> fans.*max_out_degree unset -> 1.*- drop edge type follow")
 	n.want("edge add user:1 like note:2", "error:.*max_out_degree of 1")
 	n.want("edge count note:1 fans", `^1\n`)
 	n.want("schema put --dry-run "+source.cfg.Schema, "unchanged")
@@ -32,13 +33,16 @@ func TestRestoreNeverWidensKeys(t *testing.T) {
 	n.want("backup create "+backup, "")
 	startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) }).want("backup create "+foreign, "")
 	keyFlag := func(args string) string {
-		return " --key-file " + writeTempFile(t, regexp.MustCompile(`liana_\w+`).FindString(n.want("auth create-key "+args, "liana_")))
+		return " --key-file " + writeTempFile(t,
+			regexp.MustCompile(`liana_\w+`).FindString(n.want("auth create-key "+args, "liana_")))
 	}
 	admin := keyFlag("ops --role admin")
 	rename := []string{"name: like", "name: old, renamed_from: like", "sum: like", "sum: old"}
 	n.want("schema put "+clipSchemaFile(t, rename...)+admin, "version 2")
-	n.want("schema put "+clipSchemaFile(t, append(rename, "edges:", "edges:\n- {name: like, from: user, to: note}")...)+admin, "version 3")
-	reused, renamed := keyFlag("reused --role read --edge-type like"+admin), keyFlag("renamed --role read --edge-type old"+admin)
+	n.want("schema put "+clipSchemaFile(t, append(rename, "edges:", "edges:\n- {name: like, from: user, to: note}")...)+
+		admin, "version 3")
+	reused, renamed := keyFlag("reused --role read --edge-type like"+admin),
+		keyFlag("renamed --role read --edge-type old"+admin)
 
 	n.want("restore --yes "+backup+admin, `revoked +key reused \(\w+\) loses access to edge type like\n$`)
 	n.want("edge count user:1 like"+reused, `error:.*limited to the edge types like \(revoked\)`)

@@ -63,7 +63,8 @@ func startSchemaNode(t *testing.T, configure func(*node.Config)) *schemaNode {
 func (n *schemaNode) try(command, pattern string) (string, bool) {
 	r := liana(append([]string{"--addr", n.Info().GRPCAddr}, strings.Fields(command)...)...)
 	if r.code != 0 {
-		return r.stdout + r.stderr, strings.HasPrefix(pattern, "error:") && regexp.MustCompile(pattern).MatchString("error: "+r.stderr)
+		return r.stdout + r.stderr, strings.HasPrefix(pattern, "error:") &&
+			regexp.MustCompile(pattern).MatchString("error: "+r.stderr)
 	}
 	return r.stdout, regexp.MustCompile(pattern).MatchString(r.stdout)
 }
@@ -90,7 +91,9 @@ func (n *schemaNode) await(command, pattern string) {
 }
 
 func (n *schemaNode) addClipData() {
-	for _, edge := range []string{"user:9 wrote note:1", "user:9 wrote clip:5", "user:1 like clip:5", "user:2 like clip:5", "user:1 like note:1"} {
+	for _, edge := range []string{
+		"user:9 wrote note:1", "user:9 wrote clip:5", "user:1 like clip:5", "user:2 like clip:5", "user:1 like note:1",
+	} {
 		n.want("edge add "+edge, "")
 	}
 	n.want("counter incr note:1 views", "1")
@@ -106,7 +109,8 @@ func (n *schemaNode) firstEdgeChange(edgeType string) *lianav1.Edge {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
 	defer cancel()
-	stream, err := lianav1.NewChangesClient(conn).Watch(ctx, &lianav1.WatchRequest{Start: lianav1.WatchStart_OLDEST, EdgeTypes: []string{edgeType}})
+	stream, err := lianav1.NewChangesClient(conn).Watch(ctx,
+		&lianav1.WatchRequest{Start: lianav1.WatchStart_OLDEST, EdgeTypes: []string{edgeType}})
 	for err == nil {
 		var resp *lianav1.WatchResponse
 		if resp, err = stream.Recv(); len(resp.GetChanges()) > 0 {
@@ -131,7 +135,8 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 
 	n.want("schema put "+clipSchemaFile(t, "{name: views}, ", ""), "error:.*note.views.*--yes")
 	n.want("schema put "+clipSchemaFile(t, ", {name: shares}", ""), "- drop metric note.shares\nschema version 2")
-	drop := "schema put " + clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "", "{name: views}, ", "")
+	drop := "schema put " + clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "",
+		"{name: views}, ", "")
 	n.want(drop+" --dry-run", "(?s)- drop vertex type clip.*needs --yes.*still version 2")
 	n.want(drop, "error:.*--yes")
 	n.want(drop+" --yes --if-version 1", "error:.*if_version")
@@ -168,7 +173,8 @@ func TestBackupDuringDropRestoresIntoOtherSchema(t *testing.T) {
 	for i := range 60 { // The rate limit makes the drop take a minute.
 		n.want("edge add user:1 like clip:c"+strconv.Itoa(i), "")
 	}
-	n.want("schema put --yes "+clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "", "{name: total, derived: {sum: like, over: wrote}}", ""), "")
+	n.want("schema put --yes "+clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "",
+		"{name: total, derived: {sum: like, over: wrote}}", ""), "")
 	n.await("vertex jobs", `vertex type clip +dropping +[1-9]`)
 	n.want("check --cluster", "clean")
 	backup := t.TempDir()
@@ -223,7 +229,8 @@ func TestInverseNamesAndRenames(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = startSchemaNode(t, func(c *node.Config) { *c = n.cfg }) // Its schema file has the old name.
-	n.want("schema put "+clipSchemaFile(t, append(rename, "edges:", "edges:\n- {name: like, from: user, to: note}")...)+admin, "version 3")
+	n.want("schema put "+clipSchemaFile(t, append(rename, "edges:", "edges:\n- {name: like, from: user, to: note}")...)+
+		admin, "version 3")
 	n.want("edge count user:1 love"+app, `^2\n`)
 	n.want("edge count note:1 liked_by"+app, `^1\n`)
 	n.want("edge count user:1 like"+app, "error:.*limited to the edge types love")
@@ -329,7 +336,8 @@ func TestWatchEndsAfterRenameDropOrRestore(t *testing.T) {
 	backup := t.TempDir()
 	n.want("backup create "+backup, "")
 	n.want("restore --yes "+backup, "")
-	if err := unaffected(); !errors.Is(err, client.ErrOldTimeline) || !strings.Contains(err.Message, "backup was restored") {
+	err := unaffected()
+	if !errors.Is(err, client.ErrOldTimeline) || !strings.Contains(err.Message, "backup was restored") {
 		t.Errorf("got %v, want an error that mentions the restore", err)
 	}
 }

@@ -41,7 +41,9 @@ func TestMisplacedSecretsAreNotEchoed(t *testing.T) {
 // An unescaped delimiter in a password moves parts of it into the port, path, query or fragment.
 func TestPasswordsWithDelimitersAreNotEchoed(t *testing.T) {
 	const table = " --table likes --columns src=a,dst=b --type like --from user --to note"
-	for _, password := range []string{"12/s3cr", "12?s3cr", "12#s3cr", "/s3cr", "12/x@s3cr", "12 s3cr", "12%s3cr", `12"s3cr`} {
+	for _, password := range []string{
+		"12/s3cr", "12?s3cr", "12#s3cr", "/s3cr", "12/x@s3cr", "12 s3cr", "12%s3cr", `12"s3cr`,
+	} {
 		for _, line := range []string{
 			"import mysql mysql://localhost:PASSWORD@127.0.0.1:1/shop" + table,
 			"verify postgres postgres://localhost:PASSWORD@127.0.0.1:1/shop" + table,
@@ -57,7 +59,8 @@ func TestPasswordsWithDelimitersAreNotEchoed(t *testing.T) {
 				args[i] = strings.Replace(args[i], "PASSWORD", password, 1)
 			}
 			r := liana(args...)
-			if out := r.stdout + r.stderr; r.code == 0 || strings.Contains(out, "s3cr") || strings.Contains(out, ":12") {
+			out := r.stdout + r.stderr
+			if r.code == 0 || strings.Contains(out, "s3cr") || strings.Contains(out, ":12") {
 				t.Errorf("%q: exit code %d: %s", args, r.code, out)
 			}
 		}

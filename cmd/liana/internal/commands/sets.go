@@ -28,7 +28,8 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "maximum number of edges to scan, up to 1000000 (default 100000)")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
 	if window {
-		cmd.Flags().StringVar(&f.window.Since, "since", "", "from the second list, use only edges at this time or later")
+		cmd.Flags().StringVar(&f.window.Since, "since", "",
+			"from the second list, use only edges at this time or later")
 		cmd.Flags().StringVar(&f.window.Until, "until", "", "from the second list, use only edges before this time")
 		addAllow1970Flag(&f.window.Allow1970, cmd)
 	}
@@ -58,7 +59,8 @@ vertices for the second list, each of their lists is intersected with the first.
 			return flags.combine(cmd.Context(), env, lianav1.SetOp_INTERSECTION, args)
 		},
 	}
-	flags.register(cmd, "maximum results per page (default 100, max 10000), or per intersection if you give more than two lists (default 3, max 1000)", true)
+	flags.register(cmd, "maximum results per page (default 100, max 10000), "+
+		"or per intersection if you give more than two lists (default 3, max 1000)", true)
 	return cmd
 }
 

@@ -49,7 +49,9 @@ The exit code is 1 if a shard is in one of the last four states.`,
 			if err := env.Out.Message(resp, func(w io.Writer) { printSinkStatus(w, resp) }); err != nil {
 				return err
 			}
-			working := []health.SinkState{health.SinkStarting, health.SinkPublishing, health.SinkPartial, health.SinkSnapshot, health.SinkWaiting}
+			working := []health.SinkState{
+				health.SinkStarting, health.SinkPublishing, health.SinkPartial, health.SinkSnapshot, health.SinkWaiting,
+			}
 			for _, s := range resp.GetShards() {
 				if !slices.Contains(working, health.SinkState(s.GetState())) {
 					return &cli.ExitError{Code: exitFailed}
@@ -70,7 +72,8 @@ func printSinkStatus(w io.Writer, resp *lianav1.GetSinkStatusResponse) {
 			lag = time.Duration(s.GetLagSeconds() * float64(time.Second)).Round(100 * time.Millisecond).String()
 			position = fmt.Sprint(s.GetPosition())
 		}
-		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\n", s.GetShard(), shortNodeID(s.GetNode(), "-"), s.GetState(), lag, position, cmp.Or(s.GetMessage(), "-"))
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\n",
+			s.GetShard(), shortNodeID(s.GetNode(), "-"), s.GetState(), lag, position, cmp.Or(s.GetMessage(), "-"))
 		stopped = stopped || health.SinkState(s.GetState()).NeedsResume()
 	}
 	if stopped {
@@ -101,20 +104,23 @@ the progress. If a shard could not be resumed, the exit code is 1 and you can ru
 			if from != "snapshot" && from != "now" {
 				return cli.Usagef("--from: want snapshot or now, got %q", from)
 			}
-			resp, err := env.Sink().ResumeSink(cmd.Context(), &lianav1.ResumeSinkRequest{SkipSnapshot: from == "now", All: all})
+			resp, err := env.Sink().ResumeSink(cmd.Context(),
+				&lianav1.ResumeSinkRequest{SkipSnapshot: from == "now", All: all})
 			if err != nil {
 				return err
 			}
 			if err := env.Out.Message(resp, func(w io.Writer) { printSinkResume(w, resp, from) }); err != nil {
 				return err
 			}
-			if slices.ContainsFunc(resp.GetShards(), func(r *lianav1.SinkResumeResult) bool { return r.GetError() != "" }) {
+			if slices.ContainsFunc(resp.GetShards(),
+				func(r *lianav1.SinkResumeResult) bool { return r.GetError() != "" }) {
 				return errors.New("not all shards could be resumed; fix the cause and run the command again")
 			}
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&from, "from", "snapshot", "snapshot (publish the existing data first) or now (skip the missed changes)")
+	cmd.Flags().StringVar(&from, "from", "snapshot",
+		"snapshot (publish the existing data first) or now (skip the missed changes)")
 	cmd.Flags().BoolVar(&all, "all", false, "restart publishing for every shard, not only where it has stopped")
 	return cmd
 }

@@ -10,14 +10,18 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func (f *fakeServer) GetSinkStatus(context.Context, *lianav1.GetSinkStatusRequest) (*lianav1.GetSinkStatusResponse, error) {
+func (f *fakeServer) GetSinkStatus(
+	context.Context, *lianav1.GetSinkStatusRequest,
+) (*lianav1.GetSinkStatusResponse, error) {
 	return &lianav1.GetSinkStatusResponse{Destination: "Kafka topic t", Shards: []*lianav1.SinkShardStatus{
 		{Shard: 0, Node: "n1", State: "trimmed", LagSeconds: 61.23, Position: 9, Message: "cause"},
 		{Shard: 1, State: "unknown", Message: "no leader"},
 	}}, nil
 }
 
-func (f *fakeServer) ResumeSink(_ context.Context, req *lianav1.ResumeSinkRequest) (*lianav1.ResumeSinkResponse, error) {
+func (f *fakeServer) ResumeSink(
+	_ context.Context, req *lianav1.ResumeSinkRequest,
+) (*lianav1.ResumeSinkResponse, error) {
 	second := &lianav1.SinkResumeResult{Shard: 1, Resumed: req.GetAll()}
 	if req.GetSkipSnapshot() {
 		second.Error = "no leader"

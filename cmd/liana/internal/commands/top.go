@@ -65,14 +65,16 @@ type topSnapshot struct {
 const topRows = 10
 
 func fetchTop(ctx context.Context, env *cli.Env) (snapshot topSnapshot, err error) {
-	if snapshot.Activity.Msg, err = env.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1}); err != nil {
+	snapshot.Activity.Msg, err = env.Activity().GetActivity(ctx, &lianav1.GetActivityRequest{Minutes: 1})
+	if err != nil {
 		return snapshot, err
 	}
 	snapshot.Hot.Msg, err = env.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
 	if snapshot.noCache = status.Code(err) == codes.FailedPrecondition; err != nil && !snapshot.noCache {
 		return snapshot, err
 	}
-	if snapshot.Longest.Msg, err = env.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows}); err != nil {
+	snapshot.Longest.Msg, err = env.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows})
+	if err != nil {
 		return snapshot, err
 	}
 	snapshot.Jobs.Msg, err = env.Graph().ListJobs(ctx, &lianav1.ListJobsRequest{})
@@ -89,7 +91,8 @@ func (t topSnapshot) print(w io.Writer) {
 		r, wr := last.GetReads(), last.GetWrites()
 		fmt.Fprintf(w, "%s\t%.0f\t%s\t%.0f\t%s\t%.0f\t%.1f\t%.2f\t%.1f GB\t%.1f GB\n",
 			shortNodeID(n.GetNode(), "?"), r.GetRate(), formatLatency(r.GetP99()),
-			wr.GetRate(), formatLatency(wr.GetP99()), last.GetResp().GetRate(), r.GetFailures()+wr.GetFailures(), last.GetCpu(),
+			wr.GetRate(), formatLatency(wr.GetP99()), last.GetResp().GetRate(), r.GetFailures()+wr.GetFailures(),
+			last.GetCpu(),
 			float64(n.GetMemoryBytes())/1e9, float64(n.GetDiskFreeBytes())/1e9)
 	}
 	printUnreachable(w, t.Activity.Msg.GetUnreachableNodes())
@@ -100,7 +103,8 @@ func (t topSnapshot) print(w io.Writer) {
 	}
 	fmt.Fprintln(w, "\nLENGTH\tVERTEX\tEDGES")
 	for _, l := range t.Longest.Msg.GetLists() {
-		fmt.Fprintf(w, "%d\t%s\t%s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()), formatStoredList(l.GetType(), l.GetDirection(), l.GetNeighborType()))
+		fmt.Fprintf(w, "%d\t%s\t%s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()),
+			formatStoredList(l.GetType(), l.GetDirection(), l.GetNeighborType()))
 	}
 	t.printJobs(w)
 }
@@ -126,7 +130,8 @@ func (t topSnapshot) printMethods(w io.Writer) {
 	for _, name := range names[:min(len(names), topRows)] {
 		m := all[name]
 		fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%s\t%s\n",
-			strings.TrimPrefix(name, "liana.v1."), m.GetRate(), m.GetFailures(), formatLatency(m.GetP50()), formatLatency(m.GetP99()))
+			strings.TrimPrefix(name, "liana.v1."), m.GetRate(), m.GetFailures(), formatLatency(m.GetP50()),
+			formatLatency(m.GetP99()))
 	}
 }
 
@@ -137,7 +142,8 @@ func (t topSnapshot) printJobs(w io.Writer) {
 	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE")
 	for _, j := range t.Jobs.Msg.GetVertices() {
 		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-		fmt.Fprintf(w, "%s\t%s\t%d of %s\n", activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), cli.Plural(j.GetTotal(), "edge"))
+		fmt.Fprintf(w, "%s\t%s\t%d of %s\n",
+			activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), cli.Plural(j.GetTotal(), "edge"))
 	}
 	for _, name := range t.Jobs.Msg.GetDrop().GetDropped() {
 		fmt.Fprintf(w, "dropping\t%s\t%.0f%%\n", name, 100*t.Jobs.Msg.GetDrop().GetDone())

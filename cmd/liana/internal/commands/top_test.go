@@ -13,11 +13,20 @@ func (f *fakeServer) GetActivity(context.Context, *lianav1.GetActivityRequest) (
 	node := func(id string) *lianav1.NodeActivity {
 		return &lianav1.NodeActivity{
 			Node: id, DiskFreeBytes: 53e9, MemoryBytes: 8e8,
-			Points:  []*lianav1.ActivityPoint{{Reads: &lianav1.CallActivity{Rate: 1234, P99: 0.0021}, Writes: &lianav1.CallActivity{Rate: 56, Failures: 0.5}, Cpu: 0.25}},
-			Methods: []*lianav1.MethodActivity{{Method: "liana.v1.Graph/HasEdge", Calls: &lianav1.CallActivity{Rate: 700, P50: 0.0002, P99: 0.002}}},
+			Points: []*lianav1.ActivityPoint{
+				{
+					Reads:  &lianav1.CallActivity{Rate: 1234, P99: 0.0021},
+					Writes: &lianav1.CallActivity{Rate: 56, Failures: 0.5}, Cpu: 0.25,
+				},
+			},
+			Methods: []*lianav1.MethodActivity{
+				{Method: "liana.v1.Graph/HasEdge", Calls: &lianav1.CallActivity{Rate: 700, P50: 0.0002, P99: 0.002}},
+			},
 		}
 	}
-	return &lianav1.GetActivityResponse{Nodes: []*lianav1.NodeActivity{node("aaaa-1"), node("bbbb-2")}, UnreachableNodes: []string{"cccc-3"}}, nil
+	return &lianav1.GetActivityResponse{
+		Nodes: []*lianav1.NodeActivity{node("aaaa-1"), node("bbbb-2")}, UnreachableNodes: []string{"cccc-3"},
+	}, nil
 }
 
 func (f *fakeServer) ListLongest(context.Context, *lianav1.ListLongestRequest) (*lianav1.ListLongestResponse, error) {
@@ -30,14 +39,16 @@ func TestTop(t *testing.T) {
 	_, addr := startFake(t)
 	out := mustRun(t, "top", "--once", "--addr", addr)
 	for _, text := range []string{
-		"aaaa ", "1234", "2.1ms", "node cccc-3 is unreachable", "Graph/HasEdge", "1400.0", "98765", "like in", "10 of 1000 edges", "user likes_received  25%",
+		"aaaa ", "1234", "2.1ms", "node cccc-3 is unreachable", "Graph/HasEdge", "1400.0", "98765", "like in",
+		"10 of 1000 edges", "user likes_received  25%",
 	} {
 		if !strings.Contains(out, text) {
 			t.Errorf("top lacks %q:\n%s", text, out)
 		}
 	}
 	var seen map[string]map[string]any
-	if err := json.Unmarshal([]byte(mustRun(t, "top", "-o", "json", "--addr", addr)), &seen); err != nil || len(seen["activity"]["nodes"].([]any)) != 2 {
+	err := json.Unmarshal([]byte(mustRun(t, "top", "-o", "json", "--addr", addr)), &seen)
+	if err != nil || len(seen["activity"]["nodes"].([]any)) != 2 {
 		t.Errorf("json: %v, %v", seen, err)
 	}
 	liana("top", "--every", "1ms", "--addr", addr).expect(t, exitUsage, "--every")

@@ -50,10 +50,12 @@ If a step reaches several vertex types, the next step continues from those that 
 	addWindowFlags(cmd, &flags.window)
 	cmd.Flags().StringSliceVar(&flags.neighborTypes, "neighbor-type", nil,
 		"comma-separated vertex types to visit, one per step, such as user,comment; an empty entry allows any type")
-	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "follow each vertex's oldest edges first (default: newest first)")
+	cmd.Flags().BoolVar(&flags.oldest, "oldest", false,
+		"follow each vertex's oldest edges first (default: newest first)")
 	cmd.Flags().Int32Var(&flags.depth, "depth", 0, "maximum depth, up to 16 (default: the number of steps)")
 	cmd.Flags().Int32Var(&flags.limit, "limit", 0, "maximum number of vertices, up to 100000 (default 10000)")
-	cmd.Flags().Int32Var(&flags.maxEdges, "max-edges", 0, "maximum number of edges to read, up to 10000000 (default 1000000)")
+	cmd.Flags().Int32Var(&flags.maxEdges, "max-edges", 0,
+		"maximum number of edges to read, up to 10000000 (default 1000000)")
 	return cmd
 }
 
@@ -106,11 +108,12 @@ func parseStep(text string) (*lianav1.Step, error) {
 // runTraverse collects all results before printing them, so that the columns can be aligned.
 func runTraverse(ctx context.Context, env *cli.Env, request *lianav1.TraverseRequest) error {
 	result := new(lianav1.TraverseResponse)
-	err := cli.Receive(ctx, env.Conn.Timeout, env.Graph().Traverse, request, func(part *lianav1.TraverseResponse) error {
-		result.Vertices = append(result.Vertices, part.GetVertices()...)
-		result.End = part.GetEnd()
-		return nil
-	})
+	err := cli.Receive(ctx, env.Conn.Timeout, env.Graph().Traverse, request,
+		func(part *lianav1.TraverseResponse) error {
+			result.Vertices = append(result.Vertices, part.GetVertices()...)
+			result.End = part.GetEnd()
+			return nil
+		})
 	if err != nil {
 		return err
 	}
@@ -144,7 +147,9 @@ func formatTruncation(truncation *lianav1.TraverseTruncation, end *lianav1.Trave
 		return fmt.Sprintf("depth %d: %d vertices have more than %d edges; their remaining edges were not followed",
 			truncation.GetDepth(), truncation.GetVertices(), limit)
 	case lianav1.TraverseTruncation_VERTICES:
-		return fmt.Sprintf("depth %d: stopped at %d vertices; raise --limit to see more", truncation.GetDepth(), end.GetLimit())
+		return fmt.Sprintf("depth %d: stopped at %d vertices; raise --limit to see more",
+			truncation.GetDepth(), end.GetLimit())
 	}
-	return fmt.Sprintf("depth %d: stopped after reading %s; raise --max-edges to see more", truncation.GetDepth(), cli.Plural(end.GetEdgesRead(), "edge"))
+	return fmt.Sprintf("depth %d: stopped after reading %s; raise --max-edges to see more",
+		truncation.GetDepth(), cli.Plural(end.GetEdgesRead(), "edge"))
 }

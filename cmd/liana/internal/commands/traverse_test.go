@@ -16,32 +16,48 @@ import (
 
 // These fake methods record their requests and return fixed responses.
 
-func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStreamingServer[lianav1.TraverseResponse]) error {
+func (f *fakeServer) Traverse(
+	r *lianav1.TraverseRequest, stream grpc.ServerStreamingServer[lianav1.TraverseResponse],
+) error {
 	f.record("traverse", r)
 	reached := &lianav1.ReachedVertex{Vertex: &lianav1.Vertex{Type: "user", Id: "8"}, Depth: 1, From: r.Start}
 	if err := stream.Send(&lianav1.TraverseResponse{Vertices: []*lianav1.ReachedVertex{reached}}); err != nil {
 		return err
 	}
 	return stream.Send(&lianav1.TraverseResponse{End: &lianav1.TraverseEnd{
-		Truncations: []*lianav1.TraverseTruncation{{Limit: lianav1.TraverseTruncation_STEP_LIMIT, Depth: 2, Vertices: 3}, {Limit: lianav1.TraverseTruncation_VERTICES, Depth: 3}},
-		StepLimits:  []int32{50, 60}, Limit: 10, Token: "t",
+		Truncations: []*lianav1.TraverseTruncation{
+			{Limit: lianav1.TraverseTruncation_STEP_LIMIT, Depth: 2, Vertices: 3},
+			{Limit: lianav1.TraverseTruncation_VERTICES, Depth: 3},
+		},
+		StepLimits: []int32{50, 60}, Limit: 10, Token: "t",
 	}})
 }
 
-func (f *fakeServer) CombineLists(_ context.Context, r *lianav1.CombineListsRequest) (*lianav1.CombineListsResponse, error) {
+func (f *fakeServer) CombineLists(
+	_ context.Context, r *lianav1.CombineListsRequest,
+) (*lianav1.CombineListsResponse, error) {
 	f.record("sets", r)
-	return &lianav1.CombineListsResponse{Members: []*lianav1.SetMember{{Type: "user", Id: "8", ATime: proto.Int64(1e6)}}, NextPageToken: "n", Token: "t"}, nil
+	return &lianav1.CombineListsResponse{
+		Members: []*lianav1.SetMember{{Type: "user", Id: "8", ATime: proto.Int64(1e6)}}, NextPageToken: "n", Token: "t",
+	}, nil
 }
 
-func (f *fakeServer) IntersectMany(_ context.Context, r *lianav1.IntersectManyRequest) (*lianav1.IntersectManyResponse, error) {
+func (f *fakeServer) IntersectMany(
+	_ context.Context, r *lianav1.IntersectManyRequest,
+) (*lianav1.IntersectManyResponse, error) {
 	f.record("sets", r)
-	return &lianav1.IntersectManyResponse{Results: []*lianav1.IntersectManyResult{{}, {Members: []*lianav1.SetMember{{Type: "user", Id: "8"}}, More: true}}}, nil
+	return &lianav1.IntersectManyResponse{
+		Results: []*lianav1.IntersectManyResult{
+			{}, {Members: []*lianav1.SetMember{{Type: "user", Id: "8"}}, More: true},
+		},
+	}, nil
 }
 
 func TestQueryCommandsBuildRequests(t *testing.T) {
 	f, addr := startFake(t)
 	for _, c := range []struct{ line, name, want, shown string }{
-		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us --allow-1970 --token x", "traverse",
+		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us " +
+			"--allow-1970 --token x", "traverse",
 			`start:{type:"user" id:"42"} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5 allow1970:true}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5 allow1970:true} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
 			"user:8"},
 		{"intersect user:42 follow note:7 like:in --limit 5 --until 9us --allow-1970 --page-token p", "sets",
@@ -67,7 +83,8 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 		}
 	}
 	runJSON(t, new(lianav1.TraverseResponse), "traverse", "user:1", "follow", "--addr", addr)
-	page := runJSON(t, new(lianav1.CombineListsResponse), "intersect", "user:1", "follow", "note:7", "like:in", "--addr", addr)
+	page := runJSON(t, new(lianav1.CombineListsResponse), "intersect", "user:1", "follow", "note:7", "like:in",
+		"--addr", addr)
 	if page.NextPageToken != "n" || page.Members[0].BTime != nil {
 		t.Errorf("%v", page)
 	}
@@ -75,8 +92,10 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 
 func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 	for _, line := range []string{
-		"traverse user:42", "traverse 42 follow", "traverse user:42 follow:up", "traverse user:42 follow:in:0", "traverse user:42 :in",
-		"traverse user:42 a:in:5:6", "intersect user:1 follow note:7", "intersect user:1 follow note:7 like:up", "difference user:1 follow 7 like",
+		"traverse user:42", "traverse 42 follow", "traverse user:42 follow:up", "traverse user:42 follow:in:0",
+		"traverse user:42 :in",
+		"traverse user:42 a:in:5:6", "intersect user:1 follow note:7", "intersect user:1 follow note:7 like:up",
+		"difference user:1 follow 7 like",
 		"intersect user:1 follow note:7 note:8 like:in --page-token x", "union user:1 follow user:2 follow --since -1d",
 	} {
 		liana(strings.Fields(line)...).expect(t, exitUsage, "--help")
@@ -90,7 +109,8 @@ func TestCommandsWithSeveralDestinationTypes(t *testing.T) {
 	run("edge add user:1 like comment:8")
 	results := regexp.MustCompile(`(note|comment):\d|\b(yes|no)\b|^\d+`)
 	for line, want := range map[string]string{
-		"edge has user:1 like note:8 comment:8 note:7 comment:7":        "note:8 no comment:8 yes note:7 yes comment:7 no",
+		"edge has user:1 like note:8 comment:8 note:7 comment:7": "" +
+			"note:8 no comment:8 yes note:7 yes comment:7 no",
 		"edge has comment:8 liked_by user:2 user:1":                     "no yes",
 		"edge list user:1 like":                                         "comment:8 note:7",
 		"edge list user:1 like --neighbor-type note":                    "note:7",

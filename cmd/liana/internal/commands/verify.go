@@ -17,13 +17,17 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
-	flags.BoolVar(&f.Yes, "yes", false, "with --repair, confirm a repair that deletes most edges of a type, or whose sample has no edge in Liana")
+	flags.BoolVar(&f.Yes, "yes", false,
+		"with --repair, confirm a repair that deletes most edges of a type, or whose sample has no edge in Liana")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
 	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
-	flags.DurationVar(&f.Tolerance, "tolerance", time.Second, "maximum allowed difference between an edge's time in the source and in Liana")
-	flags.StringVar(&f.Duplicates, "duplicates", "first", "which row to compare if the source repeats an edge: first or last")
-	flags.IntVar(&f.MaxListed, "limit", 100, "maximum number of differences to list; the reported total includes unlisted ones")
+	flags.DurationVar(&f.Tolerance, "tolerance", time.Second,
+		"maximum allowed difference between an edge's time in the source and in Liana")
+	flags.StringVar(&f.Duplicates, "duplicates", "first",
+		"which row to compare if the source repeats an edge: first or last")
+	flags.IntVar(&f.MaxListed, "limit", 100,
+		"maximum number of differences to list; the reported total includes unlisted ones")
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")
 }
 
@@ -67,10 +71,12 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   scheme + " URL",
 		Short: "Compare Liana's edges with a table",
-		Long: "Compare Liana's edges with a table. Specify the table as for \"liana import " + scheme + "\".\n\n" + verifyHelp +
+		Long: "Compare Liana's edges with a table. Specify the table as for \"liana import " + scheme + "\".\n\n" +
+			verifyHelp +
 			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column." +
 			"\nRows that do not satisfy --where count as absent, so --repair deletes their edges.",
-		Example: fmt.Sprintf(`  liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
+		Example: fmt.Sprintf(
+			`  liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
     --type like --from user --to note
   liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id \
     --type like --from user --to note --full -o json`, scheme),
@@ -185,12 +191,15 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 	}
 	fmt.Fprintln(w)
 	if v.Skipped > 0 {
-		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, restored or deleted\n", cli.Plural(v.Skipped, "edge"))
+		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, restored or deleted\n",
+			cli.Plural(v.Skipped, "edge"))
 	}
 	if v.SkippedCounts > 0 {
-		fmt.Fprintf(w, "not compared: %s of lists with more than %d edges; use --full\n", cli.Plural(v.SkippedCounts, "count"), migrate.MaxNeighbors)
+		fmt.Fprintf(w, "not compared: %s of lists with more than %d edges; use --full\n",
+			cli.Plural(v.SkippedCounts, "count"), migrate.MaxNeighbors)
 	}
 	if p := v.Plan; p != nil {
-		fmt.Fprintf(w, "dry run: --repair would add %d, update %d and delete %s\n", p.Add, p.Update, cli.Plural(p.Delete, "edge"))
+		fmt.Fprintf(w, "dry run: --repair would add %d, update %d and delete %s\n",
+			p.Add, p.Update, cli.Plural(p.Delete, "edge"))
 	}
 }

@@ -58,8 +58,8 @@ func TestPatternThatMatchesNothingIsAnError(t *testing.T) {
 	s.run("SADD likes:a 1", "SADD likes:c:a x", "SADD friends:a b", "SET visits:a 5")
 	n := startSchemaNode(t, func(c *node.Config) { c.Schema = writeTempFile(t, mixedIDSchema) })
 	addr := n.Info().GRPCAddr
-	good := "--set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --set friends:{src}=user:friend:user " +
-		"--counter visits:{user}=user:visits"
+	good := "--set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --set " +
+		"friends:{src}=user:friend:user --counter visits:{user}=user:visits"
 	run := func(command, flags string) result {
 		return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
 	}
@@ -80,7 +80,8 @@ func TestPatternThatMatchesNothingIsAnError(t *testing.T) {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 	}
 	s.run("SADD likes:a 2")
-	if r := run("verify", good+repair+" --yes"); r.code != 0 || !strings.HasSuffix(r.stdout, ": 2 differences, 2 repaired, 0 left\n") {
+	r := run("verify", good+repair+" --yes")
+	if r.code != 0 || !strings.HasSuffix(r.stdout, ": 2 differences, 2 repaired, 0 left\n") {
 		t.Errorf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
 	}
 }
@@ -94,7 +95,8 @@ func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	for i := range uint64(migrate.MaxSuspects + 1) {
 		f.put("like", i+2, 1, 5e6, nil)
 	}
-	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair", "--save-dir", t.TempDir())...)
+	r := liana(redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair",
+		"--save-dir", t.TempDir())...)
 	r.expect(t, exitFaults, "nothing was repaired")
 	if got := f.size(); got != migrate.MaxSuspects+1 {
 		t.Errorf("got %d edges, want %d", got, migrate.MaxSuspects+1)
@@ -111,7 +113,8 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	for user := uint64(5); user <= 8; user++ {
 		f.put("like", user, 1, 100e6, nil)
 	}
-	v := verifyJSON(t, exitFaults, redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)...)
+	v := verifyJSON(t, exitFaults,
+		redisArgs(t, "verify", s, addr, append(keys, "--full", "--repair", "--save-dir", t.TempDir())...)...)
 	for user := uint64(5); user <= 7; user++ {
 		if f.edges[edgeKey{"like", user, 1}] == nil {
 			t.Errorf("the like of user %d exists in Redis but was deleted: %+v", user, v)
@@ -136,7 +139,8 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 	}
 	f.mu.Unlock()
 	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")
-	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != migrate.MaxSuspects+4 || v.Repaired != 1 || f.size() != 1 {
+	if v := verifyJSON(t, 0, append(verify, "--full", "--repair")...); v.Skipped != migrate.MaxSuspects+4 ||
+		v.Repaired != 1 || f.size() != 1 {
 		t.Errorf("got %+v and %d edges", v, f.size())
 	}
 	if v := verifyJSON(t, 0, append(verify, "--samples", "60")...); v.Skipped == 0 || v.Counts != 1 {
@@ -163,9 +167,11 @@ func TestRepairRefusesUnrelatedSource(t *testing.T) {
 			run("import", "fav:{user}", "").expect(t, 0)
 			before, repair := storedEdges(t, addr, "favorite"), "--repair --save-dir "+t.TempDir()
 			run("verify", c.pattern, repair+" --full").
-				expect(t, exitNotChecked, "delete 4 of Liana's 4 favorite edges", "--yes", c.row, "user:1 favorite note:11")
+				expect(t, exitNotChecked, "delete 4 of Liana's 4 favorite edges", "--yes", c.row,
+					"user:1 favorite note:11")
 			run("verify", c.pattern, repair).expect(t, exitNotChecked, "Liana has none of the", "--yes")
-			run("verify", "few:{user}", repair+" --full").expect(t, exitNotChecked, "delete 3 of Liana's 4 favorite edges")
+			run("verify", "few:{user}", repair+" --full").expect(t, exitNotChecked,
+				"delete 3 of Liana's 4 favorite edges")
 			run("verify", "few:{user}", repair+" --full --dry-run").expect(t, exitFaults, "--yes")
 			if after := storedEdges(t, addr, "favorite"); after != before {
 				t.Fatalf("got edges %s, want %s", after, before)

@@ -36,11 +36,14 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
 			verify := tableArgs(s, "verify", node.addr, columns...)
 			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // Nothing has been imported yet.
-			mustRun(t, tableArgs(s, "import", node.addr, append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
-			if out := mustRun(t, verify...); !strings.Contains(out, "no differences") || !strings.Contains(out, " 100 edge counts") {
+			mustRun(t, tableArgs(s, "import", node.addr,
+				append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
+			out := mustRun(t, verify...)
+			if !strings.Contains(out, "no differences") || !strings.Contains(out, " 100 edge counts") {
 				t.Errorf("got %s", out)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n || v.DifferenceCount != 0 {
+			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n ||
+				v.DifferenceCount != 0 {
 				t.Errorf("got %+v", v)
 			}
 			node.run("edge delete user:2 like note:1")
@@ -50,7 +53,10 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			want := []migrate.Difference{
 				{Kind: "missing", Item: "user:2 like note:1", Source: "2017-07-14T02:40:01Z", Liana: "-"},
 				{Kind: "extra", Item: "user:3 like note:777", Source: "-", Liana: ""},
-				{Kind: "time", Item: "user:4 like note:1", Source: "2017-07-14T02:40:03Z", Liana: "2013-01-01T00:00:00Z"},
+				{
+					Kind: "time", Item: "user:4 like note:1", Source: "2017-07-14T02:40:03Z",
+					Liana: "2013-01-01T00:00:00Z",
+				},
 			}
 			if len(v.Differences) == 3 {
 				want[1].Liana = v.Differences[1].Liana // The server chose this time.
@@ -58,10 +64,12 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			if v.DifferenceCount != 3 || !slices.Equal(v.Differences, want) {
 				t.Errorf("got %+v", v)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full", "--repair", "--save-dir", t.TempDir())...); v.Repaired != 3 || v.DifferenceCount != 0 {
+			if v := verifyJSON(t, 0, append(verify, "--full", "--repair", "--save-dir",
+				t.TempDir())...); v.Repaired != 3 || v.DifferenceCount != 0 {
 				t.Errorf("got %+v", v)
 			}
-			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n || v.Resolved != 0 {
+			if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != n || v.LianaEdges != n ||
+				v.Resolved != 0 {
 				t.Errorf("got %+v", v)
 			}
 			liana(append(verify, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
@@ -90,20 +98,24 @@ func TestVerifyRedis(t *testing.T) {
 	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
 	mustRun(t, redisArgs(t, "import", s, node.addr, keys...)...)
 	verify := redisArgs(t, "verify", s, node.addr, keys...)
-	if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 || v.Counters != 1000 {
+	if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 ||
+		v.Counters != 1000 {
 		t.Errorf("got %+v", v)
 	}
 	if v := verifyJSON(t, 0, verify...); v.SourceEdges < 500 || v.Counts < 20 {
 		t.Errorf("got %+v", v)
 	}
-	if out := other.run("export counters"); strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,\n") {
+	out := other.run("export counters")
+	if strings.Count(out, "\n") < 1000 || !strings.Contains(out, "note:1000,views,,999,\n") {
 		t.Errorf("%d lines of counters", strings.Count(out, "\n"))
 	}
 	node.run("edge delete user:2 like note:2")
 	node.run("edge add user:3 like note:777")
 	node.run("counter incr note:9 views")
 	v := verifyJSON(t, exitFaults, append(verify, "--full")...)
-	if got := fmt.Sprint(v.Differences); v.DifferenceCount != 3 || !strings.HasPrefix(got, "[{counter note:9 views 8 9} {missing user:2 like note:2 present -} {extra user:3 like note:777 - ") {
+	got := fmt.Sprint(v.Differences)
+	if v.DifferenceCount != 3 || !strings.HasPrefix(got,
+		"[{counter note:9 views 8 9} {missing user:2 like note:2 present -} {extra user:3 like note:777 - ") {
 		t.Errorf("got %+v", v)
 	}
 	r := liana(append(verify, "--full")...)

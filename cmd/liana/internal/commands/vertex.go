@@ -69,7 +69,8 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 				return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v})
 			}),
 		startJob("restore", "Unhide a vertex, so that its edges are visible again",
-			"Start a background job that makes a hidden vertex's edges visible again.\nEdges to or from other hidden vertices stay hidden.",
+			"Start a background job that makes a hidden vertex's edges visible again.\n"+
+				"Edges to or from other hidden vertices stay hidden.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.RestoreVertex(ctx, &lianav1.RestoreVertexRequest{Vertex: v})
 			}),
@@ -82,7 +83,9 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 
 // runVertexCall calls startJob and prints the resulting state of the vertex. It prints finalState in place
 // of VERTEX_ACTIVE, because the server reports VERTEX_ACTIVE even for a vertex whose deletion has finished.
-func runVertexCall(ctx context.Context, env *cli.Env, name string, await bool, finalState string, startJob vertexCall) error {
+func runVertexCall(
+	ctx context.Context, env *cli.Env, name string, await bool, finalState string, startJob vertexCall,
+) error {
 	v, err := cli.ParseVertex("VERTEX", name)
 	if err != nil {
 		return err
@@ -108,7 +111,8 @@ func runVertexCall(ctx context.Context, env *cli.Env, name string, await bool, f
 }
 
 func isJobRunning(s lianav1.VertexState) bool {
-	return s == lianav1.VertexState_VERTEX_DELETING || s == lianav1.VertexState_VERTEX_HIDING || s == lianav1.VertexState_VERTEX_RESTORING
+	return s == lianav1.VertexState_VERTEX_DELETING || s == lianav1.VertexState_VERTEX_HIDING ||
+		s == lianav1.VertexState_VERTEX_RESTORING
 }
 
 const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE"

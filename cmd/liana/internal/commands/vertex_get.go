@@ -46,11 +46,14 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 	f.register(cmd)
-	cmd.Flags().StringSliceVar(&f.counts, "count", nil, "edge `list` to count, such as like:in; the format is TYPE[:in|out[:PEER_TYPE]] (repeatable)")
+	cmd.Flags().StringSliceVar(&f.counts, "count", nil,
+		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:PEER_TYPE]] (repeatable)")
 	cmd.Flags().StringSliceVar(&f.metrics, "metric", nil, "read the metric with this `name` (repeatable)")
 	cmd.Flags().StringVar(&f.viewer, "viewer", "", "source `vertex` of the edges that --has looks for, such as user:42")
-	cmd.Flags().StringSliceVar(&f.has, "has", nil, "check for an edge of this `type` from --viewer to each VERTEX (repeatable)")
-	cmd.Flags().BoolVar(&f.details, "details", false, "also print the time and properties of the edges that --has finds")
+	cmd.Flags().StringSliceVar(&f.has, "has", nil,
+		"check for an edge of this `type` from --viewer to each VERTEX (repeatable)")
+	cmd.Flags().BoolVar(&f.details, "details", false,
+		"also print the time and properties of the edges that --has finds")
 	return cmd
 }
 
@@ -76,7 +79,8 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 		if dir == 0 && name != text {
 			return nil, cli.Usagef("--count: want TYPE[:in|out[:PEER_TYPE]], such as like:in, got %q", text)
 		}
-		req.Counts = append(req.Counts, &lianav1.ListKind{Type: name, Direction: dir, NeighborType: strings.Join(rest, ":")})
+		req.Counts = append(req.Counts,
+			&lianav1.ListKind{Type: name, Direction: dir, NeighborType: strings.Join(rest, ":")})
 	}
 	if f.viewer != "" {
 		req.Viewer, err = cli.ParseVertex("--viewer", f.viewer)

@@ -9,7 +9,8 @@ import (
 
 func TestVertexGet(t *testing.T) {
 	addr := lianatest.Start(t).Addr
-	const feed = "vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in --has like --metric views"
+	const feed = "vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in --has like " +
+		"--metric views"
 	for _, step := range [][2]string{
 		{"edge add user:42 like note:1 --prop device=phone"},
 		{"edge add user:43 like note:1"},
@@ -25,7 +26,9 @@ func TestVertexGet(t *testing.T) {
 			t.Errorf("%s printed\n%s\nwant %q", step[0], out, step[1])
 		}
 	}
-	for _, f := range []vertexGetFlags{{}, {has: []string{"like"}}, {counts: []string{"like:up"}}, {metrics: []string{"views"}, details: true}} {
+	for _, f := range []vertexGetFlags{
+		{}, {has: []string{"like"}}, {counts: []string{"like:up"}}, {metrics: []string{"views"}, details: true},
+	} {
 		if _, err := f.request([]string{"note:1"}); err == nil {
 			t.Errorf("the flags %+v were accepted", f)
 		}

@@ -41,7 +41,12 @@ func (f *fakeServer) GetVertexJob(_ context.Context, r *lianav1.GetVertexJobRequ
 
 func (f *fakeServer) ListJobs(context.Context, *lianav1.ListJobsRequest) (*lianav1.ListJobsResponse, error) {
 	return &lianav1.ListJobsResponse{
-		Vertices:  []*lianav1.VertexJob{{Vertex: &lianav1.Vertex{Type: "user", Id: "8"}, State: lianav1.VertexState_VERTEX_DELETING, Total: 1000, Done: 10}},
+		Vertices: []*lianav1.VertexJob{
+			{
+				Vertex: &lianav1.Vertex{Type: "user", Id: "8"}, State: lianav1.VertexState_VERTEX_DELETING,
+				Total: 1000, Done: 10,
+			},
+		},
 		Backfills: []*lianav1.Backfill{{VertexType: "user", Metric: "likes_received", Done: 0.25}},
 	}, nil
 }

@@ -66,11 +66,13 @@ data and start again.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&flags.token, "token", "", "resume after this resume_token from an earlier watch")
-	f.StringVar(&flags.resumeFile, "resume-file", "", "save the resume token in this file, and resume from it if it exists")
+	f.StringVar(&flags.resumeFile, "resume-file", "",
+		"save the resume token in this file, and resume from it if it exists")
 	f.BoolVar(&flags.oldest, "oldest", false, "start at the oldest retained change (default: new changes only)")
 	f.BoolVar(&flags.snapshot, "snapshot", false, "print all existing edges before streaming changes")
 	f.BoolVar(&flags.printTokens, "tokens", false, "with -o json, print a resume token after each group of changes")
-	f.BoolVar(&flags.untilIdle, "until-idle", false, "exit after printing the changes made before the watch started, even if writes continue")
+	f.BoolVar(&flags.untilIdle, "until-idle", false,
+		"exit after printing the changes made before the watch started, even if writes continue")
 	f.StringSliceVar(&flags.kinds, "kind", nil, "print only these kinds of change: added, deleted, updated, counter")
 	f.StringSliceVar(&flags.edgeTypes, "edge-type", nil, "print only edges of these types")
 	f.StringSliceVar(&flags.vertexTypes, "vertex-type", nil, "print only changes that involve these vertex types")
@@ -86,7 +88,9 @@ var kindNames = map[string]lianav1.ChangeKind{
 }
 
 func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
-	r := &lianav1.WatchRequest{ResumeToken: f.token, EdgeTypes: f.edgeTypes, VertexTypes: f.vertexTypes, HeartbeatMs: 1000}
+	r := &lianav1.WatchRequest{
+		ResumeToken: f.token, EdgeTypes: f.edgeTypes, VertexTypes: f.vertexTypes, HeartbeatMs: 1000,
+	}
 	if f.oldest {
 		r.Start = lianav1.WatchStart_OLDEST
 	}
@@ -270,7 +274,8 @@ func printChange(env *cli.Env, change *lianav1.Change) error {
 	} else {
 		item, value = cli.FormatCounter(change.GetCounter()), formatCounterChange(change)
 	}
-	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n", change.GetKind(), item, value, change.GetSlot(), change.GetPosition())
+	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n",
+		change.GetKind(), item, value, change.GetSlot(), change.GetPosition())
 	return err
 }
 

@@ -33,13 +33,18 @@ type fakeChangesServer struct {
 func (f *fakeChangesServer) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
 	f.requests = append(f.requests, r)
 	at := len(r.ResumeToken) // The token grows by one letter per change.
-	if err := s.Send(&lianav1.WatchResponse{ResumeToken: r.ResumeToken + strings.Repeat("x", 1-min(at, 1))}); err != nil {
+	err := s.Send(&lianav1.WatchResponse{ResumeToken: r.ResumeToken + strings.Repeat("x", 1-min(at, 1))})
+	if err != nil {
 		return err
 	}
 	for at = max(at, 1); at < 4; at++ {
-		e := &lianav1.Edge{Src: &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(uint64(at))}, Type: "like", Dst: &lianav1.Vertex{Type: "note", Id: "7"}, Time: 5}
+		e := &lianav1.Edge{
+			Src: &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(uint64(at))}, Type: "like",
+			Dst: &lianav1.Vertex{Type: "note", Id: "7"}, Time: 5,
+		}
 		c := &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e, Position: uint64(at)}
-		if err := s.Send(&lianav1.WatchResponse{Changes: []*lianav1.Change{c}, ResumeToken: strings.Repeat("x", at+1)}); err != nil {
+		err := s.Send(&lianav1.WatchResponse{Changes: []*lianav1.Change{c}, ResumeToken: strings.Repeat("x", at+1)})
+		if err != nil {
 			return err
 		}
 		if at == 1 {
@@ -50,13 +55,16 @@ func (f *fakeChangesServer) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamin
 }
 
 func TestWatchPrintsChangesAndResumes(t *testing.T) {
-	fake, changes := &fakeServer{edges: map[edgeKey]*lianav1.Edge{}, pageCap: maxPageSize, last: map[string]any{}}, new(fakeChangesServer)
+	fake, changes := &fakeServer{
+		edges: map[edgeKey]*lianav1.Edge{}, pageCap: maxPageSize, last: map[string]any{},
+	}, new(fakeChangesServer)
 	fake.changes = changes
 	fake.put("like", 90, 7, 1, nil)
 	fake.put("like", 91, 8, 1, nil)
 	addr := fake.serve(t)
 	file := filepath.Join(t.TempDir(), "token")
-	out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "--vertex", "note:7", "-o", "json", "--addr", addr)
+	out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "--vertex", "note:7",
+		"-o", "json", "--addr", addr)
 	var users []string
 	for line := range strings.Lines(out) {
 		var c struct {
@@ -77,7 +85,8 @@ func TestWatchPrintsChangesAndResumes(t *testing.T) {
 	if last := changes.requests[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != "7" {
 		t.Errorf("%d requests, the last %v", n, last)
 	}
-	if out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr", addr); out != "" {
+	if out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr",
+		addr); out != "" {
 		t.Errorf("the resumed watch printed %s, want nothing", out)
 	}
 	liana("watch", "--kind", "x").expect(t, exitUsage, "--help")
@@ -90,11 +99,14 @@ type startingChangesServer struct {
 	failuresLeft int
 }
 
-func (f *startingChangesServer) Watch(_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse]) error {
+func (f *startingChangesServer) Watch(
+	_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse],
+) error {
 	if f.failuresLeft--; f.failuresLeft >= 0 {
 		return status.Error(codes.Unavailable, "the server is starting")
 	}
-	return errors.Join(s.Send(&lianav1.WatchResponse{ResumeToken: "x"}), s.Send(&lianav1.WatchResponse{ResumeToken: "x"}))
+	return errors.Join(s.Send(&lianav1.WatchResponse{ResumeToken: "x"}),
+		s.Send(&lianav1.WatchResponse{ResumeToken: "x"}))
 }
 
 func TestWatchReportsRetryReasonOnce(t *testing.T) {
@@ -196,7 +208,9 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 		req := new(lianav1.MutateEdgesRequest)
 		for range n {
 			src, dst := uint64(1+rng.Intn(100)), uint64(1+rng.Intn(50))
-			m := &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "like", SrcId: lianav1.FormatID(src), DstId: lianav1.FormatID(dst)}
+			m := &lianav1.Mutation{
+				Op: lianav1.MutationOp_ADD, Type: "like", SrcId: lianav1.FormatID(src), DstId: lianav1.FormatID(dst),
+			}
 			edge := fmt.Sprint(src, " ", dst)
 			if want[edge] {
 				m.Op = lianav1.MutationOp_DELETE

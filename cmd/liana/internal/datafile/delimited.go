@@ -24,7 +24,9 @@ type delimitedReader struct {
 	fields    [][]byte
 }
 
-func newDelimitedReader(data io.Reader, d dialect, s Selection, at Bookmark, in *input, names []string) *delimitedReader {
+func newDelimitedReader(
+	data io.Reader, d dialect, s Selection, at Bookmark, in *input, names []string,
+) *delimitedReader {
 	if s.Verbatim {
 		d.nulls, d.unknownEscapes = nil, false
 	}
@@ -46,9 +48,11 @@ func (r *delimitedReader) Next(out *Record) error {
 		return err
 	}
 	if len(out.Fields) != r.selection.Width {
-		return Rejectf("the row has %s, want %d (see --columns and --delimiter)", cli.Plural(len(out.Fields), "field"), r.selection.Width)
+		return Rejectf("the row has %s, want %d (see --columns and --delimiter)",
+			cli.Plural(len(out.Fields), "field"), r.selection.Width)
 	}
-	if r.selection.Header && slices.EqualFunc(out.Fields, r.names, func(field []byte, name string) bool { return string(bytes.TrimSpace(field)) == name }) {
+	if r.selection.Header && slices.EqualFunc(out.Fields, r.names,
+		func(field []byte, name string) bool { return string(bytes.TrimSpace(field)) == name }) {
 		return Rejectf("the row repeats the header; if several files were concatenated, use --policy skip")
 	}
 	for i := range r.selection.Columns {
@@ -76,7 +80,8 @@ var mysqlEscape = regexp.MustCompile(`\\[\\0\r\n]`)
 // tab-separated files are database dumps. In other files, only MySQL's escapes are suspect, and
 // only outside of JSON objects.
 func (r *delimitedReader) mayBeEscaped(field []byte) bool {
-	return bytes.IndexByte(field, '\\') >= 0 && (r.records.delimiter == "\t" || field[0] != '{' && mysqlEscape.Match(field))
+	return bytes.IndexByte(field, '\\') >= 0 && (r.records.delimiter == "\t" ||
+		field[0] != '{' && mysqlEscape.Match(field))
 }
 
 // isDecoded reports whether text was valid in its original encoding. Decoders replace invalid input

@@ -46,13 +46,15 @@ type dialect struct {
 func (o *Options) validate() error {
 	o.Delimiter = strings.ReplaceAll(o.Delimiter, `\t`, "\t")
 	if strings.ContainsAny(o.Delimiter, "\"\r\n") || !utf8.ValidString(o.Delimiter) {
-		return cli.Usagef("--delimiter: want whitespace, or characters other than quotes and line breaks, got %q", o.Delimiter)
+		return cli.Usagef("--delimiter: want whitespace, or characters other than quotes and line breaks, got %q",
+			o.Delimiter)
 	}
 	if !slices.Contains([]string{"", quoteCSV, quoteBackslash, quoteEnclosed, quoteNone}, o.Quoting) {
 		return cli.Usagef("--quoting: want csv, backslash, enclosed or none, got %q", o.Quoting)
 	}
 	if _, err := encodingName(cmp.Or(o.Encoding, "utf-8")); err != nil {
-		return cli.Usagef("--encoding: want a name such as utf-8, utf-16le, windows-1252, shift_jis or gbk, got %q", o.Encoding)
+		return cli.Usagef("--encoding: want a name such as utf-8, utf-16le, windows-1252, shift_jis or gbk, got %q",
+			o.Encoding)
 	}
 	return nil
 }
@@ -79,8 +81,10 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 			return d, err
 		}
 	}
-	if i := slices.IndexFunc(comments, func(text string) bool { return opts.Comment == "" && d.mayBeRow(text, lines[0]) }); i >= 0 {
-		return d, cli.Usagef("the line %.60q may be a comment or a row; use --comment '%c' or --comment none", comments[i], comments[i][0])
+	i := slices.IndexFunc(comments, func(text string) bool { return opts.Comment == "" && d.mayBeRow(text, lines[0]) })
+	if i >= 0 {
+		return d, cli.Usagef("the line %.60q may be a comment or a row; use --comment '%c' or --comment none",
+			comments[i], comments[i][0])
 	}
 	d.quoting = cmp.Or(opts.Quoting, quoteCSV)
 	if opts.Quoting == "" && d.delimiter != whitespace && utf8.RuneCountInString(d.delimiter) > 1 {
@@ -149,13 +153,15 @@ var spacedNumbers = regexp.MustCompile(`^[\d.\t-]* [\d. \t-]*$`)
 func detectDelimiter(lines []string) (string, error) {
 	lines = strings.Split(quotedText.ReplaceAllString(strings.TrimSpace(strings.Join(lines, "\n")), "x"), "\n")
 	candidates := []string{"\t", ",", ";", "|", "::"}
-	inFirst := slices.DeleteFunc(slices.Clone(candidates), func(c string) bool { return !strings.Contains(lines[0], c) })
+	inFirst := slices.DeleteFunc(slices.Clone(candidates),
+		func(c string) bool { return !strings.Contains(lines[0], c) })
 	if len(inFirst) > 0 {
 		candidates = inFirst
 	}
 	if len(inFirst) != 1 {
 		candidates = slices.DeleteFunc(candidates, func(c string) bool {
-			without := slices.DeleteFunc(slices.Clone(lines), func(text string) bool { return strings.Contains(text, c) })
+			without := slices.DeleteFunc(slices.Clone(lines),
+				func(text string) bool { return strings.Contains(text, c) })
 			return 2*len(without) > len(lines)
 		})
 	}

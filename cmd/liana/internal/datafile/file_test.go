@@ -73,7 +73,8 @@ func readFile(t *testing.T, f *File, at Bookmark, names ...string) (records []st
 func checkRecords(t *testing.T, f *File, want []string, names ...string) {
 	t.Helper()
 	matches := func(got, want string) bool {
-		return got == want || strings.HasPrefix(want, "rejected: ") && strings.HasPrefix(got, "rejected: ") && strings.Contains(got, want[10:])
+		return got == want || strings.HasPrefix(want, "rejected: ") && strings.HasPrefix(got, "rejected: ") &&
+			strings.Contains(got, want[10:])
 	}
 	got, ends := readFile(t, f, Bookmark{}, names...)
 	if !slices.EqualFunc(got, want, matches) {
@@ -108,41 +109,79 @@ func TestDelimitedConventions(t *testing.T) {
 		opts Options
 		want []string
 	}{
-		"SNAP":                   {text: "# Nodes: 4, Edges: 2\n# From\tTo\n1\t2\n# more\n#\n3\t4\n", want: twoRows},
-		"KONECT":                 {text: "% sym \"unweighted\n% 1 2\n%%\n 1  2 \n  \n3 \t4\n", want: twoRows},
-		"spaces and tabs":        {text: "1 2\t3\n", want: []string{"1+2+3"}},
-		"quotes and spaces":      {text: "\"a b\"  \"c,d\" \n", want: []string{"a b+c,d"}},
-		"MovieLens":              {text: "1::2\n3::4", want: twoRows},
-		"decimal comma":          {text: "1;2,5\n3;4\n5;6\n", want: []string{"1+2,5", "3+4", "5+6"}},
-		"bad first row":          {text: "1\n1|2\n3|4\n", want: []string{"1", "rejected: 2 fields", "rejected: 2 fields"}},
-		"Excel":                  {text: "\ufeffsep=;\r\n1;2\r\n;\r\n3;4\r\n", want: twoRows},
-		"CR":                     {text: "1,2\r\r3,4\r", want: twoRows},
-		"CR CR LF":               {text: "1,2\r\r\n3,4\r\r\n", want: twoRows},
-		"quoted CR":              {text: "\"a\rb\",2\n3,4\n", want: []string{"a\rb+2", "3+4"}},
-		"hashtag after comment":  {text: "# tags\na,1\n#go,2\n", want: []string{"a+1", "#go+2"}},
-		"hashtag first":          {text: "#go,1\na,2\n", opts: Options{Comment: "none"}, want: []string{"#go+1", "a+2"}},
-		"other comments":         {text: "//a\n1,2\n//b\n3,4\n", opts: Options{Comment: "//"}, want: twoRows},
-		"GUID":                   {text: "{3f2b},1\n", want: []string{"{3f2b}+1"}},
-		"NULL":                   {text: "\\N,NULL,\n\"NULL\",NULL,\"\"\n", want: []string{"<null>+<null>+", "NULL+<null>+"}},
-		"ambiguous backslash":    {text: "1\t\\N\na\\\\b\t2\n", want: []string{"1+<null>", "rejected: --quoting backslash"}},
-		"backslash escapes":      {text: "a\\tb\\\\\t\\N\n\"c\\\nd\\\te\t\\\\N\n1\t\\", opts: Options{Quoting: "backslash"}, want: []string{"a\tb\\+<null>", "\"c\nd\te+\\N", "rejected: truncated"}},
-		"MySQL escapes in CSV":   {text: `"a\\b",1` + "\n" + `a\b,"{""k"":""\\""}"`, want: []string{"rejected: --quoting enclosed", `a\b+{"k":"\\"}`}},
-		"enclosed":               {text: `"a,\"b\\",\N` + "\n\"NULL\",\"c\\\nd\"\n\"e,1\n\"e\"f,1\n", opts: Options{Quoting: "enclosed", Delimiter: ","}, want: []string{`a,"b\+<null>`, "NULL+c\nd", "rejected: closing quote", "rejected: closing quote"}},
-		"undeclared enclosure":   {text: "a,1\n\"b\",2\n", opts: Options{Quoting: "backslash"}, want: []string{"a+1", "rejected: --quoting enclosed"}},
-		"MySQL CR in values":     {text: "a\rb\t1\n2\tc\r\n3\t4\n", opts: Options{Quoting: "backslash"}, want: []string{"a\rb+1", "2+c\r", "3+4"}},
-		"MySQL CRLF":             {text: "1\t2\r\n3\t4\\\r\r\n", opts: Options{Quoting: "backslash"}, want: []string{"1+2", "3+4\r"}},
-		"MySQL CR in CSV":        {text: "\"a\\\rb\",1\r\n", want: []string{"rejected: ambiguous"}},
-		"MySQL line break":       {text: "1\t2\na\\\nb\t2\n3\t4\n", want: []string{"1+2", "rejected: ambiguous", "3+4"}},
-		"enclosed line break":    {text: "1,2\r\n\"a\nb\",2\r\n", opts: Options{Quoting: "enclosed"}, want: []string{"1+2", "rejected: closing quote", "rejected: not quoted"}},
-		"concatenated files":     {text: "\ufeff1,2\n\ufeff3,4\n", want: twoRows},
-		"UTF-16LE":               {text: utf16(unicode.LittleEndian, unicode.UseBOM), want: twoRows},
-		"compressed UTF-16BE":    {text: gzipText(utf16(unicode.BigEndian, unicode.UseBOM)), want: twoRows},
-		"UTF-16 without mark":    {text: utf16(unicode.LittleEndian, unicode.IgnoreBOM), opts: Options{Encoding: "utf-16le"}, want: twoRows},
-		"Latin-1":                {text: "caf\xe9,1\n\xe9,2\n", opts: Options{Encoding: "latin1"}, want: []string{"café+1", "é+2"}},
-		"undeclared Latin-1":     {text: "caf\xe9,1\n", want: []string{"rejected: --encoding"}},
-		"invalid in an encoding": {text: "a,1\nb,\x81\n", opts: Options{Encoding: "shift_jis"}, want: []string{"a+1", "rejected: not valid shift_jis"}},
-		"bzip2":                  {text: string(bzip2Data), want: twoRows},
-		"zstd":                   {text: string(encoder.EncodeAll([]byte("1,2\n3,4\n"), nil)), want: twoRows},
+		"SNAP":              {text: "# Nodes: 4, Edges: 2\n# From\tTo\n1\t2\n# more\n#\n3\t4\n", want: twoRows},
+		"KONECT":            {text: "% sym \"unweighted\n% 1 2\n%%\n 1  2 \n  \n3 \t4\n", want: twoRows},
+		"spaces and tabs":   {text: "1 2\t3\n", want: []string{"1+2+3"}},
+		"quotes and spaces": {text: "\"a b\"  \"c,d\" \n", want: []string{"a b+c,d"}},
+		"MovieLens":         {text: "1::2\n3::4", want: twoRows},
+		"decimal comma":     {text: "1;2,5\n3;4\n5;6\n", want: []string{"1+2,5", "3+4", "5+6"}},
+		"bad first row": {
+			text: "1\n1|2\n3|4\n", want: []string{"1", "rejected: 2 fields", "rejected: 2 fields"},
+		},
+		"Excel":                 {text: "\ufeffsep=;\r\n1;2\r\n;\r\n3;4\r\n", want: twoRows},
+		"CR":                    {text: "1,2\r\r3,4\r", want: twoRows},
+		"CR CR LF":              {text: "1,2\r\r\n3,4\r\r\n", want: twoRows},
+		"quoted CR":             {text: "\"a\rb\",2\n3,4\n", want: []string{"a\rb+2", "3+4"}},
+		"hashtag after comment": {text: "# tags\na,1\n#go,2\n", want: []string{"a+1", "#go+2"}},
+		"hashtag first": {
+			text: "#go,1\na,2\n", opts: Options{Comment: "none"}, want: []string{"#go+1", "a+2"},
+		},
+		"other comments": {text: "//a\n1,2\n//b\n3,4\n", opts: Options{Comment: "//"}, want: twoRows},
+		"GUID":           {text: "{3f2b},1\n", want: []string{"{3f2b}+1"}},
+		"NULL": {
+			text: "\\N,NULL,\n\"NULL\",NULL,\"\"\n", want: []string{"<null>+<null>+", "NULL+<null>+"},
+		},
+		"ambiguous backslash": {
+			text: "1\t\\N\na\\\\b\t2\n", want: []string{"1+<null>", "rejected: --quoting backslash"},
+		},
+		"backslash escapes": {
+			text: "a\\tb\\\\\t\\N\n\"c\\\nd\\\te\t\\\\N\n1\t\\", opts: Options{Quoting: "backslash"},
+			want: []string{"a\tb\\+<null>", "\"c\nd\te+\\N", "rejected: truncated"},
+		},
+		"MySQL escapes in CSV": {
+			text: `"a\\b",1` + "\n" + `a\b,"{""k"":""\\""}"`,
+			want: []string{"rejected: --quoting enclosed", `a\b+{"k":"\\"}`},
+		},
+		"enclosed": {
+			text: `"a,\"b\\",\N` + "\n\"NULL\",\"c\\\nd\"\n\"e,1\n\"e\"f,1\n",
+			opts: Options{Quoting: "enclosed", Delimiter: ","},
+			want: []string{`a,"b\+<null>`, "NULL+c\nd", "rejected: closing quote", "rejected: closing quote"},
+		},
+		"undeclared enclosure": {
+			text: "a,1\n\"b\",2\n", opts: Options{Quoting: "backslash"},
+			want: []string{"a+1", "rejected: --quoting enclosed"},
+		},
+		"MySQL CR in values": {
+			text: "a\rb\t1\n2\tc\r\n3\t4\n", opts: Options{Quoting: "backslash"},
+			want: []string{"a\rb+1", "2+c\r", "3+4"},
+		},
+		"MySQL CRLF": {
+			text: "1\t2\r\n3\t4\\\r\r\n", opts: Options{Quoting: "backslash"}, want: []string{"1+2", "3+4\r"},
+		},
+		"MySQL CR in CSV": {text: "\"a\\\rb\",1\r\n", want: []string{"rejected: ambiguous"}},
+		"MySQL line break": {
+			text: "1\t2\na\\\nb\t2\n3\t4\n", want: []string{"1+2", "rejected: ambiguous", "3+4"},
+		},
+		"enclosed line break": {
+			text: "1,2\r\n\"a\nb\",2\r\n", opts: Options{Quoting: "enclosed"},
+			want: []string{"1+2", "rejected: closing quote", "rejected: not quoted"},
+		},
+		"concatenated files":  {text: "\ufeff1,2\n\ufeff3,4\n", want: twoRows},
+		"UTF-16LE":            {text: utf16(unicode.LittleEndian, unicode.UseBOM), want: twoRows},
+		"compressed UTF-16BE": {text: gzipText(utf16(unicode.BigEndian, unicode.UseBOM)), want: twoRows},
+		"UTF-16 without mark": {
+			text: utf16(unicode.LittleEndian, unicode.IgnoreBOM), opts: Options{Encoding: "utf-16le"}, want: twoRows,
+		},
+		"Latin-1": {
+			text: "caf\xe9,1\n\xe9,2\n", opts: Options{Encoding: "latin1"}, want: []string{"café+1", "é+2"},
+		},
+		"undeclared Latin-1": {text: "caf\xe9,1\n", want: []string{"rejected: --encoding"}},
+		"invalid in an encoding": {
+			text: "a,1\nb,\x81\n", opts: Options{Encoding: "shift_jis"},
+			want: []string{"a+1", "rejected: not valid shift_jis"},
+		},
+		"bzip2": {text: string(bzip2Data), want: twoRows},
+		"zstd":  {text: string(encoder.EncodeAll([]byte("1,2\n3,4\n"), nil)), want: twoRows},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, err := openTemp(t, c.text, c.opts)
@@ -206,7 +245,8 @@ func TestJSONLines(t *testing.T) {
 		t.Errorf("got names %q, want %q", f.Names, want)
 	}
 	checkRecords(t, f, []string{"18446744073709551614+x\ty", "<null>+", "rejected: a.id.KEY", "rejected: invalid JSON",
-		"rejected: not a JSON object", "rejected: not valid UTF-8", "rejected: surrogate", "<null>+\ufffd", "<null>+true"}, "a.id", "b.c")
+		"rejected: not a JSON object", "rejected: not valid UTF-8", "rejected: surrogate", "<null>+\ufffd",
+		"<null>+true"}, "a.id", "b.c")
 }
 
 func TestParquetTypes(t *testing.T) {
@@ -224,8 +264,11 @@ func TestParquetTypes(t *testing.T) {
 		Date    int32            `parquet:"date,date"`
 		Spark   deprecated.Int96 `parquet:"spark"`
 	}
-	full := record{Tags: []string{"a", "b"}, Author: &author{1 << 63}, UUID: [16]byte{0: 0xab, 15: 1}, Float: 51, Decimal: -150,
-		UTC: 1500000001250, Local: 1500000001250e6, Date: 17361, Spark: deprecated.Int96{1e9, 0, unixEpochJulianDay + 17361}}
+	full := record{
+		Tags: []string{"a", "b"}, Author: &author{1 << 63}, UUID: [16]byte{0: 0xab, 15: 1}, Float: 51, Decimal: -150,
+		UTC: 1500000001250, Local: 1500000001250e6, Date: 17361,
+		Spark: deprecated.Int96{1e9, 0, unixEpochJulianDay + 17361},
+	}
 	var data bytes.Buffer
 	if err := parquet.Write(&data, []record{full, {Float: 1 << 60}, full}, parquet.MaxRowsPerRowGroup(2)); err != nil {
 		t.Fatal(err)
@@ -234,11 +277,13 @@ func TestParquetTypes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkRecords(t, f, []string{"9223372036854775808+51", "<null>+1.152921504606847e+18", "9223372036854775808+51"}, "author.id", "float")
+	checkRecords(t, f, []string{"9223372036854775808+51", "<null>+1.152921504606847e+18", "9223372036854775808+51"},
+		"author.id", "float")
 	for name, want := range map[string]string{
 		"uuid": "ab000000-0000-0000-0000-000000000001", "decimal": "-1.50", "utc": "2017-07-14T02:40:01.25Z",
 		"local": "2017-07-14T02:40:01.25", "date": "2017-07-14", "spark": "2017-07-14T00:00:01Z",
-		"tags.list.element": fmt.Sprintf("column %q is part of a list or map, which is not supported; flatten it first", "tags.list.element"),
+		"tags.list.element": fmt.Sprintf("column %q is part of a list or map, which is not supported; flatten it first",
+			"tags.list.element"),
 	} {
 		if got, _ := readFile(t, f, Bookmark{}, name); got[0] != want {
 			t.Errorf("%s: got %q, want %q", name, got[0], want)

@@ -159,7 +159,8 @@ func (in *input) decompress(r io.Reader, head []byte) (_ io.Reader, err error) {
 	case hasPrefix(head, "BZh") && len(head) > 4 && (hasPrefix(head[4:], "1AY&SY") || hasPrefix(head[4:], "\x17rE8P")):
 		in.compression = "bzip2"
 		return bzip2.NewReader(r), nil
-	case hasPrefix(head, "\x28\xb5\x2f\xfd"), hasPrefix(head, "\x50\x2a\x4d\x18"): // pzstd starts with a skippable frame.
+	case hasPrefix(head, "\x28\xb5\x2f\xfd"), hasPrefix(head, "\x50\x2a\x4d\x18"):
+		// pzstd starts with a skippable frame.
 		in.compression = "zstd"
 		in.closeDecoder()
 		in.zstd, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1))

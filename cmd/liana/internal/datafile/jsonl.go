@@ -54,7 +54,10 @@ type jsonReader struct {
 }
 
 func newJSONReader(lines *lineReader, s Selection, names []string, encoding string) *jsonReader {
-	return &jsonReader{lines: lines, selection: s, names: names, encoding: encoding, object: jsonObject{}, fields: make([][]byte, len(s.Columns))}
+	return &jsonReader{
+		lines: lines, selection: s, names: names, encoding: encoding, object: jsonObject{},
+		fields: make([][]byte, len(s.Columns)),
+	}
 }
 
 func (r *jsonReader) Next(out *Record) error {
@@ -105,7 +108,9 @@ func (r *jsonReader) parse(out *Record) error {
 			}
 			value = []byte(text)
 		case (value[0] == '{' || value[0] == '[') && !column.Nested:
-			return Rejectf("%[1]s: want a string or a number, got an object or array; select a nested value as %[1]s.KEY", column.Name)
+			return Rejectf(
+				"%[1]s: want a string or a number, got an object or array; select a nested value as %[1]s.KEY",
+				column.Name)
 		}
 		r.fields[i] = value
 	}

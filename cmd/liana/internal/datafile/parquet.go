@@ -27,7 +27,8 @@ type parquetFile struct {
 
 func openParquet(in *input) (*parquetFile, error) {
 	if !in.seekable || in.compression != "" {
-		return nil, fmt.Errorf("%s is Parquet, which cannot be read as a stream; save it as an uncompressed file first", in.name)
+		return nil, fmt.Errorf("%s is Parquet, which cannot be read as a stream; save it as an uncompressed file first",
+			in.name)
 	}
 	file, err := parquet.OpenFile(in.file, in.size, parquet.SkipBloomFilters(true))
 	if err != nil {
@@ -56,11 +57,13 @@ func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 		}
 		leaf, _ := schema.Lookup(schema.Columns()[index]...)
 		if leaf.MaxRepetitionLevel > 0 {
-			return nil, fmt.Errorf("column %q is part of a list or map, which is not supported; flatten it first", column.Name)
+			return nil, fmt.Errorf("column %q is part of a list or map, which is not supported; flatten it first",
+				column.Name)
 		}
 		formatter := formatterFor(leaf.Node.Type())
 		if formatter == nil {
-			return nil, fmt.Errorf("column %q has the Parquet type %s, which is not supported; convert it to a string", column.Name, leaf.Node.Type())
+			return nil, fmt.Errorf("column %q has the Parquet type %s, which is not supported; convert it to a string",
+				column.Name, leaf.Node.Type())
 		}
 		r.indexes, r.formatters = append(r.indexes, index), append(r.formatters, formatter)
 	}

@@ -165,7 +165,8 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		if !open && (len(text) == 0 || text[0] != '"') {
 			field, rest, found := r.cut(text)
 			if bytes.IndexByte(field, '"') >= 0 {
-				return false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)", len(r.fields)+1)
+				return false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)",
+					len(r.fields)+1)
 			}
 			if r.isNull(field) {
 				field = nil
@@ -186,7 +187,8 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		}
 		extra, rest, found := r.cut(rest)
 		if len(extra) > 0 {
-			return false, Rejectf("field %d: text after the closing quote; want a delimiter or the end of the line", len(r.fields))
+			return false, Rejectf("field %d: text after the closing quote; want a delimiter or the end of the line",
+				len(r.fields))
 		}
 		if !found {
 			return false, nil
@@ -293,7 +295,8 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error
 	for ; end < len(text) && !bytes.HasPrefix(text[end:], terminator); end++ {
 		c := text[end]
 		if c == '"' && r.quoting == quoteEnclosed {
-			return nil, false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)", len(r.fields)+1)
+			return nil, false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)",
+				len(r.fields)+1)
 		}
 		if c == '\\' && end+1 < len(text) {
 			end++
@@ -315,7 +318,8 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error
 	}
 	switch rest, found = bytes.CutPrefix(rest, r.separator); {
 	case !closed || !found && len(rest) > 0:
-		return nil, false, Rejectf("field %d: want a closing quote before the delimiter or the end of the line", len(r.fields))
+		return nil, false, Rejectf("field %d: want a closing quote before the delimiter or the end of the line",
+			len(r.fields))
 	case !quoted && r.delimiter != "\t" && hasPrefix(raw, `"`) && bytes.HasSuffix(raw, []byte(`"`)):
 		// A tab-separated file is exempt, because PostgreSQL never encloses its values.
 		return nil, false, Rejectf("field %d: the value is in quotes; use --quoting enclosed", len(r.fields))

@@ -51,7 +51,9 @@ func checkResume(t *testing.T, file, delimiter string) {
 
 // randomFile returns random text that is dense in quotes, delimiters and line breaks.
 func randomFile(rng *rand.Rand, n int) string {
-	pieces := []string{",", "\"", "\"\"", "\n", "\r\n", "\r", "a", "12", "\ufeff", "::", "\n\n", " ", "\t", `\`, ",\"x\",", "\"a\nb\""}
+	pieces := []string{
+		",", "\"", "\"\"", "\n", "\r\n", "\r", "a", "12", "\ufeff", "::", "\n\n", " ", "\t", `\`, ",\"x\",", "\"a\nb\"",
+	}
 	var file strings.Builder
 	for range rng.IntN(n) {
 		file.WriteString(pieces[rng.IntN(len(pieces))])
@@ -74,7 +76,8 @@ func TestResumeAfterAnyRecord(t *testing.T) {
 
 func TestResumeAfterLongLines(t *testing.T) {
 	long := strings.Repeat("x", 100_000) // larger than the reader's buffer
-	checkResume(t, "1,2\n1,"+long+"\n3,4\n\""+long+"\n"+long+"\",5\n6,7\n1,"+strings.Repeat("y", MaxRecordBytes)+"\n8,9", ",")
+	checkResume(t,
+		"1,2\n1,"+long+"\n3,4\n\""+long+"\n"+long+"\",5\n6,7\n1,"+strings.Repeat("y", MaxRecordBytes)+"\n8,9", ",")
 }
 
 func FuzzRecords(f *testing.F) {

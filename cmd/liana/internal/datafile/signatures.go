@@ -35,7 +35,10 @@ var binaryFormats = []struct {
 	{0, "\x1f\x9d", "compressed with compress (.Z)", pipeRemedy("gzip -dc FILE")},
 	{0, "\x1f\x8b", "compressed twice", pipeRemedy("gzip -dc FILE")},
 	{0, "\xff\x06\x00\x00sNaPpY", "compressed with Snappy", "decompress it first"},
-	{0, "PK\x03\x04", "a ZIP archive or a spreadsheet (.xlsx, .ods)", "extract the data file, or save the sheet as CSV"},
+	{
+		0, "PK\x03\x04", "a ZIP archive or a spreadsheet (.xlsx, .ods)",
+		"extract the data file, or save the sheet as CSV",
+	},
 	{0, "7z\xbc\xaf\x27\x1c", "a 7-Zip archive", "extract the data file"},
 	{0, "Rar!\x1a\x07", "a RAR archive", "extract the data file"},
 	{257, "ustar\x00", "a tar archive", pipeRemedy("tar -xOf FILE MEMBER")},
@@ -59,16 +62,23 @@ var textFormats = []struct {
 	name, remedy string
 }{
 	{regexp.MustCompile(`^(\s*(--|/\*|\\restrict ).*\n)*\s*` +
-		`(?i:INSERT INTO |CREATE (TABLE|DATABASE) |DROP TABLE |SET \w+ ?=|BEGIN( TRANSACTION)?;|PRAGMA \w+=|COPY .* FROM stdin)`),
+		`(?i:INSERT INTO |CREATE (TABLE|DATABASE) |DROP TABLE |SET \w+ ?=|` +
+		`BEGIN( TRANSACTION)?;|PRAGMA \w+=|COPY .* FROM stdin)`),
 		"an SQL dump", dumpRemedy},
-	{regexp.MustCompile(`^\s*(\[\s*[\[{\]]|\{[ \t\r]*\n)`), "a JSON document instead of JSON Lines", pipeRemedy("jq -c '.[]' FILE")},
+	{
+		regexp.MustCompile(`^\s*(\[\s*[\[{\]]|\{[ \t\r]*\n)`), "a JSON document instead of JSON Lines",
+		pipeRemedy("jq -c '.[]' FILE"),
+	},
 	{regexp.MustCompile(`^\s*<(\?xml|(?i:!doctype|html)|graphml|gexf)`), "XML or HTML", convertRemedy},
 	{regexp.MustCompile(`^%%?MatrixMarket`), "a Matrix Market file, whose first row is not an edge",
 		pipeRemedy("grep -v ^% FILE | tail -n +2")},
 	{regexp.MustCompile(`^(%.*\n)*\*(?i:vertices|network)\s`), "a Pajek file", edgeRemedy},
 	{regexp.MustCompile(`^(Creator .*\n)?\s*graph\s*\[`), "a GML file", edgeRemedy},
 	{regexp.MustCompile(`^(c( .*)?\n)*p [a-z]+ \d+ \d+\s`), "a DIMACS file", edgeRemedy},
-	{regexp.MustCompile(`^((.*\n)?[-+]*-\+-[-+]*\r?\n| [^\n,\t]* \| )`), "a table that is formatted for a terminal", "use `psql --csv` or `mysql --batch`"},
+	{
+		regexp.MustCompile(`^((.*\n)?[-+]*-\+-[-+]*\r?\n| [^\n,\t]* \| )`), "a table that is formatted for a terminal",
+		"use `psql --csv` or `mysql --batch`",
+	},
 	{regexp.MustCompile(`^version https://git-lfs`), "a Git LFS pointer", "run `git lfs pull`"},
 	{regexp.MustCompile(`^[^\n"]*\x00`), "binary data of an unknown format", convertRemedy},
 }

@@ -17,7 +17,9 @@ import (
 //
 // Reads omit hidden edges. VertexEdges therefore fails if v itself is hidden or has a running job,
 // and it omits the edges between v and other hidden vertices.
-func (r Reader) VertexEdges(ctx context.Context, v *lianav1.Vertex, edgeType string, fn func(*lianav1.Edge) error) (uint64, error) {
+func (r Reader) VertexEdges(
+	ctx context.Context, v *lianav1.Vertex, edgeType string, fn func(*lianav1.Edge) error,
+) (uint64, error) {
 	schema, err := cli.FetchSchema(ctx, r.Admin)
 	if err != nil {
 		return 0, err
@@ -33,7 +35,8 @@ func (r Reader) VertexEdges(ctx context.Context, v *lianav1.Vertex, edgeType str
 	v = &lianav1.Vertex{Type: v.GetType(), Id: id}
 	requests := listRequests(schema, v, edgeType)
 	if len(requests) == 0 && edgeType != "" {
-		return 0, cli.Usagef("--type: vertex type %q has no edge type %q; see `liana schema show`", v.GetType(), edgeType)
+		return 0, cli.Usagef("--type: vertex type %q has no edge type %q; see `liana schema show`",
+			v.GetType(), edgeType)
 	}
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
 	defer sink.bar.Clear()
@@ -55,7 +58,8 @@ func (r Reader) checkActive(ctx context.Context, v *lianav1.Vertex) error {
 	if job.GetState() == lianav1.VertexState_VERTEX_DELETING {
 		return fmt.Errorf("cannot export the edges of %s because it is being deleted", name)
 	}
-	return fmt.Errorf("cannot export the edges of %s because its state is %s and hidden edges cannot be read; run `liana vertex restore %s --wait` first",
+	return fmt.Errorf("cannot export the edges of %s because its state is %s and hidden edges cannot be read; "+
+		"run `liana vertex restore %s --wait` first",
 		name, strings.ToLower(strings.TrimPrefix(job.GetState().String(), "VERTEX_")), name)
 }
 
@@ -67,7 +71,8 @@ func listRequests(schema *graph.Schema, v *lianav1.Vertex, edgeType string) (req
 		}
 		add := func(direction lianav1.Direction, neighborType string) {
 			requests = append(requests, &lianav1.ListEdgesRequest{
-				Vertex: v, Type: def.Name, Direction: direction, NeighborType: neighborType, PageSize: graph.MaxPageSize,
+				Vertex: v, Type: def.Name, Direction: direction, NeighborType: neighborType,
+				PageSize: graph.MaxPageSize,
 				// In time order, a concurrent update could move an edge past the page token.
 				Order:       lianav1.Order_ID_ASCENDING,
 				Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
@@ -92,8 +97,11 @@ func (r Reader) readList(ctx context.Context, request *lianav1.ListEdgesRequest,
 			return err
 		}
 		edges := page.GetEdges()
-		if request.GetDirection() == lianav1.Direction_IN { // The outgoing list also has an edge from the vertex to itself.
-			edges = slices.DeleteFunc(edges, func(e *lianav1.Edge) bool { return vertexField(e.GetSrc()) == vertexField(e.GetDst()) })
+		if request.GetDirection() == lianav1.Direction_IN {
+			// The outgoing list also has an edge from the vertex to itself.
+			edges = slices.DeleteFunc(edges, func(e *lianav1.Edge) bool {
+				return vertexField(e.GetSrc()) == vertexField(e.GetDst())
+			})
 		}
 		if err := sink.add(edges, -1); err != nil {
 			return err

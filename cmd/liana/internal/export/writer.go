@@ -51,7 +51,8 @@ var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	columns: func(e *lianav1.Edge) ParquetEdge {
 		return ParquetEdge{
 			SrcType: e.GetSrc().GetType(), SrcID: e.GetSrc().GetId(), Type: e.GetType(),
-			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(), Properties: cli.FormatProperties(e.GetProperties()),
+			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(),
+			Properties: cli.FormatProperties(e.GetProperties()),
 		}
 	},
 }
@@ -74,7 +75,9 @@ const CounterColumns = "vertex,metric,key,value,expire_at"
 var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	header: strings.Split(CounterColumns, ","),
 	record: func(c *lianav1.ExportedCounter) []string {
-		out := []string{"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10), ""}
+		out := []string{
+			"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10), "",
+		}
 		if c.GetVertex() != nil {
 			out[0] = vertexField(c.GetVertex())
 		}
@@ -117,7 +120,8 @@ const rowGroupSize = 100_000
 
 func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l layout[Row, Columns]) Writer[Row] {
 	if format == "parquet" {
-		file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)), parquet.MaxRowsPerRowGroup(rowGroupSize))
+		file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)),
+			parquet.MaxRowsPerRowGroup(rowGroupSize))
 		return Writer[Row]{Flush: file.Close, Write: func(r Row) error {
 			_, err := file.Write([]Columns{l.columns(r)})
 			return err

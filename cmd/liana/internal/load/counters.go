@@ -67,19 +67,22 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 			case row.Vanished:
 				t.Vanished = append(t.Vanished, row.rejected(ReasonVanished))
 			case row.Value != before[i] && attempt < maxStableReadAttempts,
-				changing[cli.FormatCounter(row.Ref)]: // This counter already has a pending increment, so reread it later.
+				changing[cli.FormatCounter(row.Ref)]:
+				// This counter already has a pending increment, so reread it later.
 				unstable = append(unstable, row)
 			case c.Static && current.GetExists() && !canIncrement(current, row):
 				changing[cli.FormatCounter(row.Ref)] = true
 				if err := c.set(ctx, t, row); err != nil {
 					return err
 				}
-			case current.GetExists() && current.GetValue() == row.Value && (current.GetExpireAt() != 0) == (row.ExpireAt != 0):
+			case current.GetExists() && current.GetValue() == row.Value &&
+				(current.GetExpireAt() != 0) == (row.ExpireAt != 0):
 				t.Existing++
 			default:
 				changing[cli.FormatCounter(row.Ref)] = true
 				change = append(change, row)
-				increments = append(increments, &lianav1.Increment{Counter: row.Ref, Delta: row.Value - current.GetValue(), ExpireAt: row.ExpireAt})
+				increments = append(increments,
+					&lianav1.Increment{Counter: row.Ref, Delta: row.Value - current.GetValue(), ExpireAt: row.ExpireAt})
 			}
 		}
 		if err := c.increment(ctx, t, change, increments); err != nil {
@@ -98,7 +101,9 @@ func canIncrement(current *lianav1.Counter, row *CounterRow) bool {
 }
 
 func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) error {
-	_, err := c.Client.Set(ctx, &lianav1.SetCounterRequest{Counter: row.Ref, Value: row.Value, ExpireAt: row.ExpireAt, RequestId: rand.Text()})
+	_, err := c.Client.Set(ctx, &lianav1.SetCounterRequest{
+		Counter: row.Ref, Value: row.Value, ExpireAt: row.ExpireAt, RequestId: rand.Text(),
+	})
 	switch {
 	case err == nil:
 		t.Created++
@@ -115,8 +120,12 @@ const ReasonVanished = "the key expired or was deleted before it was read"
 
 // ReadBoth reads the counters from the source, then from Liana, then from the source again. It returns the
 // results of the first two reads as before and stored. It writes the results of the third read to rows.
-func (c *CounterSync) ReadBoth(ctx context.Context, rows []*CounterRow) (before []int64, stored []*lianav1.Counter, err error) {
-	request := &lianav1.BatchGetCountersRequest{Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
+func (c *CounterSync) ReadBoth(
+	ctx context.Context, rows []*CounterRow,
+) (before []int64, stored []*lianav1.Counter, err error) {
+	request := &lianav1.BatchGetCountersRequest{
+		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+	}
 	if err := c.ReadSource(ctx, rows); err != nil {
 		return nil, nil, err
 	}
@@ -129,13 +138,16 @@ func (c *CounterSync) ReadBoth(ctx context.Context, rows []*CounterRow) (before 
 		return nil, nil, err
 	}
 	if len(resp.GetCounters()) != len(rows) {
-		return nil, nil, fmt.Errorf("the server returned %d results for %d counters", len(resp.GetCounters()), len(rows))
+		return nil, nil, fmt.Errorf("the server returned %d results for %d counters",
+			len(resp.GetCounters()), len(rows))
 	}
 	return before, resp.GetCounters(), c.ReadSource(ctx, rows)
 }
 
 // increment applies the increments exactly once. The request ID makes the client's retries safe.
-func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*CounterRow, increments []*lianav1.Increment) error {
+func (c *CounterSync) increment(
+	ctx context.Context, t *batchTally, rows []*CounterRow, increments []*lianav1.Increment,
+) error {
 	if len(increments) == 0 {
 		return nil
 	}

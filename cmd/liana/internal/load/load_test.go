@@ -20,11 +20,14 @@ type busyServer struct {
 	lianav1.UnimplementedGraphServer
 }
 
-func (busyServer) MutateEdges(_ context.Context, req *lianav1.MutateEdgesRequest) (*lianav1.MutateEdgesResponse, error) {
+func (busyServer) MutateEdges(
+	_ context.Context, req *lianav1.MutateEdgesRequest,
+) (*lianav1.MutateEdgesResponse, error) {
 	resp := new(lianav1.MutateEdgesResponse)
 	for i := range req.GetMutations() {
 		resp.Outcomes = append(resp.Outcomes, lianav1.Outcome_FAILED)
-		resp.Errors = append(resp.Errors, &lianav1.MutationError{Index: uint32(i), Reason: "OVERLOADED", Message: "overloaded", Retryable: true})
+		resp.Errors = append(resp.Errors,
+			&lianav1.MutationError{Index: uint32(i), Reason: "OVERLOADED", Message: "overloaded", Retryable: true})
 	}
 	return resp, nil
 }
@@ -36,7 +39,9 @@ func (s busyServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer) 
 			return err
 		}
 		resp, _ := s.MutateEdges(stream.Context(), &lianav1.MutateEdgesRequest{Mutations: req.Mutations})
-		err = stream.Send(&lianav1.StreamMutationsResponse{Sequence: req.Sequence, Outcomes: resp.Outcomes, Errors: resp.Errors})
+		err = stream.Send(&lianav1.StreamMutationsResponse{
+			Sequence: req.Sequence, Outcomes: resp.Outcomes, Errors: resp.Errors,
+		})
 		if err != nil {
 			return err
 		}
@@ -59,7 +64,9 @@ func serve(t *testing.T, service lianav1.GraphServer) lianav1.GraphClient {
 	lianav1.RegisterGraphServer(server, service)
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
-	conn, err := client.Dial(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: 50 * time.Millisecond})
+	conn, err := client.Dial(client.Config{
+		Addrs: []string{listener.Addr().String()}, RetryTimeout: 50 * time.Millisecond,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +91,9 @@ type memoryCounters struct {
 	values map[string]int64
 }
 
-func (m memoryCounters) BatchGet(_ context.Context, req *lianav1.BatchGetCountersRequest, _ ...grpc.CallOption) (*lianav1.BatchGetCountersResponse, error) {
+func (m memoryCounters) BatchGet(
+	_ context.Context, req *lianav1.BatchGetCountersRequest, _ ...grpc.CallOption,
+) (*lianav1.BatchGetCountersResponse, error) {
 	resp := new(lianav1.BatchGetCountersResponse)
 	for _, ref := range req.Counters {
 		value, exists := m.values[ref.Key]
@@ -93,7 +102,9 @@ func (m memoryCounters) BatchGet(_ context.Context, req *lianav1.BatchGetCounter
 	return resp, nil
 }
 
-func (m memoryCounters) IncrByBatch(_ context.Context, req *lianav1.IncrByBatchRequest, _ ...grpc.CallOption) (*lianav1.IncrByBatchResponse, error) {
+func (m memoryCounters) IncrByBatch(
+	_ context.Context, req *lianav1.IncrByBatchRequest, _ ...grpc.CallOption,
+) (*lianav1.IncrByBatchResponse, error) {
 	resp := new(lianav1.IncrByBatchResponse)
 	for _, increment := range req.Increments {
 		m.values[increment.Counter.Key] += increment.Delta
@@ -128,7 +139,9 @@ type flakyServer struct {
 	applied chan int64
 }
 
-func (s flakyServer) MutateEdges(_ context.Context, req *lianav1.MutateEdgesRequest) (*lianav1.MutateEdgesResponse, error) {
+func (s flakyServer) MutateEdges(
+	_ context.Context, req *lianav1.MutateEdgesRequest,
+) (*lianav1.MutateEdgesResponse, error) {
 	s.applied <- req.Mutations[0].Time
 	return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}}, nil
 }
@@ -146,7 +159,9 @@ func (s flakyServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer)
 		if req.Sequence == 1 {
 			_ = stream.Send(&lianav1.StreamMutationsResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_FAILED}})
 		}
-		_ = stream.Send(&lianav1.StreamMutationsResponse{Sequence: req.Sequence, Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}})
+		_ = stream.Send(&lianav1.StreamMutationsResponse{
+			Sequence: req.Sequence, Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED},
+		})
 	}
 }
 
@@ -163,8 +178,12 @@ func (s *mutationSource) Next(context.Context) (b *Batch, err error) {
 
 func TestRetryIsNotOvertakenByWriteOfSameEdge(t *testing.T) {
 	server := flakyServer{applied: make(chan int64, 3)}
-	source := mutationSource{{SrcId: "1", DstId: "7", Time: 1}, {SrcId: "2", DstId: "7", Time: 2}, {SrcId: "1", DstId: "7", Time: 3}}
-	err := Run(t.Context(), Options{Client: serve(t, server), Source: &source, InFlight: 8, OnBatch: func(*Batch, Result) error { return nil }})
+	source := mutationSource{
+		{SrcId: "1", DstId: "7", Time: 1}, {SrcId: "2", DstId: "7", Time: 2}, {SrcId: "1", DstId: "7", Time: 3},
+	}
+	err := Run(t.Context(), Options{
+		Client: serve(t, server), Source: &source, InFlight: 8, OnBatch: func(*Batch, Result) error { return nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -240,7 +240,9 @@ func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait) {
 		return
 	}
 	// The source has checked the unit of its times, and may date rows without a time to 1970.
-	err := s.stream.Send(&lianav1.StreamMutationsRequest{Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true})
+	err := s.stream.Send(&lianav1.StreamMutationsRequest{
+		Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true,
+	})
 	s.broken = err != nil
 }
 
@@ -255,7 +257,9 @@ func (s *mutationStream) next(ctx context.Context, sequence uint64) (*lianav1.St
 	case a.err != nil:
 		return nil, a.err
 	case a.resp.GetSequence() != sequence:
-		return nil, &fatalError{fmt.Errorf("the server acknowledged batch %d, want batch %d", a.resp.GetSequence(), sequence)}
+		return nil, &fatalError{
+			fmt.Errorf("the server acknowledged batch %d, want batch %d", a.resp.GetSequence(), sequence),
+		}
 	}
 	return a.resp, nil
 }

@@ -29,7 +29,8 @@ func IsRejected(err error) bool {
 // isRetryable reports whether the same request may succeed later.
 func isRetryable(err error) bool {
 	switch status.Code(err) {
-	case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.Unknown, codes.ResourceExhausted, codes.Canceled:
+	case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.Unknown, codes.ResourceExhausted,
+		codes.Canceled:
 		return !IsRejected(err)
 	default:
 		return false
@@ -57,9 +58,13 @@ func (t *batchTally) reject(i int, reason string) {
 }
 
 // record counts the outcomes of the mutations at indexes, and returns the indexes to resend.
-func (t *batchTally) record(indexes []int, outcomes []lianav1.Outcome, failures []*lianav1.MutationError) ([]int, error) {
+func (t *batchTally) record(
+	indexes []int, outcomes []lianav1.Outcome, failures []*lianav1.MutationError,
+) ([]int, error) {
 	if len(outcomes) != len(indexes) {
-		return nil, &fatalError{fmt.Errorf("the server returned %d outcomes for %d mutations", len(outcomes), len(indexes))}
+		return nil, &fatalError{
+			fmt.Errorf("the server returned %d outcomes for %d mutations", len(outcomes), len(indexes)),
+		}
 	}
 	byIndex := make(map[int]*lianav1.MutationError, len(failures))
 	for _, failure := range failures {
@@ -93,7 +98,9 @@ func (t *batchTally) record(indexes []int, outcomes []lianav1.Outcome, failures 
 
 // handleResponse records the server's results for b, the oldest pending batch, and then calls
 // completeBatch.
-func (l *loader) handleResponse(ctx context.Context, b *Batch, outcomes []lianav1.Outcome, failures []*lianav1.MutationError) error {
+func (l *loader) handleResponse(
+	ctx context.Context, b *Batch, outcomes []lianav1.Outcome, failures []*lianav1.MutationError,
+) error {
 	t := &batchTally{batch: b}
 	resend, err := t.record(allIndexes(len(b.Mutations)), outcomes, failures)
 	if err != nil {
@@ -182,7 +189,8 @@ func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) er
 				l.lastProgress = time.Now()
 				continue
 			}
-			err = status.Errorf(codes.Aborted, "the server could not apply %d mutations: %s", len(indexes), t.lastFailure)
+			err = status.Errorf(codes.Aborted, "the server could not apply %d mutations: %s",
+				len(indexes), t.lastFailure)
 		case IsRejected(err):
 			if indexes, err = l.dropRejected(ctx, t, indexes, err); err != nil {
 				return err

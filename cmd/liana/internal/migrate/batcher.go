@@ -83,11 +83,13 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		return nil, err
 	}
 	b := &load.Batch{
-		Mutations: make([]*lianav1.Mutation, 0, s.batchRows), RowNumbers: make([]uint64, 0, s.batchRows), RowTexts: make([][]byte, 0, s.batchRows),
+		Mutations: make([]*lianav1.Mutation, 0, s.batchRows), RowNumbers: make([]uint64, 0, s.batchRows),
+		RowTexts: make([][]byte, 0, s.batchRows),
 	}
 	buffer := make([]lianav1.Mutation, s.batchRows)
 	var size int
-	for len(b.Mutations) < s.batchRows && len(b.Counters) < s.batchRows && len(b.Rejected) < s.batchRows && size < load.MaxBatchBytes {
+	for len(b.Mutations) < s.batchRows && len(b.Counters) < s.batchRows && len(b.Rejected) < s.batchRows &&
+		size < load.MaxBatchBytes {
 		row, err := s.rows.next(ctx)
 		if err != nil && !isRowError(err) {
 			s.err = err
@@ -101,7 +103,8 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		}
 		switch {
 		case err == nil && row.vanished:
-			b.Vanished = append(b.Vanished, load.RejectedRow{Number: row.number, Reason: load.ReasonVanished, Text: truncateRow(row.text)})
+			b.Vanished = append(b.Vanished,
+				load.RejectedRow{Number: row.number, Reason: load.ReasonVanished, Text: truncateRow(row.text)})
 		case err == nil && row.counter != nil:
 			row.counter.Number = row.number
 			b.Counters = append(b.Counters, row.counter)

@@ -62,7 +62,8 @@ func TestBatcherSplitsRows(t *testing.T) {
 		}
 		sizes = append(sizes, len(b.Mutations))
 		last := b.RowNumbers[len(b.RowNumbers)-1]
-		if b.Rows != uint64(len(b.Mutations)) || b.LastRow != last || !strings.Contains(string(b.Bookmark), fmt.Sprintf(`"line":%d}`, last)) {
+		if b.Rows != uint64(len(b.Mutations)) || b.LastRow != last ||
+			!strings.Contains(string(b.Bookmark), fmt.Sprintf(`"line":%d}`, last)) {
 			t.Errorf("%d rows, %d mutations, at %s", b.Rows, len(b.Mutations), b.Bookmark)
 		}
 	}

@@ -30,15 +30,18 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		// Do not echo the URL, which may contain a password.
 		return nil, "", cli.Usagef("URL: want %s://user@host:port/database", scheme)
 	}
-	if _, hasPassword := u.User.Password(); hasPassword || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
-		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; use %s or --password-file",
+	_, hasPassword := u.User.Password()
+	if hasPassword || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
+		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; "+
+			"use %s or --password-file",
 			PasswordEnv)
 	}
 	// If a password contains "/", "?" or "#", url.Parse mistakes parts of it for the port, the
 	// database or a parameter. Reject such a URL, because driver errors would print those parts.
 	_, rest, _ := strings.Cut(text, "//")
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 && strings.Contains(rest[end:], "@") {
-		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, and write any other @ after the host as %%40", PasswordEnv)
+		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, "+
+			"and write any other @ after the host as %%40", PasswordEnv)
 	}
 	if c.PasswordFile == "" {
 		return u, os.Getenv(PasswordEnv), nil

@@ -53,7 +53,8 @@ type sample struct {
 
 func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, err error) {
 	rows := part.rows(ctx, pageRows)
-	for s.rows < maxSampleRows && s.times < sampleTimes && (part.timeRole != "" || s.valid < sampleEdges) && ctx.Err() == nil {
+	for s.rows < maxSampleRows && s.times < sampleTimes && (part.timeRole != "" || s.valid < sampleEdges) &&
+		ctx.Err() == nil {
 		r, err := rows.next(ctx)
 		if errors.Is(err, io.EOF) {
 			break
@@ -96,18 +97,21 @@ func (s sample) doubt(part sourcePart) string {
 		remedy := part.otherRemedy + "if these times are correct, use --allow-1970"
 		for _, role := range []string{"time_us", "time_ms", "time_s"} {
 			factor := timeUnits[role].nanos / timeUnits[part.timeRole].nanos
-			if factor > 1 && s.earlyTime <= time.Now().Add(maxFutureTime).UnixMicro()/factor && s.earlyTime*factor >= minPlausibleTime {
+			if factor > 1 && s.earlyTime <= time.Now().Add(maxFutureTime).UnixMicro()/factor &&
+				s.earlyTime*factor >= minPlausibleTime {
 				remedy = fmt.Sprintf("as %s it is about %s, so use %s (or --allow-1970 to keep the unit)",
 					timeUnits[role].name, cli.FormatTime(s.earlyTime*factor), part.useRole(role))
 			}
 		}
-		return fmt.Sprintf("the times are in 1970: as %s, one is %s; %s", timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), remedy)
+		return fmt.Sprintf("the times are in 1970: as %s, one is %s; %s",
+			timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), remedy)
 	case part.name == "" || s.valid > 0:
 		return ""
 	case s.rows == 0:
 		return part.name + " matches nothing; check it for a typo, and check the address of the source"
 	}
-	return fmt.Sprintf("%s matches %s, but none is valid; check the columns and types", part.name, cli.Plural(s.rows, "row"))
+	return fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
+		part.name, cli.Plural(s.rows, "row"))
 }
 
 // inspection is what prepare learned about a source.
@@ -118,7 +122,9 @@ type inspection struct {
 }
 
 // prepare binds a source to the schema, and returns an error if there is any doubt about it.
-func prepare(ctx context.Context, source Source, target Target, duplicates string, pageRows int) (out inspection, err error) {
+func prepare(
+	ctx context.Context, source Source, target Target, duplicates string, pageRows int,
+) (out inspection, err error) {
 	info := source.info()
 	if out.schema, err = bindSchema(ctx, target, info); err != nil {
 		return out, err
@@ -172,12 +178,16 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 	if 2*differing <= len(edges) {
 		return nil
 	}
-	return doubtError(ctx, source, fmt.Sprintf("%d of the first %s already exist with another time or other properties; "+
-		"use --duplicates last to overwrite them, or --duplicates first to keep them", differing, cli.Plural(len(edges), "edge")))
+	return doubtError(ctx, source,
+		fmt.Sprintf("%d of the first %s already exist with another time or other properties; "+
+			"use --duplicates last to overwrite them, or --duplicates first to keep them", differing,
+			cli.Plural(len(edges), "edge")))
 }
 
 // storedEdges returns the edge that Liana has for each mutation, or nil if it has none.
-func storedEdges(ctx context.Context, target Target, schema *graph.Schema, ms []*lianav1.Mutation) ([]*lianav1.Edge, error) {
+func storedEdges(
+	ctx context.Context, target Target, schema *graph.Schema, ms []*lianav1.Mutation,
+) ([]*lianav1.Edge, error) {
 	stored := make([]*lianav1.Edge, len(ms))
 	workers, ctx := errgroup.WithContext(ctx)
 	workers.SetLimit(lookupConcurrency)

@@ -38,7 +38,9 @@ type dataFile struct {
 	logf    func(string, ...any)
 }
 
-func openDataFile(name string, stdin io.Reader, opts FileOptions, kind recordKind, logf func(string, ...any)) (*dataFile, error) {
+func openDataFile(
+	name string, stdin io.Reader, opts FileOptions, kind recordKind, logf func(string, ...any),
+) (*dataFile, error) {
 	zone, err := parseTimeZone(opts.TimeZone)
 	if err != nil {
 		return nil, err
@@ -92,8 +94,11 @@ func (f *dataFile) checkHasRows() error {
 	if err != nil {
 		return err
 	}
-	if errors.Is(sample.Next(new(datafile.Record)), io.EOF) && f.Format == datafile.Delimited && slices.ContainsFunc(f.Names, isNumber) {
-		return fmt.Errorf("no rows were read: the only row, %s, is skipped as a header but looks like data; omit --header", quoteAll(f.Names))
+	if errors.Is(sample.Next(new(datafile.Record)), io.EOF) && f.Format == datafile.Delimited &&
+		slices.ContainsFunc(f.Names, isNumber) {
+		return fmt.Errorf(
+			"no rows were read: the only row, %s, is skipped as a header but looks like data; omit --header",
+			quoteAll(f.Names))
 	}
 	return nil
 }
@@ -115,19 +120,24 @@ func (f *dataFile) rowNoun() string {
 func (f *dataFile) columnDoubts() []string {
 	c := f.columns
 	if c.mayBeHeader {
-		return []string{fmt.Sprintf("the first row, %s, could be a header or data; use --header or --header=false", quoteAll(f.Names))}
+		return []string{
+			fmt.Sprintf("the first row, %s, could be a header or data; use --header or --header=false",
+				quoteAll(f.Names)),
+		}
 	}
 	ignored := slices.DeleteFunc(slices.Clone(c.ignored), func(name string) bool {
-		return slices.ContainsFunc(c.selection.Columns, func(column datafile.Column) bool { return column.Name == name })
+		return slices.ContainsFunc(c.selection.Columns,
+			func(column datafile.Column) bool { return column.Name == name })
 	})
 	if len(ignored) == 0 {
 		return nil
 	}
 	spec := cli.Escape(strings.Join(c.spec, ","))
-	doubt := fmt.Sprintf("the import would ignore %s; use --where COLUMN=VALUE if such a column decides which rows count, "+
-		"or confirm with --columns %s", quoteAll(ignored), spec)
+	doubt := fmt.Sprintf("the import would ignore %s; use --where COLUMN=VALUE if such a column decides "+
+		"which rows count, or confirm with --columns %s", quoteAll(ignored), spec)
 	if i := slices.IndexFunc(ignored, f.holdsDates); i >= 0 && !c.hasTime() && slices.Contains(c.roles, "src") {
-		doubt = fmt.Sprintf("the import would ignore %s and give every edge the current time; to keep the times, use --columns %s,time=%s",
+		doubt = fmt.Sprintf("the import would ignore %s and give every edge the current time; to keep the times, "+
+			"use --columns %s,time=%s",
 			quoteAll(ignored), spec, cli.Escape(ignored[i]))
 		if len(ignored) > 1 {
 			doubt += ", and add --where COLUMN=VALUE if another column decides which rows count"
@@ -155,8 +165,11 @@ func (f *dataFile) holdsDates(name string) bool {
 
 // baseInfo returns the part of sourceInfo that does not depend on the kind of records.
 func (f *dataFile) baseInfo(settings any) sourceInfo {
-	info := sourceInfo{identity: f.Identity(), settings: settings, noun: "file", rowNoun: f.rowNoun(), mustImportRows: true, filtered: len(f.where) > 0,
-		format: f.Describe() + "; columns " + strings.Join(f.columns.spec, ",")}
+	info := sourceInfo{
+		identity: f.Identity(), settings: settings, noun: "file", rowNoun: f.rowNoun(), mustImportRows: true,
+		filtered: len(f.where) > 0,
+		format:   f.Describe() + "; columns " + strings.Join(f.columns.spec, ","),
+	}
 	if f.Seekable() {
 		info.path, info.progressFile = f.name, f.name+".liana-progress"
 	}

@@ -30,7 +30,9 @@ type recordKind struct {
 // edgeKind returns the columns of an edge file. from and to are the values of --from and --to.
 func edgeKind(from, to string) recordKind {
 	src := []string{"src", "srcid", "source", "sourceid", "from", "fromid", "fromnodeid", "follower", "followerid"}
-	dst := []string{"dst", "dstid", "destination", "target", "targetid", "to", "toid", "tonodeid", "followee", "followeeid"}
+	dst := []string{
+		"dst", "dstid", "destination", "target", "targetid", "to", "toid", "tonodeid", "followee", "followeeid",
+	}
 	// A vertex type identifies a column only if it occurs at one end of the edges.
 	var toNames []string
 	for entry := range strings.SplitSeq(to, ",") {
@@ -55,7 +57,8 @@ func edgeKind(from, to string) recordKind {
 			"time":   {"time", "timestamp", "ts", "date", "datetime", "created", "createdat", "creationdate"},
 			"time_s": {"times"}, "time_ms": {"timems"}, "time_us": {"timeus"}, "time_ns": {"timens"},
 		},
-		required: []string{"src", "dst"}, withoutHeader: "src,dst", example: "src=NAME,dst=NAME", optional: ",time=NAME",
+		required: []string{"src", "dst"}, withoutHeader: "src,dst", example: "src=NAME,dst=NAME",
+		optional: ",time=NAME",
 	}
 }
 
@@ -205,7 +208,8 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 		return c, c.byName(file, kind, entries)
 	}
 	if header == nil && c.selection.Header {
-		c.notices = append(c.notices, fmt.Sprintf("skipping the header %q (use --header=false if it is data)", file.Names))
+		c.notices = append(c.notices, fmt.Sprintf("skipping the header %q (use --header=false if it is data)",
+			file.Names))
 	}
 	return c, c.byPosition(file, kind, strings.Split(cmp.Or(spec, kind.withoutHeader), ","))
 }
@@ -234,7 +238,8 @@ func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []s
 		}
 	}
 	if c.selection.Header && slices.ContainsFunc(file.Names, isNumber) {
-		c.notices = append(c.notices, fmt.Sprintf("warning: the header %q looks like data, but --header skips it", file.Names))
+		c.notices = append(c.notices, fmt.Sprintf("warning: the header %q looks like data, but --header skips it",
+			file.Names))
 	}
 	return nil
 }
@@ -247,7 +252,8 @@ func findColumn(names []string, name string) (int, error) {
 	}
 	index := slices.IndexFunc(names, matches)
 	if index >= 0 && slices.ContainsFunc(names[index+1:], matches) {
-		return 0, cli.Usagef("--columns: several columns are named %q; list the roles by position instead, as in src,dst,-,time", name)
+		return 0, cli.Usagef(
+			"--columns: several columns are named %q; list the roles by position instead, as in src,dst,-,time", name)
 	}
 	return index, nil
 }
@@ -263,7 +269,8 @@ func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []str
 			return err
 		case index >= 0:
 			name = file.Names[index]
-		case file.Empty, file.Format == datafile.JSONLines && c.isExport && slices.Contains(file.Names, strings.Split(name, ".")[0]):
+		case file.Empty, file.Format == datafile.JSONLines && c.isExport &&
+			slices.Contains(file.Names, strings.Split(name, ".")[0]):
 		case file.Format == datafile.JSONLines && !slices.Contains(kind.required, role):
 			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
 		default:
@@ -278,14 +285,19 @@ func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []str
 func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 	for i, name := range file.Names {
 		role := kind.roleOf(name)
-		isParent := slices.ContainsFunc(file.Names, func(other string) bool { return strings.HasPrefix(other, name+".") })
+		isParent := slices.ContainsFunc(file.Names,
+			func(other string) bool { return strings.HasPrefix(other, name+".") })
 		switch {
-		case isParent && file.Format == datafile.JSONLines && role != "properties", strings.HasPrefix(name, "properties."):
+		case isParent && file.Format == datafile.JSONLines && role != "properties",
+			strings.HasPrefix(name, "properties."):
 		case role == "" && isRowKey(name):
 		case role == "":
 			c.ignored = append(c.ignored, name)
-		case slices.ContainsFunc(c.roles, func(other string) bool { return other == role || isTimeRole(other) && isTimeRole(role) }):
-			return cli.Usagef("several of the columns %s could be %s; choose with --columns %s", quoteAll(file.Names), role, kind.example)
+		case slices.ContainsFunc(c.roles, func(other string) bool {
+			return other == role || isTimeRole(other) && isTimeRole(role)
+		}):
+			return cli.Usagef("several of the columns %s could be %s; choose with --columns %s",
+				quoteAll(file.Names), role, kind.example)
 		default:
 			c.add(role, name, i)
 			c.spec = append(c.spec, role+"="+name)
@@ -293,7 +305,8 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 	}
 	for _, role := range kind.required {
 		if !slices.Contains(c.roles, role) {
-			return cli.Usagef("cannot tell which of the columns %s is %s; choose with --columns %s", quoteAll(file.Names), role, kind.example)
+			return cli.Usagef("cannot tell which of the columns %s is %s; choose with --columns %s",
+				quoteAll(file.Names), role, kind.example)
 		}
 	}
 	c.notices = append(c.notices, "reading the columns "+cli.Escape(strings.Join(c.spec, ",")))
@@ -310,7 +323,8 @@ func checkNewKey(name string) error {
 	if strings.HasPrefix(name, "properties.") || isRowKey(name) {
 		return nil
 	}
-	return rejectf("the key %q does not occur at the start of the file and would be ignored; select the keys with --columns", name)
+	return rejectf(
+		"the key %q does not occur at the start of the file and would be ignored; select the keys with --columns", name)
 }
 
 func isTimeRole(role string) bool { return timeUnits[role].nanos != 0 }

@@ -21,7 +21,8 @@ import (
 )
 
 // CounterColumnRoles lists the valid roles in a counter file, for help and error messages.
-const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, binary_key (base64), value, expire_at or - (ignore)"
+const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, binary_key (base64), " +
+	"value, expire_at or - (ignore)"
 
 // CounterFileOptions configure OpenCounterFile. The fields correspond to the flags of "liana import
 // counters".
@@ -73,13 +74,17 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 	case !hasVertex && !has("key") && !has("binary_key"):
 		return cli.Usagef("cannot tell which column identifies the counter; choose with --columns %s", kind.example)
 	case has("vertex") && o.VertexType != "":
-		return cli.Usagef("--vertex-type: a vertex column includes the type, as in note:7; for plain IDs, use --columns %s", kind.example)
+		return cli.Usagef(
+			"--vertex-type: a vertex column includes the type, as in note:7; for plain IDs, use --columns %s",
+			kind.example)
 	case !has("value") || has("vertex") && has("vertex_id"):
 		return cli.Usagef("--columns: want value, and vertex, vertex_id or key; got %q", strings.Join(roles, ","))
 	case has("vertex_id") != (has("vertex_type") || o.VertexType != ""), has("vertex_type") && o.VertexType != "":
-		return cli.Usagef("--columns: vertex_id must be used together with either a vertex_type column or --vertex-type")
+		return cli.Usagef(
+			"--columns: vertex_id must be used together with either a vertex_type column or --vertex-type")
 	case hasVertex != (has("metric") || o.Metric != ""), has("metric") && o.Metric != "":
-		return cli.Usagef("--columns: vertex or vertex_id must be used together with either a metric column or --metric")
+		return cli.Usagef(
+			"--columns: vertex or vertex_id must be used together with either a metric column or --metric")
 	}
 	return nil
 }
@@ -88,7 +93,9 @@ func (s *counterFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
 	info.bind = func(schema *graph.Schema) { s.schema = schema }
 	info.doubts = func(context.Context, []*lianav1.Mutation) []string { return s.columnDoubts() }
-	info.duplicates, info.resolveDuplicates, info.staticCounters = []string{"first", "last", "sum"}, s.resolveDuplicates, true
+	info.duplicates = []string{"first", "last", "sum"}
+	info.resolveDuplicates = s.resolveDuplicates
+	info.staticCounters = true
 	info.readCounters = func(_ context.Context, rows []*load.CounterRow) error {
 		now := time.Now().UnixMicro()
 		for _, row := range rows {
@@ -160,7 +167,8 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 			return nil, rejectf("expire_at: %v", err)
 		}
 		if out.ExpireAt < graph.StartOf1971 || out.ExpireAt >= graph.StartOf10000 {
-			return nil, rejectf("expire_at: %s is not in the years 1971 to 9999; want a date or microseconds since 1970", expiry)
+			return nil, rejectf(
+				"expire_at: %s is not in the years 1971 to 9999; want a date or microseconds since 1970", expiry)
 		}
 	}
 	return out, nil

@@ -54,7 +54,8 @@ func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(
 		return nil, errors.Join(err, file.Close())
 	}
 	if opts.TimeZone == "" && s.hasLocalTimes() {
-		file.columns.notices = append(file.columns.notices, "the dates have no time zone; assuming UTC (see --time-zone)")
+		file.columns.notices = append(file.columns.notices,
+			"the dates have no time zone; assuming UTC (see --time-zone)")
 	}
 	file.logNotices()
 	return s, nil
@@ -70,7 +71,9 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 			roles = append(slices.Clone(roles), "time")
 		}
 	}
-	s.roles, s.typeIndex, s.timeIndex = strings.Join(roles, ","), slices.Index(roles, "type"), slices.IndexFunc(roles, isTimeRole)
+	s.roles = strings.Join(roles, ",")
+	s.typeIndex = slices.Index(roles, "type")
+	s.timeIndex = slices.IndexFunc(roles, isTimeRole)
 	m := &s.opts.Mapping
 	if s.typeIndex >= 0 && m.Type == "" && m.From == "" && m.To == "" {
 		_, err = s.newMapping("type", "from", "to", now) // This only validates the columns.
@@ -120,15 +123,20 @@ func (s *edgeFile) hasLocalTimes() bool {
 func (s *edgeFile) doubts(_ context.Context, edges []*lianav1.Mutation) []string {
 	doubts := s.columnDoubts()
 	unpadded := func(m *lianav1.Mutation) bool { return m.SrcId[0] != ' ' && m.DstId[0] != ' ' }
-	if s.Format == datafile.Delimited && s.opts.Delimiter == "" && !s.columns.isExport && len(edges) > 0 && !slices.ContainsFunc(edges, unpadded) {
-		doubts = append(doubts, "the IDs start with a space; use --delimiter ', ' if it follows each comma, or --delimiter , to keep it")
+	if s.Format == datafile.Delimited && s.opts.Delimiter == "" && !s.columns.isExport && len(edges) > 0 &&
+		!slices.ContainsFunc(edges, unpadded) {
+		doubts = append(doubts,
+			"the IDs start with a space; use --delimiter ', ' if it follows each comma, or --delimiter , to keep it")
 	}
 	return doubts
 }
 
 func (s *edgeFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
-	info.size, info.defaultTime, info.doubts, info.resolveDuplicates = s.Size(), s.defaultTime, s.doubts, s.resolveDuplicates
+	info.size = s.Size()
+	info.defaultTime = s.defaultTime
+	info.doubts = s.doubts
+	info.resolveDuplicates = s.resolveDuplicates
 	info.duplicates = []string{"first", "last", "newest"}
 	if !s.columns.isExport || s.opts.Columns != "" {
 		info.unitAdvice = columnUnitAdvice

@@ -35,10 +35,12 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 		if file.Format == datafile.Delimited && !c.selection.Header {
 			n, _ := strconv.Atoi(name)
 			if index, err = n-1, nil; n < 1 || n > c.selection.Width {
-				return cli.Usagef("--where: the file has no header, so COLUMN must be a number from 1 to %d, got %q", c.selection.Width, name)
+				return cli.Usagef("--where: the file has no header, so COLUMN must be a number from 1 to %d, got %q",
+					c.selection.Width, name)
 			}
 		} else if err != nil || index < 0 {
-			return cli.Usagef("--where: the file does not have exactly one column %q; its columns are %s", name, quoteAll(file.Names))
+			return cli.Usagef("--where: the file does not have exactly one column %q; its columns are %s",
+				name, quoteAll(file.Names))
 		} else {
 			name = file.Names[index]
 		}
@@ -86,7 +88,9 @@ type scanResult struct {
 // findDuplicates reads all rows. For each edge or counter, it calls visit with every row after the
 // first, in file order. kept starts as the first row, and visit may change it. The rows are
 // sorted on disk by a 128-bit hash, so memory use does not depend on the size of the file.
-func findDuplicates(ctx context.Context, rows rowReader, visit func(kept *occurrence, next occurrence)) (out scanResult, err error) {
+func findDuplicates(
+	ctx context.Context, rows rowReader, visit func(kept *occurrence, next occurrence),
+) (out scanResult, err error) {
 	sorter := extsort.New("", 16<<20)
 	defer sorter.Reset()
 	seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
@@ -169,7 +173,9 @@ func (c *rowChoice) dropped(number uint64) bool {
 }
 
 // scan runs findDuplicates on the rows of f. It returns a doubt if --where matches nothing.
-func (f *dataFile) scan(ctx context.Context, rows rowReader, newest bool, visit func(*occurrence, occurrence)) (doubts []string, err error) {
+func (f *dataFile) scan(
+	ctx context.Context, rows rowReader, newest bool, visit func(*occurrence, occurrence),
+) (doubts []string, err error) {
 	result, err := findDuplicates(ctx, rows, visit)
 	switch {
 	case err != nil || !f.Seekable():
@@ -199,7 +205,8 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 	case newest && !s.columns.hasTime():
 		return nil, cli.Usagef("--duplicates: newest requires a time column in --columns")
 	case !s.Seekable() && (newest || duplicates == "" && len(s.where) > 0):
-		return nil, cli.Usagef("--duplicates: standard input can be read only once; import a file, or use --duplicates first or last")
+		return nil, cli.Usagef(
+			"--duplicates: standard input can be read only once; import a file, or use --duplicates first or last")
 	case !newest && len(s.where) == 0:
 		return nil, nil
 	}
@@ -215,8 +222,10 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 				s.choice.drop(next.number)
 			}
 		case duplicates == "" && kept.matches != next.matches && conflict == "":
-			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one satisfies --where; use --duplicates newest if a later row "+
-				"cancels an earlier one, or --duplicates first to import every matching row", s.rowNoun(), kept.number, next.number)
+			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one satisfies --where; "+
+				"use --duplicates newest if a later row "+
+				"cancels an earlier one, or --duplicates first to import every matching row", s.rowNoun(),
+				kept.number, next.number)
 		}
 	})
 	if conflict != "" {
@@ -231,7 +240,8 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		if duplicates == "last" { // The rows are written in order.
 			return nil, nil
 		}
-		return nil, cli.Usagef("--duplicates: standard input can be read only once; import a file, or use --duplicates last")
+		return nil,
+			cli.Usagef("--duplicates: standard input can be read only once; import a file, or use --duplicates last")
 	}
 	s.opts.Duplicates, s.choice.sums = duplicates, make(map[uint64]int64)
 	var doubt string
@@ -250,7 +260,8 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		case duplicates == "last":
 			*kept, next = next, *kept
 		case duplicates == "sum" && (sum < kept.value) != (next.value < 0):
-			doubt = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits; see --duplicates", s.rowNoun(), next.number)
+			doubt = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits; see --duplicates",
+				s.rowNoun(), next.number)
 			return
 		case duplicates == "sum":
 			kept.value, s.choice.sums[kept.number] = sum, sum

@@ -40,7 +40,9 @@ func (o *ImportOptions) Validate() error {
 		return cli.Usagef("--policy: want stop or skip, got %q", o.Policy)
 	}
 	if !slices.Contains([]string{"", "first", "last", "newest", "sum"}, o.Duplicates) {
-		return cli.Usagef("--duplicates: want first, last, newest (for a file of edges) or sum (for a file of counters), got %q", o.Duplicates)
+		return cli.Usagef(
+			"--duplicates: want first, last, newest (for a file of edges) or sum (for a file of counters), got %q",
+			o.Duplicates)
 	}
 	if o.Mode != "auto" && o.Mode != "bulk" && o.Mode != "online" {
 		return cli.Usagef("--mode: want auto, bulk or online, got %q", o.Mode)
@@ -131,7 +133,9 @@ type Summary struct {
 
 // Import copies the rows of source to target. The options must be valid. The summary is nil if
 // the import failed during setup. Otherwise it is returned even if there is an error.
-func Import(ctx context.Context, source Source, target Target, opts ImportOptions, console cli.Console) (*Summary, error) {
+func Import(
+	ctx context.Context, source Source, target Target, opts ImportOptions, console cli.Console,
+) (*Summary, error) {
 	info := source.info()
 	r := &importer{target: target, source: info, console: console, stopAtBadRow: opts.Policy == "stop",
 		bar: console.NewProgress("rows")}
@@ -168,7 +172,8 @@ func Import(ctx context.Context, source Source, target Target, opts ImportOption
 	}
 	err = r.finish(r.loadSource(ctx, source, opts))
 	if err == nil && info.mustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
-		err = errors.New("nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
+		err = errors.New(
+			"nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
 	}
 	if err == nil && info.filtered && r.counts.Read == 0 {
 		err = errors.New("nothing was imported, because --where left no rows")
@@ -190,7 +195,9 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 	if edgeType := r.checkpoint.currentType(); edgeType != "" {
 		rows = typeFilter{rows, edgeType, r.checkpoint.Pass == 0}
 	}
-	batches := &batcher{rows: rows, stopAtBadRow: r.stopAtBadRow, batchRows: batchRows, throttle: load.NewThrottle(opts.Rate)}
+	batches := &batcher{
+		rows: rows, stopAtBadRow: r.stopAtBadRow, batchRows: batchRows, throttle: load.NewThrottle(opts.Rate),
+	}
 	session, err := r.beginBulk(ctx, opts)
 	if err != nil {
 		return err
@@ -200,16 +207,20 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 	}
 	var firstRetry sync.Once
 	err = load.Run(ctx, load.Options{
-		Client:       r.target.Graph,
-		Source:       batches,
-		Counters:     &load.CounterSync{Client: r.target.Counters, ReadSource: r.source.readCounters, Static: r.source.staticCounters},
+		Client: r.target.Graph,
+		Source: batches,
+		Counters: &load.CounterSync{
+			Client: r.target.Counters, ReadSource: r.source.readCounters, Static: r.source.staticCounters,
+		},
 		Wait:         opts.Wait,
 		InFlight:     opts.InFlight,
 		Overwrite:    r.overwriteRule(opts.Duplicates),
 		StallTimeout: r.target.StallTimeout,
 		OnBatch:      r.recordBatch,
 		OnRetry: func(cause error) {
-			firstRetry.Do(func() { r.logf("retrying for up to %s: %s", load.DefaultRetryTimeout, status.Convert(cause).Message()) })
+			firstRetry.Do(func() {
+				r.logf("retrying for up to %s: %s", load.DefaultRetryTimeout, status.Convert(cause).Message())
+			})
 		},
 	})
 	if err != nil {
@@ -249,7 +260,8 @@ func newCheckpoint(ctx context.Context, target Target, info sourceInfo, cluster 
 
 func prepareImport(ctx context.Context, source Source, target Target, opts ImportOptions) (inspection, error) {
 	if valid := source.info().duplicates; opts.Duplicates != "" && !slices.Contains(valid, opts.Duplicates) {
-		return inspection{}, cli.Usagef("--duplicates: for this source, want one of %s; got %q", strings.Join(valid, ", "), opts.Duplicates)
+		return inspection{}, cli.Usagef("--duplicates: for this source, want one of %s; got %q",
+			strings.Join(valid, ", "), opts.Duplicates)
 	}
 	return prepare(ctx, source, target, opts.Duplicates, opts.BatchSize)
 }

@@ -29,7 +29,8 @@ const (
 
 // wantsBulk reports whether the import should try a bulk load.
 func (r *importer) wantsBulk(opts ImportOptions) bool {
-	return opts.Mode == "bulk" || opts.Mode != "online" && r.source.size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Bookmark == nil
+	return opts.Mode == "bulk" ||
+		opts.Mode != "online" && r.source.size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Bookmark == nil
 }
 
 // beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.
@@ -89,7 +90,8 @@ func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batche
 		return abandonBulk(ctx, session, err)
 	}
 	if err := session.Wait(ctx); err != nil {
-		return fmt.Errorf("the bulk load is committed and the cluster will complete it, but waiting for that failed: %v", err)
+		return fmt.Errorf(
+			"the bulk load is committed and the cluster will complete it, but waiting for that failed: %v", err)
 	}
 	return cmp.Or(r.checkNotRestored(ctx), readErr)
 }
@@ -108,7 +110,8 @@ func (r *importer) readBulk(ctx context.Context, session *upload.Session, batche
 		if err != nil {
 			return err
 		}
-		if err := r.recordBatch(b, load.Result{Created: uint64(len(b.Mutations) - len(rejected)), Rejected: rejected}); err != nil {
+		err = r.recordBatch(b, load.Result{Created: uint64(len(b.Mutations) - len(rejected)), Rejected: rejected})
+		if err != nil {
 			return err
 		}
 	}
@@ -150,5 +153,6 @@ func abandonBulk(ctx context.Context, session *upload.Session, cause error) erro
 	if (!session.HasParts() || cli.ErrorInfo(cause).GetReason() == "BULK_LOAD_REJECTED") && session.Abort(ctx) == nil {
 		return fmt.Errorf("the bulk load was aborted and imported nothing: %w", cause)
 	}
-	return fmt.Errorf("the bulk load is unfinished (run the same command again to resume it, or `liana import abort`): %w", cause)
+	return fmt.Errorf(
+		"the bulk load is unfinished (run the same command again to resume it, or `liana import abort`): %w", cause)
 }

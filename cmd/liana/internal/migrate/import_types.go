@@ -42,7 +42,8 @@ func (r *importer) findTypes(ctx context.Context, source Source) (types []string
 			"to load one type from a stream, use --type, --from and --to")
 	}
 	if r.checkpoint.Bookmark != nil {
-		return nil, cli.Usagef("--mode: the interrupted import of this file used ordinary writes; resume it with --mode online")
+		return nil,
+			cli.Usagef("--mode: the interrupted import of this file used ordinary writes; resume it with --mode online")
 	}
 	rows, err := source.rows(ctx, nil, 0)
 	if err != nil {
@@ -89,7 +90,8 @@ type typeFilter struct {
 func (f typeFilter) next(ctx context.Context) (row, error) {
 	for ctx.Err() == nil {
 		out, err := f.rowReader.next(ctx)
-		if out.mapping != nil && out.mapping.Type == f.edgeType || out.mapping == nil && (f.keepUnknown || !isRowError(err)) {
+		if out.mapping != nil && out.mapping.Type == f.edgeType ||
+			out.mapping == nil && (f.keepUnknown || !isRowError(err)) {
 			return out, err
 		}
 	}

@@ -69,7 +69,8 @@ func (r *importer) resume(ctx context.Context) error {
 		r.logf("resuming with edge type %q (%s already read)", edgeType, cli.Plural(r.counts.Read, "row"))
 		return nil
 	}
-	r.logf("resuming after %s %d (%s already read)", r.source.rowNoun, r.checkpoint.LastRow, cli.Plural(r.counts.Read, "row"))
+	r.logf("resuming after %s %d (%s already read)",
+		r.source.rowNoun, r.checkpoint.LastRow, cli.Plural(r.counts.Read, "row"))
 	return nil
 }
 
@@ -87,7 +88,8 @@ func (r *importer) restoredSince(ctx context.Context, token string) (bool, error
 func (r *importer) checkNotRestored(ctx context.Context) error {
 	restored, err := r.restoredSince(ctx, r.checkpoint.Token)
 	if restored {
-		return errors.New("the cluster was restored from a backup during the import, so rows may be missing; run the same command again")
+		return errors.New("the cluster was restored from a backup during the import, so rows may be missing; " +
+			"run the same command again")
 	}
 	return err
 }
@@ -110,7 +112,8 @@ func (r *importer) openRejects(name string) error {
 	r.rejectsFile, r.rejects = f, csv.NewWriter(f)
 	size := r.checkpoint.RejectsSize
 	if info, err := f.Stat(); err != nil || info.Size() < size {
-		return errors.Join(fmt.Errorf("%s does not match the rejects file of the interrupted import; use --no-resume to start over", name),
+		return errors.Join(fmt.Errorf(
+			"%s does not match the rejects file of the interrupted import; use --no-resume to start over", name),
 			err, f.Close())
 	}
 	if err := f.Truncate(size); err != nil {
@@ -232,11 +235,14 @@ func (r *importer) finish(err error) error {
 	r.printWarnings()
 	switch {
 	case !r.counts.Balanced():
-		return fmt.Errorf("internal error: the row counts do not add up (read must equal created + existing + rejected): %+v", r.counts)
+		return fmt.Errorf(
+			"internal error: the row counts do not add up (read must equal created + existing + rejected): %+v",
+			r.counts)
 	case bad != nil:
 		return fmt.Errorf("stopped at a bad row (%s): %s %w", imported, r.source.rowNoun, err)
 	case errors.Is(err, context.Canceled):
-		return fmt.Errorf("interrupted after %s %d; run the same command again to resume", r.source.rowNoun, r.checkpoint.LastRow)
+		return fmt.Errorf("interrupted after %s %d; run the same command again to resume",
+			r.source.rowNoun, r.checkpoint.LastRow)
 	}
 	return cmp.Or(err, closeErr)
 }
@@ -263,10 +269,12 @@ const minPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
 
 func (r *importer) printWarnings() {
 	if r.inversePending > 0 {
-		r.logf("the inverse is pending for %s and will be written automatically", cli.Plural(r.inversePending, "created edge"))
+		r.logf("the inverse is pending for %s and will be written automatically",
+			cli.Plural(r.inversePending, "created edge"))
 	}
 	if r.earliest != 0 && r.earliest < minPlausibleTime && r.source.unitAdvice != "" {
-		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (%s)", cli.FormatTime(r.earliest), r.source.unitAdvice)
+		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (%s)",
+			cli.FormatTime(r.earliest), r.source.unitAdvice)
 	}
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
 		r.logf("warning: %s: %s", cli.Plural(r.checkpoint.Warnings[text], "row"), text)

@@ -44,13 +44,15 @@ type Mapping struct {
 }
 
 // FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.
-const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type, src_type, dst_type, properties, prop:NAME or - (ignore)"
+const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type, src_type, dst_type, properties, " +
+	"prop:NAME or - (ignore)"
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
 	for _, flag := range [][2]string{{"--type", m.Type}, {"--from", m.From}, {"--to", m.To}} {
 		if flag[1] == "" {
-			return cli.Usagef("%s is required: specify the edge type with --type, and its vertex types with --from and --to", flag[0])
+			return cli.Usagef(
+				"%s is required: specify the edge type with --type, and its vertex types with --from and --to", flag[0])
 		}
 	}
 	m.maxTime = now.Add(maxFutureTime).UnixMicro()
@@ -69,7 +71,8 @@ func (m *Mapping) compile(now time.Time) error {
 			column = rejectNull(name, column)
 		}
 		if column == nil {
-			return cli.Usagef("--columns: want names separated by commas, each one of %s; got %q", FileColumnRoles, name)
+			return cli.Usagef("--columns: want names separated by commas, each one of %s; got %q",
+				FileColumnRoles, name)
 		}
 		m.columns = append(m.columns, column)
 	}
@@ -148,10 +151,14 @@ func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64)
 		return rejectf("%s: the time is not after 1970-01-01T00:00:00Z", name)
 	}
 	if micros < graph.StartOf1971 && !m.allow1970 && micros != m.defaultTime {
-		return &earlyTimeError{rejectf("%s: the time %s is in 1970; check the unit, or use --allow-1970", name, cli.FormatTime(micros)), micros}
+		return &earlyTimeError{
+			rejectf("%s: the time %s is in 1970; check the unit, or use --allow-1970", name, cli.FormatTime(micros)),
+			micros,
+		}
 	}
 	if micros > m.maxTime {
-		return rejectf("%s: the time %s is in the future; check the unit (%s)", name, cli.FormatTime(micros), cmp.Or(m.unitAdvice, columnUnitAdvice))
+		return rejectf("%s: the time %s is in the future; check the unit (%s)",
+			name, cli.FormatTime(micros), cmp.Or(m.unitAdvice, columnUnitAdvice))
 	}
 	mutation.Time = micros
 	return nil

@@ -38,7 +38,9 @@ const (
 // seconds.
 var dateLayouts = func() []string {
 	layouts := []string{time.RFC3339}
-	for _, zone := range []string{"", "Z07", "Z07:00", "Z0700", "Z07:00:00", " Z07:00", " Z0700", " -0700 MST", " MST"} {
+	for _, zone := range []string{
+		"", "Z07", "Z07:00", "Z0700", "Z07:00:00", " Z07:00", " Z0700", " -0700 MST", " MST",
+	} {
 		for _, clock := range []string{" 15:04:05", "T15:04:05", " 15:04", "T15:04"} {
 			layouts = append(layouts, time.DateOnly+clock+zone)
 		}
@@ -111,7 +113,8 @@ func (p *timeParser) explain(text string) string {
 		}
 	}
 	date, _, _ := strings.Cut(text, " ")
-	if parts := strings.FieldsFunc(date, func(r rune) bool { return strings.ContainsRune("/.-", r) }); len(parts) == 3 && len(parts[0]) <= 2 {
+	parts := strings.FieldsFunc(date, func(r rune) bool { return strings.ContainsRune("/.-", r) })
+	if len(parts) == 3 && len(parts[0]) <= 2 {
 		return "could start with the day or the month; format dates as 2024-06-07 08:09:10"
 	}
 	return "is neither a date such as 2024-06-07 08:09:10 nor a decimal number of " + p.unit.name + " since 1970"
@@ -161,7 +164,8 @@ func parseTimeZone(text string) (*time.Location, error) {
 	}
 	zone, err := time.LoadLocation(text)
 	if err != nil {
-		return nil, cli.Usagef("--time-zone: want a name such as Europe/Berlin or an offset such as +05:30, got %q", text)
+		return nil, cli.Usagef("--time-zone: want a name such as Europe/Berlin or an offset such as +05:30, got %q",
+			text)
 	}
 	return zone, nil
 }

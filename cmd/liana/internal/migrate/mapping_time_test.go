@@ -40,7 +40,10 @@ func TestTimeFormats(t *testing.T) {
 			"Thu Feb 03 04:05:06 PST 2022": "2022-02-03T12:05:06Z",
 		}},
 		{"time", "+05:30", map[string]string{"2022-02-03 05:30:00": "2022-02-03T00:00:00Z"}},
-		{"time_s", "UTC", map[string]string{"1500000042.71234": "2017-07-14T02:40:42.71234Z", "9223372036855": "out of range"}},
+		{
+			"time_s", "UTC",
+			map[string]string{"1500000042.71234": "2017-07-14T02:40:42.71234Z", "9223372036855": "out of range"},
+		},
 		{"time_ms", "UTC", map[string]string{"1500000001250.5": "2017-07-14T02:40:01.2505Z"}},
 		{"time_ns", "UTC", map[string]string{"1500000001250000999": "2017-07-14T02:40:01.25Z"}},
 	} {
@@ -52,7 +55,8 @@ func TestTimeFormats(t *testing.T) {
 			for layout := range dateLayouts { // The result must not depend on the previous row.
 				micros, err := (&timeParser{timeUnits[c.role], zone, layout}).parse([]byte(text))
 				if err == nil && cli.FormatTime(micros) != want || err != nil && !strings.Contains(err.Error(), want) {
-					t.Errorf("%s %q in %s: got %s, %v; want %s", c.role, text, c.zone, cli.FormatTime(micros), err, want)
+					t.Errorf("%s %q in %s: got %s, %v; want %s",
+						c.role, text, c.zone, cli.FormatTime(micros), err, want)
 					break
 				}
 			}

@@ -31,7 +31,8 @@ func (e endpoint) parseID(text string, prefixed bool) (string, error) {
 	case found && name == e.name && (prefixed || !e.stringIDs):
 		text = id
 	case prefixed && e.stringIDs:
-		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)", e.name, text)
+		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)",
+			e.name, text)
 	}
 	return cli.CanonicalID(text, e.stringIDs)
 }
@@ -73,7 +74,8 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 		c.to = append(c.to, e)
 	}
 	if len(c.to) > 1 && c.dstType < 0 && !c.prefixed {
-		return c, cli.Usagef("--to: several destination types require a dst_type column in --columns, unless the file comes from liana export")
+		return c, cli.Usagef("--to: several destination types require a dst_type column in --columns, " +
+			"unless the file comes from liana export")
 	}
 	return c, nil
 }
@@ -126,7 +128,8 @@ func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, 
 // warning returns a warning if a string ID in m still begins with "type:", which suggests that an
 // exported file is being read with the wrong --columns. Otherwise it returns "".
 func (c *vertexColumns) warning(m *lianav1.Mutation) string {
-	if c.prefixed || c.hasSrcType || !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, func(e endpoint) bool { return e.looksPrefixed(m.DstId) }) {
+	if c.prefixed || c.hasSrcType || !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to,
+		func(e endpoint) bool { return e.looksPrefixed(m.DstId) }) {
 		return ""
 	}
 	return `a "type:" prefix was kept as part of a string ID; to import an export, include type in --columns`
@@ -158,7 +161,8 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 	}
 	def, ok := schema.EdgeType(m.Type)
 	if !ok {
-		return fmt.Errorf("--type: %q is not the name of an edge type; an inverse name, such as liked_by for like, cannot be imported or verified", m.Type)
+		return fmt.Errorf("--type: %q is not the name of an edge type; an inverse name, such as liked_by for like, "+
+			"cannot be imported or verified", m.Type)
 	}
 	m.useSchema(schema, def)
 	return nil

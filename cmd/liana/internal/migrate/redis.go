@@ -47,8 +47,11 @@ func (o *RedisOptions) Compile(now time.Time) error {
 		flag  string
 		kind  rediskeys.Kind
 		texts []string
-	}{{"--set", rediskeys.Set, o.Sets}, {"--zset", rediskeys.SortedSet, o.SortedSets}, {"--hash", rediskeys.Hash, o.Hashes},
-		{"--bitmap", rediskeys.Bitmap, o.Bitmaps}, {"--counter", rediskeys.Counter, o.Counters}} {
+	}{
+		{"--set", rediskeys.Set, o.Sets}, {"--zset", rediskeys.SortedSet, o.SortedSets},
+		{"--hash", rediskeys.Hash, o.Hashes},
+		{"--bitmap", rediskeys.Bitmap, o.Bitmaps}, {"--counter", rediskeys.Counter, o.Counters},
+	} {
 		for _, text := range group.texts {
 			var key *keyMapping
 			var err error
@@ -123,8 +126,12 @@ func (s *redisSource) info() sourceInfo {
 	opts := s.opts
 	info := sourceInfo{
 		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
-		settings:    []any{opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime, opts.Expiring},
-		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, duplicates: []string{"first", "last"},
+		settings: []any{
+			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime,
+			opts.Expiring,
+		},
+		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind,
+		duplicates: []string{"first", "last"},
 		unitAdvice: scoreUnitAdvice,
 	}
 	for i, key := range opts.keys {
@@ -190,7 +197,8 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			return row{}, err
 		}
 		key := r.opts.keys[item.Pattern]
-		if key.edges == nil && key.Kind == rediskeys.Hash && !slices.Contains(key.metrics, item.Member) && !item.Vanished && item.Err == nil {
+		if key.edges == nil && key.Kind == rediskeys.Hash && !slices.Contains(key.metrics, item.Member) &&
+			!item.Vanished && item.Err == nil {
 			continue // This hash field is not a selected metric.
 		}
 		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {

@@ -47,14 +47,17 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 		return nil, cli.Usagef("%s: %s, got %q", flag, edgePatternUsage, text)
 	}
 	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
-		edges: &Mapping{From: parts[0], Type: parts[1], To: parts[2], Columns: "src,dst,time", unitAdvice: scoreUnitAdvice}}
+		edges: &Mapping{
+			From: parts[0], Type: parts[1], To: parts[2], Columns: "src,dst,time", unitAdvice: scoreUnitAdvice,
+		}}
 	switch id := pattern[at[2]:at[3]]; {
 	case id == "src", id == parts[0] && parts[0] != parts[2]:
 		out.vertex = parts[0]
 	case id == "dst", id == parts[2] && parts[0] != parts[2]:
 		out.vertex, out.inbound = parts[2], true
 	default:
-		return nil, cli.Usagef("%s: {%s} in %q does not identify the source or the destination; use {src} or {dst}", flag, id, text)
+		return nil, cli.Usagef("%s: {%s} in %q does not identify the source or the destination; use {src} or {dst}",
+			flag, id, text)
 	}
 	return out, out.edges.compile(now)
 }

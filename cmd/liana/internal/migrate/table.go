@@ -43,12 +43,14 @@ func (o *TableOptions) timeColumn() int {
 }
 
 // TableColumnRoles lists the valid roles in TableOptions.Columns, for help and error messages.
-const TableColumnRoles = "src, dst, dst_type, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
+const TableColumnRoles = "src, dst, dst_type, time (a date, or microseconds), time_s, time_ms, time_us, " +
+	"properties, prop:NAME"
 
 // Compile validates and parses the options. It must be called once, before they are used.
 func (o *TableOptions) Compile(now time.Time) error {
 	if o.Table == "" || len(o.Columns) == 0 {
-		return cli.Usagef("--table and --columns are required, for example: --table likes --columns src=user_id,dst=note_id,time=created_at")
+		return cli.Usagef("--table and --columns are required, for example: " +
+			"--table likes --columns src=user_id,dst=note_id,time=created_at")
 	}
 	var roles []string
 	for _, pair := range o.Columns {
@@ -82,7 +84,9 @@ type tableSource struct {
 
 // OpenTable opens a table in the database at a URL. The scheme is "mysql" or "postgres". The
 // options must have been compiled. logf receives notices about retries and time zones.
-func OpenTable(ctx context.Context, scheme, address string, opts *TableOptions, logf func(string, ...any)) (LiveSource, error) {
+func OpenTable(
+	ctx context.Context, scheme, address string, opts *TableOptions, logf func(string, ...any),
+) (LiveSource, error) {
 	u, password, err := opts.parseURL(scheme, address)
 	if err != nil {
 		return nil, err
@@ -91,7 +95,9 @@ func OpenTable(ctx context.Context, scheme, address string, opts *TableOptions, 
 	if err != nil {
 		return nil, err
 	}
-	selection := sqltable.Selection{Table: opts.Table, Columns: opts.sqlColumns, Where: opts.Where, KeyColumns: opts.KeyColumns}
+	selection := sqltable.Selection{
+		Table: opts.Table, Columns: opts.sqlColumns, Where: opts.Where, KeyColumns: opts.KeyColumns,
+	}
 	s := &tableSource{database: database, opts: opts, address: u.Host + u.Path}
 	if s.Table, err = database.Table(ctx, selection); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -111,9 +117,10 @@ func (s *tableSource) Close() error { return s.database.Close() }
 func (s *tableSource) info() sourceInfo {
 	opts := s.opts
 	return sourceInfo{
-		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row", progressFile: opts.Table + ".liana-progress",
-		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
-		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, duplicates: []string{"first", "last"},
+		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row",
+		progressFile: opts.Table + ".liana-progress",
+		settings:     []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
+		defaultTime:  opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, duplicates: []string{"first", "last"},
 		parts: []sourcePart{s.part()}, doubts: s.doubts, unitAdvice: columnUnitAdvice,
 	}
 }
@@ -135,7 +142,8 @@ func (s *tableSource) part() sourcePart {
 
 // selectorColumn matches the names of columns that usually say what kind of row this is, or whether
 // the row still counts.
-var selectorColumn = regexp.MustCompile(`(?i)(^|_)(type|kind|score|vote|direction|status|state|active|deleted|removed|revoked|cancell?ed)(_|$)`)
+var selectorColumn = regexp.MustCompile(
+	`(?i)(^|_)(type|kind|score|vote|direction|status|state|active|deleted|removed|revoked|cancell?ed)(_|$)`)
 
 // confirmedCondition matches a --where that accepts the selected rows as they are.
 var confirmedCondition = regexp.MustCompile(`(?i)(^|\band\s)\s*true\s*$`)
@@ -157,15 +165,20 @@ func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []strin
 	if confirmedCondition.MatchString(where) {
 		return nil
 	}
-	names := s.VaryingColumns(ctx, func(name string) bool { return selectorColumn.MatchString(name) && !mentions(where, name) })
+	names := s.VaryingColumns(ctx, func(name string) bool {
+		return selectorColumn.MatchString(name) && !mentions(where, name)
+	})
 	if len(names) == 0 {
 		return nil
 	}
 	rows, remedy := "rows", "select them with --where CONDITION, or use --where true for all rows"
 	if where != "" {
-		rows, remedy = "selected rows", `add a condition on each such column to --where, or end it with "AND true" to accept these rows`
+		rows, remedy = "selected rows",
+			`add a condition on each such column to --where, or end it with "AND true" to accept these rows`
 	}
-	return []string{fmt.Sprintf("the %s differ in %s, so some may not be edges of this type; %s", rows, quoteAll(names), remedy)}
+	return []string{
+		fmt.Sprintf("the %s differ in %s, so some may not be edges of this type; %s", rows, quoteAll(names), remedy),
+	}
 }
 
 // tableBookmark is the key of the last row read, and the number of rows read.
@@ -219,7 +232,8 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 	out := row{number: r.bookmark.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.bookmark}
 	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
 		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
-		out.warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s", r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
+		out.warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s",
+			r.opts.sqlColumns[i].Name, cli.FormatTime(r.opts.defaultTime))
 	}
 	out.text = r.describe(read)
 	return out, nil

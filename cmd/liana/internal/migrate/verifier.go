@@ -99,7 +99,9 @@ func (v *verifier) protectInvalidRow(r row, m *lianav1.Mutation) {
 
 // readSource passes every valid edge in rows to the callback. Rows that hold counters are compared
 // with Liana's counters instead.
-func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edgeRecord, *lianav1.Mutation) error) error {
+func (v *verifier) readSource(
+	ctx context.Context, rows rowReader, each func(edgeRecord, *lianav1.Mutation) error,
+) error {
 	bar := v.console.NewProgress("rows")
 	defer bar.Clear()
 	var counters []*load.CounterRow
@@ -188,7 +190,8 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 			case i < 0:
 				return nil
 			case v.tallies[i].source == 0:
-				return fmt.Errorf("nothing was compared or repaired, because the source has no valid %s edges to a %s, but Liana does; "+
+				return fmt.Errorf("nothing was compared or repaired, "+
+					"because the source has no valid %s edges to a %s, but Liana does; "+
 					"check --to, --where and the key patterns", t.name, v.types[i].to.name)
 			default:
 				return join.add(storedSide, v.recordOf(i, e))
@@ -283,7 +286,8 @@ type mismatch struct {
 func (v *verifier) resolveSuspects(ctx context.Context) error {
 	repair := v.opts.Repair && v.overflow == 0
 	if v.opts.Repair && !repair {
-		v.console.Logf("nothing was repaired because more than %d edges differ; run the import first, or check whether edges of this type also come from other sources", MaxSuspects)
+		v.console.Logf("nothing was repaired because more than %d edges differ; run the import first, "+
+			"or check whether edges of this type also come from other sources", MaxSuspects)
 	}
 	mismatches, resolved, err := v.recheck(ctx)
 	v.report.Resolved += resolved
@@ -298,7 +302,8 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 		v.report.Plan, repair = planRepair(mismatches), false
 	}
 	isRepairable := func(d mismatch) bool { return d.repair != nil }
-	for attempt := 0; repair && err == nil && slices.ContainsFunc(mismatches, isRepairable) && attempt < maxRechecks; attempt++ {
+	for attempt := 0; repair && err == nil && slices.ContainsFunc(mismatches, isRepairable) &&
+		attempt < maxRechecks; attempt++ {
 		if err = v.repair(ctx, mismatches); err == nil {
 			mismatches, resolved, err = v.recheck(ctx)
 			v.report.Repaired += resolved
@@ -444,7 +449,9 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 		return nil
 	case source == nil:
 		t := v.types[id.typeIndex]
-		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: t.name, SrcId: id.src, DstType: t.to.name, DstId: id.dst}
+		return &lianav1.Mutation{
+			Op: lianav1.MutationOp_DELETE, Type: t.name, SrcId: id.src, DstType: t.to.name, DstId: id.dst,
+		}
 	case stored == nil:
 		return source.row
 	}
@@ -462,7 +469,8 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
 	m := v.types[id.typeIndex]
 	resp, err := v.target.Graph.GetEdge(ctx, &lianav1.GetEdgeRequest{
-		Src: &lianav1.Vertex{Type: m.from.name, Id: id.src}, Type: m.name, Dst: &lianav1.Vertex{Type: m.to.name, Id: id.dst},
+		Src: &lianav1.Vertex{Type: m.from.name, Id: id.src}, Type: m.name,
+		Dst:         &lianav1.Vertex{Type: m.to.name, Id: id.dst},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if status.Code(err) == codes.NotFound {
 		return nil, nil

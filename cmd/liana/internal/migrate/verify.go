@@ -76,7 +76,9 @@ type Report struct {
 
 // Verify compares source with target, and repairs the target's edges if opts.Repair is set. The
 // options must be valid. Differences are returned in the report, not as errors.
-func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console) (Report, error) {
+func Verify(
+	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console,
+) (Report, error) {
 	info := source.info()
 	v := &verifier{
 		source: source, target: target, opts: opts, console: console, defaultTime: info.defaultTime,
@@ -104,7 +106,8 @@ func (v *verifier) addTypes(mappings []*Mapping) {
 	for _, m := range mappings {
 		for _, to := range m.vertices.to {
 			if v.typeIndex(m.Type, to.name) < 0 {
-				v.types = append(v.types, comparedType{name: m.Type, from: m.vertices.from, to: to, symmetric: m.symmetric})
+				v.types = append(v.types,
+					comparedType{name: m.Type, from: m.vertices.from, to: to, symmetric: m.symmetric})
 			}
 		}
 	}

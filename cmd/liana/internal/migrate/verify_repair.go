@@ -65,7 +65,8 @@ func (v *verifier) repairDoubts(mismatches []mismatch) string {
 			doubt = fmt.Sprintf("it would delete %d of Liana's %s to a %s",
 				len(deleted[i]), cli.Plural(tally.stored, t.name+" edge"), t.to.name)
 		case !v.opts.Full && missing[i] > 0 && missing[i] == tally.source:
-			doubt = fmt.Sprintf("Liana has none of the %s to a %s", cli.Plural(tally.source, "sampled "+t.name+" edge"), t.to.name)
+			doubt = fmt.Sprintf("Liana has none of the %s to a %s",
+				cli.Plural(tally.source, "sampled "+t.name+" edge"), t.to.name)
 		default:
 			continue
 		}
@@ -109,7 +110,8 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 		m := v.types[typeIndex]
 		name, err := saveEdges(v.opts.SaveDir, m.name, edges)
 		if err != nil {
-			return fmt.Errorf("repair stopped because a backup of the affected edges cannot be saved (choose another --save-dir): %w", err)
+			return fmt.Errorf("repair stopped because a backup of the affected edges cannot be saved (choose "+
+				"another --save-dir): %w", err)
 		}
 		v.report.Saved = append(v.report.Saved, name)
 		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+
@@ -118,7 +120,8 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	}
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
-		if _, err := v.target.Graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: part, Allow1970: true}); err != nil {
+		_, err := v.target.Graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: part, Allow1970: true})
+		if err != nil {
 			return err
 		}
 	}
@@ -128,7 +131,8 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 // saveEdges writes edges to a new, synced file in the CSV format of an export, and returns its
 // path.
 func saveEdges(dir, edgeType string, edges []*lianav1.Edge) (string, error) {
-	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv", edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
+	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv",
+		edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
 	return name, cli.WriteFileAtomic(name, func(w io.Writer) error {
 		rows := export.NewEdgeWriter("csv", w)
 		for _, e := range edges {

@@ -40,7 +40,8 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 		return err
 	}
 	if len(sampled) == 0 {
-		return errors.New("nothing was compared, because the random sample has no valid edge; raise --samples or use --full")
+		return errors.New(
+			"nothing was compared, because the random sample has no valid edge; raise --samples or use --full")
 	}
 	v.report.SourceEdges = uint64(len(sampled))
 	ids := v.suspects
@@ -70,7 +71,9 @@ func (v *verifier) owner(l countedList) vertexID {
 func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 	var lists []countedList
 	for _, id := range ids {
-		for _, l := range []countedList{{id.typeIndex, lianav1.Direction_OUT, id.src}, {id.typeIndex, lianav1.Direction_IN, id.dst}} {
+		for _, l := range []countedList{
+			{id.typeIndex, lianav1.Direction_OUT, id.src}, {id.typeIndex, lianav1.Direction_IN, id.dst},
+		} {
 			if v.types[l.typeIndex].symmetric {
 				l.direction = lianav1.Direction_OUT // A symmetric type has one list for both directions.
 			}
@@ -79,7 +82,8 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 			}
 		}
 	}
-	lists, err := withoutInactive(ctx, v.inactive, lists, func(l countedList) []vertexID { return []vertexID{v.owner(l)} })
+	lists, err := withoutInactive(ctx, v.inactive, lists,
+		func(l countedList) []vertexID { return []vertexID{v.owner(l)} })
 	if err != nil {
 		return err
 	}
@@ -116,8 +120,10 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		v.report.Counts++
 	}
 	resp, err := v.target.Graph.CountEdges(ctx,
-		&lianav1.CountEdgesRequest{Vertex: vertex, Type: m.name, Direction: l.direction, NeighborType: m.neighbor(l.direction).name,
-			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
+		&lianav1.CountEdgesRequest{
+			Vertex: vertex, Type: m.name, Direction: l.direction, NeighborType: m.neighbor(l.direction).name,
+			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+		})
 	if err != nil || resp.GetCount() == want {
 		return nil, err
 	}
@@ -131,8 +137,11 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		v.report.SkippedCounts++
 		return nil, nil
 	}
-	return &Difference{"count", fmt.Sprintf("%s %s %s (%s)", cli.FormatVertex(vertex), m.name, l.direction, m.neighbor(l.direction).name),
-		strconv.FormatUint(want, 10), strconv.FormatUint(resp.GetCount(), 10)}, nil
+	return &Difference{
+		"count",
+		fmt.Sprintf("%s %s %s (%s)", cli.FormatVertex(vertex), m.name, l.direction, m.neighbor(l.direction).name),
+		strconv.FormatUint(want, 10), strconv.FormatUint(resp.GetCount(), 10),
+	}, nil
 }
 
 // neighbor returns the type of the neighbors in a list with direction d.

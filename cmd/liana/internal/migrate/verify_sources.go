@@ -58,7 +58,9 @@ func (s *tableSource) count(ctx context.Context, t comparedType, d lianav1.Direc
 	return n, true, err
 }
 
-func (s *tableSource) neighbors(ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int) ([]string, error) {
+func (s *tableSource) neighbors(
+	ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int,
+) ([]string, error) {
 	neighbor, filter := s.listRows(t, d, id)
 	return s.Distinct(ctx, neighbor, filter, limit)
 }
@@ -100,7 +102,9 @@ func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeID
 
 // listKey returns the Redis key of a vertex's edge list. ok is true only if a single key holds the
 // whole list and that key is not a bitmap.
-func (s *redisSource) listKey(t comparedType, d lianav1.Direction, id string) (kind rediskeys.Kind, name string, ok bool) {
+func (s *redisSource) listKey(
+	t comparedType, d lianav1.Direction, id string,
+) (kind rediskeys.Kind, name string, ok bool) {
 	var keys []*keyMapping
 	for _, key := range s.opts.keys {
 		if key.holds(t) {
@@ -123,7 +127,9 @@ func (s *redisSource) count(ctx context.Context, t comparedType, d lianav1.Direc
 	return n, true, err
 }
 
-func (s *redisSource) neighbors(ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int) ([]string, error) {
+func (s *redisSource) neighbors(
+	ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int,
+) ([]string, error) {
 	kind, name, _ := s.listKey(t, d, id)
 	return s.client.Scan(ctx, kind, name, limit)
 }

@@ -16,10 +16,14 @@ func TestRepairMutation(t *testing.T) {
 	id := edgeID{0, "1", "2"}
 	v := &verifier{types: []comparedType{{name: "like"}}, seenInSource: map[edgeID]bool{}}
 	row := func() *sourceEdge {
-		return &sourceEdge{edgeRecord{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
+		return &sourceEdge{
+			edgeRecord{edgeID: id, properties: 1},
+			&lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}},
+		}
 	}
 	stored := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
-	if m := v.repairMutation(id, row(), stored); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 || m.Properties["a"] != "new" {
+	if m := v.repairMutation(id, row(), stored); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 ||
+		m.Properties["a"] != "new" {
 		t.Errorf("got %v, want an update with the source's properties and Liana's time", m)
 	}
 	if m := v.repairMutation(id, row(), nil); m.Op != lianav1.MutationOp_ADD || m.Time != 9 {

@@ -37,7 +37,9 @@ func (s *inactiveVertices) cached(vertices []vertexID) bool {
 
 // withoutInactive filters items in place. It drops each item that refers to a vertex that is
 // hidden, or is being unhidden or deleted.
-func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T, verticesOf func(T) []vertexID) ([]T, error) {
+func withoutInactive[T any](
+	ctx context.Context, s *inactiveVertices, items []T, verticesOf func(T) []vertexID,
+) ([]T, error) {
 	if s.known == nil || len(s.known) > maxInactive {
 		s.known = make(map[vertexID]bool)
 	}

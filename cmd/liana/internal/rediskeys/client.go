@@ -80,10 +80,13 @@ func (c *Client) withRetry(ctx context.Context, do func() error) error {
 
 func isTransient(err error) bool {
 	var network net.Error
-	if errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, redis.ErrClosed) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, redis.ErrClosed) ||
+		errors.Is(err, io.ErrUnexpectedEOF) {
 		return true
 	}
-	for _, prefix := range []string{"LOADING", "CLUSTERDOWN", "MASTERDOWN", "TRYAGAIN", "REFUSED", "READONLY", "MOVED", "ASK", "BUSY"} {
+	for _, prefix := range []string{
+		"LOADING", "CLUSTERDOWN", "MASTERDOWN", "TRYAGAIN", "REFUSED", "READONLY", "MOVED", "ASK", "BUSY",
+	} {
 		if strings.HasPrefix(err.Error(), prefix) {
 			return true
 		}

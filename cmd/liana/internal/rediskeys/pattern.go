@@ -23,7 +23,8 @@ type Pattern struct {
 
 // id returns the ID in key, and whether the key matches the pattern.
 func (p *Pattern) id(key string) (string, bool) {
-	if len(key) <= len(p.Prefix)+len(p.Suffix) || !strings.HasPrefix(key, p.Prefix) || !strings.HasSuffix(key, p.Suffix) {
+	if len(key) <= len(p.Prefix)+len(p.Suffix) || !strings.HasPrefix(key, p.Prefix) ||
+		!strings.HasSuffix(key, p.Suffix) {
 		return "", false
 	}
 	id := key[len(p.Prefix) : len(key)-len(p.Suffix)]

@@ -125,7 +125,9 @@ func (r *Reader) fill(ctx context.Context) error {
 // emit converts the chunk of members in v to items. A scan cannot resume in the middle of a chunk,
 // so every item but the last gets the start of the chunk as its resume bookmark.
 func (r *Reader) emit(v *keyScan, before, after *Bookmark) {
-	item := Item{Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Vanished: v.vanished, Err: v.err, After: after}
+	item := Item{
+		Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Vanished: v.vanished, Err: v.err, After: after,
+	}
 	if v.vanished || v.err != nil {
 		r.items = []Item{item}
 		return

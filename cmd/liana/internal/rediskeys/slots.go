@@ -57,7 +57,8 @@ func (c *Client) slots(ctx context.Context) (slotMap, error) {
 	var migrating []int
 	for _, node := range nodes {
 		var text string
-		if err := c.withRetry(ctx, func() (err error) { text, err = node.ClusterNodes(ctx).Result(); return err }); err != nil {
+		err := c.withRetry(ctx, func() (err error) { text, err = node.ClusterNodes(ctx).Result(); return err })
+		if err != nil {
 			return nil, fmt.Errorf("reading the Redis cluster's slot map: %w", err)
 		}
 		migrating = append(migrating, parseOwnSlots(text, &owners)...)

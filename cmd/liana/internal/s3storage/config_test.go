@@ -31,7 +31,8 @@ func serveRoles(w http.ResponseWriter, r *http.Request) {
 			<SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration>
 			</Credentials></AssumeRoleResult></AssumeRoleResponse>`)
 	case r.URL.Path == "/federation/credentials":
-		fmt.Fprint(w, `{"roleCredentials": {"accessKeyId": "sso", "secretAccessKey": "s", "sessionToken": "t", "expiration": 32000000000000}}`)
+		fmt.Fprint(w,
+			`{"roleCredentials": {"accessKeyId": "sso", "secretAccessKey": "s", "sessionToken": "t", "expiration": 32000000000000}}`)
 	case r.URL.Path == "/container":
 		fmt.Fprintf(w, role, "container"+r.Header.Get("Authorization"))
 	case r.URL.Path == "/latest/api/token":
@@ -91,7 +92,12 @@ sso_role_name = backup
 		{"process", []string{"AWS_PROFILE", "process", "AWS_CONFIG_FILE", config}},
 		{"assumed", []string{"AWS_PROFILE", "assumed"}},
 		{"sso", []string{"AWS_PROFILE", "sso"}},
-		{"web", []string{"AWS_WEB_IDENTITY_TOKEN_FILE", testenv.WriteFile(t, "token", "jwt"), "AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/web"}},
+		{
+			"web", []string{
+				"AWS_WEB_IDENTITY_TOKEN_FILE", testenv.WriteFile(t, "token", "jwt"), "AWS_ROLE_ARN",
+				"arn:aws:iam::123456789012:role/web",
+			},
+		},
 		{"env", []string{"AWS_ACCESS_KEY_ID", "env", "AWS_SECRET_ACCESS_KEY", "s"}},
 	} {
 		for i := 0; i < len(step.env); i += 2 {
@@ -114,8 +120,14 @@ func TestMisconfiguredCredentialsAreReported(t *testing.T) {
 		{"AWS_REGION", "eu-west-1", "set AWS_PROFILE, or attach a role"},
 		{"AWS_SECRET_ACCESS_KEY", "hunter2", "must be set together"},
 		{"AWS_PROFILE", "typo", "profile, typo"},
-		{"AWS_SHARED_CREDENTIALS_FILE", testenv.WriteFile(t, "credentials", "[default]\naws_secret_access_key hunter2\n"), "AWS credentials"},
-		{"AWS_CONFIG_FILE", testenv.WriteFile(t, "config", "[default]\ncredential_process = echo hunter2\n"), "credential_process"},
+		{
+			"AWS_SHARED_CREDENTIALS_FILE",
+			testenv.WriteFile(t, "credentials", "[default]\naws_secret_access_key hunter2\n"), "AWS credentials",
+		},
+		{
+			"AWS_CONFIG_FILE", testenv.WriteFile(t, "config", "[default]\ncredential_process = echo hunter2\n"),
+			"credential_process",
+		},
 		{"AWS_WEB_IDENTITY_TOKEN_FILE", testenv.WriteFile(t, "token", "hunter2"), "role ARN"},
 		{"AWS_CONTAINER_CREDENTIALS_FULL_URI", server.URL, "AWS credentials"},
 		{"AWS_ENDPOINT_URL_S3", "http://id:hunter2@host", "without credentials"},
@@ -138,11 +150,13 @@ func TestProfileSetsRegionAndCertificateAuthority(t *testing.T) {
 		fmt.Fprint(w, r.Header.Get("Authorization"))
 	}))
 	t.Cleanup(server.Close)
-	bundle := testenv.WriteFile(t, "ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	bundle := testenv.WriteFile(t, "ca.pem",
+		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)
 	t.Setenv("AWS_CONFIG_FILE", testenv.WriteFile(t, "config",
 		"[default]\naws_access_key_id = id\naws_secret_access_key = s\nregion = eu-north-1\nca_bundle = "+bundle))
-	if got, err := connectTo(t, "").Read(t.Context(), "x", 1000); err != nil || !strings.Contains(string(got), "/eu-north-1/s3/") {
+	got, err := connectTo(t, "").Read(t.Context(), "x", 1000)
+	if err != nil || !strings.Contains(string(got), "/eu-north-1/s3/") {
 		t.Errorf("Authorization = %q, %v; want a signature for eu-north-1", got, err)
 	}
 }

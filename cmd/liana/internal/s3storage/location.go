@@ -35,12 +35,14 @@ func ParseLocation(text, endpoint string) (Location, error) {
 	rest, ok := strings.CutPrefix(text, "s3://")
 	bucket, prefix, _ := strings.Cut(rest, "/")
 	if !ok || s3utils.CheckValidBucketName(bucket) != nil || strings.Contains(bucket, ":") {
-		return Location{}, errors.New("invalid S3 URL: want s3://BUCKET/PREFIX with a bucket name of 3 to 63 letters, digits, dots and hyphens")
+		return Location{}, errors.New("invalid S3 URL: want s3://BUCKET/PREFIX with a bucket name of 3 to 63 " +
+			"letters, digits, dots and hyphens")
 	}
 	if prefix != "" {
 		prefix = strings.TrimSuffix(prefix, "/")
 		if prefix == "." || !fs.ValidPath(prefix) {
-			return Location{}, errors.New(`invalid S3 URL: the prefix must be UTF-8 and must not have empty, "." or ".." elements`)
+			return Location{},
+				errors.New(`invalid S3 URL: the prefix must be UTF-8 and must not have empty, "." or ".." elements`)
 		}
 		prefix += "/"
 	}
@@ -56,7 +58,8 @@ func ParseLocation(text, endpoint string) (Location, error) {
 func parseEndpoint(setting, text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimSuffix(text, "/"))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.String() != u.Scheme+"://"+u.Host {
-		return nil, fmt.Errorf("%s: want https://HOST[:PORT] or http://HOST[:PORT], without credentials or a path", setting)
+		return nil, fmt.Errorf("%s: want https://HOST[:PORT] or http://HOST[:PORT], without credentials or a path",
+			setting)
 	}
 	return u, nil
 }

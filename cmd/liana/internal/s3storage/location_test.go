@@ -20,9 +20,11 @@ func TestParseLocation(t *testing.T) {
 		}
 	}
 	for _, c := range [][2]string{
-		{"s3://", ""}, {"s3:/bucket", ""}, {"s3://b", ""}, {"s3://bucket//a", ""}, {"s3://bucket/a/../b", ""}, {"s3://bucket/.", ""},
+		{"s3://", ""}, {"s3:/bucket", ""}, {"s3://b", ""}, {"s3://bucket//a", ""}, {"s3://bucket/a/../b", ""},
+		{"s3://bucket/.", ""},
 		{"s3://host:9000/bucket", ""}, {"s3://id:hunter2/x@bucket/a", ""}, {"s3://bucket/a?key=hunter2", ""},
-		{"s3://bucket", "host:9000"}, {"s3://bucket", "http://id:hunter2@host"}, {"s3://bucket", "http://id:hunter2/x@host"},
+		{"s3://bucket", "host:9000"}, {"s3://bucket", "http://id:hunter2@host"},
+		{"s3://bucket", "http://id:hunter2/x@host"},
 		{"s3://bucket", "http://host/hunter2"}, {"s3://bucket", "http://host?hunter2"},
 	} {
 		if _, err := ParseLocation(c[0], c[1]); err == nil || strings.Contains(err.Error(), "hunter2") {
@@ -50,7 +52,8 @@ func TestEndpointPrecedence(t *testing.T) {
 	const profile = "[default]\nendpoint_url = http://profile\n"
 	t.Setenv("AWS_CONFIG_FILE", testenv.WriteFile(t, "config", profile))
 	check("", "http://profile")
-	t.Setenv("AWS_CONFIG_FILE", testenv.WriteFile(t, "config", profile+"services = a\n[services a]\ns3 =\n  endpoint_url = http://service\n"))
+	t.Setenv("AWS_CONFIG_FILE",
+		testenv.WriteFile(t, "config", profile+"services = a\n[services a]\ns3 =\n  endpoint_url = http://service\n"))
 	check("", "http://service")
 	t.Setenv("AWS_ENDPOINT_URL", "http://all:1/")
 	check("", "http://all:1")

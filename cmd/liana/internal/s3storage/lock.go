@@ -85,12 +85,15 @@ func (l *lock) excludeOthers(ctx context.Context) error {
 	location := l.storage.location
 	now, ok := modified[l.name]
 	if !ok {
-		return fmt.Errorf("cannot lock %s: the server did not list a new object; backups require read-after-write consistency", location)
+		return fmt.Errorf(
+			"cannot lock %s: the server did not list a new object; backups require read-after-write consistency",
+			location)
 	}
 	delete(modified, l.name)
 	for name, renewed := range modified {
 		if age := max(0, now.Sub(renewed)); age < l.lease {
-			return fmt.Errorf("cannot lock %s; another backup or prune may be running; if that command was killed, wait %v or delete %s%s",
+			return fmt.Errorf("cannot lock %s; another backup or prune may be running; if that command was killed, "+
+				"wait %v or delete %s%s",
 				location, (l.lease - age).Round(time.Second), location, name)
 		}
 		if err := l.storage.removeObject(ctx, name); err != nil {
@@ -121,7 +124,8 @@ func (l *lock) check() error {
 	// The wall clock is needed too, because the monotonic clock stops while the machine is suspended.
 	age := max(time.Since(l.renewed), time.Since(l.renewed.Round(0)))
 	if l.expired = l.expired || age >= l.lease/2; l.expired {
-		return fmt.Errorf("lost the lock on %s because it could not be renewed for %v; run the command again", l.storage.location, l.lease/2)
+		return fmt.Errorf("lost the lock on %s because it could not be renewed for %v; run the command again",
+			l.storage.location, l.lease/2)
 	}
 	return nil
 }

@@ -99,7 +99,8 @@ func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
 	case mode != backup.Create:
 		return fmt.Errorf("%s is not a backup location: it has no objects under %s/", s.location, backup.BlocksDir)
 	case unrelated:
-		return fmt.Errorf("%s contains unrelated objects; use an empty prefix or an existing backup location", s.location)
+		return fmt.Errorf("%s contains unrelated objects; use an empty prefix or an existing backup location",
+			s.location)
 	}
 	return nil
 }
@@ -119,7 +120,8 @@ func (s *storage) Read(ctx context.Context, name string, maxBytes int64) ([]byte
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	for attempt := 1; ; attempt++ {
-		body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.location.bucket, s.location.prefix+name, minio.GetObjectOptions{})
+		body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.location.bucket, s.location.prefix+name,
+			minio.GetObjectOptions{})
 		if err != nil {
 			return nil, s.wrapError(ctx, "read", name, err)
 		}
@@ -149,7 +151,8 @@ func (s *storage) Write(ctx context.Context, name string, content []byte) error 
 func (s *storage) putObject(ctx context.Context, name string, content []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	_, err := s.client.PutObject(ctx, s.location.bucket, s.location.prefix+name, bytes.NewReader(content), int64(len(content)),
+	_, err := s.client.PutObject(ctx, s.location.bucket, s.location.prefix+name, bytes.NewReader(content),
+		int64(len(content)),
 		minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true})
 	return s.wrapError(ctx, "write", name, err)
 }
@@ -168,7 +171,9 @@ func (s *storage) removeObject(ctx context.Context, name string) error {
 	return s.wrapError(ctx, "delete", name, err)
 }
 
-func (s *storage) List(ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error) error {
+func (s *storage) List(
+	ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error,
+) error {
 	if dir != "" {
 		dir += "/"
 	}
@@ -182,7 +187,9 @@ func (s *storage) List(ctx context.Context, dir string, recursive bool, visit fu
 
 // listObjects visits the objects whose names start with prefix. The timeout applies to the wait for
 // each object, because a listing can consist of many requests.
-func (s *storage) listObjects(ctx context.Context, prefix string, recursive bool, visit func(name string, info minio.ObjectInfo) error) error {
+func (s *storage) listObjects(
+	ctx context.Context, prefix string, recursive bool, visit func(name string, info minio.ObjectInfo) error,
+) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(s.timeout, func() { cancel(context.DeadlineExceeded) })

@@ -165,7 +165,8 @@ func connectToHandler(t *testing.T, handler http.HandlerFunc) *storage {
 func TestErrorsOmitSecrets(t *testing.T) {
 	s := connectToHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
-		fmt.Fprintf(w, "<Error><Code>InvalidToken</Code><Message>bad token %s</Message></Error>", r.Header.Get("X-Amz-Security-Token"))
+		fmt.Fprintf(w, "<Error><Code>InvalidToken</Code><Message>bad token %s</Message></Error>",
+			r.Header.Get("X-Amz-Security-Token"))
 	})
 	_, err := s.Read(t.Context(), "x", 10)
 	wantError(t, err, "read s3://backups/x: InvalidToken: bad token [redacted]")
@@ -188,15 +189,17 @@ func TestLockIsRemovedAfterUploadTimeout(t *testing.T) {
 	s := connectToHandler(t, func(http.ResponseWriter, *http.Request) {})
 	var methods []string
 	var err error
-	s.client, err = minio.New(s.location.endpoint.Host, &minio.Options{Creds: s.creds, Region: "us-east-1", MaxRetries: 1,
-		Transport: transportFunc(func(r *http.Request) (*http.Response, error) {
-			if methods = append(methods, r.Method); r.Method == http.MethodPut {
-				return nil, context.DeadlineExceeded
-			}
-			return &http.Response{StatusCode: http.StatusNoContent, Body: io.NopCloser(strings.NewReader(""))}, nil
-		})})
+	s.client, err = minio.New(s.location.endpoint.Host,
+		&minio.Options{Creds: s.creds, Region: "us-east-1", MaxRetries: 1,
+			Transport: transportFunc(func(r *http.Request) (*http.Response, error) {
+				if methods = append(methods, r.Method); r.Method == http.MethodPut {
+					return nil, context.DeadlineExceeded
+				}
+				return &http.Response{StatusCode: http.StatusNoContent, Body: io.NopCloser(strings.NewReader(""))}, nil
+			})})
 	must(t, err)
-	if _, err := acquireLock(t.Context(), s, lockLease); err == nil || !slices.Equal(methods, []string{"PUT", "DELETE"}) {
+	if _, err := acquireLock(t.Context(), s, lockLease); err == nil ||
+		!slices.Equal(methods, []string{"PUT", "DELETE"}) {
 		t.Errorf("got %v after the requests %q, want an error after PUT and DELETE", err, methods)
 	}
 }

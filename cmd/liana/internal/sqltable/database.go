@@ -71,7 +71,9 @@ type dialect interface {
 // Open connects to a URL such as mysql://app@db.example:3306/shop or
 // postgres://app@db.example/shop?sslmode=verify-full. timeZone applies to columns without a time
 // zone; if it is empty, the server's zone is used.
-func Open(ctx context.Context, address *url.URL, password, timeZone string, logf func(string, ...any)) (*Database, error) {
+func Open(
+	ctx context.Context, address *url.URL, password, timeZone string, logf func(string, ...any),
+) (*Database, error) {
 	d := &Database{logf: logf}
 	var err error
 	switch address.Scheme {
@@ -113,7 +115,9 @@ func (d *Database) Close() error { return d.db.Close() }
 
 // query runs a statement and passes every row to a callback. A value is nil if and only if it is
 // NULL. A retry starts again at the first row, so reset is called before each attempt.
-func (d *Database) query(ctx context.Context, reset func(), each func([][]byte) error, statement string, args ...any) error {
+func (d *Database) query(
+	ctx context.Context, reset func(), each func([][]byte) error, statement string, args ...any,
+) error {
 	policy := cli.RetryPolicy{Retryable: d.isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)
 	}}

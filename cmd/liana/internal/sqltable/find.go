@@ -67,7 +67,8 @@ nextFilter:
 			name, sqlType := t.names[column], t.types[column]
 			arg, err := t.db.lookupArgument(sqlType, filter[column])
 			if errors.Is(err, errInexactType) {
-				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: its type %s does not support exact equality comparisons",
+				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: "+
+					"its type %s does not support exact equality comparisons",
 					t.name, name, sqlType)
 			}
 			if err != nil {
@@ -90,7 +91,8 @@ func (t *Table) Sample(ctx context.Context, limit int) ([]Row, error) {
 	if err != nil || start == nil {
 		return t.Page(ctx, nil, limit)
 	}
-	rows, err := t.read(ctx, t.key[0]+" >= "+t.db.placeholder(1), t.orderBy()+fmt.Sprintf(" LIMIT %d", limit), []any{start})
+	rows, err := t.read(ctx, t.key[0]+" >= "+t.db.placeholder(1), t.orderBy()+fmt.Sprintf(" LIMIT %d", limit),
+		[]any{start})
 	if err == nil && len(rows) == 0 { // The random key is greater than that of every selected row.
 		return t.Page(ctx, nil, limit)
 	}
@@ -118,5 +120,6 @@ func (t *Table) randomStart(ctx context.Context) (any, error) {
 			return nil, nil // The table is empty.
 		}
 	}
-	return t.db.argument(t.keyTypes[0], strconv.AppendFloat(nil, math.Floor(bounds[0]+rand.Float64()*(bounds[1]-bounds[0])), 'f', 0, 64))
+	return t.db.argument(t.keyTypes[0],
+		strconv.AppendFloat(nil, math.Floor(bounds[0]+rand.Float64()*(bounds[1]-bounds[0])), 'f', 0, 64))
 }

@@ -7,12 +7,19 @@ import (
 
 // Find must fail for a column that it cannot compare exactly. An empty result would imply that no rows exist.
 func TestFindRejectsInexactColumnTypes(t *testing.T) {
-	for sqlType, dialect := range map[string]dialect{"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "FLOAT8": postgresDialect{}} {
-		table := &Table{db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"}, types: []string{sqlType, sqlType}}
-		if _, err := table.Find(t.Context(), []Filter{{0: "1", 1: "2"}}); err == nil || !strings.Contains(err.Error(), sqlType) {
+	for sqlType, dialect := range map[string]dialect{
+		"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "FLOAT8": postgresDialect{},
+	} {
+		table := &Table{
+			db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"},
+			types: []string{sqlType, sqlType},
+		}
+		_, err := table.Find(t.Context(), []Filter{{0: "1", 1: "2"}})
+		if err == nil || !strings.Contains(err.Error(), sqlType) {
 			t.Errorf("%s: Find returned %v, want an error that names the type", sqlType, err)
 		}
-		if _, err := table.Count(t.Context(), 0, Filter{1: "2"}); err == nil || !strings.Contains(err.Error(), sqlType) {
+		_, err = table.Count(t.Context(), 0, Filter{1: "2"})
+		if err == nil || !strings.Contains(err.Error(), sqlType) {
 			t.Errorf("%s: Count returned %v, want an error that names the type", sqlType, err)
 		}
 	}

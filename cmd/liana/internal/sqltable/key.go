@@ -20,7 +20,8 @@ func (t *Table) chooseKey(ctx context.Context, names []string) (err error) {
 	}
 	for i, sqlType := range t.keyTypes {
 		if _, err := t.db.argument(sqlType, []byte("1")); errors.Is(err, errInexactType) {
-			return fmt.Errorf("--key-columns: column %s has type %s, which cannot be used for pagination; use an integer, VARCHAR or UUID column",
+			return fmt.Errorf("--key-columns: column %s has type %s, which cannot be used for pagination; "+
+				"use an integer, VARCHAR or UUID column",
 				names[i], sqlType)
 		}
 	}
@@ -61,15 +62,16 @@ func (t *Table) findKey(ctx context.Context) error {
 		}
 		return nil
 	}
-	return errors.New("pagination needs a primary key, or a unique key whose columns are all NOT NULL, but there is no usable one; " +
-		"for a view, name the columns that identify a row with --key-columns")
+	return errors.New("pagination needs a primary key, or a unique key whose columns are all NOT NULL, " +
+		"but there is no usable one; for a view, name the columns that identify a row with --key-columns")
 }
 
 // checkKeys returns an error if a row has a NULL in its key, or the same key as the previous row.
 func (t *Table) checkKeys(rows []Row) error {
 	for i, row := range rows {
 		if at := slices.IndexFunc(row.Key, func(value []byte) bool { return value == nil }); at >= 0 {
-			return fmt.Errorf("table %s: --key-columns: column %s is NULL in some rows; choose other columns, or exclude those rows with --where",
+			return fmt.Errorf("table %s: --key-columns: column %s is NULL in some rows; choose other columns, "+
+				"or exclude those rows with --where",
 				t.name, t.keyNames[at])
 		}
 		if i > 0 && slices.EqualFunc(row.Key, rows[i-1].Key, bytes.Equal) {
@@ -107,5 +109,6 @@ func (t *Table) checkPageBoundary(ctx context.Context, key []any) error {
 }
 
 func (t *Table) duplicateKeyError(key Key) error {
-	return fmt.Errorf("table %s: --key-columns: several rows have %s; name columns that together are unique", t.name, t.Describe(key))
+	return fmt.Errorf("table %s: --key-columns: several rows have %s; name columns that together are unique",
+		t.name, t.Describe(key))
 }

@@ -91,7 +91,8 @@ func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
 		return strconv.ParseUint(string(value), 10, 64)
 	case strings.Contains(sqlType, "BINARY"):
 		return value, nil
-	case strings.Contains(sqlType, "CHAR"), strings.HasPrefix(sqlType, "DATE"), strings.HasPrefix(sqlType, "TIMESTAMP"), sqlType == "UUID":
+	case strings.Contains(sqlType, "CHAR"), strings.HasPrefix(sqlType, "DATE"), strings.HasPrefix(sqlType, "TIMESTAMP"),
+		sqlType == "UUID":
 		return string(value), nil
 	}
 	return nil, errInexactType
@@ -127,11 +128,13 @@ func (mysqlDialect) uniqueKeysQuery() string {
 }
 
 func (mysqlDialect) rowEstimateQuery() string {
-	return `SELECT table_rows FROM information_schema.tables WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?`
+	return `SELECT table_rows FROM information_schema.tables
+		WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?`
 }
 
 func (mysqlDialect) timeZoneQuery() string {
-	return `SELECT IF(@@session.time_zone = 'SYSTEM', CONCAT('the server''s system time zone, ', @@system_time_zone), @@session.time_zone)`
+	return `SELECT IF(@@session.time_zone = 'SYSTEM',
+		CONCAT('the server''s system time zone, ', @@system_time_zone), @@session.time_zone)`
 }
 
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.

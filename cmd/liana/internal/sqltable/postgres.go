@@ -95,7 +95,8 @@ func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
 func (postgresDialect) bytewise(column, _ string) string { return column }
 
 func (postgresDialect) uniqueKeysQuery() string {
-	return `SELECT i.indexrelid::regclass::text, coalesce(a.attname, ''), coalesce(format_type(a.atttypid, NULL), ''), NOT coalesce(a.attnotnull, false)
+	return `SELECT i.indexrelid::regclass::text, coalesce(a.attname, ''), coalesce(format_type(a.atttypid, NULL), ''),
+		NOT coalesce(a.attnotnull, false)
 		FROM pg_index i
 		CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY k(number, place)
 		LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.number
@@ -105,7 +106,8 @@ func (postgresDialect) uniqueKeysQuery() string {
 }
 
 func (postgresDialect) rowEstimateQuery() string {
-	return `SELECT reltuples::bigint FROM pg_class WHERE oid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))`
+	return `SELECT reltuples::bigint FROM pg_class
+		WHERE oid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))`
 }
 
 func (postgresDialect) timeZoneQuery() string { return `SELECT current_setting('TimeZone')` }
@@ -126,5 +128,6 @@ func (postgresDialect) isTransient(err error) bool {
 func isConnectionError(err error) bool {
 	var network *net.OpError
 	var connect *pgconn.ConnectError
-	return errors.As(err, &network) || errors.As(err, &connect) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return errors.As(err, &network) || errors.As(err, &connect) || errors.Is(err, io.EOF) ||
+		errors.Is(err, io.ErrUnexpectedEOF)
 }

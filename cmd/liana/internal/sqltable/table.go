@@ -92,7 +92,8 @@ func (t *Table) qualifiedName() string {
 // may be empty.
 func (t *Table) from(condition string) string {
 	// The line break ends a trailing SQL comment in the user's condition.
-	return " FROM " + t.qualifiedName() + " WHERE (" + cmp.Or(t.condition, "1 = 1") + "\n) AND (" + cmp.Or(condition, "1 = 1") + ")"
+	return " FROM " + t.qualifiedName() + " WHERE (" + cmp.Or(t.condition, "1 = 1") + "\n) AND (" + cmp.Or(condition,
+		"1 = 1") + ")"
 }
 
 func (t *Table) orderBy() string { return " ORDER BY " + strings.Join(t.key, ", ") }
@@ -116,7 +117,8 @@ func (t *Table) describeColumns(ctx context.Context, names []string) (quoted, ty
 	for _, name := range names {
 		quoted = append(quoted, t.db.quote(name))
 	}
-	rows, err := t.db.db.QueryContext(ctx, "SELECT "+strings.Join(quoted, ", ")+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
+	rows, err := t.db.db.QueryContext(ctx,
+		"SELECT "+strings.Join(quoted, ", ")+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -193,7 +195,8 @@ func (t *Table) read(ctx context.Context, condition, tail string, args []any) ([
 
 func (t *Table) arguments(key Key) ([]any, error) {
 	if len(key) != len(t.key) {
-		return nil, fmt.Errorf("table %s: cannot resume: the row key in the checkpoint has %d values, but the table's unique key has %d columns", t.name, len(key), len(t.key))
+		return nil, fmt.Errorf("table %s: cannot resume: the row key in the checkpoint has %d values, "+
+			"but the table's unique key has %d columns", t.name, len(key), len(t.key))
 	}
 	out := make([]any, len(key))
 	for i, value := range key {
@@ -229,11 +232,13 @@ func (t *Table) VaryingColumns(ctx context.Context, match func(name string) bool
 	_ = rows.Close()
 	for _, name := range names {
 		quoted := t.db.quote(name)
-		if !match(name) || slices.ContainsFunc(t.names, func(read string) bool { return strings.EqualFold(read, quoted) }) {
+		if !match(name) ||
+			slices.ContainsFunc(t.names, func(read string) bool { return strings.EqualFold(read, quoted) }) {
 			continue
 		}
 		first := "SELECT " + quoted + t.from("") + " LIMIT 10000"
-		if n, err := t.db.queryValue(ctx, "SELECT COUNT(*) FROM (SELECT DISTINCT * FROM ("+first+") a) b"); err == nil && n != "0" && n != "1" {
+		n, err := t.db.queryValue(ctx, "SELECT COUNT(*) FROM (SELECT DISTINCT * FROM ("+first+") a) b")
+		if err == nil && n != "0" && n != "1" {
 			varying = append(varying, name)
 		}
 	}

@@ -47,12 +47,15 @@ func BeginLoad(ctx context.Context, opts Options) (s *Session, err error) {
 	if s.rows, err = newConverter(opts.Client, opts.Type, s.load); err != nil {
 		return nil, errors.Join(err, s.Abort(ctx))
 	}
-	s.builder = bulk.NewBuilder(bulk.Config{PartBytes: int(s.load.GetPartBytes()), KeepLast: opts.KeepLast, TempDir: opts.TempDir})
+	s.builder = bulk.NewBuilder(bulk.Config{
+		PartBytes: int(s.load.GetPartBytes()), KeepLast: opts.KeepLast, TempDir: opts.TempDir,
+	})
 	return s, nil
 }
 
 func (s *Session) begin(ctx context.Context) error {
-	load, err := s.opts.Client.BeginLoad(ctx, &lianav1.BeginLoadRequest{Type: s.opts.Type, Source: s.opts.Source, Format: graph.LoadFormat})
+	load, err := s.opts.Client.BeginLoad(ctx,
+		&lianav1.BeginLoadRequest{Type: s.opts.Type, Source: s.opts.Source, Format: graph.LoadFormat})
 	if err != nil {
 		return err
 	}
@@ -89,7 +92,9 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 	var shards []graph.ShardDescriptor
 	received := map[uint32]uint64{}
 	for _, sh := range s.load.GetShards() {
-		shards = append(shards, graph.ShardDescriptor{Shard: sh.GetId(), First: graph.Slot(sh.GetFirstSlot()), Last: graph.Slot(sh.GetLastSlot())})
+		shards = append(shards, graph.ShardDescriptor{
+			Shard: sh.GetId(), First: graph.Slot(sh.GetFirstSlot()), Last: graph.Slot(sh.GetLastSlot()),
+		})
 		received[sh.GetId()] = sh.GetParts()
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -78,7 +78,8 @@ func (c *caller) execute(ctx context.Context) error {
 		return c.session.CountEdges(ctx, op.In, op.IDs, c.counts)
 	default:
 		var err error
-		c.page, err = c.session.ListNewest(ctx, target.List{Vertex: op.Vertex, In: op.In}, op.Skip, op.Limit, c.page[:0])
+		c.page, err = c.session.ListNewest(ctx, target.List{Vertex: op.Vertex, In: op.In}, op.Skip,
+			op.Limit, c.page[:0])
 		return err
 	}
 }

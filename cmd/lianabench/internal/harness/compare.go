@@ -120,8 +120,9 @@ func (c *Comparison) result() report.Comparison {
 		}
 		for kind, h := range e.total.Kinds {
 			if len(e.total.Kinds) > 1 {
-				cell.Kinds = append(cell.Kinds, report.KindLatency{Kind: workload.Kind(kind).String(), Calls: h.TotalCount(),
-					P50: measure.Micros(h, 50), P99: measure.Micros(h, 99)})
+				cell.Kinds = append(cell.Kinds,
+					report.KindLatency{Kind: workload.Kind(kind).String(), Calls: h.TotalCount(),
+						P50: measure.Micros(h, 50), P99: measure.Micros(h, 99)})
 			}
 		}
 		sort.Slice(cell.Kinds, func(i, j int) bool { return cell.Kinds[i].Calls > cell.Kinds[j].Calls })
@@ -139,7 +140,8 @@ const maxPositiveShareGap = 0.1
 func (h *Harness) addWarnings(c *report.Comparison) {
 	for _, cell := range c.Cells {
 		if math.Abs(cell.PositiveShare-c.Cells[0].PositiveShare) > maxPositiveShareGap {
-			h.Notef("%s: %s found or changed an edge in %.0f%% of its lookups and writes, but %s did in %.0f%%, so they did different work.",
+			h.Notef("%s: %s found or changed an edge in %.0f%% of its lookups and writes, but %s did in %.0f%%, "+
+				"so they did different work.",
 				c.Name, c.Cells[0].Label, 100*c.Cells[0].PositiveShare, cell.Label, 100*cell.PositiveShare)
 		}
 		if cell.Rate.Min == 0 {

@@ -34,20 +34,26 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 		f.StringSliceVar(&c.Targets, "targets", targets,
 			"systems to measure (the first is the baseline): "+strings.Join(target.Names(), ", "))
 	}
-	f.StringVar(&c.IDs, "ids", "scattered", "distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
+	f.StringVar(&c.IDs, "ids", "scattered",
+		"distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
 	f.Uint64Var(&c.Seed, "seed", 1, "random seed of the workload")
 	f.StringVar(&c.WorkDir, "work-dir", os.TempDir(), "directory for server data, on the disk that you want to measure")
 	f.StringVarP(&c.Output, "output", "o", "table", "output format: table or json")
 	f.BoolVarP(&c.Quiet, "quiet", "q", false, "do not print progress to standard error")
 	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the lianad binary to start")
-	f.StringVar(&c.Liana.Addr, "liana-addr", "", "measure the running server at this gRPC address instead of starting one")
+	f.StringVar(&c.Liana.Addr, "liana-addr", "",
+		"measure the running server at this gRPC address instead of starting one")
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default, or 4 in a cluster)")
-	f.IntVar(&c.Liana.Conns, "conns", 0, "number of Go clients per Liana node, shared by all callers (default 1, or 4 for liana-unary)")
-	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", 1024, "memory limit of each Liana node, and size of PostgreSQL's shared_buffers, in MiB")
-	f.StringVar(&c.Liana.API, "api", target.APIMutate, "RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
+	f.IntVar(&c.Liana.Conns, "conns", 0,
+		"number of Go clients per Liana node, shared by all callers (default 1, or 4 for liana-unary)")
+	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", 1024,
+		"memory limit of each Liana node, and size of PostgreSQL's shared_buffers, in MiB")
+	f.StringVar(&c.Liana.API, "api", target.APIMutate,
+		"RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
 	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false,
 		"acknowledge a like once the user's copy is durable, without waiting for the note's copy")
-	f.BoolVar(&c.Liana.RequestIDs, "request-ids", false, "send a request ID with each Liana write, as the Go client does by default")
+	f.BoolVar(&c.Liana.RequestIDs, "request-ids", false,
+		"send a request ID with each Liana write, as the Go client does by default")
 	f.BoolVar(&c.Liana.Linearizable, "linearizable", false, "use linearizable reads")
 }
 
@@ -82,7 +88,8 @@ func (c *Config) Validate() (workload.IDs, error) {
 	if strings.Contains(c.Liana.Addr, "@") {
 		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
 	}
-	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir), datadir.CheckLocalPath("--lianad", c.Liana.Binary))
+	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir),
+		datadir.CheckLocalPath("--lianad", c.Liana.Binary))
 	if err != nil {
 		return workload.IDs{}, err
 	}

@@ -14,7 +14,8 @@ func TestConfigRejectsURLs(t *testing.T) {
 		if err := cmd.Flags().Set(flag, "s3://app:12/s3cr@bucket/x"); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.Validate(); err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "s3cr") {
+		_, err := c.Validate()
+		if err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "s3cr") {
 			t.Errorf("--%s: got %v, want an error that names the flag and hides the password", flag, err)
 		}
 	}

@@ -100,7 +100,8 @@ func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error
 		return err
 	}
 	if n != m.Graph.Edges() {
-		return fmt.Errorf("%s reported %d new edges while loading the initial graph, want %d", s.Name(), n, m.Graph.Edges())
+		return fmt.Errorf("%s reported %d new edges while loading the initial graph, want %d",
+			s.Name(), n, m.Graph.Edges())
 	}
 	h.Progress.Logf("preloaded %s with %s likes at %s/s", s.Name(), report.Number(float64(n)),
 		report.Number(float64(n)/elapsed.Seconds()))

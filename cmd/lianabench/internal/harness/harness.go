@@ -62,7 +62,8 @@ func newHarness(cfg *Config, title string) (*Harness, error) {
 	}
 	h.Report = report.Report{Title: title, Command: strings.Join(os.Args, " "), Started: time.Now(), Machine: machine}
 	if machine.FileSystem == "tmpfs" {
-		h.Notef("The data is on tmpfs, where fsync does nothing, so results for durable writes are invalid. Use --work-dir.")
+		h.Notef("The data is on tmpfs, where fsync does nothing, so results for durable writes are invalid. " +
+			"Use --work-dir.")
 	}
 	return h, nil
 }
@@ -71,7 +72,8 @@ func newHarness(cfg *Config, title string) (*Harness, error) {
 // there are no samples.
 func (h *Harness) Record(name, unit string, samples ...float64) {
 	if len(samples) > 0 {
-		h.Report.Metrics = append(h.Report.Metrics, report.Metric{Name: name, Unit: unit, Value: measure.SpreadOf(samples)})
+		h.Report.Metrics = append(h.Report.Metrics,
+			report.Metric{Name: name, Unit: unit, Value: measure.SpreadOf(samples)})
 	}
 }
 

@@ -44,7 +44,9 @@ func TestClosedLoopMeasuresAfterWarmup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeWorker{delay: constant(2 * time.Millisecond)}
 		var live atomic.Int64
-		r, err := Run(t.Context(), Load{Warmup: 100 * time.Millisecond, Duration: 200 * time.Millisecond, Progress: &live},
+		r, err := Run(t.Context(), Load{
+			Warmup: 100 * time.Millisecond, Duration: 200 * time.Millisecond, Progress: &live,
+		},
 			[]Worker{w})
 		if err != nil {
 			t.Fatal(err)
@@ -67,7 +69,9 @@ func TestClosedLoopMeasuresAfterWarmup(t *testing.T) {
 
 func TestCountEndsTheLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		workers := []Worker{&fakeWorker{delay: constant(time.Millisecond)}, &fakeWorker{delay: constant(time.Millisecond)}}
+		workers := []Worker{
+			&fakeWorker{delay: constant(time.Millisecond)}, &fakeWorker{delay: constant(time.Millisecond)},
+		}
 		r, err := Run(t.Context(), Load{Duration: time.Minute, Count: 40}, workers)
 		if err != nil || r.Calls != 40 || r.Elapsed > 5*time.Second || r.Elapsed < 20*time.Millisecond {
 			t.Errorf("got %d calls in %v (error %v), want 40 in about 20ms", r.Calls, r.Elapsed, err)

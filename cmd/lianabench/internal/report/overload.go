@@ -55,5 +55,6 @@ func (t *tableWriter) writeOverload(phases []OverloadPhase) {
 	for _, p := range phases {
 		rows = append(rows, strings.Join(p.row(), "\t"))
 	}
-	t.writeTable("Overload", "load\tgoodput\tof peak\tp99\trejected\tfailed\tleader changes\treads served\tread p50\tread p99", rows)
+	t.writeTable("Overload",
+		"load\tgoodput\tof peak\tp99\trejected\tfailed\tleader changes\treads served\tread p50\tread p99", rows)
 }

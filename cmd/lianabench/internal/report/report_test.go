@@ -13,17 +13,23 @@ import (
 
 func sampleReport() *Report {
 	quantiles := func(f float64) []measure.Quantile {
-		return []measure.Quantile{{Percent: 0, Micros: 100 * f}, {Percent: 50, Micros: 800 * f}, {Percent: 99, Micros: 5000 * f},
-			{Percent: 99.9, Micros: 20_000 * f}, {Percent: 99.99, Micros: 30_000 * f}, {Percent: 100, Micros: 90_000 * f}}
+		return []measure.Quantile{
+			{Percent: 0, Micros: 100 * f}, {Percent: 50, Micros: 800 * f}, {Percent: 99, Micros: 5000 * f},
+			{Percent: 99.9, Micros: 20_000 * f}, {Percent: 99.99, Micros: 30_000 * f},
+			{Percent: 100, Micros: 90_000 * f},
+		}
 	}
 	op := func(name string, p50 float64) OpCost {
 		return OpCost{Op: name, Calls: 500, P50: p50, P99: 2 * p50, SmallP50: 100, SmallP99: 180, Ratio: p50 / 100,
 			ServerCPU: 40, Written: 300, Write: name == "add"}
 	}
 	return &Report{
-		Title: "A <report> & more", Command: `lianabench run --mix "write"`, Started: time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC), Seconds: 125.5,
-		Machine: measure.Machine{Cores: 2, CPU: "test", MemoryMiB: 4096, Kernel: "6.1", Go: "go1.26", FileSystem: "ext4",
-			FsyncP50us: 500, FsyncP99us: 900},
+		Title: "A <report> & more", Command: `lianabench run --mix "write"`,
+		Started: time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC), Seconds: 125.5,
+		Machine: measure.Machine{
+			Cores: 2, CPU: "test", MemoryMiB: 4096, Kernel: "6.1", Go: "go1.26", FileSystem: "ext4",
+			FsyncP50us: 500, FsyncP99us: 900,
+		},
 		Metrics: []Metric{{Name: "failover time", Unit: "s", Value: measure.Spread{Median: 4, Min: 3, Max: 5}}},
 		Loads: []Comparison{{Name: "write", Description: "64 callers", Unit: "likes", Rounds: 3, Cells: []Cell{
 			{Label: "liana", Target: "liana", PerRound: []float64{20_000, 21_000, 22_000},

@@ -80,7 +80,8 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 				ratio = formatSpread(cell.Ratio)
 			}
 		}
-		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%s\t%s", cell.Label, formatSpread(cell.Rate), ratio,
+		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%s\t%s",
+			cell.Label, formatSpread(cell.Rate), ratio,
 			Micros(cell.Quantile(50)), Micros(cell.Quantile(99)), Micros(cell.Quantile(99.9)),
 			cell.ServerCPU, cell.ClientCPU, Bytes(cell.PeakResident), cell.errorSummary()))
 	}
@@ -89,7 +90,8 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 		first = c.Cells[0].Label
 	}
 	t.writeTable(fmt.Sprintf("%s: %s", c.Name, c.Description),
-		fmt.Sprintf("system\t%s/s\t%s / this\tp50\tp99\tp99.9\tserver cores\tclient cores\tmemory\t", c.Unit, first), rows)
+		fmt.Sprintf("system\t%s/s\t%s / this\tp50\tp99\tp99.9\tserver cores\tclient cores\tmemory\t",
+			c.Unit, first), rows)
 	rows = nil
 	for i := range c.Cells {
 		for _, k := range c.Cells[i].Kinds {
@@ -101,7 +103,8 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 	rows = nil
 	for i := range c.Cells {
 		for _, p := range c.Cells[i].Timeline {
-			rows = append(rows, fmt.Sprintf("  %s\t%.0f s\t%s\t%s\t%s", c.Cells[i].Label, p.End, Number(p.Rate), Micros(p.P99), Bytes(p.Resident)))
+			rows = append(rows, fmt.Sprintf("  %s\t%.0f s\t%s\t%s\t%s",
+				c.Cells[i].Label, p.End, Number(p.Rate), Micros(p.P99), Bytes(p.Resident)))
 		}
 	}
 	t.writeTable("  over time", "  system\tuntil\t"+c.Unit+"/s\tp99\tmemory", rows)

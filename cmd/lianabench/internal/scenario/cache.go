@@ -60,9 +60,11 @@ gateway with and without Redis. The run takes about four minutes.`,
 	f := cmd.Flags()
 	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
 	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
-	f.DurationVar(&run.feedWarmup, "feed-warmup", 15*time.Second, "how long the feed mix runs to fill the caches before it is measured")
+	f.DurationVar(&run.feedWarmup, "feed-warmup", 15*time.Second,
+		"how long the feed mix runs to fill the caches before it is measured")
 	f.BoolVar(&run.feedOnly, "feed-only", false, "measure only the feed mix")
-	f.IntVar(&run.users, "users", 2000, "number of users to preload, with 128 likes each; the feed mix has 10 times as many users")
+	f.IntVar(&run.users, "users", 2000,
+		"number of users to preload, with 128 likes each; the feed mix has 10 times as many users")
 	f.IntVar(&run.notes, "notes", 10_000, "number of notes (the posts that users like)")
 	f.Float64Var(&run.rate, "rate", 500, "read calls per second during the simulated Redis outage")
 	return cmd
@@ -70,7 +72,9 @@ gateway with and without Redis. The run takes about four minutes.`,
 
 func (r *cacheScenario) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	r.h, r.ids = h, ids
-	steps := []harness.Step{{Name: "reads through gateways", Run: r.measureGateways}, {Name: "feed mix", Run: r.measureFeed}}
+	steps := []harness.Step{
+		{Name: "reads through gateways", Run: r.measureGateways}, {Name: "feed mix", Run: r.measureFeed},
+	}
 	if r.feedOnly {
 		steps = steps[1:]
 	}
@@ -142,7 +146,8 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 	if err := os.WriteFile(noMemoryConfig, []byte("cache: {memory_percent: 0}\n"), 0o600); err != nil {
 		return err
 	}
-	fromRedis, err := r.startGateway(ctx, &backends, redisTier, "--redis", backends.redisAddr, "--config", noMemoryConfig)
+	fromRedis, err := r.startGateway(ctx, &backends, redisTier, "--redis", backends.redisAddr, "--config",
+		noMemoryConfig)
 	if err != nil {
 		return err
 	}
@@ -219,7 +224,9 @@ func (r *cacheScenario) measureHits(
 	if err != nil {
 		return err
 	}
-	description := fmt.Sprintf("%d callers, closed loop, %d users with 128 likes each, %d notes; the direct client pipelines 50 ", cacheCallers, r.users, r.notes)
+	description := fmt.Sprintf(
+		"%d callers, closed loop, %d users with 128 likes each, %d notes; the direct client pipelines 50 ",
+		cacheCallers, r.users, r.notes)
 	entries := func(mix *workload.Mix, direct *harness.Pool) []*harness.Entry {
 		return []*harness.Entry{
 			{Label: directLabel, System: redis, Mix: mix, Callers: cacheCallers, Pool: direct},
@@ -238,8 +245,10 @@ func (r *cacheScenario) measureHits(
 	if err != nil {
 		return err
 	}
-	return r.h.Compare(ctx, &harness.Comparison{Name: "CountEdgesBatch, 100 per call", Unit: "results", Rounds: r.rounds,
-		Load: r.load, Description: description + "GET", Entries: entries(count, direct)})
+	return r.h.Compare(ctx, &harness.Comparison{
+		Name: "CountEdgesBatch, 100 per call", Unit: "results", Rounds: r.rounds,
+		Load: r.load, Description: description + "GET", Entries: entries(count, direct),
+	})
 }
 
 // redisCountReader is a measure.Worker that reads the number of likes directly from Redis.
@@ -316,7 +325,9 @@ func (r *cacheScenario) cacheStats(ctx context.Context, s *harness.System) (map[
 		return nil, err
 	}
 	// A missing counter would be reported as zero reads.
-	for _, name := range []string{"redis hits_total", "redis misses_total", "reader hits_total", "reader storage_reads_total"} {
+	for _, name := range []string{
+		"redis hits_total", "redis misses_total", "reader hits_total", "reader storage_reads_total",
+	} {
 		if _, ok := stats[name]; !ok {
 			return nil, fmt.Errorf("%s does not report the cache statistic %q", s.Name(), name)
 		}
@@ -359,7 +370,8 @@ func (r *cacheScenario) measureRedisOutage(
 			return err
 		}
 		ratio := measure.Micros(outage.All(), 99) / measure.Micros(baseline.All(), 99)
-		r.h.Progress.Logf("round %d: read p99 is %s without Redis and %s with Redis suspended, ratio %s (%d and %d calls)", i+1,
+		r.h.Progress.Logf(
+			"round %d: read p99 is %s without Redis and %s with Redis suspended, ratio %s (%d and %d calls)", i+1,
 			report.Micros(measure.Micros(baseline.All(), 99)), report.Micros(measure.Micros(outage.All(), 99)),
 			report.Number(ratio), baseline.Calls, outage.Calls)
 		if outage.Errors > 0 {
@@ -401,9 +413,11 @@ func (r *cacheScenario) measureFeed(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, without.Pool.Close())
 	}
-	return r.h.Compare(ctx, &harness.Comparison{Name: "feed mix through a gateway", Unit: unitOf("feed"), Rounds: r.rounds, Load: r.load,
+	return r.h.Compare(ctx, &harness.Comparison{
+		Name: "feed mix through a gateway", Unit: unitOf("feed"), Rounds: r.rounds, Load: r.load,
 		Description: fmt.Sprintf("%d callers, closed loop, %d users, %d notes", feedCallers, 10*r.users, r.notes),
-		Entries:     []*harness.Entry{with, without}})
+		Entries:     []*harness.Entry{with, without},
+	})
 }
 
 // warmFeed preloads the storage node, starts a gateway and runs the workload to fill the caches. It
@@ -455,7 +469,8 @@ func (r *cacheScenario) recordFeedCost(ctx context.Context, e *harness.Entry, ba
 	}
 	for i, s := range servers {
 		used, role := measure.UsageOf(s.PIDs()...).CPU-cpu[i], [...]string{"storage", "gateway", "Redis"}[i]
-		r.h.Record(fmt.Sprintf("feed, %s: %s CPU per call", e.Label, role), "µs", float64(used.Microseconds())/float64(result.Calls))
+		r.h.Record(fmt.Sprintf("feed, %s: %s CPU per call", e.Label, role), "µs",
+			float64(used.Microseconds())/float64(result.Calls))
 	}
 	if backends.redis == nil {
 		return nil

@@ -94,8 +94,11 @@ func (r *clusterScenario) measureWrites(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c := &harness.Comparison{Name: "Durable likes, one per call", Unit: "likes", Rounds: r.plan.rounds, Load: r.plan.load,
-		Description: fmt.Sprintf("%d callers across all nodes, closed loop, notes by Zipf 0.99, %s IDs", writeCallers, r.ids)}
+	c := &harness.Comparison{
+		Name: "Durable likes, one per call", Unit: "likes", Rounds: r.plan.rounds, Load: r.plan.load,
+		Description: fmt.Sprintf("%d callers across all nodes, closed loop, notes by Zipf 0.99, %s IDs",
+			writeCallers, r.ids),
+	}
 	for _, spec := range []struct {
 		name               string
 		nodes, replication int
@@ -167,7 +170,9 @@ func (r *clusterScenario) writeToAllShards(
 		wg.Go(func() {
 			session, err := c.SessionAt(ctx, gateway)
 			if err == nil {
-				_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: 1_700_000_000_000_000 + int64(note)})
+				_, err = session.AddEdge(ctx, workload.Edge{
+					Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: 1_700_000_000_000_000 + int64(note),
+				})
 			}
 			errs[i] = err
 		})

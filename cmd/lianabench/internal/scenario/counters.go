@@ -114,8 +114,10 @@ func (r *countersScenario) newPool(
 // command read.
 func (r *countersScenario) readStep(write, read *target.CounterCommand) func(context.Context) error {
 	return func(ctx context.Context) error {
-		c := &harness.Comparison{Name: fmt.Sprintf("%s, pipelined by %d", read.Name, r.depth), Unit: "reads", Rounds: r.rounds,
-			Load: r.load, Description: fmt.Sprintf("%d connections, closed loop, %d keys", r.clients, r.keys)}
+		c := &harness.Comparison{
+			Name: fmt.Sprintf("%s, pipelined by %d", read.Name, r.depth), Unit: "reads", Rounds: r.rounds,
+			Load: r.load, Description: fmt.Sprintf("%d connections, closed loop, %d keys", r.clients, r.keys),
+		}
 		for _, name := range []string{"liana", "redis-fsync"} {
 			s, err := r.h.Start(ctx, name, false)
 			if err != nil {

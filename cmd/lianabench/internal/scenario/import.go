@@ -62,7 +62,8 @@ func checkBulkLoad(c *harness.Config, likes int) error {
 	}
 	free, err := measure.FreeDisk(c.WorkDir)
 	if err == nil && free < need {
-		return fmt.Errorf("--work-dir: %s has %s of free disk space, but the run needs about %s; choose another directory or lower --likes",
+		return fmt.Errorf("--work-dir: %s has %s of free disk space, but the run needs about %s; "+
+			"choose another directory or lower --likes",
 			c.WorkDir, report.Bytes(free), report.Bytes(need))
 	}
 	return err
@@ -100,7 +101,8 @@ func (c *importConfig) run(ctx context.Context, h *harness.Harness, ids workload
 		h.Record(name+": time to import "+report.Number(float64(c.likes))+" likes", "seconds", seconds[i]...)
 		if i > 0 {
 			h.Report.Metrics = append(h.Report.Metrics, report.Metric{
-				Name: "import rate, " + c.Targets[0] + " / " + name, Unit: "ratio", Value: measure.RatioOf(seconds[i], seconds[0]),
+				Name: "import rate, " + c.Targets[0] + " / " + name, Unit: "ratio",
+				Value: measure.RatioOf(seconds[i], seconds[0]),
 			})
 		}
 	}
@@ -109,7 +111,9 @@ func (c *importConfig) run(ctx context.Context, h *harness.Harness, ids workload
 
 // startLoaded starts the named system and bulk loads csv into it. It returns the system and the
 // duration of the load.
-func startLoaded(ctx context.Context, h *harness.Harness, name string, csv io.Reader) (*harness.System, time.Duration, error) {
+func startLoaded(
+	ctx context.Context, h *harness.Harness, name string, csv io.Reader,
+) (*harness.System, time.Duration, error) {
 	s, err := h.Start(ctx, name, true)
 	if err != nil {
 		return nil, 0, err

@@ -177,7 +177,8 @@ func (p *prober) pageAt(list *probedList, rank int) error {
 		return err
 	}
 	if len(p.page) != pageSize || p.page[0].Time != list.star.Time(list.edges-1-rank) {
-		return fmt.Errorf("the server returned a page of %d edges at offset %d that does not match the edges written", len(p.page), rank)
+		return fmt.Errorf("the server returned a page of %d edges at offset %d that does not match the edges written",
+			len(p.page), rank)
 	}
 	return nil
 }

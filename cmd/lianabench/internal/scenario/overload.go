@@ -58,7 +58,8 @@ about four minutes.`,
 	f.StringSliceVar(&plan.retries, "retry", []string{retryBackoff, retryImmediate},
 		"retry policies to test, comma-separated: backoff (wait as long as the server requests), immediate")
 	f.IntVar(&plan.batch, "batch", 500, "likes per call")
-	f.IntVar(&plan.traversers, "traversers", 192, "number of concurrent graph traversals in the final benchmark phase (0 skips that phase)")
+	f.IntVar(&plan.traversers, "traversers", 192,
+		"number of concurrent graph traversals in the final benchmark phase (0 skips that phase)")
 	f.IntVar(&plan.users, "users", 2000, "number of users and of notes that are loaded before each phase")
 	f.IntVar(&plan.degree, "degree", 40, "likes per user in the traversal phase")
 	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "timeout for each write request")
@@ -72,7 +73,8 @@ func (p *overloadPlan) check() error {
 	unknownRetry := func(r string) bool { return r != retryBackoff && r != retryImmediate }
 	switch {
 	case p.Liana.API != target.APIMutate:
-		return errors.New("--api: this command needs a deadline per call, which a stream cannot provide (allowed: mutate)")
+		return errors.New(
+			"--api: this command needs a deadline per call, which a stream cannot provide (allowed: mutate)")
 	case len(p.writers) == 0 || slices.Min(p.writers) < 1 || slices.Max(p.writers) > maxCallers:
 		return fmt.Errorf("--writers: %v is invalid (allowed: 1 to %d each)", p.writers, maxCallers)
 	case len(p.retries) == 0 || slices.ContainsFunc(p.retries, unknownRetry):

@@ -139,7 +139,9 @@ func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callReco
 	batch := make([]workload.Edge, p.plan.batch)
 	for ctx.Err() == nil {
 		for i := range batch {
-			batch[i] = workload.Edge{Src: p.ids.ID(rng.IntN(overloadVertices)), Dst: p.ids.ID(rng.IntN(overloadVertices))}
+			batch[i] = workload.Edge{
+				Src: p.ids.ID(rng.IntN(overloadVertices)), Dst: p.ids.ID(rng.IntN(overloadVertices)),
+			}
 		}
 		p.callWithRetries(ctx, rec, p.plan.deadline, func(ctx context.Context) error {
 			_, err := session.AddEdges(ctx, batch)
@@ -152,7 +154,8 @@ func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callReco
 func (p *overloadPhase) traverse(ctx context.Context, rng *rand.Rand, rec *callRecorder) {
 	for ctx.Err() == nil {
 		user := p.ids.ID(rng.IntN(p.plan.users))
-		p.callWithRetries(ctx, rec, traversalDeadline, func(ctx context.Context) error { return p.cluster.Traverse(ctx, user) })
+		p.callWithRetries(ctx, rec, traversalDeadline,
+			func(ctx context.Context) error { return p.cluster.Traverse(ctx, user) })
 	}
 }
 

@@ -71,7 +71,8 @@ from the scheduled time (open loop).`,
 	bind(cmd, &c.Config, []string{"liana", "redis-fsync", "postgres"}, c.check, c.run)
 	f := cmd.Flags()
 	f.StringVar(&c.mix, "mix", "write", "workload mix: "+strings.Join(workload.Names(), ", "))
-	f.IntVar(&c.users, "users", 0, "number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed and linkbench)")
+	f.IntVar(&c.users, "users", 0,
+		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed and linkbench)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
 	f.IntVar(&c.callers, "callers", 64, "concurrent callers")
 	f.IntVar(&c.batch, "batch", 1, "number of likes per call (only with --mix write or --mix hot)")
@@ -79,7 +80,8 @@ from the scheduled time (open loop).`,
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
 	f.DurationVar(&c.warmup, "warmup", 2*time.Second, "unmeasured warm-up before each round")
 	f.Int64Var(&c.count, "count", 0, "maximum number of calls per round (0: unlimited)")
-	f.Float64Var(&c.rate, "rate", 0, "fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
+	f.Float64Var(&c.rate, "rate", 0,
+		"fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
 	f.StringVar(&c.arrivals, "arrivals", "even", "with --rate, how calls are spaced in time: even or poisson")
 	return cmd
 }
@@ -126,7 +128,9 @@ func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.ID
 	}
 	comparison := &harness.Comparison{
 		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
-		Load: measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson"},
+		Load: measure.Load{
+			Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson",
+		},
 	}
 	for _, name := range c.Targets {
 		s, err := h.Start(ctx, name, mix.Lists)

@@ -83,7 +83,9 @@ func (s *sample) verify(ctx context.Context, server target.Server, celebrity *pr
 
 // verifyList checks that a list, read newest first, holds the given edges and then the edges that
 // the parameter older describes.
-func verifyList(ctx context.Context, session target.Session, list target.List, edges map[uint64]expectedEdge, older *probedList) error {
+func verifyList(
+	ctx context.Context, session target.Session, list target.List, edges map[uint64]expectedEdge, older *probedList,
+) error {
 	total := older.edges
 	for _, e := range edges {
 		total += e.balance

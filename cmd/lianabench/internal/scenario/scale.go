@@ -49,9 +49,11 @@ All data is removed at the end.`,
 	bind(cmd, &c.Config, []string{"liana"}, c.check, c.run)
 	f := cmd.Flags()
 	f.IntSliceVar(&c.likes, "likes", []int{200_000_000}, "sizes of the data sets to measure, in likes")
-	f.Float64Var(&c.celebrityShare, "celebrity-share", 0.5, "fraction of the likes to put on a single note (0: no such note)")
+	f.Float64Var(&c.celebrityShare, "celebrity-share", 0.5,
+		"fraction of the likes to put on a single note (0: no such note)")
 	f.DurationVar(&c.duration, "duration", 10*time.Minute, "total time to run the feed workload on each system")
-	f.IntVar(&c.rounds, "rounds", 10, "number of intervals into which --duration is divided; each is reported separately")
+	f.IntVar(&c.rounds, "rounds", 10,
+		"number of intervals into which --duration is divided; each is reported separately")
 	f.IntVar(&c.callers, "callers", 32, "concurrent callers")
 	f.IntVar(&c.probes, "probes", 2000, "maximum number of times to time each operation on the largest list")
 	return cmd
@@ -64,7 +66,9 @@ func (c *scaleConfig) check() error {
 	case c.celebrityShare != 0 && !(c.celebrityShare >= 0.01 && c.celebrityShare <= 0.9):
 		return errors.New("--celebrity-share must be 0, or between 0.01 and 0.9")
 	case c.celebrityShare*float64(slices.Max(c.likes)) > firstExtraEdge:
-		return fmt.Errorf("--celebrity-share: this benchmark can generate at most %d likes of one note; lower the share", firstExtraEdge)
+		return fmt.Errorf(
+			"--celebrity-share: this benchmark can generate at most %d likes of one note; lower the share",
+			firstExtraEdge)
 	case c.duration <= 0 || c.rounds < 1 || c.callers < 1:
 		return errors.New("--duration, --rounds and --callers must be positive")
 	case c.probes < probeBlocks:

@@ -12,7 +12,8 @@ import (
 
 func TestBulkLoadScenarios(t *testing.T) {
 	lianad := lianadBinary(t) // The scenarios find liana in the same directory.
-	r := runCommand(t, "scale", "--lianad", lianad, "--likes", "10000", "--duration", "1s", "--rounds", "2", "--probes", "10")
+	r := runCommand(t, "scale", "--lianad", lianad, "--likes", "10000", "--duration", "1s", "--rounds",
+		"2", "--probes", "10")
 	if len(r.Loads[0].Cells[0].Timeline) != 2 || metric(t, r, "restart after kill -9") <= 0 ||
 		r.Lists[0].Edges != 5000 || len(r.Lists[0].Ops) != 6 {
 		t.Errorf("incomplete scale report: %+v", r)

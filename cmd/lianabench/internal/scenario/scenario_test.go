@@ -90,7 +90,8 @@ func TestRunReadMixes(t *testing.T) {
 	requireRedis(t)
 	for _, mix := range []string{"has", "feed", "linkbench"} {
 		r := runCommand(t, "run", "--mix", mix, "--targets", "redis", "--callers", "2", "--rounds", "1",
-			"--duration", "20s", "--count", "60", "--warmup", "10ms", "--users", "200", "--notes", "2000", "--ids", "dense")
+			"--duration", "20s", "--count", "60", "--warmup", "10ms", "--users", "200", "--notes", "2000",
+			"--ids", "dense")
 		if c := r.Loads[0].Cells[0]; c.Calls != 60 || c.Errors != 0 {
 			t.Errorf("%s: %+v", mix, c)
 		}
@@ -180,7 +181,9 @@ func (incorrectSession) CountEdges(_ context.Context, _ bool, _ []uint64, n []ui
 	n[0] = 7
 	return nil
 }
-func (incorrectSession) ListNewest(_ context.Context, _ target.List, _, _ int, page []target.Neighbor) ([]target.Neighbor, error) {
+func (incorrectSession) ListNewest(
+	_ context.Context, _ target.List, _, _ int, page []target.Neighbor,
+) ([]target.Neighbor, error) {
 	return append(page, target.Neighbor{ID: 1}), nil
 }
 func (incorrectSession) CountWindow(context.Context, target.List, int64, int64) (uint64, error) {
@@ -252,7 +255,8 @@ func decodeCompleteReport(t *testing.T, data []byte) *report.Report {
 
 func TestFeedMixWithUUIDs(t *testing.T) {
 	binary := lianadBinary(t)
-	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary, "--request-ids", "--callers", "2",
+	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary, "--request-ids",
+		"--callers", "2",
 		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--users", "200", "--notes", "1000")
 	if cell := r.Loads[0].Cells[0]; cell.Rate.Median == 0 {
 		t.Errorf("no call succeeded: %+v", cell)

@@ -18,7 +18,8 @@ type BulkLoader interface {
 // BulkLoad runs "liana import edges". The liana binary must be in the same directory as lianad.
 func (s *lianaServer) BulkLoad(ctx context.Context, csv io.Reader) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
-		"--addr", s.addr, "--type", likeType, "--from", userType, "--to", noteType, "--columns", "src,dst,time", "--mode", "bulk")
+		"--addr", s.addr, "--type", likeType, "--from", userType, "--to", noteType, "--columns", "src,dst,time",
+		"--mode", "bulk")
 	out := &tailBuffer{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = csv, out, out
 	cmd.Dir, cmd.Env = s.dir, append(cmd.Environ(), "TMPDIR="+s.dir)

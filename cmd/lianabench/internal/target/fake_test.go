@@ -70,18 +70,21 @@ func validateTypes(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error 
 
 func (f *fakeGraph) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lianav1.AddEdgeResponse, error) {
 	e := r.GetEdge()
-	changed := f.apply(lianav1.MutationOp_ADD, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId()), e.GetTime())
+	changed := f.apply(lianav1.MutationOp_ADD, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId()),
+		e.GetTime())
 	return &lianav1.AddEdgeResponse{Changed: changed}, validateTypes(e.GetSrc(), e.GetType(), e.GetDst())
 }
 
 func (f *fakeGraph) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest) (*lianav1.DeleteEdgeResponse, error) {
-	changed := f.apply(lianav1.MutationOp_DELETE, lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId()), 0)
+	changed := f.apply(lianav1.MutationOp_DELETE, lianav1.IntID(r.GetSrc().GetId()),
+		lianav1.IntID(r.GetDst().GetId()), 0)
 	return &lianav1.DeleteEdgeResponse{Changed: changed}, validateTypes(r.GetSrc(), r.GetType(), r.GetDst())
 }
 
 func (f *fakeGraph) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest) (*lianav1.UpdateEdgeResponse, error) {
 	e := r.GetEdge()
-	if !f.apply(lianav1.MutationOp_UPDATE, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId()), e.GetTime()) {
+	if !f.apply(lianav1.MutationOp_UPDATE, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId()),
+		e.GetTime()) {
 		return nil, status.Error(codes.NotFound, "no such edge")
 	}
 	return &lianav1.UpdateEdgeResponse{Changed: true}, nil
@@ -99,7 +102,9 @@ func (f *fakeGraph) outcomes(ms []*lianav1.Mutation) []lianav1.Outcome {
 	return out
 }
 
-func (f *fakeGraph) MutateEdges(_ context.Context, r *lianav1.MutateEdgesRequest) (*lianav1.MutateEdgesResponse, error) {
+func (f *fakeGraph) MutateEdges(
+	_ context.Context, r *lianav1.MutateEdgesRequest,
+) (*lianav1.MutateEdgesResponse, error) {
 	return &lianav1.MutateEdgesResponse{Outcomes: f.outcomes(r.GetMutations())}, nil
 }
 
@@ -138,7 +143,9 @@ func (f *fakeGraph) list(v *lianav1.Vertex, d lianav1.Direction) []*lianav1.Edge
 	for key, at := range f.likes {
 		in := d == lianav1.Direction_IN && v.GetType() == "note" && key[1] == lianav1.IntID(v.GetId())
 		if in || d == lianav1.Direction_OUT && v.GetType() == "user" && key[0] == lianav1.IntID(v.GetId()) {
-			out = append(out, &lianav1.Edge{Src: idFormat{}.user(key[0]), Type: "like", Dst: idFormat{}.note(key[1]), Time: at})
+			out = append(out, &lianav1.Edge{
+				Src: idFormat{}.user(key[0]), Type: "like", Dst: idFormat{}.note(key[1]), Time: at,
+			})
 		}
 	}
 	sort.Slice(out, func(i, j int) bool { return out[i].Time > out[j].Time })
@@ -161,7 +168,8 @@ func (f *fakeGraph) CountEdgesBatch(
 	out := &lianav1.CountEdgesBatchResponse{}
 	for _, id := range r.GetVertices().GetPackedIds() {
 		out.Counts = append(out.Counts,
-			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertices().GetTypes()[0], Id: lianav1.FormatID(id)}, r.GetLists()[0].GetDirection()))))
+			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertices().GetTypes()[0], Id: lianav1.FormatID(id)},
+				r.GetLists()[0].GetDirection()))))
 	}
 	return out, nil
 }

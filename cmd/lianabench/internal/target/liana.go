@@ -94,7 +94,8 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	}
 	args = append(args, "--peer-addr", s.peer) // Other nodes expect the same address after a restart.
 	if s.join == "" {
-		args = append(args, "--shards", strconv.Itoa(s.opts.Shards), "--replication", strconv.Itoa(max(s.replication, 1)))
+		args = append(args, "--shards", strconv.Itoa(s.opts.Shards), "--replication",
+			strconv.Itoa(max(s.replication, 1)))
 	} else {
 		args = append(args, "--join", s.join)
 	}
@@ -109,7 +110,10 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		args = append(args, "--memory", fmt.Sprintf("%dMiB", s.opts.MemoryMiB))
 	}
 	args = append(args, s.opts.Args...)
-	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
+	line := newLineMatcher(
+		regexp.MustCompile(
+			`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+)` +
+				`.*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
 	proc, err := startProcess(s.opts.Binary, args, nil, line)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("lianad not found (run make build, or set --lianad): %w", err)
@@ -139,7 +143,8 @@ func (s *lianaServer) connect() error {
 	s.disconnect()
 	for range max(s.opts.Conns, 1) {
 		conn, err := client.Dial(client.Config{
-			Addrs: []string{s.addr}, FailFast: true, DisableRetries: s.opts.DisableRetries, DisableRequestIDs: !s.opts.RequestIDs,
+			Addrs: []string{s.addr}, FailFast: true, DisableRetries: s.opts.DisableRetries,
+			DisableRequestIDs:   !s.opts.RequestIDs,
 			DisableMultiplexing: s.opts.Unary,
 		})
 		if err != nil {
@@ -168,8 +173,10 @@ func (s *lianaServer) Settings() []string {
 	if s.opts.Addr != "" {
 		topology = "external server at " + s.opts.Addr
 	}
-	settings := []string{topology, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1),
-		s.opts.API)}
+	settings := []string{
+		topology, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1),
+			s.opts.API),
+	}
 	if s.opts.Unary {
 		settings = append(settings, "plain unary gRPC")
 	}

@@ -66,7 +66,9 @@ func (s *lianaServer) awaitServing(ctx context.Context) error {
 // addNode starts another node. The first node bootstraps the cluster.
 func (c *Cluster) addNode(ctx context.Context) error {
 	n := len(c.nodes)
-	node := &lianaServer{name: fmt.Sprintf("%s-%d", c.name, n+1), dir: filepath.Join(c.dir, strconv.Itoa(n+1)), opts: c.opts}
+	node := &lianaServer{
+		name: fmt.Sprintf("%s-%d", c.name, n+1), dir: filepath.Join(c.dir, strconv.Itoa(n+1)), opts: c.opts,
+	}
 	if err := os.Mkdir(node.dir, 0o755); err != nil {
 		return err
 	}

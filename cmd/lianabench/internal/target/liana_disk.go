@@ -77,7 +77,9 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 		err = errors.Join(err, store.Close())
 		if files, sizeErr := DirBytes(path); err == nil {
 			// Recycled WAL files and metadata do not grow with the data.
-			parts = append(parts, DiskPart{Name: "other Pebble files", Bytes: files - min(tables, files), Excluded: true})
+			parts = append(parts, DiskPart{
+				Name: "other Pebble files", Bytes: files - min(tables, files), Excluded: true,
+			})
 			err = sizeErr
 		}
 	}()

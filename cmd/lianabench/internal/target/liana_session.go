@@ -34,7 +34,9 @@ type lianaSession struct {
 }
 
 func newLianaSession(graph lianav1.GraphClient, o LianaOptions) *lianaSession {
-	s := &lianaSession{graph: graph, ids: idFormat{o.UUIDs}, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1)}
+	s := &lianaSession{
+		graph: graph, ids: idFormat{o.UUIDs}, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1),
+	}
 	if o.WaitForward {
 		s.wait = lianav1.Wait_FORWARD
 	}
@@ -116,7 +118,9 @@ func (s *lianaSession) sendBatch(ctx context.Context, batch []*lianav1.Mutation)
 	// Canceling the call also cancels the stream.
 	defer context.AfterFunc(ctx, s.cancel)()
 	s.sequence++
-	if err := s.stream.Send(&lianav1.StreamMutationsRequest{Sequence: s.sequence, Mutations: batch, Wait: s.wait}); err != nil {
+	if err := s.stream.Send(&lianav1.StreamMutationsRequest{
+		Sequence: s.sequence, Mutations: batch, Wait: s.wait,
+	}); err != nil {
 		return 0, err
 	}
 	r, err := s.stream.Recv()
@@ -174,8 +178,11 @@ func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, 
 func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	texts, packed := s.ids.batch(ids)
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
-		Vertices: &lianav1.VertexBatch{Types: []string{s.vertexOf(List{In: in}).GetType()}, Ids: texts, PackedIds: packed},
-		Lists:    []*lianav1.ListKind{{Type: likeType, Direction: direction(in), NeighborType: neighborType(in)}}, Consistency: s.consistency,
+		Vertices: &lianav1.VertexBatch{
+			Types: []string{s.vertexOf(List{In: in}).GetType()}, Ids: texts, PackedIds: packed,
+		},
+		Lists:       []*lianav1.ListKind{{Type: likeType, Direction: direction(in), NeighborType: neighborType(in)}},
+		Consistency: s.consistency,
 	})
 	if err != nil {
 		return err
@@ -212,7 +219,8 @@ func direction(in bool) lianav1.Direction {
 
 func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
 	r, err := s.graph.ListEdges(ctx, &lianav1.ListEdgesRequest{
-		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In), Order: lianav1.Order_NEWEST_FIRST,
+		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In),
+		Order:    lianav1.Order_NEWEST_FIRST,
 		PageSize: int32(limit), Skip: uint64(skip), AllowPacked: true, Consistency: s.consistency,
 	})
 	if err != nil {

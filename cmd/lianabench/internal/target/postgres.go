@@ -33,8 +33,10 @@ type postgresServer struct {
 // parameters returns server settings that allow a connection for every benchmark client, size the
 // cache and sync every commit.
 func (p *postgresServer) parameters() []string {
-	return []string{"fsync=on", "synchronous_commit=on", fmt.Sprintf("shared_buffers=%dMB", p.cacheMiB), "max_connections=300",
-		"max_wal_size=4GB", "listen_addresses=127.0.0.1", "unix_socket_directories="}
+	return []string{
+		"fsync=on", "synchronous_commit=on", fmt.Sprintf("shared_buffers=%dMB", p.cacheMiB), "max_connections=300",
+		"max_wal_size=4GB", "listen_addresses=127.0.0.1", "unix_socket_directories=",
+	}
 }
 
 // postgresTables defines the tables of likes and like counts. Each write updates both in one
@@ -63,7 +65,10 @@ func startPostgres(ctx context.Context, dir string, lists bool, cacheMiB int) (S
 	if err != nil {
 		return nil, err
 	}
-	p := &postgresServer{dir: dir, lists: lists, cacheMiB: cacheMiB, bin: bin, account: account, version: strings.TrimSpace(string(version))}
+	p := &postgresServer{
+		dir: dir, lists: lists, cacheMiB: cacheMiB, bin: bin, account: account,
+		version: strings.TrimSpace(string(version)),
+	}
 	if err := p.initDataDir(ctx); err != nil {
 		return nil, err
 	}
@@ -109,7 +114,9 @@ func (p *postgresServer) initDataDir(ctx context.Context) error {
 		}
 	}
 	initdb, err := startProcess(filepath.Join(p.bin, "initdb"),
-		[]string{"-D", p.dataDir(), "-U", "bench", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"}, p.account, nil)
+		[]string{
+			"-D", p.dataDir(), "-U", "bench", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync",
+		}, p.account, nil)
 	if err != nil {
 		return err
 	}

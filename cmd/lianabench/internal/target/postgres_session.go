@@ -29,8 +29,10 @@ func postgresStatements() map[string]string {
 		"has":      `SELECT note_id FROM likes WHERE user_id = $1 AND note_id = ANY($2)`,
 		"countIn":  `SELECT note_id, n FROM note_counts WHERE note_id = ANY($1)`,
 		"countOut": `SELECT user_id, count(*) FROM likes WHERE user_id = ANY($1) GROUP BY user_id`,
-		"listIn":   `SELECT user_id, created_at FROM likes WHERE note_id = $1 ORDER BY created_at DESC, user_id OFFSET $2 LIMIT $3`,
-		"listOut":  `SELECT note_id, created_at FROM likes WHERE user_id = $1 ORDER BY created_at DESC, note_id OFFSET $2 LIMIT $3`,
+		"listIn": `SELECT user_id, created_at FROM likes WHERE note_id = $1
+			ORDER BY created_at DESC, user_id OFFSET $2 LIMIT $3`,
+		"listOut": `SELECT note_id, created_at FROM likes WHERE user_id = $1
+			ORDER BY created_at DESC, note_id OFFSET $2 LIMIT $3`,
 	}
 }
 
@@ -141,7 +143,9 @@ func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64,
 	return rows.Err()
 }
 
-func (s *postgresSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
+func (s *postgresSession) ListNewest(
+	ctx context.Context, l List, skip, limit int, page []Neighbor,
+) ([]Neighbor, error) {
 	if !s.lists {
 		return page, errNoLists
 	}

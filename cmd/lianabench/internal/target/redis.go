@@ -77,8 +77,10 @@ func startRedis(ctx context.Context, name, dir string, mode redisMode) (Server, 
 func (r *redisServer) args(port int) []string {
 	if r.mode.kvrocks {
 		// With these settings, a script locks only its own keys and commits as one synced batch.
-		return []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir, "--rocksdb.write_options.sync", "yes",
-			"--rocksdb.block_cache_size", "1024", "--lua-strict-key-accessing", "yes", "--txn-context-enabled", "yes"}
+		return []string{
+			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir, "--rocksdb.write_options.sync", "yes",
+			"--rocksdb.block_cache_size", "1024", "--lua-strict-key-accessing", "yes", "--txn-context-enabled", "yes",
+		}
 	}
 	args := []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir,
 		"--save", "", "--auto-aof-rewrite-percentage", "0", "--loglevel", "warning", "--daemonize", "no"}

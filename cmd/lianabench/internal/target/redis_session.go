@@ -128,7 +128,9 @@ func (s *redisSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 }
 
 // pipeline sends n commands in groups of pipelineDepth and passes each integer reply to onReply.
-func (s *redisSession) pipeline(ctx context.Context, n int, appendCommand func(int) error, onReply func(int, int64)) error {
+func (s *redisSession) pipeline(
+	ctx context.Context, n int, appendCommand func(int) error, onReply func(int, int64),
+) error {
 	for first := 0; first < n; first += pipelineDepth {
 		end := min(first+pipelineDepth, n)
 		for i := first; i < end; i++ {

@@ -38,7 +38,8 @@ func (s *sharedRedisSession) scriptCall(script string, e workload.Edge) rueidis.
 	if !s.lists {
 		return cmd.Numkeys(2).Key(likes, count).Arg(user, note).Build()
 	}
-	return cmd.Numkeys(4).Key(likes, count, "u:"+user, "n:"+note).Arg(user, note, strconv.FormatInt(timeOrNow(e.Time), 10)).Build()
+	return cmd.Numkeys(4).Key(likes, count, "u:"+user, "n:"+note).Arg(user, note,
+		strconv.FormatInt(timeOrNow(e.Time), 10)).Build()
 }
 
 func (s *sharedRedisSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
@@ -54,7 +55,9 @@ func (s *sharedRedisSession) UpdateEdge(ctx context.Context, e workload.Edge) (b
 }
 
 // pipeline sends n commands together and passes each integer reply to onReply.
-func (s *sharedRedisSession) pipeline(ctx context.Context, n int, command func(int) rueidis.Completed, onReply func(int, int64)) error {
+func (s *sharedRedisSession) pipeline(
+	ctx context.Context, n int, command func(int) rueidis.Completed, onReply func(int, int64),
+) error {
 	commands := make(rueidis.Commands, n)
 	for i := range commands {
 		commands[i] = command(i)
@@ -114,7 +117,9 @@ func sortedSetKey(l List) string {
 	return redisKey("u:", l.Vertex)
 }
 
-func (s *sharedRedisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
+func (s *sharedRedisSession) ListNewest(
+	ctx context.Context, l List, skip, limit int, page []Neighbor,
+) ([]Neighbor, error) {
 	if !s.lists {
 		return page, errNoLists
 	}

@@ -54,7 +54,8 @@ const (
 //	linkbench  the link operations of LinkBench on the same graph
 func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	if users < 1 || notes < 2 || users > math.MaxInt32 || notes > math.MaxInt32 {
-		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 2 notes, and fewer than 2^31 of each", name, users, notes)
+		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 2 notes, "+
+			"and fewer than 2^31 of each", name, users, notes)
 	}
 	m := newMix(name, seed, users, notes, ids)
 	switch name {
@@ -85,7 +86,8 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 
 func newMix(name string, seed uint64, users, notes int, ids IDs) *Mix {
 	return &Mix{
-		Name: name, Users: users, Notes: notes, IDs: ids, Seed: seed, userIDs: ids.Space(users), noteIDs: ids.Space(notes),
+		Name: name, Users: users, Notes: notes, IDs: ids, Seed: seed, userIDs: ids.Space(users),
+		noteIDs: ids.Space(notes),
 		readers: NewZipf(users, linkReadShape), writers: NewZipf(users, linkWriteShape),
 	}
 }

@@ -170,7 +170,8 @@ func TestSharesOfMixes(t *testing.T) {
 		}
 		// LinkBench counts older pages as part of its list operations.
 		if name == "linkbench" {
-			checkNear(t, "linkbench: older pages", got[ListOlder]/(got[ListOlder]+got[ListNewest]), linkTailShare, 0.002)
+			checkNear(t, "linkbench: older pages", got[ListOlder]/(got[ListOlder]+got[ListNewest]),
+				linkTailShare, 0.002)
 			got[ListNewest] += got[ListOlder]
 		}
 		for _, sh := range shares {
@@ -185,7 +186,8 @@ func TestHasMixFindsHalfOfEdges(t *testing.T) {
 		t.Fatal(err)
 	}
 	stored := map[Edge]bool{}
-	if err := m.Graph.Load(m.IDs, func(e Edge) error { stored[Edge{Src: e.Src, Dst: e.Dst}] = true; return nil }); err != nil {
+	err = m.Graph.Load(m.IDs, func(e Edge) error { stored[Edge{Src: e.Src, Dst: e.Dst}] = true; return nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 	if len(stored) != 200*hasDegree || m.Graph.Edges() != len(stored) {

@@ -60,7 +60,9 @@ func noArguments(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	return node.ConfigError{Err: fmt.Errorf("unknown command or argument %q; see %s --help", args[0], cmd.CommandPath())}
+	return node.ConfigError{
+		Err: fmt.Errorf("unknown command or argument %q; see %s --help", args[0], cmd.CommandPath()),
+	}
 }
 
 func newVersionCommand(version string) *cobra.Command {
@@ -69,7 +71,8 @@ func newVersionCommand(version string) *cobra.Command {
 		Short: "Print the version",
 		Args:  noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "lianad %s %s %s/%s\n", version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "lianad %s %s %s/%s\n",
+				version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 			return err
 		},
 	}

@@ -22,7 +22,8 @@ func runInProcess(args ...string) (code int, stdout, stderr string) {
 }
 
 func TestFlagsOverrideFileAndDefaults(t *testing.T) {
-	file := testenv.WriteFile(t, "liana.yaml", "shards: 8\nlog_level: debug\nlimits:\n  max_calls: 7\nstorage:\n  change_log_age: 3h\n")
+	file := testenv.WriteFile(t, "liana.yaml",
+		"shards: 8\nlog_level: debug\nlimits:\n  max_calls: 7\nstorage:\n  change_log_age: 3h\n")
 	var got node.Config
 	cmd := withConfig(&cobra.Command{}, func(cfg node.Config) error {
 		got = cfg
@@ -42,7 +43,9 @@ func TestFlagsOverrideFileAndDefaults(t *testing.T) {
 }
 
 func TestGatewayUsesDataDirOnlyIfSet(t *testing.T) {
-	for text, want := range map[string]string{"": `data_dir: ""`, "data_dir: ./liana-data\n": "data_dir: ./liana-data"} {
+	for text, want := range map[string]string{
+		"": `data_dir: ""`, "data_dir: ./liana-data\n": "data_dir: ./liana-data",
+	} {
 		file := testenv.WriteFile(t, "liana.yaml", text)
 		code, out, errs := runInProcess("config", "--config", file, "--roles", "gateway", "--join", "127.0.0.1:1")
 		if code != exitOK || !strings.Contains(out, want+"\n") {
@@ -87,7 +90,10 @@ func TestInvalidConfigExitsWithUsageError(t *testing.T) {
 		{file("shards: [\n"), []string{"yaml"}},
 		{file("log_level: loud\nlog_format: xml\n"), []string{"log_level", "log_format"}},
 		{file("storage:\n  lists:\n    split_entries: 1\n"), []string{`unknown key "lists"`}},
-		{file("storage:\n  raft_log_bytes: 1\n  change_log_age: 1s\n"), []string{"storage.raft_log_bytes", "storage.change_log_age"}},
+		{
+			file("storage:\n  raft_log_bytes: 1\n  change_log_age: 1s\n"),
+			[]string{"storage.raft_log_bytes", "storage.change_log_age"},
+		},
 		{[]string{"config", "--config", "/does/not/exist"}, []string{"/does/not/exist"}},
 		{[]string{"config", "--shards", "4097"}, []string{"shards: 4097", "4096"}},
 		{file("memory: lots\n"), []string{"memory", "lots", "8GiB"}},
@@ -98,8 +104,14 @@ func TestInvalidConfigExitsWithUsageError(t *testing.T) {
 		{[]string{"config", "--grpc-addr", "0.0.0.0:7400"}, []string{"grpc_addr", "certificate", "--insecure"}},
 		{[]string{"config", "--peer-addr", "0.0.0.0:7403"}, []string{"peer_addr", "cluster.tls", "--insecure"}},
 		{[]string{"config", "--peer-addr", "7403"}, []string{"peer_addr"}},
-		{[]string{"config", "--peer-addr", "0.0.0.0:7403", "--insecure", "--replication", "3"}, []string{"peer_addr", "reach it"}},
-		{[]string{"config", "--peer-addr", "[::]:7403", "--insecure", "--join", "a:7403"}, []string{"peer_addr", "reach it"}},
+		{
+			[]string{"config", "--peer-addr", "0.0.0.0:7403", "--insecure", "--replication", "3"},
+			[]string{"peer_addr", "reach it"},
+		},
+		{
+			[]string{"config", "--peer-addr", "[::]:7403", "--insecure", "--join", "a:7403"},
+			[]string{"peer_addr", "reach it"},
+		},
 		{[]string{"config", "--data-dir", ""}, []string{"data_dir"}},
 		{[]string{"config", "--colour"}, []string{"--colour"}},
 		{[]string{"config", "extra"}, []string{`"extra"`}},
@@ -137,7 +149,8 @@ func TestRedisPasswordIsNeverPrinted(t *testing.T) {
 	const redisPasswordEnv = "LIANA_REDIS_PASSWORD"
 	t.Setenv(redisPasswordEnv, "from-env")
 	for _, wrong := range []string{"redis://:hunter2x@127.0.0.1:1", ":hunter2x@127.0.0.1:1", "hunter2x@127.0.0.1:1"} {
-		if code, _, errs := runInProcess("config", "--redis", wrong); code != exitUsage || strings.Contains(errs, "hunter2x") || !strings.Contains(errs, redisPasswordEnv) {
+		code, _, errs := runInProcess("config", "--redis", wrong)
+		if code != exitUsage || strings.Contains(errs, "hunter2x") || !strings.Contains(errs, redisPasswordEnv) {
 			t.Errorf("%s: code %d, %s", wrong, code, errs)
 		}
 	}

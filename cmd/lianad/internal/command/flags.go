@@ -46,24 +46,32 @@ func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Comma
 // bindFlags defines flags that set the fields of c. The current values become the defaults.
 func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag := func(field *string, name, usage string) { set.StringVar(field, name, *field, usage) }
-	stringFlag(&c.DataDir, "data-dir", "data directory; created if it does not exist; with --roles gateway, no directory is used by default")
-	stringFlag(&c.Schema, "schema", "YAML file with the schema of a new cluster; to change an existing cluster's schema, use liana schema put")
+	stringFlag(&c.DataDir, "data-dir",
+		"data directory; created if it does not exist; with --roles gateway, no directory is used by default")
+	stringFlag(&c.Schema, "schema",
+		"YAML file with the schema of a new cluster; to change an existing cluster's schema, use liana schema put")
 	stringFlag(&c.GRPCAddr, "grpc-addr", "listen address of the gRPC API; port 0 picks a free port")
 	stringFlag(&c.HTTPAddr, "http-addr", "listen address of the JSON API, console, health checks and metrics")
 	stringFlag(&c.RESPAddr, "resp-addr", "listen address of the Redis-compatible API (RESP)")
-	stringFlag(&c.PeerAddr, "peer-addr", "listen address for traffic between nodes; other nodes must be able to reach it")
-	stringFlag(&c.Cluster.Join, "join", "comma-separated --peer-addr values of the cluster's storage nodes, which may include this one")
+	stringFlag(&c.PeerAddr, "peer-addr",
+		"listen address for traffic between nodes; other nodes must be able to reach it")
+	stringFlag(&c.Cluster.Join, "join",
+		"comma-separated --peer-addr values of the cluster's storage nodes, which may include this one")
 	stringFlag(&c.Cluster.Roles, "roles", "comma-separated roles: gateway (serves clients), storage (holds replicas)")
-	stringFlag(&c.Redis.Addrs, "redis", "host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")
+	stringFlag(&c.Redis.Addrs, "redis",
+		"host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")
 	stringFlag(&c.LogFormat, "log-format", "log format: text or json")
 	stringFlag(&c.LogLevel, "log-level", "minimum log level: debug, info, warn or error")
 	set.TextVar(&c.Memory, "memory", c.Memory,
-		"total memory `size` of the process, such as 8GiB (at least 256MiB); auto is half of the machine's or container's memory")
-	set.IntVar(&c.Shards, "shards", c.Shards, "initial shard count of a new cluster (default: one per core, from 2 to 32)")
+		"total memory `size` of the process, such as 8GiB (at least 256MiB); "+
+			"auto is half of the machine's or container's memory")
+	set.IntVar(&c.Shards, "shards", c.Shards,
+		"initial shard count of a new cluster (default: one per core, from 2 to 32)")
 	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
 		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")
 	set.BoolVar(&c.Insecure, "insecure", c.Insecure,
-		"allow non-loopback addresses without TLS, and accept unauthenticated remote clients until an API key is created")
+		"allow non-loopback addresses without TLS, "+
+			"and accept unauthenticated remote clients until an API key is created")
 }
 
 // loadConfig builds the configuration from three sources, in increasing order of precedence: the

@@ -58,7 +58,9 @@ needs no report. It is safe to run the command again.`,
   lianad recover apply --data-dir /var/lib/liana --yes node1.json node4.json`,
 	}
 	yes := cmd.Flags().Bool("yes", false, "apply the plan; this cannot be undone")
-	return withDataDir(host, cmd, func(dir *recovery.Dir) error { return dir.RecoverQuorum(cmd.Context(), cmd.Flags().Args(), *yes) })
+	return withDataDir(host, cmd, func(dir *recovery.Dir) error {
+		return dir.RecoverQuorum(cmd.Context(), cmd.Flags().Args(), *yes)
+	})
 }
 
 func newRecoverListsCommand(host node.Host) *cobra.Command {
@@ -70,10 +72,12 @@ edges. The corrupt rows are saved to a file in the data directory.
 
 The command is for a node that holds the only replica of every shard. A replicated cluster
 rebuilds corrupt replicas automatically. If the command is interrupted, run it again.`,
-		Example: "  lianad recover lists --data-dir /var/lib/liana\n  lianad recover lists --data-dir /var/lib/liana --yes",
-		Args:    noArguments,
+		Example: "  lianad recover lists --data-dir /var/lib/liana\n" +
+			"  lianad recover lists --data-dir /var/lib/liana --yes",
+		Args: noArguments,
 	}
-	yes := cmd.Flags().Bool("yes", false, "rebuild the lists; an edge is permanently lost if its copy at the destination vertex is also unreadable")
+	yes := cmd.Flags().Bool("yes", false,
+		"rebuild the lists; an edge is permanently lost if its copy at the destination vertex is also unreadable")
 	return withDataDir(host, cmd, func(dir *recovery.Dir) error { return dir.RecoverLists(cmd.Context(), *yes) })
 }
 
@@ -91,6 +95,7 @@ interrupted, run it again.`,
 		Example: "  lianad recover log --data-dir /var/lib/liana\n  lianad recover log --data-dir /var/lib/liana --yes",
 		Args:    noArguments,
 	}
-	yes := cmd.Flags().Bool("yes", false, "repair the node; writes stored after the first corrupt record in the log may be permanently lost")
+	yes := cmd.Flags().Bool("yes", false,
+		"repair the node; writes stored after the first corrupt record in the log may be permanently lost")
 	return withDataDir(host, cmd, func(dir *recovery.Dir) error { return dir.RecoverLog(*yes) })
 }

@@ -157,7 +157,8 @@ func printStatus(w io.Writer, state string, info node.Info) {
 		dir = strconv.Quote(dir)
 	}
 	fmt.Fprintf(w, "liana %s grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d pid=%d\n",
-		state, info.GRPCAddr, info.HTTPAddr, info.RESPAddr, cmp.Or(info.PeerAddr, "off"), dir, info.InitialShards, os.Getpid())
+		state, info.GRPCAddr, info.HTTPAddr, info.RESPAddr, cmp.Or(info.PeerAddr, "off"), dir, info.InitialShards,
+		os.Getpid())
 }
 
 // printHints prints getting-started tips if w is a terminal.

@@ -34,14 +34,15 @@ func TestSuperviseBoundsTheShutdown(t *testing.T) {
 				for _, delay := range c.signalsAt {
 					time.AfterFunc(delay, func() { signals <- syscall.SIGTERM })
 				}
-				err := supervise(timeout, signals, slog.New(slog.DiscardHandler), func(ctx context.Context, stopping func()) error {
-					if c.signalsAt == nil {
-						stopping()
-					}
-					<-ctx.Done()
-					time.Sleep(c.taskTime)
-					return c.taskErr
-				})
+				err := supervise(timeout, signals, slog.New(slog.DiscardHandler),
+					func(ctx context.Context, stopping func()) error {
+						if c.signalsAt == nil {
+							stopping()
+						}
+						<-ctx.Done()
+						time.Sleep(c.taskTime)
+						return c.taskErr
+					})
 				if elapsed := time.Since(start); !errors.Is(err, c.wantErr) || elapsed != c.wantElapsed {
 					t.Errorf("got %v after %v, want %v after %v", err, elapsed, c.wantErr, c.wantElapsed)
 				}

@@ -95,7 +95,8 @@ func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
 	}
 	if since := m.slowSince.Load(); since > 0 && now-since >= int64(m.timeout) {
 		return fmt.Sprintf("storing log entries takes %v, and has been slow for %v",
-			time.Duration(m.syncDuration.Load()).Round(time.Millisecond), time.Duration(now-since).Round(time.Second)), false
+			time.Duration(m.syncDuration.Load()).Round(time.Millisecond),
+			time.Duration(now-since).Round(time.Second)), false
 	}
 	return "", false
 }

@@ -34,7 +34,8 @@ func (r *Raft) Campaign(ctx context.Context) {
 // campaign is Campaign with an initial delay. It reports whether it started an election.
 func (r *Raft) campaign(ctx context.Context, others []string, need int, delay time.Duration) bool {
 	term := r.CurrentTerm()
-	for ; wait.Sleep(ctx, delay) == nil && r.cfg.State.Fault() == nil && r.transport.ctx.Err() == nil; delay = preVoteInterval {
+	for ; wait.Sleep(ctx, delay) == nil && r.cfg.State.Fault() == nil &&
+		r.transport.ctx.Err() == nil; delay = preVoteInterval {
 		if _, leader := r.LeaderWithID(); leader != "" || r.CurrentTerm() != term {
 			return false
 		}
@@ -90,7 +91,8 @@ func (r *Raft) NodeDown(node string) { r.transport.spawn(func() { r.replaceLeade
 func (r *Raft) NodeSilent(node string) {
 	r.transport.spawn(func() {
 		contact := r.LastContact()
-		if wait.Sleep(r.transport.ctx, time.Until(contact.Add(r.cfg.Timeout*3/2))) == nil && r.LastContact().Equal(contact) {
+		if wait.Sleep(r.transport.ctx, time.Until(contact.Add(r.cfg.Timeout*3/2))) == nil &&
+			r.LastContact().Equal(contact) {
 			// Add a delay to avoid a split vote with a voter that detected the unresponsive leader earlier.
 			r.replaceLeaderOn(node, r.cfg.Timeout/staggerDivisor/2)
 		}
@@ -118,7 +120,8 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	turn := (rank + int(r.cfg.Shard)) % (len(others) + 1)
 
 	r.transport.forgetLeader(term)
-	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout) // After this timeout, Raft's own election timer takes over.
+	// After this timeout, Raft's own election timer takes over.
+	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout)
 	defer cancel()
 	if r.campaign(ctx, others, need, delay+time.Duration(turn)*r.cfg.Timeout/staggerDivisor) {
 		r.cfg.Logger.Info("started an election because the leader's node is unreachable", "peer", node, "term", term+1)

@@ -68,7 +68,8 @@ type fixture struct {
 
 func testMembers() raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{
-		{ID: idA, Address: idA}, {ID: idB, Address: idB}, {ID: idC, Address: idC}, {ID: idD, Address: idD, Suffrage: raft.Nonvoter},
+		{ID: idA, Address: idA}, {ID: idB, Address: idB}, {ID: idC, Address: idC},
+		{ID: idD, Address: idD, Suffrage: raft.Nonvoter},
 	}}
 }
 
@@ -81,7 +82,9 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.a, f.b, f.c, f.d = f.newPeer(idA), f.newPeer(idB), f.newPeer(idC), f.newPeer(idD)
 	f.openLog()
-	f.must(f.log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testMembers())}))
+	f.must(f.log.StoreLog(&raft.Log{
+		Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(testMembers()),
+	}))
 	return f
 }
 
@@ -286,7 +289,8 @@ type appendArgs struct{ term, prevIndex, prevTerm, entries, commit uint64 }
 
 func (a appendArgs) request(from string) *raft.AppendEntriesRequest {
 	req := &raft.AppendEntriesRequest{
-		RPCHeader: rpcHeader(from), Term: a.term, PrevLogEntry: a.prevIndex, PrevLogTerm: a.prevTerm, LeaderCommitIndex: a.commit,
+		RPCHeader: rpcHeader(from), Term: a.term, PrevLogEntry: a.prevIndex, PrevLogTerm: a.prevTerm,
+		LeaderCommitIndex: a.commit,
 	}
 	for i := range a.entries {
 		req.Entries = append(req.Entries, &raft.Log{Index: a.prevIndex + 1 + i, Term: a.term})
@@ -309,7 +313,9 @@ func (p *peer) preVote(term, lastIndex uint64) bool {
 
 func (p *peer) vote(term, lastIndex uint64) bool {
 	var resp raft.RequestVoteResponse
-	req := &raft.RequestVoteRequest{RPCHeader: rpcHeader(p.id), Term: term, LastLogIndex: lastIndex, LastLogTerm: 1, LeadershipTransfer: true}
+	req := &raft.RequestVoteRequest{
+		RPCHeader: rpcHeader(p.id), Term: term, LastLogIndex: lastIndex, LastLogTerm: 1, LeadershipTransfer: true,
+	}
 	return p.RequestVote(idA, idA, req, &resp) == nil && resp.Granted
 }
 
@@ -317,7 +323,8 @@ func (p *peer) vote(term, lastIndex uint64) bool {
 func (p *peer) install(index, term uint64, delay time.Duration) bool {
 	var resp raft.InstallSnapshotResponse
 	req := &raft.InstallSnapshotRequest{
-		RPCHeader: rpcHeader(p.id), SnapshotVersion: raft.SnapshotVersionMax, Term: term, LastLogIndex: index, LastLogTerm: term,
+		RPCHeader: rpcHeader(p.id), SnapshotVersion: raft.SnapshotVersionMax, Term: term, LastLogIndex: index,
+		LastLogTerm:   term,
 		Configuration: raft.EncodeConfiguration(testMembers()), ConfigurationIndex: 1, Size: 1,
 	}
 	return p.InstallSnapshot(idA, idA, req, &resp, delayedByte(delay)) == nil && resp.Success
@@ -362,7 +369,8 @@ func (s *fakeState) Fault() error {
 func (s *fakeState) OpenSnapshot() (*snapshot.Outgoing, error) {
 	view, err := s.store.NewSnapshot()
 	return &snapshot.Outgoing{
-		View: view, Parts: testSpans(), Applied: s.Written(), Pin: new(snapshot.Pins).Add(0), Replaced: func() bool { return false },
+		View: view, Parts: testSpans(), Applied: s.Written(), Pin: new(snapshot.Pins).Add(0),
+		Replaced: func() bool { return false },
 	}, err
 }
 

@@ -47,7 +47,9 @@ func (t *raftTransport) sendHeartbeat(
 
 func (t *raftTransport) leaderProgress(term uint64) (p transport.LeaderProgress) {
 	if r := t.raft.Load(); r != nil {
-		p.TermOpen, p.AppliedIndex, p.CommitIndex = t.cfg.OpenTerm() == term, t.cfg.State.AppliedIndex(), r.CommitIndex()
+		p.TermOpen = t.cfg.OpenTerm() == term
+		p.AppliedIndex = t.cfg.State.AppliedIndex()
+		p.CommitIndex = r.CommitIndex()
 	}
 	return p
 }
@@ -70,7 +72,9 @@ func (r *Raft) HandleHeartbeat(hb transport.Heartbeat, since time.Time, results 
 	go func() { results <- r.injectHeartbeat(r.transport.deliver, hb, since) }()
 }
 
-func (r *Raft) injectHeartbeat(handler func(raft.RPC), hb transport.Heartbeat, since time.Time) transport.HeartbeatResult {
+func (r *Raft) injectHeartbeat(
+	handler func(raft.RPC), hb transport.Heartbeat, since time.Time,
+) transport.HeartbeatResult {
 	rpc := r.transport.inject(handler, &raft.AppendEntriesRequest{RPCHeader: rpcHeader(hb.Leader), Term: hb.Term})
 	result := transport.HeartbeatResult{Err: rpc.Error}
 	if resp, ok := rpc.Response.(*raft.AppendEntriesResponse); ok {

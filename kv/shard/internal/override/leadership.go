@@ -92,7 +92,8 @@ func (f transferFuture) Error() error {
 func (r *Raft) TransferBeforeClose(replica string) bool {
 	failures, deadline := r.transport.failedTimeoutNows.Load(), time.Now().Add(2*r.cfg.Timeout)
 	for r.TransferTo(replica); r.State() == raft.Leader; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) || r.cfg.State.Fault() != nil || r.transport.failedTimeoutNows.Load() != failures {
+		if time.Now().After(deadline) || r.cfg.State.Fault() != nil ||
+			r.transport.failedTimeoutNows.Load() != failures {
 			return false
 		}
 	}

@@ -26,7 +26,8 @@ func TestLibraryVersionIsPinned(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "github.com/hashicorp/raft v1.7.3"
-	if got := regexp.MustCompile(`github\.com/hashicorp/raft .*`).FindAllString(string(mod), -1); !slices.Equal(got, []string{want}) {
+	got := regexp.MustCompile(`github\.com/hashicorp/raft .*`).FindAllString(string(mod), -1)
+	if !slices.Equal(got, []string{want}) {
 		t.Errorf("go.mod has %q, want only %q; review every override before changing the version", got, want)
 	}
 }
@@ -68,7 +69,8 @@ func TestHeartbeatTerm(t *testing.T) {
 		if f.unmodified {
 			go f.b.append(appendArgs{term: 2})
 		} else {
-			go f.r.HandleHeartbeat(transport.Heartbeat{Term: 2, Leader: idB}, time.Time{}, make(chan transport.HeartbeatResult, 1))
+			go f.r.HandleHeartbeat(transport.Heartbeat{Term: 2, Leader: idB}, time.Time{},
+				make(chan transport.HeartbeatResult, 1))
 		}
 		synctest.Wait()
 		if !f.c.vote(3, 1) {
@@ -134,7 +136,9 @@ func TestStorePanic(t *testing.T) {
 		var panicked atomic.Bool
 		go func() {
 			defer func() { panicked.Store(recover() != nil) }()
-			f.heartbeatHandler(raft.RPC{Command: appendArgs{term: 2}.request(idB), RespChan: make(chan raft.RPCResponse, 1)})
+			f.heartbeatHandler(raft.RPC{
+				Command: appendArgs{term: 2}.request(idB), RespChan: make(chan raft.RPCResponse, 1),
+			})
 		}()
 		synctest.Wait()
 		return outcome{panicked.Load(), errors.Is(f.a.state.Fault(), errDisk)}
@@ -172,7 +176,8 @@ func TestUnknownCandidate(t *testing.T) {
 		if f.d.preVote(2, 1) || f.d.vote(2, 1) {
 			f.t.Error("a non-voter without a newer log received a vote")
 		}
-		return [2]bool{f.d.preVote(3, 2), f.d.vote(3, 2)} // d now claims a newer log, which could contain its promotion.
+		// D now claims a newer log, which could contain its promotion.
+		return [2]bool{f.d.preVote(3, 2), f.d.vote(3, 2)}
 	})
 }
 
@@ -238,7 +243,8 @@ func TestUnreadPipeline(t *testing.T) {
 		defer pipe.Close()
 		return returnsWithin(time.Minute, func() {
 			for err == nil {
-				_, err = pipe.AppendEntries(appendArgs{term: 1, entries: 1}.request(idA), new(raft.AppendEntriesResponse))
+				_, err = pipe.AppendEntries(appendArgs{term: 1, entries: 1}.request(idA),
+					new(raft.AppendEntriesResponse))
 			}
 			if !errors.Is(err, raft.ErrPipelineShutdown) {
 				f.t.Errorf("AppendEntries = %v, want ErrPipelineShutdown", err)
@@ -283,7 +289,8 @@ func TestSlowSnapshot(t *testing.T) {
 			f.must(err)
 			conn, err := f.b.conns.Dial(f.t.Context(), idA, transport.ForSnapshot)
 			f.must(err)
-			send = func() { _, _ = out.Send(conn, 2, snapshot.NewThrottle(1)) } // The throttle delays each of the two blocks by 2 s.
+			// The throttle delays each of the two blocks by 2 s.
+			send = func() { _, _ = out.Send(conn, 2, snapshot.NewThrottle(1)) }
 		}
 		if returnsWithin(3*time.Second, send) {
 			f.t.Fatal("the transfer ended early")
@@ -341,18 +348,19 @@ func TestReplicationBackoff(t *testing.T) {
 }
 
 func TestPendingTimeoutNow(t *testing.T) {
-	compare(t, "write 2 s after the transfer started", raft.ErrLeadershipTransferInProgress, nil, func(f *fixture) error {
-		f.startAsLeader()
-		f.b.onRequest(func(req any) any {
-			if _, ok := req.(*raft.TimeoutNowRequest); ok {
-				<-f.t.Context().Done()
-			}
-			return nil
+	compare(t, "write 2 s after the transfer started", raft.ErrLeadershipTransferInProgress, nil,
+		func(f *fixture) error {
+			f.startAsLeader()
+			f.b.onRequest(func(req any) any {
+				if _, ok := req.(*raft.TimeoutNowRequest); ok {
+					<-f.t.Context().Done()
+				}
+				return nil
+			})
+			f.lib.LeadershipTransferToServer(idB, idB)
+			time.Sleep(2 * time.Second)
+			return f.write()
 		})
-		f.lib.LeadershipTransferToServer(idB, idB)
-		time.Sleep(2 * time.Second)
-		return f.write()
-	})
 }
 
 // idleRate describes how many heartbeats or other appends an idle leader sends to one follower as

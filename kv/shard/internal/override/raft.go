@@ -165,7 +165,9 @@ func (r *Raft) Conns() *transport.Conns { return r.transport.conns }
 func (r *Raft) Status() transport.Status {
 	_, last := r.cfg.Log.Bounds()
 	applied := r.cfg.State.AppliedIndex() // This is the last index if a snapshot or split left the log empty.
-	return transport.Status{Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: max(last, applied)}
+	return transport.Status{
+		Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: max(last, applied),
+	}
 }
 
 // Probe requests the status of other replicas. See transport.Prober.Probe.
@@ -191,5 +193,6 @@ func voters(r *raft.Raft) (replicas []string) {
 }
 
 func isMember(r *raft.Raft, id raft.ServerID) bool {
-	return slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
+	return slices.ContainsFunc(r.GetConfiguration().Configuration().Servers,
+		func(s raft.Server) bool { return s.ID == id })
 }

@@ -77,7 +77,9 @@ func TestSnapshotListReflectsWrittenState(t *testing.T) {
 			f.t.Errorf("List before the first entry = %v, %v; want nothing", got, err)
 		}
 		f.setSnapshot(4, 2)
-		want := []*raft.SnapshotMeta{{Version: 1, ID: stateSnapshotID, Index: 4, Term: 2, Configuration: testMembers(), ConfigurationIndex: 1}}
+		want := []*raft.SnapshotMeta{
+			{Version: 1, ID: stateSnapshotID, Index: 4, Term: 2, Configuration: testMembers(), ConfigurationIndex: 1},
+		}
 		if got, err := store.List(); err != nil || !reflect.DeepEqual(got, want) {
 			f.t.Errorf("List = %v, %v; want %+v", got, err, want[0])
 		}
@@ -124,7 +126,8 @@ func TestSnapshotIsNotReadForUnreachableReplica(t *testing.T) {
 			}
 			f.b.down.Store(false)
 		})
-		f.must(f.transport.InstallSnapshot(idB, idB, &raft.InstallSnapshotRequest{Term: 2}, new(raft.InstallSnapshotResponse), outgoingReader{out}))
+		f.must(f.transport.InstallSnapshot(idB, idB, &raft.InstallSnapshotRequest{Term: 2},
+			new(raft.InstallSnapshotResponse), outgoingReader{out}))
 		if n := view.scans.Load(); n != 1 {
 			f.t.Errorf("got %d scans, want 1", n)
 		}

@@ -93,7 +93,9 @@ func limitAppendSize(req *raft.AppendEntriesRequest) {
 }
 
 // AppendEntriesPipeline implements raft.Transport.
-func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func (t *raftTransport) AppendEntriesPipeline(
+	id raft.ServerID, target raft.ServerAddress,
+) (raft.AppendPipeline, error) {
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
@@ -115,7 +117,9 @@ type pipeline struct {
 
 // AppendEntries sends req, unless req carries nothing new for the follower. For a skipped request
 // it returns a nil future, which is safe because hashicorp/raft ignores the returned future.
-func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *pipeline) AppendEntries(
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	limitAppendSize(req)
 	p.follower.sends.Add(1)
 	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.sentCommit && !p.mustSend(req.Term) {

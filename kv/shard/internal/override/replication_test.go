@@ -12,7 +12,9 @@ type countingPipeline struct {
 	sent int
 }
 
-func (c *countingPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (c *countingPipeline) AppendEntries(
+	*raft.AppendEntriesRequest, *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	c.sent++
 	return nil, nil
 }
@@ -81,7 +83,9 @@ func TestDisconnectUnparks(t *testing.T) {
 func TestLaterTermUnparks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, inner := newTestPipeline(9)
-		parked, done := blocks(func() { _, _ = p.AppendEntries(appendArgs{term: 2, prevIndex: 9, commit: 9}.request(idA), nil) })
+		parked, done := blocks(func() {
+			_, _ = p.AppendEntries(appendArgs{term: 2, prevIndex: 9, commit: 9}.request(idA), nil)
+		})
 		p.quiescer.peerTerm.Store(3)
 		p.quiescer.wake()
 		<-done

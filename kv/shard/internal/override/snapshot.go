@@ -36,7 +36,8 @@ const (
 // unable to vote during the transfer. The library also needs the size in advance, which would
 // require a temporary copy.
 func (t *raftTransport) InstallSnapshot(
-	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+	data io.Reader,
 ) error {
 	out, ok := data.(outgoingReader)
 	if !ok {
@@ -77,7 +78,8 @@ func (r *Raft) ReceiveSnapshot(conn net.Conn) {
 	}
 }
 
-var errNotReadable = errors.New("bug: the Raft library read or wrapped the snapshot instead of passing it to the transport unchanged")
+var errNotReadable = errors.New(
+	"bug: the Raft library read or wrapped the snapshot instead of passing it to the transport unchanged")
 
 // outgoingReader wraps a snapshot as the reader that hashicorp/raft passes from snapshotStore.Open
 // to InstallSnapshot.
@@ -116,7 +118,8 @@ func (s *snapshotStore) Create(
 	version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
 	sink := &handleSink{meta: raft.SnapshotMeta{
-		Version: version, ID: receivedSnapshotID, Index: index, Term: term, Configuration: members, ConfigurationIndex: membersIndex,
+		Version: version, ID: receivedSnapshotID, Index: index, Term: term, Configuration: members,
+		ConfigurationIndex: membersIndex,
 	}}
 	s.received.Store(sink)
 	return sink, nil

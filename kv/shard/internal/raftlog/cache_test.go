@@ -53,7 +53,8 @@ func TestEntryCacheMatchesModel(t *testing.T) {
 				}
 			}
 			if found != len(r.entries) || bytes != r.bytes || found > maxCachedEntries || bytes > maxCachedBytes {
-				t.Fatalf("seed %d, step %d: %d of %d entries found, %d of %d bytes", seed, step, found, len(r.entries), bytes, r.bytes)
+				t.Fatalf("seed %d, step %d: %d of %d entries found, %d of %d bytes",
+					seed, step, found, len(r.entries), bytes, r.bytes)
 			}
 		}
 	}

@@ -108,7 +108,8 @@ func TestBatchWaitsForReservations(t *testing.T) {
 			write(early)
 			tc.then(late)
 			if n := <-s.started; n != tc.writes || time.Since(start) != tc.delay {
-				t.Errorf("%s reservation: %d writes after %v, want %d after %v", tc.name, n, time.Since(start), tc.writes, tc.delay)
+				t.Errorf("%s reservation: %d writes after %v, want %d after %v",
+					tc.name, n, time.Since(start), tc.writes, tc.delay)
 			}
 			c.cancel(late) // A reservation for an earlier batch must not count against the next one.
 			synced := c.reserve(late)

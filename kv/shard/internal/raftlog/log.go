@@ -46,7 +46,10 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 		total, onAppend = new(atomic.Int64), func() {}
 	}
 	store, prefix := c.store, binary.BigEndian.AppendUint64(ShardPrefix(shard), replica)
-	l := &Log{shard: shard, store: store, committer: c, pending: newPendingWrite(), prefix: prefix, total: total, onAppend: onAppend}
+	l := &Log{
+		shard: shard, store: store, committer: c, pending: newPendingWrite(), prefix: prefix, total: total,
+		onAppend: onAppend,
+	}
 	span := kv.PrefixSpan(l.prefix)
 	it, err := store.NewIter(span)
 	if err != nil {

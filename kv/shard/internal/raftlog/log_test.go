@@ -226,7 +226,8 @@ func TestStorageFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	goldentest.CheckHex(t, "log_key", l.Key(9))
-	goldentest.CheckHex(t, "log", appendEntry(nil, &raft.Log{Type: raft.LogCommand, Term: 300, Data: []byte("data"), Extensions: []byte("x")}))
+	goldentest.CheckHex(t, "log",
+		appendEntry(nil, &raft.Log{Type: raft.LogCommand, Term: 300, Data: []byte("data"), Extensions: []byte("x")}))
 }
 
 func FuzzDecodeEntry(f *testing.F) {

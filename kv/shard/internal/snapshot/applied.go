@@ -46,7 +46,8 @@ func DecodeApplied(b []byte) (Applied, error) {
 	p.Now, p.Elapsed, p.TermBase = int64(d.Fixed64()), int64(d.Fixed64()), int64(d.Fixed64())
 	p.ConfigurationIndex = d.Fixed64()
 	if d.Err != nil || min(p.Now, p.Elapsed, p.TermBase) < 0 {
-		return Applied{}, kv.Corruptionf("applied index record of %d bytes is truncated or has a negative timestamp", len(b))
+		return Applied{}, kv.Corruptionf("applied index record of %d bytes is truncated or has a negative timestamp",
+			len(b))
 	}
 	p.Configuration = d.Rest
 	_, err := raftlog.DecodeConfiguration(p.Configuration)

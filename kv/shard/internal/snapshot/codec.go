@@ -40,7 +40,8 @@ const (
 var (
 	// ErrReplaced means that a snapshot transfer is invalid because the sender itself installed
 	// another snapshot while sending.
-	ErrReplaced = errors.New("the snapshot being sent is no longer valid, because the sending replica installed another snapshot during the transfer")
+	ErrReplaced = errors.New("the snapshot being sent is no longer valid, " +
+		"because the sending replica installed another snapshot during the transfer")
 	// ErrNotReceived means that no received snapshot matches a handle.
 	ErrNotReceived = errors.New("the snapshot to install does not match any snapshot that this replica has received")
 	// ErrUnknownRow means that the snapshot contains a row that the receiver cannot read, according
@@ -144,7 +145,9 @@ type blockWriter struct {
 }
 
 func newBlockWriter(conn net.Conn, beforeWrite func(bytes int)) *blockWriter {
-	return &blockWriter{conn: conn, buf: make([]byte, blockPrefixBytes, blockPrefixBytes+blockBytes+4096), beforeWrite: beforeWrite}
+	return &blockWriter{
+		conn: conn, buf: make([]byte, blockPrefixBytes, blockPrefixBytes+blockBytes+4096), beforeWrite: beforeWrite,
+	}
 }
 
 func (b *blockWriter) writeRow(key, value []byte) error {

@@ -58,7 +58,8 @@ func encodeTransfer(t testing.TB, h header, rows ...kv.Row) []byte {
 
 func TestWireFormat(t *testing.T) {
 	h := header{Handle{0x0102030405060708, testPosition()}, 9, testSpan()}
-	goldentest.CheckHex(t, "transfer", encodeTransfer(t, h, kv.Row{Key: []byte("a"), Value: []byte("1")}, kv.Row{Key: []byte("b")}))
+	goldentest.CheckHex(t, "transfer",
+		encodeTransfer(t, h, kv.Row{Key: []byte("a"), Value: []byte("1")}, kv.Row{Key: []byte("b")}))
 	goldentest.CheckHex(t, "handle", h.Handle.Encode())
 	goldentest.CheckHex(t, "response", codeRejected.encode("why"))
 }
@@ -72,7 +73,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	long := strings.Repeat("why", 200)
-	if _, err := readResponse(bytes.NewReader(codeRejected.encode(long)), codeReceived); !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), long[:255]) {
+	_, err := readResponse(bytes.NewReader(codeRejected.encode(long)), codeReceived)
+	if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), long[:255]) {
 		t.Error(err)
 	}
 	if _, err := readResponse(bytes.NewReader(codeSendRows.encode("")), codeReceived); !errors.Is(err, ErrRejected) {
@@ -112,7 +114,10 @@ func (m memTarget) StartReplacement(kv.Span) (kv.Replacement, kv.SpanSet, error)
 
 // No input may change the store, and received rows must be discarded when the connection ends.
 func FuzzReceive(f *testing.F) {
-	rows := []kv.Row{{Key: []byte("\x01\x00\x00\x00\x01a"), Value: make([]byte, 8)}, {Key: []byte("\x01\x00\x00\x00\x01b"), Value: make([]byte, 8)}}
+	rows := []kv.Row{
+		{Key: []byte("\x01\x00\x00\x00\x01a"), Value: make([]byte, 8)},
+		{Key: []byte("\x01\x00\x00\x00\x01b"), Value: make([]byte, 8)},
+	}
 	h := header{Handle{7, testPosition()}, 9, testSpan()}
 	f.Add(encodeTransfer(f, h, rows...))
 	f.Add(encodeTransfer(f, h, rows[1], rows[0]))

@@ -232,7 +232,9 @@ func (in *Incoming) DataSpan() kv.Span { return in.data }
 
 // Matches reports whether the snapshot has handle h and replaces exactly the given key ranges.
 func (in *Incoming) Matches(h Handle, parts kv.SpanSet) bool {
-	return bytes.Equal(in.Encode(), h.Encode()) && slices.EqualFunc(in.parts.Spans(), parts.Spans(), func(x, y kv.Span) bool {
-		return bytes.Equal(x.Lower, y.Lower) && bytes.Equal(x.Upper, y.Upper) && (x.Upper == nil) == (y.Upper == nil)
-	})
+	return bytes.Equal(in.Encode(), h.Encode()) &&
+		slices.EqualFunc(in.parts.Spans(), parts.Spans(), func(x, y kv.Span) bool {
+			return bytes.Equal(x.Lower, y.Lower) && bytes.Equal(x.Upper, y.Upper) &&
+				(x.Upper == nil) == (y.Upper == nil)
+		})
 }

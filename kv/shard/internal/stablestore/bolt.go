@@ -60,7 +60,9 @@ func readBolt(path string) (record []byte, err error) {
 			err = kv.Corruptionf("%w: bbolt panicked while reading an invalid page", ErrCorrupt)
 		}
 	}()
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second, ReadOnly: true}})
+	bolt, err := raftboltdb.New(raftboltdb.Options{
+		Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second, ReadOnly: true},
+	})
 	if errors.Is(err, bbolterrors.ErrTimeout) {
 		return nil, kv.ErrLocked
 	}

@@ -21,7 +21,8 @@ func TestCorruptStableStoreIsNeverMisread(t *testing.T) {
 		t.Fatal(err)
 	}
 	for term := range uint64(3) { // Leave older versions of the record in the file.
-		err = errors.Join(err, s.SetUint64([]byte("n1/CurrentTerm"), term), s.Set([]byte("n1/LastVoteCand"), fmt.Append(nil, "n", term)))
+		err = errors.Join(err, s.SetUint64([]byte("n1/CurrentTerm"), term),
+			s.Set([]byte("n1/LastVoteCand"), fmt.Append(nil, "n", term)))
 	}
 	if err := errors.Join(err, s.Close()); err != nil {
 		t.Fatal(err)
@@ -43,7 +44,8 @@ func TestCorruptStableStoreIsNeverMisread(t *testing.T) {
 			}
 			got := map[string]string{}
 			if err := readRecord(path, got); !errors.Is(err, ErrCorrupt) && (err != nil || !maps.Equal(got, want)) {
-				t.Fatalf("offset %d, %d of %d bytes: got %q, %v, want corruption or %q", i, len(content), len(good), got, err, want)
+				t.Fatalf("offset %d, %d of %d bytes: got %q, %v, want corruption or %q",
+					i, len(content), len(good), got, err, want)
 			}
 		}
 	}

@@ -46,7 +46,8 @@ func TestRoundTrip(t *testing.T) {
 		}
 	}
 	want, got := testStatus(), Status{}
-	if seq, wall := got.decode([statusBytes]byte(want.encode(5, time.UnixMicro(6)))); seq != 5 || wall != 6 || got != want {
+	seq, wall := got.decode([statusBytes]byte(want.encode(5, time.UnixMicro(6))))
+	if seq != 5 || wall != 6 || got != want {
 		t.Errorf("decode = %d, %d, %+v; want 5, 6, %+v", seq, wall, got, want)
 	}
 }
@@ -80,7 +81,8 @@ func FuzzDecodeHeartbeats(f *testing.F) {
 	f.Add(encodeResults(9, testResults()), 3)
 	f.Fuzz(func(t *testing.T, b []byte, n int) {
 		if ts, got, err := decodeHeartbeats(b); err == nil {
-			if ts2, got2, err := decodeHeartbeats(encodeHeartbeats(ts, got)); err != nil || ts != ts2 || !slices.Equal(got, got2) {
+			ts2, got2, err := decodeHeartbeats(encodeHeartbeats(ts, got))
+			if err != nil || ts != ts2 || !slices.Equal(got, got2) {
 				t.Fatalf("heartbeats %x do not round-trip: %v", b, err)
 			}
 		}
@@ -88,7 +90,8 @@ func FuzzDecodeHeartbeats(f *testing.F) {
 			return
 		}
 		if ts, got, err := decodeResults(b, n); err == nil {
-			if ts2, got2, err := decodeResults(encodeResults(ts, got), n); err != nil || ts != ts2 || !reflect.DeepEqual(got, got2) {
+			ts2, got2, err := decodeResults(encodeResults(ts, got), n)
+			if err != nil || ts != ts2 || !reflect.DeepEqual(got, got2) {
 				t.Fatalf("results %x do not round-trip: %v", b, err)
 			}
 		}

@@ -29,7 +29,9 @@ type Conns struct {
 
 // NewConns returns an empty set of connections for a local replica.
 func (h *Host) NewConns(shard uint32, replica string) *Conns {
-	c := &Conns{cfg: &h.cfg, shard: shard, replica: replica, incoming: make(chan net.Conn), open: map[*trackedConn]struct{}{}}
+	c := &Conns{
+		cfg: &h.cfg, shard: shard, replica: replica, incoming: make(chan net.Conn), open: map[*trackedConn]struct{}{},
+	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }

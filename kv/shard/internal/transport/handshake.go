@@ -51,7 +51,8 @@ func readHandshake(r io.Reader) (h handshake, err error) {
 		return h, err
 	}
 	if !bytes.HasPrefix(head, []byte(Magic)) || head[len(Magic)] != handshakeVersion {
-		return h, fmt.Errorf("the connection did not start with a Raft transport handshake of version %d", handshakeVersion)
+		return h, fmt.Errorf("the connection did not start with a Raft transport handshake of version %d",
+			handshakeVersion)
 	}
 	h.purpose = Purpose(head[len(Magic)+1])
 	if h.cluster, err = wire.ReadShortString(r); err != nil {

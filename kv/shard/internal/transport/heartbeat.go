@@ -95,7 +95,9 @@ func (s *heartbeatSender) send(ctx context.Context, batch []pendingHeartbeat) {
 	results, err := s.roundTrip(ctx, batch)
 	if err != nil {
 		s.closeConn()
-		results = slices.Repeat([]HeartbeatResult{{Err: fmt.Errorf("heartbeat to node %s: %w", s.node, err)}}, len(batch))
+		results = slices.Repeat([]HeartbeatResult{
+			{Err: fmt.Errorf("heartbeat to node %s: %w", s.node, err)},
+		}, len(batch))
 	}
 	switch {
 	case err != nil && !s.unreachable && ctx.Err() == nil:
@@ -109,7 +111,9 @@ func (s *heartbeatSender) send(ctx context.Context, batch []pendingHeartbeat) {
 	}
 }
 
-func (s *heartbeatSender) roundTrip(ctx context.Context, batch []pendingHeartbeat) (results []HeartbeatResult, err error) {
+func (s *heartbeatSender) roundTrip(
+	ctx context.Context, batch []pendingHeartbeat,
+) (results []HeartbeatResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	if s.conn == nil {
@@ -218,7 +222,8 @@ func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []He
 		select {
 		case results[i] = <-result:
 		case <-ctx.Done():
-			if results[i].Err = errors.New("the replica is busy and did not process the heartbeat in time"); len(result) > 0 {
+			results[i].Err = errors.New("the replica is busy and did not process the heartbeat in time")
+			if len(result) > 0 {
 				results[i] = <-result
 			}
 		}

@@ -122,11 +122,13 @@ func (h *Host) accept(conn net.Conn) error {
 	case h.cfg.Dial == nil:
 		return rejectHandshake(conn, errStandalone)
 	case req.purpose < ForRaft || req.purpose > forHeartbeats:
-		return rejectHandshake(conn, fmt.Errorf("the dialed node's software version does not support connection type %d", req.purpose))
+		return rejectHandshake(conn,
+			fmt.Errorf("the dialed node's software version does not support connection type %d", req.purpose))
 	case req.purpose != forHeartbeats:
 		return h.acceptForReplica(conn, req)
 	case req.target != h.cfg.NodeID:
-		return rejectHandshake(conn, errors.New("the node listening at the dialed address does not have the requested node ID"))
+		return rejectHandshake(conn,
+			errors.New("the node listening at the dialed address does not have the requested node ID"))
 	}
 	if err := acceptHandshake(conn); err != nil {
 		return err

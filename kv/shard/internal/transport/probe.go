@@ -83,7 +83,9 @@ type probeConfig struct {
 
 // NewProber returns a Prober whose requests time out after two heartbeat timeouts.
 func NewProber(c *Conns) *Prober {
-	return &Prober{cfg: probeConfig{c.Dial, c.cfg.Clock, 2 * c.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{}}
+	return &Prober{
+		cfg: probeConfig{c.Dial, c.cfg.Clock, 2 * c.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{},
+	}
 }
 
 // Probe requests the status of each replica without blocking. The returned channel yields one status or

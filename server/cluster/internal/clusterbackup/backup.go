@@ -69,7 +69,8 @@ var errNoLeader = errors.New("no leader")
 func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
 	return c.snapshot(ctx, func(id uint32, f snapshot.Info) error {
 		if f.Backfilling {
-			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)", graph.ErrSnapshotUnavailable, id)
+			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)",
+				graph.ErrSnapshotUnavailable, id)
 		}
 		return nil
 	})
@@ -78,7 +79,9 @@ func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse,
 // snapshot takes a snapshot of every shard while all leaders pause writes and cross-shard updates,
 // so the snapshots are consistent with each other. It retries transient failures. The validate
 // callback can reject a shard's snapshot by returning an error.
-func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f snapshot.Info) error) (*pb.BeginBackupResponse, error) {
+func (c *Coordinator) snapshot(
+	ctx context.Context, validate func(id uint32, f snapshot.Info) error,
+) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {
 		// Each attempt has its own ID, so a delayed request cannot replace a newer snapshot.
@@ -112,7 +115,9 @@ func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f s
 	}
 }
 
-func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f snapshot.Info) error) (*pb.BeginBackupResponse, error) {
+func (c *Coordinator) trySnapshot(
+	ctx context.Context, backupID uint64, validate func(id uint32, f snapshot.Info) error,
+) (*pb.BeginBackupResponse, error) {
 	mp := c.cluster.Map()
 	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
 	leaders := map[string]bool{}
@@ -123,7 +128,8 @@ func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate
 			return nil, fmt.Errorf("shard %d has %w", s.ID, errNoLeader)
 		}
 		leaders[node] = true
-		res.Shards = append(res.Shards, &pb.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})
+		res.Shards = append(res.Shards,
+			&pb.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})
 	}
 	// Every leader must pause writes before the first snapshot is taken.
 	start := time.Now()
@@ -153,7 +159,8 @@ func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate
 		return nil, err
 	}
 	if elapsed := time.Since(start); elapsed > maxWritePause {
-		return nil, fmt.Errorf("snapshotting all shards took %v, but writes can be paused for only %v", elapsed, maxWritePause)
+		return nil, fmt.Errorf("snapshotting all shards took %v, but writes can be paused for only %v",
+			elapsed, maxWritePause)
 	}
 	cut := map[uint32]snapshot.Info{}
 	for i, s := range res.Shards {
@@ -198,7 +205,8 @@ func (c *Coordinator) retain(ctx context.Context, backupID uint64, keep bool) {
 			nodes[n.ID] = true
 		}
 	}
-	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepSnapshots(ctx, backupID, keep) }) // Renewing and releasing are best effort.
+	// Renewing and releasing are best effort.
+	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepSnapshots(ctx, backupID, keep) })
 }
 
 // KeepBackup renews the snapshots of a backup, or releases them if the backup is done.
@@ -215,9 +223,12 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 	}
 	var known backup.Digest
 	copy(known[:], req.GetKnownChecksum())
-	b, err := source.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
+	b, err := source.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
+		req.GetAfter(), known)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReadBackupResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Checksum: b.Digest[:], Content: b.Content}, nil
+	return &pb.ReadBackupResponse{
+		Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Checksum: b.Digest[:], Content: b.Content,
+	}, nil
 }

@@ -20,7 +20,9 @@ const (
 
 // Export reads edges or counters from a consistent snapshot of all shards. It passes each page to
 // emit along with the progress, from 0 to 1.
-func (c *Coordinator) Export(ctx context.Context, q snapshot.ExportQuery, emit func(part snapshot.ExportPage, done float64) error) error {
+func (c *Coordinator) Export(
+	ctx context.Context, q snapshot.ExportQuery, emit func(part snapshot.ExportPage, done float64) error,
+) error {
 	state, err := c.snapshot(ctx, func(uint32, snapshot.Info) error { return nil })
 	if err != nil {
 		return err
@@ -47,7 +49,10 @@ func (c *Coordinator) Export(ctx context.Context, q snapshot.ExportQuery, emit f
 	return nil
 }
 
-func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q snapshot.ExportQuery, emit func(snapshot.ExportPage, float64) error) error {
+func (c *Coordinator) exportShard(
+	ctx context.Context, backupID uint64, s *pb.BackupShard, q snapshot.ExportQuery,
+	emit func(snapshot.ExportPage, float64) error,
+) error {
 	source, err := c.cluster.BackupSource(s.GetNode())
 	if err != nil {
 		return err
@@ -56,7 +61,8 @@ func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.Ba
 		from := part.Next
 		for attempt := 1; ; attempt++ {
 			part, err = source.ReadExport(ctx, snapshot.ID{Backup: backupID, Shard: s.GetId()}, q, from)
-			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil || errors.Is(err, graph.ErrSnapshotExpired) {
+			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil ||
+				errors.Is(err, graph.ErrSnapshotExpired) {
 				break
 			}
 			_ = wait.Sleep(ctx, exportRetryDelay)

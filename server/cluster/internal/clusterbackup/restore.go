@@ -27,7 +27,8 @@ func (c *Coordinator) BeginRestore(
 		return nil, nil, err
 	}
 	if have, need := c.cluster.Map().Level, req.GetLevel(); have < need {
-		return nil, nil, fmt.Errorf("%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
+		return nil, nil, fmt.Errorf(
+			"%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			graph.ErrRestore, need, have)
 	}
 	backupSchema, err := graph.DecodeSchema(req.GetSchema())
@@ -42,7 +43,8 @@ func (c *Coordinator) BeginRestore(
 		restored := current.Restored(backupSchema)
 		encoded := restored.Encode()
 		if len(encoded) > catalog.MaxSchema {
-			return nil, nil, fmt.Errorf("%w: the backup's schema takes %d bytes (allowed: at most %d)", graph.ErrRestore, len(encoded), catalog.MaxSchema)
+			return nil, nil, fmt.Errorf("%w: the backup's schema takes %d bytes (allowed: at most %d)",
+				graph.ErrRestore, len(encoded), catalog.MaxSchema)
 		}
 		revoked, err := revokedGrants(c.cluster.Map(), current, restored)
 		if err != nil {
@@ -65,7 +67,8 @@ func revokedGrants(mp *catalog.Map, current, restored *graph.Schema) (lines []st
 	keys, err := auth.Parse(mp.Keys)
 	for _, k := range keys {
 		for _, g := range k.Grants {
-			if name := current.EdgeNameByIdentity(g.Identity); name != "" && restored.EdgeNameByIdentity(g.Identity) == "" {
+			name := current.EdgeNameByIdentity(g.Identity)
+			if name != "" && restored.EdgeNameByIdentity(g.Identity) == "" {
 				lines = append(lines, fmt.Sprintf("key %s (%s) loses access to edge type %s", k.Name, k.ID, name))
 			}
 		}

@@ -44,7 +44,8 @@ func (c *Coordinator) checkRestoreSpace(ctx context.Context, slotBytes []uint64,
 		return nil
 	}
 	if len(slotBytes) != graph.NumSlots || slices.Max(slotBytes) > maxSlotBytes {
-		return fmt.Errorf("%w: slot_bytes must have %d values of at most %d bytes (one value per slot)", graph.ErrRestore, graph.NumSlots, uint64(maxSlotBytes))
+		return fmt.Errorf("%w: slot_bytes must have %d values of at most %d bytes (one value per slot)",
+			graph.ErrRestore, graph.NumSlots, uint64(maxSlotBytes))
 	}
 	mp := c.cluster.Map()
 	reports := map[string]*peerv1.GetReplicasResponse{}
@@ -63,7 +64,9 @@ func (c *Coordinator) checkRestoreSpace(ctx context.Context, slotBytes []uint64,
 
 // restoreSpaceProblems returns a message for each node whose free disk space is unknown or too
 // small for the restore.
-func restoreSpaceProblems(mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, slotBytes []uint64, copies uint64) (problems []string) {
+func restoreSpaceProblems(
+	mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, slotBytes []uint64, copies uint64,
+) (problems []string) {
 	for i := range mp.Nodes {
 		node := &mp.Nodes[i]
 		rows, affected := restoredBytes(mp, node, slotBytes)
@@ -76,8 +79,9 @@ func restoreSpaceProblems(mp *catalog.Map, reports map[string]*peerv1.GetReplica
 		default:
 			need := copies*(rows+min(rows, copyOverhead)) + max(report.GetDiskReserveBytes(), minRestoreReserve)
 			if free := report.GetDiskFreeBytes(); free < need {
-				problems = append(problems, fmt.Sprintf("node %s has %d MiB of free disk space and needs %d MiB including "+
-					"disk.reserve_bytes: free up space or enlarge its disk", node.ID, free>>20, need>>20+1))
+				problems = append(problems,
+					fmt.Sprintf("node %s has %d MiB of free disk space and needs %d MiB including "+
+						"disk.reserve_bytes: free up space or enlarge its disk", node.ID, free>>20, need>>20+1))
 			}
 		}
 	}

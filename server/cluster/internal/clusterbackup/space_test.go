@@ -13,7 +13,9 @@ import (
 func TestRestoreSpaceIsCheckedOnEveryAffectedNode(t *testing.T) {
 	mp := &catalog.Map{
 		Replication: 2,
-		Nodes:       []catalog.Node{{ID: "both"}, {ID: "half"}, {ID: "leaving", State: catalog.Leaving}, {ID: "target"}, {ID: "gateway"}},
+		Nodes: []catalog.Node{
+			{ID: "both"}, {ID: "half"}, {ID: "leaving", State: catalog.Leaving}, {ID: "target"}, {ID: "gateway"},
+		},
 		Shards: []catalog.Shard{
 			{ID: 0, First: 0, Last: 2047, Replicas: []catalog.Replica{{Node: "both"}, {Node: "half"}}},
 			{ID: 1, First: 2048, Last: 4095, Replicas: []catalog.Replica{{Node: "both"}, {Node: "leaving"}},
@@ -37,7 +39,8 @@ func TestRestoreSpaceIsCheckedOnEveryAffectedNode(t *testing.T) {
 			reports[node] = &peerv1.GetReplicasResponse{DiskFreeBytes: free << 20, DiskReserveBytes: 100 << 20}
 		}
 		got := restoreSpaceProblems(mp, reports, sizes, test.copies)
-		if test.want == "" && len(got) > 0 || test.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], test.want)) {
+		if test.want == "" && len(got) > 0 ||
+			test.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], test.want)) {
 			t.Errorf("free %v: got %q, want %q", test.freeMiB, got, test.want)
 		}
 	}

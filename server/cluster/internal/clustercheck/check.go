@@ -80,7 +80,8 @@ func New(cluster Cluster, shards Shards) *Checker { return &Checker{cluster: clu
 func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	if repair {
 		if !k.repairing.TryLock() {
-			return check.Report{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
+			return check.Report{}, fmt.Errorf("%w: a cluster repair is already running on this node",
+				backend.ErrOperationRejected)
 		}
 		defer k.repairing.Unlock()
 	}
@@ -106,7 +107,8 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 				continue
 			}
 		}
-		c.report.Repaired, c.report.RepairedFaults = repaired.Repaired[:min(len(repaired.Repaired), check.MaxFindings)], repaired.RepairedFaults
+		c.report.Repaired, c.report.RepairedFaults = repaired.Repaired[:min(len(repaired.Repaired),
+			check.MaxFindings)], repaired.RepairedFaults
 		return c.report, nil
 	}
 }
@@ -118,7 +120,8 @@ func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*
 	for restarts := 0; ; restarts++ {
 		c := &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
 		err := c.run(ctx, progress)
-		interrupted := graph.IsWrongReplica(err) || errors.Is(err, graph.ErrReplicaBehind) || errors.Is(err, graph.ErrUnreachable)
+		interrupted := graph.IsWrongReplica(err) || errors.Is(err, graph.ErrReplicaBehind) ||
+			errors.Is(err, graph.ErrUnreachable)
 		if !interrupted || restarts == maxRestarts {
 			return c, err
 		}
@@ -254,7 +257,9 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(nodes) {
 			continue
 		}
-		c.report.Faultf("shard %d: checksum mismatch at log index %d: the replica on node %s differs from other replicas", id, checksums[i].Applied, node)
+		c.report.Faultf(
+			"shard %d: checksum mismatch at log index %d: the replica on node %s differs from other replicas",
+			id, checksums[i].Applied, node)
 		if 2*slices.Max(slices.Collect(maps.Values(votes))) > len(nodes) {
 			c.corrupt = append(c.corrupt, replicaLocation{id, node})
 		}

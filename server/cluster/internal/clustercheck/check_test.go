@@ -36,7 +36,10 @@ func (s *scriptedNode) Checksum(context.Context, uint32, uint64) (check.Checksum
 }
 
 func newScriptedPass(nodes map[string]*scriptedNode, shards map[uint32][]string) *pass {
-	return &pass{nodes: shards, leaders: map[uint32]string{}, node: func(node string) (peer.Checker, error) { return nodes[node], nil }}
+	return &pass{
+		nodes: shards, leaders: map[uint32]string{},
+		node: func(node string) (peer.Checker, error) { return nodes[node], nil },
+	}
 }
 
 // checkpointRecorder records the shards for which a checksum was requested.
@@ -76,8 +79,10 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 			if err := k.checkReplicas(context.Background()); err != nil {
 				t.Fatal(err)
 			}
-			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || fmt.Sprint(k.corrupt) != c.damaged || len(s.shards) != 1 {
-				t.Errorf("unexpected report: %d faults, %d skipped, corrupt replicas %v: %q", k.report.Faults, k.report.Skipped, k.corrupt, k.report.Findings)
+			if k.report.Faults != c.faults || k.report.Skipped != c.skipped || fmt.Sprint(k.corrupt) != c.damaged ||
+				len(s.shards) != 1 {
+				t.Errorf("unexpected report: %d faults, %d skipped, corrupt replicas %v: %q",
+					k.report.Faults, k.report.Skipped, k.corrupt, k.report.Findings)
 			}
 		})
 	}

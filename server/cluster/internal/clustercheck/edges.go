@@ -42,8 +42,12 @@ func (s shardSource) FindEdges(ctx context.Context, id uint32, seed uint64, buck
 	return callShard(s, id, func(n peer.Checker) ([]check.Entry, error) { return n.FindEdges(ctx, id, seed, buckets) })
 }
 
-func (s shardSource) ObserveEdges(ctx context.Context, id uint32, seed uint64, entries []check.Entry) (*check.Observation, error) {
-	return callShard(s, id, func(n peer.Checker) (*check.Observation, error) { return n.ObserveEdges(ctx, id, seed, entries) })
+func (s shardSource) ObserveEdges(
+	ctx context.Context, id uint32, seed uint64, entries []check.Entry,
+) (*check.Observation, error) {
+	return callShard(s, id, func(n peer.Checker) (*check.Observation, error) {
+		return n.ObserveEdges(ctx, id, seed, entries)
+	})
 }
 
 func (s shardSource) SumDerived(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {

@@ -73,7 +73,10 @@ func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 		"repaired", r.RepairedFaults, "duration", time.Since(start).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last = backend.ScrubStats{EndTime: time.Now(), Duration: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.RepairedFaults}
+	s.last = backend.ScrubStats{
+		EndTime: time.Now(), Duration: time.Since(start), Edges: r.Edges, Faults: r.Faults,
+		Repaired: s.last.Repaired + r.RepairedFaults,
+	}
 	return s.interval
 }
 
@@ -92,6 +95,7 @@ func (s *Scrubber) Warning() string {
 	if s.last.Faults == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the scrub that finished at %s found %d faults that it could not repair: run `liana check --cluster` for details",
+	return fmt.Sprintf("the scrub that finished at %s found %d faults that it could not repair: "+
+		"run `liana check --cluster` for details",
 		s.last.EndTime.UTC().Format(time.RFC3339), s.last.Faults)
 }

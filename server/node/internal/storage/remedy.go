@@ -29,14 +29,16 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 	const unusable = "the data of this node cannot be used any more: "
 	id, remedy := dir.Identity().NodeID, unusable+RestoreRemedy
 	if peers := rebuildSources(last, id); len(peers) > 0 {
-		remedy = fmt.Sprintf(unusable+"to rebuild it from the other nodes, move %s away, start the node again with `--join %s` "+
+		remedy = fmt.Sprintf(unusable+
+			"to rebuild it from the other nodes, move %s away, start the node again with `--join %s` "+
 			"and without --shards, then run `liana cluster remove-node %s`", dir.Path(), strings.Join(peers, ","), id)
 	} else if LogRecoverable(err) && !SharesShards(last, id) {
 		path := dir.Path()
 		if strings.ContainsFunc(path, unicode.IsSpace) {
 			path = strconv.Quote(path)
 		}
-		remedy = fmt.Sprintf("no other replica is known: run `lianad recover log --data-dir %s` to see what can be recovered", path)
+		remedy = fmt.Sprintf(
+			"no other replica is known: run `lianad recover log --data-dir %s` to see what can be recovered", path)
 	}
 	return fmt.Errorf("%w; %s (docs/recovery.md, \"Corrupt log or raft.db\")", err, remedy)
 }
