@@ -132,8 +132,8 @@ func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 		switch d := details[i]; outcome {
 		case pb.Outcome_CHANGED, pb.Outcome_UNCHANGED:
 		case pb.Outcome_FAILED:
-			errs[i] = itemError(cmp.Or(d.GetReason(), "UNREACHABLE"), d.GetMessage(),
-				d.GetRetryable()).withLimit(d.GetLimit(), d.GetResetAt())
+			errs[i] = itemError(cmp.Or(d.GetReason(), "UNREACHABLE"), d.GetMessage(), d.GetRetryable()).
+				withLimit(d.GetLimit(), d.GetResetAt())
 		case pb.Outcome_INVERSE_PENDING:
 			errs[i] = itemError(reasonPending, d.GetMessage(), false)
 		default:

@@ -120,9 +120,8 @@ func normalizeSide(s *graph.Schema, side *SetSide) (o operand, err error) {
 	if err != nil {
 		return o, err
 	}
-	return operand{
-		list: l, window: side.Window, types: graph.NeighborTypes(variants, l.Dir),
-	}, graph.ValidateWindow(side.Window)
+	o := operand{list: l, window: side.Window, types: graph.NeighborTypes(variants, l.Dir)}
+	return o, graph.ValidateWindow(side.Window)
 }
 
 // requireSharedTypes returns the vertex types that a and b have in common, or an error if there are none.

@@ -103,9 +103,8 @@ func (r *Router) routeItems(
 }
 
 // routeReads is routeBatch for a read with one result per item. It stores the result of items[i] in results[i].
-func routeReads[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, results []R, slotOf func(
-	*I,
-) graph.Slot,
+func routeReads[I, R any](
+	ctx context.Context, r *Router, kind requestKind, items []I, results []R, slotOf func(*I) graph.Slot,
 	read func(context.Context, Service, []I, []R) (*graph.Token, error),
 ) (*graph.Token, error) {
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(&items[i])) }

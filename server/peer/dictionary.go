@@ -54,8 +54,8 @@ func (c *Client) LookupIDs(
 	if err != nil {
 		return 0, err
 	}
-	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(internal,
-		res.GetDictionary().GetInternalIds()), len(ids))
+	d := res.GetDictionary()
+	return graph.Timeline(d.GetTimeline()), c.checkLen(copy(internal, d.GetInternalIds()), len(ids))
 }
 
 // InternIDs implements router.Service.
@@ -65,8 +65,8 @@ func (c *Client) InternIDs(ctx context.Context, ids []graph.StringID, internal [
 	if err != nil {
 		return 0, err
 	}
-	return graph.Timeline(res.GetDictionary().GetTimeline()), c.checkLen(copy(internal,
-		res.GetDictionary().GetInternalIds()), len(ids))
+	d := res.GetDictionary()
+	return graph.Timeline(d.GetTimeline()), c.checkLen(copy(internal, d.GetInternalIds()), len(ids))
 }
 
 // LookupStrings implements router.Service.

@@ -34,8 +34,8 @@ type linkRequest struct {
 // send sends the request and waits for the response. It closes conn if it fails.
 func (r linkRequest) send(ctx context.Context, conn net.Conn) error {
 	stop := closeOnDone(ctx, conn)
-	_, err := conn.Write(wire.AppendShortString(wire.AppendShortString(append([]byte(linkMagic), byte(r.op)),
-		r.sender), r.target))
+	b := wire.AppendShortString(append([]byte(linkMagic), byte(r.op)), r.sender)
+	_, err := conn.Write(wire.AppendShortString(b, r.target))
 	if err == nil {
 		var reason string
 		if reason, err = wire.ReadShortString(conn); reason != "" {

@@ -122,7 +122,8 @@ Expired counters are skipped. So are derived counters, because Liana computes th
 
 See "liana import edges --help" for the formats, the summary, rejected rows and resuming.`,
 		Example: `  liana import counters counters.parquet
-  liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note --metric views --duplicates sum`,
+  liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note \
+    --metric views --duplicates sum`,
 	}
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.CounterColumnRoles)
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")

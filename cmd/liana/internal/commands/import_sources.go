@@ -128,14 +128,15 @@ replaced by --no-time, with a warning.
 
 See "liana import edges --help" for the summary, rejected rows and resuming.`,
 		Example: fmt.Sprintf(
-			`  liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
-    --type like --from user --to note
+			`  liana import %[1]s %[1]s://app@db.example/shop --table likes \
+    --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
   liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client \
     --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv
-  liana import %[1]s %[1]s://app@db.example/shop --table votes --columns src=user_id,dst=target_id,dst_type=target_type \
+  liana import %[1]s %[1]s://app@db.example/shop --table votes \
+    --columns src=user_id,dst=target_id,dst_type=target_type \
     --type like --from user --to note=Post,comment=Comment --where 'score = 1 AND deleted_at IS NULL'
-  liana import %[1]s %[1]s://app@db.example/shop --table post_likes --key-columns id --columns src=user_id,dst=target_id \
-    --type like --from user --to note`, scheme),
+  liana import %[1]s %[1]s://app@db.example/shop --table post_likes --key-columns id \
+    --columns src=user_id,dst=target_id --type like --from user --to note`, scheme),
 	}
 	addTableFlags(flags, cmd)
 	configureImport(env, cmd, "TABLE", func(ctx context.Context, url string) (migrate.Source, error) {

@@ -76,8 +76,8 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column." +
 			"\nRows that do not satisfy --where count as absent, so --repair deletes their edges.",
 		Example: fmt.Sprintf(
-			`  liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
-    --type like --from user --to note
+			`  liana verify %[1]s %[1]s://app@db.example/shop --table likes \
+    --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
   liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id \
     --type like --from user --to note --full -o json`, scheme),
 		Args: cobra.ExactArgs(1),
@@ -113,7 +113,8 @@ func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
 			"Counters are compared only with --full.\n\n" +
 			verifyHelp,
 		Example: `  liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
-  liana verify redis redis://cache.example:6379/0 --zset 'likers:{note}=user:like:note' --counter 'views:{note}=note:views' --full
+  liana verify redis redis://cache.example:6379/0 --zset 'likers:{note}=user:like:note' \
+    --counter 'views:{note}=note:views' --full
   liana verify redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note' --full --repair --dry-run`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

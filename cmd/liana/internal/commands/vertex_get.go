@@ -29,7 +29,8 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 		Long: "Read the edge counts and metrics of up to 1,000 vertices, and a viewer's edges to them, in one call.\n" +
 			"A value that does not apply to the type of a vertex is zero. JSON output has one result per vertex,\n" +
 			"with the values in the order of the flags.",
-		Example: `  liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in --has like --metric views
+		Example: `  liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
+    --has like --metric views
   liana vertex get note:1 --viewer user:42 --has like --details -o json
   liana vertex get user:7 --count follow:in --count like:out:note`,
 		Args: cobra.MinimumNArgs(1),

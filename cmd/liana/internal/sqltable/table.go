@@ -92,8 +92,8 @@ func (t *Table) qualifiedName() string {
 // may be empty.
 func (t *Table) from(condition string) string {
 	// The line break ends a trailing SQL comment in the user's condition.
-	return " FROM " + t.qualifiedName() + " WHERE (" + cmp.Or(t.condition, "1 = 1") + "\n) AND (" + cmp.Or(condition,
-		"1 = 1") + ")"
+	return " FROM " + t.qualifiedName() + " WHERE (" + cmp.Or(t.condition, "1 = 1") +
+		"\n) AND (" + cmp.Or(condition, "1 = 1") + ")"
 }
 
 func (t *Table) orderBy() string { return " ORDER BY " + strings.Join(t.key, ", ") }

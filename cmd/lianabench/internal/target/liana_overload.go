@@ -36,9 +36,8 @@ func (discardingCodec) Unmarshal(mem.BufferSlice, any) error { return nil }
 func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
 	node := c.nodes[c.roundRobin.Add(1)%uint64(len(c.nodes))]
 	conn := node.conns[node.roundRobin.Add(1)%uint64(len(node.conns))]
-	out, in := &lianav1.Step{
-		Type: likeType, NeighborType: noteType,
-	}, &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
+	out := &lianav1.Step{Type: likeType, NeighborType: noteType}
+	in := &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
 	stream, err := lianav1.NewGraphClient(conn).Traverse(ctx, &lianav1.TraverseRequest{
 		Start: idFormat{}.user(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
 	}, grpc.ForceCodecV2(discardingCodec{}))

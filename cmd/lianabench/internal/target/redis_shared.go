@@ -38,8 +38,8 @@ func (s *sharedRedisSession) scriptCall(script string, e workload.Edge) rueidis.
 	if !s.lists {
 		return cmd.Numkeys(2).Key(likes, count).Arg(user, note).Build()
 	}
-	return cmd.Numkeys(4).Key(likes, count, "u:"+user, "n:"+note).Arg(user, note,
-		strconv.FormatInt(timeOrNow(e.Time), 10)).Build()
+	return cmd.Numkeys(4).Key(likes, count, "u:"+user, "n:"+note).
+		Arg(user, note, strconv.FormatInt(timeOrNow(e.Time), 10)).Build()
 }
 
 func (s *sharedRedisSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {

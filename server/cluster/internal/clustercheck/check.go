@@ -107,8 +107,8 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 				continue
 			}
 		}
-		c.report.Repaired, c.report.RepairedFaults = repaired.Repaired[:min(len(repaired.Repaired),
-			check.MaxFindings)], repaired.RepairedFaults
+		c.report.Repaired = repaired.Repaired[:min(len(repaired.Repaired), check.MaxFindings)]
+		c.report.RepairedFaults = repaired.RepairedFaults
 		return c.report, nil
 	}
 }
