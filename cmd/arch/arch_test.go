@@ -155,7 +155,7 @@ var layers = []layer{
 		[]string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"},
 	},
 	{"server/sink", []string{"edgelist", "graph", "graph/changelog", "graph/snapshot", "graph/watch", "server/health"}},
-	{"server/sink/kafkasink", []string{"server/sink"}},
+	{"server/sink/kafkasink", []string{"graph", "server/sink"}},
 	{"server/sink/redissink", []string{"graph", "server/sink"}},
 	{"server/sink/sinktest", nil},
 	{"server/internal/backend", []string{

@@ -245,6 +245,6 @@ func (c *Client) Mutate(ctx context.Context, mutations []Mutation, opts ...Write
 	if err != nil {
 		return nil, err
 	}
-	changed := convert(resp.Outcomes, func(o pb.Outcome) bool { return o == pb.Outcome_CHANGED })
+	changed = convert(resp.Outcomes, func(o pb.Outcome) bool { return o == pb.Outcome_CHANGED })
 	return changed, batchError(mutationErrors(resp))
 }

@@ -120,7 +120,7 @@ func normalizeSide(s *graph.Schema, side *SetSide) (o operand, err error) {
 	if err != nil {
 		return o, err
 	}
-	o := operand{list: l, window: side.Window, types: graph.NeighborTypes(variants, l.Dir)}
+	o = operand{list: l, window: side.Window, types: graph.NeighborTypes(variants, l.Dir)}
 	return o, graph.ValidateWindow(side.Window)
 }
 

@@ -410,7 +410,7 @@ func TestCallsRoundTrip(t *testing.T) {
 			head, err := c.LastChanges(ctx, ro, 3, []graph.Slot{0, 4095}, at)
 			return []any{head, at}, err
 		}, []any{ro, uint32(3), []graph.Slot{0, 4095}},
-			[]any{graph.ShardHead{Timeline: 77, Position: 9}, []uint64{5, 1 << 60}}},
+			[]any{graph.ShardHead{Timeline: 77, Position: 9}, []graph.Position{5, 1 << 60}}},
 		{"VertexJob", func() ([]any, error) {
 			job, err := c.VertexJob(ctx, graph.VertexHide, vertex)
 			return []any{job}, err

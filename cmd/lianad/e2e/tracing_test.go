@@ -91,8 +91,8 @@ func TestTracesAndSlowCallLogListSteps(t *testing.T) {
 		t.Errorf("no steps in the log of slow calls:\n%s", log)
 	}
 	log := storage.stderr.String()
-	if !regexp.MustCompile(`slow call.*method="resp incr".*steps_ms="log \d+\.\d-\d+\.\d".*commands=1`).
-		MatchString(log) {
+	incr := `slow call.*method="resp incr".*steps_ms="storage \d+\.\d-\d+\.\d, log \d+\.\d-\d+\.\d".*commands=1`
+	if !regexp.MustCompile(incr).MatchString(log) {
 		t.Errorf("no steps of a Redis command in the log of slow calls:\n%s", log)
 	}
 	c.mu.Lock()
