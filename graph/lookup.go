@@ -12,27 +12,14 @@ const (
 )
 
 // Lookup is a read of a single value. A batch may mix all kinds of lookup, so loading the data for
-// a page of a user's feed takes only one request per node. All point reads are lookups.
+// a page of a user's feed takes only one request per node. All point reads are lookups. Use
+// [EdgeTypeDef.Locate] to find the List and Neighbor of an edge.
 type Lookup struct {
 	List     ListKey
 	Neighbor uint64
 	Key      string // set only for a counter that has a string key
 	Metric   Metric
 	Kind     LookupKind
-}
-
-// EdgeLookup returns a lookup of the edge from src to dst. kind is LookupExists or LookupEdge.
-func EdgeLookup(kind LookupKind, def *EdgeTypeDef, src, dst uint64) Lookup {
-	list, neighbor := def.Locate(src, dst)
-	return Lookup{Kind: kind, List: list, Neighbor: neighbor}
-}
-
-// CountLookup returns a lookup of the number of edges that a vertex has in one direction.
-func CountLookup(def *EdgeTypeDef, dir Direction, id uint64) Lookup {
-	if dir == In {
-		return Lookup{Kind: LookupCount, List: def.InverseList(id)}
-	}
-	return Lookup{Kind: LookupCount, List: def.ForwardList(id)}
 }
 
 // CounterLookup returns a lookup of a counter.

@@ -24,81 +24,80 @@ func (r *Reader) Lookup(
 	return tx.lookup(ctx, qs, window, results)
 }
 
+// lookup sets the fields of each result in place, because copying whole results is a fifth of the cost of
+// an existence check.
 func (tx *readTxn) lookup(
 	ctx context.Context, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
 ) (_ *graph.Token, err error) {
-	b := lookupBatch{tx: tx, schema: tx.reader.meta.Schema(), window: window}
-	for i := range qs {
-		if results[i], err = b.read(ctx, &qs[i]); err != nil {
+	schema := tx.reader.meta.Schema()
+	clear(results)
+	for i, n := 0, 0; i < len(qs); i += n {
+		if qs[i].Kind == graph.LookupCounter {
+			n, err = 1, tx.lookupCounter(ctx, schema, qs[i].Counter(), &results[i])
+		} else {
+			n, err = tx.lookupInList(ctx, schema, qs[i:], window, results[i:])
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
 	return tx.finish()
 }
 
-// lookupBatch holds the state of one Lookup call.
-type lookupBatch struct {
-	tx     *readTxn
-	schema *graph.Schema
-	window graph.Window
-	// list is the edge list that the previous lookup opened, or nil. Older lists are not cached,
-	// because reading another slot may release the view that they depend on.
-	list *edgelist.List
-	key  graph.ListKey
+func (tx *readTxn) lookupCounter(
+	ctx context.Context, schema *graph.Schema, ref graph.CounterRef, result *graph.LookupResult,
+) error {
+	if graph.ValidateCounter(schema, "", &ref, false) != nil { // Build the field path only on failure.
+		return graph.ValidateCounter(schema, "counter", &ref, false)
+	}
+	c, err := tx.readCounter(ctx, ref)
+	result.Found, result.Value, result.Time = c.Exists, c.Value, c.ExpireAt
+	return err
 }
 
-func (b *lookupBatch) read(ctx context.Context, q *graph.Lookup) (graph.LookupResult, error) {
-	if q.Kind == graph.LookupCounter {
-		b.list = nil
-		return b.readCounter(ctx, q.Counter())
-	}
-	if b.list == nil || b.key != q.List {
-		b.list, b.key = nil, q.List
-		key, err := resolveList(b.schema, q.List)
-		if err != nil {
-			return graph.LookupResult{}, err
-		}
-		v, err := b.tx.vertexView(ctx, key.Vertex)
-		if err != nil {
-			return graph.LookupResult{}, err
-		}
-		if q.Kind == graph.LookupCount && b.window.IsAll() {
-			n, err := v.Count(key)
-			return graph.LookupResult{Value: int64(n)}, err
-		}
-		if b.list, err = v.List(key); err != nil {
-			return graph.LookupResult{}, err
-		}
-	}
-	result, err := lookupInList(b.list, q, b.window)
+// lookupInList executes qs[0] and, if that opens a list, the following lookups in the same list. It
+// returns their number.
+func (tx *readTxn) lookupInList(
+	ctx context.Context, schema *graph.Schema, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
+) (n int, err error) {
+	requested := qs[0].List
+	key, err := resolveList(schema, requested)
 	if err != nil {
-		return result, b.tx.listError(err, q.List)
+		return 0, err
 	}
-	return result, nil
-}
-
-func (b *lookupBatch) readCounter(ctx context.Context, ref graph.CounterRef) (graph.LookupResult, error) {
-	if graph.ValidateCounter(b.schema, "", &ref, false) != nil { // Build the field path only on failure.
-		return graph.LookupResult{}, graph.ValidateCounter(b.schema, "counter", &ref, false)
+	v, err := tx.vertexView(ctx, key.Vertex)
+	if err != nil {
+		return 0, err
 	}
-	c, err := b.tx.readCounter(ctx, ref)
-	return graph.LookupResult{Found: c.Exists, Value: c.Value, Time: c.ExpireAt}, err
-}
-
-func lookupInList(list *edgelist.List, q *graph.Lookup, window graph.Window) (graph.LookupResult, error) {
-	switch q.Kind {
-	case graph.LookupCount:
-		if window.IsAll() {
-			return graph.LookupResult{Value: int64(list.Count())}, nil
+	if qs[0].Kind == graph.LookupCount && window.IsAll() { // Counts have a cache of their own.
+		count, err := v.Count(key)
+		results[0].Value = int64(count)
+		return 1, err
+	}
+	list, err := v.List(key)
+	if err != nil {
+		return 0, err
+	}
+	for ; n < len(qs) && qs[n].List == requested && qs[n].Kind != graph.LookupCounter; n++ {
+		switch q, result := &qs[n], &results[n]; q.Kind {
+		case graph.LookupExists:
+			result.Found, err = list.Has(q.Neighbor)
+		case graph.LookupEdge:
+			var e edgelist.Edge
+			e, result.Found, err = list.Get(q.Neighbor)
+			result.Time, result.Props = e.Time, e.Props
+		case graph.LookupCount:
+			count := list.Count()
+			if !window.IsAll() {
+				count, err = list.CountWindow(window.Since, window.Until)
+			}
+			result.Value = int64(count)
+		default:
+			return 0, graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
 		}
-		n, err := list.CountWindow(window.Since, window.Until)
-		return graph.LookupResult{Value: int64(n)}, err
-	case graph.LookupExists:
-		found, err := list.Has(q.Neighbor)
-		return graph.LookupResult{Found: found}, err
-	case graph.LookupEdge:
-		e, found, err := list.Get(q.Neighbor)
-		return graph.LookupResult{Found: found, Time: e.Time, Props: e.Props}, err
+		if err != nil {
+			return 0, tx.listError(err, key)
+		}
 	}
-	return graph.LookupResult{}, graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
+	return n, nil
 }

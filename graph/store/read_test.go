@@ -80,7 +80,7 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	graphtest.Must(t, next.Commit(nil))
 	def, _ := node.Store.Meta().Schema().EdgeTypeByID(1)
 	exists := make([]graph.LookupResult, 1)
-	_, err = store.Lookup(r, t.Context(), []graph.Lookup{graph.EdgeLookup(graph.LookupExists, def, 1, 2)},
+	_, err = store.Lookup(r, t.Context(), []graph.Lookup{storetest.EdgeLookup(graph.LookupExists, def, 1, 2)},
 		graph.AllTime(), exists)
 	if !graph.CanRetryRead(err) {
 		t.Errorf("Lookup = %v, %v, want a retryable error", exists, err)

@@ -309,7 +309,7 @@ edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 			}
 		}
 		def, _ := node.Store.Meta().Schema().EdgeTypeByID(friend)
-		qs, e := []graph.Lookup{graph.EdgeLookup(graph.LookupEdge, def, i, 1)}, make([]graph.LookupResult, 1)
+		qs, e := []graph.Lookup{storetest.EdgeLookup(graph.LookupEdge, def, i, 1)}, make([]graph.LookupResult, 1)
 		_, err := node.Router().Lookup(context.Background(), graph.ReadOptions{}, qs, graph.AllTime(), e)
 		if err != nil || !e[0].Found || e[0].Time != int64(i) {
 			t.Fatalf("Lookup = %+v, %v, want the edge to user 1", e, err)

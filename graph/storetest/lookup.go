@@ -26,7 +26,7 @@ func HasEdges(
 	}
 	qs, results := make([]graph.Lookup, len(dsts)), make([]graph.LookupResult, len(dsts))
 	for i, dst := range dsts {
-		qs[i] = graph.EdgeLookup(graph.LookupExists, def, srcs[min(i, len(srcs)-1)], dst)
+		qs[i] = EdgeLookup(graph.LookupExists, def, srcs[min(i, len(srcs)-1)], dst)
 	}
 	token, err := r.Lookup(ctx, ro, qs, graph.AllTime(), results)
 	for i := range results {
@@ -69,4 +69,10 @@ func GetCounters(
 		}
 	}
 	return values, token, nil
+}
+
+// EdgeLookup returns a lookup of the edge from src to dst. kind is LookupExists or LookupEdge.
+func EdgeLookup(kind graph.LookupKind, def *graph.EdgeTypeDef, src, dst uint64) graph.Lookup {
+	list, neighbor := def.Locate(src, dst)
+	return graph.Lookup{Kind: kind, List: list, Neighbor: neighbor}
 }

@@ -194,7 +194,7 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 			return nil, err
 		}
 		requested[i] = &pb.CounterRef{Vertex: ref.GetVertex(), Metric: name}
-		b.add(graph.CounterLookup(graph.CounterRef{Vertex: v, Metric: m}))
+		b.addCounter(graph.CounterRef{Vertex: v, Metric: m})
 	}
 	return requested, checkKeyBytes("metrics", requested)
 }
@@ -242,7 +242,7 @@ func (sc schemaCodec) addCounterLookup(b *lookupBatch, ref *pb.CounterRef) error
 	if err != nil {
 		return err
 	}
-	b.add(graph.CounterLookup(c))
+	b.addCounter(c)
 	return graph.ValidateCounter(sc.Schema, "counter", &c, false)
 }
 

@@ -75,9 +75,10 @@ type feedPlan struct {
 // an index into that vertex's Counts, Metrics or ViewerEdges, depending on the kind of lookup.
 type feedCell struct{ row, column uint16 }
 
-func (p *feedPlan) add(row, column int, q graph.Lookup) {
-	p.batch.add(q)
+// cell returns the batch to which the caller must add the lookup for a cell.
+func (p *feedPlan) cell(row, column int) *lookupBatch {
 	p.cells = append(p.cells, feedCell{uint16(row), uint16(column)})
+	return p.batch
 }
 
 // decode builds the storage lookups for req. It orders them by requested field instead of by vertex. This
@@ -138,7 +139,7 @@ func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, k
 				src, dst = dst, src
 			}
 			if src.Type == variant.From && dst.Type == variant.To {
-				p.add(row, column, graph.EdgeLookup(kind, variant, src.ID, dst.ID))
+				p.cell(row, column).addEdge(kind, variant, src.ID, dst.ID)
 			}
 		}
 	}
@@ -155,7 +156,7 @@ func (p *feedPlan) addMetric(column int, name string) error {
 		declared = true
 		for row, v := range p.vertices {
 			if v.Type == t.ID {
-				p.add(row, column, graph.CounterLookup(graph.CounterRef{Vertex: v, Metric: def.ID}))
+				p.cell(row, column).addCounter(graph.CounterRef{Vertex: v, Metric: def.ID})
 			}
 		}
 	}
@@ -180,7 +181,7 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 	before := len(p.batch.qs)
 	for row, v := range p.vertices {
 		for _, variant := range k.def.Select(v.Type, k.dir, k.neighbor) {
-			p.add(row, column, graph.CountLookup(variant, k.dir, v.ID))
+			p.cell(row, column).addCount(variant, k.dir, v.ID)
 		}
 	}
 	// The request may select outgoing edges implicitly, by omitting the direction or by combining IN

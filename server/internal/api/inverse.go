@@ -39,7 +39,7 @@ func (sc schemaCodec) addEdgeLookup(
 	if err != nil {
 		return nil, fields.rename(err)
 	}
-	b.add(graph.EdgeLookup(kind, def, src, dst))
+	b.addEdge(kind, def, src, dst)
 	return def, nil
 }
 

@@ -38,27 +38,42 @@ func (l *lookups) newBatch() *lookupBatch {
 	if !ok {
 		b = &lookupBatch{owner: l}
 	}
-	b.window = graph.AllTime()
+	b.qs, b.window = b.qs[:0], graph.AllTime()
 	return b
 }
 
-func (b *lookupBatch) release() {
-	b.reset()
-	b.owner.batches.Put(b)
+func (b *lookupBatch) release() { b.owner.batches.Put(b) }
+
+// next appends a lookup of the given kind. The caller sets its other fields in place, which is several
+// times as fast as copying a whole lookup.
+func (b *lookupBatch) next(kind graph.LookupKind) *graph.Lookup {
+	b.qs = append(b.qs, graph.Lookup{})
+	q := &b.qs[len(b.qs)-1]
+	q.Kind = kind
+	return q
 }
 
-func (b *lookupBatch) reset() {
-	clear(b.qs)
-	clear(b.results)
-	b.qs, b.results = b.qs[:0], b.results[:0]
+// addEdge adds a lookup of the edge from src to dst. kind is LookupExists or LookupEdge.
+func (b *lookupBatch) addEdge(kind graph.LookupKind, def *graph.EdgeTypeDef, src, dst uint64) {
+	q := b.next(kind)
+	q.List, q.Neighbor = def.Locate(src, dst)
 }
 
-func (b *lookupBatch) add(q graph.Lookup) { b.qs = append(b.qs, q) }
+// addCount adds a lookup of the number of edges that a vertex has in one direction.
+func (b *lookupBatch) addCount(def *graph.EdgeTypeDef, dir graph.Direction, id uint64) {
+	if q := b.next(graph.LookupCount); dir == graph.In {
+		q.List = def.InverseList(id)
+	} else {
+		q.List = def.ForwardList(id)
+	}
+}
+
+func (b *lookupBatch) addCounter(c graph.CounterRef) { b.qs = append(b.qs, graph.CounterLookup(c)) }
 
 // run sets b.results and returns a consistency token, which is nil if the batch is empty. A request may
 // need more than graph.MaxBatch lookups, because a count takes one for each destination type.
 func (b *lookupBatch) run(ctx context.Context, opts graph.ReadOptions) (token *graph.Token, err error) {
-	b.results = slices.Grow(b.results, len(b.qs))[:len(b.qs)]
+	b.results = slices.Grow(b.results[:0], len(b.qs))[:len(b.qs)]
 	for start := 0; start < len(b.qs); start += graph.MaxBatch {
 		end := min(len(b.qs), start+graph.MaxBatch)
 		t, err := b.owner.backend.Lookup(ctx, opts, b.qs[start:end], b.window, b.results[start:end])
@@ -82,7 +97,7 @@ func (l *lookups) read(
 	b := l.newBatch()
 	defer b.release()
 	s, err := l.sessions.read(ctx, req, func(sc schemaCodec) error {
-		b.reset() // The callback may run twice.
+		b.qs = b.qs[:0] // The callback may run twice.
 		return decode(sc, b)
 	})
 	if err != nil {

@@ -66,7 +66,7 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 		if dir == graph.In {
 			src, dst = dst, src
 		}
-		b.add(graph.EdgeLookup(graph.LookupExists, def, src, dst))
+		b.addEdge(graph.LookupExists, def, src, dst)
 	}
 	return err
 }

@@ -96,7 +96,7 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 // addCounts adds the lookups that count the edges of l. There is one for each destination vertex type.
 func (l *edgeList) addCounts(b *lookupBatch) {
 	for _, def := range l.variants {
-		b.add(graph.CountLookup(def, l.Dir, l.Vertex.ID))
+		b.addCount(def, l.Dir, l.Vertex.ID)
 	}
 }
 

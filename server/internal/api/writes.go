@@ -144,7 +144,7 @@ func (s *graphService) writeEdge(
 		return r, fields.rename(err)
 	}
 	if opts.GetReturnCount() {
-		r.count = s.countAfterWrite(ctx, graph.CountLookup(def, graph.In, m.Dst), token)
+		r.count = s.countAfterWrite(ctx, def, m.Dst, token)
 	}
 	r.token = session.extend(ctx, token)
 	return r, nil
@@ -179,11 +179,13 @@ func (s *graphService) mutateOne(
 	return r, token, r.Err
 }
 
-// countAfterWrite returns the edge count that q looks up after a write. token is the write's consistency
+// countAfterWrite returns the number of edges to dst after a write. token is the write's consistency
 // token, which ensures that the count reflects the write. If counting fails, countAfterWrite returns nil
 // instead of an error, so that the successful write is not reported as failed. Counting may use only half
 // of the time until ctx's deadline, so that the write's response is still sent in time.
-func (s *graphService) countAfterWrite(ctx context.Context, q graph.Lookup, token *graph.Token) *uint64 {
+func (s *graphService) countAfterWrite(
+	ctx context.Context, def *graph.EdgeTypeDef, dst uint64, token *graph.Token,
+) *uint64 {
 	timeout := graph.LeaderTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/2)
@@ -192,7 +194,7 @@ func (s *graphService) countAfterWrite(ctx context.Context, q graph.Lookup, toke
 	defer cancel()
 	b := s.lookups.newBatch()
 	defer b.release()
-	b.add(q)
+	b.addCount(def, graph.In, dst)
 	if _, err := b.run(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}); err != nil {
 		rpcerr.Report(ctx, s.log, err) // This logs bugs and corruption.
 		return nil
