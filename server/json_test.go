@@ -187,6 +187,7 @@ func TestJSONErrorListsEnumValues(t *testing.T) {
 		},
 		{"POST", "/v1/edges", `{"wait": "SOMETIME"}`, "wait", "BOTH, FORWARD"},
 		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "add"}]}`, "op", "ADD, DELETE, UPDATE, UPSERT"},
+		{"POST", "/v1/edges:combine", `{"op": "union"}`, "op", "INTERSECTION, DIFFERENCE, UNION"},
 	} {
 		got := doHTTP(t, r.Server, c.method, c.path, c.body)
 		wantHTTPError(t, got, 400, "INVALID_FIELD", c.field)

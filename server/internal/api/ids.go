@@ -178,7 +178,10 @@ func (sc schemaCodec) decodeVertices(b *pb.VertexBatch) (vertices []graph.Vertex
 			vertices[i] = graph.Vertex{Type: t, ID: id}
 		}
 		return vertices, prefixField("vertices", err)
-	case len(types) != len(b.GetIds()) || len(b.GetPackedIds()) > 0:
+	case len(b.GetPackedIds()) > 0:
+		return nil, graph.Invalidf("vertices.types", "one type for all packed_ids; use ids for several types",
+			"the list has %d types", len(types))
+	case len(types) != len(b.GetIds()):
 		return nil, graph.Invalidf("vertices.types", "one type, or one for each element of ids",
 			"the list has %d types", len(types))
 	}

@@ -33,7 +33,7 @@ var wantContent = map[string][]string{
 		"note:7", "like in", "2,468", "30 days", "1,234,567",
 	},
 	"/console/explore?vertex=note:7&list=like:in": {
-		"B+ tree", "height 1", "user:1007", "device", "page=second",
+		"B-tree", "height 1", "user:1007", "device", "page=second",
 	},
 	"/console/explore?vertex=note:7&list=like:in&order=id&page=second": {"First page"},
 	"/console/jobs": {

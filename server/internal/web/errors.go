@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,9 +15,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/lianadb/liana/graph"
-	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -46,12 +47,13 @@ func writeError(w http.ResponseWriter, err error) {
 
 // handleRPCError writes the HTTP response for a failed RPC or a request that could not be decoded.
 func handleRPCError(
-	_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error,
+	ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error,
 ) {
 	st := status.Convert(err)
 	_, malformed := errors.AsType[*runtime.HTTPStatusError](err)
 	if malformed || len(st.Details()) == 0 && st.Code() == codes.InvalidArgument {
-		st = invalidRequest(st.Message())
+		method, _ := runtime.RPCMethod(ctx)
+		st = invalidRequest(method, st.Message())
 	}
 	writeStatus(w, runtime.HTTPStatusFromCode(st.Code()), st)
 }
@@ -61,7 +63,7 @@ func handleRPCError(
 var fieldInError = regexp.MustCompile(`(?:field "|list "|parameter: |\bfield )([A-Za-z_][A-Za-z0-9_.]*)`)
 
 // invalidRequest returns the status for a path, query or body that cannot be decoded.
-func invalidRequest(message string) *status.Status {
+func invalidRequest(method, message string) *status.Status {
 	message = strings.ReplaceAll(message, "\u00a0", " ") // protojson randomly uses non-breaking spaces
 	message = strings.TrimPrefix(message, "proto: ")
 	field := ""
@@ -70,7 +72,10 @@ func invalidRequest(message string) *status.Status {
 	}
 	limit := ""
 	if strings.Contains(message, "enum field") || strings.Contains(message, "is not a valid value") {
-		limit = enumValues(field)
+		limit = enumValues(method, field)
+	}
+	if strings.HasSuffix(message, "unexpected token [") {
+		message += "; the field at this column does not take an array"
 	}
 	if limit != "" {
 		message += " (allowed: " + limit + ")"
@@ -80,21 +85,29 @@ func invalidRequest(message string) *status.Status {
 	return status.Convert(e.Status())
 }
 
-// enumValues lists the values of the first enum field with the given name. It returns "" if there
-// is no such field.
-func enumValues(field string) string {
-	name := protoreflect.Name(field[strings.LastIndexByte(field, '.')+1:])
-	for _, file := range append(serviceFiles(), pb.File_liana_v1_types_proto) {
-		for i := range file.Messages().Len() {
-			f := file.Messages().Get(i).Fields().ByName(name)
-			if f == nil || f.Enum() == nil {
+// enumValues lists the values of the outermost enum field with the given name in the request of a method,
+// such as "/liana.v1.Graph/AddEdge". It returns "" if there is no such field.
+func enumValues(method, field string) string {
+	method = strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
+	d, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(method))
+	rpc, ok := d.(protoreflect.MethodDescriptor)
+	if !ok {
+		return ""
+	}
+	name := field[strings.LastIndexByte(field, '.')+1:]
+	messages := []protoreflect.MessageDescriptor{rpc.Input()}
+	for next := 0; next < len(messages); next++ {
+		for i := range messages[next].Fields().Len() {
+			f := messages[next].Fields().Get(i)
+			if f.Message() != nil && !slices.Contains(messages, f.Message()) {
+				messages = append(messages, f.Message())
+			}
+			if f.Enum() == nil || name != string(f.Name()) && name != f.JSONName() {
 				continue
 			}
 			var names []string
-			for j := range f.Enum().Values().Len() {
-				if v := f.Enum().Values().Get(j); v.Number() != 0 { // 0 is UNSPECIFIED
-					names = append(names, string(v.Name()))
-				}
+			for j := 1; j < f.Enum().Values().Len(); j++ { // The first value is UNSPECIFIED.
+				names = append(names, string(f.Enum().Values().Get(j).Name()))
 			}
 			return strings.Join(names, ", ")
 		}

@@ -100,22 +100,22 @@ func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 		}
 		for name, value := range params { // any order: any invalid value rejects the request
 			if !utf8.ValidString(value) {
-				writeStatus(w, http.StatusBadRequest, invalidRequest(`field "`+name+`" is not UTF-8`))
+				writeStatus(w, http.StatusBadRequest, invalidRequest("", `field "`+name+`" is not UTF-8`))
 				return
 			}
 		}
 		if err := r.ParseForm(); err != nil {
-			writeStatus(w, http.StatusBadRequest, invalidRequest(err.Error()))
+			writeStatus(w, http.StatusBadRequest, invalidRequest("", err.Error()))
 			return
 		}
 		for name := range r.Form {
 			if !rt.acceptsParam(name) {
-				writeStatus(w, http.StatusBadRequest, invalidRequest(`unknown field "`+name+`" in the query`))
+				writeStatus(w, http.StatusBadRequest, invalidRequest("", `unknown field "`+name+`" in the query`))
 				return
 			}
 		}
 		if err := rt.checkBody(r, params); err != nil {
-			writeStatus(w, http.StatusBadRequest, invalidRequest(err.Error()))
+			writeStatus(w, http.StatusBadRequest, invalidRequest("", err.Error()))
 			return
 		}
 		next(w, r, params)

@@ -48,7 +48,7 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 	}
 	f.register(cmd)
 	cmd.Flags().StringSliceVar(&f.counts, "count", nil,
-		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:PEER_TYPE]] (repeatable)")
+		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:NEIGHBOR_TYPE]] (repeatable)")
 	cmd.Flags().StringSliceVar(&f.metrics, "metric", nil, "read the metric with this `name` (repeatable)")
 	cmd.Flags().StringVar(&f.viewer, "viewer", "", "source `vertex` of the edges that --has looks for, such as user:42")
 	cmd.Flags().StringSliceVar(&f.has, "has", nil,
@@ -78,7 +78,7 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 	for _, text := range f.counts {
 		name, dir, rest := cutDirection(text)
 		if dir == 0 && name != text {
-			return nil, cli.Usagef("--count: want TYPE[:in|out[:PEER_TYPE]], such as like:in, got %q", text)
+			return nil, cli.Usagef("--count: want TYPE[:in|out[:NEIGHBOR_TYPE]], such as like:in, got %q", text)
 		}
 		req.Counts = append(req.Counts,
 			&lianav1.ListKind{Type: name, Direction: dir, NeighborType: strings.Join(rest, ":")})
