@@ -152,7 +152,7 @@ func (w *writer) childKey(parent uint32) string {
 }
 
 func (w *writer) MarkStarted(ctx context.Context, parent uint32, timeline graph.Timeline) error {
-	if err := w.Client.Set(ctx, w.childKey(parent), timeline, 0).Err(); err != nil {
+	if err := w.Client.Set(ctx, w.childKey(parent), uint64(timeline), 0).Err(); err != nil {
 		return fmt.Errorf("write the Redis key %s: %w", w.childKey(parent), err)
 	}
 	return nil
