@@ -112,7 +112,7 @@ func TestCursorDoesNotSkipChanges(t *testing.T) {
 	}
 }
 
-func TestCutKeepsEqualSequenceNumbersTogether(t *testing.T) {
+func TestCutKeepsEqualPositionsTogether(t *testing.T) {
 	changes := []graph.Change{{Position: 1}, {Position: 2}, {Position: 2}, {Position: 4}}
 	for limit, want := range map[int][2]graph.Position{1: {1, 1}, 2: {3, 2}, 3: {3, 2}, 4: {4, 9}} {
 		if part, end := Cut(changes, limit, 9); [2]graph.Position{graph.Position(len(part)), end} != want {

@@ -24,8 +24,8 @@ func (r *Reader) Lookup(
 	return tx.lookup(ctx, qs, window, results)
 }
 
-// lookup sets the fields of each result in place, because copying whole results is a fifth of the cost of
-// an existence check.
+// lookup sets the fields of each result in place, because copying whole results slows down
+// large batches of existence checks.
 func (tx *readTxn) lookup(
 	ctx context.Context, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
 ) (_ *graph.Token, err error) {

@@ -44,8 +44,8 @@ func (l *lookups) newBatch() *lookupBatch {
 
 func (b *lookupBatch) release() { b.owner.batches.Put(b) }
 
-// next appends a lookup of the given kind. The caller sets its other fields in place, which is several
-// times as fast as copying a whole lookup.
+// next appends a lookup of the given kind. The caller sets its other fields in place, because
+// copying whole lookups slows down large batches.
 func (b *lookupBatch) next(kind graph.LookupKind) *graph.Lookup {
 	b.qs = append(b.qs, graph.Lookup{})
 	q := &b.qs[len(b.qs)-1]
