@@ -59,3 +59,36 @@ func TestLoweringTheReplicationEndsBootstrapping(t *testing.T) {
 		t.Error("the cluster is still bootstrapping")
 	}
 }
+
+// A new cluster starts with all shards on its first node. With one shard per set of replicas, no node may
+// end up in two sets, whether the other nodes join together or one at a time.
+func TestDefaultShardsGetDisjointReplicaSets(t *testing.T) {
+	for _, zone := range []func(int) string{oneZone, zonesOf(3)} {
+		for n := 3; n <= 12; n++ {
+			for _, together := range []bool{false, true} {
+				nodes := makeNodes(n, zone)
+				s := newSimulation(t, nodes[:1], n/3, 1)
+				s.w.m.Replication = 3
+				for _, node := range nodes[1:] {
+					if s.add(node); !together {
+						s.converge()
+					}
+				}
+				s.converge()
+				used := map[string]bool{}
+				for _, sh := range s.w.m.Shards {
+					zones := map[string]bool{}
+					for _, r := range sh.Replicas {
+						used[r.Node], zones[s.w.m.Node(r.Node).Zone] = true, true
+					}
+					if zone(0) != "" && len(zones) != 3 {
+						t.Errorf("%d nodes: shard %d is in the zones %v", n, sh.ID, zones)
+					}
+				}
+				if len(used) != n/3*3 {
+					t.Errorf("%d nodes, together = %t: %d shards use %d nodes", n, together, n/3, len(used))
+				}
+			}
+		}
+	}
+}

@@ -73,7 +73,7 @@ func nodeConfig(t testing.TB) node.Config {
 	cfg := node.DefaultConfig()
 	cfg.DataDir = t.TempDir()
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
-	cfg.Shards = 2            // With two shards, inverse edges are delivered asynchronously, as in production.
+	cfg.Shards = 2            // With two shards, inverse edges are delivered asynchronously, as in a large cluster.
 	cfg.Disk.ReserveBytes = 0 // Temporary file systems are often smaller than the default reserve.
 	cfg.LogLevel = "error"
 	cfg.Host.Logger = node.NewLogger(cfg, t.Output())

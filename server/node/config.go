@@ -25,7 +25,7 @@ import (
 // Config configures a node. docs/configuration.md describes each field under its YAML key.
 type Config struct {
 	DataDir   string `yaml:"data_dir"` // may be empty on a node without the storage role
-	Shards    int    `yaml:"shards"`   // initial shard count of a new cluster; 0 means one per core
+	Shards    int    `yaml:"shards"`   // initial shard count of a new cluster; 0 means one per set of replicas
 	Schema    string `yaml:"schema"`   // path of the schema of a new cluster
 	LogFormat string `yaml:"log_format"`
 	LogLevel  string `yaml:"log_level"`
@@ -176,12 +176,10 @@ func DefaultConfig() Config {
 	}
 }
 
-// defaultShards returns the initial shard count of a new cluster. It is one per core, because each
-// shard applies its log on one goroutine, and at least enough for every node to lead a shard. More
-// shards would only make write batches smaller. The cap of 32 is enough for about 100 cores,
-// because applying entries takes only a third of the CPU time.
-func (c Config) defaultShards(cores int) int {
-	return min(max(cores, c.Cluster.Replication, 2), 32)
+// defaultShards returns the initial shard count of a new cluster. It is one for each set of replicas that
+// the nodes in the join list can hold. More shards would only divide the writes among more Raft entries.
+func (c Config) defaultShards() int {
+	return max(1, len(splitAddrs(c.Cluster.Join))/max(1, c.Cluster.Replication))
 }
 
 // MemoryBudget divides c.Memory among the parts of the node.

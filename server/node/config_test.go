@@ -129,13 +129,14 @@ func TestAddressListsMayContainSpaces(t *testing.T) {
 }
 
 func TestDefaultShardCount(t *testing.T) {
-	for _, c := range []struct{ cores, replication, want int }{
-		{1, 0, 2}, {2, 0, 2}, {2, 3, 3}, {8, 3, 8}, {96, 1, 32},
+	for _, c := range []struct{ listed, replication, want int }{
+		{0, 0, 1}, {0, 3, 1}, {2, 3, 1}, {3, 3, 1}, {5, 3, 1}, {6, 3, 2}, {4, 1, 4}, {10, 5, 2},
 	} {
 		cfg := DefaultConfig()
 		cfg.Cluster.Replication = c.replication
-		if got := cfg.defaultShards(c.cores); got != c.want {
-			t.Errorf("%d cores, %d replicas: got %d shards, want %d", c.cores, c.replication, got, c.want)
+		cfg.Cluster.Join = strings.TrimSuffix(strings.Repeat("db:7403,", c.listed), ",")
+		if got := cfg.defaultShards(); got != c.want {
+			t.Errorf("%d nodes, %d replicas: got %d shards, want %d", c.listed, c.replication, got, c.want)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"runtime"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -108,7 +107,7 @@ func advertisedAddr(configured, bound string) string {
 
 func (n *Node) openDataDir(ctx context.Context) (err error) {
 	var joinErr error // kept unwrapped; datadir would report it as a directory error
-	opts := datadir.Options{Shards: n.cfg.Shards, DefaultShards: n.cfg.defaultShards(runtime.GOMAXPROCS(0))}
+	opts := datadir.Options{Shards: n.cfg.Shards, DefaultShards: n.cfg.defaultShards()}
 	if n.cfg.Cluster.Join != "" {
 		opts.Join = func(nodeID string) (datadir.Identity, error) {
 			id, err := n.join(ctx, nodeID)

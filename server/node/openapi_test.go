@@ -82,7 +82,9 @@ func fetchOperations(t *testing.T, baseURL string) map[string]*operation {
 func TestOpenAPIExamplesSucceed(t *testing.T) {
 	// These examples cannot succeed here. Their descriptions must name the error.
 	wantErrors := map[string]string{"Cache_GetCacheStats": "CACHE_DISABLED", "Cache_ListHotKeys": "CACHE_DISABLED"}
-	n := startNode(t, testConfig(t))
+	cfg := testConfig(t)
+	cfg.Shards = 2
+	n := startNode(t, cfg)
 	checked(0, n.WaitReady(testContext(t)))(t)
 	baseURL := "http://" + n.Info().HTTPAddr
 	operations := fetchOperations(t, baseURL)

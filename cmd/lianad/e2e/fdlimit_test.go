@@ -15,7 +15,8 @@ import (
 func TestConnectionsCannotExhaustFileDescriptors(t *testing.T) {
 	const files, clients = 200, 150
 	limited := []string{"-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, files), os.Args[0]}
-	d := launchCommand(t, nil, exec.Command("sh", append(limited, startArgs(t.TempDir())...)...)).daemon()
+	args := startArgs(t.TempDir(), "--shards", "2")
+	d := launchCommand(t, nil, exec.Command("sh", append(limited, args...)...)).daemon()
 	served := 0
 	for range clients {
 		conn, err := net.Dial("tcp", d.info["resp"])

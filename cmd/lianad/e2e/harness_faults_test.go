@@ -152,7 +152,7 @@ func (tc *testCluster) stallAndWait(i int) {
 // Disk stalls and clock skew take effect in the node's process.
 func TestFaultsReachANode(t *testing.T) {
 	tc := newEmptyCluster(t)
-	tc.addNode()
+	tc.addNode("--shards", "2")
 	d := tc.node(0)
 	d.addLike(1, 1)
 	tc.stallAndWait(0)

@@ -76,7 +76,7 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 
 // gRPC's own logging must not add plain text to a JSON log.
 func TestJSONLogContainsOnlyJSON(t *testing.T) {
-	args := startArgs(filepath.Join(t.TempDir(), "data"), "--log-format", "json")
+	args := startArgs(filepath.Join(t.TempDir(), "data"), "--log-format", "json", "--shards", "2")
 	d := launchWith(t, []string{"GRPC_GO_LOG_SEVERITY_LEVEL=info"}, args...).daemon()
 	d.addLike(1, 7)
 	d.signal(syscall.SIGTERM)
@@ -113,9 +113,9 @@ func TestBusyPortLeavesNoDataDirectory(t *testing.T) {
 	}
 }
 
-func TestNewClusterHasOneShardPerCore(t *testing.T) {
+func TestNewClusterHasOneShard(t *testing.T) {
 	d := launchWith(t, []string{"GOMAXPROCS=5"}, startArgs(t.TempDir())...).daemon()
-	if d.info["shards"] != "5" {
+	if d.info["shards"] != "1" {
 		t.Errorf("unexpected startup line: %v", d.info)
 	}
 }
@@ -249,7 +249,7 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 
 func TestSecondSignalForcesExit(t *testing.T) {
 	tc := newEmptyCluster(t)
-	tc.addNode()
+	tc.addNode("--shards", "2")
 	d := tc.node(0)
 	idle, err := d.graph.StreamMutations(testCtx(t))
 	if err != nil {

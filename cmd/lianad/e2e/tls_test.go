@@ -105,7 +105,7 @@ func TestClusterWithMutualTLS(t *testing.T) {
 	a := newTestCA(t)
 	tc := newEmptyCluster(t)
 	confs := []string{a.nodeConfig("one"), a.nodeConfig("two"), a.nodeConfig("three")}
-	tc.addNode("--replication", "3", "--config", confs[0])
+	tc.addNode("--replication", "3", "--shards", "3", "--config", confs[0])
 	for _, conf := range confs[1:] {
 		tc.addNode("--join", tc.nodes[0].peer, "--config", conf)
 	}

@@ -11,7 +11,7 @@ image:
 # These two settings apply only when the cluster is created. Later, use `liana cluster replication`
 # and `liana cluster split`.
 replication: 3
-shards: 0 # 0 means one per core of the first storage pod, at least replication, and from 2 to 32
+shards: 0 # 0 means the number of storage pods divided by replication, and at least 1
 
 # The three Secrets below are required unless insecure is true. Without them, traffic is not
 # encrypted, and every client has full access until an API key is created.

@@ -66,7 +66,7 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 		"total memory `size` of the process, such as 8GiB (at least 256MiB); "+
 			"auto is half of the machine's or container's memory")
 	set.IntVar(&c.Shards, "shards", c.Shards,
-		"initial shard count of a new cluster (default: one per core, from 2 to 32)")
+		"initial shard count of a new cluster (default: the nodes in --join divided by --replication, or 1)")
 	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
 		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")
 	set.BoolVar(&c.Insecure, "insecure", c.Insecure,
