@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 	"time"
 
@@ -70,7 +71,19 @@ func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([
 	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
 }
 
+// vertexBatch packs the IDs of the vertices if it can.
 func vertexBatch(vertices []Vertex) *pb.VertexBatch {
+	packed := make([]uint64, 0, len(vertices))
+	for _, v := range vertices {
+		// An ID with a leading zero may be a string ID, which differs from the ID without the zero.
+		id := pb.IntID(v.ID)
+		if id == math.MaxUint64 || v.ID[0] == '0' && v.ID != "0" || v.Type != vertices[0].Type {
+			break
+		}
+		if packed = append(packed, id); len(packed) == len(vertices) {
+			return &pb.VertexBatch{Types: []string{v.Type}, PackedIds: packed}
+		}
+	}
 	b := &pb.VertexBatch{Ids: make([]string, 0, len(vertices))}
 	for _, v := range vertices {
 		b.Append(&pb.Vertex{Type: v.Type, Id: v.ID})
@@ -208,17 +221,27 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	if err != nil {
 		return nil, err
 	}
-	if len(resp.Results) != len(vertices) {
+	if !resp.Answers(req) {
 		return nil, errMalformed
 	}
+	// All rows share two arrays, so a page takes three allocations.
+	nc, nv, ne := len(q.Counts), len(q.Counts)+len(q.Metrics), len(q.ViewerEdges)
 	data := make([]VertexData, len(vertices))
-	for i, r := range resp.Results {
-		data[i] = VertexData{
-			Vertex: vertices[i], Counts: convert(r.Counts, func(n uint64) int64 { return int64(n) }),
-			Metrics: r.Metrics,
-			ViewerEdges: convert(r.ViewerEdges, func(e *pb.ViewerEdge) ViewerEdge {
-				return ViewerEdge{e.Exists, fromMicros(e.Time), e.Properties}
-			}),
+	values, edges := make([]int64, len(data)*nv), make([]ViewerEdge, len(data)*ne)
+	for i := range data {
+		d, row := &data[i], values[i*nv:][:nv:nv]
+		d.Vertex, d.Counts, d.Metrics, d.ViewerEdges = vertices[i], row[:nc:nc], row[nc:], edges[i*ne:][:ne:ne]
+		for j, column := range resp.Counts {
+			d.Counts[j] = column.Values[i]
+		}
+		for j, column := range resp.Metrics {
+			d.Metrics[j] = column.Values[i]
+		}
+		for j, column := range resp.ViewerEdges {
+			e := &d.ViewerEdges[j]
+			if e.Exists = column.Exists[i]; q.EdgeDetails {
+				e.Time, e.Properties = fromMicros(column.Details[i].Time), column.Details[i].Properties
+			}
 		}
 	}
 	return data, nil

@@ -165,36 +165,45 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 	t.Helper()
 	var resp *pb.GetVerticesResponse
 	untilSuccess(t, func() (err error) { resp, err = n.GetVertices(t.Context(), req); return err })
-	if len(resp.Results) != req.Vertices.Len() {
-		t.Fatalf("got %d results, want %d", len(resp.Results), req.Vertices.Len())
-	}
+	want := &pb.GetVerticesResponse{Token: resp.Token}
+	var names []string
 	for i := range req.Vertices.Len() {
-		v := req.Vertices.At(i)
-		name, want := v.Type+":"+v.Id, &pb.VertexResult{Counts: make([]uint64, len(req.Counts))}
-		for j, kind := range req.Counts {
+		names = append(names, req.Vertices.At(i).Type+":"+req.Vertices.At(i).Id)
+	}
+	for _, kind := range req.Counts {
+		column := &pb.ValueColumn{Values: make([]int64, len(names))}
+		for i, name := range names {
 			for key := range m.edges {
 				if kind.Direction == pb.Direction_IN {
 					key[0], key[2] = key[2], key[0]
 				}
 				if key[0] == name && key[1] == kind.Type && strings.HasPrefix(key[2], kind.NeighborType) {
-					want.Counts[j]++
+					column.Values[i]++
 				}
 			}
 		}
-		for _, metric := range req.Metrics {
-			want.Metrics = append(want.Metrics, m.metrics[[2]string{name, metric}])
+		want.Counts = append(want.Counts, column)
+	}
+	for _, metric := range req.Metrics {
+		column := &pb.ValueColumn{}
+		for _, name := range names {
+			column.Values = append(column.Values, m.metrics[[2]string{name, metric}])
 		}
-		for _, edgeType := range req.ViewerEdges {
+		want.Metrics = append(want.Metrics, column)
+	}
+	for _, edgeType := range req.ViewerEdges {
+		column := &pb.ViewerEdgeColumn{}
+		for _, name := range names {
 			e, exists := m.edges[[3]string{req.Viewer.Type + ":" + req.Viewer.Id, edgeType, name}]
-			if !req.EdgeDetails {
-				e = nil
+			if column.Exists = append(column.Exists, exists); req.EdgeDetails {
+				details := &pb.EdgeDetails{Time: e.GetTime(), Properties: e.GetProperties()}
+				column.Details = append(column.Details, details)
 			}
-			want.ViewerEdges = append(want.ViewerEdges,
-				&pb.ViewerEdge{Exists: exists, Time: e.GetTime(), Properties: e.GetProperties()})
 		}
-		if !proto.Equal(resp.Results[i], want) {
-			t.Fatalf("%s, viewer %v, %v:\n got %v\nwant %v", name, req.Viewer, req.Consistency, resp.Results[i], want)
-		}
+		want.ViewerEdges = append(want.ViewerEdges, column)
+	}
+	if !proto.Equal(resp, want) || !resp.Answers(req) {
+		t.Fatalf("%v:\n got %v\nwant %v", req, resp, want)
 	}
 }
 

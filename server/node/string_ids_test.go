@@ -243,9 +243,10 @@ func (n stringNode) compare(t *testing.T, model likeModel) {
 		feed.Viewer = userOf(id)
 		exists := checked(n.HasEdges(ctx,
 			&pb.HasEdgesRequest{Type: "like", SrcIds: []string{id}, DstIds: ids}))(t).GetExists()
-		for i, r := range checked(n.GetVertices(ctx, feed))(t).GetResults() {
-			want := model[id][ids[i]]
-			if exists[i] != want || r.ViewerEdges[0].Exists != want || int(r.Counts[0]) != len(model.likers(ids[i])) {
+		r := checked(n.GetVertices(ctx, feed))(t)
+		for i := range ids {
+			want, count := model[id][ids[i]], int(r.Counts[0].Values[i])
+			if exists[i] != want || r.ViewerEdges[0].Exists[i] != want || count != len(model.likers(ids[i])) {
 				t.Errorf("user %q, note %q: got %v and exists=%t, want exists=%t", id, ids[i], r, exists[i], want)
 			}
 		}
@@ -363,7 +364,8 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 	wantError(add(userOf(""), noteOf("7"), 0), "edge.src.id: is missing")
 	wantError(add(userOf("7"), noteOf(strings.Repeat("x", 257)), 0), "edge.dst.id: has 257 bytes")
 	wantError(add(userOf("7"), &pb.Vertex{Type: "comment", Id: "-1"}, 0), "`ids: string`")
-	_, err := n.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"7"}, PackedDstIds: []uint64{7}})
+	_, err := n.HasEdges(ctx,
+		&pb.HasEdgesRequest{Type: "like", SrcIds: []string{"7"}, DstIds: []string{"7"}, PackedDstIds: []uint64{7}})
 	wantError(err, "packed_dst_ids")
 	batch := &pb.MutateEdgesRequest{}
 	for i := range graph.MaxProbes {

@@ -358,26 +358,26 @@ func (c *systemClient) getVertices() error {
 	return c.read(req, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency
 		resp, err := d.graph.GetVertices(ctx, req)
-		err = cmp.Or(err, checkOneOf("number of results", len(resp.GetResults()), len(vertices)))
+		if err == nil {
+			err = checkOneOf("the response has the requested shape", resp.Answers(req), true)
+		}
 		for i := 0; i < len(vertices) && err == nil; i++ {
-			vertex, got := vertices[i], resp.Results[i]
-			own, edge := e.lists()[0].edge(vertex), got.ViewerEdges[0]
-			allowed := []edgeValue{{}}
-			if req.EdgeDetails {
-				allowed = v.edgeValues(own.lists()[0], own.destination(), nil)
+			vertex := vertices[i]
+			own := e.lists()[0].edge(vertex)
+			if err = v.checkExists(own, resp.ViewerEdges[0].Exists[i]); req.EdgeDetails {
+				edge, allowed := resp.ViewerEdges[0].Details[i], v.edgeValues(own.lists()[0], own.destination(), nil)
+				err = errors.Join(err, checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
 			}
-			err = errors.Join(v.checkExists(own, edge.Exists),
-				checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
 			for j, l := range lists {
-				err = errors.Join(err,
-					v.neighborsAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, got.Counts[j]))
+				count := uint64(resp.Counts[j].Values[i])
+				err = errors.Join(err, v.neighborsAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, count))
 			}
 			for j, metric := range req.Metrics {
 				name, values := counterName{vertex: vertex, metric: metric}, []int64{}
 				for _, value := range v.counterValues(name) {
 					values = append(values, value.value)
 				}
-				err = errors.Join(err, checkOneOf(name, got.Metrics[j], values...))
+				err = errors.Join(err, checkOneOf(name, resp.Metrics[j].Values[i], values...))
 			}
 		}
 		return err

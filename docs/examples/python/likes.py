@@ -67,9 +67,9 @@ def main(channel):
         vertices={"types": ["note"], "ids": [note["id"] for note in notes]},
         counts=[{"type": "like", "direction": types_pb2.IN}], metrics=["views"],
         viewer=user, viewer_edges=["like"]))
-    for note, item in zip(notes, feed.results):
-        print(f"note {note['id']}: liked={item.viewer_edges[0].exists}",
-              f"likes={item.counts[0]} views={item.metrics[0]}")
+    for i, note in enumerate(notes):
+        print(f"note {note['id']}: liked={feed.viewer_edges[0].exists[i]}",
+              f"likes={feed.counts[0].values[i]} views={feed.metrics[0].values[i]}")
 
     liked = []
     request = graph_pb2.ListEdgesRequest(

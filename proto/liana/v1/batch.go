@@ -34,3 +34,16 @@ func (b *VertexBatch) At(i int) *Vertex {
 	}
 	return &Vertex{Type: t, Id: b.Ids[i]}
 }
+
+// Answers reports whether r has exactly the columns and rows that req asks for.
+func (r *GetVerticesResponse) Answers(req *GetVerticesRequest) bool {
+	n, details := req.Vertices.Len(), 0
+	if req.EdgeDetails {
+		details = n
+	}
+	badValues := func(c *ValueColumn) bool { return len(c.Values) != n }
+	badEdges := func(c *ViewerEdgeColumn) bool { return len(c.Exists) != n || len(c.Details) != details }
+	return len(r.Counts) == len(req.Counts) && !slices.ContainsFunc(r.Counts, badValues) &&
+		len(r.Metrics) == len(req.Metrics) && !slices.ContainsFunc(r.Metrics, badValues) &&
+		len(r.ViewerEdges) == len(req.ViewerEdges) && !slices.ContainsFunc(r.ViewerEdges, badEdges)
+}

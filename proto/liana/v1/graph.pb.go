@@ -1488,9 +1488,9 @@ type HasEdgesRequest struct {
 	// The vertex type of the destination. The default is the first type in the `to` list of the edge
 	// type.
 	DstType string `protobuf:"bytes,5,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
-	// A more efficient alternative to src_ids for integer IDs. Do not set both.
+	// A more efficient alternative to src_ids. See VertexBatch.packed_ids.
 	PackedSrcIds []uint64 `protobuf:"fixed64,6,rep,packed,name=packed_src_ids,json=packedSrcIds,proto3" json:"packed_src_ids,omitempty"`
-	// A more efficient alternative to dst_ids for integer IDs. Do not set both.
+	// A more efficient alternative to dst_ids. See VertexBatch.packed_ids.
 	PackedDstIds []uint64 `protobuf:"fixed64,7,rep,packed,name=packed_dst_ids,json=packedDstIds,proto3" json:"packed_dst_ids,omitempty"`
 	// The vertex type of the source. If type is an inverse name, this field selects from the `to` list
 	// instead of dst_type.
@@ -2476,12 +2476,16 @@ func (x *GetVerticesRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+// A table with a column for each element of the request's counts, metrics and viewer_edges, and a
+// row for each vertex, all in request order. For example, counts[0].values[i] is the first count of
+// vertex i.
 type GetVerticesResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// One result per vertex, in request order.
-	Results []*VertexResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Counts      []*ValueColumn         `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty"`
+	Metrics     []*ValueColumn         `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	ViewerEdges []*ViewerEdgeColumn    `protobuf:"bytes,3,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2516,9 +2520,23 @@ func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
 }
 
-func (x *GetVerticesResponse) GetResults() []*VertexResult {
+func (x *GetVerticesResponse) GetCounts() []*ValueColumn {
 	if x != nil {
-		return x.Results
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *GetVerticesResponse) GetMetrics() []*ValueColumn {
+	if x != nil {
+		return x.Metrics
+	}
+	return nil
+}
+
+func (x *GetVerticesResponse) GetViewerEdges() []*ViewerEdgeColumn {
+	if x != nil {
+		return x.ViewerEdges
 	}
 	return nil
 }
@@ -2530,31 +2548,29 @@ func (x *GetVerticesResponse) GetToken() string {
 	return ""
 }
 
-// The data of one vertex. Each field has one element per element of the request field of the same
-// name, in the same order.
-type VertexResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counts        []uint64               `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"`
-	Metrics       []int64                `protobuf:"varint,2,rep,packed,name=metrics,proto3" json:"metrics,omitempty"`
-	ViewerEdges   []*ViewerEdge          `protobuf:"bytes,3,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
+// One count or metric of all requested vertices.
+type ValueColumn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One value per vertex.
+	Values        []int64 `protobuf:"varint,1,rep,packed,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *VertexResult) Reset() {
-	*x = VertexResult{}
+func (x *ValueColumn) Reset() {
+	*x = ValueColumn{}
 	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *VertexResult) String() string {
+func (x *ValueColumn) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*VertexResult) ProtoMessage() {}
+func (*ValueColumn) ProtoMessage() {}
 
-func (x *VertexResult) ProtoReflect() protoreflect.Message {
+func (x *ValueColumn) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2566,57 +2582,43 @@ func (x *VertexResult) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use VertexResult.ProtoReflect.Descriptor instead.
-func (*VertexResult) Descriptor() ([]byte, []int) {
+// Deprecated: Use ValueColumn.ProtoReflect.Descriptor instead.
+func (*ValueColumn) Descriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
-func (x *VertexResult) GetCounts() []uint64 {
+func (x *ValueColumn) GetValues() []int64 {
 	if x != nil {
-		return x.Counts
+		return x.Values
 	}
 	return nil
 }
 
-func (x *VertexResult) GetMetrics() []int64 {
-	if x != nil {
-		return x.Metrics
-	}
-	return nil
-}
-
-func (x *VertexResult) GetViewerEdges() []*ViewerEdge {
-	if x != nil {
-		return x.ViewerEdges
-	}
-	return nil
-}
-
-// An edge from the viewer to a vertex.
-type ViewerEdge struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Exists bool                   `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
-	// The time and properties are set only if the request sets edge_details.
-	Time          int64             `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
-	Properties    map[string]string `protobuf:"bytes,3,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+// The edges of one type from the viewer to all requested vertices.
+type ViewerEdgeColumn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One element per vertex.
+	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
+	// One element per vertex if the request sets edge_details, and otherwise empty.
+	Details       []*EdgeDetails `protobuf:"bytes,2,rep,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ViewerEdge) Reset() {
-	*x = ViewerEdge{}
+func (x *ViewerEdgeColumn) Reset() {
+	*x = ViewerEdgeColumn{}
 	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ViewerEdge) String() string {
+func (x *ViewerEdgeColumn) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ViewerEdge) ProtoMessage() {}
+func (*ViewerEdgeColumn) ProtoMessage() {}
 
-func (x *ViewerEdge) ProtoReflect() protoreflect.Message {
+func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2628,26 +2630,73 @@ func (x *ViewerEdge) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ViewerEdge.ProtoReflect.Descriptor instead.
-func (*ViewerEdge) Descriptor() ([]byte, []int) {
+// Deprecated: Use ViewerEdgeColumn.ProtoReflect.Descriptor instead.
+func (*ViewerEdgeColumn) Descriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
-func (x *ViewerEdge) GetExists() bool {
+func (x *ViewerEdgeColumn) GetExists() []bool {
 	if x != nil {
 		return x.Exists
 	}
-	return false
+	return nil
 }
 
-func (x *ViewerEdge) GetTime() int64 {
+func (x *ViewerEdgeColumn) GetDetails() []*EdgeDetails {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+// The time and properties of an edge. Both are unset if the edge does not exist.
+type EdgeDetails struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Microseconds since the Unix epoch.
+	Time          int64             `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
+	Properties    map[string]string `protobuf:"bytes,2,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EdgeDetails) Reset() {
+	*x = EdgeDetails{}
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EdgeDetails) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EdgeDetails) ProtoMessage() {}
+
+func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EdgeDetails.ProtoReflect.Descriptor instead.
+func (*EdgeDetails) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *EdgeDetails) GetTime() int64 {
 	if x != nil {
 		return x.Time
 	}
 	return 0
 }
 
-func (x *ViewerEdge) GetProperties() map[string]string {
+func (x *EdgeDetails) GetProperties() map[string]string {
 	if x != nil {
 		return x.Properties
 	}
@@ -2843,20 +2892,21 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06viewer\x18\x04 \x01(\v2\x10.liana.v1.VertexR\x06viewer\x12!\n" +
 	"\fviewer_edges\x18\x05 \x03(\tR\vviewerEdges\x12!\n" +
 	"\fedge_details\x18\x06 \x01(\bR\vedgeDetails\x127\n" +
-	"\vconsistency\x18\a \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"]\n" +
-	"\x13GetVerticesResponse\x120\n" +
-	"\aresults\x18\x01 \x03(\v2\x16.liana.v1.VertexResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"y\n" +
-	"\fVertexResult\x12\x16\n" +
-	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x18\n" +
-	"\ametrics\x18\x02 \x03(\x03R\ametrics\x127\n" +
-	"\fviewer_edges\x18\x03 \x03(\v2\x14.liana.v1.ViewerEdgeR\vviewerEdges\"\xbd\x01\n" +
+	"\vconsistency\x18\a \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\xca\x01\n" +
+	"\x13GetVerticesResponse\x12-\n" +
+	"\x06counts\x18\x01 \x03(\v2\x15.liana.v1.ValueColumnR\x06counts\x12/\n" +
+	"\ametrics\x18\x02 \x03(\v2\x15.liana.v1.ValueColumnR\ametrics\x12=\n" +
+	"\fviewer_edges\x18\x03 \x03(\v2\x1a.liana.v1.ViewerEdgeColumnR\vviewerEdges\x12\x14\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\"%\n" +
+	"\vValueColumn\x12\x16\n" +
+	"\x06values\x18\x01 \x03(\x03R\x06values\"[\n" +
+	"\x10ViewerEdgeColumn\x12\x16\n" +
+	"\x06exists\x18\x01 \x03(\bR\x06exists\x12/\n" +
+	"\adetails\x18\x02 \x03(\v2\x15.liana.v1.EdgeDetailsR\adetails\"\xa7\x01\n" +
+	"\vEdgeDetails\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12E\n" +
 	"\n" +
-	"ViewerEdge\x12\x16\n" +
-	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\x12D\n" +
-	"\n" +
-	"properties\x18\x03 \x03(\v2$.liana.v1.ViewerEdge.PropertiesEntryR\n" +
+	"properties\x18\x02 \x03(\v2%.liana.v1.EdgeDetails.PropertiesEntryR\n" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -2927,7 +2977,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(MutationOp)(0),                 // 1: liana.v1.MutationOp
@@ -2962,47 +3012,48 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*PackedEdges)(nil),             // 30: liana.v1.PackedEdges
 	(*GetVerticesRequest)(nil),      // 31: liana.v1.GetVerticesRequest
 	(*GetVerticesResponse)(nil),     // 32: liana.v1.GetVerticesResponse
-	(*VertexResult)(nil),            // 33: liana.v1.VertexResult
-	(*ViewerEdge)(nil),              // 34: liana.v1.ViewerEdge
-	nil,                             // 35: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 36: liana.v1.ViewerEdge.PropertiesEntry
-	(*Edge)(nil),                    // 37: liana.v1.Edge
-	(*Quota)(nil),                   // 38: liana.v1.Quota
-	(*Vertex)(nil),                  // 39: liana.v1.Vertex
-	(*Consistency)(nil),             // 40: liana.v1.Consistency
-	(Direction)(0),                  // 41: liana.v1.Direction
-	(*Window)(nil),                  // 42: liana.v1.Window
-	(*VertexBatch)(nil),             // 43: liana.v1.VertexBatch
-	(Order)(0),                      // 44: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 45: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 46: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 47: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),     // 48: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 49: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 50: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 51: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 52: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 53: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 54: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 55: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 56: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 57: liana.v1.IntersectManyResponse
+	(*ValueColumn)(nil),             // 33: liana.v1.ValueColumn
+	(*ViewerEdgeColumn)(nil),        // 34: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 35: liana.v1.EdgeDetails
+	nil,                             // 36: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 37: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 38: liana.v1.Edge
+	(*Quota)(nil),                   // 39: liana.v1.Quota
+	(*Vertex)(nil),                  // 40: liana.v1.Vertex
+	(*Consistency)(nil),             // 41: liana.v1.Consistency
+	(Direction)(0),                  // 42: liana.v1.Direction
+	(*Window)(nil),                  // 43: liana.v1.Window
+	(*VertexBatch)(nil),             // 44: liana.v1.VertexBatch
+	(Order)(0),                      // 45: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 46: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 47: liana.v1.HideVertexRequest
+	(*RestoreVertexRequest)(nil),    // 48: liana.v1.RestoreVertexRequest
+	(*GetVertexJobRequest)(nil),     // 49: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 50: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 51: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 52: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 53: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 54: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 55: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 56: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 57: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 58: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	37, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	38, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	38, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	39, // 3: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	39, // 4: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	39, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	40, // 3: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	40, // 4: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
 	0,  // 5: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	37, // 6: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	38, // 6: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 7: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	37, // 8: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	38, // 8: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 9: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	38, // 10: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	39, // 10: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
 	1,  // 11: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	35, // 12: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	38, // 13: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	36, // 12: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	39, // 13: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
 	11, // 14: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,  // 15: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
 	2,  // 16: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
@@ -3011,84 +3062,86 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	0,  // 19: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
 	2,  // 20: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
 	12, // 21: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	39, // 22: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	39, // 23: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	40, // 24: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	40, // 25: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	39, // 26: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	39, // 27: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	40, // 28: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	37, // 29: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	39, // 30: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	41, // 31: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	42, // 32: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	40, // 33: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	41, // 34: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	43, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	40, // 22: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	40, // 23: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	41, // 24: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	41, // 25: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	40, // 26: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	40, // 27: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	41, // 28: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 29: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	40, // 30: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	42, // 31: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	43, // 32: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	41, // 33: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	42, // 34: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	44, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
 	25, // 36: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	42, // 37: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	40, // 38: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	39, // 39: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	41, // 40: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	44, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	42, // 42: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	40, // 43: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	37, // 44: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	43, // 37: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	41, // 38: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	40, // 39: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	42, // 40: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	45, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	43, // 42: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	41, // 43: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 44: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
 	30, // 45: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	43, // 46: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	44, // 46: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
 	25, // 47: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	39, // 48: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	40, // 49: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	33, // 50: liana.v1.GetVerticesResponse.results:type_name -> liana.v1.VertexResult
-	34, // 51: liana.v1.VertexResult.viewer_edges:type_name -> liana.v1.ViewerEdge
-	36, // 52: liana.v1.ViewerEdge.properties:type_name -> liana.v1.ViewerEdge.PropertiesEntry
-	3,  // 53: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,  // 54: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,  // 55: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,  // 56: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13, // 57: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15, // 58: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21, // 59: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17, // 60: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19, // 61: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28, // 62: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23, // 63: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26, // 64: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	31, // 65: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	45, // 66: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	46, // 67: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	47, // 68: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	48, // 69: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	49, // 70: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	50, // 71: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	51, // 72: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	52, // 73: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,  // 74: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,  // 75: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,  // 76: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10, // 77: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14, // 78: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16, // 79: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22, // 80: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18, // 81: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20, // 82: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29, // 83: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24, // 84: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27, // 85: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	32, // 86: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	53, // 87: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	53, // 88: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	53, // 89: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	53, // 90: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	54, // 91: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	55, // 92: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	56, // 93: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	57, // 94: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	74, // [74:95] is the sub-list for method output_type
-	53, // [53:74] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	40, // 48: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	41, // 49: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	33, // 50: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	33, // 51: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	34, // 52: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	35, // 53: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	37, // 54: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	3,  // 55: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,  // 56: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,  // 57: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,  // 58: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13, // 59: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15, // 60: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21, // 61: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17, // 62: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19, // 63: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28, // 64: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23, // 65: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26, // 66: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	31, // 67: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	46, // 68: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	47, // 69: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	48, // 70: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	49, // 71: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	50, // 72: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	51, // 73: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	52, // 74: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	53, // 75: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,  // 76: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,  // 77: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,  // 78: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10, // 79: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14, // 80: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16, // 81: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22, // 82: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18, // 83: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20, // 84: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29, // 85: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24, // 86: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27, // 87: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	32, // 88: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	54, // 89: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	54, // 90: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	54, // 91: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	54, // 92: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	55, // 93: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	56, // 94: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	57, // 95: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	58, // 96: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	76, // [76:97] is the sub-list for method output_type
+	55, // [55:76] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -3112,7 +3165,7 @@ func file_liana_v1_graph_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

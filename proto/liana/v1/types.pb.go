@@ -253,7 +253,8 @@ type VertexBatch struct {
 	Types []string `protobuf:"bytes,1,rep,name=types,proto3" json:"types,omitempty"`
 	// See Vertex.id.
 	Ids []string `protobuf:"bytes,2,rep,name=ids,proto3" json:"ids,omitempty"`
-	// A more efficient encoding of ids for vertices of one type that has integer IDs. Do not set both.
+	// A more efficient encoding of ids for vertices of one type. Do not set both. If the type has string
+	// IDs, a number stands for its decimal form, so a client can pack IDs without knowing the schema.
 	PackedIds     []uint64 `protobuf:"fixed64,3,rep,packed,name=packed_ids,json=packedIds,proto3" json:"packed_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

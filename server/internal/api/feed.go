@@ -25,9 +25,8 @@ func (s *graphService) GetVertices(
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
 		plan = feedPlan{sc: sc, batch: b}
 		return plan.decode(req)
-	}, func(results []graph.LookupResult) (err error) {
-		resp.Results, err = plan.encode(req, results)
-		return err
+	}, func(results []graph.LookupResult) error {
+		return plan.encode(resp, req, results)
 	})
 	return resp, err
 }
@@ -72,7 +71,7 @@ type feedPlan struct {
 }
 
 // feedCell locates one value in a GetVertices response. row is the index of the vertex. column is
-// an index into that vertex's Counts, Metrics or ViewerEdges, depending on the kind of lookup.
+// an index into Counts, Metrics or ViewerEdges, depending on the kind of lookup.
 type feedCell struct{ row, column uint16 }
 
 // cell returns the batch to which the caller must add the lookup for a cell.
@@ -179,8 +178,12 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 		return err
 	}
 	before := len(p.batch.qs)
+	var variants []*graph.EdgeTypeDef
 	for row, v := range p.vertices {
-		for _, variant := range k.def.Select(v.Type, k.dir, k.neighbor) {
+		if row == 0 || v.Type != p.vertices[row-1].Type {
+			variants = k.def.Select(v.Type, k.dir, k.neighbor)
+		}
+		for _, variant := range variants {
 			p.cell(row, column).addCount(variant, k.dir, v.ID)
 		}
 	}
@@ -196,38 +199,47 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 	return nil
 }
 
-// encode builds the rows of the response. It allocates the messages in bulk.
-func (p *feedPlan) encode(req *pb.GetVerticesRequest, results []graph.LookupResult) ([]*pb.VertexResult, error) {
-	n, nc, nm, ne := len(p.vertices), len(req.GetCounts()), len(req.GetMetrics()), len(req.GetViewerEdges())
-	rows, edges := newMessages[pb.VertexResult](n), newMessages[pb.ViewerEdge](n*ne)
-	counts, metrics := make([]uint64, n*nc), make([]int64, n*nm)
-	for i, row := range rows {
-		row.Counts, row.Metrics, row.ViewerEdges = counts[i*nc:][:nc:nc], metrics[i*nm:][:nm:nm], edges[i*ne:][:ne:ne]
+// encode sets the columns of resp. It allocates the messages and their values in bulk.
+func (p *feedPlan) encode(
+	resp *pb.GetVerticesResponse, req *pb.GetVerticesRequest, results []graph.LookupResult,
+) error {
+	n, nc, ne := len(p.vertices), len(req.GetCounts()), len(req.GetViewerEdges())
+	columns := newMessages[pb.ValueColumn](nc + len(req.GetMetrics()))
+	values, exists := make([]int64, n*len(columns)), make([]bool, n*ne)
+	for i, c := range columns {
+		c.Values = values[i*n:][:n:n]
+	}
+	resp.Counts, resp.Metrics, resp.ViewerEdges = columns[:nc:nc], columns[nc:], newMessages[pb.ViewerEdgeColumn](ne)
+	for i, c := range resp.ViewerEdges {
+		if c.Exists = exists[i*n:][:n:n]; req.GetEdgeDetails() {
+			c.Details = newMessages[pb.EdgeDetails](n)
+		}
 	}
 	propBytes := 0
 	for i, cell := range p.cells {
-		switch r, row := &results[i], rows[cell.row]; p.batch.qs[i].Kind {
+		switch r := &results[i]; p.batch.qs[i].Kind {
 		case graph.LookupCount:
-			row.Counts[cell.column] += uint64(r.Value)
+			resp.Counts[cell.column].Values[cell.row] += r.Value
 		case graph.LookupCounter:
-			row.Metrics[cell.column] = r.Value
+			resp.Metrics[cell.column].Values[cell.row] = r.Value
+		case graph.LookupExists:
+			resp.ViewerEdges[cell.column].Exists[cell.row] = r.Found
 		default:
 			// Limit the total size of edge properties, so that the response fits in a gRPC message (see
 			// maxPageOverhead). Only a request for several edges per vertex can exceed the limit.
 			if propBytes += len(r.Props); propBytes > graph.MaxPageBytes {
-				return nil, graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties",
-					graph.MaxPageBytes),
+				return graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties", graph.MaxPageBytes),
 					"the response is too large; request fewer vertices or viewer edges")
 			}
 			props, err := graph.DecodeProps(r.Props)
 			if err != nil {
-				return nil, err
+				return err
 			}
-			e := row.ViewerEdges[cell.column]
-			e.Exists, e.Time, e.Properties = r.Found, r.Time, props
+			c := resp.ViewerEdges[cell.column]
+			c.Exists[cell.row], c.Details[cell.row].Time, c.Details[cell.row].Properties = r.Found, r.Time, props
 		}
 	}
-	return rows, nil
+	return nil
 }
 
 // newMessages returns n empty messages, using only two allocations in total.

@@ -139,14 +139,13 @@ func (sc schemaCodec) decodeVertexID(field string, t graph.VertexType, v *pb.Ver
 // integers (packed). field names the request field for the strings. The field for the integers has
 // the same name with the prefix "packed_". The caller must have checked the number of IDs.
 func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string, packed []uint64) ([]uint64, error) {
-	if len(packed) > 0 {
-		if len(texts) > 0 {
-			return nil, graph.Invalidf("packed_"+field, field+" or packed_"+field, "cannot be combined with %s", field)
-		}
-		if sc.StringIDs(t) {
-			return nil, graph.Invalidf("packed_"+field, "only for integer IDs", "vertex type %q has string IDs; use %s",
-				sc.VertexTypeName(t), field)
-		}
+	switch {
+	case len(packed) == 0:
+	case len(texts) > 0:
+		return nil, graph.Invalidf("packed_"+field, field+" or packed_"+field, "cannot be combined with %s", field)
+	case sc.StringIDs(t):
+		texts = pb.FormatIDs(packed)
+	default:
 		for i, id := range packed {
 			if graph.ValidateID("", id) != nil { // Format the field path only on failure.
 				return nil, graph.ValidateID(elementPath("packed_"+field, i), id)

@@ -1,7 +1,7 @@
 package commands
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -27,8 +27,8 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 		Use:   "get VERTEX [VERTEX...]",
 		Short: "Read the edge counts and metrics of vertices, and check whether a user has edges to them",
 		Long: "Read the edge counts and metrics of up to 1,000 vertices, and a viewer's edges to them, in one call.\n" +
-			"A value that does not apply to the type of a vertex is zero. JSON output has one result per vertex,\n" +
-			"with the values in the order of the flags.",
+			"A value that does not apply to the type of a vertex is zero. JSON output has one column per flag,\n" +
+			"with one value per vertex.",
 		Example: `  liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
     --has like --metric views
   liana vertex get note:1 --viewer user:42 --has like --details -o json
@@ -40,10 +40,14 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			resp, err := env.Graph().GetVertices(cmd.Context(), req)
-			if err := cmp.Or(err, checkResults(len(resp.GetResults()), len(args))); err != nil {
+			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { f.print(w, req.GetVertices(), resp.GetResults()) })
+			if !resp.Answers(req) {
+				return errors.New("the server's response lacks some of the requested values; check that the server " +
+					"has the same version as this program")
+			}
+			return env.Out.Message(resp, func(w io.Writer) { f.print(w, req.GetVertices(), resp) })
 		},
 	}
 	f.register(cmd)
@@ -89,7 +93,7 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 	return req, err
 }
 
-func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, results []*lianav1.VertexResult) {
+func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp *lianav1.GetVerticesResponse) {
 	header := slices.Concat([]string{"vertex"}, f.counts, f.metrics)
 	for _, name := range f.has {
 		header = append(header, "has "+name)
@@ -98,19 +102,18 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resul
 		}
 	}
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(header, "\t")))
-	for i, r := range results {
+	values := slices.Concat(resp.Counts, resp.Metrics)
+	for i := range vertices.Len() {
 		fmt.Fprint(w, cli.FormatVertex(vertices.At(i)))
-		for _, n := range r.GetCounts() {
-			fmt.Fprintf(w, "\t%d", n)
+		for _, c := range values {
+			fmt.Fprintf(w, "\t%d", c.Values[i])
 		}
-		for _, n := range r.GetMetrics() {
-			fmt.Fprintf(w, "\t%d", n)
-		}
-		for _, e := range r.GetViewerEdges() {
-			fmt.Fprintf(w, "\t%s", yesNo(e.GetExists()))
+		for _, c := range resp.ViewerEdges {
+			fmt.Fprintf(w, "\t%s", yesNo(c.Exists[i]))
 			switch {
-			case f.details && e.GetExists():
-				fmt.Fprintf(w, "\t%s\t%s", cli.FormatTime(e.GetTime()), cli.FormatProperties(e.GetProperties()))
+			case f.details && c.Exists[i]:
+				e := c.Details[i]
+				fmt.Fprintf(w, "\t%s\t%s", cli.FormatTime(e.Time), cli.FormatProperties(e.Properties))
 			case f.details:
 				fmt.Fprint(w, "\t-\t-")
 			}

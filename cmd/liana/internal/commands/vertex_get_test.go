@@ -18,7 +18,8 @@ func TestVertexGet(t *testing.T) {
 		{"counter incr note:2 views"},
 		{feed, "VERTEX LIKE:IN FAVORITE:IN VIEWS HAS LIKE note:1 2 0 0 yes note:2 0 1 1 no"},
 		{feed + " --details --linearizable", `{"device":"phone"} note:2 0 1 1 no - -`},
-		{feed + " -o json", `"counts": [ "2", "0" ], "metrics": [ "0" ], "viewer_edges": [ { "exists": true`},
+		{feed + " -o json", `"counts": [ { "values": [ "2", "0" ] }, { "values": [ "0", "1" ] } ], ` +
+			`"metrics": [ { "values": [ "0", "1" ] } ], "viewer_edges": [ { "exists": [ true, false ]`},
 		{"vertex get user:42 note:1 --count like:out:note,liked_by", "user:42 1 0 note:1 0 2"},
 	} {
 		out := mustRun(t, append(strings.Fields(step[0]), "--addr", addr)...)
