@@ -30,12 +30,38 @@ const (
 	maxIdleWorkers = 128
 )
 
+// serverCall is a call in progress, and the context of its handler.
 type serverCall struct {
-	ctx     wait.LazyContext
+	wait.LazyContext
 	id      uint32
 	method  *method
 	request []byte
-	next    *serverCall // next call in the queue
+	frame   *frame
+
+	// The stream's lock guards these fields.
+	next     *serverCall // next call in the queue
+	batch    *batch      // the batch that the call has joined, if any
+	canceled bool
+}
+
+// Value implements context.Context.
+func (c *serverCall) Value(key any) any {
+	if _, ok := key.(callKey); ok {
+		return c
+	}
+	return c.LazyContext.Value(key)
+}
+
+// cancelLocked cancels the call. It also cancels the call's batch if no other call needs that.
+func (c *serverCall) cancelLocked() {
+	if b := c.batch; b != nil && !c.canceled {
+		if b.live--; b.live == 0 {
+			b.key = nil // No further call may join.
+			b.ctx.Cancel()
+		}
+	}
+	c.canceled = true
+	c.Cancel()
 }
 
 // serverStream is the server's side of a stream.
@@ -83,7 +109,7 @@ func (s *serverStream) drain(err error) {
 	if err != nil && s.err == nil {
 		s.err = err
 		for _, call := range s.calls { // any order: the calls are independent
-			call.ctx.Cancel()
+			call.cancelLocked()
 		}
 	}
 	s.draining, s.idle = true, 0
@@ -113,7 +139,7 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 	if cap(records) > 2*maxCallFrameBytes { // If a message repeats the field, decoding reuses the earlier buffer.
 		records = bytes.Clone(records)
 	}
-	now := time.Now()
+	f := &frame{stream: s, received: time.Now(), started: sync.Cond{L: &s.mu}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wakeSpareLocked()
@@ -124,17 +150,17 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 		}
 		switch call := s.calls[r.id]; {
 		case r.kind == kindCall && call == nil:
-			s.enqueueLocked(r, now)
+			s.enqueueLocked(r, f)
 		case r.kind != kindCancel:
 			return errMalformed
 		case call != nil:
-			call.ctx.Cancel()
+			call.cancelLocked()
 		}
 	}
 	return nil
 }
 
-func (s *serverStream) enqueueLocked(r record, now time.Time) {
+func (s *serverStream) enqueueLocked(r record, f *frame) {
 	m := s.server.methods[string(r.method)]
 	if m == nil || s.draining || len(r.payload) > MaxRequestBytes || len(s.calls) >= maxStreamCalls ||
 		!s.server.reserve() {
@@ -142,12 +168,15 @@ func (s *serverStream) enqueueLocked(r record, now time.Time) {
 		s.respondLocked(record{kind: kindDeclined, id: r.id})
 		return
 	}
-	call := &serverCall{ctx: wait.LazyContext{Parent: s.values}, id: r.id, method: m, request: r.payload}
+	call := &serverCall{id: r.id, method: m, request: r.payload, frame: f}
+	call.Parent = s.values
+	f.calls++
+	f.queued++
 	if convert := s.server.cfg.Timeout; convert != nil {
 		r.timeout = convert(r.timeout)
 	}
 	if r.timeout != 0 {
-		call.ctx.Until = now.Add(r.timeout)
+		call.Until = f.received.Add(r.timeout)
 	}
 	if s.head == nil {
 		s.head = call
@@ -179,6 +208,9 @@ func (s *serverStream) work() {
 		for s.head != nil {
 			call := s.head
 			s.head, call.next = call.next, nil
+			if call.frame.queued--; call.frame.queued == 0 {
+				call.frame.started.Broadcast()
+			}
 			s.wakeSpareLocked()
 			s.mu.Unlock()
 			response := w.run(call)
@@ -283,12 +315,12 @@ func newWorker(cfg *ServerConfig) *worker {
 
 // run calls the handler. The result is valid until the next call of run.
 func (w *worker) run(call *serverCall) record {
-	defer call.ctx.Cancel()
-	if w.cfg.Accept != nil && !w.cfg.Accept(&call.ctx, call.method.name) {
+	defer call.Cancel()
+	if w.cfg.Accept != nil && !w.cfg.Accept(call, call.method.name) {
 		return record{kind: kindDeclined, id: call.id}
 	}
 	w.request, call.request = call.request, nil
-	response, err := call.method.handler(call.method.service, &call.ctx, w.decode, w.cfg.Interceptor)
+	response, err := call.method.handler(call.method.service, call, w.decode, w.cfg.Interceptor)
 	if err != nil {
 		return errorRecord(call.id, err)
 	}
