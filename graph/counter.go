@@ -42,6 +42,7 @@ type CounterEdit struct {
 	If               counter.Condition
 	KeepExpiry       bool
 	RejectPastExpiry bool
+	Single           bool // as in Mutation
 
 	// RequestID, if not empty, makes a retry return the original result. All edits of a call have the
 	// same ID. Ordinal is the index of the edit in the client's request.

@@ -63,6 +63,11 @@ type Mutation struct {
 	RequestID string
 	Ordinal   uint32
 
+	// Single marks a mutation that is a request of its own, although it may share a call with others. Its
+	// result has its own token, and admission control counts it as a small write. All mutations of a call
+	// have the same value.
+	Single bool
+
 	// The server sets the remaining fields. Their values may change when a request is retried.
 	TimeAssigned bool        // Time comes from the leader's clock
 	DstState     VertexState // state of the destination according to the router
@@ -109,6 +114,7 @@ type MutationResult struct {
 	Changed bool
 	Created bool // the change added the edge
 	Err     error
+	Token   *Token // covers only this mutation; nil unless it is Single and was applied
 }
 
 // ReadLevel specifies how fresh a read must be. The levels are ordered from cheapest to most expensive.

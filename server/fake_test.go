@@ -93,7 +93,7 @@ func (f *fakeBackend) Mutate(
 	}
 	if hook != nil {
 		res, err := hook(ctx, ms)
-		return res, hookToken(), err
+		return withToken(ms, res, hookToken()), hookToken(), err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +101,18 @@ func (f *fakeBackend) Mutate(
 	for i, m := range ms {
 		res[i] = f.mutateLocked(m)
 	}
-	return res, f.token(), nil
+	return withToken(ms, res, f.token()), f.token(), nil
+}
+
+// withToken returns a copy of res in which the results of single mutations have the token t.
+func withToken(ms []graph.Mutation, res []graph.MutationResult, t *graph.Token) []graph.MutationResult {
+	res = slices.Clone(res)
+	for i := range res {
+		if ms[0].Single {
+			res[i].Token = new(*t)
+		}
+	}
+	return res
 }
 
 // seed stores an edge without validating it.

@@ -43,9 +43,9 @@ func newRouterAdmission() routerAdmission {
 	}
 }
 
-// admit waits until a call with the given number of items may be routed, or rejects it. Reads get a
-// nil permit without waiting.
-func (r *Router) admit(ctx context.Context, kind requestKind, items int) (*admission.Permit, error) {
+// admit waits until a call with the given number of items may be routed, or rejects it. single says that each
+// item is a request of its own. Reads get a nil permit without waiting.
+func (r *Router) admit(ctx context.Context, kind requestKind, items int, single bool) (*admission.Permit, error) {
 	if kind != kindWrite {
 		return nil, nil
 	}
@@ -54,20 +54,14 @@ func (r *Router) admit(ctx context.Context, kind requestKind, items int) (*admis
 			return nil, err
 		}
 	}
-	return r.admission.limiter(items).Acquire(ctx, items)
+	return r.admission.limiter(items, single).Acquire(ctx, items)
 }
 
-func (a *routerAdmission) limiter(items int) *admission.Limiter {
-	if items <= maxSmallWrite {
+func (a *routerAdmission) limiter(items int, single bool) *admission.Limiter {
+	if single || items <= maxSmallWrite {
 		return a.small
 	}
 	return a.batch
-}
-
-// Shed returns admission.ErrOverloaded if admission control would immediately reject a write with the given
-// number of items. It does not block. A nil result does not guarantee that the write will be admitted.
-func (r *Router) Shed(ctx context.Context, items int) error {
-	return r.admission.limiter(items).Shed(ctx)
 }
 
 // AdmissionStats returns the state of admission control for small writes and for batches.

@@ -32,7 +32,7 @@ type nodeBatch struct {
 // and remaining is empty, the whole batch has failed.
 func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32, call batchFunc,
 ) (token *graph.Token, remaining []int, err error) {
-	permit, err := r.admit(ctx, kind, n)
+	permit, err := r.admit(ctx, kind, n, false)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -161,7 +161,7 @@ func (r *Router) startSpan(ctx context.Context, node string) (context.Context, c
 func (r *Router) routeOne(
 	ctx context.Context, slot graph.Slot, kind requestKind, call func(context.Context, Service) error,
 ) error {
-	permit, err := r.admit(ctx, kind, 1)
+	permit, err := r.admit(ctx, kind, 1, true)
 	if err != nil {
 		return err
 	}

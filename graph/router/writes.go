@@ -24,14 +24,14 @@ func (r *Router) Mutate(
 		return nil, nil, err
 	}
 	// Shed load before the check for hidden vertices, because that check may call other nodes.
-	if err := r.Shed(ctx, len(ms)); err != nil {
+	if err := r.admission.limiter(len(ms), ms[0].Single).Shed(ctx); err != nil {
 		return nil, nil, err
 	}
 	ms, err := r.withDestinationStates(ctx, s, ms)
 	if err != nil {
 		return nil, nil, err
 	}
-	return routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].RequestID != "")
+	return routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].RequestID != "", ms[0].Single)
 }
 
 // EditCounters applies edits and returns one result for each. Edits of the same counter are applied
@@ -40,7 +40,7 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	if err := r.meta.ValidateEdits(es); err != nil {
 		return nil, err
 	}
-	results, _, err := routeWrites(ctx, r, counterWrites{}, es, es[0].RequestID != "")
+	results, _, err := routeWrites(ctx, r, counterWrites{}, es, es[0].RequestID != "", es[0].Single)
 	return results, err
 }
 
@@ -104,9 +104,9 @@ func (counterWrites) send(
 // a write that certainly had no effect. If the writes have a request ID, it also retries those whose
 // outcome is unknown. An error means that nothing was changed, unless graph.IsOutcomeUnknown reports it.
 func routeWrites[I, R any, W writeKind[I, R]](
-	ctx context.Context, r *Router, w W, items []I, hasID bool,
+	ctx context.Context, r *Router, w W, items []I, hasID, single bool,
 ) (results []R, token *graph.Token, err error) {
-	permit, err := r.admit(ctx, kindWrite, len(items))
+	permit, err := r.admit(ctx, kindWrite, len(items), single)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 )
@@ -138,6 +139,27 @@ func TestOnlyUnfinishedWritesOfBatchAreRetried(t *testing.T) {
 			func(r graph.EditResult, want error) bool { return errors.Is(r.Err, want) })
 		if sent := strings.Join(l.sent, " "); !same || !errors.Is(err, tc.want.call) || sent != tc.sent {
 			t.Errorf("%s: got %+v, %v after sending %q; want %v after %q", name, res, err, sent, tc.want, tc.sent)
+		}
+	}
+}
+
+func TestSingleMutationsGetTheirOwnTokens(t *testing.T) {
+	pair := storetest.NewPair(t)
+	def, _ := graph.DefaultSchema().EdgeTypeByID(1)
+	ms := make([]graph.Mutation, 2*graph.MaxTokenSlots) // A shared token would overflow.
+	for i := range ms {
+		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: def.ID, Src: uint64(i), Dst: uint64(i), Single: true}
+	}
+	results, _, err := pair.Routers[0].Mutate(t.Context(), ms, graph.WaitBoth)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, r := range results {
+		src, dst := graph.SlotOf(def.ForwardList(ms[i].Src).Vertex), graph.SlotOf(def.InverseList(ms[i].Dst).Vertex)
+		pending := len(r.Token.Pending) == 1 && r.Token.Pending[0].Dst == dst
+		if r.Token.Overflow || len(r.Token.Seen) > 2 || r.Token.Position(src) == 0 ||
+			r.Token.Position(dst) == 0 && !pending {
+			t.Errorf("mutation %d in slots %d and %d: got the token %+v", i, src, dst, r.Token)
 		}
 	}
 }

@@ -26,6 +26,7 @@ const (
 // Mutate applies mutations and returns one result for each, and a consistency token. Mutations with
 // the same source vertex apply in order, but the call is not atomic. An error means that nothing
 // was changed, because the request was rejected or a mutation was invalid (*graph.InvalidError).
+// If the mutations are Single, each result has a token instead.
 //
 // If the wait mode is graph.WaitBoth, Mutate also waits until each inverse edge (the copy stored
 // with the destination vertex) is durable. With graph.WaitForward, Mutate returns sooner, and a
@@ -55,7 +56,15 @@ func (w *Writer) Mutate(
 		p.awaitInverses(spanCtx)
 		span.End()
 	}
-	return p.results, p.token(), nil
+	if !mutations[0].Single {
+		return p.results, p.token(0, len(mutations)), nil
+	}
+	for i := range p.results {
+		if r := &p.results[i]; r.Outcome != graph.Failed && r.Outcome != graph.Unknown {
+			r.Token = p.token(i, i+1)
+		}
+	}
+	return p.results, nil, nil
 }
 
 // assignTimestamps assigns a time to each edge that has none. This happens on the leader instead of
@@ -231,16 +240,17 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 	return nil
 }
 
-// token returns a consistency token that covers both directions of each edge. If this node does not
-// know the position at which the destination's shard applied an inverse edge, the token
+// token returns a consistency token that covers both directions of the mutations from start to end. If this
+// node does not know the position at which the destination's shard applied an inverse edge, the token
 // lists that edge as pending, so that a read waits for its delivery.
-func (p *pendingWrite) token() *graph.Token {
+func (p *pendingWrite) token(start, end int) *graph.Token {
 	replicas := p.writer.replicas
 	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
-	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses,
+	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses[start:end],
 		func(e inverseEdge) bool { return e.pos > 0 }) ||
-		slices.ContainsFunc(p.results, func(r graph.MutationResult) bool { return r.Outcome == graph.InversePending })
-	for i := 0; i < len(p.mutations) && !t.Overflow; i++ {
+		slices.ContainsFunc(p.results[start:end],
+			func(r graph.MutationResult) bool { return r.Outcome == graph.InversePending })
+	for i := start; i < end && !t.Overflow; i++ {
 		outcome, e := p.results[i].Outcome, p.inverses[i]
 		if outcome == graph.Failed || outcome == graph.Unknown {
 			continue

@@ -51,6 +51,7 @@ func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 func mutationResultToProto(r graph.MutationResult) *peerv1.MutationResult {
 	return &peerv1.MutationResult{
 		Outcome: uint32(r.Outcome), Changed: r.Changed, Created: r.Created, Error: encodeError(r.Err),
+		Token: r.Token.Encode(),
 	}
 }
 

@@ -43,7 +43,7 @@ func (c *Client) Lookup(
 			Found: r.Found[i], Value: r.Values[i], Time: r.Times[i], Props: r.Properties[uint32(i)],
 		}
 	}
-	return c.token(res)
+	return c.token(res.GetToken())
 }
 
 func serveLookup(

@@ -55,8 +55,8 @@ func (c *Client) read(ctx context.Context, ro graph.ReadOptions, req *peerv1.Req
 }
 
 // token returns the consistency token of a response.
-func (c *Client) token(res *peerv1.Response) (*graph.Token, error) {
-	t, err := graph.ParseToken(res.GetToken())
+func (c *Client) token(text string) (*graph.Token, error) {
+	t, err := graph.ParseToken(text)
 	if err != nil {
 		return nil, &remoteError{c.node, "malformed response: " + err.Error(), graph.ErrConnectionLost}
 	}
@@ -78,7 +78,7 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 		Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(),
 		NeighborTypes: convertAll[graph.VertexType](res.GetPage().GetNeighborTypes()),
 	}
-	if page.Token, err = c.token(res); err == nil && len(q.NeighborTypes) > 1 {
+	if page.Token, err = c.token(res.GetToken()); err == nil && len(q.NeighborTypes) > 1 {
 		err = c.checkLen(len(page.NeighborTypes), len(page.Edges))
 	}
 	return page, err
@@ -110,7 +110,7 @@ func (c *Client) ReadLists(
 			runs[i].NeighborTypes = convertAll[graph.VertexType](r.GetNeighborTypes())
 		}
 	}
-	return c.token(res)
+	return c.token(res.GetToken())
 }
 
 // FindNeighbors implements router.Service.
@@ -139,7 +139,7 @@ func (c *Client) FindNeighbors(
 		}
 		found[i] = graph.FoundNeighbors{Indexes: at, Times: deltaDecode(f.GetTimes())}
 	}
-	return c.token(res)
+	return c.token(res.GetToken())
 }
 
 // ReadFills implements router.Service. It reads the data for cache entries. It does not use the

@@ -17,6 +17,7 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		ms := mapSlice(r.GetMutations(), mutationFromProto)
 		for i := range ms {
 			ms[i].RequestID = r.GetRequestId()
+			ms[i].Single = r.GetSingle()
 		}
 		results, token, err := local.Mutate(ctx, ms, graph.Wait(r.GetWait()))
 		return &peerv1.Response{Token: token.Encode(), Mutations: mapSlice(results, mutationResultToProto)}, err
@@ -53,21 +54,27 @@ func (c *Client) Mutate(
 	req := &peerv1.MutateRequest{Mutations: mapSlice(ms, mutationToProto), Wait: uint32(wait)}
 	if len(ms) > 0 {
 		req.RequestId = ms[0].RequestID
+		req.Single = ms[0].Single
 	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Mutate{Mutate: req}})
 	if err != nil {
 		return nil, nil, err
 	}
-	token, err := c.token(res)
+	token, err := c.token(res.GetToken())
 	if err := cmp.Or(err, c.checkLen(len(res.GetMutations()), len(ms))); err != nil {
 		return nil, nil, err
 	}
-	return mapSlice(res.GetMutations(), func(r *peerv1.MutationResult) graph.MutationResult {
-		return graph.MutationResult{
+	results := make([]graph.MutationResult, len(ms))
+	for i, r := range res.GetMutations() {
+		results[i] = graph.MutationResult{
 			Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Created: r.GetCreated(),
 			Err: decodeError(c.node, r.GetError()),
 		}
-	}), token, nil
+		if results[i].Token, err = c.token(r.GetToken()); err != nil {
+			return nil, nil, err
+		}
+	}
+	return results, token, nil
 }
 
 // EditCounters implements router.Service.

@@ -1441,10 +1441,12 @@ func (x *Mutation) GetDstState() uint32 {
 }
 
 type MutateRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Mutations     []*Mutation            `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
-	Wait          uint32                 `protobuf:"varint,2,opt,name=wait,proto3" json:"wait,omitempty"`
-	RequestId     string                 `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Mutations []*Mutation            `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
+	Wait      uint32                 `protobuf:"varint,2,opt,name=wait,proto3" json:"wait,omitempty"`
+	// Each mutation is a request of its own, and gets a token in its result.
+	Single        bool   `protobuf:"varint,6,opt,name=single,proto3" json:"single,omitempty"`
+	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1493,6 +1495,13 @@ func (x *MutateRequest) GetWait() uint32 {
 	return 0
 }
 
+func (x *MutateRequest) GetSingle() bool {
+	if x != nil {
+		return x.Single
+	}
+	return false
+}
+
 func (x *MutateRequest) GetRequestId() string {
 	if x != nil {
 		return x.RequestId
@@ -1506,6 +1515,7 @@ type MutationResult struct {
 	Changed       bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	Error         *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	Created       bool                   `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
+	Token         string                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1566,6 +1576,13 @@ func (x *MutationResult) GetCreated() bool {
 		return x.Created
 	}
 	return false
+}
+
+func (x *MutationResult) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
 }
 
 type Edge struct {
@@ -4202,17 +4219,19 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"properties\x12$\n" +
 	"\x05quota\x18\a \x01(\v2\x0e.peer.v1.QuotaR\x05quota\x12\x18\n" +
 	"\aordinal\x18\b \x01(\rR\aordinal\x12\x1b\n" +
-	"\tdst_state\x18\t \x01(\rR\bdstState\"s\n" +
+	"\tdst_state\x18\t \x01(\rR\bdstState\"\x8b\x01\n" +
 	"\rMutateRequest\x12/\n" +
 	"\tmutations\x18\x01 \x03(\v2\x11.peer.v1.MutationR\tmutations\x12\x12\n" +
-	"\x04wait\x18\x02 \x01(\rR\x04wait\x12\x1d\n" +
+	"\x04wait\x18\x02 \x01(\rR\x04wait\x12\x16\n" +
+	"\x06single\x18\x06 \x01(\bR\x06single\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tR\trequestId\"\x84\x01\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\"\x9a\x01\n" +
 	"\x0eMutationResult\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
 	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x18\n" +
-	"\acreated\x18\x04 \x01(\bR\acreated\"V\n" +
+	"\acreated\x18\x04 \x01(\bR\acreated\x12\x14\n" +
+	"\x05token\x18\x05 \x01(\tR\x05token\"V\n" +
 	"\x04Edge\x12\x1a\n" +
 	"\bneighbor\x18\x01 \x01(\x04R\bneighbor\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1e\n" +

@@ -135,11 +135,14 @@ func (s *Services) Attach(d Dependencies) {
 	ids := idCodec{schema: schema, dict: d.Dictionary}
 	sessions := &sessions{ids: ids, schemas: schemaSource{d.Local, d.Data}, extender: d.Data}
 	lookups := &lookups{backend: d.Data, sessions: sessions}
+	combiner := &combiner{edges: d.Data, counters: d.Data, owners: d.Owners}
 	s.graph = graphService{
 		schema: schema, sessions: sessions, lookups: lookups, ids: ids, backend: d.Data,
-		streams: d.Streams, metrics: d.Metrics, log: d.Log,
+		combiner: combiner, streams: d.Streams, metrics: d.Metrics, log: d.Log,
 	}
-	s.counters = counterService{sessions: sessions, lookups: lookups, ids: ids, backend: d.Data, log: d.Log}
+	s.counters = counterService{
+		sessions: sessions, lookups: lookups, ids: ids, backend: d.Data, combiner: combiner, log: d.Log,
+	}
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{
 		schema: schema, ids: ids, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,

@@ -25,6 +25,7 @@ type counterService struct {
 	lookups  *lookups
 	ids      idCodec
 	backend  counterStore
+	combiner *combiner
 	log      *slog.Logger
 }
 
@@ -54,7 +55,13 @@ func (s *counterService) edit(
 	if err != nil {
 		return nil, "", err
 	}
-	results, err := s.backend.EditCounters(ctx, es)
+	var results []graph.EditResult
+	if len(es) == 1 {
+		results = make([]graph.EditResult, 1)
+		results[0], err = s.combiner.edit(ctx, es[0])
+	} else {
+		results, err = s.backend.EditCounters(ctx, es)
+	}
 	if err != nil {
 		return nil, "", fields.rename(err)
 	}

@@ -31,6 +31,7 @@ type graphService struct {
 	log      *slog.Logger
 	sessions *sessions
 	lookups  *lookups
+	combiner *combiner
 }
 
 // These maps translate the field paths in the backend's validation errors to the field paths of
@@ -139,14 +140,13 @@ func (s *graphService) writeEdge(
 		return r, err
 	}
 	m.Type = def.ID
-	var token *graph.Token
-	if r.MutationResult, token, err = s.mutateOne(ctx, &session, m, wait); err != nil {
+	if r.MutationResult, err = s.mutateOne(ctx, &session, def, m, wait); err != nil {
 		return r, fields.rename(err)
 	}
 	if opts.GetReturnCount() {
-		r.count = s.countAfterWrite(ctx, def, m.Dst, token)
+		r.count = s.countAfterWrite(ctx, def, m.Dst, r.Token)
 	}
-	r.token = session.extend(ctx, token)
+	r.token = session.extend(ctx, r.Token)
 	return r, nil
 }
 
@@ -160,23 +160,22 @@ func needsStableIDs(op graph.Op, requestID string) bool { return op.MayAdd() || 
 // its destination's list. If the backend reports that the copy is still pending, mutateOne returns
 // an error and puts the mutation's result in the error's metadata.
 func (s *graphService) mutateOne(
-	ctx context.Context, session *session, m graph.Mutation, wait graph.Wait,
-) (graph.MutationResult, *graph.Token, error) {
-	results, token, err := s.backend.Mutate(ctx, []graph.Mutation{m}, wait)
+	ctx context.Context, session *session, def *graph.EdgeTypeDef, m graph.Mutation, wait graph.Wait,
+) (graph.MutationResult, error) {
+	r, err := s.combiner.mutate(ctx, def, m, wait)
 	if err != nil {
-		return graph.MutationResult{}, nil, err
+		return r, err
 	}
-	r := results[0]
 	s.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
 	switch r.Outcome {
 	case graph.Missing:
-		return r, nil, graph.ErrNoEdge
+		return r, graph.ErrNoEdge
 	case graph.InversePending:
-		return r, nil, rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
+		return r, rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
 			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token",
-			session.extend(ctx, token))
+			session.extend(ctx, r.Token))
 	}
-	return r, token, r.Err
+	return r, r.Err
 }
 
 // countAfterWrite returns the number of edges to dst after a write. token is the write's consistency
