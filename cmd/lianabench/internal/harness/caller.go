@@ -21,8 +21,10 @@ type caller struct {
 	exists   []bool
 	counts   []uint64
 	page     []target.Neighbor
-	positive int64 // lookups that found an edge, plus writes that changed one
-	total    int64 // all lookups and writes
+	notes    []workload.Note
+	changes  []change // made by Like and Unlike operations
+	positive int64    // lookups that found an edge, plus writes that changed one
+	total    int64    // all lookups and writes
 }
 
 // Prepare implements measure.Worker.
@@ -76,6 +78,22 @@ func (c *caller) execute(ctx context.Context) error {
 	case workload.Count:
 		c.counts = resize(c.counts, len(op.IDs))
 		return c.session.CountEdges(ctx, op.In, op.IDs, c.counts)
+	case workload.Feed:
+		c.notes = resize(c.notes, len(op.IDs))
+		return c.session.Feed(ctx, op.Vertex, op.IDs, c.notes)
+	case workload.OwnLikes:
+		var err error
+		c.page, err = c.session.OwnLikes(ctx, op.Vertex, op.Limit, c.page[:0])
+		return err
+	case workload.Like, workload.Unlike:
+		changed, count, err := c.session.SetLike(ctx, op.Edge, op.Kind == workload.Like)
+		if changed {
+			c.changes = append(c.changes, change{op.Edge, op.User, op.Kind == workload.Like})
+		}
+		if err == nil && count < 0 {
+			err = errors.New("the write did not return the note's count")
+		}
+		return c.recordWrite(changed, err)
 	default:
 		var err error
 		c.page, err = c.session.ListNewest(ctx, target.List{Vertex: op.Vertex, In: op.In}, op.Skip,

@@ -1,15 +1,19 @@
 package harness
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sort"
 	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
@@ -22,6 +26,10 @@ type Comparison struct {
 	// Timeline, if true, adds the results of each round to the report. If only one system is
 	// measured, it also removes the pauses between rounds.
 	Timeline bool
+	// Equalize is for workloads that only add likes. Before each round, it adds likes to the slower
+	// systems until they hold as many as the fastest. It also makes the calls that choose a pool size
+	// count toward Load.Count.
+	Equalize bool
 }
 
 // Entry is one system and its workload in a Comparison.
@@ -32,17 +40,27 @@ type Entry struct {
 	Callers   int
 	BatchSize int    // likes per call; 0 or 1 disables batching
 	Salt      uint64 // varies the operations of entries that write to the same system
+	Cold      bool   // drop the system's files from the file cache once per second during its rounds
 
 	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
 	total     measure.Result
 	timeline  []report.Interval
-	serverCPU []float64
+	callRates []float64
+	serverCPU []float64 // microseconds per call in each round
 	clientCPU []float64
+	partCPU   [][]float64 // the same for each top-level process
+	issued    int64       // all calls so far, including unmeasured ones
 }
 
 // IdleTimeout limits the wait for a system's background work before the next measurement.
-const IdleTimeout = 3 * time.Second
+const IdleTimeout = time.Minute
+
+// These salts select operations that differ from the measured ones.
+const (
+	verifySalt   = 100 + iota
+	equalizeSalt // plus the round
+)
 
 // Compare runs every entry once per round, adds the result to the report and closes the pools.
 func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
@@ -63,7 +81,15 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 			return err
 		}
 	}
+	for _, e := range c.Entries {
+		if err := h.tunePool(ctx, c, e); err != nil {
+			return fmt.Errorf("%s, %s: %w", c.Name, e.Label, err)
+		}
+	}
 	for round := range c.Rounds {
+		if err := h.equalize(ctx, c, round); err != nil {
+			return err
+		}
 		for _, e := range c.Entries {
 			if err := h.runRound(ctx, c, e, round); err != nil {
 				return fmt.Errorf("%s, %s: %w", c.Name, e.Label, err)
@@ -73,45 +99,174 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	result := c.result()
 	h.Report.Loads = append(h.Report.Loads, result)
 	h.addWarnings(&result)
+	h.recordTiers(c)
+	for _, e := range c.Entries {
+		if e.Mix != nil && e.Mix.Name == "app" {
+			if err := e.verify(ctx); err != nil {
+				return err
+			}
+		}
+	}
 	return nil
+}
+
+// tunePool gives a system the pool size with the highest throughput in a short trial, unless the
+// configuration sets one.
+func (h *Harness) tunePool(ctx context.Context, c *Comparison, e *Entry) error {
+	p, ok := e.System.Server.(target.Pooler)
+	if !ok || e.Mix == nil {
+		return nil
+	}
+	if h.Config.PoolSize > 0 {
+		return p.SetPoolSize(h.Config.PoolSize)
+	}
+	if err := e.System.prepare(ctx); err != nil {
+		return err
+	}
+	trial := min(c.Load.Duration/10, time.Second)
+	best, bestRate := 1, 0.0
+	for i, size := range p.PoolSizes() {
+		load := measure.Load{Warmup: trial / 4, Duration: trial, Count: c.Load.Count / 20}
+		if size = min(size, e.Callers); i == 0 && !c.Equalize {
+			load.Warmup = 3 * trial // Otherwise, the first size would pay for filling the caches.
+		}
+		if err := p.SetPoolSize(size); err != nil {
+			return err
+		}
+		r, err := measure.Run(ctx, load, e.Pool.Workers)
+		if err != nil {
+			return err
+		}
+		h.Progress.Logf("%s · pool of %d: %s %s/s", e.Label, size, report.Number(r.Rate()), c.Unit)
+		if e.issued += r.Issued; r.Rate() > bestRate {
+			best, bestRate = size, r.Rate()
+		}
+		if size == e.Callers {
+			break
+		}
+	}
+	return p.SetPoolSize(best)
+}
+
+// equalize implements Comparison.Equalize.
+func (h *Harness) equalize(ctx context.Context, c *Comparison, round int) error {
+	most := slices.MaxFunc(c.Entries, func(a, b *Entry) int { return cmp.Compare(a.issued, b.issued) }).issued
+	for _, e := range c.Entries {
+		if !c.Equalize || e.issued == most {
+			continue
+		}
+		var op workload.Op
+		n, stream := int(most-e.issued)*max(e.BatchSize, 1), e.Mix.Stream(0, 1, equalizeSalt+uint64(round))
+		_, elapsed, err := h.Fill(ctx, e.System, n, workload.Repeat(n, func(int) workload.Edge {
+			stream.Next(&op)
+			return op.Edge
+		}))
+		if err != nil {
+			return err
+		}
+		h.Progress.Logf("%s · caught up by %s likes in %.1f s", e.Label, report.Number(float64(n)), elapsed.Seconds())
+		e.issued = most
+		measure.WaitIdle(e.System.PIDs(), IdleTimeout)
+	}
+	return nil
+}
+
+// prepare does the system's unmeasured work before a round.
+func (s *System) prepare(ctx context.Context) error {
+	if p, ok := s.Server.(target.Preparer); ok {
+		return p.Prepare(ctx)
+	}
+	return nil
+}
+
+// cpuTimes returns the CPU time of each top-level process, including its descendants.
+func (s *System) cpuTimes() (times []time.Duration) {
+	for _, pid := range s.PIDs() {
+		times = append(times, measure.UsageOf(pid).CPU)
+	}
+	return times
+}
+
+// recordTiers reports the CPU time of each tier of the systems that have a gateway.
+func (h *Harness) recordTiers(c *Comparison) {
+	var first *Entry
+	for _, e := range c.Entries {
+		tiers, ok := e.System.Server.(*target.Tiers)
+		if !ok {
+			continue
+		}
+		for i, part := range tiers.Parts {
+			h.Record(e.Label+": "+part.Name()+" CPU per call", "µs", e.partCPU[i]...)
+		}
+		if first = cmp.Or(first, e); first != e {
+			h.Report.Metrics = append(h.Report.Metrics, report.Metric{
+				Name: "storage CPU per call, " + first.Label + " / " + e.Label, Unit: "ratio",
+				Value: measure.RatioOf(first.partCPU[0], e.partCPU[0]),
+			})
+		}
+	}
 }
 
 // runRound runs one benchmark round against the system of e and accumulates the results.
 func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round int) error {
+	if err := e.System.prepare(ctx); err != nil {
+		return err
+	}
 	var live atomic.Int64
 	load := c.Load
 	load.Progress, load.Seed = &live, h.Config.Seed+uint64(round)
-	stop := h.Progress.Track(fmt.Sprintf("%s · %s · round %d/%d", c.Name, e.Label, round+1, c.Rounds), &live, 0)
-	server, client, start := measure.UsageOf(e.System.PIDs()...).CPU, measure.SelfCPU(), time.Now()
+	if c.Equalize && load.Count > 0 && round == 0 {
+		load.Count = max(load.Count-e.issued, 1)
+	}
+	label := fmt.Sprintf("%s · %s · round %d/%d", c.Name, e.Label, round+1, c.Rounds)
+	stopEvicting := func() error { return nil }
+	if e.Cold {
+		stopEvicting = keepCold(e.System.Dir)
+	}
+	stop := h.Progress.Track(label, &live, 0)
+	before, client := e.System.cpuTimes(), measure.SelfCPU()
 	r, err := measure.Run(ctx, load, e.Pool.Workers)
-	elapsed := time.Since(start).Seconds()
-	e.serverCPU = append(e.serverCPU, (measure.UsageOf(e.System.PIDs()...).CPU-server).Seconds()/elapsed)
-	e.clientCPU = append(e.clientCPU, (measure.SelfCPU()-client).Seconds()/elapsed)
+	client = measure.SelfCPU() - client
 	stop()
-	if err != nil {
+	if err := errors.Join(err, stopEvicting()); err != nil {
 		return err
 	}
-	e.rates = append(e.rates, r.Rate())
+	if (!c.Timeline || len(c.Entries) > 1) && !measure.WaitIdle(e.System.PIDs(), IdleTimeout) {
+		h.Notef("%s: the system was still busy after %v, and may have slowed the next one.", label, IdleTimeout)
+	}
+	perCall := func(d time.Duration) float64 { return d.Seconds() * 1e6 / float64(max(r.Issued, 1)) }
+	server := 0.0
+	e.partCPU = resize(e.partCPU, len(before))
+	for i, after := range e.System.cpuTimes() {
+		e.partCPU[i] = append(e.partCPU[i], perCall(after-before[i]))
+		server += perCall(after - before[i])
+	}
+	e.serverCPU, e.clientCPU = append(e.serverCPU, server), append(e.clientCPU, perCall(client))
+	e.rates, e.callRates = append(e.rates, r.Rate()), append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())
+	e.issued += r.Issued
 	e.total.Merge(r)
-	h.Progress.Logf("%s · %s · round %d/%d: %s %s/s, p99 %s", c.Name, e.Label, round+1, c.Rounds,
-		report.Number(r.Rate()), c.Unit, report.Micros(measure.Micros(r.All(), 99)))
+	h.Progress.Logf("%s: %s %s/s, p99 %s, server %s µs per call", label, report.Number(r.Rate()), c.Unit,
+		report.Micros(measure.Micros(r.All(), 99)), report.Number(server))
 	if c.Timeline {
 		e.timeline = append(e.timeline, report.Interval{End: e.total.Elapsed.Seconds(), Rate: r.Rate(),
 			P99: measure.Micros(r.All(), 99), Resident: measure.UsageOf(e.System.PIDs()...).Resident})
-	}
-	if !c.Timeline || len(c.Entries) > 1 {
-		measure.WaitIdle(e.System.PIDs(), IdleTimeout)
 	}
 	return nil
 }
 
 func (c *Comparison) result() report.Comparison {
 	out := report.Comparison{Name: c.Name, Description: c.Description, Unit: c.Unit, Rounds: c.Rounds}
-	for _, e := range c.Entries {
+	for i, e := range c.Entries {
+		for _, other := range c.Entries[i+1:] {
+			out.Ratios = append(out.Ratios, report.Ratio{
+				Name: e.Label + " / " + other.Label, Rate: measure.RatioOf(e.rates, other.rates),
+				ServerCPU: measure.RatioOf(e.serverCPU, other.serverCPU),
+			})
+		}
 		cell := report.Cell{
 			Label: e.Label, Target: e.System.Name(), PerRound: e.rates, Rate: measure.SpreadOf(e.rates),
-			Ratio:     measure.RatioOf(c.Entries[0].rates, e.rates),
-			ServerCPU: measure.SpreadOf(e.serverCPU).Median, ClientCPU: measure.SpreadOf(e.clientCPU).Median,
+			CallRate:  measure.SpreadOf(e.callRates).Median,
+			ServerCPU: measure.SpreadOf(e.serverCPU), ClientCPU: measure.SpreadOf(e.clientCPU),
 			PositiveShare: e.Pool.positiveShare(), PeakResident: e.System.PeakMemory(),
 			Calls: e.total.Calls, Errors: e.total.Errors, Missed: e.total.Missed, Timeline: e.timeline,
 		}

@@ -15,15 +15,20 @@ import (
 	"github.com/lianadb/liana/kv/datadir"
 )
 
+// defaultMemoryMiB is the default of --memory-mib.
+const defaultMemoryMiB = 1024
+
 // Config holds the flags that all commands share.
 type Config struct {
-	Targets []string
-	IDs     string
-	Seed    uint64
-	WorkDir string
-	Output  string
-	Quiet   bool
-	Liana   target.LianaOptions
+	Targets  []string
+	IDs      string
+	Seed     uint64
+	WorkDir  string
+	Output   string
+	Quiet    bool
+	PoolSize int    // 0 tries several sizes
+	StoreDir string // keeps prepared data directories; empty to discard them
+	target.Options
 }
 
 // AddFlags registers the shared flags. targets is the default of --targets, or nil to omit that
@@ -32,7 +37,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f := cmd.Flags()
 	if targets != nil {
 		f.StringSliceVar(&c.Targets, "targets", targets,
-			"systems to measure (the first is the baseline): "+strings.Join(target.Names(), ", "))
+			"systems to measure: "+strings.Join(target.Names(), ", "))
 	}
 	f.StringVar(&c.IDs, "ids", "scattered",
 		"distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
@@ -43,17 +48,16 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the lianad binary to start")
 	f.StringVar(&c.Liana.Addr, "liana-addr", "",
 		"measure the running server at this gRPC address instead of starting one")
-	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default, or 4 in a cluster)")
+	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default)")
 	f.IntVar(&c.Liana.Conns, "conns", 0,
-		"number of Go clients per Liana node, shared by all callers (default 1, or 4 for liana-unary)")
-	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", 1024,
+		"number of Go clients, shared by all callers (default 1, or 4 for liana-unary)")
+	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", defaultMemoryMiB,
 		"memory limit of each Liana node, and size of PostgreSQL's shared_buffers, in MiB")
 	f.StringVar(&c.Liana.API, "api", target.APIMutate,
 		"RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
 	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false,
 		"acknowledge a like once the user's copy is durable, without waiting for the note's copy")
-	f.BoolVar(&c.Liana.RequestIDs, "request-ids", false,
-		"send a request ID with each Liana write, as the Go client does by default")
+	f.IntVar(&c.PoolSize, "pool", 0, "connections to PostgreSQL and Redis (0: the fastest number in a short trial)")
 	f.BoolVar(&c.Liana.Linearizable, "linearizable", false, "use linearizable reads")
 }
 
@@ -77,19 +81,23 @@ func (c *Config) Validate() (workload.IDs, error) {
 	if c.Liana.API != target.APIMutate && c.Liana.API != target.APIStream {
 		return workload.IDs{}, fmt.Errorf("--api: unknown value %q (allowed: mutate, stream)", c.Liana.API)
 	}
+	if c.PoolSize < 0 || c.PoolSize > 256 {
+		return workload.IDs{}, fmt.Errorf("--pool: %d is out of range (allowed: 0 to 256)", c.PoolSize)
+	}
 	if c.Targets != nil && len(c.Targets) == 0 {
 		return workload.IDs{}, errors.New("--targets: at least one system is required")
 	}
 	for _, name := range c.Targets {
-		if !slices.Contains(target.Names(), name) {
-			return workload.IDs{}, fmt.Errorf("--targets: unknown system %q (allowed: %v)", name, target.Names())
+		if !slices.Contains(target.Names(), strings.TrimSuffix(strings.TrimSuffix(name, "+cold"), "+empty")) {
+			return workload.IDs{}, fmt.Errorf("--targets: unknown system %q (allowed: %v, with +cold or +empty)",
+				name, target.Names())
 		}
 	}
 	if strings.Contains(c.Liana.Addr, "@") {
 		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
 	}
 	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir),
-		datadir.CheckLocalPath("--lianad", c.Liana.Binary))
+		datadir.CheckLocalPath("--store-dir", c.StoreDir), datadir.CheckLocalPath("--lianad", c.Liana.Binary))
 	if err != nil {
 		return workload.IDs{}, err
 	}

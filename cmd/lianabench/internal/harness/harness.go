@@ -82,18 +82,33 @@ func (h *Harness) Notef(format string, args ...any) {
 	h.Report.Notes = append(h.Report.Notes, fmt.Sprintf(format, args...))
 }
 
-// Start starts and registers the named system with an empty store. If lists is true, Redis and
-// PostgreSQL also maintain time-ordered edge lists.
-func (h *Harness) Start(ctx context.Context, name string, lists bool) (*System, error) {
+// Start starts and registers the named system with an empty store.
+func (h *Harness) Start(ctx context.Context, name string) (*System, error) {
 	dir, err := h.NewDir(name)
 	if err != nil {
 		return nil, err
 	}
-	server, err := target.Start(ctx, name, dir, target.Options{Lists: lists, Liana: h.Config.Liana})
+	return h.startIn(ctx, name, dir)
+}
+
+func (h *Harness) startIn(ctx context.Context, name, dir string) (*System, error) {
+	h.Progress.Logf("starting %s", name)
+	server, err := target.Start(ctx, name, dir, h.Config.Options)
 	if err != nil {
 		return nil, err
 	}
 	return h.Register(server, dir), nil
+}
+
+// StartCluster starts and registers three Liana nodes. If shards is 0, lianad chooses the number.
+func (h *Harness) StartCluster(ctx context.Context, shards int) (*target.Cluster, error) {
+	defer func(n int) { h.Config.Liana.Shards = n }(h.Config.Liana.Shards)
+	h.Config.Liana.Shards = shards
+	s, err := h.Start(ctx, "liana-replicated")
+	if err != nil {
+		return nil, err
+	}
+	return s.Server.(*target.Cluster), nil
 }
 
 // NewDir creates a data directory for a system.
@@ -112,7 +127,6 @@ func (h *Harness) Register(server target.Server, dir string) *System {
 	if h.systems[name] == nil {
 		h.systems[name] = &report.System{Name: name}
 	}
-	h.systems[name].Settings = server.Settings()
 	return s
 }
 
@@ -171,6 +185,7 @@ func (h *Harness) RecordPeakMemory(s *System) {
 // Stop stops a system and removes its data.
 func (h *Harness) Stop(s *System) error {
 	h.RecordPeakMemory(s)
+	h.systems[s.Name()].Settings = s.Settings()
 	err := s.Stop()
 	h.running = slices.DeleteFunc(h.running, func(other *System) bool { return other == s })
 	return errors.Join(err, os.RemoveAll(s.Dir))

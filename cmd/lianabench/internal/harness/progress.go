@@ -43,15 +43,17 @@ func (p *Progress) clear() {
 }
 
 // Track shows the value and growth rate of the done counter in the status line until stop is
-// called. If total is positive, Track adds a progress bar.
+// called. If total is positive, Track adds a progress bar. Without a terminal, it prints an
+// occasional line instead.
 func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop func()) {
+	interval := 200 * time.Millisecond
 	if !p.isTerminal {
-		return func() {}
+		interval = 15 * time.Second
 	}
 	quit, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
-		tick := time.NewTicker(200 * time.Millisecond)
+		tick := time.NewTicker(interval)
 		defer tick.Stop()
 		start := time.Now()
 		for {
@@ -81,4 +83,7 @@ func (p *Progress) draw(label string, done, total int64, elapsed time.Duration) 
 	}
 	p.clear()
 	fmt.Fprintf(p.out, "%s  %s/s", text, report.Number(float64(done)/elapsed.Seconds()))
+	if !p.isTerminal {
+		fmt.Fprintln(p.out)
+	}
 }

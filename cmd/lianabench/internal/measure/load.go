@@ -100,7 +100,7 @@ type run struct {
 	start, end time.Time
 	schedule   *schedule
 	measured   atomic.Int64 // operations started after the warm-up
-	finished   atomic.Int64 // nanoseconds from start until Count was reached
+	finished   atomic.Int64 // nanoseconds from start until the last of Count operations returned
 	failed     atomic.Int64
 }
 
@@ -121,6 +121,7 @@ func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 		}
 		outcome, err := w.Run(ctx)
 		now := time.Now()
+		out.Issued++
 		switch {
 		case err != nil && contextEnded(ctx):
 			return
@@ -169,7 +170,7 @@ func (r *run) next(ctx context.Context) (time.Time, bool) {
 		return due, false
 	}
 	if r.load.Count > 0 && !due.Before(r.start) && r.measured.Add(1) > r.load.Count {
-		r.finished.CompareAndSwap(0, max(int64(time.Since(r.start)), 1))
+		r.finished.Store(max(int64(time.Since(r.start)), 1))
 		return due, false
 	}
 	return due, true

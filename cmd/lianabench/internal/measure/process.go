@@ -135,17 +135,19 @@ func (s *Sampler) Stop() uint64 {
 // Peak returns the peak resident memory so far, in bytes.
 func (s *Sampler) Peak() uint64 { return s.peak.Load() }
 
-// WaitIdle waits until the processes use at most 5% of a core, or until the timeout. This keeps
-// background work such as compaction from slowing the next measurement.
-func WaitIdle(pids []int, timeout time.Duration) {
-	const interval = 100 * time.Millisecond
+// WaitIdle waits until the processes use at most 5% of a core each, or until the timeout. This keeps
+// background work such as compaction from slowing the next measurement. It reports whether
+// the processes became idle.
+func WaitIdle(pids []int, timeout time.Duration) bool {
+	const interval = 200 * time.Millisecond
 	last := UsageOf(pids...).CPU
 	for end := time.Now().Add(timeout); time.Now().Before(end); {
 		time.Sleep(interval)
 		now := UsageOf(pids...).CPU
-		if now-last <= interval/20 {
-			return
+		if now-last <= interval/20*time.Duration(len(pids)) {
+			return true
 		}
 		last = now
 	}
+	return false
 }

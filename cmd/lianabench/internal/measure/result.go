@@ -19,8 +19,10 @@ type Result struct {
 	Elapsed time.Duration
 	// Calls counts the measured operations that succeeded. Units is the sum of their Outcome.Units.
 	Calls, Units int64
-	Errors       int64
-	FirstError   error
+	// Issued counts all operations, including those of the warm-up.
+	Issued     int64
+	Errors     int64
+	FirstError error
 	// Missed counts the operations of an open loop that were due but never started.
 	Missed int64
 	// Kinds holds a latency histogram for each Outcome.Kind.
@@ -66,6 +68,7 @@ func (r *Result) Merge(o *Result) {
 	r.Elapsed += o.Elapsed
 	r.Missed += o.Missed
 	r.Calls += o.Calls
+	r.Issued += o.Issued
 	r.Units += o.Units
 	r.Errors += o.Errors
 	if r.FirstError == nil {

@@ -47,6 +47,15 @@ type Comparison struct {
 	Unit        string `json:"unit"` // unit of work, such as "likes" or "lookups"
 	Rounds      int    `json:"rounds"`
 	Cells       []Cell `json:"cells"`
+	// Ratios compares each cell with each later one.
+	Ratios []Ratio `json:"ratios,omitempty"`
+}
+
+// Ratio holds the results of one system divided by those of another, computed for each round.
+type Ratio struct {
+	Name      string         `json:"name"`
+	Rate      measure.Spread `json:"rate"`
+	ServerCPU measure.Spread `json:"server_cpu_per_call"`
 }
 
 // Cell holds the results of one system in a Comparison.
@@ -56,14 +65,14 @@ type Cell struct {
 	// PerRound holds the throughput of each round. Rate is their median and range.
 	PerRound []float64      `json:"per_round"`
 	Rate     measure.Spread `json:"rate"`
-	// Ratio is the throughput of the first system in the comparison divided by that of this system,
-	// computed for each round.
-	Ratio   measure.Spread     `json:"first_to_this"`
-	Latency []measure.Quantile `json:"latency"`
-	Kinds   []KindLatency      `json:"kinds,omitempty"`
-	// ServerCPU and ClientCPU are the average numbers of busy cores.
-	ServerCPU float64 `json:"server_cpu"`
-	ClientCPU float64 `json:"client_cpu"`
+	// CallRate is the median number of calls per second.
+	CallRate float64            `json:"calls_per_second"`
+	Latency  []measure.Quantile `json:"latency"`
+	Kinds    []KindLatency      `json:"kinds,omitempty"`
+	// ServerCPU and ClientCPU are CPU times per call. ServerCPU covers all of the system's processes,
+	// and includes the background work that follows a round.
+	ServerCPU measure.Spread `json:"server_cpu_us"`
+	ClientCPU measure.Spread `json:"client_cpu_us"`
 	// PositiveShare is the fraction of lookups and writes that found or changed an edge. It is
 	// similar for systems that hold the same data.
 	PositiveShare float64 `json:"positive_share"`

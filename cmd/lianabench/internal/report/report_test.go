@@ -33,14 +33,13 @@ func sampleReport() *Report {
 		Metrics: []Metric{{Name: "failover time", Unit: "s", Value: measure.Spread{Median: 4, Min: 3, Max: 5}}},
 		Loads: []Comparison{{Name: "write", Description: "64 callers", Unit: "likes", Rounds: 3, Cells: []Cell{
 			{Label: "liana", Target: "liana", PerRound: []float64{20_000, 21_000, 22_000},
-				Rate:  measure.Spread{Median: 21_000, Min: 20_000, Max: 22_000},
-				Ratio: measure.Spread{Median: 1, Min: 1, Max: 1}, Latency: quantiles(1), ServerCPU: 1.1, ClientCPU: 0.5,
+				Rate:    measure.Spread{Median: 21_000, Min: 20_000, Max: 22_000},
+				Latency: quantiles(1), ServerCPU: measure.Spread{Median: 41, Min: 40, Max: 45},
 				PeakResident: 300 << 20,
 				Kinds:        []KindLatency{{Kind: "add", Calls: 12_345, P50: 800, P99: 5000}}},
 			{Label: "<script>", Target: "x", Rate: measure.Spread{Median: 7000, Min: 6500, Max: 7100},
-				Ratio:   measure.Spread{Median: 3, Min: 2.9, Max: 3.1},
 				Latency: quantiles(3), Errors: 2, FirstError: "boom <b>", Missed: 7},
-		}}},
+		}, Ratios: []Ratio{{Name: "liana / x", Rate: measure.Spread{Median: 3, Min: 2.9, Max: 3.1}}}}},
 		Lists: []ListCosts{
 			{Edges: 100, Small: 100, Ops: []OpCost{op("add", 100), op("count", 80)}},
 			{Edges: 2_000_000, Small: 100, Ops: []OpCost{op("add", 140), op("count", 90)}},
@@ -55,7 +54,7 @@ func TestWriteTable(t *testing.T) {
 	if err := sampleReport().WriteTable(&b); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"21,000 (20,000–22,000)", "3.00 (2.90–3.10)",
+	for _, want := range []string{"21,000 (20,000–22,000)", "3.00 (2.90–3.10)", "41.0 (40.0–45.0)",
 		"2 errors: boom <b>; 7 scheduled calls missed", "2,000,000",
 		"4.00 (3.00–5.00)", "Note: a note", "fsync of 4 KiB 500 µs"} {
 		if !strings.Contains(b.String(), want) {

@@ -73,25 +73,19 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 	var rows []string
 	for i := range c.Cells {
 		cell := &c.Cells[i]
-		ratio := "1"
-		if i > 0 {
-			ratio = "–"
-			if cell.Rate.Max > 0 {
-				ratio = formatSpread(cell.Ratio)
-			}
-		}
-		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%s\t%s",
-			cell.Label, formatSpread(cell.Rate), ratio,
-			Micros(cell.Quantile(50)), Micros(cell.Quantile(99)), Micros(cell.Quantile(99.9)),
-			cell.ServerCPU, cell.ClientCPU, Bytes(cell.PeakResident), cell.errorSummary()))
-	}
-	first := "first"
-	if len(c.Cells) > 0 {
-		first = c.Cells[0].Label
+		rows = append(rows, strings.Join([]string{
+			cell.Label, formatSpread(cell.Rate), Number(cell.CallRate), formatSpread(cell.ServerCPU),
+			formatSpread(cell.ClientCPU), Micros(cell.Quantile(50)), Micros(cell.Quantile(99)),
+			Micros(cell.Quantile(99.9)), Bytes(cell.PeakResident), cell.errorSummary(),
+		}, "\t"))
 	}
 	t.writeTable(fmt.Sprintf("%s: %s", c.Name, c.Description),
-		fmt.Sprintf("system\t%s/s\t%s / this\tp50\tp99\tp99.9\tserver cores\tclient cores\tmemory\t",
-			c.Unit, first), rows)
+		"system\t"+c.Unit+"/s\tcalls/s\tserver µs/call\tclient µs/call\tp50\tp99\tp99.9\tmemory\t", rows)
+	rows = nil
+	for _, r := range c.Ratios {
+		rows = append(rows, fmt.Sprintf("  %s\t%s\t%s", r.Name, formatSpread(r.Rate), formatSpread(r.ServerCPU)))
+	}
+	t.writeTable("  ratios within each round", "  systems\tthroughput\tserver CPU per call", rows)
 	rows = nil
 	for i := range c.Cells {
 		for _, k := range c.Cells[i].Kinds {

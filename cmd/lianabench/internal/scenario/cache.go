@@ -31,8 +31,6 @@ type cacheScenario struct {
 	rate         float64 // calls per second during the Redis outage
 	outageTime   time.Duration
 	recoveryTime time.Duration // wait after an outage; the circuit breaker stays open for up to 5 s
-	feedWarmup   time.Duration
-	feedOnly     bool
 }
 
 func newCacheCommand() *cobra.Command {
@@ -44,10 +42,10 @@ func newCacheCommand() *cobra.Command {
 		Short: "Compare cached reads through gateways with direct reads from Redis",
 		Long: `Compare batches of 100 reads from the Redis and memory tiers of a gateway with
 pipelined GETBIT and GET commands on the same Redis server. Also measure reads
-of one hot note, latency during a Redis outage, and the feed mix through a
-gateway with and without Redis. The run takes about four minutes.`,
+of one hot note and latency during a Redis outage. The run takes about three
+minutes. To compare a gateway with and without Redis, see "lianabench run".`,
 		Example: `  lianabench cache
-  lianabench cache --feed-only --rounds 5 --seconds 5s -o json`,
+  lianabench cache --rounds 5 --seconds 5s -o json`,
 	}
 	cmd.PreRun = func(*cobra.Command, []string) {
 		c.IDs = "dense" // Redis bitmaps require dense IDs.
@@ -60,11 +58,7 @@ gateway with and without Redis. The run takes about four minutes.`,
 	f := cmd.Flags()
 	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
 	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
-	f.DurationVar(&run.feedWarmup, "feed-warmup", 15*time.Second,
-		"how long the feed mix runs to fill the caches before it is measured")
-	f.BoolVar(&run.feedOnly, "feed-only", false, "measure only the feed mix")
-	f.IntVar(&run.users, "users", 2000,
-		"number of users to preload, with 128 likes each; the feed mix has 10 times as many users")
+	f.IntVar(&run.users, "users", 2000, "number of users to preload, with 128 likes each")
 	f.IntVar(&run.notes, "notes", 10_000, "number of notes (the posts that users like)")
 	f.Float64Var(&run.rate, "rate", 500, "read calls per second during the simulated Redis outage")
 	return cmd
@@ -72,13 +66,8 @@ gateway with and without Redis. The run takes about four minutes.`,
 
 func (r *cacheScenario) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	r.h, r.ids = h, ids
-	steps := []harness.Step{
-		{Name: "reads through gateways", Run: r.measureGateways}, {Name: "feed mix", Run: r.measureFeed},
-	}
-	if r.feedOnly {
-		steps = steps[1:]
-	}
-	return r.h.RunSteps(ctx, steps)
+	h.Config.PoolSize = 1 // The direct client reads on connections of its own, so a trial would be useless.
+	return h.RunSteps(ctx, []harness.Step{{Name: "reads through gateways", Run: r.measureGateways}})
 }
 
 // cacheBackends holds the Redis server and storage node that the gateways share.
@@ -91,7 +80,7 @@ type cacheBackends struct {
 // startBackends starts Redis and a storage node that publishes changes to Redis. The same Redis
 // server holds the data for the baseline, which reads Redis without a gateway.
 func (r *cacheScenario) startBackends(ctx context.Context) (backends cacheBackends, err error) {
-	if backends.redis, err = r.h.Start(ctx, "redis-bitmap", false); err != nil {
+	if backends.redis, err = r.h.Start(ctx, "redis-bitmap"); err != nil {
 		return backends, err
 	}
 	if backends.redisAddr, err = target.RedisAddr(backends.redis.Server); err != nil {
@@ -99,7 +88,7 @@ func (r *cacheScenario) startBackends(ctx context.Context) (backends cacheBacken
 	}
 	liana := r.h.Config.Liana
 	r.h.Config.Liana.Args = []string{"--redis", backends.redisAddr}
-	backends.storage, err = r.h.Start(ctx, "liana", true)
+	backends.storage, err = r.h.Start(ctx, "liana")
 	r.h.Config.Liana = liana
 	return backends, err
 }
@@ -227,41 +216,22 @@ func (r *cacheScenario) measureHits(
 	description := fmt.Sprintf(
 		"%d callers, closed loop, %d users with 128 likes each, %d notes; the direct client pipelines 50 ",
 		cacheCallers, r.users, r.notes)
-	entries := func(mix *workload.Mix, direct *harness.Pool) []*harness.Entry {
+	entries := func(mix *workload.Mix) []*harness.Entry {
 		return []*harness.Entry{
-			{Label: directLabel, System: redis, Mix: mix, Callers: cacheCallers, Pool: direct},
+			{Label: directLabel, System: redis, Mix: mix, Callers: cacheCallers},
 			{Label: redisTier, System: fromRedis, Mix: mix, Callers: cacheCallers},
 			{Label: memoryTier, System: fromMemory, Mix: mix, Callers: cacheCallers},
 		}
 	}
 	err = r.h.Compare(ctx, &harness.Comparison{Name: "HasEdges, 100 per call", Unit: "results", Rounds: r.rounds,
-		Load: r.load, Description: description + "GETBIT", Entries: entries(has, nil)})
-	if err != nil {
-		return err
-	}
-	direct, err := harness.NewRESPPool(ctx, redis, cacheCallers, func(i int, c *target.RESPClient) measure.Worker {
-		return &redisCountReader{client: c, stream: count.Stream(i, cacheCallers, 0)}
-	})
+		Load: r.load, Description: description + "GETBIT", Entries: entries(has)})
 	if err != nil {
 		return err
 	}
 	return r.h.Compare(ctx, &harness.Comparison{
 		Name: "CountEdgesBatch, 100 per call", Unit: "results", Rounds: r.rounds,
-		Load: r.load, Description: description + "GET", Entries: entries(count, direct),
+		Load: r.load, Description: description + "GET", Entries: entries(count),
 	})
-}
-
-// redisCountReader is a measure.Worker that reads the number of likes directly from Redis.
-type redisCountReader struct {
-	client *target.RESPClient
-	stream *workload.Stream
-	op     workload.Op
-}
-
-func (c *redisCountReader) Prepare() { c.stream.Next(&c.op) }
-
-func (c *redisCountReader) Run(ctx context.Context) (measure.Outcome, error) {
-	return measure.Outcome{Kind: int(c.op.Kind), Units: c.op.Units()}, c.client.ReadLikeCounts(ctx, c.op.IDs)
 }
 
 // noteReader is a measure.Worker that reads the like count of one note.
@@ -383,110 +353,5 @@ func (r *cacheScenario) measureRedisOutage(
 		}
 	}
 	r.h.Record("read p99 with Redis suspended / without Redis", "ratio", ratios...)
-	return nil
-}
-
-// feedCallers is the number of concurrent callers in the feed mix.
-const feedCallers = 32
-
-// measureFeed compares the "feed" workload through a gateway with and without Redis. Each gateway
-// has its own storage node, so that the cost of updating Redis affects only the run that uses
-// Redis.
-func (r *cacheScenario) measureFeed(ctx context.Context) error {
-	mix, err := workload.NewMix("feed", r.h.Config.Seed, 10*r.users, r.notes, r.ids)
-	if err != nil {
-		return err
-	}
-	var uncached cacheBackends
-	if uncached.storage, err = r.h.Start(ctx, "liana", true); err != nil {
-		return err
-	}
-	without, err := r.warmFeed(ctx, mix, &uncached, "gateway without Redis")
-	if err != nil {
-		return err
-	}
-	cached, err := r.startBackends(ctx)
-	if err != nil {
-		return errors.Join(err, without.Pool.Close())
-	}
-	with, err := r.warmFeed(ctx, mix, &cached, "gateway with Redis", "--redis", cached.redisAddr)
-	if err != nil {
-		return errors.Join(err, without.Pool.Close())
-	}
-	return r.h.Compare(ctx, &harness.Comparison{
-		Name: "feed mix through a gateway", Unit: unitOf("feed"), Rounds: r.rounds, Load: r.load,
-		Description: fmt.Sprintf("%d callers, closed loop, %d users, %d notes", feedCallers, 10*r.users, r.notes),
-		Entries:     []*harness.Entry{with, without},
-	})
-}
-
-// warmFeed preloads the storage node, starts a gateway and runs the workload to fill the caches. It
-// then measures the servers' CPU use with recordFeedCost.
-func (r *cacheScenario) warmFeed(
-	ctx context.Context, mix *workload.Mix, backends *cacheBackends, label string, args ...string,
-) (*harness.Entry, error) {
-	err := r.h.Preload(ctx, backends.storage, mix)
-	if err != nil {
-		return nil, err
-	}
-	e := &harness.Entry{Label: label}
-	if e.System, err = r.startGateway(ctx, backends, label, args...); err != nil {
-		return nil, err
-	}
-	if e.Pool, err = harness.NewPool(ctx, e.System, mix, feedCallers, 0, 0); err != nil {
-		return nil, err
-	}
-	if _, err = measure.Run(ctx, measure.Load{Duration: r.feedWarmup}, e.Pool.Workers); err == nil {
-		err = r.recordFeedCost(ctx, e, backends)
-	}
-	if err != nil {
-		return nil, errors.Join(err, e.Pool.Close())
-	}
-	return e, nil
-}
-
-// recordFeedCost runs one round and records each server's CPU time per call. With Redis, it also
-// records the share of reads that do not reach storage.
-func (r *cacheScenario) recordFeedCost(ctx context.Context, e *harness.Entry, backends *cacheBackends) (err error) {
-	servers := []*harness.System{backends.storage, e.System}
-	var before map[string]float64
-	if backends.redis != nil {
-		servers = append(servers, backends.redis)
-		if before, err = r.cacheStats(ctx, e.System); err != nil {
-			return err
-		}
-	}
-	cpu := make([]time.Duration, len(servers))
-	for i, s := range servers {
-		cpu[i] = measure.UsageOf(s.PIDs()...).CPU
-	}
-	result, err := measure.Run(ctx, measure.Load{Duration: r.load.Duration}, e.Pool.Workers)
-	if err != nil {
-		return err
-	}
-	if result.Calls == 0 {
-		return fmt.Errorf("%s completed no calls; use longer rounds", e.Label)
-	}
-	for i, s := range servers {
-		used, role := measure.UsageOf(s.PIDs()...).CPU-cpu[i], [...]string{"storage", "gateway", "Redis"}[i]
-		r.h.Record(fmt.Sprintf("feed, %s: %s CPU per call", e.Label, role), "µs",
-			float64(used.Microseconds())/float64(result.Calls))
-	}
-	if backends.redis == nil {
-		return nil
-	}
-	after, err := r.cacheStats(ctx, e.System)
-	if err != nil {
-		return err
-	}
-	delta := func(name string) float64 { return after[name] - before[name] }
-	loads := delta("redis fills_total") + delta("redis fills_rejected_total")
-	reads := delta("reader hits_total") + delta("reader storage_reads_total")
-	if reads == 0 {
-		return errors.New("cannot compute how many storage reads the cache avoided: the gateway reported no reads")
-	}
-	r.h.Record("feed: storage reads saved", "%", 100*(1-(delta("reader storage_reads_total")+loads)/reads))
-	r.h.Progress.Logf("feed mix: %s client reads, %s storage reads, %s cache fills", report.Number(reads),
-		report.Number(delta("reader storage_reads_total")), report.Number(loads))
 	return nil
 }

@@ -20,8 +20,6 @@ import (
 
 // clusterPlan holds the sizes and durations of the cluster scenario.
 type clusterPlan struct {
-	rounds     int
-	load       measure.Load
 	failovers  int
 	idleShards int
 	idleTime   time.Duration
@@ -32,36 +30,32 @@ type clusterScenario struct {
 	h    *harness.Harness
 	plan clusterPlan
 	only []string // steps to run; empty means all
-	ids  workload.IDs
 }
 
 func newClusterCommand() *cobra.Command {
 	var c harness.Config
 	run := &clusterScenario{plan: clusterPlan{
-		rounds: 5, load: measure.Load{Warmup: time.Second, Duration: 5 * time.Second},
 		failovers: 5, idleShards: 64, idleTime: 20 * time.Second,
 	}}
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Measure replicated writes, failover and idle CPU",
-		Long: `Start clusters on this machine and measure write throughput with one and three
-voters, failover time after kill -9, and the CPU usage of 64 idle shards. The
-run takes a few minutes. Use --only to select steps.`,
+		Short: "Measure failover time and idle CPU",
+		Long: `Start three nodes on this machine, and measure the failover time after kill -9
+and the CPU usage of 64 idle shards. Use --only to select steps.`,
 		Example: `  lianabench cluster
   lianabench cluster --only failover
-  lianabench cluster --rounds 3 --failovers 3 -o json`,
+  lianabench cluster --failovers 3 -o json`,
 	}
 	bind(cmd, &c, nil, run.check, run.run)
 	f := cmd.Flags()
 	f.StringSliceVar(&run.only, "only", nil, "steps to run: "+strings.Join(clusterStepNames(), ", ")+" (default all)")
-	f.IntVar(&run.plan.rounds, "rounds", run.plan.rounds, "number of write rounds per cluster")
 	f.IntVar(&run.plan.failovers, "failovers", run.plan.failovers, "number of times to kill a leader")
 	f.DurationVar(&run.plan.idleTime, "idle-time", run.plan.idleTime, "how long to measure idle CPU usage")
 	return cmd
 }
 
 // clusterStepNames returns the valid values of --only, in execution order.
-func clusterStepNames() []string { return []string{"writes", "failover", "idle"} }
+func clusterStepNames() []string { return []string{"failover", "idle"} }
 
 func (r *clusterScenario) check() error {
 	for _, name := range r.only {
@@ -72,44 +66,15 @@ func (r *clusterScenario) check() error {
 	return nil
 }
 
-func (r *clusterScenario) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
-	r.h, r.ids = h, ids
+func (r *clusterScenario) run(ctx context.Context, h *harness.Harness, _ workload.IDs) error {
+	r.h = h
 	var selected []harness.Step
-	for i, do := range []func(context.Context) error{r.measureWrites, r.measureFailover, r.measureIdleCPU} {
+	for i, do := range []func(context.Context) error{r.measureFailover, r.measureIdleCPU} {
 		if name := clusterStepNames()[i]; len(r.only) == 0 || slices.Contains(r.only, name) {
 			selected = append(selected, harness.Step{Name: name, Run: do})
 		}
 	}
 	return r.h.RunSteps(ctx, selected)
-}
-
-// writeCallers is the number of concurrent writers.
-const writeCallers = 64
-
-// measureWrites compares durable writes with one and three voters per shard. It also measures three
-// nodes without replication, to separate the cost of replication from the cost of running three
-// nodes on one machine.
-func (r *clusterScenario) measureWrites(ctx context.Context) error {
-	mix, err := workload.NewMix("write", r.h.Config.Seed, 1_000_000, 1_000_000, r.ids)
-	if err != nil {
-		return err
-	}
-	c := &harness.Comparison{
-		Name: "Durable likes, one per call", Unit: "likes", Rounds: r.plan.rounds, Load: r.plan.load,
-		Description: fmt.Sprintf("%d callers across all nodes, closed loop, notes by Zipf 0.99, %s IDs",
-			writeCallers, r.ids),
-	}
-	for _, spec := range []struct {
-		name               string
-		nodes, replication int
-	}{{"three voters", 3, 3}, {"one voter, one node", 1, 1}, {"one voter, three nodes", 3, 1}} {
-		s, _, err := r.h.StartCluster(ctx, spec.name, spec.nodes, spec.replication, r.h.Config.Liana.Shards)
-		if err != nil {
-			return err
-		}
-		c.Entries = append(c.Entries, &harness.Entry{Label: spec.name, System: s, Mix: mix, Callers: writeCallers})
-	}
-	return r.h.Compare(ctx, c)
 }
 
 // failoverWriters is the number of users that write after a failover, enough to cover every shard.
@@ -118,7 +83,7 @@ const failoverWriters = 64
 // measureFailover repeatedly kills the node that leads the most shards, and measures the time until
 // all shards accept writes again.
 func (r *clusterScenario) measureFailover(ctx context.Context) error {
-	_, c, err := r.h.StartCluster(ctx, "failover", 3, 3, r.h.Config.Liana.Shards)
+	c, err := r.h.StartCluster(ctx, r.h.Config.Liana.Shards)
 	if err != nil {
 		return err
 	}
@@ -183,7 +148,7 @@ func (r *clusterScenario) writeToAllShards(
 
 // measureIdleCPU measures the CPU usage of each node without client load.
 func (r *clusterScenario) measureIdleCPU(ctx context.Context) error {
-	s, _, err := r.h.StartCluster(ctx, "idle", 3, 3, r.plan.idleShards)
+	s, err := r.h.StartCluster(ctx, r.plan.idleShards)
 	if err != nil {
 		return err
 	}

@@ -119,7 +119,7 @@ func (r *countersScenario) readStep(write, read *target.CounterCommand) func(con
 			Load: r.load, Description: fmt.Sprintf("%d connections, closed loop, %d keys", r.clients, r.keys),
 		}
 		for _, name := range []string{"liana", "redis-fsync"} {
-			s, err := r.h.Start(ctx, name, false)
+			s, err := r.h.Start(ctx, name)
 			if err != nil {
 				return err
 			}
@@ -156,11 +156,11 @@ func (r *countersScenario) preload(ctx context.Context, s *harness.System, write
 }
 
 func (r *countersScenario) measureIncrements(ctx context.Context) error {
-	liana, err := r.h.Start(ctx, "liana", false)
+	liana, err := r.h.Start(ctx, "liana")
 	if err != nil {
 		return err
 	}
-	redis, err := r.h.Start(ctx, "redis-fsync", false)
+	redis, err := r.h.Start(ctx, "redis-fsync")
 	if err != nil {
 		return err
 	}

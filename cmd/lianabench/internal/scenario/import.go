@@ -114,7 +114,7 @@ func (c *importConfig) run(ctx context.Context, h *harness.Harness, ids workload
 func startLoaded(
 	ctx context.Context, h *harness.Harness, name string, csv io.Reader,
 ) (*harness.System, time.Duration, error) {
-	s, err := h.Start(ctx, name, true)
+	s, err := h.Start(ctx, name)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -48,10 +48,7 @@ type overloadPhase struct {
 
 func (p *overloadPhase) run(ctx context.Context) (err error) {
 	p.h.Config.Liana.DisableRetries = true // The phase counts rejections and compares retry policies.
-	if _, p.cluster, err = p.h.StartCluster(ctx, "overload", 3, 3, p.h.Config.Liana.Shards); err != nil {
-		return err
-	}
-	if err := p.cluster.WaitBalanced(ctx); err != nil {
+	if p.cluster, err = p.h.StartCluster(ctx, p.h.Config.Liana.Shards); err != nil {
 		return err
 	}
 	if err := p.seed(ctx); err != nil {
@@ -82,7 +79,7 @@ func (p *overloadPhase) run(ctx context.Context) (err error) {
 // seed loads the initial likes. User i likes note i, and point reads look up those likes. In a traversal
 // phase, each user also likes random notes.
 func (p *overloadPhase) seed(ctx context.Context) error {
-	session, err := p.cluster.Session(ctx)
+	session, err := p.cluster.NodeSession(ctx)
 	if err != nil {
 		return err
 	}
@@ -132,7 +129,7 @@ func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, e
 // write sends batches until ctx ends. It retries rejected batches, but not batches that timed out. Those
 // may already have been applied, and retrying them would inflate goodput with cheap no-op writes.
 func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callRecorder) error {
-	session, err := p.cluster.Session(ctx)
+	session, err := p.cluster.NodeSession(ctx)
 	if err != nil {
 		return err
 	}

@@ -25,10 +25,11 @@ machine, in alternating rounds.
 
 The benchmark starts its own servers on free ports of 127.0.0.1. It stops them
 and removes their data on exit, including after an error or Ctrl-C.`,
-		Example: `  lianabench run --mix write --targets liana,redis-fsync,postgres --callers 64
-  lianabench run --mix write --batch 1000 --targets liana,liana-stream,redis-fsync
+		Example: `  lianabench run --mix write --targets liana-replicated,postgres-replicated
+  lianabench run --mix app --targets liana,postgres,redis-fsync --callers 32
   lianabench run --mix feed --rate 5000
   lianabench size
+  lianabench trickle
   lianabench import
   lianabench scale
   lianabench cluster
@@ -39,7 +40,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
-		newCountersCommand(), newCacheCommand(), newOverloadCommand())
+		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand())
 	return root
 }
 

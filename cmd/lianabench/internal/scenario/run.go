@@ -1,34 +1,40 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // runConfig holds the flags of the run command.
 type runConfig struct {
 	harness.Config
-	mix      string
-	users    int
-	notes    int
-	callers  int
-	batch    int
-	rounds   int
-	duration time.Duration
-	warmup   time.Duration
-	count    int64
-	rate     float64
-	arrivals string
+	mix       string
+	likes     int
+	cacheFill time.Duration
+	users     int
+	notes     int
+	callers   int
+	batch     int
+	rounds    int
+	duration  time.Duration
+	warmup    time.Duration
+	count     int64
+	rate      float64
+	arrivals  string
 }
 
 func newRunCommand() *cobra.Command {
@@ -39,6 +45,7 @@ func newRunCommand() *cobra.Command {
 		Long: `Run one workload mix against several systems in alternating rounds.
 
 Mixes:
+  app        the tutorial's service: 90% feed pages, 7% list pages, 3% likes and unlikes
   write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
   hot        adds likes to a single note
   has        100 membership lookups per call; half of the likes exist
@@ -47,38 +54,49 @@ Mixes:
   linkbench  the link operations and degree distribution of LinkBench
 
 Targets:
-  liana            Liana through the Go client
-  liana-unary      Liana through plain unary gRPC, as other languages call it
-  liana-stream     Liana with batches sent by the StreamMutations RPC
-  liana-uuid       Liana with UUIDs as vertex IDs
-  liana-64-shards  Liana with 64 shards
-  postgres         PostgreSQL with synchronous commits
-  redis-fsync      Redis with appendfsync always, one connection per caller
-  redis-pipelined  the same through one auto-pipelining client (rueidis)
-  redis            Redis without persistence
-  redis-bitmap     the same with one bitmap per note (requires --ids dense)
-  kvrocks          Apache Kvrocks with synced writes (must be in PATH)
+  liana                one node, through the Go client
+  liana-replicated     three nodes with three replicas
+  liana-12-shards      the same with 12 shards
+  liana-six-nodes      six nodes with three replicas
+  liana-gateway        one storage node behind a gateway
+  liana-cached         the same with a Redis cache
+  liana-unary          one node through plain unary gRPC
+  liana-uuid           one node with UUIDs as vertex IDs
+  postgres             PostgreSQL with synchronous commits
+  postgres-replicated  the same with two standbys, one of which must confirm each commit
+  redis-fsync          Redis with appendfsync always
+  redis                Redis without persistence
+  redis-bitmap         the same with one bitmap per note (requires --ids dense)
+  kvrocks              Apache Kvrocks with synced writes (must be in PATH)
+
+With the suffix +cold, a target's files are dropped from the file cache once per
+second. With the suffix +empty, a target does not get the likes of --likes.
 
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured
 from the scheduled time (open loop).`,
-		Example: `  lianabench run --mix write --targets liana,redis-fsync,postgres --callers 64 --duration 10s
-  lianabench run --mix has --targets liana,redis --callers 16 --users 8000
-  lianabench run --mix write --batch 1000 --callers 16 --targets liana,liana-stream
-  lianabench run --mix feed --targets liana,liana-uuid --callers 32
+		Example: `  lianabench run --mix write --targets liana-replicated,postgres-replicated
+  lianabench run --mix app --callers 32 --targets liana,postgres,redis-fsync
+  lianabench run --mix app --callers 32 --likes 1000000 --targets liana-cached,liana-gateway
+  lianabench run --likes 120000000 --targets liana,liana+cold,liana+empty --store-dir /tmp/stores
   lianabench run --mix linkbench --rate 2000 --arrivals poisson -o json`,
 	}
 	bind(cmd, &c.Config, []string{"liana", "redis-fsync", "postgres"}, c.check, c.run)
 	f := cmd.Flags()
 	f.StringVar(&c.mix, "mix", "write", "workload mix: "+strings.Join(workload.Names(), ", "))
+	f.IntVar(&c.likes, "likes", 0, "number of likes to bulk load first, 24 per user (only with --mix app, "+
+		"where the default is 10,000,000, or --mix write)")
+	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
+	f.DurationVar(&c.cacheFill, "cache-fill", time.Minute,
+		"with --mix app, the time limit for reading all notes and users into the cache of liana-cached")
 	f.IntVar(&c.users, "users", 0,
 		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed and linkbench)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
 	f.IntVar(&c.callers, "callers", 64, "concurrent callers")
 	f.IntVar(&c.batch, "batch", 1, "number of likes per call (only with --mix write or --mix hot)")
-	f.IntVar(&c.rounds, "rounds", 3, "number of measurement rounds for each system under test")
+	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each system under test")
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
-	f.DurationVar(&c.warmup, "warmup", 2*time.Second, "unmeasured warm-up before each round")
+	f.DurationVar(&c.warmup, "warmup", time.Second, "unmeasured warm-up before each round")
 	f.Int64Var(&c.count, "count", 0, "maximum number of calls per round (0: unlimited)")
 	f.Float64Var(&c.rate, "rate", 0,
 		"fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
@@ -100,14 +118,28 @@ func (c *runConfig) check() error {
 		return fmt.Errorf("--batch: %d is out of range (allowed: 1 to 10000)", c.batch)
 	case c.batch > 1 && c.mix != "write" && c.mix != "hot":
 		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot)", c.mix)
+	case c.likes != 0 && (c.likes < 1000 || c.likes > 1_000_000_000):
+		return fmt.Errorf("--likes: %d is out of range (allowed: 1000 to 1000000000)", c.likes)
+	case c.likes != 0 && c.mix != "app" && c.mix != "write":
+		return fmt.Errorf("--likes: not supported by mix %q (supported: app, write)", c.mix)
+	case c.users != 0 && (c.likes != 0 || c.mix == "app"):
+		return errors.New("--users: --likes determines the number of users; remove --users")
+	case c.mix != "write" && strings.Contains(strings.Join(c.Targets, ","), "+empty"):
+		return errors.New("--targets: +empty needs --mix write")
 	case c.arrivals != "even" && c.arrivals != "poisson":
 		return fmt.Errorf("--arrivals: unknown distribution %q (allowed: even, poisson)", c.arrivals)
 	}
 	return nil
 }
 
-// setDefaultSizes applies the selected workload's defaults for --users and --notes.
+// setDefaultSizes applies the selected workload's defaults for --likes, --users and --notes.
 func (c *runConfig) setDefaultSizes() {
+	if c.mix == "app" {
+		c.likes = cmp.Or(c.likes, 10_000_000)
+	}
+	if c.likes > 0 {
+		c.users = (c.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
+	}
 	if c.users == 0 {
 		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000, "linkbench": 100_000}[c.mix]
 	}
@@ -126,29 +158,84 @@ func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.ID
 	if err != nil {
 		return err
 	}
+	c.WriteOnly = mix.Graph == nil
 	comparison := &harness.Comparison{
 		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
 		Load: measure.Load{
 			Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson",
 		},
+		Equalize: c.WriteOnly && c.likes == 0,
 	}
-	for _, name := range c.Targets {
-		s, err := h.Start(ctx, name, mix.Lists)
-		if err != nil {
+	return h.RunSteps(ctx, []harness.Step{{Name: mix.Name, Run: func(ctx context.Context) error {
+		for i, name := range c.Targets {
+			e := &harness.Entry{
+				Label: name, Mix: mix, Callers: c.callers, BatchSize: c.batch, Cold: strings.HasSuffix(name, "+cold"),
+			}
+			if c.Liana.Addr != "" {
+				e.Salt = uint64(i) // The targets can share a server, so each needs different operations.
+			}
+			if err := c.start(ctx, h, e); err != nil {
+				return err
+			}
+			comparison.Entries = append(comparison.Entries, e)
+		}
+		return h.Compare(ctx, comparison)
+	}}})
+}
+
+// start starts the system of e, and gives it the initial data.
+func (c *runConfig) start(ctx context.Context, h *harness.Harness, e *harness.Entry) (err error) {
+	if c.likes == 0 || strings.Contains(e.Label, "+empty") {
+		if e.System, err = h.Start(ctx, e.Label); err != nil {
 			return err
 		}
-		if err := h.Preload(ctx, s, mix); err != nil {
-			return err
-		}
-		// With --liana-addr, targets can share a server, so each needs a different sequence of operations.
-		salt := uint64(slices.Index(c.Targets, name))
-		if c.Liana.Addr == "" {
-			salt = 0
-		}
-		comparison.Entries = append(comparison.Entries,
-			&harness.Entry{Label: name, System: s, Mix: mix, Callers: c.callers, BatchSize: c.batch, Salt: salt})
+		return h.Preload(ctx, e.System, e.Mix)
 	}
-	return h.Compare(ctx, comparison)
+	// A warm system needs files of its own, because the cold ones drop theirs from the file cache.
+	if e.System, err = h.StartLoaded(ctx, e.Label, datasetOf(e.Mix), e.Cold); err != nil {
+		return err
+	}
+	if strings.HasPrefix(e.Label, "liana-cached") && c.mix == "app" {
+		return c.fillCache(ctx, h, e)
+	}
+	return nil
+}
+
+const storeDirUsage = "directory in which to keep bulk loaded Liana stores for later runs, on the file system of " +
+	"--work-dir"
+
+// datasetOf returns the initial data of a mix, with workload.LikesPerUser likes per user. If the mix
+// does not need its graph, the graph is generated only when the likes are loaded.
+func datasetOf(m *workload.Mix) harness.Dataset {
+	likes := func(emit func(workload.Edge) error) error {
+		g := m.Graph
+		if g == nil {
+			g = workload.NewUniformGraph(m.Seed, m.Users, m.Notes, workload.LikesPerUser)
+		}
+		return g.Load(m.IDs, emit)
+	}
+	return harness.Dataset{
+		Data: target.Data{Likes: likes, Totals: m.Totals()}, Size: m.Users * workload.LikesPerUser,
+		Name: fmt.Sprintf("%s-users-%d-notes-%d-%s-seed-%d", m.Name, m.Users, m.Notes, m.IDs, m.Seed),
+	}
+}
+
+// fillCache reads every note and user once, as the traffic of the cache's lifetime would have done.
+func (c *runConfig) fillCache(ctx context.Context, h *harness.Harness, e *harness.Entry) error {
+	// A gateway bypasses the cache until a first read has made it fetch the positions of the shards.
+	if err := wait.Sleep(ctx, positionPollDelay); err != nil {
+		return err
+	}
+	sweep, calls := e.Mix.Sweep()
+	pool, err := harness.NewPool(ctx, e.System, sweep, c.callers, 0, 0)
+	if err != nil {
+		return err
+	}
+	var live atomic.Int64
+	defer h.Progress.Track("filling the cache", &live, int64(calls))()
+	r, err := measure.Run(ctx, measure.Load{Duration: c.cacheFill, Count: int64(calls), Progress: &live}, pool.Workers)
+	h.Record(e.Label+": users read to fill the cache", "%", min(100, 100*float64(r.Calls)/float64(e.Mix.Users)))
+	return errors.Join(err, pool.Close())
 }
 
 // unitOf returns the unit in which the throughput of the named workload is reported.
@@ -156,6 +243,8 @@ func unitOf(mix string) string {
 	switch mix {
 	case "write", "hot":
 		return "likes"
+	case "app":
+		return "operations"
 	case "has":
 		return "lookups"
 	}
@@ -170,6 +259,12 @@ func (c *runConfig) description() string {
 	size := ""
 	if c.batch > 1 {
 		size = fmt.Sprintf(", %d likes per call", c.batch)
+	}
+	if c.likes > 0 {
+		size += fmt.Sprintf(", %s likes loaded", report.Number(float64(c.users*workload.LikesPerUser)))
+	}
+	if c.count > 0 {
+		size += fmt.Sprintf(", at most %d calls per round", c.count)
 	}
 	return fmt.Sprintf("%d callers, %s%s, %s IDs, %v per round", c.callers, loop, size, c.IDs, c.duration)
 }

@@ -61,7 +61,7 @@ func TestSampleDetectsWrongData(t *testing.T) {
 		"wrong time": {a, {Src: 2, Dst: 1, Time: 21}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, err := target.Start(t.Context(), "redis", t.TempDir(), target.Options{Lists: true})
+			s, err := target.Start(t.Context(), "redis", t.TempDir(), target.Options{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -136,7 +136,7 @@ func TestCleanupAfterError(t *testing.T) {
 	var pids []int
 	err := harness.Run(&harness.Config{WorkDir: work, Quiet: true, Output: "table"}, "test", &bytes.Buffer{},
 		func(h *harness.Harness) error {
-			s, err := h.Start(t.Context(), "redis", false)
+			s, err := h.Start(t.Context(), "redis")
 			if err != nil {
 				return err
 			}
@@ -206,8 +206,8 @@ func TestProbesRejectIncorrectResults(t *testing.T) {
 
 func TestCacheRunsAllSteps(t *testing.T) {
 	requireRedis(t)
-	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "dense", Seed: 1,
-		Liana: target.LianaOptions{Binary: lianadBinary(t), Shards: 4, Conns: 2, API: target.APIMutate}}
+	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "dense", Seed: 1}
+	cfg.Liana = target.LianaOptions{Binary: lianadBinary(t), Shards: 4, Conns: 2, API: target.APIMutate}
 	ids, err := cfg.Validate()
 	if err != nil {
 		t.Fatal(err)
@@ -215,19 +215,19 @@ func TestCacheRunsAllSteps(t *testing.T) {
 	var out bytes.Buffer
 	err = harness.Run(cfg, "tiny caches", &out, func(h *harness.Harness) error {
 		r := &cacheScenario{load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
-			outageTime: time.Second, feedWarmup: time.Second}
+			outageTime: time.Second}
 		return r.run(t.Context(), h, ids)
 	})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 	r := decodeCompleteReport(t, out.Bytes())
-	if len(r.Loads) != 3 || len(r.Metrics) != 10 {
-		t.Fatalf("got %d comparisons and %d metrics, want 3 and 10", len(r.Loads), len(r.Metrics))
+	if len(r.Loads) != 2 || len(r.Metrics) != 4 {
+		t.Fatalf("got %d comparisons and %d metrics, want 2 and 4", len(r.Loads), len(r.Metrics))
 	}
 	clientReads, backendReads := r.Metrics[0].Value.Median, r.Metrics[1].Value.Median+r.Metrics[2].Value.Median
-	outageRatio, saved := r.Metrics[3].Value.Median, r.Metrics[9].Value.Median
-	if min(clientReads, outageRatio, saved) <= 0 {
+	outageRatio := r.Metrics[3].Value.Median
+	if min(clientReads, outageRatio) <= 0 {
 		t.Errorf("metrics = %+v, want positive values", r.Metrics)
 	}
 	// The gateway keeps the note in memory for longer than this run, so it may read nothing from the backends.
@@ -255,7 +255,7 @@ func decodeCompleteReport(t *testing.T, data []byte) *report.Report {
 
 func TestFeedMixWithUUIDs(t *testing.T) {
 	binary := lianadBinary(t)
-	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary, "--request-ids",
+	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary,
 		"--callers", "2",
 		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--users", "200", "--notes", "1000")
 	if cell := r.Loads[0].Cells[0]; cell.Rate.Median == 0 {

@@ -44,7 +44,7 @@ func (c *sizeConfig) check() error {
 }
 
 func (c *sizeConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
-	s, err := h.Start(ctx, "liana", true)
+	s, err := h.Start(ctx, "liana")
 	if err != nil {
 		return err
 	}

@@ -2,10 +2,17 @@ package target
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/graph/client"
 )
 
 // BulkLoader is implemented by servers that have a fast way to load likes into an empty store.
@@ -15,10 +22,62 @@ type BulkLoader interface {
 	BulkLoad(ctx context.Context, csv io.Reader) error
 }
 
-// BulkLoad runs "liana import edges". The liana binary must be in the same directory as lianad.
+// Data is the initial data of a workload.
+type Data struct {
+	Likes  workload.Source // distinct likes
+	Totals []workload.NoteTotals
+}
+
+// Loader is implemented by all servers that the benchmark starts.
+type Loader interface {
+	// Load fills an empty store in the fastest way that the system offers.
+	Load(ctx context.Context, d Data) error
+}
+
+// pipeCSV calls load with a reader of the edges in CSV format.
+func pipeCSV(ctx context.Context, edges workload.Source, load func(context.Context, io.Reader) error) error {
+	reader, writer := io.Pipe()
+	var wg sync.WaitGroup
+	wg.Go(func() { writer.CloseWithError(edges.WriteCSV(writer)) })
+	defer wg.Wait()
+	return errors.Join(load(ctx, reader), reader.Close())
+}
+
+// Load bulk loads the likes and favorites, and sets the views with batches of increments.
+func (s *lianaServer) Load(ctx context.Context, d Data) error {
+	if s.opts.UUIDs {
+		return errors.New("a bulk load of UUIDs is not supported; use --mix feed without --likes")
+	}
+	if err := pipeCSV(ctx, d.Likes, s.BulkLoad); err != nil || len(d.Totals) == 0 {
+		return err
+	}
+	var favorites []workload.Edge
+	var views []client.Increment
+	clock := workload.NewClock(5 * len(d.Totals))
+	for _, t := range d.Totals {
+		for range t.Favorites {
+			favorites = append(favorites, workload.Edge{Src: uint64(len(favorites) + 1), Dst: t.ID, Time: clock.Next()})
+		}
+		counter := client.V(noteType, idFormat{}.format(t.ID)).Metric(viewsMetric)
+		views = append(views, client.Increment{Counter: counter, Delta: t.Views})
+	}
+	for batch := range slices.Chunk(views, 1000) {
+		if _, err := s.conns[0].IncrBatch(ctx, batch); err != nil {
+			return err
+		}
+	}
+	return pipeCSV(ctx, workload.Repeat(len(favorites), func(i int) workload.Edge { return favorites[i] }),
+		func(ctx context.Context, csv io.Reader) error { return s.importEdges(ctx, favoriteType, csv) })
+}
+
 func (s *lianaServer) BulkLoad(ctx context.Context, csv io.Reader) error {
+	return s.importEdges(ctx, likeType, csv)
+}
+
+// importEdges runs "liana import edges". The liana binary must be in the same directory as lianad.
+func (s *lianaServer) importEdges(ctx context.Context, edgeType string, csv io.Reader) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
-		"--addr", s.addr, "--type", likeType, "--from", userType, "--to", noteType, "--columns", "src,dst,time",
+		"--addr", s.addr, "--type", edgeType, "--from", userType, "--to", noteType, "--columns", "src,dst,time",
 		"--mode", "bulk")
 	out := &tailBuffer{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = csv, out, out
@@ -38,7 +97,7 @@ BEGIN;
 SET maintenance_work_mem = '512MB';
 SET work_mem = '256MB';
 TRUNCATE likes;
-DROP INDEX IF EXISTS likes_by_user, likes_by_note;
+DROP INDEX likes_by_user, likes_by_note;
 ALTER TABLE likes DROP CONSTRAINT likes_pkey;
 ALTER TABLE note_counts DROP CONSTRAINT note_counts_pkey;`
 
@@ -66,4 +125,89 @@ func (p *postgresServer) BulkLoad(ctx context.Context, csv io.Reader) error {
 	}
 	_, err = conn.Exec(ctx, postgresAfterCopy)
 	return err
+}
+
+// Load runs BulkLoad, and then adds the favorites and views to the table of counts.
+func (p *postgresServer) Load(ctx context.Context, d Data) error {
+	if err := pipeCSV(ctx, d.Likes, p.BulkLoad); err != nil {
+		return err
+	}
+	var ids, favorites, views []int64
+	for _, t := range d.Totals {
+		ids, favorites, views = append(ids, int64(t.ID)), append(favorites, t.Favorites), append(views, t.Views)
+	}
+	_, err := p.pool.Exec(ctx, `INSERT INTO note_counts (note_id, favorites, views)
+		SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bigint[])
+		ON CONFLICT (note_id) DO UPDATE SET favorites = EXCLUDED.favorites, views = EXCLUDED.views`,
+		ids, favorites, views)
+	if err == nil {
+		_, err = p.pool.Exec(ctx, "CHECKPOINT")
+	}
+	return err
+}
+
+// Load sends pipelines with one command per list, instead of one script per like.
+func (r *redisServer) Load(ctx context.Context, d Data) error {
+	if r.mode.bitmap {
+		return errors.New("a bulk load of bitmaps is not supported; use --mix has or --mix count")
+	}
+	lists, totals := map[List][]Neighbor{}, map[uint64]workload.NoteTotals{}
+	for _, t := range d.Totals {
+		lists[List{t.ID, true}], totals[t.ID] = nil, t
+	}
+	err := d.Likes(func(e workload.Edge) error {
+		out, in := List{e.Src, false}, List{e.Dst, true}
+		lists[out], lists[in] = append(lists[out], Neighbor{e.Dst, e.Time}), append(lists[in], Neighbor{e.Src, e.Time})
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+	c, err := dialRESP(ctx, r.addr)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close() }()
+	pending := 0
+	for list, edges := range lists {
+		pending += r.appendList(c, list, edges, totals[list.Vertex])
+		if delete(lists, list); len(c.out) < 1<<20 && len(lists) > 0 {
+			continue
+		}
+		for err = c.send(ctx); err == nil && pending > 0; pending-- {
+			_, _, err = c.readLine()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// appendList buffers the commands that store a list, and returns their number.
+func (r *redisServer) appendList(c *respConn, list List, edges []Neighbor, t workload.NoteTotals) (commands int) {
+	start := func(name, key string, args int) {
+		c.startCommand(2 + args)
+		c.appendString(name)
+		c.appendString(key)
+		commands++
+	}
+	if len(edges) > 0 {
+		start("ZADD", sortedSetKey(list), 2*len(edges))
+		for _, e := range slices.Backward(edges) { // A small sorted set finds the place of its oldest member first.
+			c.appendUint(uint64(e.Time))
+			c.appendUint(e.ID)
+		}
+	}
+	if list.In {
+		packed, _ := binary.Append(nil, binary.BigEndian, []int64{int64(len(edges)), t.Favorites, t.Views})
+		start("SET", redisKey("c:", list.Vertex), 1)
+		c.appendString(string(packed))
+	} else if r.mode.sets {
+		start("SADD", redisKey("s:", list.Vertex), len(edges))
+		for _, e := range edges {
+			c.appendUint(e.ID)
+		}
+	}
+	return commands
 }

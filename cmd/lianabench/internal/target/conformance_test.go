@@ -26,9 +26,9 @@ type capabilities struct {
 func TestRedisConforms(t *testing.T) {
 	testenv.Program(t, "redis-server")
 	for name, f := range map[string]capabilities{"redis-fsync": {lists: true, out: true},
-		"redis": {lists: true, out: true}, "redis-pipelined": {lists: true, out: true}, "redis-bitmap": {}} {
+		"redis": {lists: true, out: true}, "redis-bitmap": {}} {
 		t.Run(name, func(t *testing.T) {
-			s := startServer(t, name, Options{Lists: f.lists})
+			s := startServer(t, name, Options{})
 			testConformance(t, s, f)
 			if name == "redis-fsync" {
 				testCrashRecovery(t, s)
@@ -39,7 +39,7 @@ func TestRedisConforms(t *testing.T) {
 
 func TestKvrocksConforms(t *testing.T) {
 	testenv.Program(t, "kvrocks")
-	s := startServer(t, "kvrocks", Options{Lists: true})
+	s := startServer(t, "kvrocks", Options{})
 	testConformance(t, s, capabilities{lists: true, out: true})
 	testCrashRecovery(t, s)
 }
@@ -49,7 +49,7 @@ func TestPostgresConforms(t *testing.T) {
 	if _, err := postgresBin(); err != nil {
 		t.Skip(err)
 	}
-	s := startServer(t, "postgres", Options{Lists: true})
+	s := startServer(t, "postgres", Options{})
 	testConformance(t, s, capabilities{lists: true, out: true})
 	testCrashRecovery(t, s)
 }
@@ -66,7 +66,7 @@ func TestLianaSessionConforms(t *testing.T) {
 
 func TestLianaWithUUIDsConforms(t *testing.T) {
 	addr := lianatest.Start(t, lianatest.WithSchema(uuidSchema)).Addr
-	s := startServer(t, "liana-uuid", Options{Liana: LianaOptions{Addr: addr, API: APIMutate, RequestIDs: true}})
+	s := startServer(t, "liana-uuid", Options{Liana: LianaOptions{Addr: addr, API: APIMutate}})
 	testConformance(t, s, capabilities{lists: true, out: true})
 }
 

@@ -9,13 +9,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/lianadb/liana/graph/client"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // RPCs that AddEdges can use.
@@ -40,8 +40,6 @@ type LianaOptions struct {
 	Linearizable bool
 	// UUIDs makes sessions use UUIDs as vertex IDs. An external server needs a schema with string IDs.
 	UUIDs bool
-	// RequestIDs sends a request ID with each write, as applications do by default.
-	RequestIDs bool
 	// DisableRetries turns off client retries, so that the benchmark sees every rejection by the server.
 	DisableRetries bool
 	// Args holds extra arguments for "lianad start".
@@ -49,19 +47,18 @@ type LianaOptions struct {
 }
 
 type lianaServer struct {
-	name        string
-	dir         string
-	opts        LianaOptions
-	replication int      // voters per shard when bootstrapping; 0 means 1
-	join        string   // peer address to join; empty to bootstrap a cluster
-	proc        *process // nil for an external server
-	addr        string
-	http        string // address of the HTTP port
-	resp        string // address of the Redis-protocol port
-	peer        string // address for the other nodes
-	shards      string // shard count from the startup message
-	conns       []*client.Conn
-	roundRobin  atomic.Uint64
+	name       string
+	dir        string
+	opts       LianaOptions
+	proc       *process // nil for an external server
+	addr       string   // comma-separated gRPC addresses
+	http       string   // address of the HTTP port
+	resp       string   // address of the Redis-protocol port
+	peer       string   // address for the other nodes
+	shards     string   // shard count from the startup message
+	conns      []*client.Client
+	cookies    cookieJar
+	roundRobin atomic.Uint64
 }
 
 // startTimeout limits the startup of a server, including recovery.
@@ -93,11 +90,8 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		s.peer = "127.0.0.1:0"
 	}
 	args = append(args, "--peer-addr", s.peer) // Other nodes expect the same address after a restart.
-	if s.join == "" {
-		args = append(args, "--shards", strconv.Itoa(s.opts.Shards), "--replication",
-			strconv.Itoa(max(s.replication, 1)))
-	} else {
-		args = append(args, "--join", s.join)
+	if s.opts.Shards != 0 {
+		args = append(args, "--shards", strconv.Itoa(s.opts.Shards))
 	}
 	if s.opts.UUIDs {
 		path := filepath.Join(s.dir, "schema.yaml")
@@ -142,9 +136,8 @@ func (s *lianaServer) dataDir() string { return filepath.Join(s.dir, "data") }
 func (s *lianaServer) connect() error {
 	s.disconnect()
 	for range max(s.opts.Conns, 1) {
-		conn, err := client.Dial(client.Config{
-			Addrs: []string{s.addr}, FailFast: true, DisableRetries: s.opts.DisableRetries,
-			DisableRequestIDs:   !s.opts.RequestIDs,
+		conn, err := client.New(client.Config{
+			Addrs: strings.Split(s.addr, ","), FailFast: true, DisableRetries: s.opts.DisableRetries,
 			DisableMultiplexing: s.opts.Unary,
 		})
 		if err != nil {
@@ -169,12 +162,12 @@ func (s *lianaServer) Settings() []string {
 	if s.opts.WaitForward {
 		wait = "writes wait until the forward edge is durable"
 	}
-	topology := s.shards + " shards, one voter each"
+	topology := s.shards + " shards at the start, one replica"
 	if s.opts.Addr != "" {
 		topology = "external server at " + s.opts.Addr
 	}
 	settings := []string{
-		topology, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1),
+		topology, fmt.Sprintf("%s; Go clients: %d; batches by %s", wait, max(s.opts.Conns, 1),
 			s.opts.API),
 	}
 	if s.opts.Unary {
@@ -185,9 +178,6 @@ func (s *lianaServer) Settings() []string {
 	}
 	if s.opts.UUIDs {
 		settings = append(settings, "UUIDs as vertex IDs")
-	}
-	if s.opts.RequestIDs {
-		settings = append(settings, "writes have request IDs")
 	}
 	return settings
 }
@@ -221,7 +211,7 @@ func (s *lianaServer) Session(context.Context) (Session, error) {
 		return nil, errors.New("liana: not connected")
 	}
 	conn := s.conns[s.roundRobin.Add(1)%uint64(len(s.conns))]
-	return newLianaSession(lianav1.NewGraphClient(conn), s.opts), nil
+	return newLianaSession(conn, &s.cookies, s.opts), nil
 }
 
 // lineMatcher is an io.Writer that looks for the first line that matches pattern, and sends its

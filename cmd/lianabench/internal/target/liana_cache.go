@@ -2,7 +2,10 @@ package target
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -13,8 +16,9 @@ func StartGateway(ctx context.Context, name, dir string, storage Server, o Liana
 	if !ok || node.peer == "" {
 		return nil, fmt.Errorf("cannot join %s: it is not a Liana node started by this benchmark", storage.Name())
 	}
-	o.Args = append([]string{"--roles", "gateway"}, o.Args...)
-	s, err := startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o, join: node.peer})
+	o.Shards = 0
+	o.Args = append([]string{"--roles", "gateway", "--join", node.peer}, o.Args...)
+	s, err := startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o})
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
@@ -39,7 +43,7 @@ type CacheStatsProvider interface {
 
 // CacheStats implements CacheStatsProvider.
 func (s *lianaServer) CacheStats(ctx context.Context) (map[string]float64, error) {
-	stats, err := lianav1.NewCacheClient(s.conns[0]).GetCacheStats(ctx, &lianav1.GetCacheStatsRequest{})
+	stats, err := lianav1.NewCacheClient(s.conns[0].Conn()).GetCacheStats(ctx, &lianav1.GetCacheStatsRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -53,4 +57,67 @@ func (s *lianaServer) CacheStats(ctx context.Context) (map[string]float64, error
 		}
 	}
 	return sums, nil
+}
+
+// Tiers is a Server that consists of a storage node, a gateway and, optionally, a Redis cache. Its
+// sessions use the gateway.
+type Tiers struct {
+	*lianaServer          // the gateway
+	Parts        []Server // the storage node, the gateway and then Redis
+	label        string
+}
+
+// gatewayMemoryMiB is the memory limit of the gateway in Tiers.
+const gatewayMemoryMiB = 1024
+
+func startTiers(ctx context.Context, name, dir string, cached bool, o LianaOptions) (_ *Tiers, err error) {
+	t := &Tiers{}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, t.Stop())
+		}
+	}()
+	if cached {
+		redis, err := startRedis(ctx, "Redis", dir, redisMode{})
+		if err != nil {
+			return nil, err
+		}
+		t.Parts, o.Args = []Server{redis}, []string{"--redis", redis.addr}
+	}
+	storage, err := startLiana(ctx, &lianaServer{name: "storage", dir: dir, opts: o})
+	if err != nil {
+		return nil, err
+	}
+	t.Parts, o.MemoryMiB = slices.Insert(t.Parts, 0, storage), gatewayMemoryMiB
+	gateway, err := StartGateway(ctx, "gateway", filepath.Join(dir, "gateway"), storage, o)
+	if err != nil {
+		return nil, err
+	}
+	t.Parts, t.lianaServer, t.label = slices.Insert(t.Parts, 1, gateway), gateway.(*lianaServer), name
+	return t, nil
+}
+
+func (t *Tiers) Name() string { return t.label }
+
+func (t *Tiers) Settings() []string { return t.Parts[0].Settings() }
+
+func (t *Tiers) PIDs() (pids []int) {
+	for _, s := range t.Parts {
+		pids = append(pids, s.PIDs()...)
+	}
+	return pids
+}
+
+// Load implements Loader.
+func (t *Tiers) Load(ctx context.Context, d Data) error { return t.Parts[0].(Loader).Load(ctx, d) }
+
+// Stop stops the gateway first, because it needs the storage node to leave the cluster.
+func (t *Tiers) Stop() (err error) {
+	if t.lianaServer != nil {
+		err = t.lianaServer.Stop()
+	}
+	for _, s := range t.Parts {
+		err = errors.Join(err, s.Stop())
+	}
+	return err
 }

@@ -4,49 +4,92 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strconv"
-	"sync/atomic"
+	"strings"
+	"sync"
 	"time"
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/freeport"
 )
 
-// Cluster is a Server made of several local lianad processes. Nodes are numbered from 0, and
-// sessions are assigned to them round-robin.
+// Cluster is a Server made of several local lianad processes. Each shard has three replicas.
+// Nodes are numbered from 0.
 type Cluster struct {
-	name        string
-	dir         string
-	opts        LianaOptions
-	replication int
-	nodes       []*lianaServer
-	roundRobin  atomic.Uint64
+	*lianaServer        // has no process, and holds the clients that know all nodes
+	layout       string // the placement of replicas and leaders that Prepare saw last
+	nodes        []*lianaServer
 }
 
 // bootstrapTimeout limits the wait for a new cluster to place its replicas and leaders.
 const bootstrapTimeout = 3 * time.Minute
 
-// StartCluster starts nodes with empty stores and waits until each shard has its voters.
-func StartCluster(ctx context.Context, name, dir string, nodes, replication int, o LianaOptions) (*Cluster, error) {
-	c := &Cluster{name: name, dir: dir, opts: o, replication: replication}
+// replicas is the number of replicas of each shard in a Cluster.
+const replicas = 3
+
+// StartCluster starts nodes with empty stores and the same flags, as docs/cluster.md recommends. It
+// waits until the replicas and leaders have settled.
+func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptions) (*Cluster, error) {
+	c := &Cluster{lianaServer: &lianaServer{name: name, dir: dir, opts: o}}
+	var peers []string
 	for range nodes {
-		if err := c.addNode(ctx); err != nil {
-			return nil, errors.Join(fmt.Errorf("start %s: %w", name, err), c.Stop())
-		}
+		peers = append(peers, fmt.Sprintf("127.0.0.1:%d", freeport.Port()))
 	}
-	if err := c.WaitStable(ctx, bootstrapTimeout); err != nil {
-		return nil, errors.Join(fmt.Errorf("start %s: %w", name, err), c.Stop())
+	o.Addr = ""
+	o.Args = append([]string{"--replication", strconv.Itoa(replicas), "--join", strings.Join(peers, ",")}, o.Args...)
+	for i, peer := range peers {
+		n := strconv.Itoa(i + 1)
+		c.nodes = append(c.nodes, &lianaServer{name: name + "-" + n, dir: filepath.Join(dir, n), opts: o, peer: peer})
 	}
-	for _, node := range c.nodes {
-		if err := node.awaitServing(ctx); err != nil {
-			return nil, errors.Join(fmt.Errorf("start %s: %w", node.name, err), c.Stop())
-		}
+	err := c.Restart(ctx)
+	if err == nil {
+		err = c.forEachNode(func(n *lianaServer) error { return n.awaitServing(ctx) })
+	}
+	if err == nil {
+		err = c.Prepare(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Stop())
 	}
 	return c, nil
+}
+
+// settleTime is how long the replicas and leaders must stay in place after a change.
+const settleTime = 3 * time.Second
+
+// Prepare waits until every node holds data, and the replicas and leaders have stopped moving.
+func (c *Cluster) Prepare(ctx context.Context) error {
+	var changed time.Time
+	return Poll(ctx, 200*time.Millisecond, bootstrapTimeout, func(ctx context.Context) error {
+		o, err := c.overview(ctx)
+		if err != nil {
+			return err
+		}
+		held, led := map[string]int{}, map[string]int{}
+		for _, s := range o.GetShards() {
+			if !s.GetCatalog() {
+				led[s.GetLeader()]++
+				for _, r := range s.GetReplicas() {
+					held[r.GetNode()]++
+				}
+			}
+		}
+		layout := "replicas (leaders) per node:"
+		for _, n := range o.GetNodes() {
+			layout += fmt.Sprintf(" %d (%d)", held[n.GetId()], led[n.GetId()])
+		}
+		if layout != c.layout || !c.isStable(o) || len(held) < len(c.nodes) {
+			c.layout, changed = layout, time.Now()
+		}
+		if time.Since(changed) < settleTime {
+			return fmt.Errorf("the cluster has not settled with data on every node; %s", layout)
+		}
+		return nil
+	})
 }
 
 // awaitServing waits until the node reports that it is ready. The nodes of a new cluster become
@@ -55,33 +98,12 @@ func (s *lianaServer) awaitServing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
-		res, err := healthpb.NewHealthClient(s.conns[0]).Check(ctx, &healthpb.HealthCheckRequest{})
+		res, err := healthpb.NewHealthClient(s.conns[0].Conn()).Check(ctx, &healthpb.HealthCheckRequest{})
 		if err != nil || res.GetStatus() == healthpb.HealthCheckResponse_SERVING {
 			return err
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-}
-
-// addNode starts another node. The first node bootstraps the cluster.
-func (c *Cluster) addNode(ctx context.Context) error {
-	n := len(c.nodes)
-	node := &lianaServer{
-		name: fmt.Sprintf("%s-%d", c.name, n+1), dir: filepath.Join(c.dir, strconv.Itoa(n+1)), opts: c.opts,
-	}
-	if err := os.Mkdir(node.dir, 0o755); err != nil {
-		return err
-	}
-	if n == 0 {
-		node.replication = c.replication
-	} else {
-		node.join = c.nodes[0].peer
-	}
-	if err := node.Restart(ctx); err != nil {
-		return err
-	}
-	c.nodes = append(c.nodes, node)
-	return nil
 }
 
 // overview returns the cluster status as seen by the first node.
@@ -96,10 +118,10 @@ func (c *Cluster) overview(ctx context.Context) (*lianav1.GetClusterResponse, er
 	return lianav1.NewClusterClient(conn).GetCluster(ctx, &lianav1.GetClusterRequest{})
 }
 
-// Connect returns a Cluster whose sessions reach the nodes of c through new clients, so that they
-// share no connection with the sessions of c. Stopping the result only closes those clients.
+// Connect returns a Cluster whose SessionAt and NodeSession reach the nodes of c through new clients,
+// which share no connection with those of c. Stopping the result only closes those clients.
 func (c *Cluster) Connect() (*Cluster, error) {
-	clients := &Cluster{name: c.name}
+	clients := &Cluster{lianaServer: &lianaServer{name: c.name}}
 	for _, n := range c.nodes {
 		clients.nodes = append(clients.nodes, &lianaServer{name: n.name, opts: n.opts, addr: n.addr})
 	}
@@ -134,7 +156,7 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 		}
 		if !s.GetCatalog() {
 			shards++
-			if len(s.GetReplicas()) != c.replication {
+			if len(s.GetReplicas()) != replicas {
 				return false
 			}
 		}
@@ -170,14 +192,12 @@ func (c *Cluster) SessionAt(ctx context.Context, node int) (Session, error) {
 	return c.nodes[node].Session(ctx)
 }
 
-func (c *Cluster) Name() string { return c.name }
-
 func (c *Cluster) Settings() []string {
-	return append([]string{fmt.Sprintf("%d nodes, each shard with %d voters", len(c.nodes), c.replication)},
-		c.nodes[0].Settings()[1:]...)
+	return append([]string{fmt.Sprintf("%d nodes", len(c.nodes)), c.layout}, c.nodes[0].Settings()[1:]...)
 }
 
-func (c *Cluster) Session(ctx context.Context) (Session, error) {
+// NodeSession opens a session that uses only one node. It picks the nodes round-robin.
+func (c *Cluster) NodeSession(ctx context.Context) (Session, error) {
 	return c.SessionAt(ctx, int(c.roundRobin.Add(1)%uint64(len(c.nodes))))
 }
 
@@ -194,17 +214,35 @@ func (c *Cluster) Crash() error {
 }
 
 func (c *Cluster) Restart(ctx context.Context) error {
-	return c.forEachNode(func(n *lianaServer) error { return n.Restart(ctx) })
-}
-
-func (c *Cluster) Stop() error {
-	return c.forEachNode(func(n *lianaServer) error { return n.Stop() })
-}
-
-func (c *Cluster) forEachNode(do func(*lianaServer) error) error {
-	var errs []error
-	for _, n := range c.nodes {
-		errs = append(errs, do(n))
+	if err := c.forEachNode(func(n *lianaServer) error { return n.Restart(ctx) }); err != nil {
+		return err
 	}
+	var addrs []string
+	for _, n := range c.nodes {
+		addrs = append(addrs, n.addr)
+	}
+	c.addr = strings.Join(addrs, ",")
+	return c.connect()
+}
+
+// Stop kills the nodes. In a graceful shutdown, they would try to hand their shards to each other.
+func (c *Cluster) Stop() error {
+	c.disconnect()
+	return c.forEachNode(func(n *lianaServer) error {
+		if n.proc != nil {
+			n.proc.kill()
+		}
+		return n.Stop()
+	})
+}
+
+// forEachNode calls do for all nodes concurrently, because starting nodes wait for each other.
+func (c *Cluster) forEachNode(do func(*lianaServer) error) error {
+	errs := make([]error, len(c.nodes))
+	var wg sync.WaitGroup
+	for i, n := range c.nodes {
+		wg.Go(func() { errs[i] = do(n) })
+	}
+	wg.Wait()
 	return errors.Join(errs...)
 }

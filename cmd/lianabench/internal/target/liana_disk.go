@@ -1,9 +1,12 @@
 package target
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"regexp"
+	"strconv"
 	"syscall"
 
 	"github.com/lianadb/liana/graph"
@@ -107,4 +110,23 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 		{Name: "outbox and shard metadata", Bytes: rest - min(changes, rest)},
 		{Name: "change log", Bytes: changes, Excluded: true},
 	}, nil
+}
+
+// StoreMetrics returns the metrics of a single node's Pebble stores, by store and by name without
+// the prefix "liana_store_".
+func StoreMetrics(ctx context.Context, s Server) (map[string]map[string]float64, error) {
+	text, err := s.(*lianaServer).metrics(ctx)
+	stores := map[string]map[string]float64{}
+	for _, m := range regexp.MustCompile(`(?m)^liana_store_(\w+)\{store="(\w+)"\} (\S+)$`).FindAllStringSubmatch(text, -1) {
+		if stores[m[2]] == nil {
+			stores[m[2]] = map[string]float64{}
+		}
+		if stores[m[2]][m[1]], err = strconv.ParseFloat(m[3], 64); err != nil {
+			break
+		}
+	}
+	if err == nil && stores["state"]["written_bytes_total"] == 0 {
+		err = errors.New("the node reports no writes in the metric liana_store_written_bytes_total")
+	}
+	return stores, err
 }

@@ -38,7 +38,7 @@ func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
 	conn := node.conns[node.roundRobin.Add(1)%uint64(len(node.conns))]
 	out := &lianav1.Step{Type: likeType, NeighborType: noteType}
 	in := &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
-	stream, err := lianav1.NewGraphClient(conn).Traverse(ctx, &lianav1.TraverseRequest{
+	stream, err := lianav1.NewGraphClient(conn.Conn()).Traverse(ctx, &lianav1.TraverseRequest{
 		Start: idFormat{}.user(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
 	}, grpc.ForceCodecV2(discardingCodec{}))
 	for err == nil {
@@ -94,30 +94,4 @@ func (s *lianaServer) metrics(ctx context.Context) (string, error) {
 	}
 	body, err := io.ReadAll(resp.Body)
 	return string(body), err
-}
-
-// WaitBalanced waits until the leaders of the data shards are spread evenly over the nodes. Until
-// then, a new cluster transfers leaderships on its own.
-func (c *Cluster) WaitBalanced(ctx context.Context) error {
-	return Poll(ctx, 200*time.Millisecond, bootstrapTimeout, func(ctx context.Context) error {
-		o, err := c.overview(ctx)
-		if err == nil && (!c.isStable(o) || !isBalanced(o)) {
-			return errors.New("shard leaders are not balanced")
-		}
-		return err
-	})
-}
-
-func isBalanced(o *lianav1.GetClusterResponse) bool {
-	leaders := map[string]int{}
-	for _, s := range o.GetShards() {
-		if !s.GetCatalog() {
-			leaders[s.GetLeader()]++
-		}
-	}
-	minLeaders, maxLeaders := len(o.GetShards()), 0
-	for _, n := range o.GetNodes() {
-		minLeaders, maxLeaders = min(minLeaders, leaders[n.GetId()]), max(maxLeaders, leaders[n.GetId()])
-	}
-	return maxLeaders-minLeaders <= 1
 }

@@ -9,17 +9,24 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Type names in the default schema.
+// Names in the default schema.
 const (
 	userType = "user"
 	noteType = "note"
 	likeType = "like"
+
+	favoriteType = "favorite"
+	viewsMetric  = "views"
 )
 
 type lianaSession struct {
+	client      *client.Client
+	cookies     *cookieJar
+	notes       []client.Vertex // reused
 	graph       lianav1.GraphClient
 	ids         idFormat
 	api         string
@@ -33,14 +40,16 @@ type lianaSession struct {
 	sequence uint64
 }
 
-func newLianaSession(graph lianav1.GraphClient, o LianaOptions) *lianaSession {
+func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lianaSession {
 	s := &lianaSession{
-		graph: graph, ids: idFormat{o.UUIDs}, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1),
+		client: c, cookies: cookies, graph: lianav1.NewGraphClient(c.Conn()),
+		ids: idFormat{o.UUIDs}, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1),
 	}
 	if o.WaitForward {
 		s.wait = lianav1.Wait_FORWARD
 	}
 	if o.Linearizable {
+		s.client = c.Linearizable()
 		s.consistency = &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}
 	}
 	return s

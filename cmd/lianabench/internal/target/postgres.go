@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,28 +15,34 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/server/freeport"
 )
 
 type postgresServer struct {
-	dir      string // parent of the PostgreSQL data directory
-	lists    bool
-	cacheMiB int
-	bin      string // directory of the PostgreSQL binaries
-	version  string
-	account  *syscall.Credential
-	port     int
-	proc     *process
+	name       string
+	dir        string // parent of the PostgreSQL data directories
+	replicated bool
+	cacheMiB   int
+	bin        string // directory of the PostgreSQL binaries
+	version    string
+	account    *syscall.Credential
+	port       int
+	proc       *process
+	standbys   []*process // started by the first Prepare, so that they copy the loaded data
+	pool       *pgxpool.Pool
 }
 
-// parameters returns server settings that allow a connection for every benchmark client, size the
-// cache and sync every commit.
+// parameters returns server settings that size the cache and sync every commit. Generic plans
+// avoid planning each call. Vacuums and checkpoints would disturb the rounds of other systems, so
+// Prepare runs VACUUM, and checkpoints are rare.
 func (p *postgresServer) parameters() []string {
 	return []string{
-		"fsync=on", "synchronous_commit=on", fmt.Sprintf("shared_buffers=%dMB", p.cacheMiB), "max_connections=300",
-		"max_wal_size=4GB", "listen_addresses=127.0.0.1", "unix_socket_directories=",
+		"fsync=on", "synchronous_commit=on", fmt.Sprintf("shared_buffers=%dMB", p.cacheMiB),
+		"plan_cache_mode=force_generic_plan", "jit=off", "autovacuum=off", "max_wal_size=8GB", "checkpoint_timeout=1h",
+		"max_connections=300", "listen_addresses=127.0.0.1", "unix_socket_directories=",
 	}
 }
 
@@ -45,14 +52,15 @@ func (p *postgresServer) parameters() []string {
 const postgresTables = `
 CREATE TABLE likes (user_id bigint NOT NULL, note_id bigint NOT NULL, created_at timestamptz NOT NULL,
 	PRIMARY KEY (user_id, note_id));
-CREATE TABLE note_counts (note_id bigint PRIMARY KEY, n bigint NOT NULL) WITH (fillfactor = 50);`
+CREATE TABLE note_counts (note_id bigint PRIMARY KEY, n bigint NOT NULL DEFAULT 0,
+	favorites bigint NOT NULL DEFAULT 0, views bigint NOT NULL DEFAULT 0) WITH (fillfactor = 50);`
 
 // postgresLists defines the indexes for listing a user's likes and a note's likers in time order.
 const postgresLists = `
 CREATE INDEX likes_by_user ON likes (user_id, created_at DESC, note_id);
 CREATE INDEX likes_by_note ON likes (note_id, created_at DESC, user_id);`
 
-func startPostgres(ctx context.Context, dir string, lists bool, cacheMiB int) (Server, error) {
+func startPostgres(ctx context.Context, p *postgresServer) (Server, error) {
 	bin, err := postgresBin()
 	if err != nil {
 		return nil, err
@@ -65,11 +73,9 @@ func startPostgres(ctx context.Context, dir string, lists bool, cacheMiB int) (S
 	if err != nil {
 		return nil, err
 	}
-	p := &postgresServer{
-		dir: dir, lists: lists, cacheMiB: cacheMiB, bin: bin, account: account,
-		version: strings.TrimSpace(string(version)),
-	}
-	if err := p.initDataDir(ctx); err != nil {
+	p.bin, p.account, p.version = bin, account, strings.TrimSpace(string(version))
+	err = p.initDataDir(ctx, p.dataDir(), "initdb", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync")
+	if err != nil {
 		return nil, err
 	}
 	if err := p.Restart(ctx); err != nil {
@@ -103,51 +109,115 @@ func postgresBin() (string, error) {
 
 func (p *postgresServer) dataDir() string { return filepath.Join(p.dir, "data") }
 
-// initDataDir runs initdb as the OS user that runs the PostgreSQL server.
-func (p *postgresServer) initDataDir(ctx context.Context) error {
-	if err := os.Mkdir(p.dataDir(), 0o700); err != nil {
+// initDataDir creates a data directory, and fills it by running initdb or pg_basebackup as the OS
+// user that runs the server.
+func (p *postgresServer) initDataDir(ctx context.Context, dir, program string, args ...string) error {
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
 	if p.account != nil {
-		if err := os.Chown(p.dataDir(), int(p.account.Uid), int(p.account.Gid)); err != nil {
+		if err := os.Chown(dir, int(p.account.Uid), int(p.account.Gid)); err != nil {
 			return err
 		}
 	}
-	initdb, err := startProcess(filepath.Join(p.bin, "initdb"),
-		[]string{
-			"-D", p.dataDir(), "-U", "bench", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync",
-		}, p.account, nil)
+	proc, err := startProcess(filepath.Join(p.bin, program), append(args, "-D", dir, "-U", "bench"), p.account, nil)
 	if err != nil {
 		return err
 	}
 	select {
-	case <-initdb.exited:
+	case <-proc.exited:
 	case <-ctx.Done():
-		initdb.kill()
+		proc.kill()
 		return ctx.Err()
 	}
-	if !initdb.cmd.ProcessState.Success() {
-		return fmt.Errorf("initdb failed: %s", initdb.out)
+	if !proc.cmd.ProcessState.Success() {
+		return fmt.Errorf("%s failed: %s", program, proc.out)
 	}
 	return nil
 }
 
-func (p *postgresServer) Restart(ctx context.Context) error {
-	p.port = freeport.Port()
-	args := []string{"-D", p.dataDir(), "-p", strconv.Itoa(p.port)}
+func (p *postgresServer) Restart(ctx context.Context) (err error) {
+	p.port = cmp.Or(p.port, freeport.Port()) // The standbys expect the same port after a restart.
+	if p.proc, err = p.start(p.dataDir(), p.port); err != nil {
+		return err
+	}
+	return p.SetPoolSize(8)
+}
+
+func (p *postgresServer) start(dir string, port int) (*process, error) {
+	args := []string{"-D", dir, "-p", strconv.Itoa(port)}
 	for _, s := range p.parameters() {
 		args = append(args, "-c", s)
 	}
-	var err error
-	p.proc, err = startProcess(filepath.Join(p.bin, "postgres"), args, p.account, nil)
+	return startProcess(filepath.Join(p.bin, "postgres"), args, p.account, nil)
+}
+
+// Prepare runs VACUUM ANALYZE. If the server is replicated, it then waits until two synchronous
+// standbys have replayed the log.
+func (p *postgresServer) Prepare(ctx context.Context) error {
+	if _, err := p.pool.Exec(ctx, "VACUUM ANALYZE likes, note_counts"); err != nil || !p.replicated {
+		return err
+	}
+	if len(p.standbys) == 0 {
+		if err := p.startStandbys(ctx); err != nil {
+			return err
+		}
+	}
+	return Poll(ctx, 50*time.Millisecond, 5*time.Minute, func(ctx context.Context) error {
+		n := 0
+		err := p.pool.QueryRow(ctx, `SELECT count(*) FROM pg_stat_replication
+			WHERE sync_state = 'quorum' AND replay_lsn >= pg_current_wal_flush_lsn()`).Scan(&n)
+		if err == nil && n != 2 {
+			return fmt.Errorf("%d of 2 standbys are synchronous and up to date: %s", n, p.standbys[0].out)
+		}
+		return err
+	})
+}
+
+const postgresQuorum = "synchronous_standby_names = 'ANY 1 (*)'"
+
+func (p *postgresServer) startStandbys(ctx context.Context) error {
+	for _, name := range []string{"standby1", "standby2"} {
+		dir := filepath.Join(p.dir, name)
+		err := p.initDataDir(ctx, dir, "pg_basebackup", "-h", "127.0.0.1", "-p", strconv.Itoa(p.port),
+			"--write-recovery-conf", "--checkpoint=fast", "--no-manifest", "--create-slot", "--slot", name)
+		if err != nil {
+			return err
+		}
+		standby, err := p.start(dir, freeport.Port())
+		if err != nil {
+			return err
+		}
+		p.standbys = append(p.standbys, standby)
+	}
+	_, err := p.pool.Exec(ctx, "ALTER SYSTEM SET "+postgresQuorum)
+	if err == nil {
+		_, err = p.pool.Exec(ctx, "SELECT pg_reload_conf()")
+	}
 	return err
 }
 
-func (p *postgresServer) createTables(ctx context.Context) error {
-	tables := postgresTables
-	if p.lists {
-		tables += postgresLists
+// PoolSizes implements Pooler.
+func (p *postgresServer) PoolSizes() []int { return []int{2, 4, 8, 16, 32, 64} }
+
+// SetPoolSize implements Pooler.
+func (p *postgresServer) SetPoolSize(n int) error {
+	pool, err := pgxpool.New(context.Background(), fmt.Sprintf("%s&pool_max_conns=%d", p.url(), n))
+	if err != nil {
+		return err
 	}
+	if p.pool != nil {
+		p.pool.Close()
+	}
+	p.pool = pool
+	return nil
+}
+
+func (p *postgresServer) url() string {
+	return fmt.Sprintf("postgres://bench@127.0.0.1:%d/postgres?sslmode=disable", p.port)
+}
+
+func (p *postgresServer) createTables(ctx context.Context) error {
 	return Poll(ctx, 20*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
 		if p.proc.hasExited() {
 			return backoff.Permanent(fmt.Errorf("postgres exited: %s", p.proc.out))
@@ -157,30 +227,39 @@ func (p *postgresServer) createTables(ctx context.Context) error {
 			return err
 		}
 		defer func() { _ = conn.Close(ctx) }()
-		_, err = conn.Exec(ctx, tables)
+		_, err = conn.Exec(ctx, postgresTables+postgresLists)
 		return backoff.Permanent(err)
 	})
 }
 
 func (p *postgresServer) connect(ctx context.Context) (*pgx.Conn, error) {
-	return pgx.Connect(ctx, fmt.Sprintf("postgres://bench@127.0.0.1:%d/postgres?sslmode=disable", p.port))
+	return pgx.Connect(ctx, p.url())
 }
 
-func (p *postgresServer) Name() string { return "postgres" }
+func (p *postgresServer) Name() string { return p.name }
 
 func (p *postgresServer) Settings() []string {
-	layout := "per like: one prepared INSERT ... ON CONFLICT DO NOTHING that also updates the count"
-	if p.lists {
-		layout += "; time-ordered indexes in both directions"
+	settings := []string{
+		p.version, strings.Join(p.parameters()[:8], ", "), "a primary key and two time-ordered indexes",
+		fmt.Sprintf("pgx with prepared statements and a pool of %d", p.pool.Stat().MaxConns()),
 	}
-	return []string{p.version, strings.Join(p.parameters()[:5], ", "), layout}
+	if p.replicated {
+		settings = append(settings, "two standbys, "+postgresQuorum)
+	}
+	return settings
 }
 
-func (p *postgresServer) PIDs() []int { return []int{p.proc.pid()} }
+func (p *postgresServer) PIDs() []int {
+	pids := []int{p.proc.pid()}
+	for _, s := range p.standbys {
+		pids = append(pids, s.pid())
+	}
+	return pids
+}
 
-// Crash kills the postmaster and its children.
+// Crash kills the primary's postmaster and its children.
 func (p *postgresServer) Crash() error {
-	children := measure.ProcessTree(p.PIDs())[1:]
+	children := measure.ProcessTree(p.PIDs()[:1])[1:]
 	p.proc.kill()
 	for _, pid := range children {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -188,13 +267,15 @@ func (p *postgresServer) Crash() error {
 	return nil
 }
 
-// Stop performs a fast shutdown, which disconnects all sessions.
-func (p *postgresServer) Stop() error { return p.proc.stop(syscall.SIGINT, 60*time.Second) }
-
-func (p *postgresServer) Session(ctx context.Context) (Session, error) {
-	conn, err := p.connect(ctx)
-	if err != nil {
-		return nil, err
+// Stop performs an immediate shutdown, which skips the final checkpoint.
+func (p *postgresServer) Stop() (err error) {
+	p.pool.Close()
+	for _, proc := range append(p.standbys, p.proc) {
+		err = errors.Join(err, proc.stop(syscall.SIGQUIT, time.Minute))
 	}
-	return newPostgresSession(ctx, conn, p.lists)
+	return err
+}
+
+func (p *postgresServer) Session(context.Context) (Session, error) {
+	return &postgresSession{server: p, index: map[uint64][]int{}}, nil
 }

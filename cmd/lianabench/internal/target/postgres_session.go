@@ -2,7 +2,7 @@ package target
 
 import (
 	"context"
-	"errors"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -10,67 +10,58 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// postgresStatements returns the SQL statements that each connection prepares, keyed by name.
+// These are the SQL statements. Each connection prepares a statement when it first uses it.
 // Statements that write several rows lock them in key order to avoid deadlocks.
-func postgresStatements() map[string]string {
-	return map[string]string{
-		"add": `WITH new AS (INSERT INTO likes VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING note_id)
-			INSERT INTO note_counts SELECT note_id, 1 FROM new
-			ON CONFLICT (note_id) DO UPDATE SET n = note_counts.n + 1`,
-		"addMany": `WITH new AS (INSERT INTO likes
-				SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::timestamptz[]) ORDER BY 1, 2
-				ON CONFLICT DO NOTHING RETURNING note_id),
-			counted AS (INSERT INTO note_counts SELECT note_id, count(*) FROM new GROUP BY note_id ORDER BY note_id
-				ON CONFLICT (note_id) DO UPDATE SET n = note_counts.n + EXCLUDED.n)
-			SELECT count(*) FROM new`,
-		"delete": `WITH old AS (DELETE FROM likes WHERE user_id = $1 AND note_id = $2 RETURNING note_id)
-			UPDATE note_counts SET n = n - 1 FROM old WHERE note_counts.note_id = old.note_id`,
-		"update":   `UPDATE likes SET created_at = $3 WHERE user_id = $1 AND note_id = $2`,
-		"has":      `SELECT note_id FROM likes WHERE user_id = $1 AND note_id = ANY($2)`,
-		"countIn":  `SELECT note_id, n FROM note_counts WHERE note_id = ANY($1)`,
-		"countOut": `SELECT user_id, count(*) FROM likes WHERE user_id = ANY($1) GROUP BY user_id`,
-		"listIn": `SELECT user_id, created_at FROM likes WHERE note_id = $1
-			ORDER BY created_at DESC, user_id OFFSET $2 LIMIT $3`,
-		"listOut": `SELECT note_id, created_at FROM likes WHERE user_id = $1
-			ORDER BY created_at DESC, note_id OFFSET $2 LIMIT $3`,
-	}
-}
+const (
+	sqlInsertLike = `WITH new AS (INSERT INTO likes VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING note_id)`
+	sqlIncrement  = ` INSERT INTO note_counts SELECT note_id, 1 FROM new
+		ON CONFLICT (note_id) DO UPDATE SET n = note_counts.n + 1`
+	sqlDeleteLike = `WITH old AS (DELETE FROM likes WHERE user_id = $1 AND note_id = $2 RETURNING note_id)`
+	sqlDecrement  = ` UPDATE note_counts SET n = n - 1 FROM old WHERE note_counts.note_id = old.note_id`
+	sqlNewCount   = ` RETURNING n) SELECT EXISTS (SELECT FROM counted),
+		coalesce((SELECT n FROM counted), (SELECT n FROM note_counts WHERE note_id = $2), 0)`
+	sqlAddMany = `WITH new AS (INSERT INTO likes
+			SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::timestamptz[]) ORDER BY 1, 2
+			ON CONFLICT DO NOTHING RETURNING note_id),
+		counted AS (INSERT INTO note_counts SELECT note_id, count(*) FROM new GROUP BY note_id ORDER BY note_id
+			ON CONFLICT (note_id) DO UPDATE SET n = note_counts.n + EXCLUDED.n)
+		SELECT count(*) FROM new`
+	sqlUpdate   = `UPDATE likes SET created_at = $3 WHERE user_id = $1 AND note_id = $2`
+	sqlHas      = `SELECT note_id FROM likes WHERE user_id = $1 AND note_id = ANY($2)`
+	sqlCountIn  = `SELECT note_id, n FROM note_counts WHERE note_id = ANY($1)`
+	sqlCountOut = `SELECT user_id, count(*) FROM likes WHERE user_id = ANY($1) GROUP BY user_id`
+	sqlListIn   = `SELECT user_id, created_at FROM likes WHERE note_id = $1
+		ORDER BY created_at DESC, user_id OFFSET $2 LIMIT $3`
+	sqlListOut = `SELECT note_id, created_at FROM likes WHERE user_id = $1
+		ORDER BY created_at DESC, note_id OFFSET $2 LIMIT $3`
+	// A row with the count -1 marks a note that the viewer likes. Adding 0 makes PostgreSQL scan the
+	// viewer's few likes once, instead of searching the index for each note.
+	sqlFeed = `SELECT note_id, n, favorites, views FROM note_counts WHERE note_id = ANY($2)
+		UNION ALL SELECT note_id, -1, 0, 0 FROM likes WHERE user_id = $1 AND note_id + 0 = ANY($2)`
+)
 
+// postgresSession takes a connection from the server's pool for each call.
 type postgresSession struct {
-	conn  *pgx.Conn
-	lists bool
-	index map[uint64][]int // positions of each ID in the current batch
+	server *postgresServer
+	index  map[uint64][]int // positions of each ID in the current batch
 }
 
-func newPostgresSession(ctx context.Context, conn *pgx.Conn, lists bool) (Session, error) {
-	for name, sql := range postgresStatements() {
-		if _, err := conn.Prepare(ctx, name, sql); err != nil {
-			return nil, errors.Join(err, conn.Close(ctx))
-		}
-	}
-	return &postgresSession{conn: conn, lists: lists, index: map[uint64][]int{}}, nil
-}
-
-func (s *postgresSession) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	return s.conn.Close(ctx)
-}
+func (s *postgresSession) Close() error { return nil }
 
 func (s *postgresSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.exec(ctx, "add", int64(e.Src), int64(e.Dst), edgeTime(e))
+	return s.exec(ctx, sqlInsertLike+sqlIncrement, int64(e.Src), int64(e.Dst), edgeTime(e))
 }
 
 func (s *postgresSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.exec(ctx, "delete", int64(e.Src), int64(e.Dst))
+	return s.exec(ctx, sqlDeleteLike+sqlDecrement, int64(e.Src), int64(e.Dst))
 }
 
 func (s *postgresSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.exec(ctx, "update", int64(e.Src), int64(e.Dst), edgeTime(e))
+	return s.exec(ctx, sqlUpdate, int64(e.Src), int64(e.Dst), edgeTime(e))
 }
 
 func (s *postgresSession) exec(ctx context.Context, statement string, args ...any) (bool, error) {
-	tag, err := s.conn.Exec(ctx, statement, args...)
+	tag, err := s.server.pool.Exec(ctx, statement, args...)
 	return tag.RowsAffected() == 1, err
 }
 
@@ -83,7 +74,7 @@ func (s *postgresSession) AddEdges(ctx context.Context, edges []workload.Edge) (
 		users[i], notes[i], times[i] = int64(e.Src), int64(e.Dst), edgeTime(e)
 	}
 	var changed int
-	err := s.conn.QueryRow(ctx, "addMany", users, notes, times).Scan(&changed)
+	err := s.server.pool.QueryRow(ctx, sqlAddMany, users, notes, times).Scan(&changed)
 	return changed, err
 }
 
@@ -102,7 +93,7 @@ func (s *postgresSession) indexBatch(ids []uint64) []int64 {
 func (s *postgresSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	clear(exists)
 	args := s.indexBatch(dsts)
-	rows, err := s.conn.Query(ctx, "has", int64(src), args)
+	rows, err := s.server.pool.Query(ctx, sqlHas, int64(src), args)
 	if err != nil {
 		return err
 	}
@@ -121,12 +112,12 @@ func (s *postgresSession) HasEdges(ctx context.Context, src uint64, dsts []uint6
 
 func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	clear(counts)
-	statement := "countOut"
+	statement := sqlCountOut
 	if in {
-		statement = "countIn"
+		statement = sqlCountIn
 	}
 	args := s.indexBatch(ids)
-	rows, err := s.conn.Query(ctx, statement, args)
+	rows, err := s.server.pool.Query(ctx, statement, args)
 	if err != nil {
 		return err
 	}
@@ -146,14 +137,11 @@ func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64,
 func (s *postgresSession) ListNewest(
 	ctx context.Context, l List, skip, limit int, page []Neighbor,
 ) ([]Neighbor, error) {
-	if !s.lists {
-		return page, errNoLists
-	}
-	statement := "listOut"
+	statement := sqlListOut
 	if l.In {
-		statement = "listIn"
+		statement = sqlListIn
 	}
-	rows, err := s.conn.Query(ctx, statement, int64(l.Vertex), skip, limit)
+	rows, err := s.server.pool.Query(ctx, statement, int64(l.Vertex), skip, limit)
 	if err != nil {
 		return page, err
 	}
@@ -167,4 +155,36 @@ func (s *postgresSession) ListNewest(
 		page = append(page, Neighbor{ID: uint64(id), Time: at.UnixMicro()})
 	}
 	return page, rows.Err()
+}
+
+func (s *postgresSession) OwnLikes(ctx context.Context, user uint64, limit int, page []Neighbor) ([]Neighbor, error) {
+	return s.ListNewest(ctx, List{Vertex: user}, 0, limit, page)
+}
+
+func (s *postgresSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
+	clear(page)
+	ids := make([]int64, len(notes))
+	for i, id := range notes {
+		ids[i] = int64(id)
+	}
+	var id, likes, favorites, views int64
+	rows, _ := s.server.pool.Query(ctx, sqlFeed, int64(viewer), ids) // ForEachRow returns the error.
+	_, err := pgx.ForEachRow(rows, []any{&id, &likes, &favorites, &views}, func() error {
+		if n := &page[slices.Index(ids, id)]; likes < 0 {
+			n.Liked = true
+		} else {
+			n.Likes, n.Favorites, n.Views = likes, favorites, views
+		}
+		return nil
+	})
+	return err
+}
+
+func (s *postgresSession) SetLike(ctx context.Context, e workload.Edge, liked bool) (changed bool, n int64, err error) {
+	sql, args := sqlDeleteLike+", counted AS ("+sqlDecrement+sqlNewCount, []any{int64(e.Src), int64(e.Dst)}
+	if liked {
+		sql, args = sqlInsertLike+", counted AS ("+sqlIncrement+sqlNewCount, append(args, edgeTime(e))
+	}
+	err = s.server.pool.QueryRow(ctx, sql, args...).Scan(&changed, &n)
+	return changed, n, err
 }

@@ -1,13 +1,14 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math/bits"
 	"net"
 	"os/exec"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -22,12 +23,10 @@ const pipelineDepth = 50
 
 // redisMode selects the data layout and durability of Redis.
 type redisMode struct {
-	fsync  bool // appendfsync always; otherwise no persistence
-	bitmap bool // one bitmap per note (dense IDs only) instead of one set per user
-	lists  bool // also maintain time-ordered sorted sets in both directions
-
-	sharedClient bool // use one auto-pipelining client instead of one connection per session
-	kvrocks      bool // run Apache Kvrocks instead of Redis
+	fsync   bool // appendfsync always; otherwise no persistence
+	bitmap  bool // one bitmap per note (dense IDs only) instead of sorted sets
+	sets    bool // also keep a set per user, in which lookups are faster than in a sorted set
+	kvrocks bool // run Apache Kvrocks instead of Redis
 }
 
 type redisServer struct {
@@ -39,8 +38,8 @@ type redisServer struct {
 	addr    string
 	proc    *process
 	script  redisScripts
-	shared  rueidis.Client // opened by the first session if mode.sharedClient is set
-	mu      sync.Mutex     // guards shared
+	client  rueidis.Client
+	conns   int // size of the pool of the client
 }
 
 // redisScripts holds the SHA-1 hashes of the loaded scripts.
@@ -48,7 +47,7 @@ type redisScripts struct {
 	add, del, update string
 }
 
-func startRedis(ctx context.Context, name, dir string, mode redisMode) (Server, error) {
+func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisServer, error) {
 	program := "redis-server"
 	if mode.kvrocks {
 		program = "kvrocks"
@@ -97,7 +96,10 @@ func (r *redisServer) Restart(ctx context.Context) error {
 	if r.proc, err = startProcess(r.binary, r.args(port), nil, nil); err != nil {
 		return err
 	}
-	return r.waitForListener(ctx)
+	if err := r.waitForListener(ctx); err != nil {
+		return err
+	}
+	return r.SetPoolSize(1)
 }
 
 // waitForListener waits until Redis accepts connections. It may still be loading data.
@@ -139,63 +141,58 @@ func (r *redisServer) Settings() []string {
 	if r.mode.kvrocks {
 		durability = "rocksdb.write_options.sync yes"
 	}
-	layout := "per like: one script with SISMEMBER, SADD (user's set) and INCR (note's count)"
+	layout := "a sorted set per user and per note, and a string of three counts per note"
 	if r.mode.bitmap {
-		layout = "per like: one script with SETBIT (note's bitmap) and INCR (note's count)"
+		layout = "a bitmap and a count per note"
+	} else if r.mode.sets {
+		layout += ", and a set per user"
 	}
-	if r.mode.lists {
-		layout += ", plus ZADD in both directions"
-	}
-	if r.mode.sharedClient {
-		layout += "; one auto-pipelining client; lookups by SMISMEMBER"
-	}
+	layout += fmt.Sprintf("; one script per like; rueidis with a pool of %d", r.conns)
 	return []string{r.version, durability, layout}
 }
 
 func (r *redisServer) PIDs() []int { return []int{r.proc.pid()} }
 
 func (r *redisServer) Crash() error {
-	r.closeSharedClient()
+	r.client.Close()
 	r.proc.kill()
 	return nil
 }
 
 func (r *redisServer) Stop() error {
-	r.closeSharedClient()
+	r.client.Close()
 	return r.proc.stop(syscall.SIGTERM, 20*time.Second)
 }
 
-func (r *redisServer) closeSharedClient() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.shared != nil {
-		r.shared.Close()
-		r.shared = nil
-	}
-}
+// PoolSizes implements Pooler.
+func (r *redisServer) PoolSizes() []int { return []int{1, 2, 4, 64} }
 
-func (r *redisServer) sharedSession() (Session, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.shared == nil {
-		client, err := newSharedRedisClient(r.addr)
-		if err != nil {
-			return nil, err
-		}
-		r.shared = client
+// SetPoolSize implements Pooler. With up to eight connections, the client combines concurrent commands
+// into pipelines, much like Liana's Go client. With more, each call has a connection to itself.
+func (r *redisServer) SetPoolSize(n int) error {
+	client, err := rueidis.NewClient(rueidis.ClientOption{
+		InitAddress: []string{r.addr}, ForceSingleClient: true, DisableCache: true, BlockingPoolSize: n,
+		DisableAutoPipelining: n > 8, PipelineMultiplex: cmp.Or(bits.Len(uint(min(n, 8)))-1, -1),
+	})
+	if err != nil {
+		return err
 	}
-	return &sharedRedisSession{client: r.shared, lists: r.mode.lists, script: r.script}, nil
+	if r.client != nil {
+		r.client.Close()
+	}
+	r.client, r.conns = client, n
+	return nil
 }
 
 func (r *redisServer) Session(ctx context.Context) (Session, error) {
-	if r.mode.sharedClient {
-		return r.sharedSession()
+	if !r.mode.bitmap {
+		return redisSession{r}, nil
 	}
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {
 		return nil, err
 	}
-	return &redisSession{conn: c, mode: r.mode, script: r.script}, nil
+	return bitmapSession{redisSession{r}, c}, nil
 }
 
 // firstWords returns the first n words of s.

@@ -2,114 +2,51 @@ package target
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"strconv"
 	"time"
+
+	"github.com/redis/rueidis"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // scripts returns the Lua scripts for writes. They use these keys:
 //
-//	s:USER          set of liked notes
-//	c:NOTE          like count
+//	c:NOTE          the likes, favorites and views as three big-endian 64-bit integers
 //	u:USER, n:NOTE  sorted sets by time
-//	b:NOTE          bitmap of users
+//	s:USER          set of liked notes, if m.sets is true
 //
-// KEYS is s, c, u, n (or b, c for bitmaps), and ARGV is user, note, time. A script returns 1 if it
-// changed the edge.
+// KEYS is c, u, n, s, and ARGV is user, note, time. With bitmaps, c:NOTE is the like count in decimal,
+// and n:NOTE is a bitmap of users. A script returns twice the note's count, plus 1 if it changed the
+// edge.
 func (m redisMode) scripts() (add, del, update string) {
+	count := `redis.call('BITFIELD',KEYS[1],'INCRBY','i64','0',d)[1]`
+	add = `if redis.call('ZADD',KEYS[2],'NX',ARGV[3],ARGV[2])==1 then redis.call('ZADD',KEYS[3],ARGV[3],ARGV[1]) `
+	del = `if redis.call('ZREM',KEYS[2],ARGV[2])==1 then redis.call('ZREM',KEYS[3],ARGV[1]) `
 	if m.bitmap {
-		return `if redis.call('SETBIT',KEYS[1],ARGV[1],1)==1 then return 0 end redis.call('INCR',KEYS[2]) return 1`,
-			`if redis.call('SETBIT',KEYS[1],ARGV[1],0)==0 then return 0 end redis.call('DECR',KEYS[2]) return 1`,
-			`return redis.call('GETBIT',KEYS[1],ARGV[1])`
+		count = `redis.call('INCRBY',KEYS[1],d)`
+		add, del = `if redis.call('SETBIT',KEYS[3],ARGV[1],1)==0 then `, `if redis.call('SETBIT',KEYS[3],ARGV[1],0)==1 then `
+	} else if m.sets {
+		add, del = add+`redis.call('SADD',KEYS[4],ARGV[2]) `, del+`redis.call('SREM',KEYS[4],ARGV[2]) `
 	}
-	add = `if redis.call('SISMEMBER',KEYS[1],ARGV[2])==1 then return 0 end
-redis.call('SADD',KEYS[1],ARGV[2]) redis.call('INCR',KEYS[2]) `
-	del = `if redis.call('SREM',KEYS[1],ARGV[2])==0 then return 0 end redis.call('DECR',KEYS[2]) `
-	update = `if redis.call('SISMEMBER',KEYS[1],ARGV[2])==0 then return 0 end `
-	if m.lists {
-		const put = `redis.call('ZADD',KEYS[3],ARGV[3],ARGV[2]) redis.call('ZADD',KEYS[4],ARGV[3],ARGV[1]) `
-		add += put
-		del += `redis.call('ZREM',KEYS[3],ARGV[2]) redis.call('ZREM',KEYS[4],ARGV[1]) `
-		update += put
+	start, end := `local d='0' `, ` end return 2*`+count+`+(d=='0' and 0 or 1)`
+	if m.kvrocks { // Its BITFIELD would create a bitmap, which MGET cannot read.
+		start += `redis.call('SETNX',KEYS[1],string.rep('\0',8)) `
 	}
-	return add + `return 1`, del + `return 1`, update + `return 1`
+	return start + add + `d='1'` + end, start + del + `d='-1'` + end,
+		`if not redis.call('ZSCORE',KEYS[2],ARGV[2]) then return 0 end
+redis.call('ZADD',KEYS[2],ARGV[3],ARGV[2]) redis.call('ZADD',KEYS[3],ARGV[3],ARGV[1]) return 1`
 }
 
-// These errors are returned for queries that the selected Redis data structures cannot serve.
-var (
-	errNoLists = errors.New("cannot query likes by time: this benchmark target was started without time-ordered lists")
-	errNoOut   = errors.New("this Redis target stores one bitmap per note, so it does not support queries by user")
-	errBigID   = errors.New("storing likes in Redis bitmaps requires IDs below 2^32; use --ids dense")
-)
+// redisSession sends commands through the rueidis client that all sessions of a server share.
+type redisSession struct{ *redisServer }
 
-type redisSession struct {
-	conn   *respConn
-	mode   redisMode
-	script redisScripts
-}
+func (s redisSession) Close() error { return nil }
 
-func (s *redisSession) Close() error { return s.conn.Close() }
-
-func (s *redisSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.write(ctx, s.script.add, e)
-}
-
-func (s *redisSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.write(ctx, s.script.del, e)
-}
-
-func (s *redisSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.write(ctx, s.script.update, e)
-}
-
-func (s *redisSession) write(ctx context.Context, script string, e workload.Edge) (bool, error) {
-	if err := s.appendScriptCall(script, e); err != nil {
-		return false, err
-	}
-	if err := s.conn.send(ctx); err != nil {
-		return false, err
-	}
-	n, err := s.conn.readInt()
-	return n == 1, err
-}
-
-// appendScriptCall buffers an EVALSHA command for e.
-func (s *redisSession) appendScriptCall(script string, e workload.Edge) error {
-	c := s.conn
-	if s.mode.bitmap {
-		if e.Src >= 1<<32 {
-			return errBigID
-		}
-		c.startCommand(6)
-		c.appendString("EVALSHA")
-		c.appendString(script)
-		c.appendString("2")
-		c.appendKey("b:", e.Dst)
-		c.appendKey("c:", e.Dst)
-		c.appendUint(e.Src)
-		return nil
-	}
-	keys, args := 2, 2
-	if s.mode.lists {
-		keys, args = 4, 3
-	}
-	c.startCommand(3 + keys + args)
-	c.appendString("EVALSHA")
-	c.appendString(script)
-	c.appendUint(uint64(keys))
-	c.appendKey("s:", e.Src)
-	c.appendKey("c:", e.Dst)
-	if s.mode.lists {
-		c.appendKey("u:", e.Src)
-		c.appendKey("n:", e.Dst)
-	}
-	c.appendUint(e.Src)
-	c.appendUint(e.Dst)
-	if s.mode.lists {
-		c.appendUint(uint64(timeOrNow(e.Time)))
-	}
-	return nil
+func redisKey(prefix string, id uint64) string {
+	return string(strconv.AppendUint(append(make([]byte, 0, 24), prefix...), id, 10))
 }
 
 func timeOrNow(t int64) int64 {
@@ -119,121 +56,177 @@ func timeOrNow(t int64) int64 {
 	return t
 }
 
-func (s *redisSession) AddEdges(ctx context.Context, edges []workload.Edge) (int, error) {
-	changed := 0
-	err := s.pipeline(ctx, len(edges),
-		func(i int) error { return s.appendScriptCall(s.script.add, edges[i]) },
-		func(_ int, n int64) { changed += int(n) })
+func (s redisSession) scriptCall(script string, e workload.Edge) rueidis.Completed {
+	likes, count := redisKey("u:", e.Src), redisKey("c:", e.Dst)
+	user, note := likes[len("u:"):], count[len("c:"):]
+	keys := []string{count, likes, "n:" + note, "s:" + user}
+	if !s.mode.sets {
+		keys = keys[:3]
+	}
+	return s.client.B().Evalsha().Sha1(script).Numkeys(int64(len(keys))).Key(keys...).
+		Arg(user, note, strconv.FormatInt(timeOrNow(e.Time), 10)).Build()
+}
+
+func (s redisSession) SetLike(ctx context.Context, e workload.Edge, liked bool) (bool, int64, error) {
+	script := s.script.del
+	if liked {
+		script = s.script.add
+	}
+	n, err := s.client.Do(ctx, s.scriptCall(script, e)).AsInt64()
+	return n%2 == 1, n / 2, err
+}
+
+func (s redisSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
+	changed, _, err := s.SetLike(ctx, e, true)
 	return changed, err
 }
 
-// pipeline sends n commands in groups of pipelineDepth and passes each integer reply to onReply.
-func (s *redisSession) pipeline(
-	ctx context.Context, n int, appendCommand func(int) error, onReply func(int, int64),
+func (s redisSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
+	changed, _, err := s.SetLike(ctx, e, false)
+	return changed, err
+}
+
+func (s redisSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
+	return s.client.Do(ctx, s.scriptCall(s.script.update, e)).AsBool()
+}
+
+// pipeline sends n commands together and passes each integer reply to onReply.
+func (s redisSession) pipeline(
+	ctx context.Context, n int, command func(int) rueidis.Completed, onReply func(int, int64),
 ) error {
-	for first := 0; first < n; first += pipelineDepth {
-		end := min(first+pipelineDepth, n)
-		for i := first; i < end; i++ {
-			if err := appendCommand(i); err != nil {
-				return err
-			}
-		}
-		if err := s.conn.send(ctx); err != nil {
+	commands := make(rueidis.Commands, n)
+	for i := range commands {
+		commands[i] = command(i)
+	}
+	for i, reply := range s.client.DoMulti(ctx, commands...) {
+		v, err := reply.AsInt64()
+		if err != nil {
 			return err
 		}
-		for i := first; i < end; i++ {
-			v, err := s.conn.readInt()
-			if err != nil {
-				return err
-			}
-			onReply(i, v)
-		}
+		onReply(i, v)
 	}
 	return nil
 }
 
-func (s *redisSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
-	return s.pipeline(ctx, len(dsts), func(i int) error {
-		s.conn.startCommand(3)
-		if s.mode.bitmap {
-			s.conn.appendString("GETBIT")
-			s.conn.appendKey("b:", dsts[i])
-			s.conn.appendUint(src)
-			return nil
+func (s redisSession) AddEdges(ctx context.Context, edges []workload.Edge) (int, error) {
+	changed := 0
+	err := s.pipeline(ctx, len(edges),
+		func(i int) rueidis.Completed { return s.scriptCall(s.script.add, edges[i]) },
+		func(_ int, n int64) { changed += int(n % 2) })
+	return changed, err
+}
+
+func (s redisSession) membership(user uint64, notes []uint64) rueidis.Completed {
+	cmd := s.client.B().Smismember().Key(redisKey("s:", user)).Member()
+	for _, id := range notes {
+		cmd = cmd.Member(strconv.FormatUint(id, 10))
+	}
+	return cmd.Build()
+}
+
+func (s redisSession) counts(notes []uint64) rueidis.Completed {
+	cmd := s.client.B().Mget().Key()
+	for _, id := range notes {
+		cmd = cmd.Key(redisKey("c:", id))
+	}
+	return cmd.Build()
+}
+
+// unpackCounts decodes the value of a c: key. Counts that were never written are missing from it.
+func unpackCounts(value string) workload.Note {
+	var packed [24]byte
+	copy(packed[:], value)
+	at := func(i int) int64 { return int64(binary.BigEndian.Uint64(packed[8*i:])) }
+	return workload.Note{Likes: at(0), Favorites: at(1), Views: at(2)}
+}
+
+func (s redisSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
+	found, err := s.client.Do(ctx, s.membership(src, dsts)).AsIntSlice()
+	for i, v := range found {
+		exists[i] = v == 1
+	}
+	return err
+}
+
+func (s redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
+	if !in {
+		return s.pipeline(ctx, len(ids),
+			func(i int) rueidis.Completed { return s.client.B().Zcard().Key(redisKey("u:", ids[i])).Build() },
+			func(i int, n int64) { counts[i] = uint64(n) })
+	}
+	values, err := s.client.Do(ctx, s.counts(ids)).AsStrSlice()
+	for i, v := range values {
+		counts[i] = uint64(unpackCounts(v).Likes)
+	}
+	return err
+}
+
+// Feed sends one pipeline of MGET and SMISMEMBER.
+func (s redisSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
+	replies := s.client.DoMulti(ctx, s.counts(notes), s.membership(viewer, notes))
+	values, err := replies[0].AsStrSlice()
+	found, foundErr := replies[1].AsIntSlice()
+	for i := range min(len(values), len(found)) {
+		page[i] = unpackCounts(values[i])
+		page[i].Liked = found[i] == 1
+	}
+	return errors.Join(err, foundErr)
+}
+
+func sortedSetKey(l List) string {
+	if l.In {
+		return redisKey("n:", l.Vertex)
+	}
+	return redisKey("u:", l.Vertex)
+}
+
+func (s redisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
+	if s.mode.bitmap {
+		return page, errBitmap
+	}
+	cmd := s.client.B().Zrevrange().Key(sortedSetKey(l)).Start(int64(skip)).Stop(int64(skip + limit - 1)).Withscores()
+	members, err := s.client.Do(ctx, cmd.Build()).AsZScores()
+	for _, m := range members {
+		id, err := strconv.ParseUint(m.Member, 10, 64)
+		if err != nil {
+			return page, err
 		}
-		s.conn.appendString("SISMEMBER")
-		s.conn.appendKey("s:", src)
-		s.conn.appendUint(dsts[i])
-		return nil
+		page = append(page, Neighbor{ID: id, Time: int64(m.Score)})
+	}
+	return page, err
+}
+
+func (s redisSession) OwnLikes(ctx context.Context, user uint64, limit int, page []Neighbor) ([]Neighbor, error) {
+	return s.ListNewest(ctx, List{Vertex: user}, 0, limit, page)
+}
+
+var errBitmap = errors.New("this Redis target stores one bitmap per note, so it cannot query by user or by time")
+
+// bitmapSession reads bitmaps and counts with pipelines on a connection of its own. User IDs must be
+// below 2^32.
+type bitmapSession struct {
+	redisSession
+	conn *respConn
+}
+
+func (s bitmapSession) Close() error { return s.conn.Close() }
+
+func (s bitmapSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
+	return s.conn.pipeline(ctx, len(dsts), func(i int) {
+		s.conn.startCommand(3)
+		s.conn.appendString("GETBIT")
+		s.conn.appendKey("n:", dsts[i])
+		s.conn.appendUint(src)
 	}, func(i int, v int64) { exists[i] = v == 1 })
 }
 
-func (s *redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
-	c := s.conn
+func (s bitmapSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	if !in {
-		if s.mode.bitmap {
-			return errNoOut
-		}
-		return s.pipeline(ctx, len(ids), func(i int) error {
-			c.startCommand(2)
-			c.appendString("SCARD")
-			c.appendKey("s:", ids[i])
-			return nil
-		}, func(i int, v int64) { counts[i] = uint64(v) })
+		return errBitmap
 	}
-	c.startCommand(1 + len(ids))
-	c.appendString("MGET")
-	for _, id := range ids {
-		c.appendKey("c:", id)
-	}
-	if err := c.send(ctx); err != nil {
-		return err
-	}
-	if _, err := c.readArrayLen(); err != nil {
-		return err
-	}
-	for i := range ids {
-		v, err := c.readInt()
-		if err != nil {
-			return err
-		}
-		counts[i] = uint64(v)
-	}
-	return nil
-}
-
-func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
-	if !s.mode.lists {
-		return page, errNoLists
-	}
-	c := s.conn
-	c.startCommand(5)
-	c.appendString("ZREVRANGE")
-	if l.In {
-		c.appendKey("n:", l.Vertex)
-	} else {
-		c.appendKey("u:", l.Vertex)
-	}
-	c.appendUint(uint64(skip))
-	c.appendUint(uint64(skip + limit - 1))
-	c.appendString("WITHSCORES")
-	if err := c.send(ctx); err != nil {
-		return page, err
-	}
-	n, err := c.readArrayLen()
-	if err != nil {
-		return page, err
-	}
-	for ; n >= 2; n -= 2 {
-		id, err := c.readInt()
-		if err != nil {
-			return page, err
-		}
-		at, err := c.readInt()
-		if err != nil {
-			return page, err
-		}
-		page = append(page, Neighbor{ID: uint64(id), Time: at})
-	}
-	return page, nil
+	return s.conn.pipeline(ctx, len(ids), func(i int) {
+		s.conn.startCommand(2)
+		s.conn.appendString("GET")
+		s.conn.appendKey("c:", ids[i])
+	}, func(i int, v int64) { counts[i] = uint64(v) })
 }

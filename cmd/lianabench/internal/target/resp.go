@@ -118,17 +118,25 @@ func (c *respConn) readInt() (int64, error) {
 	return 0, fmt.Errorf("redis: unexpected reply %q", string(kind)+string(rest))
 }
 
-// readArrayLen reads an array header.
-func (c *respConn) readArrayLen() (int, error) {
-	kind, rest, err := c.readLine()
-	if err != nil {
-		return 0, err
+// pipeline sends n commands in groups of pipelineDepth and passes each integer reply to onReply.
+func (c *respConn) pipeline(ctx context.Context, n int, appendCommand func(int), onReply func(int, int64)) error {
+	for first := 0; first < n; first += pipelineDepth {
+		end := min(first+pipelineDepth, n)
+		for i := first; i < end; i++ {
+			appendCommand(i)
+		}
+		if err := c.send(ctx); err != nil {
+			return err
+		}
+		for i := first; i < end; i++ {
+			v, err := c.readInt()
+			if err != nil {
+				return err
+			}
+			onReply(i, v)
+		}
 	}
-	if kind != '*' {
-		return 0, fmt.Errorf("redis: unexpected reply %q", string(kind)+string(rest))
-	}
-	n, err := parseInt(rest)
-	return int(n), err
+	return nil
 }
 
 // readString reads a simple or bulk string.
@@ -163,8 +171,7 @@ func (c *respConn) call(ctx context.Context, args ...string) (string, error) {
 	return c.readString()
 }
 
-// parseInt parses a decimal integer without allocating. It also works for sorted set scores: the
-// scores here are timestamps below 2^53, which Redis formats as integers.
+// parseInt parses a decimal integer without allocating.
 func parseInt(b []byte) (int64, error) {
 	neg := len(b) > 0 && b[0] == '-'
 	if neg {

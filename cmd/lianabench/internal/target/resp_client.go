@@ -68,16 +68,5 @@ func (p *RESPClient) Run(ctx context.Context, cmd *CounterCommand, keys []uint64
 	return nil
 }
 
-// ReadLikeCounts reads the like counts of notes from Redis with pipelined GETs, and discards them.
-func (p *RESPClient) ReadLikeCounts(ctx context.Context, notes []uint64) error {
-	s := redisSession{conn: p.conn}
-	return s.pipeline(ctx, len(notes), func(i int) error {
-		p.conn.startCommand(2)
-		p.conn.appendString("GET")
-		p.conn.appendKey("c:", notes[i])
-		return nil
-	}, func(int, int64) {})
-}
-
 // Close closes the connection.
 func (p *RESPClient) Close() error { return p.conn.Close() }

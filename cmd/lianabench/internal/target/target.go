@@ -2,9 +2,8 @@
 // server listens on 127.0.0.1 and has its own data directory. The package can also use a Liana
 // server that is already running, which it never starts or stops.
 //
-// Liana always indexes likes by user, by note and by time, and maintains counts and a change log.
-// Unless [Options.Lists] is set, Redis and PostgreSQL store only which likes exist and the like
-// counts, so that they do not pay for indexes that the workload never reads.
+// Every system can look up a like, list likes in time order in both directions, and read a note's
+// count. The exception is "redis-bitmap", which is the baseline for cached reads.
 package target
 
 import (
@@ -12,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -56,7 +56,29 @@ type Session interface {
 	CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error
 	// ListNewest appends up to limit edges to page, newest first, starting at offset skip.
 	ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error)
+	// Feed sets page[i] to what viewer sees of notes[i]. The notes must be distinct.
+	Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error
+	// OwnLikes appends the user's newest likes to page. They include the effect of earlier calls to
+	// SetLike, and so does Feed.
+	OwnLikes(ctx context.Context, user uint64, limit int, page []Neighbor) ([]Neighbor, error)
+	// SetLike adds or deletes a like. It reports whether that changed anything, and returns the
+	// note's new count.
+	SetLike(ctx context.Context, e workload.Edge, liked bool) (changed bool, count int64, err error)
 	Close() error
+}
+
+// Preparer is implemented by servers that need unmeasured work before each round.
+type Preparer interface {
+	Prepare(ctx context.Context) error
+}
+
+// Pooler is implemented by servers whose sessions share a number of connections that affects their
+// speed.
+type Pooler interface {
+	// PoolSizes returns the numbers of connections that are worth trying.
+	PoolSizes() []int
+	// SetPoolSize replaces the connections. No session may be in a call.
+	SetPoolSize(n int) error
 }
 
 // WindowCounter is implemented by Liana's sessions.
@@ -79,48 +101,48 @@ type Neighbor struct {
 
 // Options configures Start.
 type Options struct {
-	// Lists makes Redis and PostgreSQL maintain the time-ordered lists that ListNewest requires.
-	Lists bool
-	Liana LianaOptions
+	// WriteOnly omits the sets that make lookups in Redis faster. Its sorted sets detect duplicates.
+	WriteOnly bool
+	Liana     LianaOptions
 }
 
 // Names returns the system names that Start accepts.
 func Names() []string {
 	return []string{
-		"liana", "liana-unary", "liana-stream", "liana-uuid", "liana-64-shards",
-		"postgres", "redis-fsync", "redis-pipelined", "redis", "redis-bitmap", "kvrocks",
+		"liana", "liana-replicated", "liana-12-shards", "liana-six-nodes", "liana-gateway", "liana-cached",
+		"liana-unary", "liana-uuid", "postgres", "postgres-replicated", "redis-fsync", "redis", "redis-bitmap",
+		"kvrocks",
 	}
 }
 
-// Start starts the named system with its data in dir, which must exist.
-func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
-	switch name {
-	case "liana-stream":
-		o.Liana.API = APIStream
-	case "liana-uuid":
-		o.Liana.UUIDs = true
+// Start starts the named system with its data in dir, which must exist. A suffix of the name that
+// starts with "+" only distinguishes systems in the report.
+func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
+	kind, _, _ := strings.Cut(name, "+")
+	o.Liana.UUIDs, o.Liana.Unary = kind == "liana-uuid", kind == "liana-unary"
+	switch kind {
 	case "liana-unary":
-		o.Liana.Unary, o.Liana.Conns = true, cmp.Or(o.Liana.Conns, 4)
-	case "liana-64-shards":
-		o.Liana.Shards = 64
-	}
-	var s Server
-	var err error
-	switch name {
-	case "liana", "liana-stream", "liana-uuid", "liana-unary", "liana-64-shards":
+		o.Liana.Conns = cmp.Or(o.Liana.Conns, 4)
+		fallthrough
+	case "liana", "liana-uuid":
 		s, err = startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o.Liana})
-	case "redis-pipelined":
-		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists, sharedClient: true})
-	case "kvrocks":
-		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists, kvrocks: true})
-	case "redis-fsync":
-		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists})
-	case "redis":
-		s, err = startRedis(ctx, name, dir, redisMode{lists: o.Lists})
-	case "redis-bitmap":
-		s, err = startRedis(ctx, name, dir, redisMode{bitmap: true})
-	case "postgres":
-		s, err = startPostgres(ctx, dir, o.Lists, cmp.Or(o.Liana.MemoryMiB, 512))
+	case "liana-12-shards":
+		o.Liana.Shards = 12
+		fallthrough
+	case "liana-replicated":
+		s, err = StartCluster(ctx, name, dir, 3, o.Liana)
+	case "liana-six-nodes":
+		s, err = StartCluster(ctx, name, dir, 6, o.Liana)
+	case "liana-gateway", "liana-cached":
+		s, err = startTiers(ctx, name, dir, kind == "liana-cached", o.Liana)
+	case "redis-fsync", "redis", "redis-bitmap", "kvrocks":
+		s, err = startRedis(ctx, name, dir, redisMode{
+			fsync: kind == "redis-fsync", bitmap: kind == "redis-bitmap", kvrocks: kind == "kvrocks", sets: !o.WriteOnly,
+		})
+	case "postgres", "postgres-replicated":
+		s, err = startPostgres(ctx, &postgresServer{
+			name: name, dir: dir, replicated: kind != "postgres", cacheMiB: cmp.Or(o.Liana.MemoryMiB, 512),
+		})
 	default:
 		return nil, fmt.Errorf("unknown system %q (allowed: %v)", name, Names())
 	}

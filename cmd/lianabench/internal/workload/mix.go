@@ -21,8 +21,6 @@ type Mix struct {
 	Seed  uint64
 	// Graph, if non-nil, must be loaded before the workload starts.
 	Graph *Graph
-	// Lists is true if the workload lists likes in time order.
-	Lists bool
 
 	userIDs Space
 	noteIDs Space
@@ -35,7 +33,7 @@ type Mix struct {
 }
 
 // Names returns the workload names that NewMix accepts.
-func Names() []string { return []string{"write", "hot", "has", "count", "feed", "linkbench"} }
+func Names() []string { return []string{"app", "write", "hot", "has", "count", "feed", "linkbench"} }
 
 // In the "has" and "count" workloads, each user has hasDegree likes and each request looks up
 // hasBatch notes.
@@ -46,6 +44,7 @@ const (
 
 // NewMix returns the named mix and generates its initial graph, if it needs one.
 //
+//	app        the calls of the tutorial's service, on a graph with LikesPerUser likes per user
 //	write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
 //	hot        adds to one note, each from a new user
 //	has        100 lookups for a user with 128 likes; half of the edges exist
@@ -53,12 +52,16 @@ const (
 //	feed       a synthetic read-heavy mix on a LinkBench graph
 //	linkbench  the link operations of LinkBench on the same graph
 func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
-	if users < 1 || notes < 2 || users > math.MaxInt32 || notes > math.MaxInt32 {
-		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 2 notes, "+
+	if users < 1 || notes < 100 || users > math.MaxInt32 || notes > math.MaxInt32 {
+		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 100 notes, "+
 			"and fewer than 2^31 of each", name, users, notes)
 	}
 	m := newMix(name, seed, users, notes, ids)
 	switch name {
+	case "app":
+		m.Graph, m.shares = NewUniformGraph(seed, users, notes, LikesPerUser), appShares()
+		m.popular = NewZipf(notes, notePopularity)
+		m.next = (*Stream).nextApp
 	case "write":
 		m.popular = NewZipf(notes, notePopularity)
 		m.next = (*Stream).nextWrite
@@ -75,7 +78,7 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.setFeed(NewLinkBenchGraph(seed, users, notes))
 	case "linkbench":
 		m.Graph = NewLinkBenchGraph(seed, users, notes)
-		m.Lists, m.shares = true, linkBenchShares()
+		m.shares = linkBenchShares()
 		m.popular = NewZipf(notes, storePopularity)
 		m.next = (*Stream).nextLink
 	default:
@@ -94,7 +97,7 @@ func newMix(name string, seed uint64, users, notes int, ids IDs) *Mix {
 
 // setFeed configures m to generate the "feed" workload on the graph g.
 func (m *Mix) setFeed(g *Graph) {
-	m.Graph, m.Lists, m.shares, m.batch = g, true, feedShares(), GeometricCDF(feedBatch())
+	m.Graph, m.shares, m.batch = g, feedShares(), GeometricCDF(feedBatch())
 	m.popular = NewZipf(m.Notes, notePopularity)
 	m.next = (*Stream).nextFeed
 }

@@ -19,11 +19,18 @@ const (
 	Count                  // counts the likes of each vertex in Op.IDs; Op.In sets the direction
 	ListNewest             // reads the first page of the list that Op.Vertex and Op.In select
 	ListOlder              // is like ListNewest, but reads a later page
+	Feed                   // reads what the user Op.Vertex sees of the notes in Op.IDs
+	OwnLikes               // reads the newest Op.Limit likes of the user Op.Vertex in that user's session
+	Like                   // adds Op.Edge in the user's session, and returns the note's count
+	Unlike                 // deletes Op.Edge in the same way
 	NumKinds
 )
 
 func (k Kind) String() string {
-	return [...]string{"add", "delete", "update", "has", "count", "list newest", "list older"}[k]
+	return [...]string{
+		"add", "delete", "update", "has", "count", "list newest", "list older", "feed page", "list page", "like",
+		"unlike",
+	}[k]
 }
 
 // Op is one operation. Stream.Next reuses the IDs slice.
@@ -35,9 +42,10 @@ type Op struct {
 	IDs    []uint64
 	Skip   int
 	Limit  int
+	User   int // in the "app" workload, the rank of the user Vertex
 }
 
-// Units returns the number of items in a batch read, and 1 for other operations.
+// Units returns the number of items in a Has or Count operation, and 1 for other operations.
 func (o *Op) Units() int {
 	if o.Kind == Has || o.Kind == Count {
 		return len(o.IDs)

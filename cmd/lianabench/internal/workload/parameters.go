@@ -46,7 +46,10 @@ func feedShares() []share {
 	}
 }
 
-// These constants are parameters of the "linkbench" and "feed" workloads.
+// appShares returns the percentage of each kind of operation in the "app" workload.
+func appShares() []share { return []share{{Feed, 90}, {OwnLikes, 7}, {Like, 2.5}, {Unlike, 0.5}} }
+
+// These constants are parameters of the "app", "linkbench" and "feed" workloads.
 const (
 	linkReadShape   = 0.8   // Zipf exponent of the vertices that are read
 	linkWriteShape  = 0.741 // Zipf exponent of the vertices that are written, regardless of degree

@@ -1,0 +1,74 @@
+package target
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/graph/client"
+)
+
+// cookieJar holds each user's session token, as the browsers of the tutorial's service do.
+type cookieJar struct {
+	tokens sync.Map // by user ID
+	// old is the token of the run's first write. Every user has liked something before the run, so a
+	// user who has not written since sends this token instead of none.
+	old atomic.Value
+}
+
+// resume returns the session and the vertex of a user.
+func (s *lianaSession) resume(user uint64) (*client.Session, client.Vertex) {
+	token, ok := s.cookies.tokens.Load(user)
+	if !ok {
+		token = s.cookies.old.Load()
+	}
+	text, _ := token.(string)
+	return s.client.Session(text), client.V(userType, s.ids.format(user))
+}
+
+func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
+	s.notes = s.notes[:0]
+	for _, id := range notes {
+		s.notes = append(s.notes, client.V(noteType, s.ids.format(id)))
+	}
+	session, me := s.resume(viewer)
+	data, err := session.GetVertices(ctx, s.notes, client.VertexQuery{
+		Counts: []client.ListKind{client.In(likeType), client.In(favoriteType)}, Metrics: []string{viewsMetric},
+		Viewer: me, ViewerEdges: []string{likeType},
+	})
+	for i, d := range data {
+		page[i] = workload.Note{
+			Likes: d.Counts[0], Favorites: d.Counts[1], Views: d.Metrics[0], Liked: d.ViewerEdges[0].Exists,
+		}
+	}
+	return err
+}
+
+func (s *lianaSession) OwnLikes(ctx context.Context, user uint64, limit int, page []Neighbor) ([]Neighbor, error) {
+	session, me := s.resume(user)
+	list := client.List{Vertex: me, Type: likeType, NeighborType: noteType}
+	edges, _, err := session.ListEdges(ctx, list, client.Page{Size: limit})
+	for _, e := range edges {
+		id, err := s.ids.parse(e.Dst.ID)
+		if err != nil {
+			return page, err
+		}
+		page = append(page, Neighbor{ID: id, Time: e.Time.UnixMicro()})
+	}
+	return page, err
+}
+
+func (s *lianaSession) SetLike(ctx context.Context, e workload.Edge, liked bool) (bool, int64, error) {
+	session, me := s.resume(e.Src)
+	write := session.DeleteEdge
+	if liked {
+		write = session.AddEdge
+	}
+	r, err := write(ctx, client.E(me, likeType, client.V(noteType, s.ids.format(e.Dst))), client.ReturnCount())
+	if err == nil {
+		s.cookies.tokens.Store(e.Src, session.Token())
+		s.cookies.old.CompareAndSwap(nil, session.Token())
+	}
+	return r.Changed, r.Count, err
+}

@@ -1,0 +1,90 @@
+package workload
+
+import "slices"
+
+// These constants are parameters of the "app" workload.
+const (
+	LikesPerUser = 24 // in the initial graph
+	PageSize     = 20 // notes in a feed page or a list page
+)
+
+// Note is what a feed page shows about one note.
+type Note struct {
+	Likes, Favorites, Views int64
+	Liked                   bool // the viewer likes the note
+}
+
+// NoteTotals holds the numbers of a note that the "app" workload reads but never changes.
+type NoteTotals struct {
+	ID               uint64
+	Favorites, Views int64
+}
+
+// Totals returns the favorites and views that must be loaded before the workload starts. In the
+// "app" workload, the most popular tenth of the notes has both. Other workloads need none.
+func (m *Mix) Totals() []NoteTotals {
+	if m.Name != "app" {
+		return nil
+	}
+	totals := make([]NoteTotals, m.Notes/10)
+	for rank := range totals {
+		totals[rank] = NoteTotals{m.noteIDs.ID(rank), int64(1 + rank%5), int64(1e9 / (rank + 1))}
+	}
+	return totals
+}
+
+// InitialNotes returns the state of every note before the workload starts, by ID.
+func (m *Mix) InitialNotes() map[uint64]Note {
+	likes := make([]int64, m.Notes)
+	for _, rank := range m.Graph.likes {
+		likes[rank]++
+	}
+	notes := make(map[uint64]Note, m.Notes)
+	for rank, n := range likes {
+		notes[m.noteIDs.ID(rank)] = Note{Likes: n}
+	}
+	for rank, t := range m.Totals() {
+		notes[t.ID] = Note{Likes: likes[rank], Favorites: t.Favorites, Views: t.Views}
+	}
+	return notes
+}
+
+// InitialLikes returns the IDs of the notes that a user likes before the workload starts, oldest
+// like first. The user is identified by rank.
+func (m *Mix) InitialLikes(user int) (notes []uint64) {
+	for _, rank := range m.Graph.Likes(user) {
+		notes = append(notes, m.noteIDs.ID(int(rank)))
+	}
+	return notes
+}
+
+func (s *Stream) nextApp(op *Op) {
+	op.Kind, op.User, op.Limit = s.drawKind(), s.mix.readers.Draw(s.rng), PageSize
+	op.Vertex = s.userID(op.User)
+	switch op.Kind {
+	case Feed:
+		for len(op.IDs) < PageSize {
+			if id := s.noteID(s.popularNote()); !slices.Contains(op.IDs, id) {
+				op.IDs = append(op.IDs, id)
+			}
+		}
+	case Like:
+		op.Edge = s.edge(op.User, s.popularNote())
+	case Unlike:
+		op.Edge = s.edge(s.existingEdge(op.User, 0))
+	}
+}
+
+// Sweep returns a read-only workload that fills a cache for the "app" workload m, and the number of
+// calls in which it reads all notes and all users. It starts with the most popular ones.
+func (m *Mix) Sweep() (sweep *Mix, calls int) {
+	sweep = new(*m)
+	sweep.next = func(s *Stream, op *Op) {
+		i := s.count*s.callers + s.caller
+		op.Kind, op.Vertex, op.IDs = Feed, s.userID(i%m.Users), append(op.IDs, s.noteID(i*PageSize%m.Notes))
+		for note := i*PageSize + 1; note < min((i+1)*PageSize, m.Notes); note++ {
+			op.IDs = append(op.IDs, s.noteID(note))
+		}
+	}
+	return sweep, max(m.Users, (m.Notes+PageSize-1)/PageSize)
+}
