@@ -23,7 +23,10 @@ func SlotOf(v Vertex) Slot { return Slot(v.Hash() >> 52) }
 const typeStride = 0x9E3779B97F4A7C15
 
 // Hash returns the hash that determines the slot of v. No two vertices of a type have the same hash.
-func (v Vertex) Hash() uint64 { return Mix64(v.ID + uint64(v.Type)*typeStride) }
+func (v Vertex) Hash() uint64 { return Mix64(v.ID + v.Type.HashSeed()) }
+
+// HashSeed returns the number that Vertex.Hash adds to the IDs of type t.
+func (t VertexType) HashSeed() uint64 { return uint64(t) * typeStride }
 
 // SlotOfKey returns the slot of a counter that is identified by a string key. It hashes the key
 // with FNV-1a and Mix64.

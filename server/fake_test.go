@@ -379,3 +379,5 @@ func hookToken() *graph.Token {
 
 func (*fakeBackend) SyncSchema(context.Context) error          { return nil }
 func (*fakeBackend) AwaitSchema(context.Context, uint64) error { return nil }
+
+func (f *fakeBackend) Leads(uint32) bool { return false }

@@ -259,7 +259,8 @@ func (c *typedPackage) checkDeclarations(file *ast.File) {
 	for _, d := range file.Decls {
 		switch d := d.(type) {
 		case *ast.FuncDecl:
-			if d.Recv == nil && d.Name.Name == "init" {
+			// gRPC allows a balancer to be registered only during initialization.
+			if d.Recv == nil && d.Name.Name == "init" && !registersBalancer(d) {
 				c.report(d, "func init: do it in a constructor")
 			}
 		case *ast.GenDecl:
@@ -404,4 +405,13 @@ func TestSourceRulesDetectViolations(t *testing.T) {
 			t.Errorf("unexpected finding: %s", findings[at])
 		}
 	}
+}
+
+// registersBalancer reports whether f consists of one call of balancer.Register.
+func registersBalancer(f *ast.FuncDecl) bool {
+	if len(f.Body.List) != 1 {
+		return false
+	}
+	statement, ok := f.Body.List[0].(*ast.ExprStmt)
+	return ok && strings.HasPrefix(types.ExprString(statement.X), "balancer.Register(")
 }

@@ -87,7 +87,7 @@ func run(t *testing.T, test func(*testing.T, *env)) {
 
 func (e *env) openStream() {
 	for range minCallsPerStream {
-		e.client.pick()
+		e.client.pick("")
 	}
 	synctest.Wait()
 }

@@ -85,6 +85,14 @@ func (c *Client) Close() {
 // Errors are gRPC statuses. A broken stream results in UNAVAILABLE. TryInvoke does not send the
 // gRPC metadata of ctx.
 func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.Message) (sent bool, err error) {
+	return c.TryInvokeAt(ctx, new(string), method, req, reply)
+}
+
+// TryInvokeAt is like TryInvoke, but prefers the server whose network address is *server. If it sends the
+// call, it sets *server to the address that it used.
+func (c *Client) TryInvokeAt(
+	ctx context.Context, server *string, method string, req, reply proto.Message,
+) (sent bool, err error) {
 	size := protocodec.Size(req)
 	if size > MaxRequestBytes || len(method) > math.MaxUint8 || ctx.Err() != nil {
 		return false, nil
@@ -94,17 +102,20 @@ func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.
 	if call.request, err = protocodec.AppendSized(call.request[:0], req, size); err != nil {
 		return false, status.Errorf(codes.Internal, "cannot encode the request: %v", err)
 	}
-	stream := c.pick()
+	stream := c.pick(*server)
 	if stream == nil {
 		return false, nil
 	}
 	call.method = append(call.method[:0], method...)
 	call.deadline, _ = ctx.Deadline()
-	return stream.roundTrip(ctx, call).decode(reply)
+	if sent, err = stream.roundTrip(ctx, call).decode(reply); sent {
+		*server = stream.server
+	}
+	return sent, err
 }
 
 // pick counts a call and returns the stream for it, or nil if none is open.
-func (c *Client) pick() *clientStream {
+func (c *Client) pick(preferred string) *clientStream {
 	n := c.calls.Add(1)
 	if n == 1 {
 		time.AfterFunc(renewInterval, func() {
@@ -118,6 +129,11 @@ func (c *Client) pick() *clientStream {
 		}
 	}
 	if streams := *c.streams.Load(); len(streams) > 0 {
+		for _, s := range streams {
+			if s.server == preferred {
+				return s
+			}
+		}
 		return streams[n%uint32(len(streams))]
 	}
 	return nil

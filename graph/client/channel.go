@@ -26,7 +26,7 @@ import (
 
 // These gRPC service configurations select the nodes that a channel uses.
 const (
-	readyNodes = `{"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}`
+	readyNodes = `{"loadBalancingConfig": [{"liana_round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}`
 	allNodes   = `{"loadBalancingConfig": [{"round_robin": {}}]}`
 	firstNode  = `{"loadBalancingConfig": [{"pick_first": {}}]}`
 )
@@ -119,7 +119,7 @@ func (ch *channel) dial(ctx context.Context, addr string) (net.Conn, error) {
 		_ = conn.Close()
 		return nil, ErrInsecureAPIKey
 	}
-	return &socket{Conn: conn, channel: ch}, nil
+	return &socket{Conn: conn, channel: ch, dialed: addr, remote: conn.RemoteAddr().String()}, nil
 }
 
 // connectedNodes returns the number of nodes to which the channel has a socket.
@@ -127,6 +127,21 @@ func (ch *channel) connectedNodes() int {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	return len(ch.sockets)
+}
+
+// prefer returns a context for calls that should go to the node with the given network address.
+func (ch *channel) prefer(ctx context.Context, remote string) context.Context {
+	if remote == "" {
+		return ctx
+	}
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	for s := range ch.sockets { // any order: the sockets with one address lead to the same node
+		if s.remote == remote {
+			return context.WithValue(ctx, preferredNode{}, s.dialed)
+		}
+	}
+	return ctx
 }
 
 func (ch *channel) beginCall() {
@@ -186,10 +201,11 @@ func (ch *channel) checkSockets() (probes int) {
 // channel monitors it for inactivity.
 type socket struct {
 	net.Conn
-	channel     *channel
-	register    sync.Once
-	received    atomic.Bool // data arrived since the last tick
-	silentTicks int         // used only by the monitor
+	channel        *channel
+	dialed, remote string // the address before and after name resolution
+	register       sync.Once
+	received       atomic.Bool // data arrived since the last tick
+	silentTicks    int         // used only by the monitor
 }
 
 func (s *socket) Read(b []byte) (int, error) {

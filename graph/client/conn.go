@@ -26,7 +26,8 @@ import (
 // fail with an [*Error]. A Conn is safe for concurrent use.
 //
 // Calls to the Graph, Counters and Changes services are balanced over the nodes that are ready, or over all
-// nodes if none is. The administrative services use the first reachable node, even if it is not ready.
+// nodes if none is. Writes prefer the node that leads their shard. The administrative services use the first
+// reachable node, even if it is not ready.
 //
 // A Watch stream resumes automatically after a failure. Other read-only streams are retried only if
 // they fail before their first response. The remaining streams, such as StreamMutations, are
@@ -36,7 +37,8 @@ type Conn struct {
 	methods           map[string]method
 	ready, all, first *channel
 	mux               *callmux.Client // opens its streams on the ready channel
-	reached           atomic.Bool     // a call has reached a node
+	routes            routeTable
+	reached           atomic.Bool // a call has reached a node
 	stop              context.CancelFunc
 	monitors          sync.WaitGroup
 }
@@ -52,6 +54,7 @@ func Dial(cfg Config) (*Conn, error) {
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, 30*time.Second)
 	cfg.DisableMultiplexing = cfg.DisableMultiplexing || len(cfg.DialOptions) > 0
 	c := &Conn{cfg: cfg, methods: loadMethods()}
+	c.routes.routes.Store(new([]route))
 	var err error
 	if c.ready, err = newChannel(&cfg, readyNodes); err != nil {
 		return nil, err
@@ -103,6 +106,7 @@ type call struct {
 	opts    []grpc.CallOption
 	start   time.Time
 	retries int
+	node    string // network address of the preferred node before an attempt, and of the actual one after it
 }
 
 func (c *Conn) newCall(name string, opts []grpc.CallOption) call {
@@ -132,12 +136,24 @@ func (c *call) send(ctx context.Context, try func(*channel) (sent bool)) (sent b
 
 // attempt sends a unary request once and reports whether it may have reached a node.
 func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure *Error) {
+	var used route
+	response, routed := reply.(hinted)
+	if routed {
+		used = c.conn.routes.find(req)
+	}
+	c.node = used.node
 	sent, err := c.invokeMultiplexed(ctx, req, reply)
 	if !sent && err == nil {
 		sent, err = c.invokeUnary(ctx, req, reply)
 	}
 	if err != nil {
-		return sent, requestError(req, err)
+		if failure = requestError(req, err); failure.temporary() || failure.ambiguous() {
+			c.conn.routes.update(req, used, "", nil) // Let the next attempt go to any node.
+		}
+		return sent, failure
+	}
+	if routed {
+		c.conn.routes.update(req, used, c.node, response.GetHint())
 	}
 	return true, nil
 }
@@ -157,7 +173,7 @@ func (c *call) invokeMultiplexed(ctx context.Context, req, reply any) (sent bool
 	}
 	c.conn.ready.beginCall()
 	defer c.conn.ready.endCall()
-	return c.conn.mux.TryInvoke(ctx, c.name, req.(proto.Message), reply.(proto.Message))
+	return c.conn.mux.TryInvokeAt(ctx, &c.node, c.name, req.(proto.Message), reply.(proto.Message))
 }
 
 func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err error) {
@@ -165,7 +181,10 @@ func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err 
 		ch.beginCall()
 		defer ch.endCall()
 		var p peer.Peer // gRPC sets it only if the call was assigned to a socket.
-		err = ch.Invoke(ctx, c.name, req, reply, append(c.opts, grpc.Peer(&p))...)
+		err = ch.Invoke(ch.prefer(ctx, c.node), c.name, req, reply, append(c.opts, grpc.Peer(&p))...)
+		if p.Addr != nil && !c.readOnly {
+			c.node = p.Addr.String()
+		}
 		return err == nil || p.Addr != nil
 	})
 	return sent, err

@@ -9,6 +9,12 @@
 // delay, and each call keeps its own deadline and error. Requests above 32 KiB and calls with gRPC
 // metadata or call options use plain unary gRPC. See Config.DisableMultiplexing.
 //
+// # Write routing
+//
+// A node that leads the shard of a write says so in its response. The client then sends the writes of
+// that shard to this node, which saves a forward. It balances them again after a response without the
+// hint or a temporary error. List all storage nodes in Config.Addrs to benefit from this.
+//
 // # Failover
 //
 // Calls are balanced over the nodes that are ready. If a node stops responding while another one

@@ -95,6 +95,9 @@ func readKind(ro graph.ReadOptions) requestKind {
 	return kindLocalRead
 }
 
+// Leads reports whether this node leads a shard.
+func (r *Router) Leads(shard uint32) bool { return r.cfg.Local.IsLeader(shard) }
+
 // leadsAllShards reports whether every request can be served locally without routing.
 func (r *Router) leadsAllShards() bool {
 	for _, c := range r.meta.Owners() {

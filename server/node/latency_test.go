@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 )
@@ -124,4 +125,31 @@ func BenchmarkIdleCluster(b *testing.B) {
 		slices.Sort(times)
 		b.ReportMetric(times[len(times)/2].Seconds()*1000, name+"-ms")
 	}
+}
+
+// Exactly one node must claim each write, and the hint must let a client compute the slot.
+func TestOnlyTheLeaderSendsAWriteHint(t *testing.T) {
+	nodes := startReplicatedNodes(t, func(*node.Config) {})
+	untilSuccess(t, func() error { // Leaders may move between two calls.
+		for range 10 {
+			like, hints := randomLike(), 0
+			for _, n := range nodes {
+				resp, err := n.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: like})
+				if err != nil {
+					return err
+				}
+				if h := resp.Hint; h != nil {
+					hints++
+					slot := uint32(graph.Mix64(pb.IntID(like.Src.Id)+h.Seed) >> 52)
+					if slot < h.FirstSlot || slot > h.LastSlot {
+						t.Fatalf("the hint %v does not cover slot %d", h, slot)
+					}
+				}
+			}
+			if hints != 1 {
+				return fmt.Errorf("%d nodes sent a hint, want 1", hints)
+			}
+		}
+		return nil
+	})
 }

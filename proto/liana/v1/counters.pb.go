@@ -253,7 +253,9 @@ type IncrByResponse struct {
 	// False if the sum would have exceeded a bound in the request or the schema.
 	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// Set if later writes should be sent to the node that sent this response.
+	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -307,6 +309,13 @@ func (x *IncrByResponse) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *IncrByResponse) GetHint() *WriteHint {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 type IncrByBatchRequest struct {
@@ -377,7 +386,9 @@ type IncrByBatchResponse struct {
 	// One result per increment, in request order.
 	Results []*IncrementResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// Set if later writes should be sent to the node that sent this response.
+	Hint          *WriteHint `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -424,6 +435,13 @@ func (x *IncrByBatchResponse) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *IncrByBatchResponse) GetHint() *WriteHint {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 type IncrementResult struct {
@@ -1081,21 +1099,23 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\tincrement\x18\x01 \x01(\v2\x13.liana.v1.IncrementR\tincrement\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"V\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\x7f\n" +
 	"\x0eIncrByResponse\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"~\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"~\n" +
 	"\x12IncrByBatchRequest\x123\n" +
 	"\n" +
 	"increments\x18\x01 \x03(\v2\x13.liana.v1.IncrementR\n" +
 	"increments\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"`\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\x89\x01\n" +
 	"\x13IncrByBatchResponse\x123\n" +
 	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xd8\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12'\n" +
+	"\x04hint\x18\x03 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xd8\x01\n" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12!\n" +
@@ -1180,41 +1200,44 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*DeleteCounterResponse)(nil),    // 15: liana.v1.DeleteCounterResponse
 	(*Vertex)(nil),                   // 16: liana.v1.Vertex
 	(*Quota)(nil),                    // 17: liana.v1.Quota
-	(*Consistency)(nil),              // 18: liana.v1.Consistency
+	(*WriteHint)(nil),                // 18: liana.v1.WriteHint
+	(*Consistency)(nil),              // 19: liana.v1.Consistency
 }
 var file_liana_v1_counters_proto_depIdxs = []int32{
 	16, // 0: liana.v1.CounterRef.vertex:type_name -> liana.v1.Vertex
 	0,  // 1: liana.v1.Increment.counter:type_name -> liana.v1.CounterRef
 	17, // 2: liana.v1.Increment.quota:type_name -> liana.v1.Quota
 	1,  // 3: liana.v1.IncrByRequest.increment:type_name -> liana.v1.Increment
-	1,  // 4: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
-	6,  // 5: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
-	0,  // 6: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
-	0,  // 7: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 8: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 9: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
-	0,  // 10: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
-	18, // 11: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 12: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
-	0,  // 13: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	0,  // 14: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
-	2,  // 15: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
-	4,  // 16: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
-	8,  // 17: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
-	10, // 18: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
-	12, // 19: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
-	14, // 20: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
-	3,  // 21: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
-	5,  // 22: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
-	9,  // 23: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
-	11, // 24: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
-	13, // 25: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
-	15, // 26: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
-	21, // [21:27] is the sub-list for method output_type
-	15, // [15:21] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	18, // 4: liana.v1.IncrByResponse.hint:type_name -> liana.v1.WriteHint
+	1,  // 5: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
+	6,  // 6: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
+	18, // 7: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
+	0,  // 8: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
+	0,  // 9: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	19, // 10: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 11: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
+	0,  // 12: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
+	19, // 13: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 14: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
+	0,  // 15: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	0,  // 16: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
+	2,  // 17: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
+	4,  // 18: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
+	8,  // 19: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
+	10, // 20: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
+	12, // 21: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
+	14, // 22: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
+	3,  // 23: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
+	5,  // 24: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
+	9,  // 25: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
+	11, // 26: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
+	13, // 27: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
+	15, // 28: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
+	23, // [23:29] is the sub-list for method output_type
+	17, // [17:23] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_counters_proto_init() }

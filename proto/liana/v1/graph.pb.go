@@ -313,7 +313,9 @@ type AddEdgeResponse struct {
 	// absent if the write succeeded but the count could not be read in time.
 	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	// True if the edge is new. It differs from changed only if an upsert updated an existing edge.
-	Created       bool `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
+	Created bool `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
+	// Set if later writes should be sent to the node that sent this response.
+	Hint          *WriteHint `protobuf:"bytes,5,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -374,6 +376,13 @@ func (x *AddEdgeResponse) GetCreated() bool {
 		return x.Created
 	}
 	return false
+}
+
+func (x *AddEdgeResponse) GetHint() *WriteHint {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 type DeleteEdgeRequest struct {
@@ -481,7 +490,9 @@ type DeleteEdgeResponse struct {
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// If return_count was set, the number of edges of this type that point to the destination. It is
 	// absent if the write succeeded but the count could not be read in time.
-	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	// Set if later writes should be sent to the node that sent this response.
+	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -535,6 +546,13 @@ func (x *DeleteEdgeResponse) GetCount() uint64 {
 		return *x.Count
 	}
 	return 0
+}
+
+func (x *DeleteEdgeResponse) GetHint() *WriteHint {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 type UpdateEdgeRequest struct {
@@ -634,7 +652,9 @@ type UpdateEdgeResponse struct {
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// If return_count was set, the number of edges of this type that point to the destination. It is
 	// absent if the write succeeded but the count could not be read in time.
-	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	// Set if later writes should be sent to the node that sent this response.
+	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -688,6 +708,13 @@ func (x *UpdateEdgeResponse) GetCount() uint64 {
 		return *x.Count
 	}
 	return 0
+}
+
+func (x *UpdateEdgeResponse) GetHint() *WriteHint {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 type ToggleEdgeRequest struct {
@@ -797,7 +824,9 @@ type ToggleEdgeResponse struct {
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// If return_count was set, the number of edges of this type that point to the destination. It is
 	// absent if the write succeeded but the count could not be read in time.
-	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	// Set if later writes should be sent to the node that sent this response.
+	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -851,6 +880,13 @@ func (x *ToggleEdgeResponse) GetCount() uint64 {
 		return *x.Count
 	}
 	return 0
+}
+
+func (x *ToggleEdgeResponse) GetHint() *WriteHint {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 // One write in a batch.
@@ -1147,7 +1183,9 @@ type MutateEdgesResponse struct {
 	// Details for the outcomes other than CHANGED and UNCHANGED.
 	Errors []*MutationError `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// Set if later writes should be sent to the node that sent this response.
+	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1201,6 +1239,13 @@ func (x *MutateEdgesResponse) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *MutateEdgesResponse) GetHint() *WriteHint {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 type StreamMutationsRequest struct {
@@ -2717,12 +2762,13 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x16\n" +
 	"\x06upsert\x18\a \x01(\bR\x06upsert\x12\x1c\n" +
-	"\tallow1970\x18\b \x01(\bR\tallow1970\"\x80\x01\n" +
+	"\tallow1970\x18\b \x01(\bR\tallow1970\"\xa9\x01\n" +
 	"\x0fAddEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12\x18\n" +
-	"\acreated\x18\x04 \x01(\bR\acreatedB\b\n" +
+	"\acreated\x18\x04 \x01(\bR\acreated\x12'\n" +
+	"\x04hint\x18\x05 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
 	"\x06_count\"\xeb\x01\n" +
 	"\x11DeleteEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
@@ -2732,11 +2778,12 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05token\x18\x05 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\x12!\n" +
-	"\freturn_count\x18\a \x01(\bR\vreturnCount\"i\n" +
+	"\freturn_count\x18\a \x01(\bR\vreturnCount\"\x92\x01\n" +
 	"\x12DeleteEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
-	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
 	"\x06_count\"\xd1\x01\n" +
 	"\x11UpdateEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
@@ -2745,11 +2792,12 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12\x1c\n" +
-	"\tallow1970\x18\x06 \x01(\bR\tallow1970\"i\n" +
+	"\tallow1970\x18\x06 \x01(\bR\tallow1970\"\x92\x01\n" +
 	"\x12UpdateEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
-	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
 	"\x06_count\"\xf8\x01\n" +
 	"\x11ToggleEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
@@ -2759,11 +2807,12 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x1c\n" +
-	"\tallow1970\x18\a \x01(\bR\tallow1970\"g\n" +
+	"\tallow1970\x18\a \x01(\bR\tallow1970\"\x90\x01\n" +
 	"\x12ToggleEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
-	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
 	"\x06_count\"\xe6\x02\n" +
 	"\bMutation\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.liana.v1.MutationOpR\x02op\x12\x12\n" +
@@ -2793,11 +2842,12 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1c\n" +
-	"\tallow1970\x18\x05 \x01(\bR\tallow1970\"\x8b\x01\n" +
+	"\tallow1970\x18\x05 \x01(\bR\tallow1970\"\xb4\x01\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\xbe\x01\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xbe\x01\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
@@ -3019,129 +3069,135 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	nil,                             // 37: liana.v1.EdgeDetails.PropertiesEntry
 	(*Edge)(nil),                    // 38: liana.v1.Edge
 	(*Quota)(nil),                   // 39: liana.v1.Quota
-	(*Vertex)(nil),                  // 40: liana.v1.Vertex
-	(*Consistency)(nil),             // 41: liana.v1.Consistency
-	(Direction)(0),                  // 42: liana.v1.Direction
-	(*Window)(nil),                  // 43: liana.v1.Window
-	(*VertexBatch)(nil),             // 44: liana.v1.VertexBatch
-	(Order)(0),                      // 45: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 46: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 47: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 48: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),     // 49: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 50: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 51: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 52: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 53: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 54: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 55: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 56: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 57: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 58: liana.v1.IntersectManyResponse
+	(*WriteHint)(nil),               // 40: liana.v1.WriteHint
+	(*Vertex)(nil),                  // 41: liana.v1.Vertex
+	(*Consistency)(nil),             // 42: liana.v1.Consistency
+	(Direction)(0),                  // 43: liana.v1.Direction
+	(*Window)(nil),                  // 44: liana.v1.Window
+	(*VertexBatch)(nil),             // 45: liana.v1.VertexBatch
+	(Order)(0),                      // 46: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 47: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 48: liana.v1.HideVertexRequest
+	(*RestoreVertexRequest)(nil),    // 49: liana.v1.RestoreVertexRequest
+	(*GetVertexJobRequest)(nil),     // 50: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 51: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 52: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 53: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 54: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 55: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 56: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 57: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 58: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 59: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
 	38, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
 	39, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	40, // 3: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	40, // 4: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
-	0,  // 5: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	38, // 6: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 7: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	38, // 8: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 9: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	39, // 10: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	1,  // 11: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	36, // 12: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	39, // 13: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	11, // 14: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 15: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	2,  // 16: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	12, // 17: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	11, // 18: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 19: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
-	2,  // 20: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
-	12, // 21: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	40, // 22: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	40, // 23: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	41, // 24: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	41, // 25: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	40, // 26: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	40, // 27: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	41, // 28: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 29: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	40, // 30: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	42, // 31: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	43, // 32: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	41, // 33: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	42, // 34: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	44, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	25, // 36: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	43, // 37: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	41, // 38: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	40, // 39: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	42, // 40: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	45, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	43, // 42: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	41, // 43: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 44: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	30, // 45: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	44, // 46: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	25, // 47: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	40, // 48: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	41, // 49: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	33, // 50: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	33, // 51: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	34, // 52: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	35, // 53: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	37, // 54: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	3,  // 55: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,  // 56: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,  // 57: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,  // 58: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13, // 59: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15, // 60: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21, // 61: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17, // 62: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19, // 63: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28, // 64: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23, // 65: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26, // 66: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	31, // 67: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	46, // 68: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	47, // 69: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	48, // 70: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	49, // 71: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	50, // 72: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	51, // 73: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	52, // 74: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	53, // 75: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,  // 76: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,  // 77: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,  // 78: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10, // 79: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14, // 80: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16, // 81: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22, // 82: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18, // 83: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20, // 84: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29, // 85: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24, // 86: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27, // 87: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	32, // 88: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	54, // 89: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	54, // 90: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	54, // 91: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	54, // 92: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	55, // 93: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	56, // 94: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	57, // 95: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	58, // 96: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	76, // [76:97] is the sub-list for method output_type
-	55, // [55:76] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	40, // 3: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	41, // 4: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	41, // 5: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	0,  // 6: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
+	40, // 7: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	38, // 8: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,  // 9: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
+	40, // 10: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	38, // 11: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,  // 12: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
+	39, // 13: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	40, // 14: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	1,  // 15: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
+	36, // 16: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	39, // 17: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	11, // 18: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
+	0,  // 19: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
+	2,  // 20: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
+	12, // 21: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
+	40, // 22: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	11, // 23: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
+	0,  // 24: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
+	2,  // 25: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
+	12, // 26: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
+	41, // 27: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	41, // 28: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	42, // 29: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	42, // 30: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	41, // 31: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	41, // 32: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	42, // 33: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 34: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	41, // 35: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	43, // 36: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	44, // 37: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	42, // 38: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	43, // 39: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	45, // 40: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	25, // 41: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	44, // 42: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	42, // 43: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	41, // 44: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	43, // 45: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	46, // 46: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	44, // 47: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	42, // 48: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 49: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	30, // 50: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	45, // 51: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	25, // 52: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	41, // 53: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	42, // 54: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	33, // 55: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	33, // 56: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	34, // 57: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	35, // 58: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	37, // 59: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	3,  // 60: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,  // 61: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,  // 62: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,  // 63: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13, // 64: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15, // 65: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21, // 66: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17, // 67: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19, // 68: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28, // 69: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23, // 70: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26, // 71: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	31, // 72: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	47, // 73: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	48, // 74: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	49, // 75: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	50, // 76: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	51, // 77: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	52, // 78: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	53, // 79: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	54, // 80: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,  // 81: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,  // 82: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,  // 83: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10, // 84: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14, // 85: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16, // 86: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22, // 87: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18, // 88: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20, // 89: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29, // 90: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24, // 91: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27, // 92: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	32, // 93: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	55, // 94: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	55, // 95: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	55, // 96: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	55, // 97: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	56, // 98: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	57, // 99: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	58, // 100: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	59, // 101: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	81, // [81:102] is the sub-list for method output_type
+	60, // [60:81] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }

@@ -593,6 +593,71 @@ func (x *Quota) GetUtcOffsetSeconds() int32 {
 	return 0
 }
 
+// Names the slots that the responding node leads. Writes to these slots are cheapest on the connection
+// that carried the response, because other nodes must forward them. A client may ignore the hint.
+type WriteHint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The range of slots, inclusive. The range from 0 to 4095 covers every write.
+	FirstSlot uint32 `protobuf:"varint,1,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
+	LastSlot  uint32 `protobuf:"varint,2,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
+	// If the range does not cover all slots, the seed for the source IDs of the request's edge type. The
+	// slot of a write is the top 12 bits of the SplitMix64 finalizer of the sum of ID and seed.
+	Seed          uint64 `protobuf:"fixed64,3,opt,name=seed,proto3" json:"seed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteHint) Reset() {
+	*x = WriteHint{}
+	mi := &file_liana_v1_types_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteHint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteHint) ProtoMessage() {}
+
+func (x *WriteHint) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteHint.ProtoReflect.Descriptor instead.
+func (*WriteHint) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *WriteHint) GetFirstSlot() uint32 {
+	if x != nil {
+		return x.FirstSlot
+	}
+	return 0
+}
+
+func (x *WriteHint) GetLastSlot() uint32 {
+	if x != nil {
+		return x.LastSlot
+	}
+	return 0
+}
+
+func (x *WriteHint) GetSeed() uint64 {
+	if x != nil {
+		return x.Seed
+	}
+	return 0
+}
+
 var File_liana_v1_types_proto protoreflect.FileDescriptor
 
 const file_liana_v1_types_proto_rawDesc = "" +
@@ -630,7 +695,12 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
 	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
-	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds*7\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds\"[\n" +
+	"\tWriteHint\x12\x1d\n" +
+	"\n" +
+	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
+	"\tlast_slot\x18\x02 \x01(\rR\blastSlot\x12\x12\n" +
+	"\x04seed\x18\x03 \x01(\x06R\x04seed*7\n" +
 	"\tDirection\x12\x19\n" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03OUT\x10\x01\x12\x06\n" +
@@ -662,7 +732,7 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(ReadLevel)(0),      // 1: liana.v1.ReadLevel
@@ -673,18 +743,19 @@ var file_liana_v1_types_proto_goTypes = []any{
 	(*Consistency)(nil), // 6: liana.v1.Consistency
 	(*Window)(nil),      // 7: liana.v1.Window
 	(*Quota)(nil),       // 8: liana.v1.Quota
-	nil,                 // 9: liana.v1.Edge.PropertiesEntry
+	(*WriteHint)(nil),   // 9: liana.v1.WriteHint
+	nil,                 // 10: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
-	3, // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
-	3, // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	9, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
-	1, // 3: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	3,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
+	3,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
+	10, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	1,  // 3: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
+	4,  // [4:4] is the sub-list for method output_type
+	4,  // [4:4] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_types_proto_init() }
@@ -699,7 +770,7 @@ func file_liana_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

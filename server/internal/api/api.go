@@ -34,6 +34,7 @@ type DataBackend interface {
 	changeWatcher
 	dropInspector
 	schemaSyncer
+	shardLeader
 }
 
 type graphBackend interface {
@@ -143,6 +144,8 @@ func (s *Services) Attach(d Dependencies) {
 	s.counters = counterService{
 		sessions: sessions, lookups: lookups, ids: ids, backend: d.Data, combiner: combiner, log: d.Log,
 	}
+	s.graph.hints = hinter{schema, d.Owners, d.Data}
+	s.counters.hints = s.graph.hints
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{
 		schema: schema, ids: ids, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,

@@ -27,6 +27,7 @@ type counterService struct {
 	backend  counterStore
 	combiner *combiner
 	log      *slog.Logger
+	hints    hinter
 }
 
 // These maps convert the field paths in the backend's errors to those of the client's request.
@@ -98,7 +99,7 @@ func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	return &pb.IncrByResponse{Value: res.Value, Changed: res.Changed, Token: token}, nil
+	return &pb.IncrByResponse{Value: res.Value, Changed: res.Changed, Token: token, Hint: s.hints.forAll()}, nil
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
@@ -127,7 +128,9 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.IncrByBatchResponse{Results: make([]*pb.IncrementResult, len(results)), Token: token}
+	resp := &pb.IncrByBatchResponse{
+		Results: make([]*pb.IncrementResult, len(results)), Token: token, Hint: s.hints.forAll(),
+	}
 	for i, r := range results {
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
 		if r.Err != nil {

@@ -32,6 +32,7 @@ type graphService struct {
 	sessions *sessions
 	lookups  *lookups
 	combiner *combiner
+	hints    hinter
 }
 
 // These maps translate the field paths in the backend's validation errors to the field paths of
@@ -55,7 +56,9 @@ func (s *graphService) AddEdge(ctx context.Context, req *pb.AddEdgeRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	return &pb.AddEdgeResponse{Changed: r.Changed, Created: r.Created, Token: r.token, Count: r.count}, nil
+	return &pb.AddEdgeResponse{
+		Changed: r.Changed, Created: r.Created, Token: r.token, Count: r.count, Hint: r.hint,
+	}, nil
 }
 
 func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest) (*pb.UpdateEdgeResponse, error) {
@@ -63,7 +66,7 @@ func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.UpdateEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count}, nil
+	return &pb.UpdateEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count, Hint: r.hint}, nil
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
@@ -72,7 +75,7 @@ func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.DeleteEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count}, nil
+	return &pb.DeleteEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count, Hint: r.hint}, nil
 }
 
 func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest) (*pb.ToggleEdgeResponse, error) {
@@ -80,7 +83,7 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.count}, nil
+	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.count, Hint: r.hint}, nil
 }
 
 // edgeWriteOptions provides the fields that are common to all requests that write a single edge.
@@ -95,6 +98,7 @@ type edgeWriteResult struct {
 	graph.MutationResult
 	token string
 	count *uint64
+	hint  *pb.WriteHint
 }
 
 func (s *graphService) writeEdge(
@@ -146,7 +150,7 @@ func (s *graphService) writeEdge(
 	if opts.GetReturnCount() {
 		r.count = s.countAfterWrite(ctx, def, m.Dst, r.Token)
 	}
-	r.token = session.extend(ctx, r.Token)
+	r.token, r.hint = session.extend(ctx, r.Token), s.hints.forEdge(def.ForwardList(m.Src).Vertex)
 	return r, nil
 }
 
@@ -219,7 +223,9 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	if err != nil {
 		return nil, err
 	}
-	return &pb.MutateEdgesResponse{Outcomes: b.outcomes, Errors: b.errors, Token: session.extend(ctx, b.token)}, nil
+	return &pb.MutateEdgesResponse{
+		Outcomes: b.outcomes, Errors: b.errors, Token: session.extend(ctx, b.token), Hint: s.hints.forAll(),
+	}, nil
 }
 
 func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
