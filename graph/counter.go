@@ -44,10 +44,8 @@ type CounterEdit struct {
 	RejectPastExpiry bool
 	Single           bool // as in Mutation
 
-	// RequestID, if not empty, makes a retry return the original result. All edits of a call have the
-	// same ID. Ordinal is the index of the edit in the client's request.
-	Ordinal   uint32
-	RequestID string
+	// ID, if set, makes a retry return the original result. Each edit of a call may have any ID.
+	ID WriteID
 	// Quota, if non-nil, is charged Value when the edit is applied. It requires the kind Add.
 	Quota *Quota
 }

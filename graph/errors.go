@@ -32,7 +32,11 @@ var (
 	// ErrDerived means that a client tried to write a counter that the server computes from edges.
 	ErrDerived = errors.New("metric is derived from edge counts and cannot be written")
 	// ErrRequestIDReused means that a request differs from an earlier one with the same ID.
-	ErrRequestIDReused = errors.New("request_id was already used with different arguments")
+	ErrRequestIDReused = errors.New("request_id or writer.sequence was already used with different arguments")
+	// ErrCallExpired means that an attempt of a writer's call arrived too late to be applied, and that
+	// the shard cannot tell whether an earlier attempt was. Retrying does not help.
+	ErrCallExpired = fmt.Errorf("%w: the call is more than 5 minutes old, or its writer has begun a later call; "+
+		"this attempt changed nothing, but an earlier one may have been applied", kv.ErrOutcomeUnknown)
 	// ErrQuotaExceeded means that a write would exceed the quota that it is charged to. See LimitError.
 	ErrQuotaExceeded = errors.New("the quota is used up; nothing was changed")
 	// ErrDegreeLimit means that the source of a new edge has reached max_out_degree. See LimitError.

@@ -1,8 +1,10 @@
 package graph
 
 import (
+	"encoding/binary"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv/dedupe"
@@ -49,6 +51,20 @@ const (
 // MayAdd reports whether the operation can create an edge.
 func (op Op) MayAdd() bool { return op == OpAdd || op == OpUpsert || op == OpToggle }
 
+// WriteID identifies a mutation or counter edit across its attempts, by a request ID or by a writer's
+// call.
+type WriteID = dedupe.ID
+
+// WriterCall returns the ID of the first write in a writer's call. high and low are the halves of the
+// writer ID, and the first attempt of the call began ageMillis milliseconds ago.
+func WriterCall(high, low, sequence, ageMillis uint64) WriteID {
+	age := time.Duration(min(ageMillis, math.MaxUint32)) * time.Millisecond
+	id := WriteID{Sequence: sequence, Start: time.Now().Add(-age)}
+	binary.BigEndian.PutUint64(id.Writer[:], high)
+	binary.BigEndian.PutUint64(id.Writer[8:], low)
+	return id
+}
+
 // Mutation is a write of one edge. Type determines the vertex types of Src and Dst.
 type Mutation struct {
 	Op       Op
@@ -58,10 +74,8 @@ type Mutation struct {
 	Props    []byte // encoded by EncodeProps
 	Quota    *Quota // if non-nil, charged 1 when the edge is created
 
-	// RequestID, if not empty, makes a retry return the original result. All mutations of a call have
-	// the same ID. Ordinal is the index of the mutation in the client's request.
-	RequestID string
-	Ordinal   uint32
+	// ID, if set, makes a retry return the original result. Each mutation of a call may have any ID.
+	ID WriteID
 
 	// Single marks a mutation that is a request of its own, although it may share a call with others. Its
 	// result has its own token, and admission control counts it as a small write. All mutations of a call
@@ -95,8 +109,8 @@ const (
 	Failed                 // rejected without effect
 	Unknown                // the mutation may or may not have taken effect
 
-	// The remaining outcomes are internal to the state machine. Clients see Failed with the
-	// corresponding error.
+	// The remaining outcomes are internal to the state machine. Unless noted, clients see Failed with
+	// the corresponding error.
 	RejectedDeleting // reported to clients as ErrDeleting
 	RejectedHidden   // reported to clients as ErrHidden
 	RejectedQuota    // reported to clients as a LimitError
@@ -104,6 +118,7 @@ const (
 	RejectedIDReused // reported to clients as ErrRequestIDReused
 	RejectedIDTooOld // reported to clients as ErrIDTooOld
 	RejectedLoading  // reported to clients as ErrLoading
+	RejectedExpired  // reported to clients as Unknown with ErrCallExpired
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or

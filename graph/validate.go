@@ -53,12 +53,12 @@ func ValidateTimeUnit(field string, t int64, allow1970 bool) error {
 
 // validateExpiry checks the expiration time of a counter. The time may be in the past if there is a request
 // ID, because the request may be a retry of one that succeeded earlier and must get the original result.
-func validateExpiry(field string, at, now int64, requestID string) error {
+func validateExpiry(field string, at, now int64, hasID bool) error {
 	const limit = "a future time in microseconds since 1970, before the year 10000, or 0 for none"
 	switch {
 	case at >= StartOf10000:
 		return ValidateTimeUnit(field, at, false)
-	case at < 0 || at > 0 && at <= now && requestID == "":
+	case at < 0 || at > 0 && at <= now && !hasID:
 		return Invalidf(field, limit, "%d is in the past; multiply milliseconds by 1000 and seconds by 1000000", at)
 	}
 	return nil
@@ -68,26 +68,36 @@ func validateExpiry(field string, at, now int64, requestID string) error {
 // that Src is the smaller ID, and clears the fields that a delete ignores.
 func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	now := md.NowMicros()
-	return validateWrites("mutations", len(ms), func(i int) string { return ms[i].RequestID },
+	return validateWrites("mutations", len(ms), func(i int) *WriteID { return &ms[i].ID },
 		func(i int, field func(string) string) error { return normalizeMutation(s, field, &ms[i], now) })
+}
+
+// ValidateWriteID checks the ID of one write.
+func ValidateWriteID(id *WriteID) error {
+	switch hasWriter := id.Writer != (WriteID{}).Writer; {
+	case len(id.Request) > MaxRequestID:
+		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "got %d bytes", len(id.Request))
+	case hasWriter != (id.Sequence > 0):
+		return Invalidf("writer", "a random ID and a sequence number of at least 1", "the ID or the sequence is 0")
+	case hasWriter && id.Request != "":
+		return Invalidf("writer", "either writer or request_id", "the request has both; omit one")
+	case id.Ordinal >= MaxBatch:
+		return Invalidf("ordinal", fmt.Sprintf("less than %d", MaxBatch), "got %d", id.Ordinal)
+	}
+	return nil
 }
 
 // validateWrites validates a batch of n writes. The field function that it passes to validate returns
 // a field's full path in the request, for error messages.
 func validateWrites(
-	name string, n int, requestID func(i int) string, validate func(i int, field func(string) string) error,
+	name string, n int, id func(i int) *WriteID, validate func(i int, field func(string) string) error,
 ) error {
 	if err := ValidateBatchSize(name, n); err != nil {
 		return err
 	}
-	id := requestID(0)
-	if len(id) > MaxRequestID {
-		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "got %d bytes", len(id))
-	}
 	for i := range n {
-		if requestID(i) != id {
-			return Invalidf("request_id", "the same request_id for all "+name+" in a batch",
-				"%s[%d] has a different request_id than the first item", name, i)
+		if err := ValidateWriteID(id(i)); err != nil {
+			return err
 		}
 		// Formatting a field path such as "mutations[3].time" costs far more than validation. Validate
 		// without paths first, and repeat with paths only on failure.
@@ -206,7 +216,7 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 // ValidateEdits validates a batch of counter edits.
 func (md *Metadata) ValidateEdits(es []CounterEdit) error {
 	s, now := md.Schema(), md.NowMicros()
-	return validateWrites("edits", len(es), func(i int) string { return es[i].RequestID },
+	return validateWrites("edits", len(es), func(i int) *WriteID { return &es[i].ID },
 		func(i int, field func(string) string) error { return validateEdit(s, field, &es[i], now) })
 }
 
@@ -229,7 +239,7 @@ func validateEdit(s *Schema, field func(string) string, e *CounterEdit, now int6
 		}
 	}
 	if e.ExpireAt < 0 || e.Kind == counter.Add || e.RejectPastExpiry {
-		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.RequestID)
+		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.ID.IsSet())
 	}
 	return nil
 }

@@ -224,7 +224,7 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 	if f.onEdit != nil {
 		return f.onEdit(es)
 	}
-	if len(es[0].RequestID) > graph.MaxRequestID {
+	if len(es[0].ID.Request) > graph.MaxRequestID {
 		return nil, &graph.InvalidError{Field: "request_id", Limit: "1 to 64 bytes", Msg: "too long"}
 	}
 	if len(es[0].Counter.Key) > graph.MaxCounterKey {

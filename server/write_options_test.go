@@ -30,7 +30,7 @@ func TestLimitErrorsHaveDetails(t *testing.T) {
 	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(_ context.Context, ms []graph.Mutation) (results []graph.MutationResult, _ error) {
 			for i, m := range ms {
-				if m.RequestID != "id" || m.Ordinal != uint32(i) || m.Op != graph.OpUpsert || m.Quota == nil {
+				if m.ID.Request != "id" || m.ID.Ordinal != uint32(i) || m.Op != graph.OpUpsert || m.Quota == nil {
 					return nil, graph.Invalidf("mutations", "", "unexpected mutation %+v", m)
 				}
 				results = append(results, graph.MutationResult{Outcome: graph.Failed, Err: exceeded})

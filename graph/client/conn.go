@@ -22,7 +22,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Conn adds load balancing, failover, retries and request IDs to the generated gRPC stubs. Calls
+// Conn adds load balancing, failover, retries and writer IDs to the generated gRPC stubs. Calls
 // fail with an [*Error]. A Conn is safe for concurrent use.
 //
 // Calls to the Graph, Counters and Changes services are balanced over the nodes that are ready, or over all
@@ -38,6 +38,7 @@ type Conn struct {
 	ready, all, first *channel
 	mux               *callmux.Client // opens its streams on the ready channel
 	routes            routeTable
+	writers           writerPool
 	reached           atomic.Bool // a call has reached a node
 	stop              context.CancelFunc
 	monitors          sync.WaitGroup
@@ -192,10 +193,10 @@ func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err 
 
 // method describes how an RPC is routed and retried.
 type method struct {
-	balanced   bool
-	readOnly   bool
-	idempotent bool                         // the write may be repeated without a request ID
-	requestID  protoreflect.FieldDescriptor // nil if the request has no such field
+	balanced    bool
+	readOnly    bool
+	idempotent  bool                         // the write may be repeated without an ID
+	writerField protoreflect.FieldDescriptor // nil if the request has no such field
 }
 
 // loadMethods returns the routing and retry policy of every liana.v1 method. A write method is
@@ -216,10 +217,10 @@ func loadMethods() map[string]method {
 				m := service.Methods().Get(j)
 				policy := proto.GetExtension(m.Options(), pb.E_Policy).(*pb.MethodPolicy)
 				methods["/"+string(service.FullName())+"/"+string(m.Name())] = method{
-					balanced:   slices.Contains(balanced, service.Name()),
-					readOnly:   policy.GetRole() == pb.MethodPolicy_READ || slices.Contains(adminReads, m.Name()),
-					idempotent: slices.Contains(idempotent, m.Name()),
-					requestID:  m.Input().Fields().ByName("request_id"),
+					balanced:    slices.Contains(balanced, service.Name()),
+					readOnly:    policy.GetRole() == pb.MethodPolicy_READ || slices.Contains(adminReads, m.Name()),
+					idempotent:  slices.Contains(idempotent, m.Name()),
+					writerField: m.Input().Fields().ByName("writer"),
 				}
 			}
 		}

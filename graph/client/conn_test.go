@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -84,7 +85,12 @@ func TestWriteRetries(t *testing.T) {
 		t.Run(tc.script, func(t *testing.T) {
 			ids := make(chan string, 10)
 			n := serve(t, func(req *pb.ToggleEdgeRequest, s grpc.ServerStream) error {
-				ids <- req.RequestId
+				if w := req.Writer; w == nil {
+					ids <- ""
+				} else {
+					want(t, "true", w.AgeMillis > 0 == (len(ids) > 0))
+					ids <- fmt.Sprint(w.IdHigh, w.IdLow, w.Sequence)
+				}
 				if err := scripted((tc.script + "C")[len(ids)-1]); err != nil {
 					return err
 				}
@@ -94,7 +100,7 @@ func TestWriteRetries(t *testing.T) {
 			_, err := newClient(t, client.Config{
 				Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs,
 			}).Stub().ToggleEdge(t.Context(), req)
-			want(t, tc.want+" true true", reasonOf(err), len(ids) == len(tc.script), req.RequestId == "")
+			want(t, tc.want+" true true", reasonOf(err), len(ids) == len(tc.script), req.Writer == nil)
 			for first := <-ids; len(ids) > 0; {
 				want(t, "true true", <-ids == first, first == "" == tc.noIDs)
 			}

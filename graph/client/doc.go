@@ -24,7 +24,7 @@
 // # Retries
 //
 // Temporary failures are retried with exponential backoff and jitter until the context's deadline,
-// for at most 5 minutes. Edge and counter writes get a request ID, so they are applied once and
+// for at most 5 minutes. Edge and counter writes get a writer ID, so they are applied once and
 // a retry returns the original result. The ID contains the time, so the client's clock must be
 // within a few minutes of the servers' clocks.
 //

@@ -133,7 +133,7 @@ func (e *Error) ambiguous() bool {
 	return false
 }
 
-// storedWithID reports whether the server remembers this error for the request ID, and so returns
+// storedWithID reports whether the server remembers this error for the ID of the write, and so returns
 // it for every attempt with that ID.
 func (e *Error) storedWithID() bool {
 	return e.Reason == "QUOTA_EXCEEDED" || e.Reason == "DEGREE_LIMIT_EXCEEDED" || e.Reason == "EDGE_NOT_FOUND"

@@ -2,9 +2,7 @@ package client
 
 import (
 	"context"
-	cryptorand "crypto/rand"
-	"encoding/binary"
-	"encoding/hex"
+	"math"
 	"math/rand/v2"
 	"time"
 
@@ -20,7 +18,7 @@ const (
 	// maxBackoffDoublings keeps the retry delay below half a second, so that a call completes soon
 	// after a leader election.
 	maxBackoffDoublings = 5
-	// maxRetryTime is well below the 10 minutes for which the server remembers a request ID.
+	// maxRetryTime is the age after which the server no longer applies a writer's call.
 	maxRetryTime = 5 * time.Minute
 )
 
@@ -59,16 +57,20 @@ func (c *call) wait(ctx context.Context, err *Error) bool {
 	return true
 }
 
-// write adds a request ID to a copy of req and sends the copy, retrying until it succeeds or cannot
-// be retried.
+// write sends req until it succeeds or cannot be retried. If req can be deduplicated but has no ID,
+// write sends a copy that belongs to one of the connection's writers.
 func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	w := writeCall{call: c, req: req}
-	if c.requestID != nil {
-		w.hasID = req.ProtoReflect().Has(c.requestID)
-		if !w.hasID && !c.conn.cfg.DisableRequestIDs {
+	if r, ok := req.(identified); ok {
+		if own := r.GetWriter(); own != nil {
+			w.writer, w.initialAge = proto.CloneOf(own), own.AgeMillis
+		} else if r.GetRequestId() == "" && !c.conn.cfg.DisableRequestIDs {
+			w.writer = c.conn.writers.begin()
+			defer c.conn.writers.end(w.writer)
+		}
+		if w.hasID = w.writer != nil || r.GetRequestId() != ""; w.writer != nil {
 			w.req = shallowCopy(req)
-			w.req.ProtoReflect().Set(c.requestID, protoreflect.ValueOfString(newRequestID()))
-			w.hasID = true
+			w.req.ProtoReflect().Set(c.writerField, protoreflect.ValueOfMessage(w.writer.ProtoReflect()))
 		}
 	}
 	switch req := w.req.(type) {
@@ -90,11 +92,27 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	}
 }
 
+// identified is a request that the server can deduplicate.
+type identified interface {
+	GetRequestId() string
+	GetWriter() *pb.WriterCall
+}
+
 // writeCall is a call that changes data.
 type writeCall struct {
 	*call
-	req   proto.Message
-	hasID bool
+	req        proto.Message
+	hasID      bool           // req has a request ID or a writer
+	writer     *pb.WriterCall // the field of req, or nil
+	initialAge uint32         // nonzero if the caller is itself retrying with a writer of its own
+}
+
+// attempt sends the request once, with its current age.
+func (w *writeCall) attempt(ctx context.Context, req, reply any) (sent bool, failure *Error) {
+	if w.writer != nil && w.retries > 0 {
+		w.writer.AgeMillis = uint32(min(int64(w.initialAge)+time.Since(w.start).Milliseconds(), math.MaxUint32))
+	}
+	return w.call.attempt(ctx, req, reply)
 }
 
 // canRetry reports whether a write is safe to retry and whether a retry could help.
@@ -151,21 +169,6 @@ func (s *writeState) result() *Error {
 		return s.pending
 	}
 	return s.last
-}
-
-// newRequestID returns a UUIDv8 (RFC 9562) that starts with the time, which keeps the server's rows
-// in order. It is not a UUIDv7, because the server compares those with its own clock and would
-// reject every write if that clock were 10 minutes ahead. maxRetryTime limits the age of an ID.
-func newRequestID() string {
-	var b [16]byte
-	binary.BigEndian.PutUint64(b[:], uint64(time.Now().UnixMilli())<<16)
-	_, _ = cryptorand.Read(b[6:]) // It never fails.
-	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
-	text := hex.AppendEncode(make([]byte, 0, 36), b[:4])
-	for _, group := range [][]byte{b[4:6], b[6:8], b[8:10], b[10:]} {
-		text = hex.AppendEncode(append(text, '-'), group)
-	}
-	return string(text)
 }
 
 // shallowCopy returns a message that shares the field values of m.

@@ -37,8 +37,8 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 		if len(retry) == 0 {
 			break
 		}
-		// The server deduplicates items by request ID and index in the batch. Omitting an item would
-		// shift the indexes, so a batch with an ID is resent in full or not at all.
+		// The server deduplicates items by the ID of the call and their index in the batch. Omitting an
+		// item would shift the indexes, so a batch with an ID is resent in full or not at all.
 		if w.hasID && reorders || !w.wait(ctx, states[retry[0]].last) {
 			break
 		}

@@ -40,8 +40,9 @@ func WithQuota(q Quota) WriteOption {
 	return WriteOption{optionQuota, func(o *writeOptions) { o.quota = q }}
 }
 
-// WithRequestID replaces the automatic request ID with one of up to 64 bytes. Repeating the call
-// with the same ID within 10 minutes returns the original result, even from another process.
+// WithRequestID identifies the write by an ID of up to 64 bytes. Repeating the call with the same ID
+// within 10 minutes returns the original result, even from another process. The client's own retries
+// do not need it, and it makes the write more expensive for the server.
 func WithRequestID(id string) WriteOption {
 	return WriteOption{"WithRequestID", func(o *writeOptions) { o.requestID = id }}
 }

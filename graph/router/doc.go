@@ -5,7 +5,7 @@
 // learns leaders and slot owners from [graph.MovedError] responses.
 //
 // Failed attempts are retried with backoff for up to [Config.Timeout]. A write is retried only if
-// it certainly had no effect, or if a request ID deduplicates it.
+// it certainly had no effect, or if a request ID or writer ID deduplicates it.
 //
 // Every write passes admission control before it is split, and only a limited number of expensive
 // queries run at the same time. See package admission.

@@ -14,7 +14,7 @@ import (
 
 // Mutate applies ms and returns one result per mutation, along with a consistency token. A
 // mutation's outcome is Failed if no leader is found for its shard before the timeout, and Unknown
-// if the connection is lost. If a mutation has a request ID, Mutate retries it even after an
+// if the connection is lost. If a mutation has an ID, Mutate retries it even after an
 // unknown outcome, because the shard detects duplicates.
 func (r *Router) Mutate(
 	ctx context.Context, ms []graph.Mutation, wait graph.Wait,
@@ -31,7 +31,7 @@ func (r *Router) Mutate(
 	if err != nil {
 		return nil, nil, err
 	}
-	return routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].RequestID != "", ms[0].Single)
+	return routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].Single)
 }
 
 // EditCounters applies edits and returns one result for each. Edits of the same counter are applied
@@ -40,7 +40,7 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	if err := r.meta.ValidateEdits(es); err != nil {
 		return nil, err
 	}
-	results, _, err := routeWrites(ctx, r, counterWrites{}, es, es[0].RequestID != "", es[0].Single)
+	results, _, err := routeWrites(ctx, r, counterWrites{}, es, es[0].Single)
 	return results, err
 }
 
@@ -48,6 +48,8 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 type writeKind[I, R any] interface {
 	// slot returns the slot whose shard applies the write.
 	slot(*I) graph.Slot
+	// hasID reports whether the shard detects a retry of the write.
+	hasID(*I) bool
 	send(context.Context, Service, []I) ([]R, *graph.Token, error)
 	// failure returns nil if the write is known to have been applied. failed is its inverse.
 	failure(*R) error
@@ -64,6 +66,8 @@ func (w edgeWrites) slot(m *graph.Mutation) graph.Slot {
 	return graph.SlotOf(def.ForwardList(m.Src).Vertex)
 }
 
+func (edgeWrites) hasID(m *graph.Mutation) bool { return m.ID.IsSet() }
+
 func (w edgeWrites) send(
 	ctx context.Context, s Service, ms []graph.Mutation,
 ) ([]graph.MutationResult, *graph.Token, error) {
@@ -73,6 +77,9 @@ func (w edgeWrites) send(
 func (edgeWrites) failure(res *graph.MutationResult) error {
 	switch res.Outcome {
 	case graph.Unknown:
+		if errors.Is(res.Err, graph.ErrCallExpired) {
+			return res.Err
+		}
 		return kv.ErrOutcomeUnknown
 	case graph.Failed:
 		return res.Err
@@ -90,6 +97,7 @@ func (edgeWrites) failed(err error) graph.MutationResult {
 type counterWrites struct{}
 
 func (counterWrites) slot(e *graph.CounterEdit) graph.Slot { return e.Counter.Slot() }
+func (counterWrites) hasID(e *graph.CounterEdit) bool      { return e.ID.IsSet() }
 func (counterWrites) failure(res *graph.EditResult) error  { return res.Err }
 func (counterWrites) failed(err error) graph.EditResult    { return graph.EditResult{Err: err} }
 
@@ -101,10 +109,10 @@ func (counterWrites) send(
 }
 
 // routeWrites sends each write to the leader of its shard, and returns one result for each. It retries
-// a write that certainly had no effect. If the writes have a request ID, it also retries those whose
+// a write that certainly had no effect. It also retries a write that has an ID and whose
 // outcome is unknown. An error means that nothing was changed, unless graph.IsOutcomeUnknown reports it.
 func routeWrites[I, R any, W writeKind[I, R]](
-	ctx context.Context, r *Router, w W, items []I, hasID, single bool,
+	ctx context.Context, r *Router, w W, items []I, single bool,
 ) (results []R, token *graph.Token, err error) {
 	permit, err := r.admit(ctx, kindWrite, len(items), single)
 	if err != nil {
@@ -123,21 +131,21 @@ func routeWrites[I, R any, W writeKind[I, R]](
 		}
 		done := err == nil
 		for i := range results {
-			done = done && !needsRetry(w.failure(&results[i]), hasID)
+			done = done && !needsRetry(w.failure(&results[i]), w.hasID(&items[i]))
 		}
 		if done || ctx.Err() != nil {
 			return results, token, err
 		}
 		permit.Release() // Retries that wait for a leader must not block writes to healthy shards.
 	}
-	b := &writeBatch[I, R]{kind: w, items: items, hasID: hasID, results: make([]R, len(items))}
+	b := &writeBatch[I, R]{kind: w, items: items, results: make([]R, len(items))}
 	return b.route(ctx, r, permit, results, token)
 }
 
 // needsRetry reports whether it is safe and useful to send a write again after it failed with err.
 func needsRetry(err error, hasID bool) bool {
 	if graph.IsOutcomeUnknown(err) {
-		return hasID
+		return hasID && !errors.Is(err, graph.ErrCallExpired)
 	}
 	return graph.CanRetryWrite(err)
 }
@@ -146,7 +154,6 @@ func needsRetry(err error, hasID bool) bool {
 type writeBatch[I, R any] struct {
 	kind         writeKind[I, R]
 	items        []I
-	hasID        bool
 	results      []R
 	mayBeApplied atomic.Bool // some write was applied or had an unknown outcome
 }
@@ -204,7 +211,7 @@ func (b *writeBatch[I, R]) record(indexes []int, results []R) (retry []int) {
 		if err == nil || isFinalRejection(err) || !graph.IsOutcomeUnknown(b.kind.failure(&b.results[i])) {
 			b.results[i] = results[j]
 		}
-		if needsRetry(err, b.hasID) {
+		if needsRetry(err, b.kind.hasID(&b.items[i])) {
 			retry = append(retry, i)
 		}
 	}
@@ -212,7 +219,7 @@ func (b *writeBatch[I, R]) record(indexes []int, results []R) (retry []int) {
 }
 
 // isFinalRejection reports whether err proves that a write was never applied, because the shard
-// returns that error for every attempt with the same request ID. After any other error, an earlier
+// returns that error for every attempt with the same ID. After any other error, an earlier
 // attempt may have been applied.
 func isFinalRejection(err error) bool {
 	final := []error{

@@ -58,7 +58,7 @@ func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {
 	} {
 		l := &scriptedLeader{gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}, tc.script}
 		l.meta.ObserveSchema(graph.DefaultSchema())
-		ms := []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, RequestID: tc.requestID}}
+		ms := []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, ID: graph.WriteID{Request: tc.requestID}}}
 		res, _, err := router.New(router.Config{Local: l}).Mutate(t.Context(), ms, graph.WaitBoth)
 		if err != nil || !errors.Is(res[0].Err, tc.want) || len(l.script) > 0 {
 			t.Errorf("%s: got %v, %v with %d attempts left; want %v", name, res, err, len(l.script), tc.want)
@@ -131,7 +131,7 @@ func TestOnlyUnfinishedWritesOfBatchAreRetried(t *testing.T) {
 		var es []graph.CounterEdit
 		for _, key := range []string{"a", "b", "c"} {
 			es = append(es, graph.CounterEdit{
-				Counter: graph.CounterRef{Key: key}, Kind: counter.Add, RequestID: tc.requestID,
+				Counter: graph.CounterRef{Key: key}, Kind: counter.Add, ID: graph.WriteID{Request: tc.requestID},
 			})
 		}
 		res, err := router.New(router.Config{Local: l}).EditCounters(t.Context(), es)

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/calltrace"
@@ -11,7 +12,7 @@ import (
 )
 
 // EditCounters applies edits and returns one result for each. The edits of one shard apply in order,
-// with no other write between them. A retry with the same request ID and ordinals within ten minutes
+// with no other write between them. A retry with the same IDs (see package dedupe)
 // returns the original results. An error means that nothing was changed.
 func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([]graph.EditResult, error) {
 	if err := w.meta.ValidateEdits(edits); err != nil {
@@ -22,6 +23,10 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 	})
 	if err := w.admit(ctx, !needsSpace); err != nil {
 		return nil, err
+	}
+	now := time.Now()
+	for i := range edits {
+		edits[i].ID.CheckAge(now)
 	}
 	batches := w.proposeByShard(ctx, len(edits), func(i int) graph.Slot { return edits[i].Counter.Slot() },
 		func(indexes []int) []byte { return codec.EncodeEdits(edits, indexes) })

@@ -47,6 +47,10 @@ func (w *Writer) Mutate(
 	if err := w.checkBacklogs(p.inverses, wait); err != nil {
 		return nil, nil, err
 	}
+	now := time.Now()
+	for i := range p.mutations {
+		p.mutations[i].ID.CheckAge(now)
+	}
 	p.propose(ctx)
 	spanCtx, span := calltrace.Start(ctx, "log")
 	p.collectResults(spanCtx)
@@ -204,6 +208,10 @@ func (p *pendingWrite) collectResults(ctx context.Context) {
 func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffect) {
 	for j, i := range b.indexes {
 		effect := effects[j]
+		if effect.Outcome == graph.RejectedExpired {
+			p.results[i] = graph.MutationResult{Outcome: graph.Unknown, Err: graph.ErrCallExpired}
+			continue
+		}
 		if err := p.rejection(b.shard, i, effect); err != nil {
 			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
 			continue

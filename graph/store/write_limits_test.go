@@ -147,7 +147,7 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 			mu := graph.Mutation{
 				Op:   []graph.Op{graph.OpAdd, graph.OpDelete, graph.OpUpsert, graph.OpToggle}[rng.Intn(4)],
 				Type: like.Variants()[rng.Intn(2)].ID, Src: 1 + rng.Uint64()%30, Dst: 1 + rng.Uint64()%4,
-				RequestID: fmt.Sprint("round ", round), Ordinal: i,
+				ID: graph.WriteID{Request: fmt.Sprint("round ", round), Ordinal: i},
 			}
 			if mu.Op != graph.OpDelete && rng.Intn(4) > 0 {
 				mu.Quota = yearlyQuota(fmt.Sprint("q", rng.Intn(2)), int64(1+round))
@@ -184,7 +184,9 @@ func TestQuotasAndRequestIDsAreNotLogged(t *testing.T) {
 	node.Add(1, user, note, 0)
 	node.Delete(1, user, note)
 	before := lastChange(node, slot)
-	add := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, RequestID: "a", Quota: yearlyQuota("q", 1)}
+	add := graph.Mutation{
+		Op: graph.OpAdd, Type: 1, Src: user, Dst: note, ID: graph.WriteID{Request: "a"}, Quota: yearlyQuota("q", 1),
+	}
 	node.Mutate(add)
 	node.Mutate(add)
 	if changes := lastChange(node, slot) - before; changes != 1 {
@@ -195,7 +197,7 @@ func TestQuotasAndRequestIDsAreNotLogged(t *testing.T) {
 func TestRetryWaitsForInverseEdge(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	user, note := crossShardPair(node)
-	toggle := []graph.Mutation{{Op: graph.OpToggle, Type: 1, Src: user, Dst: note, RequestID: "a"}}
+	toggle := []graph.Mutation{{Op: graph.OpToggle, Type: 1, Src: user, Dst: note, ID: graph.WriteID{Request: "a"}}}
 	setDelivering(node, false)
 	_, _, err := node.Store.Mutate(t.Context(), toggle, graph.WaitForward)
 	graphtest.Must(t, err)
@@ -257,7 +259,8 @@ func TestRouterRetriesEdgeWritesWithRequestID(t *testing.T) {
 		pair.Fail.Store(&fail)
 		// A self-edge needs no delivery, so only the mutation sees the failures.
 		toggle := graph.Mutation{
-			Op: graph.OpToggle, Type: follow, Src: user, Dst: user, RequestID: step.id, Quota: yearlyQuota("q", 2),
+			Op: graph.OpToggle, Type: follow, Src: user, Dst: user, ID: graph.WriteID{Request: step.id},
+			Quota: yearlyQuota("q", 2),
 		}
 		res, _, err := pair.Routers[0].Mutate(t.Context(), []graph.Mutation{toggle}, graph.WaitBoth)
 		graphtest.Must(t, err)

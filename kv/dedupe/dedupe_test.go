@@ -27,12 +27,15 @@ func prefix(kind byte) func([]byte, uint16) []byte {
 }
 
 func testConfig(first, end uint16) Config {
-	return Config{Expiry: expiry.Keys{Prefix: prefix(2), FirstSlot: first, EndSlot: end}, RecordPrefix: prefix(3)}
+	return Config{
+		Expiry: expiry.Keys{Prefix: prefix(2), FirstSlot: first, EndSlot: end}, RecordPrefix: prefix(3),
+		WriterPrefix: []byte{0xff, byte(first)}, WriterBytes: 1 << 20,
+	}
 }
 
 func at(now int64) Clock { return Clock{Now: now, Elapsed: now} }
 
-func request(id string) Request { return NewRequest(1, id, 0, nil) }
+func request(id string) Request { return NewRequest(1, ID{Request: id}, nil) }
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -85,7 +88,8 @@ func (h *harness) try(req Request, clk Clock) (string, error) {
 		result = strconv.AppendInt(nil, int64(h.applied), 10)
 		h.Save(req, clk, result)
 	}
-	return string(result) + [...]string{New: "", Retry: " again", Reused: "reused", TooOld: "too old"}[status], err
+	names := [...]string{New: "", Retry: " again", Reused: "reused", TooOld: "too old", Expired: "expired"}
+	return string(result) + names[status], err
 }
 
 func (h *harness) want(req Request, clk Clock, want string) {
@@ -114,7 +118,7 @@ func (h *harness) problems() (all error) {
 // TestGoldenRows pins the stored encoding. Changing it requires a new format version.
 func TestGoldenRows(t *testing.T) {
 	h := newHarness(t)
-	h.want(NewRequest(1, "req", 2, []byte("abc")), at(0x0102), "1")
+	h.want(NewRequest(1, ID{Request: "req", Ordinal: 2}, []byte("abc")), at(0x0102), "1")
 	h.commit()
 	want := "0001fffe" + "02" + "0000000000000102" + "03" + "726571" + "00000002 = \n" +
 		"0001fffe" + "03" + "03" + "726571" + "00000002 = " + "02" + "ba7816bf8f01cfea" + "0000000000000102" + "31\n"
@@ -150,7 +154,7 @@ func TestOldUUIDIsRejectedUnlessKnown(t *testing.T) {
 // After a split, the shard that owns the slot deduplicates the retry.
 func TestChildShardsInheritRecords(t *testing.T) {
 	h := newHarness(t)
-	reqs := []Request{NewRequest(1, "a", 0, nil), NewRequest(6, "a", 0, nil)}
+	reqs := []Request{NewRequest(1, ID{Request: "a"}, nil), NewRequest(6, ID{Request: "a"}, nil)}
 	h.want(reqs[0], at(sec), "1")
 	h.want(reqs[1], at(sec), "2")
 	h.commit()
@@ -238,7 +242,8 @@ func TestTableMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 			step := rng.Int64N(20) * sec
 			clk = Clock{Now: clk.Now + step + rng.Int64N(50)/49*hour, Elapsed: clk.Elapsed + step}
 			slot, args := uint16(rng.IntN(3)), []byte{byte(rng.IntN(5) / 4)}
-			o := op{req: NewRequest(slot, fmt.Sprint(rng.IntN(12)), rng.Uint32N(2), args), clk: clk, applied: applied}
+			id := ID{Request: fmt.Sprint(rng.IntN(12)), Ordinal: rng.Uint32N(2)}
+			o := op{req: NewRequest(slot, id, args), clk: clk, applied: applied}
 			key := o.req
 			key.hash = 0
 			switch first, ok := model[key]; {

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"encoding/binary"
 	"fmt"
 	"time"
 
@@ -33,18 +34,41 @@ func readOptionsToProto(o graph.ReadOptions) *peerv1.ReadOptions {
 	return &peerv1.ReadOptions{Level: uint32(o.Level), Token: o.Token.Encode()}
 }
 
+// identified provides the fields that encode a graph.WriteID. They are not a message of their own, which
+// would cost an allocation for each write.
+type identified interface {
+	GetRequestId() string
+	GetOrdinal() uint32
+	GetWriterHigh() uint64
+	GetWriterLow() uint64
+	GetSequence() uint64
+	GetAgeMillis() uint64
+}
+
+func writeIDFromProto(p identified) (id graph.WriteID) {
+	if p.GetSequence() > 0 {
+		id = graph.WriterCall(p.GetWriterHigh(), p.GetWriterLow(), p.GetSequence(), p.GetAgeMillis())
+	}
+	id.Request, id.Ordinal = p.GetRequestId(), p.GetOrdinal()
+	return id
+}
+
+func ageMillis(id *graph.WriteID) uint64 { return uint64(id.Age(time.Now()).Milliseconds()) }
+
 func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 	return graph.Mutation{
 		Op: graph.Op(m.GetOp()), Type: graph.EdgeType(m.GetType()), Src: m.GetSrc(), Dst: m.GetDst(),
 		Time: m.GetTime(), Props: m.GetProperties(), Quota: quotaFromProto(m.GetQuota()),
-		Ordinal: m.GetOrdinal(), DstState: graph.VertexState(m.GetDstState()),
+		ID: writeIDFromProto(m), DstState: graph.VertexState(m.GetDstState()),
 	}
 }
 
 func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 	return &peerv1.Mutation{
 		Op: uint32(m.Op), Type: uint32(m.Type), Src: m.Src, Dst: m.Dst, Time: m.Time, Properties: m.Props,
-		Quota: quotaToProto(m.Quota), Ordinal: m.Ordinal, DstState: uint32(m.DstState),
+		Quota: quotaToProto(m.Quota), DstState: uint32(m.DstState),
+		RequestId: m.ID.Request, Ordinal: m.ID.Ordinal, Sequence: m.ID.Sequence, AgeMillis: ageMillis(&m.ID),
+		WriterHigh: binary.BigEndian.Uint64(m.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(m.ID.Writer[8:]),
 	}
 }
 
@@ -129,7 +153,7 @@ func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 		If:    counter.Condition(e.GetConditions()),
 		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(),
 		RejectPastExpiry: e.GetRejectPastExpiry(),
-		Bounds:           counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), Ordinal: e.GetOrdinal(),
+		Bounds:           counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), ID: writeIDFromProto(e),
 	}
 }
 
@@ -137,7 +161,9 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 	out := &peerv1.CounterEdit{
 		Counter: counterRefToProto(e.Counter), Kind: uint32(e.Kind), Conditions: uint32(e.If),
 		Value: e.Value, ExpireAt: e.ExpireAt, Keep: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
-		Quota: quotaToProto(e.Quota), Ordinal: e.Ordinal,
+		Quota:     quotaToProto(e.Quota),
+		RequestId: e.ID.Request, Ordinal: e.ID.Ordinal, Sequence: e.ID.Sequence, AgeMillis: ageMillis(&e.ID),
+		WriterHigh: binary.BigEndian.Uint64(e.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(e.ID.Writer[8:]),
 	}
 	if e.Bounds.HasMin {
 		out.Min = proto.Int64(e.Bounds.Min)

@@ -263,7 +263,7 @@ func TestClientSurvivesBadMessages(t *testing.T) {
 	if _, err := c.write(ctx, &peerv1.Request{}); !strings.Contains(fmt.Sprint(err), errUnsupportedRequest.Error()) {
 		t.Errorf("unknown request type: got %v, want %v", err, errUnsupportedRequest)
 	}
-	_, err := c.EditCounters(ctx, []graph.CounterEdit{{RequestID: "\xff"}})
+	_, err := c.EditCounters(ctx, []graph.CounterEdit{{ID: graph.WriteID{Request: "\xff"}}})
 	if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("request that cannot be encoded: got %v, want an error for an unsent request", err)
 	}

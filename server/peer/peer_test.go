@@ -298,15 +298,15 @@ func TestCallsRoundTrip(t *testing.T) {
 		{Counter: metric, Kind: counter.Read},
 		{
 			Counter: key, Kind: counter.Add, Value: -3, Bounds: counter.Bounds{Min: -9, HasMin: true},
-			ExpireAt: 6, Ordinal: 4,
+			ExpireAt: 6, ID: graph.WriteID{Ordinal: 4},
 		},
-		{Counter: metric, Kind: counter.Put, Bounds: counter.Bounds{HasMax: true}, RejectPastExpiry: true, Ordinal: 9},
+		{Counter: metric, Kind: counter.Put, Bounds: counter.Bounds{HasMax: true}, RejectPastExpiry: true},
 	}
 	for i := range edits {
-		edits[i].RequestID = "id"
+		edits[i].ID.Request = "id"
 	}
 	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -3600}
-	ms[0].RequestID, ms[1].RequestID, ms[1].Ordinal, ms[1].DstState = "id", "id", 9, graph.VertexHidden
+	ms[0].ID.Request, ms[1].ID.Request, ms[1].ID.Ordinal, ms[1].DstState = "id", "other", 9, graph.VertexHidden
 	ms[0].Quota, edits[2].Quota = quota, quota
 	wants := []graph.FillRequest{
 		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, MinPosition: 4},

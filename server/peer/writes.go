@@ -16,16 +16,12 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		r := body.Mutate
 		ms := mapSlice(r.GetMutations(), mutationFromProto)
 		for i := range ms {
-			ms[i].RequestID = r.GetRequestId()
 			ms[i].Single = r.GetSingle()
 		}
 		results, token, err := local.Mutate(ctx, ms, graph.Wait(r.GetWait()))
 		return &peerv1.Response{Token: token.Encode(), Mutations: mapSlice(results, mutationResultToProto)}, err
 	case *peerv1.Request_EditCounters:
 		es := mapSlice(body.EditCounters.GetEdits(), counterEditFromProto)
-		for i := range es {
-			es[i].RequestID = body.EditCounters.GetRequestId()
-		}
 		results, err := local.EditCounters(ctx, es)
 		return &peerv1.Response{Edits: mapSlice(results, editResultToProto)}, err
 	case *peerv1.Request_InternIds:
@@ -53,7 +49,6 @@ func (c *Client) Mutate(
 ) ([]graph.MutationResult, *graph.Token, error) {
 	req := &peerv1.MutateRequest{Mutations: mapSlice(ms, mutationToProto), Wait: uint32(wait)}
 	if len(ms) > 0 {
-		req.RequestId = ms[0].RequestID
 		req.Single = ms[0].Single
 	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Mutate{Mutate: req}})
@@ -80,9 +75,6 @@ func (c *Client) Mutate(
 // EditCounters implements router.Service.
 func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	req := &peerv1.EditCountersRequest{Edits: mapSlice(es, counterEditToProto)}
-	if len(es) > 0 {
-		req.RequestId = es[0].RequestID
-	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_EditCounters{EditCounters: req}})
 	if err != nil {
 		return nil, err

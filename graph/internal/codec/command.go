@@ -17,11 +17,11 @@ import (
 //	counter = 0 [1] | vertex | metric, or 1 [1] | "key"
 const (
 	CmdInit   byte = 0x01 // see EncodeInit
-	CmdMutate byte = 0x02 // "request ID" | n | n × mutation (see EncodeMutate)
+	CmdMutate byte = 0x02 // n | n × (write ID | mutation); see EncodeMutate
 	// repeated (schema version | from | epoch | after | up to | predecessor | base | n | n × "row")
 	CmdDeliver       byte = 0x03
 	CmdTrim          byte = 0x04 // Trim
-	CmdEdit          byte = 0x05 // "request ID" | n | n × edit (see EncodeEdits)
+	CmdEdit          byte = 0x05 // n | n × (write ID | edit); see EncodeEdits
 	CmdExpire        byte = 0x08 // empty
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // Split

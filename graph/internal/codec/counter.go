@@ -60,9 +60,12 @@ func CounterConfig(own *graph.ShardDescriptor) counter.Config {
 	return counter.Config{Expiry: expiryKeys(own, slotCounterExpiry)}
 }
 
-// DedupeConfig returns the key layout and slot range of a shard's request IDs.
+// DedupeConfig returns the key layout, slot range and memory limit of a shard's request IDs and writers.
 func DedupeConfig(own *graph.ShardDescriptor) dedupe.Config {
-	return dedupe.Config{Expiry: expiryKeys(own, slotRequestExpiry), RecordPrefix: slotRowPrefix(slotRequest)}
+	return dedupe.Config{
+		Expiry: expiryKeys(own, slotRequestExpiry), RecordPrefix: slotRowPrefix(slotRequest),
+		WriterPrefix: AppendLocalKey(nil, own.Shard, LocalWriters), WriterBytes: 16 << 20,
+	}
 }
 
 // SlotQuotaPrefix returns the key prefix of all quota usage in a slot.
@@ -146,19 +149,18 @@ func flagIf(set bool, flag byte) byte {
 	return 0
 }
 
-// EncodeEdits returns a command with the edits at the given indexes, in that order. They must have
-// the same request ID. The result of the command is a []graph.EditResult.
+// EncodeEdits returns a command with the edits at the given indexes, in that order. The result of the
+// command is a []graph.EditResult.
 //
-//	edit = counter | kind [1] | flags [1] | ±value | ±min | ±max | ±expiry | quota | condition [1] | ordinal
+//	edit = counter | kind [1] | flags [1] | ±value | ±min | ±max | ±expiry | quota | condition [1]
 //
-// The ordinal is present only if there is a request ID. The other fields after the value are present
-// only if their flags are set.
+// The fields after the value are present only if their flags are set.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
-	requestID := es[0].RequestID
-	b := append(make([]byte, 0, 8+len(requestID)+32*len(indexes)), CmdEdit)
-	b = binary.AppendUvarint(wire.AppendBytes(b, requestID), uint64(len(indexes)))
+	b := binary.AppendUvarint(append(make([]byte, 0, 32+32*len(indexes)), CmdEdit), uint64(len(indexes)))
+	prev := new(graph.WriteID)
 	for _, i := range indexes {
 		e := &es[i]
+		b, prev = appendWriteID(b, &e.ID, prev), &e.ID
 		flags := flagIf(e.Bounds.HasMin, editHasMin) | flagIf(e.Bounds.HasMax, editHasMax) |
 			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
@@ -175,16 +177,13 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		if e.If != 0 {
 			b = append(b, byte(e.If))
 		}
-		if requestID != "" {
-			b = binary.AppendUvarint(b, uint64(e.Ordinal))
-		}
 	}
 	return b
 }
 
-// DecodeEdit reads one edit of a CmdEdit that has the given request ID.
-func DecodeEdit(d *wire.Decoder, requestID string) graph.CounterEdit {
-	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte()), RequestID: requestID}
+// DecodeEdit reads one edit of a CmdEdit after its write ID. It leaves the ID field zero.
+func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
+	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte())}
 	flags := d.Byte()
 	optional := func(flag byte) int64 {
 		if flags&flag == 0 {
@@ -201,9 +200,6 @@ func DecodeEdit(d *wire.Decoder, requestID string) graph.CounterEdit {
 	}
 	if flags&editHasCondition != 0 {
 		e.If = counter.Condition(d.Byte())
-	}
-	if requestID != "" {
-		e.Ordinal = d.Uint32()
 	}
 	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags >= editFlagsEnd {
 		d.Failf("counter edit has unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)

@@ -37,13 +37,14 @@ const (
 	LocalChange      = 'c' // + last position [8]: a change log row
 	LocalOutbox      = 'o' // + destination shard or SharedOutbox [4] + last position [8]: an outbox row
 	LocalStreams     = 's' // + remote shard / StreamsPerRow [4]: see EncodeStreams
+	LocalWriters     = 'i' // + writer ID [16]: see package dedupe
 )
 
 // LocalFamilies lists the key family bytes of all rows that belong to a shard itself rather than to
 // a hash slot.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
-	LocalPurge, LocalLoad,
+	LocalPurge, LocalLoad, LocalWriters,
 	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreams,
 }
 
@@ -205,11 +206,11 @@ func IsKnownKey(k []byte) bool {
 }
 
 // InBackup reports whether backups include a row. They omit the change log, staged restore rows,
-// the state of bulk loads and request IDs.
+// the state of bulk loads, request IDs and writers.
 func InBackup(key []byte) bool {
 	switch {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
-		return key[6] != LocalChange && key[6] != LocalStaged && key[6] != LocalLoad
+		return key[6] != LocalChange && key[6] != LocalStaged && key[6] != LocalLoad && key[6] != LocalWriters
 	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe:
 		return len(key) == 4 || key[4] == slotCounterExpiry || key[4] == slotQuota
 	}

@@ -15,22 +15,18 @@ const (
 	mutationFlags        = mutationHasQuota | mutationHasDstState | mutationTimeAssigned
 )
 
-// EncodeMutate returns a command with the mutations at the given indexes, in that order. They must
-// have the same request ID. The result of the command is a []MutationEffect.
+// EncodeMutate returns a command with the mutations at the given indexes, in that order. The result of
+// the command is a []MutationEffect.
 //
 //	mutation = operation and flags [1] | edge type | src | dst | ±time | "properties"
-//	           | quota | destination state [1] | ordinal
+//	           | quota | destination state [1]
 //
-// The quota and the state are present only if their flags are set. The ordinal is present only if
-// there is a request ID.
+// The quota and the state are present only if their flags are set.
 func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
-	requestID := ms[0].RequestID
-	b := append(make([]byte, 0, 16+len(requestID)+40*len(indexes)), CmdMutate)
-	b = binary.AppendUvarint(wire.AppendBytes(b, requestID), uint64(len(indexes)))
+	b := binary.AppendUvarint(append(make([]byte, 0, 32+48*len(indexes)), CmdMutate), uint64(len(indexes)))
+	prev := new(graph.WriteID)
 	for _, i := range indexes {
-		if b = appendMutation(b, &ms[i]); requestID != "" {
-			b = binary.AppendUvarint(b, uint64(ms[i].Ordinal))
-		}
+		b, prev = appendMutation(appendWriteID(b, &ms[i].ID, prev), &ms[i]), &ms[i].ID
 	}
 	return b
 }
@@ -63,12 +59,10 @@ func AppendMutationArgs(b []byte, m graph.Mutation) []byte {
 	return appendMutation(b, &m)
 }
 
-// DecodeMutation reads one mutation of a CmdMutate that has the given request ID.
-func DecodeMutation(d *wire.Decoder, requestID string) graph.Mutation {
+// DecodeMutation reads one mutation of a CmdMutate after its write ID. It leaves the ID field zero.
+func DecodeMutation(d *wire.Decoder) graph.Mutation {
 	first := d.Byte()
-	m := graph.Mutation{
-		Op: graph.Op(first &^ mutationFlags), TimeAssigned: first&mutationTimeAssigned != 0, RequestID: requestID,
-	}
+	m := graph.Mutation{Op: graph.Op(first &^ mutationFlags), TimeAssigned: first&mutationTimeAssigned != 0}
 	if m.Op < graph.OpAdd || m.Op > graph.OpToggle {
 		d.Failf("edge mutation has unknown operation %d", m.Op)
 	}
@@ -79,9 +73,6 @@ func DecodeMutation(d *wire.Decoder, requestID string) graph.Mutation {
 	}
 	if first&mutationHasDstState != 0 {
 		m.DstState = graph.VertexState(d.Byte())
-	}
-	if requestID != "" {
-		m.Ordinal = d.Uint32()
 	}
 	return m
 }

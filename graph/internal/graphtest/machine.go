@@ -69,7 +69,7 @@ func EditCommand(requestID string, es ...graph.CounterEdit) []byte {
 	es = slices.Clone(es)
 	indexes := make([]int, len(es))
 	for i := range indexes {
-		indexes[i], es[i].RequestID, es[i].Ordinal = i, requestID, uint32(i)
+		indexes[i], es[i].ID.Request, es[i].ID.Ordinal = i, requestID, uint32(i)
 	}
 	return codec.EncodeEdits(es, indexes)
 }

@@ -16,8 +16,8 @@ import (
 // maxExpiredRows limits the work of one expire command.
 const maxExpiredRows = 256
 
-// counterSet applies counter commands and logs their changes. It also holds the request IDs and quota
-// usage of all writes.
+// counterSet applies counter commands and logs their changes. It also holds the request IDs, writers
+// and quota usage of all writes.
 type counterSet struct {
 	store     kv.Store
 	cacheRows int
@@ -30,7 +30,7 @@ type counterSet struct {
 	changed   []changedCounter // counters that the current entry has changed; may contain duplicates
 	entries   uint64           // number of entries applied; lets finishEntry skip duplicates in changed
 	keyBuf    []byte
-	resultBuf []byte
+	dedupeBuf []byte
 }
 
 // changedCounter is a counter that a command changed, with its value before that command.
@@ -47,7 +47,7 @@ func (cs *counterSet) open() (err error) {
 		return fmt.Errorf("open counters: %w", err)
 	}
 	if cs.requests, err = dedupe.Open(codec.DedupeConfig(cs.meta.own), cs.store); err != nil {
-		return fmt.Errorf("open request IDs: %w", err)
+		return fmt.Errorf("open request IDs and writers: %w", err)
 	}
 	return nil
 }
@@ -111,12 +111,13 @@ func (cs *counterSet) removeVertex(v graph.Vertex) error {
 // slot, or if the schema does not allow the edit.
 func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 	d := wire.Decoder{Rest: body}
-	requestID, n := string(d.Bytes()), d.Count()
+	n, id := d.Count(), graph.WriteID{}
 	results := make([]graph.EditResult, n)
 	for i := range results {
+		codec.DecodeWriteID(&d, &id)
 		rest := d.Rest
-		e := codec.DecodeEdit(&d, requestID)
-		if d.Err != nil {
+		e := codec.DecodeEdit(&d)
+		if e.ID = id; d.Err != nil {
 			break
 		}
 		bounds, allowed := cs.schemaBounds(&e)
@@ -146,11 +147,11 @@ func (cs *counterSet) schemaBounds(e *graph.CounterEdit) (b counter.Bounds, allo
 // editOnce applies an edit, or returns the saved result if the edit is a retry. args is the encoded
 // edit. It excludes the schema's bounds, so a retry still matches after a schema change.
 func (cs *counterSet) editOnce(e *graph.CounterEdit, bounds counter.Bounds, args []byte) (graph.EditResult, error) {
-	if e.RequestID == "" {
+	if !e.ID.IsSet() {
 		effect, err := cs.edit(e, bounds)
 		return editResult(e, effect), err
 	}
-	req := dedupe.NewRequest(uint16(e.Counter.Slot()), e.RequestID, e.Ordinal, args)
+	req := dedupe.NewRequest(uint16(e.Counter.Slot()), e.ID, args)
 	var effect codec.EditEffect
 	status, saved, err := cs.requests.Find(req, cs.meta.clock)
 	switch status {
@@ -158,13 +159,15 @@ func (cs *counterSet) editOnce(e *graph.CounterEdit, bounds counter.Bounds, args
 		return graph.EditResult{Err: graph.ErrRequestIDReused}, nil
 	case dedupe.TooOld:
 		return graph.EditResult{Err: graph.ErrIDTooOld}, nil
+	case dedupe.Expired:
+		return graph.EditResult{Err: graph.ErrCallExpired}, nil
 	case dedupe.Retry:
 		effect, err = codec.DecodeEditEffect(saved)
 	case dedupe.New:
 		// An invalid expiry time does not use up the request ID.
 		if effect, err = cs.edit(e, bounds); effect.Outcome != counter.ExpiryInPast {
-			cs.resultBuf = effect.Append(cs.resultBuf[:0])
-			cs.requests.Save(req, cs.meta.clock, cs.resultBuf)
+			cs.dedupeBuf = effect.Append(cs.dedupeBuf[:0])
+			cs.requests.Save(req, cs.meta.clock, cs.dedupeBuf)
 		}
 	}
 	return editResult(e, effect), err
@@ -227,7 +230,7 @@ func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
 // firstUse records the ID of an internal operation. It returns false if the ID was already used
 // within the deduplication window.
 func (cs *counterSet) firstUse(slot graph.Slot, id string) (bool, error) {
-	req := dedupe.NewRequest(uint16(slot), id, 0, nil)
+	req := dedupe.NewRequest(uint16(slot), dedupe.ID{Request: id}, nil)
 	status, _, err := cs.requests.Find(req, cs.meta.clock)
 	if status == dedupe.New {
 		cs.requests.Save(req, cs.meta.clock, nil)

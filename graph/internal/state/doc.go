@@ -18,7 +18,7 @@
 //	listSet          edge lists and edge totals
 //	markSet          vertices that are hidden or have a running job
 //	dictionary       internal IDs of string IDs
-//	counterSet       counters, quotas and request IDs
+//	counterSet       counters, quotas, request IDs and writers
 //	derivedCounters  updates and backfills of derived counters
 //	purger           deletion of the rows of dropped types
 //	edgeWriter       rules for forward, inverse and hidden edges

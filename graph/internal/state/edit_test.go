@@ -18,22 +18,30 @@ func TestEditsRoundTrip(t *testing.T) {
 		Bounds: counter.Bounds{Min: -10, HasMin: true, Max: 9, HasMax: true}, RejectPastExpiry: true,
 		Quota: &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -1},
 	})
-	for _, id := range []string{"", "id"} {
-		for i := range want {
-			want[i].RequestID, want[i].Ordinal = id, uint32(len(id)*i)
-		}
-		order := []int{2, 0, 3, 1}
-		d := wire.Decoder{Rest: codec.EncodeEdits(want, order)[1:]}
-		if gotID, n := string(d.Bytes()), d.Count(); gotID != id || n != 4 {
-			t.Fatalf("got request %q with %d edits, want %q with 4", gotID, n, id)
-		}
-		for _, i := range order {
-			if got := codec.DecodeEdit(&d, id); !reflect.DeepEqual(got, want[i]) {
-				t.Errorf("decoded edit = %+v, want %+v", got, want[i])
-			}
+	ids := []graph.WriteID{
+		{}, {Request: "a"}, {Request: "a", Ordinal: 9999}, {Request: "b"}, {Writer: [16]byte{1}, Sequence: 1},
+		{Writer: [16]byte{1}, Sequence: 1, Ordinal: 2}, {Writer: [16]byte{1}, Sequence: 1, Late: true},
+		{Writer: [16]byte{1}, Sequence: 1 << 63}, {Writer: [16]byte{15: 1}, Sequence: 1},
+	}
+	for pair := range len(ids) * len(ids) {
+		a, b := ids[pair/len(ids)], ids[pair%len(ids)]
+		want[2].ID, want[0].ID, want[3].ID, want[1].ID = a, b, b, a
+		d := wire.Decoder{Rest: codec.EncodeEdits(want, []int{2, 0, 3, 1})[1:]}
+		if got := decodeEdits(&d); !reflect.DeepEqual(got, []graph.CounterEdit{want[2], want[0], want[3], want[1]}) {
+			t.Errorf("decoded edits = %+v, want those of %+v", got, want)
 		}
 		graphtest.Must(t, d.Finish())
 	}
+}
+
+func decodeEdits(d *wire.Decoder) (es []graph.CounterEdit) {
+	var id graph.WriteID
+	for n := d.Count(); n > 0 && d.Err == nil; n-- {
+		codec.DecodeWriteID(d, &id)
+		es = append(es, codec.DecodeEdit(d))
+		es[len(es)-1].ID = id
+	}
+	return es
 }
 
 // An unknown edit must stop the shard, because a replica with a newer binary might apply it.
@@ -57,22 +65,16 @@ func FuzzEdits(f *testing.F) {
 	f.Add(sampleIncrements()[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		d := wire.Decoder{Rest: b}
-		var es []graph.CounterEdit
-		var pick []int
-		id := string(d.Bytes())
-		for n := d.Count(); n > 0 && d.Err == nil; n-- {
-			pick, es = append(pick, len(es)), append(es, codec.DecodeEdit(&d, id))
-		}
+		es := decodeEdits(&d)
 		if d.Finish() != nil || len(es) == 0 {
 			return
 		}
-		decoded := wire.Decoder{Rest: codec.EncodeEdits(es, pick)[1:]}
-		decoded.Bytes()
-		decoded.Count()
+		var pick []int
 		for i := range es {
-			if got := codec.DecodeEdit(&decoded, id); !reflect.DeepEqual(got, es[i]) {
-				t.Fatalf("decoded edit = %+v, want %+v", got, es[i])
-			}
+			pick = append(pick, i)
+		}
+		if got := decodeEdits(&wire.Decoder{Rest: codec.EncodeEdits(es, pick)[1:]}); !reflect.DeepEqual(got, es) {
+			t.Fatalf("decoded edits = %+v, want %+v", got, es)
 		}
 	})
 }

@@ -57,9 +57,15 @@ func TestFormatsMatchGolden(t *testing.T) {
 	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -1}
 	toggle := graph.Mutation{
 		Op: graph.OpToggle, Type: 1, Src: 2, Dst: 3, Time: 4, Quota: quota,
-		RequestID: "id", Ordinal: 7, TimeAssigned: true, DstState: graph.VertexDeleting,
+		ID: graph.WriteID{Request: "id", Ordinal: 7}, TimeAssigned: true, DstState: graph.VertexDeleting,
 	}
 	line("cmd mutate with options", graphtest.MutateCommand(toggle))
+	calls := sampleMutations()
+	calls[0].ID = graph.WriteID{Writer: [16]byte{1, 15: 2}, Sequence: 300}
+	calls[1].ID = graph.WriteID{Writer: [16]byte{1, 15: 2}, Sequence: 300, Ordinal: 1}
+	calls[2].ID = graph.WriteID{Writer: [16]byte{3}, Sequence: 1, Late: true}
+	line("cmd mutate with writers", graphtest.MutateCommand(calls...))
+	line("key writers", codec.DedupeConfig(&graph.ShardDescriptor{Shard: 3}).WriterPrefix)
 	line("mutation arguments", codec.AppendMutationArgs(nil, toggle))
 	line("mutation effect",
 		(&codec.MutationEffect{Outcome: graph.RejectedDegree, Created: true, Detail: 3}).Append(nil))
@@ -405,7 +411,8 @@ func FuzzDecoders(f *testing.F) {
 		}
 		mu := wire.Decoder{Rest: b}
 		for n := mu.Count(); n > 0 && mu.Err == nil; n-- {
-			codec.DecodeMutation(&mu, "id")
+			codec.DecodeWriteID(&mu, new(graph.WriteID))
+			codec.DecodeMutation(&mu)
 		}
 		_, _ = codec.DecodeEditEffect(b)
 		_, _ = codec.DecodeMutationEffect(b)

@@ -12,15 +12,16 @@ import (
 
 // The request IDs and quota usage of edge writes are stored in the source vertex's slot, as is the
 // outgoing edge. They are therefore updated atomically with the edge, and a shard split never
-// separates them from it.
+// separates them from it. Writers belong to the whole shard, and a split copies them.
 
 func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 	d := wire.Decoder{Rest: body}
-	requestID, n := string(d.Bytes()), d.Count()
+	n, id := d.Count(), graph.WriteID{}
 	res := make([]codec.MutationEffect, n)
 	for i := range n {
-		mu := codec.DecodeMutation(&d, requestID)
-		if d.Err != nil {
+		codec.DecodeWriteID(&d, &id)
+		mu := codec.DecodeMutation(&d)
+		if mu.ID = id; d.Err != nil {
 			break
 		}
 		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
@@ -47,16 +48,16 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 // are saved too. Otherwise a rejected mutation could succeed when its batch is retried, and so take
 // effect after the later mutations in that batch.
 func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
-	// This rejection is temporary, so it is not saved as the result of the request ID.
+	// This rejection is temporary, so it is not saved as the result of the write.
 	if ew.meta.bulk.Fences(f.def.ID) {
 		return effectOf(graph.RejectedLoading, nil)
 	}
-	if mu.RequestID == "" {
+	if !mu.ID.IsSet() {
 		return ew.mutate(f, mu)
 	}
-	var buf [64]byte
-	slot, requests := uint16(graph.SlotOf(f.list().Vertex)), ew.counters.requests
-	req := dedupe.NewRequest(slot, mu.RequestID, mu.Ordinal, codec.AppendMutationArgs(buf[:0], *mu))
+	requests, buf := ew.counters.requests, &ew.counters.dedupeBuf
+	*buf = codec.AppendMutationArgs((*buf)[:0], *mu)
+	req := dedupe.NewRequest(uint16(graph.SlotOf(f.list().Vertex)), mu.ID, *buf)
 	switch status, saved, err := requests.Find(req, ew.meta.clock); {
 	case err != nil:
 		return codec.MutationEffect{}, err
@@ -64,11 +65,13 @@ func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.Mutat
 		return effectOf(graph.RejectedIDReused, nil)
 	case status == dedupe.TooOld:
 		return effectOf(graph.RejectedIDTooOld, nil)
+	case status == dedupe.Expired:
+		return effectOf(graph.RejectedExpired, nil)
 	case status == dedupe.Retry:
 		return codec.DecodeMutationEffect(saved)
 	}
 	effect, err := ew.mutate(f, mu)
-	requests.Save(req, ew.meta.clock, effect.Append(buf[:0]))
+	requests.Save(req, ew.meta.clock, effect.Append((*buf)[:0]))
 	return effect, err
 }
 

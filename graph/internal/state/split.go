@@ -81,6 +81,9 @@ func (m *Machine) writeChild(b kv.Batch) error {
 			return err
 		}
 	}
+	if err := m.counters.requests.CopyWriters(b, child.rows.key(codec.LocalWriters)); err != nil {
+		return err
+	}
 	return m.lists.blind.moveTrees(b, child.rows, child.firstSlot)
 }
 

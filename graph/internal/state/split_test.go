@@ -114,6 +114,8 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 		for _, m := range s.machines {
 			in := graph.CounterEdit{Counter: c, Kind: counter.Add, Value: 1, ExpireAt: 1 << 50}
 			s.apply(m, true, graphtest.EditCommand("r", in))
+			in.ID = graph.WriterCall(1, 1, 1, 0)
+			s.apply(m, true, graphtest.EditCommand("", in))
 		}
 	}
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1),

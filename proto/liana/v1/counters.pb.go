@@ -190,7 +190,9 @@ type IncrByRequest struct {
 	// with REQUEST_ID_REUSED.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,4,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,6 +246,13 @@ func (x *IncrByRequest) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *IncrByRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type IncrByResponse struct {
@@ -325,7 +334,9 @@ type IncrByBatchRequest struct {
 	// See IncrByRequest.request_id. A retry must repeat the whole batch in the same order.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,4,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -379,6 +390,13 @@ func (x *IncrByBatchRequest) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *IncrByBatchRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type IncrByBatchResponse struct {
@@ -842,7 +860,9 @@ type SetCounterRequest struct {
 	// The caller's previous consistency token. The token in the response covers it and this write.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	// See IncrByRequest.request_id. Without an ID, a retry can erase later increments.
-	RequestId     string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -912,6 +932,13 @@ func (x *SetCounterRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *SetCounterRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
+}
+
 type SetCounterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token for the next call. It covers the request's token and any writes.
@@ -963,7 +990,9 @@ type DeleteCounterRequest struct {
 	// The caller's previous consistency token. The token in the response covers it and this write.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// See IncrByRequest.request_id. Without an ID, a retry can erase later increments.
-	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,4,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1017,6 +1046,13 @@ func (x *DeleteCounterRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *DeleteCounterRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type DeleteCounterResponse struct {
@@ -1094,24 +1130,26 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quotaB\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"w\n" +
+	"\x04_max\"\xa5\x01\n" +
 	"\rIncrByRequest\x121\n" +
 	"\tincrement\x18\x01 \x01(\v2\x13.liana.v1.IncrementR\tincrement\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\x7f\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12,\n" +
+	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x7f\n" +
 	"\x0eIncrByResponse\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
-	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"~\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xac\x01\n" +
 	"\x12IncrByBatchRequest\x123\n" +
 	"\n" +
 	"increments\x18\x01 \x03(\v2\x13.liana.v1.IncrementR\n" +
 	"increments\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\x89\x01\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12,\n" +
+	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x89\x01\n" +
 	"\x13IncrByBatchResponse\x123\n" +
 	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12'\n" +
@@ -1141,21 +1179,23 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"_\n" +
 	"\x18BatchGetCountersResponse\x12-\n" +
 	"\bcounters\x18\x01 \x03(\v2\x11.liana.v1.CounterR\bcounters\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xab\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xd9\x01\n" +
 	"\x11SetCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x1b\n" +
 	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x05 \x01(\tR\trequestId\"*\n" +
+	"request_id\x18\x05 \x01(\tR\trequestId\x12,\n" +
+	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"*\n" +
 	"\x12SetCounterResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"{\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"\xa9\x01\n" +
 	"\x14DeleteCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tR\trequestId\"G\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\x12,\n" +
+	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"G\n" +
 	"\x15DeleteCounterResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token2\xb3\a\n" +
@@ -1200,44 +1240,49 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*DeleteCounterResponse)(nil),    // 15: liana.v1.DeleteCounterResponse
 	(*Vertex)(nil),                   // 16: liana.v1.Vertex
 	(*Quota)(nil),                    // 17: liana.v1.Quota
-	(*WriteHint)(nil),                // 18: liana.v1.WriteHint
-	(*Consistency)(nil),              // 19: liana.v1.Consistency
+	(*WriterCall)(nil),               // 18: liana.v1.WriterCall
+	(*WriteHint)(nil),                // 19: liana.v1.WriteHint
+	(*Consistency)(nil),              // 20: liana.v1.Consistency
 }
 var file_liana_v1_counters_proto_depIdxs = []int32{
 	16, // 0: liana.v1.CounterRef.vertex:type_name -> liana.v1.Vertex
 	0,  // 1: liana.v1.Increment.counter:type_name -> liana.v1.CounterRef
 	17, // 2: liana.v1.Increment.quota:type_name -> liana.v1.Quota
 	1,  // 3: liana.v1.IncrByRequest.increment:type_name -> liana.v1.Increment
-	18, // 4: liana.v1.IncrByResponse.hint:type_name -> liana.v1.WriteHint
-	1,  // 5: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
-	6,  // 6: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
-	18, // 7: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
-	0,  // 8: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
-	0,  // 9: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	19, // 10: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 11: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
-	0,  // 12: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
-	19, // 13: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 14: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
-	0,  // 15: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	0,  // 16: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
-	2,  // 17: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
-	4,  // 18: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
-	8,  // 19: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
-	10, // 20: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
-	12, // 21: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
-	14, // 22: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
-	3,  // 23: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
-	5,  // 24: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
-	9,  // 25: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
-	11, // 26: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
-	13, // 27: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
-	15, // 28: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
-	23, // [23:29] is the sub-list for method output_type
-	17, // [17:23] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	18, // 4: liana.v1.IncrByRequest.writer:type_name -> liana.v1.WriterCall
+	19, // 5: liana.v1.IncrByResponse.hint:type_name -> liana.v1.WriteHint
+	1,  // 6: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
+	18, // 7: liana.v1.IncrByBatchRequest.writer:type_name -> liana.v1.WriterCall
+	6,  // 8: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
+	19, // 9: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
+	0,  // 10: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
+	0,  // 11: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	20, // 12: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 13: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
+	0,  // 14: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
+	20, // 15: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 16: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
+	0,  // 17: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 18: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
+	0,  // 19: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 20: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
+	2,  // 21: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
+	4,  // 22: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
+	8,  // 23: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
+	10, // 24: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
+	12, // 25: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
+	14, // 26: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
+	3,  // 27: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
+	5,  // 28: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
+	9,  // 29: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
+	11, // 30: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
+	13, // 31: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
+	15, // 32: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
+	27, // [27:33] is the sub-list for method output_type
+	21, // [21:27] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_counters_proto_init() }

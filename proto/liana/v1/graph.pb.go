@@ -212,7 +212,9 @@ type AddEdgeRequest struct {
 	// If the edge exists, replace its time and properties.
 	Upsert bool `protobuf:"varint,7,opt,name=upsert,proto3" json:"upsert,omitempty"`
 	// Accept an edge time in 1970. Such a time is usually in seconds or milliseconds by mistake.
-	Allow1970     bool `protobuf:"varint,8,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	Allow1970 bool `protobuf:"varint,8,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,9,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -301,6 +303,13 @@ func (x *AddEdgeRequest) GetAllow1970() bool {
 		return x.Allow1970
 	}
 	return false
+}
+
+func (x *AddEdgeRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type AddEdgeResponse struct {
@@ -398,7 +407,9 @@ type DeleteEdgeRequest struct {
 	// returns the original result and is not applied again.
 	RequestId string `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
-	ReturnCount   bool `protobuf:"varint,7,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	ReturnCount bool `protobuf:"varint,7,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -480,6 +491,13 @@ func (x *DeleteEdgeRequest) GetReturnCount() bool {
 		return x.ReturnCount
 	}
 	return false
+}
+
+func (x *DeleteEdgeRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type DeleteEdgeResponse struct {
@@ -567,7 +585,9 @@ type UpdateEdgeRequest struct {
 	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
 	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	// See AddEdgeRequest.allow1970.
-	Allow1970     bool `protobuf:"varint,6,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	Allow1970 bool `protobuf:"varint,6,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,7,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -642,6 +662,13 @@ func (x *UpdateEdgeRequest) GetAllow1970() bool {
 		return x.Allow1970
 	}
 	return false
+}
+
+func (x *UpdateEdgeRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type UpdateEdgeResponse struct {
@@ -732,7 +759,9 @@ type ToggleEdgeRequest struct {
 	// An optional quota of the source vertex. It is consumed only if the edge is new.
 	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	// See AddEdgeRequest.allow1970.
-	Allow1970     bool `protobuf:"varint,7,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	Allow1970 bool `protobuf:"varint,7,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -814,6 +843,13 @@ func (x *ToggleEdgeRequest) GetAllow1970() bool {
 		return x.Allow1970
 	}
 	return false
+}
+
+func (x *ToggleEdgeRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type ToggleEdgeResponse struct {
@@ -1106,7 +1142,9 @@ type MutateEdgesRequest struct {
 	// See AddEdgeRequest.request_id. A retry must repeat the whole batch in the same order.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// See AddEdgeRequest.allow1970.
-	Allow1970     bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	Allow1970 bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	// A cheaper alternative to request_id for client libraries.
+	Writer        *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1174,6 +1212,13 @@ func (x *MutateEdgesRequest) GetAllow1970() bool {
 		return x.Allow1970
 	}
 	return false
+}
+
+func (x *MutateEdgesRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type MutateEdgesResponse struct {
@@ -2752,7 +2797,7 @@ var File_liana_v1_graph_proto protoreflect.FileDescriptor
 
 const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"\x8d\x02\n" +
+	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"\xbb\x02\n" +
 	"\x0eAddEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2762,14 +2807,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x16\n" +
 	"\x06upsert\x18\a \x01(\bR\x06upsert\x12\x1c\n" +
-	"\tallow1970\x18\b \x01(\bR\tallow1970\"\xa9\x01\n" +
+	"\tallow1970\x18\b \x01(\bR\tallow1970\x12,\n" +
+	"\x06writer\x18\t \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\xa9\x01\n" +
 	"\x0fAddEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12\x18\n" +
 	"\acreated\x18\x04 \x01(\bR\acreated\x12'\n" +
 	"\x04hint\x18\x05 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
-	"\x06_count\"\xeb\x01\n" +
+	"\x06_count\"\x99\x02\n" +
 	"\x11DeleteEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -2778,13 +2824,14 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05token\x18\x05 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\x12!\n" +
-	"\freturn_count\x18\a \x01(\bR\vreturnCount\"\x92\x01\n" +
+	"\freturn_count\x18\a \x01(\bR\vreturnCount\x12,\n" +
+	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x92\x01\n" +
 	"\x12DeleteEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
-	"\x06_count\"\xd1\x01\n" +
+	"\x06_count\"\xff\x01\n" +
 	"\x11UpdateEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2792,13 +2839,14 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12\x1c\n" +
-	"\tallow1970\x18\x06 \x01(\bR\tallow1970\"\x92\x01\n" +
+	"\tallow1970\x18\x06 \x01(\bR\tallow1970\x12,\n" +
+	"\x06writer\x18\a \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x92\x01\n" +
 	"\x12UpdateEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
-	"\x06_count\"\xf8\x01\n" +
+	"\x06_count\"\xa6\x02\n" +
 	"\x11ToggleEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2807,7 +2855,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x1c\n" +
-	"\tallow1970\x18\a \x01(\bR\tallow1970\"\x90\x01\n" +
+	"\tallow1970\x18\a \x01(\bR\tallow1970\x12,\n" +
+	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x90\x01\n" +
 	"\x12ToggleEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
@@ -2835,14 +2884,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xbd\x01\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xeb\x01\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1c\n" +
-	"\tallow1970\x18\x05 \x01(\bR\tallow1970\"\xb4\x01\n" +
+	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12,\n" +
+	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\xb4\x01\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
@@ -3069,135 +3119,141 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	nil,                             // 37: liana.v1.EdgeDetails.PropertiesEntry
 	(*Edge)(nil),                    // 38: liana.v1.Edge
 	(*Quota)(nil),                   // 39: liana.v1.Quota
-	(*WriteHint)(nil),               // 40: liana.v1.WriteHint
-	(*Vertex)(nil),                  // 41: liana.v1.Vertex
-	(*Consistency)(nil),             // 42: liana.v1.Consistency
-	(Direction)(0),                  // 43: liana.v1.Direction
-	(*Window)(nil),                  // 44: liana.v1.Window
-	(*VertexBatch)(nil),             // 45: liana.v1.VertexBatch
-	(Order)(0),                      // 46: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 47: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 48: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 49: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),     // 50: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 51: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 52: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 53: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 54: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 55: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 56: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 57: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 58: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 59: liana.v1.IntersectManyResponse
+	(*WriterCall)(nil),              // 40: liana.v1.WriterCall
+	(*WriteHint)(nil),               // 41: liana.v1.WriteHint
+	(*Vertex)(nil),                  // 42: liana.v1.Vertex
+	(*Consistency)(nil),             // 43: liana.v1.Consistency
+	(Direction)(0),                  // 44: liana.v1.Direction
+	(*Window)(nil),                  // 45: liana.v1.Window
+	(*VertexBatch)(nil),             // 46: liana.v1.VertexBatch
+	(Order)(0),                      // 47: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 48: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 49: liana.v1.HideVertexRequest
+	(*RestoreVertexRequest)(nil),    // 50: liana.v1.RestoreVertexRequest
+	(*GetVertexJobRequest)(nil),     // 51: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 52: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 53: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 54: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 55: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 56: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 57: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 58: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 59: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 60: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
 	38, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
 	39, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	40, // 3: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	41, // 4: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	41, // 5: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
-	0,  // 6: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	40, // 7: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	38, // 8: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 9: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	40, // 10: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	38, // 11: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 12: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	39, // 13: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	40, // 14: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	1,  // 15: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	36, // 16: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	39, // 17: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	11, // 18: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 19: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	2,  // 20: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	12, // 21: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	40, // 22: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	11, // 23: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 24: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
-	2,  // 25: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
-	12, // 26: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	41, // 27: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	41, // 28: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	42, // 29: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	42, // 30: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	41, // 31: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	41, // 32: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	42, // 33: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 34: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	41, // 35: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	43, // 36: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	44, // 37: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	42, // 38: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	43, // 39: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	45, // 40: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	25, // 41: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	44, // 42: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	42, // 43: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	41, // 44: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	43, // 45: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	46, // 46: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	44, // 47: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	42, // 48: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 49: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	30, // 50: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	45, // 51: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	25, // 52: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	41, // 53: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	42, // 54: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	33, // 55: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	33, // 56: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	34, // 57: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	35, // 58: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	37, // 59: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	3,  // 60: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,  // 61: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,  // 62: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,  // 63: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13, // 64: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15, // 65: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21, // 66: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17, // 67: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19, // 68: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28, // 69: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23, // 70: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26, // 71: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	31, // 72: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	47, // 73: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	48, // 74: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	49, // 75: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	50, // 76: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	51, // 77: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	52, // 78: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	53, // 79: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	54, // 80: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,  // 81: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,  // 82: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,  // 83: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10, // 84: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14, // 85: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16, // 86: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22, // 87: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18, // 88: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20, // 89: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29, // 90: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24, // 91: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27, // 92: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	32, // 93: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	55, // 94: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	55, // 95: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	55, // 96: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	55, // 97: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	56, // 98: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	57, // 99: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	58, // 100: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	59, // 101: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	81, // [81:102] is the sub-list for method output_type
-	60, // [60:81] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	40, // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	41, // 4: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	42, // 5: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	42, // 6: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	0,  // 7: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
+	40, // 8: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	41, // 9: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	38, // 10: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,  // 11: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
+	40, // 12: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	41, // 13: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	38, // 14: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,  // 15: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
+	39, // 16: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	40, // 17: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	41, // 18: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	1,  // 19: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
+	36, // 20: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	39, // 21: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	11, // 22: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
+	0,  // 23: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
+	40, // 24: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	2,  // 25: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
+	12, // 26: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
+	41, // 27: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	11, // 28: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
+	0,  // 29: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
+	2,  // 30: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
+	12, // 31: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
+	42, // 32: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	42, // 33: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	43, // 34: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	43, // 35: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	42, // 36: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	42, // 37: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	43, // 38: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 39: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	42, // 40: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	44, // 41: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	45, // 42: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	43, // 43: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	44, // 44: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	46, // 45: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	25, // 46: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	45, // 47: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	43, // 48: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	42, // 49: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	44, // 50: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	47, // 51: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	45, // 52: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	43, // 53: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 54: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	30, // 55: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	46, // 56: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	25, // 57: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	42, // 58: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	43, // 59: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	33, // 60: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	33, // 61: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	34, // 62: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	35, // 63: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	37, // 64: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	3,  // 65: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,  // 66: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,  // 67: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,  // 68: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13, // 69: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15, // 70: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21, // 71: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17, // 72: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19, // 73: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28, // 74: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23, // 75: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26, // 76: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	31, // 77: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	48, // 78: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	49, // 79: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	50, // 80: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	51, // 81: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	52, // 82: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	53, // 83: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	54, // 84: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	55, // 85: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,  // 86: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,  // 87: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,  // 88: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10, // 89: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14, // 90: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16, // 91: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22, // 92: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18, // 93: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20, // 94: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29, // 95: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24, // 96: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27, // 97: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	32, // 98: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	56, // 99: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	56, // 100: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	56, // 101: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	56, // 102: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	57, // 103: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	58, // 104: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	59, // 105: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	60, // 106: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	86, // [86:107] is the sub-list for method output_type
+	65, // [65:86] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }

@@ -48,8 +48,9 @@ const (
 //
 // Graph stores edges such as likes, favorites and follows.
 //
-// Edge writes with a request_id are safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
-// reason. OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
+// Edge writes with a request_id or a writer are safe to retry. Errors carry a google.rpc.ErrorInfo
+// with a stable reason.
+// OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.
 type GraphClient interface {
@@ -60,7 +61,7 @@ type GraphClient interface {
 	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opts ...grpc.CallOption) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
-	// if it has a request_id.
+	// if it has a request_id or a writer.
 	ToggleEdge(ctx context.Context, in *ToggleEdgeRequest, opts ...grpc.CallOption) (*ToggleEdgeResponse, error)
 	// Applies a batch of mutations.
 	//
@@ -350,8 +351,9 @@ func (c *graphClient) IntersectMany(ctx context.Context, in *IntersectManyReques
 //
 // Graph stores edges such as likes, favorites and follows.
 //
-// Edge writes with a request_id are safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
-// reason. OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
+// Edge writes with a request_id or a writer are safe to retry. Errors carry a google.rpc.ErrorInfo
+// with a stable reason.
+// OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.
 type GraphServer interface {
@@ -362,7 +364,7 @@ type GraphServer interface {
 	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
-	// if it has a request_id.
+	// if it has a request_id or a writer.
 	ToggleEdge(context.Context, *ToggleEdgeRequest) (*ToggleEdgeResponse, error)
 	// Applies a batch of mutations.
 	//

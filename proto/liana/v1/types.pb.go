@@ -658,6 +658,81 @@ func (x *WriteHint) GetSeed() uint64 {
 	return 0
 }
 
+// Identifies a write or batch, so that a retry returns the original result and is not applied again.
+// A writer makes one call at a time, so a client needs one writer for each concurrent call. See
+// "Writer IDs" in docs/api.md.
+type WriterCall struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first half of the writer ID, which is 128 bits from a secure random number generator.
+	IdHigh uint64 `protobuf:"fixed64,1,opt,name=id_high,json=idHigh,proto3" json:"id_high,omitempty"`
+	// The second half of the writer ID.
+	IdLow uint64 `protobuf:"fixed64,2,opt,name=id_low,json=idLow,proto3" json:"id_low,omitempty"`
+	// 1 for the writer's first call, and higher for each later call. A retry repeats it.
+	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// The milliseconds since the first attempt of this call, measured with a monotonic clock.
+	AgeMillis     uint32 `protobuf:"varint,4,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriterCall) Reset() {
+	*x = WriterCall{}
+	mi := &file_liana_v1_types_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriterCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriterCall) ProtoMessage() {}
+
+func (x *WriterCall) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriterCall.ProtoReflect.Descriptor instead.
+func (*WriterCall) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *WriterCall) GetIdHigh() uint64 {
+	if x != nil {
+		return x.IdHigh
+	}
+	return 0
+}
+
+func (x *WriterCall) GetIdLow() uint64 {
+	if x != nil {
+		return x.IdLow
+	}
+	return 0
+}
+
+func (x *WriterCall) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *WriterCall) GetAgeMillis() uint32 {
+	if x != nil {
+		return x.AgeMillis
+	}
+	return 0
+}
+
 var File_liana_v1_types_proto protoreflect.FileDescriptor
 
 const file_liana_v1_types_proto_rawDesc = "" +
@@ -700,7 +775,14 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
 	"\tlast_slot\x18\x02 \x01(\rR\blastSlot\x12\x12\n" +
-	"\x04seed\x18\x03 \x01(\x06R\x04seed*7\n" +
+	"\x04seed\x18\x03 \x01(\x06R\x04seed\"w\n" +
+	"\n" +
+	"WriterCall\x12\x17\n" +
+	"\aid_high\x18\x01 \x01(\x06R\x06idHigh\x12\x15\n" +
+	"\x06id_low\x18\x02 \x01(\x06R\x05idLow\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x1d\n" +
+	"\n" +
+	"age_millis\x18\x04 \x01(\rR\tageMillis*7\n" +
 	"\tDirection\x12\x19\n" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03OUT\x10\x01\x12\x06\n" +
@@ -732,7 +814,7 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(ReadLevel)(0),      // 1: liana.v1.ReadLevel
@@ -744,12 +826,13 @@ var file_liana_v1_types_proto_goTypes = []any{
 	(*Window)(nil),      // 7: liana.v1.Window
 	(*Quota)(nil),       // 8: liana.v1.Quota
 	(*WriteHint)(nil),   // 9: liana.v1.WriteHint
-	nil,                 // 10: liana.v1.Edge.PropertiesEntry
+	(*WriterCall)(nil),  // 10: liana.v1.WriterCall
+	nil,                 // 11: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
 	3,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
 	3,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	10, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	11, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
 	1,  // 3: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
 	4,  // [4:4] is the sub-list for method output_type
 	4,  // [4:4] is the sub-list for method input_type
@@ -770,7 +853,7 @@ func file_liana_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1341,8 +1341,14 @@ type Mutation struct {
 	Properties []byte                 `protobuf:"bytes,6,opt,name=properties,proto3" json:"properties,omitempty"`
 	Quota      *Quota                 `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
 	// The index of this mutation in the client's original request.
-	Ordinal       uint32 `protobuf:"varint,8,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
-	DstState      uint32 `protobuf:"varint,9,opt,name=dst_state,json=dstState,proto3" json:"dst_state,omitempty"`
+	Ordinal  uint32 `protobuf:"varint,8,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
+	DstState uint32 `protobuf:"varint,9,opt,name=dst_state,json=dstState,proto3" json:"dst_state,omitempty"`
+	// These fields and ordinal are the graph.WriteID.
+	RequestId     string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	WriterHigh    uint64 `protobuf:"fixed64,11,opt,name=writer_high,json=writerHigh,proto3" json:"writer_high,omitempty"`
+	WriterLow     uint64 `protobuf:"fixed64,12,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
+	Sequence      uint64 `protobuf:"varint,13,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	AgeMillis     uint64 `protobuf:"varint,14,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1440,13 +1446,47 @@ func (x *Mutation) GetDstState() uint32 {
 	return 0
 }
 
+func (x *Mutation) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *Mutation) GetWriterHigh() uint64 {
+	if x != nil {
+		return x.WriterHigh
+	}
+	return 0
+}
+
+func (x *Mutation) GetWriterLow() uint64 {
+	if x != nil {
+		return x.WriterLow
+	}
+	return 0
+}
+
+func (x *Mutation) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *Mutation) GetAgeMillis() uint64 {
+	if x != nil {
+		return x.AgeMillis
+	}
+	return 0
+}
+
 type MutateRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Mutations []*Mutation            `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
 	Wait      uint32                 `protobuf:"varint,2,opt,name=wait,proto3" json:"wait,omitempty"`
 	// Each mutation is a request of its own, and gets a token in its result.
-	Single        bool   `protobuf:"varint,6,opt,name=single,proto3" json:"single,omitempty"`
-	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Single        bool `protobuf:"varint,6,opt,name=single,proto3" json:"single,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1500,13 +1540,6 @@ func (x *MutateRequest) GetSingle() bool {
 		return x.Single
 	}
 	return false
-}
-
-func (x *MutateRequest) GetRequestId() string {
-	if x != nil {
-		return x.RequestId
-	}
-	return ""
 }
 
 type MutationResult struct {
@@ -2774,7 +2807,6 @@ func (x *CounterValue) GetExpireAt() int64 {
 type EditCountersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Edits         []*CounterEdit         `protobuf:"bytes,1,rep,name=edits,proto3" json:"edits,omitempty"`
-	RequestId     string                 `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2816,13 +2848,6 @@ func (x *EditCountersRequest) GetEdits() []*CounterEdit {
 	return nil
 }
 
-func (x *EditCountersRequest) GetRequestId() string {
-	if x != nil {
-		return x.RequestId
-	}
-	return ""
-}
-
 type CounterEdit struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Counter          *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
@@ -2836,7 +2861,13 @@ type CounterEdit struct {
 	Max              *int64                 `protobuf:"varint,9,opt,name=max,proto3,oneof" json:"max,omitempty"`
 	Quota            *Quota                 `protobuf:"bytes,10,opt,name=quota,proto3" json:"quota,omitempty"`
 	// The index of this edit in the client's original request.
-	Ordinal       uint32 `protobuf:"varint,11,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
+	Ordinal uint32 `protobuf:"varint,11,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
+	// These fields and ordinal are the graph.WriteID.
+	RequestId     string `protobuf:"bytes,12,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	WriterHigh    uint64 `protobuf:"fixed64,13,opt,name=writer_high,json=writerHigh,proto3" json:"writer_high,omitempty"`
+	WriterLow     uint64 `protobuf:"fixed64,14,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
+	Sequence      uint64 `protobuf:"varint,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	AgeMillis     uint64 `protobuf:"varint,16,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2944,6 +2975,41 @@ func (x *CounterEdit) GetQuota() *Quota {
 func (x *CounterEdit) GetOrdinal() uint32 {
 	if x != nil {
 		return x.Ordinal
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *CounterEdit) GetWriterHigh() uint64 {
+	if x != nil {
+		return x.WriterHigh
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetWriterLow() uint64 {
+	if x != nil {
+		return x.WriterLow
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *CounterEdit) GetAgeMillis() uint64 {
+	if x != nil {
+		return x.AgeMillis
 	}
 	return 0
 }
@@ -4207,7 +4273,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05texts\x18\x03 \x03(\tR\x05texts\"9\n" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xe3\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xfd\x02\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
@@ -4219,13 +4285,21 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"properties\x12$\n" +
 	"\x05quota\x18\a \x01(\v2\x0e.peer.v1.QuotaR\x05quota\x12\x18\n" +
 	"\aordinal\x18\b \x01(\rR\aordinal\x12\x1b\n" +
-	"\tdst_state\x18\t \x01(\rR\bdstState\"\x8b\x01\n" +
+	"\tdst_state\x18\t \x01(\rR\bdstState\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\n" +
+	" \x01(\tR\trequestId\x12\x1f\n" +
+	"\vwriter_high\x18\v \x01(\x06R\n" +
+	"writerHigh\x12\x1d\n" +
+	"\n" +
+	"writer_low\x18\f \x01(\x06R\twriterLow\x12\x1a\n" +
+	"\bsequence\x18\r \x01(\x04R\bsequence\x12\x1d\n" +
+	"\n" +
+	"age_millis\x18\x0e \x01(\x04R\tageMillis\"l\n" +
 	"\rMutateRequest\x12/\n" +
 	"\tmutations\x18\x01 \x03(\v2\x11.peer.v1.MutationR\tmutations\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\rR\x04wait\x12\x16\n" +
-	"\x06single\x18\x06 \x01(\bR\x06single\x12\x1d\n" +
-	"\n" +
-	"request_id\x18\x03 \x01(\tR\trequestId\"\x9a\x01\n" +
+	"\x06single\x18\x06 \x01(\bR\x06single\"\x9a\x01\n" +
 	"\x0eMutationResult\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
@@ -4328,11 +4402,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\fCounterValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x16\n" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
-	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"`\n" +
+	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
-	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\x12\x1d\n" +
-	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"\xe0\x02\n" +
+	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xfa\x03\n" +
 	"\vCounterEdit\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x1e\n" +
@@ -4347,7 +4419,16 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x03max\x18\t \x01(\x03H\x01R\x03max\x88\x01\x01\x12$\n" +
 	"\x05quota\x18\n" +
 	" \x01(\v2\x0e.peer.v1.QuotaR\x05quota\x12\x18\n" +
-	"\aordinal\x18\v \x01(\rR\aordinalB\x06\n" +
+	"\aordinal\x18\v \x01(\rR\aordinal\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\f \x01(\tR\trequestId\x12\x1f\n" +
+	"\vwriter_high\x18\r \x01(\x06R\n" +
+	"writerHigh\x12\x1d\n" +
+	"\n" +
+	"writer_low\x18\x0e \x01(\x06R\twriterLow\x12\x1a\n" +
+	"\bsequence\x18\x0f \x01(\x04R\bsequence\x12\x1d\n" +
+	"\n" +
+	"age_millis\x18\x10 \x01(\x04R\tageMillisB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xe3\x01\n" +
 	"\n" +

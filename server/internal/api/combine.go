@@ -29,7 +29,6 @@ type writeClass struct {
 	inverseShard   uint32
 	wait           graph.Wait
 	counter        bool
-	requestID      string
 }
 
 // singleWrite is a write of type I that receives a result of type R.
@@ -48,7 +47,7 @@ func (c *combiner) mutate(
 	class := writeClass{
 		shard:        owners.OfSlot(graph.SlotOf(def.ForwardList(m.Src).Vertex)).Shard,
 		inverseShard: owners.OfSlot(graph.SlotOf(def.InverseList(m.Dst).Vertex)).Shard,
-		wait:         wait, requestID: m.RequestID,
+		wait:         wait,
 	}
 	m.Single = true
 	return combine(ctx, class, m, func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
@@ -59,7 +58,7 @@ func (c *combiner) mutate(
 
 // edit applies one edit of a counter.
 func (c *combiner) edit(ctx context.Context, e graph.CounterEdit) (graph.EditResult, error) {
-	class := writeClass{shard: c.owners().OfSlot(e.Counter.Slot()).Shard, counter: true, requestID: e.RequestID}
+	class := writeClass{shard: c.owners().OfSlot(e.Counter.Slot()).Shard, counter: true}
 	e.Single = true
 	return combine(ctx, class, e, c.counters.EditCounters, func(r *graph.EditResult) error { return r.Err })
 }

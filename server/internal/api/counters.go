@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,17 +41,22 @@ var (
 // writeRequest provides the fields that are common to all requests that write counters.
 type writeRequest interface {
 	GetToken() string
-	GetRequestId() string
+	identified
 }
 
-// edit applies es after decode has filled them in, and returns the token for the response. An error
+// edit applies es after decode has filled in their counters, and returns the token for the response. An error
 // means that no edit was applied, unless its outcome is unknown.
 func (s *counterService) edit(
 	ctx context.Context, req writeRequest, es []graph.CounterEdit, fields fieldMap, decode func(schemaCodec) error,
 ) ([]graph.EditResult, string, error) {
 	session, err := s.sessions.write(req.GetToken())
-	if err != nil {
+	id, idErr := decodeWriteID(req)
+	if err := cmp.Or(err, idErr); err != nil {
 		return nil, "", err
+	}
+	for i := range es {
+		es[i].ID = id
+		es[i].ID.Ordinal = uint32(i)
 	}
 	ctx, err = s.ids.write(ctx, decode, func(md *graph.Metadata) error { return fields.rename(md.ValidateEdits(es)) })
 	if err != nil {
@@ -74,12 +80,11 @@ func (s *counterService) edit(
 func (s *counterService) editOne(
 	ctx context.Context, req writeRequest, e graph.CounterEdit, field string, ref *pb.CounterRef, fields fieldMap,
 ) (graph.EditResult, string, error) {
-	e.RequestID = req.GetRequestId()
 	es := []graph.CounterEdit{e}
 	results, token, err := s.edit(ctx, req, es, fields, func(sc schemaCodec) (err error) {
-		// A removal with a request ID assigns an internal ID even to an unknown string ID. A retry then
+		// A removal with a write ID assigns an internal ID even to an unknown string ID. A retry then
 		// refers to the same internal ID and is recognized as a duplicate.
-		creating := es[0].Kind != counter.Remove || es[0].RequestID != ""
+		creating := es[0].Kind != counter.Remove || es[0].ID.IsSet()
 		es[0].Counter, err = sc.creating(creating).decodeWritableCounter(field, ref)
 		return err
 	})
@@ -107,11 +112,12 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
 	es := make([]graph.CounterEdit, len(req.GetIncrements()))
+	for i, p := range req.GetIncrements() {
+		es[i] = decodeIncrement(p)
+	}
 	results, token, err := s.edit(ctx, req, es, incrementsFields, func(sc schemaCodec) (err error) {
 		sc = sc.creating(true)
 		for i, p := range req.GetIncrements() {
-			es[i] = decodeIncrement(p)
-			es[i].RequestID, es[i].Ordinal = req.GetRequestId(), uint32(i)
 			if es[i].Counter, err = sc.decodeWritableCounter("counter", p.GetCounter()); err != nil {
 				// Format the field path only on failure.
 				_, err = sc.decodeWritableCounter(elementPath("increments", i)+".counter", p.GetCounter())

@@ -192,10 +192,10 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 	ctx, cancel := context.WithTimeout(p.stream.Context(), s.streams.BatchTimeout)
 	defer cancel()
 	start := time.Now()
-	result, err := s.mutateBatch(ctx, mutations, group[0].req.GetWait(), "")
+	result, err := s.mutateBatch(ctx, mutations, group[0].req.GetWait(), graph.WriteID{})
 	if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
 		// The rejection has updated this node's schema.
-		result, err = s.mutateBatch(ctx, mutations, group[0].req.GetWait(), "")
+		result, err = s.mutateBatch(ctx, mutations, group[0].req.GetWait(), graph.WriteID{})
 	}
 	if err != nil && len(group) > 1 && ctx.Err() == nil && !graph.IsOutcomeUnknown(err) {
 		// Nothing was applied. Apply the batches separately to find the one that is rejected.

@@ -86,11 +86,28 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.count, Hint: r.hint}, nil
 }
 
+// identified provides the fields with which a write request can be deduplicated.
+type identified interface {
+	GetRequestId() string
+	GetWriter() *pb.WriterCall
+}
+
+// decodeWriteID returns the ID of the first write in req.
+func decodeWriteID(req identified) (id graph.WriteID, _ error) {
+	if w := req.GetWriter(); w != nil {
+		if id = graph.WriterCall(w.IdHigh, w.IdLow, w.Sequence, uint64(w.AgeMillis)); !id.IsSet() {
+			return id, graph.Invalidf("writer", "a random ID in id_high and id_low", "the ID is 0")
+		}
+	}
+	id.Request = req.GetRequestId()
+	return id, graph.ValidateWriteID(&id)
+}
+
 // edgeWriteOptions provides the fields that are common to all requests that write a single edge.
 type edgeWriteOptions interface {
 	GetToken() string
 	GetWait() pb.Wait
-	GetRequestId() string
+	identified
 	GetReturnCount() bool
 }
 
@@ -124,13 +141,16 @@ func (s *graphService) writeEdge(
 	if err := graph.ValidateTimeUnit("edge.time", e.GetTime(), ok && early.GetAllow1970()); err != nil {
 		return r, err
 	}
-	m := graph.Mutation{Op: op, Time: e.GetTime(), Quota: decodeQuota(quota), RequestID: opts.GetRequestId()}
+	m := graph.Mutation{Op: op, Time: e.GetTime(), Quota: decodeQuota(quota)}
+	if m.ID, err = decodeWriteID(opts); err != nil {
+		return r, err
+	}
 	if m.Props, err = graph.EncodeProps(e.GetProperties()); err != nil {
 		return r, fields.rename(err)
 	}
 	var def *graph.EdgeTypeDef
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, m.RequestID)).decodeEndpoints(e.GetType(),
+		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, &m.ID)).decodeEndpoints(e.GetType(),
 			e.GetSrc(), e.GetDst())
 		if err != nil && op != graph.OpDelete {
 			return prefixField("edge", err)
@@ -155,10 +175,10 @@ func (s *graphService) writeEdge(
 }
 
 // needsStableIDs reports whether a mutation must assign permanent internal IDs to string IDs that
-// have none yet. Mutations that may add an edge need them, and so do deletes with a request ID.
+// have none yet. Mutations that may add an edge need them, and so do deletes with a write ID.
 // Otherwise, if the edge were added between a delete and its retry, the retry would have different
 // internal IDs and would not be recognized as a duplicate.
-func needsStableIDs(op graph.Op, requestID string) bool { return op.MayAdd() || requestID != "" }
+func needsStableIDs(op graph.Op, id *graph.WriteID) bool { return op.MayAdd() || id.IsSet() }
 
 // mutateOne applies a single mutation. An edge is stored in its source's list and then copied to
 // its destination's list. If the backend reports that the copy is still pending, mutateOne returns
@@ -216,10 +236,11 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 
 func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
 	session, err := s.sessions.write(req.GetToken())
-	if err := cmp.Or(err, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
+	id, idErr := decodeWriteID(req)
+	if err := cmp.Or(err, idErr, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
 		return nil, err
 	}
-	b, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), req.GetRequestId())
+	b, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), id)
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +268,7 @@ type batchResult struct {
 
 // mutateBatch applies a batch. An error means that no mutation was applied.
 func (s *graphService) mutateBatch(
-	ctx context.Context, batch []*pb.Mutation, wait pb.Wait, requestID string,
+	ctx context.Context, batch []*pb.Mutation, wait pb.Wait, id graph.WriteID,
 ) (batchResult, error) {
 	w, err := decodeWait(wait)
 	if err != nil {
@@ -255,7 +276,7 @@ func (s *graphService) mutateBatch(
 	}
 	var ms []graph.Mutation
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ms, err = decodeMutations(sc, batch, requestID)
+		ms, err = decodeMutations(sc, batch, id)
 		return err
 	}, func(md *graph.Metadata) error {
 		return md.NormalizeMutations(md.Schema(), ms)
@@ -288,7 +309,7 @@ func (s *graphService) mutateBatch(
 	return a, nil
 }
 
-func decodeMutations(sc schemaCodec, batch []*pb.Mutation, requestID string) ([]graph.Mutation, error) {
+func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID) ([]graph.Mutation, error) {
 	if len(batch) == 0 || len(batch) > graph.MaxBatch {
 		return nil, batchSizeError("mutations", len(batch))
 	}
@@ -320,15 +341,16 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation, requestID string) ([]
 		if err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
-		sc := sc.creating(needsStableIDs(op, requestID))
+		sc := sc.creating(needsStableIDs(op, &id))
 		src, srcErr := sc.decodeID("src_id", def.From, m.GetSrcId())
 		dst, dstErr := sc.decodeID("dst_id", def.To, m.GetDstId())
 		if err := cmp.Or(srcErr, dstErr); err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
+		id.Ordinal = uint32(i)
 		ms[i] = graph.Mutation{
 			Op: op, Type: def.ID, Src: src, Dst: dst, Time: m.GetTime(), Props: props,
-			Quota: decodeQuota(m.GetQuota()), RequestID: requestID, Ordinal: uint32(i),
+			Quota: decodeQuota(m.GetQuota()), ID: id,
 		}
 	}
 	return ms, nil

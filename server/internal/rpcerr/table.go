@@ -79,6 +79,7 @@ const (
 var rules = []rule{
 	{graph.ErrInvalid, "INVALID_FIELD", codes.InvalidArgument, never, short},
 	{graph.ErrInversePending, "INVERSE_PENDING", codes.Aborted, never, short},
+	{graph.ErrCallExpired, "OUTCOME_UNKNOWN/call_expired", codes.Unknown, never, hidden},
 	{kv.ErrOutcomeUnknown, "OUTCOME_UNKNOWN", codes.Unknown, never, hidden},
 
 	{graph.ErrNoEdge, "EDGE_NOT_FOUND", codes.NotFound, never, short},

@@ -24,7 +24,6 @@ type Conn struct {
 	TLS     TLSOptions
 	OnRetry func(error) // see client.Config
 
-	bulk bool
 	once sync.Once
 	conn *client.Conn
 	err  error
@@ -65,7 +64,7 @@ func (c *Conn) connect() error {
 
 func (c *Conn) dial() (*client.Conn, error) {
 	cfg := client.Config{
-		FailFast: true, AllowInsecureAPIKey: c.TLS.Insecure, DisableRequestIDs: c.bulk, OnRetry: c.OnRetry,
+		FailFast: true, AllowInsecureAPIKey: c.TLS.Insecure, OnRetry: c.OnRetry,
 	}
 	for addr := range strings.SplitSeq(c.Addr, ",") {
 		addr = strings.TrimSpace(addr)

@@ -30,10 +30,9 @@ type Env struct {
 }
 
 // UseBulkMode configures the connection for a long transfer. It raises the default timeout so that
-// retries can outlast a server restart. It also omits request IDs from edge writes, so that the
-// server does not have to store them. UseBulkMode must be called before the connection is used.
+// retries can outlast a server restart. It must be called before the connection is used.
 func (env *Env) UseBulkMode() {
-	env.Conn.bulk, env.Conn.Timeout = true, cmp.Or(env.StallTimeout, time.Minute)
+	env.Conn.Timeout = cmp.Or(env.StallTimeout, time.Minute)
 }
 
 // Activity returns a client for the Activity service.

@@ -2,7 +2,6 @@ package load
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"slices"
 
@@ -102,7 +101,7 @@ func canIncrement(current *lianav1.Counter, row *CounterRow) bool {
 
 func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) error {
 	_, err := c.Client.Set(ctx, &lianav1.SetCounterRequest{
-		Counter: row.Ref, Value: row.Value, ExpireAt: row.ExpireAt, RequestId: rand.Text(),
+		Counter: row.Ref, Value: row.Value, ExpireAt: row.ExpireAt,
 	})
 	switch {
 	case err == nil:
@@ -144,14 +143,14 @@ func (c *CounterSync) ReadBoth(
 	return before, resp.GetCounters(), c.ReadSource(ctx, rows)
 }
 
-// increment applies the increments exactly once. The request ID makes the client's retries safe.
+// increment applies the increments exactly once. The client's writer ID makes its retries safe.
 func (c *CounterSync) increment(
 	ctx context.Context, t *batchTally, rows []*CounterRow, increments []*lianav1.Increment,
 ) error {
 	if len(increments) == 0 {
 		return nil
 	}
-	resp, err := c.Client.IncrByBatch(ctx, &lianav1.IncrByBatchRequest{Increments: increments, RequestId: rand.Text()})
+	resp, err := c.Client.IncrByBatch(ctx, &lianav1.IncrByBatchRequest{Increments: increments})
 	if err != nil {
 		return err
 	}
