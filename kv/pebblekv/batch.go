@@ -17,6 +17,7 @@ const recordOverhead = 1 + 2*5
 type batch struct {
 	s         *Store
 	b         *pebble.Batch // nil after Close
+	deleted   []kv.Span     // arguments of DeleteRange
 	committed bool
 }
 
@@ -70,6 +71,7 @@ func (b *batch) DeleteRange(span kv.Span) error {
 	if err := b.check(lower, upper); err != nil {
 		return err
 	}
+	b.deleted = append(b.deleted, kv.Span{Lower: bytes.Clone(lower), Upper: bytes.Clone(upper)})
 	return b.b.DeleteRange(lower, upper, nil)
 }
 
@@ -107,6 +109,9 @@ func (b *batch) Commit(sync kv.Durability) error {
 	b.s.bytesIn.Add(uint64(b.b.Len()))
 	if err := b.b.Commit(opts); err != nil {
 		return fmt.Errorf("pebblekv: commit to %s: %w", b.s.dir, markCorruption(err))
+	}
+	if b.deleted != nil {
+		b.s.rangesDeleted(b.deleted)
 	}
 	if sync == kv.NoSync || hasWAL {
 		return nil

@@ -3,6 +3,7 @@
 //
 // A State store has no write-ahead log, because the Raft logs serve that purpose. Its batches become
 // durable when a memtable is flushed. A synced commit, an ingestion and Close each force a flush.
+// In both profiles, range deletions force one about ten seconds later if they are large or numerous.
 //
 // # Failures
 //

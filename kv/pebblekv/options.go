@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -74,9 +73,6 @@ const (
 	maxMemTable  = 1 << 30
 	// stateBlockSize is the uncompressed block size of the State profile, in bytes.
 	stateBlockSize = 4 << 10
-	// flushDelay is the maximum time between a range deletion and the next memtable flush. The
-	// deleted range's disk space cannot be freed before that flush.
-	flushDelay = 10 * time.Second
 )
 
 // MemoryBytes returns the memory that a store uses for its block cache and memtables together.
@@ -155,8 +151,6 @@ func (o Options) stateProfile(p *pebble.Options) {
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // 1% false positives
 		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.FastestCompression }
 	}
-	// Flush soon after a range deletion, so that its space is freed even if no other writes follow.
-	p.FlushDelayDeleteRange = flushDelay
 }
 
 // logProfile tunes p for sequential access, with larger blocks and no Bloom filters.
@@ -170,5 +164,4 @@ func (o Options) logProfile(p *pebble.Options) {
 		p.Levels[i].BlockSize = 32 << 10
 		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.FastestCompression }
 	}
-	p.FlushDelayDeleteRange = flushDelay
 }

@@ -36,6 +36,7 @@ type Store struct {
 	replacements atomic.Int64 // counter used to name the staging directories of Replace
 
 	events    *events
+	deletions deletions
 	bytesIn   atomic.Uint64 // total size of the committed batches
 	iters     atomic.Int64
 	closeWait time.Duration

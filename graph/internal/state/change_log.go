@@ -63,8 +63,10 @@ func (l *changeLog) write(b kv.Batch) error {
 	if err := setRows(b, rows); err != nil || l.floor == l.storedFloor {
 		return err
 	}
+	// The span excludes earlier trims, because the cost of overlapping range deletions is quadratic.
+	trimmed := kv.Span{Lower: l.key(l.storedFloor + 1), Upper: l.key(l.floor + 1)}
 	l.storedFloor = l.floor
-	return b.DeleteRange(kv.Span{Lower: l.key(0), Upper: l.key(l.floor + 1)})
+	return b.DeleteRange(trimmed)
 }
 
 func (l *changeLog) key(pos graph.Position) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }

@@ -53,6 +53,7 @@ type streamSet struct {
 	spilled []codec.OutboxRow
 	moved   []codec.OutboxRow // stored rows that a split rewrites; nil records delete the row
 	deletes []kv.Span
+	trimmed [][]byte // keys of shared rows to delete
 
 	sharedFloor graph.Position // stored shared rows up to this position are deleted, or their deletion is pending
 }
@@ -217,11 +218,18 @@ func (ss *streamSet) deleteShared(upTo graph.Position) error {
 	if upTo <= floor {
 		return nil
 	}
+	// A trim usually covers a few rows. Deleting those by range would soon force the store to flush.
+	const maxPointDeletes = 64
+	var keys [][]byte
 	err := ss.scan(ss.span(codec.SharedOutbox, floor, upTo), func(last graph.Position, row []byte) error {
-		ss.sharedFloor = last
+		if ss.sharedFloor = last; len(keys) <= maxPointDeletes {
+			keys = append(keys, ss.key(codec.SharedOutbox, last))
+		}
 		return codec.ForEachOutboxRow(row, spill)
 	})
-	if ss.sharedFloor > floor {
+	if len(keys) <= maxPointDeletes {
+		ss.trimmed = append(ss.trimmed, keys...)
+	} else {
 		ss.deletes = append(ss.deletes, ss.span(codec.SharedOutbox, floor, ss.sharedFloor))
 	}
 	for ; err == nil && len(ss.shared) > 0 && ss.shared[0].Last <= upTo; ss.shared = ss.shared[1:] {
@@ -259,6 +267,10 @@ func (ss *streamSet) write(b kv.Batch) error {
 	for _, span := range ss.deletes {
 		err = cmp.Or(err, b.DeleteRange(span))
 	}
+	for _, key := range ss.trimmed {
+		err = cmp.Or(err, b.Delete(key))
+	}
+	reset(&ss.trimmed)
 	var key []byte
 	for _, r := range ss.shared {
 		key = codec.OutboxKey(key[:0], ss.rows.shard, codec.SharedOutbox, r.Last)
