@@ -70,6 +70,31 @@ func DecodeCount(head []byte) (uint64, error) {
 	return n, nil
 }
 
+// DecodeNeighbors appends the neighbors in an encoded head page to dst. If the list is a tree, it
+// appends nothing. It does not retain head.
+func DecodeNeighbors(dst []uint64, head []byte) (_ []uint64, isTree bool, err error) {
+	var p Page
+	if err := p.decode(head); err != nil || p.kind == kindTree {
+		return dst, err == nil, err
+	}
+	if p.kind != kindPacked {
+		return dst, false, corruptf("head page has invalid kind %d", p.kind)
+	}
+	for i := range p.n {
+		dst = append(dst, p.block.at(colID, i))
+	}
+	return dst, false, nil
+}
+
+// LoadPaths requests from the Source the pages that are needed to delete the edge to neighbor, or to
+// write it with the given time, unless that merges pages. It ignores errors.
+func (l *List) LoadPaths(neighbor uint64, time int64) {
+	if old, found, _ := l.lookup(neighbor); found {
+		_, _ = l.findLeaf(ByTime, old.key(ByTime))
+	}
+	_, _ = l.findLeaf(ByTime, Key{Time: time, ID: neighbor})
+}
+
 // Version returns the value last passed to Writer.SetVersion.
 func (l *List) Version() uint64 {
 	if t := l.head.tree; t != nil {

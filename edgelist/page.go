@@ -181,6 +181,9 @@ func sizeBound(k kind, n, propBytes int) int {
 
 func (p *Page) sizeBound() int { return sizeBound(p.kind, p.live, p.propBytes) }
 
+// IsIDLeaf reports whether p is a leaf of a by-id tree. p may be nil.
+func (p *Page) IsIDLeaf() bool { return p != nil && p.kind == kindIDLeaf }
+
 // MemSize returns the approximate number of bytes of memory that p retains.
 func (p *Page) MemSize() int {
 	n := int(unsafe.Sizeof(*p)) + cap(p.buf) + cap(p.deltas)*int(unsafe.Sizeof(delta{}))

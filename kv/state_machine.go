@@ -41,6 +41,14 @@ type DeferredWriter interface {
 	PublishUnwritten(applied uint64) bool
 }
 
+// Prefetcher is an optional StateMachine interface that reads the data for an entry in advance.
+type Prefetcher interface {
+	// Prefetch starts to read what applying the commands will need. It must not block or affect any
+	// result, because the entry may never be committed. It may be called concurrently with any other
+	// method, and may retain the commands. If wait is not nil, the shard may call it just before Apply.
+	Prefetch(commands [][]byte) (wait func())
+}
+
 // ReplaceObserver is an optional interface for a StateMachine whose readers hold store snapshots.
 // Installing a Raft snapshot removes the old rows even from store snapshots that are already open.
 type ReplaceObserver interface {

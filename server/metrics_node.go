@@ -52,6 +52,8 @@ func (e emitter) shard(st replica.Status) {
 	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Position of the latest change to a list or counter.", float64(st.Position),
 		"shard", id)
+	e.counter("liana_shard_apply_reads_total",
+		"Rows that were neither cached nor prefetched when an entry was applied.", float64(st.ApplyReads), "shard", id)
 	e.counter("liana_shard_inverse_mismatches_total",
 		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.",
 		float64(st.InverseMismatches), "shard", id)

@@ -81,8 +81,13 @@ var layers = []layer{
 	{"graph/changelog", []string{"graph", "graph/internal/codec"}},
 	{"graph/watch", []string{"graph", "graph/changelog", "graph/consistency", "kv", "kv/wire"}},
 	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
+	{"graph/internal/edgefilter", []string{
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/pagecache", "kv",
+	}},
+	{"graph/internal/prefetch", []string{"graph/internal/view", "kv"}},
 	{"graph/internal/state", []string{
 		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache",
+		"graph/internal/edgefilter", "graph/internal/prefetch",
 		"graph/internal/rowcache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/wire",
 		"kv/dedupe",

@@ -30,6 +30,7 @@ type Status struct {
 	Position          graph.Position
 	Reads             uint64 // reads served since the replica was opened
 	OutboxPending     uint64 // unacknowledged outbox rows
+	ApplyReads        uint64 // rows that the state machine read from the store itself
 	InverseMismatches uint64 // delivered records that did not match their inverse list
 	Fault             string // empty unless the replica has failed
 	Backfills         []graph.Backfill
@@ -80,6 +81,7 @@ func (r *Replica) status() Status {
 		}
 		v.Release()
 	}
+	st.ApplyReads = r.Views.ApplyReads.Load()
 	st.OutboxPending, st.InverseMismatches = r.Outbox.Pending(), r.Views.Mismatches.Load()
 	return st
 }

@@ -184,11 +184,16 @@ func Open(cfg Config, view kv.Reader) (t *Table, err error) {
 func (t *Table) setKey(req Request) (name []byte) {
 	t.key = t.cfg.RecordPrefix(t.key[:0], req.slot)
 	start := len(t.key)
-	if t.key = append(append(t.key, byte(len(req.id.Request))), req.id.Request...); req.id.Request == "" {
-		t.key = binary.BigEndian.AppendUint64(append(t.key, req.id.Writer[:]...), req.id.Sequence)
-	}
-	t.key = binary.BigEndian.AppendUint32(t.key, req.id.Ordinal)
+	t.key = req.id.AppendName(t.key)
 	return t.key[start:]
+}
+
+// AppendName appends the part of a record's key that follows Config.RecordPrefix.
+func (id *ID) AppendName(b []byte) []byte {
+	if b = append(append(b, byte(len(id.Request))), id.Request...); id.Request == "" {
+		b = binary.BigEndian.AppendUint64(append(b, id.Writer[:]...), id.Sequence)
+	}
+	return binary.BigEndian.AppendUint32(b, id.Ordinal)
 }
 
 // Find returns the status of a write. For a Retry, it also returns the saved result, which is valid

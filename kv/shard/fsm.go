@@ -58,6 +58,7 @@ type fsm struct {
 	installs, installsStarted atomic.Uint64
 	receiver                  snapshot.Receiver
 	pins                      snapshot.Pins
+	prefetches                prefetches
 	wasSplit                  atomic.Bool
 }
 
@@ -125,6 +126,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		}
 		configChanged = configChanged || log.Type == raft.LogConfiguration
 		s.timers.Apply.Start() // A long batch that makes progress must not count as stalled.
+		s.awaitPrefetch(logs[i:])
 		responses[i], err = s.applyLog(log)
 		if err != nil {
 			return fmt.Errorf("shard %v: entry %d: %w", kv.ShardName(s.shard), log.Index, err)

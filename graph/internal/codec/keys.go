@@ -55,6 +55,16 @@ func AppendVertexKey(b []byte, v graph.Vertex) []byte {
 	return binary.BigEndian.AppendUint64(b, v.ID)
 }
 
+// VertexTypeSpan returns the key range of a slot's vertices of one type.
+func VertexTypeSpan(slot graph.Slot, t graph.VertexType) kv.Span {
+	return kv.PrefixSpan(binary.BigEndian.AppendUint32(nil, uint32(slot)<<16|uint32(t)))
+}
+
+// HashList returns a hash of a list's key, for tables in memory.
+func HashList(l *graph.ListKey) uint64 {
+	return graph.Mix64(l.Vertex.ID + (uint64(l.Vertex.Type)<<32|uint64(l.Type)<<8|uint64(l.Dir))*0x9E3779B97F4A7C15)
+}
+
 // HeadSize is the key length of a list's head page. The keys of its other pages are PageSuffix bytes longer.
 const (
 	HeadSize   = 2 + 2 + 8 + 1 + 2 + 1

@@ -83,7 +83,7 @@ func (c *Cache) lockSlot(k Key) *slotCounts {
 
 // trimAndUnlock enforces the memory limits after the counts of k's slot have changed.
 func (c *Cache) trimAndUnlock(s *slotCounts, k Key) {
-	growth := s.trim(c.slotLimit)
+	growth := s.trim(c.slotLimit())
 	s.mu.Unlock()
 	if growth != 0 {
 		c.countBytes.Add(int64(growth))
@@ -128,7 +128,7 @@ func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Ui
 	s.advance(version)
 	t := s.table(head.kind, version)
 	if t == nil {
-		scans := c.slotLimit / cellBytes * maxRowsPerCell / ScanRows
+		scans := c.slotLimit() / cellBytes * maxRowsPerCell / ScanRows
 		s.tables = append(s.tables, countTable{kind: head.kind, seed: c.seed, scansLeft: scans})
 		t = &s.tables[len(s.tables)-1]
 		t.resize()

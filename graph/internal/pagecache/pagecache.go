@@ -8,10 +8,14 @@
 // When a replica opens or its state is replaced, it switches to an unused range of versions.
 // That invalidates its entries without affecting other shards.
 //
+// The cache lends up to two fifths of its memory to the filters of package edgefilter, which need it
+// only if many edges are stored and added.
+//
 // # Pages
 //
 // Most lists have only a few edges, and a decoded page would be ten times their size. The cache
-// therefore stores small lists in encoded form, in memory that has no pointers.
+// therefore stores small lists in encoded form, in memory that has no pointers. A full cache admits
+// few of the by-id leaves that only writes use, because those are rarely used twice.
 //
 // # Counts
 //
@@ -40,11 +44,11 @@ import (
 
 // Cache holds pages and counts for all shards of a node. It is safe for concurrent use.
 type Cache struct {
-	limit      int    // bytes of pages and counts
-	slotLimit  int    // bytes of counts per slot
+	limit      int    // bytes of pages and counts, including what is lent
 	seed       uint64 // hash seed, which keeps clients from choosing IDs with equal hashes
 	ranges     atomic.Uint64
 	countBytes atomic.Int64
+	lent       atomic.Int64 // bytes
 	// A partition's lock is acquired before a slot's lock.
 	parts *[numPartitions]partition
 	slots *[graph.NumSlots]slotCounts
@@ -70,7 +74,7 @@ func (k Key) vertex() graph.Vertex {
 // New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
 	return &Cache{
-		limit: bytes, slotLimit: max(bytes/3*2/graph.NumSlots, minSlotBytes), seed: rand.Uint64(),
+		limit: bytes, seed: rand.Uint64(),
 		parts: new([numPartitions]partition), slots: new([graph.NumSlots]slotCounts),
 	}
 }
@@ -118,7 +122,26 @@ func (c *Cache) lockPartition(k Key) (p *partition, hash uint32) {
 }
 
 func (c *Cache) partitionLimit() int {
-	return max(c.limit-int(c.countBytes.Load()), c.limit/3) / numPartitions
+	limit := c.limit - int(c.lent.Load())
+	return max(limit-int(c.countBytes.Load()), limit/3) / numPartitions
+}
+
+// slotLimit returns the bytes that the counts of one slot may use.
+func (c *Cache) slotLimit() int {
+	return max((c.limit-int(c.lent.Load()))/3*2/graph.NumSlots, minSlotBytes)
+}
+
+// Lendable returns the most memory that the cache lends, in bytes.
+func (c *Cache) Lendable() int { return c.limit / 5 * 2 }
+
+// Borrow takes memory from the cache, which shrinks as it is used. It returns false and takes nothing
+// if the total would exceed Lendable. A negative size gives memory back.
+func (c *Cache) Borrow(bytes int) bool {
+	if c.lent.Add(int64(bytes)) > int64(c.Lendable()) && bytes > 0 {
+		c.lent.Add(-int64(bytes))
+		return false
+	}
+	return true
 }
 
 // Get returns a page for a reader whose snapshot has the given version. It returns (nil,
@@ -127,7 +150,7 @@ func (c *Cache) Get(k Key, version Version) (page *edgelist.Page, known bool) {
 	return c.get(k, version, true)
 }
 
-// GetForWrite is like Get, but does not affect WasRead. Only the shard's state machine calls it.
+// GetForWrite is like Get, but does not affect WasRead. It is for the state machine and its prefetches.
 func (c *Cache) GetForWrite(k Key, version Version) (page *edgelist.Page, known bool) {
 	return c.get(k, version, false)
 }
@@ -161,7 +184,7 @@ func (c *Cache) Fill(k Key, page *edgelist.Page, version Version, latest *atomic
 	c.fill(entry{key: k, version: version, wasRead: true}, page, latest)
 }
 
-// FillForWrite is like Fill, but WasRead remains false. Only the shard's state machine calls it.
+// FillForWrite is like Fill, but WasRead remains false. It is for the state machine and its prefetches.
 func (c *Cache) FillForWrite(k Key, page *edgelist.Page, version Version, latest *atomic.Uint64) {
 	c.fill(entry{key: k, version: version}, page, latest)
 }

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
+
+	"github.com/lianadb/liana/edgelist"
 )
 
 // A new versionRange hides the cached pages of one shard and does not affect other shards.
@@ -112,5 +114,30 @@ func TestPagesAndCountsShareTheMemoryLimit(t *testing.T) {
 	}
 	if n := c.Stats().Bytes; n > limit*101/100 || n < limit/4 {
 		t.Errorf("the cache holds %d bytes, limit is %d", n, limit)
+	}
+}
+
+func TestWriteOnlyLeavesDoNotFlushTheCache(t *testing.T) {
+	leaf, err := edgelist.DecodePage([]byte{3, 0}) // an empty by-id leaf
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, latest := New(1<<20), new(atomic.Uint64)
+	key := func(i int) Key { return Key{id: uint64(i), page: 1} }
+	const filled, leaves = 50_000, 20_000 // The cache has room for 16,000 pages.
+	for i := range filled {
+		c.FillForWrite(key(i), nil, 0, latest)
+	}
+	for i := range leaves {
+		c.FillForWrite(key(filled+i), leaf, 0, latest)
+	}
+	for i := filled - 100; i < filled; i++ {
+		if _, known := c.GetForWrite(key(i), 0); !known {
+			t.Fatalf("page %d was evicted", i)
+		}
+		c.Replace(key(i), leaf, 1)
+		if page, known := c.GetForWrite(key(i), 1); known && page == nil {
+			t.Fatalf("page %d is outdated after Replace", i)
+		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 type partition struct {
 	mu           sync.Mutex
 	hits, misses uint64
+	leaves       uint64 // number of pages that admits has sampled from
 	young, old   segment
 	encoder      edgelist.Encoder
 }
@@ -42,12 +43,28 @@ func (p *partition) putPage(e entry, hash uint32, page *edgelist.Page, limit int
 		old, _ := p.peek(e.key, hash)
 		AssertForward(old.version, e.version)
 	}
+	if !p.admits(&e, hash, page) {
+		return
+	}
 	if page != nil {
 		if e.encoded = p.encoder.EncodeSmall(page, maxEncoded); e.encoded == nil {
 			e.page = page
 		}
 	}
 	p.put(hash, &e, limit)
+}
+
+// admits reports whether a page may enter the cache. Each add to a large list needs a random leaf of
+// its by-id tree, which is unlikely to be needed again soon. These leaves would displace the pages that
+// every add to such a list needs. Once the partition has filled up, it admits only a sample of them.
+func (p *partition) admits(e *entry, hash uint32, page *edgelist.Page) bool {
+	const sampleInterval = 16
+	if e.wasRead || !page.IsIDLeaf() || p.old.size == 0 {
+		return true
+	}
+	p.leaves++
+	_, cached := p.peek(e.key, hash) // An outdated copy must be replaced.
+	return cached || p.leaves%sampleInterval == 0
 }
 
 func (p *partition) put(hash uint32, e *entry, limit int) {

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"maps"
+	"sync"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -17,31 +18,33 @@ import (
 //
 //   - The list must be a single page, because a tree's head accepts no operands. The shard keeps a
 //     row for each inverse list that is a tree.
-//   - The list must be read after maxBlindAdds adds, so that it is split when it grows. A restart
-//     resets the counts, which delays that read by at most maxBlindAdds more adds.
+//   - The list must be read now and then, so that it is split when it grows. One in readInterval
+//     edges causes a read. A hash of the edge decides, so that a prefetch can predict the read. In case
+//     a client avoids those edges, the list is also read after maxBlindAdds adds without a read.
 //
-// A forward edge can be added in the same way if edgeFilter proves that the edge is new and that
+// A forward edge can be added in the same way if package edgefilter proves that the edge is new and that
 // its list is a single page.
 //
 // As a result, replicas may store a list in different pages. Its content is the same.
 type blindWrites struct {
 	rows    shardRows
-	adds    []uint8                // blind adds since the last read, indexed by the hash of the list
-	trees   map[uint64]uint32      // number of trees with each hash
+	adds    []uint16               // blind adds since the last read, indexed by the hash of the list
 	changed map[graph.ListKey]bool // lists that the current batch turns into trees (true) or back
+
+	mu    sync.RWMutex      // guards trees; the state machine is the only writer and reads without it
+	trees map[uint64]uint32 // number of trees with each hash
 }
 
 const (
-	maxBlindAdds   = 64
+	readInterval   = 256
+	maxBlindAdds   = 4 * readInterval
 	blindTableSize = 1 << 16
 )
 
 func newBlindWrites(rows shardRows) blindWrites {
-	return blindWrites{rows, make([]uint8, blindTableSize), map[uint64]uint32{}, map[graph.ListKey]bool{}}
-}
-
-func hashList(l *graph.ListKey) uint64 {
-	return graph.Mix64(l.Vertex.ID + (uint64(l.Vertex.Type)<<32|uint64(l.Type)<<8|uint64(l.Dir))*0x9E3779B97F4A7C15)
+	return blindWrites{
+		rows: rows, adds: make([]uint16, blindTableSize), trees: map[uint64]uint32{}, changed: map[graph.ListKey]bool{},
+	}
 }
 
 func treeKey(rows shardRows, l graph.ListKey) []byte {
@@ -50,10 +53,10 @@ func treeKey(rows shardRows, l graph.ListKey) []byte {
 
 // allow reports whether an edge may be added to l without reading the list. If so, allow counts the
 // add toward the limit of maxBlindAdds.
-func (bw *blindWrites) allow(l *graph.ListKey) bool {
-	h := hashList(l)
+func (bw *blindWrites) allow(l *graph.ListKey, neighbor uint64) bool {
+	h := codec.HashList(l)
 	n := &bw.adds[h%blindTableSize]
-	if bw.trees[h] > 0 || *n >= maxBlindAdds {
+	if bw.needsRead(h, neighbor) || *n >= maxBlindAdds {
 		*n = 0
 		return false
 	}
@@ -61,8 +64,19 @@ func (bw *blindWrites) allow(l *graph.ListKey) bool {
 	return true
 }
 
+func (bw *blindWrites) needsRead(list, neighbor uint64) bool {
+	return graph.Mix64(list^neighbor)%readInterval == 0 || bw.trees[list] > 0
+}
+
+// mayAllow predicts the result of allow. It is safe for concurrent use.
+func (bw *blindWrites) mayAllow(l *graph.ListKey, neighbor uint64) bool {
+	bw.mu.RLock()
+	defer bw.mu.RUnlock()
+	return !bw.needsRead(codec.HashList(l), neighbor)
+}
+
 func (bw *blindWrites) load() error {
-	return bw.forEachStoredTree(func(l graph.ListKey) { bw.trees[hashList(&l)]++ })
+	return bw.forEachStoredTree(func(l graph.ListKey) { bw.trees[codec.HashList(&l)]++ })
 }
 
 func (bw *blindWrites) forEachStoredTree(fn func(graph.ListKey)) error {
@@ -80,7 +94,9 @@ func (bw *blindWrites) forEachStoredTree(fn func(graph.ListKey)) error {
 // setTree records whether a list is now stored as a B-tree of pages or packed into a single page.
 func (bw *blindWrites) setTree(b kv.Batch, l graph.ListKey, isTree bool) error {
 	bw.changed[l] = isTree
-	h := hashList(&l)
+	h := codec.HashList(&l)
+	bw.mu.Lock()
+	defer bw.mu.Unlock()
 	if isTree {
 		bw.trees[h]++
 		return b.Set(treeKey(bw.rows, l), nil)

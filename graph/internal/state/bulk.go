@@ -149,7 +149,7 @@ func (bl *bulkLoader) commitStep() error {
 
 func (bl *bulkLoader) commit() {
 	bl.staleCache = true
-	bl.lists.filter.reset()
+	bl.lists.filter.Reset()
 	for _, total := range bl.Load.Totals {
 		if !bl.meta.schema.EdgeTypeDropped(total.Type) {
 			*bl.lists.totals.Of(total.Type) = total

@@ -19,11 +19,12 @@ const maxExpiredRows = 256
 // counterSet applies counter commands and logs their changes. It also holds the request IDs, writers
 // and quota usage of all writes.
 type counterSet struct {
-	store     kv.Store
-	cacheRows int
-	views     *view.Publisher
-	meta      *metadata
-	log       *changeLog
+	store       kv.Reader
+	requestRows kv.Reader // like store, but for request IDs
+	cacheRows   int
+	views       *view.Publisher
+	meta        *metadata
+	log         *changeLog
 
 	state     *counter.State   // nil until the shard owns slots
 	requests  *dedupe.Table    // nil if state is nil
@@ -46,7 +47,7 @@ func (cs *counterSet) open() (err error) {
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}
-	if cs.requests, err = dedupe.Open(codec.DedupeConfig(cs.meta.own), cs.store); err != nil {
+	if cs.requests, err = dedupe.Open(codec.DedupeConfig(cs.meta.own), cs.requestRows); err != nil {
 		return fmt.Errorf("open request IDs and writers: %w", err)
 	}
 	return nil
@@ -70,7 +71,7 @@ func (cs *counterSet) pendingRows() int {
 func (cs *counterSet) committed() {
 	if cs.state != nil {
 		cs.state.BatchCommitted(cs.store)
-		cs.requests.BatchCommitted(cs.store)
+		cs.requests.BatchCommitted(cs.requestRows)
 	}
 }
 

@@ -102,8 +102,12 @@ func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta i
 	return owners.wrap(it.Err())
 }
 
+func derivedCounter(d *graph.Derived, owner uint64) graph.CounterRef {
+	return graph.CounterRef{Vertex: graph.Vertex{Type: d.Vertex, ID: owner}, Metric: d.Metric}
+}
+
 func (dc *derivedCounters) add(d *graph.Derived, owner uint64, delta int64) {
-	c := graph.CounterRef{Vertex: graph.Vertex{Type: d.Vertex, ID: owner}, Metric: d.Metric}
+	c := derivedCounter(d, owner)
 	if _, ok := dc.deltas[c]; !ok {
 		dc.order = append(dc.order, c)
 	}

@@ -9,7 +9,7 @@ import (
 // dictionary assigns internal IDs to the string IDs in the shard's slots. An assignment never
 // changes and is not visible as data, so it has no record in the change log.
 type dictionary struct {
-	store kv.Store
+	store kv.Reader
 	meta  *metadata
 	lists *listSet // owns the buffer that makes unwritten IDs visible to readers
 }

@@ -38,6 +38,12 @@
 // different times, so the result of a command must not depend on which changes are already in the
 // store.
 //
+// # Avoiding reads
+//
+// One goroutine applies all entries, so a read from disk delays every write of the shard. Most adds
+// therefore do not read their lists; see blindWrites and package edgefilter. Package prefetch makes the
+// remaining reads in advance. Both packages use clocks and goroutines, but neither affects a result.
+//
 // # Positions and streams
 //
 // Every change takes the next position from a counter in the shard's state. The position becomes

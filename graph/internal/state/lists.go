@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/edgefilter"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
@@ -22,10 +23,11 @@ type listSet struct {
 	cfg   *Config
 	cache *pagecache.Cache
 	views *view.Publisher
+	pages kv.Reader // reads the pages that are not cached
 
 	totals codec.Totals
 	blind  blindWrites
-	filter edgeFilter
+	filter *edgefilter.Set
 
 	opened  map[pagecache.Key]*openList // lists that have been read for modification, by the key of their head page
 	touched []*openList                 // lists that were used since the last view was published
@@ -76,10 +78,10 @@ func (l *openList) wrap(err error) error {
 	return fmt.Errorf("list %v: %w", l.key, err)
 }
 
-func newListSet(rows shardRows, cfg *Config, cache *pagecache.Cache, views *view.Publisher) *listSet {
+func newListSet(rows shardRows, cfg *Config, cache *pagecache.Cache, views *view.Publisher, pages kv.Reader) *listSet {
 	return &listSet{
-		rows: rows, cfg: cfg, cache: cache, views: views,
-		blind: newBlindWrites(rows), filter: edgeFilter{words: cfg.Memory.filterWords()},
+		rows: rows, cfg: cfg, cache: cache, views: views, pages: pages,
+		blind: newBlindWrites(rows), filter: edgefilter.New(&cfg.Memory.filters, rows.store, cache),
 		opened: map[pagecache.Key]*openList{}, unwritten: new(view.Unwritten), discarded: map[graph.ListKey]bool{},
 	}
 }
@@ -109,7 +111,7 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 		return l, nil
 	}
 	l = &openList{key: key}
-	w, err := ls.scratch.OpenWriter(ls.views.Pages(ls.rows.store, key), &ls.cfg.Lists)
+	w, err := ls.scratch.OpenWriter(ls.views.Pages(ls.pages, key), &ls.cfg.Lists)
 	if err != nil {
 		return nil, l.wrap(err)
 	}
@@ -201,11 +203,19 @@ type noPages struct{}
 
 func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 
+// isPlainAdd reports whether rec adds an edge that has no properties. An edge with properties can be
+// large. Adding it without reading the list could grow the page far beyond its limit.
+func isPlainAdd(rec *codec.Record) bool { return rec.Kind == codec.RecAdd && len(rec.Props) == 0 }
+
+// mayNeedRead predicts whether applying rec requires its list's pages. It is safe for concurrent use.
+func (ls *listSet) mayNeedRead(rec *codec.Record) bool {
+	return !isPlainAdd(rec) || !ls.blind.mayAllow(&rec.List, rec.Neighbor) ||
+		rec.List.Dir == graph.Out && !ls.filter.Lacks(&rec.List, rec.Neighbor)
+}
+
 // canAddBlind reports whether a record can be applied to its list without reading the list.
 func (ls *listSet) canAddBlind(rec *codec.Record) bool {
-	// An edge with properties can be large. Adding it without reading the list would skip the size
-	// check and could grow the page far beyond its limit.
-	if rec.Kind != codec.RecAdd || len(rec.Props) > 0 {
+	if !isPlainAdd(rec) {
 		return false
 	}
 	key := headKey(&rec.List)
@@ -214,13 +224,13 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 		return false
 	}
 	if rec.List.Dir == graph.Out {
-		return ls.filter.addIfAbsent(&rec.List, rec.Neighbor) && ls.blind.allow(&rec.List)
+		return ls.filter.AddIfAbsent(&rec.List, rec.Neighbor) && ls.blind.allow(&rec.List, rec.Neighbor)
 	}
 	// A shard that was recovered after losing quorum may send the same edge twice. One merge
 	// operand cannot hold duplicates, so the second add must read the list.
 	adds, _ := ls.blindAdds(&rec.List)
 	return !slices.ContainsFunc(adds, func(e edgelist.Edge) bool { return e.Neighbor == rec.Neighbor }) &&
-		ls.blind.allow(&rec.List)
+		ls.blind.allow(&rec.List, rec.Neighbor)
 }
 
 // addBlind adds rec's edge to its list without reading the list, and sets the list's version to
@@ -369,7 +379,7 @@ func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 		return err
 	}
 	ls.reportActivity(l)
-	ls.filter.listWritten(&l.key, &l.w.List)
+	ls.filter.ListWritten(&l.key, &l.w.List)
 	if l.key.Dir != graph.In || l.w.IsTree() == l.wasTree {
 		return nil
 	}
@@ -405,7 +415,11 @@ func (ls *listSet) finishBatch() {
 	clear(ls.blind.changed)
 	reset(&ls.touched)
 	ls.unwritten, ls.headBytes = ls.unwritten.Next(), 0
-	ls.filter.build(ls.rows.store)
+	var edges uint64
+	for _, total := range ls.totals {
+		edges += total.Edges[graph.Out]
+	}
+	ls.filter.Build(edges)
 }
 
 // pageSink is an edgelist.Sink that writes the pages of one list to a batch.

@@ -3,11 +3,13 @@ package state
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/prefetch"
 	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
@@ -49,12 +51,15 @@ type Config struct {
 }
 
 // Machine is the state machine of one shard. It implements kv.StateMachine. Only Views, Parts,
-// ValidateKey, IsSplitCommand and Close may be called concurrently with other methods.
+// ValidateKey, IsSplitCommand, Prefetch and Close may be called concurrently with other methods.
 type Machine struct {
 	cfg    Config
 	cache  *pagecache.Cache
 	views  *view.Publisher
 	outbox OutboxListener
+
+	prefetcher  *prefetch.Prefetcher
+	loadedLists atomic.Pointer[listSet] // the field lists, for concurrent methods
 
 	// The load method recreates these components, so no stale state survives a snapshot
 	// installation.
@@ -109,7 +114,9 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	}
 	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}}
 	m.views = view.NewPublisher(cfg.ID, cache, cfg.CounterCache, cfg.Activity, cfg.OnCorrupt)
+	m.prefetcher = prefetch.New(m.views)
 	if err := m.load(dedupe.Clock{}); err != nil {
+		m.lists.filter.Close()
 		return nil, fmt.Errorf("shard %d: %w", cfg.ID, codec.MarkCorruption(err))
 	}
 	return m, m.RenewView()
@@ -123,10 +130,18 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	m.meta = &metadata{rows: rows, restore: m.restore, clock: clock}
 	m.log = newChangeLog(rows, m.cfg.Activity)
 	m.streams = &streamSet{rows: rows}
-	m.lists = newListSet(rows, &m.cfg, m.cache, m.views)
+	if m.lists != nil {
+		m.lists.filter.Close()
+	}
+	m.lists = newListSet(rows, &m.cfg, m.cache, m.views, m.prefetcher.Reader(prefetch.Pages, rows.store))
+	defer m.loadedLists.Store(m.lists)
+	ids := m.prefetcher.Reader(prefetch.IDs, rows.store)
 	m.marks = newMarkSet()
-	m.ids = &dictionary{store: m.cfg.Store, meta: m.meta, lists: m.lists}
-	m.counters = &counterSet{store: m.cfg.Store, cacheRows: m.cfg.CounterRows, views: m.views, meta: m.meta, log: m.log}
+	m.ids = &dictionary{store: ids, meta: m.meta, lists: m.lists}
+	m.counters = &counterSet{
+		store: m.prefetcher.Reader(prefetch.Counters, rows.store), requestRows: ids, cacheRows: m.cfg.CounterRows,
+		views: m.views, meta: m.meta, log: m.log,
+	}
 	m.derived = &derivedCounters{
 		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
 		deltas: map[graph.CounterRef]int64{},
@@ -159,6 +174,7 @@ func (m *Machine) openSlots() error {
 	if own == nil {
 		return nil
 	}
+	m.lists.filter.SetSlots(own)
 	for s := own.First; s <= own.Last; s++ {
 		m.views.SetLastChange(s, m.log.pos)
 	}
@@ -172,10 +188,11 @@ func (m *Machine) Views() *view.Publisher { return m.views }
 // be called before the first entry is applied.
 func (m *Machine) SetOutboxListener(l OutboxListener) { m.outbox = l }
 
-// Close stops the outbox listener and closes the publisher.
+// Close stops the outbox listener, closes the publisher and releases the edge filters.
 func (m *Machine) Close() {
 	m.outbox.Stop()
 	m.views.Close()
+	m.loadedLists.Load().filter.Close()
 }
 
 // SetLeader implements kv.StateMachine.
@@ -252,6 +269,7 @@ func (m *Machine) finishEntry() error {
 	m.log.finishEntry(m.meta.clock.Now)
 	m.streams.finishEntry()
 	m.bulk.finishEntry()
+	m.prefetcher.FinishEntry()
 	// Write the batch now if this entry requested a checksum or advanced a restore. Both the checksum
 	// and the next restore step read from the store, so they would miss buffered changes.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/edgefilter"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/counter"
 )
@@ -20,30 +20,21 @@ const (
 	maxUnwrittenTime    = time.Second
 )
 
-const (
-	defaultMemoryBytes = 64 << 20
-	maxFilterBytes     = 64 << 20
-)
+const defaultMemoryBytes = 32 << 20
 
-// Memory is the memory budget for writes that the state machines of a node share. Up to half of it
-// is for the Bloom filters of edgeFilter, and the rest is for changes that are not yet in the
-// store. It is safe for concurrent use.
+// Memory is the budget for changes that are not yet in the store, which the state machines of a node
+// share. It also coordinates their edge filters. It is safe for concurrent use.
 type Memory struct {
-	filterBytes, bufferBytes int
-	machines                 atomic.Int64
+	bufferBytes int
+	filters     edgefilter.Pool
+	machines    atomic.Int64
 }
 
-// NewMemory returns a budget of the given size. Zero selects 64 MiB.
-func NewMemory(bytes int) *Memory {
-	bytes = cmp.Or(bytes, defaultMemoryBytes)
-	filters := min(bytes/2, maxFilterBytes)
-	return &Memory{filterBytes: filters, bufferBytes: bytes - filters}
-}
+// NewMemory returns a budget of the given size. Zero selects 32 MiB.
+func NewMemory(bytes int) *Memory { return &Memory{bufferBytes: cmp.Or(bytes, defaultMemoryBytes)} }
 
 // SetMachines sets the number of state machines that share the budget.
 func (mem *Memory) SetMachines(n int) { mem.machines.Store(int64(n)) }
-
-func (mem *Memory) filterWords() int { return mem.filterBytes / graph.NumSlots / 8 }
 
 func (mem *Memory) maxUnwrittenBytes() int { return mem.bufferBytes / max(1, int(mem.machines.Load())) }
 

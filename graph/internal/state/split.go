@@ -93,7 +93,7 @@ func (m *Machine) finishSplit() error {
 	if !m.batch.lostSlots {
 		return nil
 	}
-	m.lists.filter.reset()
+	m.lists.filter.SetSlots(m.meta.own)
 	m.marks.retain(m.meta.own)
 	if err := m.counters.open(); err != nil {
 		return err

@@ -161,7 +161,7 @@ func TestUnwrittenMemoryIsBounded(t *testing.T) {
 	for _, holdView := range []bool{false, true} {
 		m := graphtest.NewMachine(t, 0, 1)
 		defer m.Close()
-		m.Config().Memory = state.NewMemory(16 << 20)
+		m.Config().Memory = state.NewMemory(8 << 20)
 		m.Config().Memory.SetMachines(64)
 		deferred := true
 		for i := int64(1); i < 400 && deferred; i++ {
@@ -194,7 +194,7 @@ func TestUnchangedListsCountAgainstMemory(t *testing.T) {
 		add(i/edges, i%edges)
 	}
 	graphtest.Commit(t, m)
-	m.Config().Memory = state.NewMemory(lists * edges * propBytes) // Half of it is for unwritten changes.
+	m.Config().Memory = state.NewMemory(lists * edges * propBytes / 2)
 	for src := range uint64(lists) {
 		if add(src, 0); !m.PublishUnwritten(0) {
 			if src < lists/4 {

@@ -22,6 +22,8 @@ type Publisher struct {
 	Reads paddedCounter
 	// Mismatches counts updates from other shards that contradicted a local list of incoming edges.
 	Mismatches atomic.Uint64
+	// ApplyReads counts the rows that the state machine had to read from the store to apply entries.
+	ApplyReads atomic.Uint64
 	// Checkpoint holds the snapshot that was saved for comparing checksums between replicas.
 	Checkpoint Checkpoint
 
@@ -155,7 +157,9 @@ func (p *Publisher) Invalidate() { p.cacheVersion.Store(uint64(p.cache.NewRange(
 
 // Pages returns a source that reads the latest pages of a list from r through the page cache.
 func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
-	return &pageSource{key: l, cache: p.cache, read: r, cacheVersion: p.CacheVersion(), latest: &p.cacheVersion}
+	return &pageSource{
+		key: l, cache: p.cache, read: r, cacheVersion: p.CacheVersion(), latest: &p.cacheVersion, forWrite: true,
+	}
 }
 
 // Publish makes v the current view and takes ownership of snap. A nonzero checkpoint is an ID under

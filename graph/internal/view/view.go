@@ -113,6 +113,22 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	return list, nil
 }
 
+// PrefetchList opens a list whose pages are cached on behalf of the state machine. r must read from
+// v.Snapshot. The list is empty if it cannot be read.
+func (v *View) PrefetchList(r kv.Reader, l graph.ListKey) *edgelist.List {
+	p := v.publisher
+	list, err := edgelist.Open(&pageSource{
+		view: v, key: l, cache: p.cache, read: r, cacheVersion: v.cacheVersion, latest: &p.cacheVersion, forWrite: true,
+	})
+	if err != nil {
+		return edgelist.Empty()
+	}
+	return list
+}
+
+// CacheVersion returns the number of the last batch that v.Snapshot contains.
+func (v *View) CacheVersion() pagecache.Version { return v.cacheVersion }
+
 // Count returns the length of a list. Unlike List, it rarely loads the list into the page cache.
 func (v *View) Count(l graph.ListKey) (uint64, error) {
 	if v.Schema.EdgeTypeDropped(l.Type) {
@@ -237,6 +253,7 @@ type pageSource struct {
 	read         kv.Reader
 	cacheVersion pagecache.Version
 	latest       *atomic.Uint64
+	forWrite     bool // the pages do not count as read; see pagecache.Cache.WasRead
 	buf          [codec.HeadSize + codec.PageSuffix]byte
 }
 
@@ -260,7 +277,7 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	k := pagecache.MakeKey(&s.key, id)
 	get, fill := (*pagecache.Cache).Get, (*pagecache.Cache).Fill
-	if s.view == nil {
+	if s.forWrite {
 		get, fill = (*pagecache.Cache).GetForWrite, (*pagecache.Cache).FillForWrite
 	}
 	if invariants.Slow && s.cache == nil {

@@ -10,7 +10,7 @@ const (
 	programBytes = 48 << 20
 	// maxMemtableBytes and maxWriteBufferBytes limit the writes that a node must replay after a crash.
 	maxMemtableBytes    = 128 << 20
-	maxWriteBufferBytes = 256 << 20
+	maxWriteBufferBytes = 192 << 20
 	maxLogMemtableBytes = 32 << 20
 	maxHeapGrowthBytes  = 128 << 20
 )
@@ -32,7 +32,7 @@ type Budget struct {
 	Total Size // never Auto
 
 	State, Log  Engine
-	PageCache   int64 // edge list pages
+	PageCache   int64 // edge list pages, counts and edge filters
 	WriteBuffer int64 // changed pages that are not yet in the state store
 	Dictionary  int64 // string IDs
 	ReadCache   int64 // in-process cache in front of Redis
@@ -61,11 +61,12 @@ func NewBudget(s Settings) Budget {
 	b.State.Memtable = min(rest/12, maxMemtableBytes, s.RaftLogBytes)
 	b.Log.Memtable = min(rest/48, maxLogMemtableBytes)
 	b.Log.BlockCache = b.Log.Memtable
-	b.WriteBuffer = min(rest/6, maxWriteBufferBytes)
+	b.WriteBuffer = min(rest/12, maxWriteBufferBytes)
 	rest -= b.State.bytes() + b.Log.bytes() + b.WriteBuffer
 	// The page cache gets the largest share. It holds only lists that were requested, whereas a
-	// block in Pebble's cache also holds many neighboring lists.
-	b.State.BlockCache, b.PageCache, b.Dictionary = rest*24/100, rest*68/100, rest*8/100
+	// block in Pebble's cache also holds many neighboring lists. It lends part of its share to the
+	// edge filters when they need it.
+	b.State.BlockCache, b.PageCache, b.Dictionary = rest*21/100, rest*72/100, rest*7/100
 
 	b.GoLimit = usable
 	if pebblekv.OffHeap {

@@ -113,6 +113,7 @@ func (l guardedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft
 
 func (l guardedLog) StoreLogs(entries []*raft.Log) error {
 	l.guard.exitIfRetired()
+	l.guard.state.Prefetch(entries)
 	err := l.timer.Do(func() error { return l.Log.StoreLogs(entries) }, l.guard.state.Fail)
 	if err := l.guard.filter(err); err != nil {
 		return err

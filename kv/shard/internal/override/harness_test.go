@@ -358,6 +358,7 @@ func (s *fakeState) MaySplit(*raftlog.Log) bool        { return false }
 func (s *fakeState) ObserveLeader(uint64, time.Time)   {}
 func (s *fakeState) ValidateKey([]byte) error          { return nil }
 func (s *fakeState) Fail(err error)                    { s.fault.CompareAndSwap(nil, &err) }
+func (s *fakeState) Prefetch([]*raft.Log)              {}
 
 func (s *fakeState) Fault() error {
 	if err := s.fault.Load(); err != nil {

@@ -21,6 +21,8 @@ import (
 type State interface {
 	raft.BatchingFSM
 	AppliedIndex() uint64
+	// Prefetch is called with new entries before they are synced to the log. It must not block.
+	Prefetch([]*raft.Log)
 	// Written returns the index of the last log entry whose effects are written to the state store.
 	Written() snapshot.Applied
 	// WasSplit reports whether the state store already reflects a split of this shard. MaySplit reports

@@ -1,0 +1,183 @@
+package state
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/prefetch"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// Prefetch implements kv.Prefetcher. It covers the commands of clients and the deliveries that
+// follow from them, but not those of background jobs.
+func (m *Machine) Prefetch(commands [][]byte) (wait func()) {
+	return m.prefetcher.Start(commands, func(job *prefetch.Job, cmd []byte) {
+		if job.View.Schema != nil {
+			planner{job, m.loadedLists.Load()}.command(cmd)
+		}
+	})
+}
+
+// planner predicts the reads of commands. It runs concurrently with Apply, so it uses only the job's
+// view and listSet.mayNeedRead. A wrong prediction only costs time. Apply reports malformed commands.
+type planner struct {
+	*prefetch.Job
+	lists *listSet
+}
+
+func (p planner) command(cmd []byte) {
+	if len(cmd) == 0 {
+		return
+	}
+	d, id := wire.Decoder{Rest: cmd[1:]}, graph.WriteID{}
+	switch cmd[0] {
+	case codec.CmdGuard:
+		if _, guarded, err := codec.DecodeGuard(d.Rest); err == nil {
+			p.command(guarded)
+		}
+	case codec.CmdMutate:
+		for n := d.Count(); n > 0 && d.Err == nil; n-- {
+			codec.DecodeWriteID(&d, &id)
+			mu := codec.DecodeMutation(&d)
+			p.mutation(&mu, &id)
+		}
+	case codec.CmdEdit:
+		for n := d.Count(); n > 0 && d.Err == nil; n-- {
+			codec.DecodeWriteID(&d, &id)
+			e := codec.DecodeEdit(&d)
+			p.request(e.Counter.Slot(), &id)
+			if p.counter(e.Counter); e.Quota != nil {
+				p.quota(codec.CounterRowRef(&e.Counter), e.Quota)
+			}
+		}
+	case codec.CmdDeliver:
+		_ = codec.ForEachDelivery(d.Rest, func(delivery *codec.Delivery) error {
+			for _, row := range delivery.Rows {
+				for r := codec.ReadRow(row); r.Next(); {
+					p.inverse(&r.Rec)
+				}
+			}
+			return nil
+		})
+	case codec.CmdIntern:
+		ids, _ := codec.DecodeIntern(d.Rest)
+		for _, id := range ids {
+			if p.wants(prefetch.IDs, id.Slot()) {
+				p.Add(func() { _, _, _ = id.Probe(p.stringID) })
+			}
+		}
+	}
+}
+
+func (p planner) stringID(v graph.Vertex) (string, error) {
+	return codec.ReadStringID(p.Reader(prefetch.IDs), v)
+}
+
+func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
+	def, ok := p.View.Schema.EdgeTypeByID(mu.Type)
+	if !ok {
+		return
+	}
+	rec := codec.Record{
+		Kind: codec.RecAdd, List: def.ForwardList(mu.Src), Neighbor: mu.Dst, Props: mu.Props,
+		Time: cmp.Or(mu.Time, math.MaxInt64), // The time that Apply assigns is usually the newest.
+	}
+	p.request(graph.SlotOf(rec.List.Vertex), id)
+	if mu.Quota != nil {
+		p.quota(edgeQuotaOwner(rec.List.Vertex), mu.Quota)
+	}
+	if mu.Op != graph.OpAdd || mu.Quota != nil || def.MaxOutDegree > 0 || p.lists.mayNeedRead(&rec) {
+		p.edge(rec.List, rec.Neighbor, rec.Time)
+	}
+	if p.mayHave(def.ID, graph.HiddenOut) {
+		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time)
+	}
+	// An upsert or a toggle may also add the edge, but only the outgoing list would tell.
+	if rec.List, rec.Neighbor = def.InverseList(mu.Dst), mu.Src; mu.Op != graph.OpAdd {
+		rec.Kind = codec.RecDelete
+	}
+	p.inverse(&rec)
+}
+
+// inverse plans the reads for a record that changes an inverse list or a derived counter.
+func (p planner) inverse(rec *codec.Record) {
+	v := rec.List.Vertex
+	if rec.Kind == codec.RecDerived {
+		p.counter(graph.CounterRef{Vertex: v, Metric: rec.Metric})
+		return
+	}
+	if p.lists.mayNeedRead(rec) {
+		p.edge(rec.List, rec.Neighbor, rec.Time)
+	}
+	for _, d := range p.View.Schema.DerivedByOver(rec.List.Type) {
+		if p.mayHave(d.Sum, graph.In) {
+			p.edge(inList(v, d.Sum), 0, math.MaxInt64)
+			p.counter(derivedCounter(d, rec.Neighbor))
+		}
+	}
+	for _, d := range p.View.Schema.DerivedBySum(rec.List.Type) {
+		if p.mayHave(d.Over, graph.In) {
+			p.owners(d, v)
+		}
+	}
+}
+
+// owners plans the reads of derivedCounters.addToOwners for the first few owners of v. The counters
+// are known only once the list has been read, so one task reads both.
+func (p planner) owners(d *graph.Derived, v graph.Vertex) {
+	const maxOwners = 8
+	if !p.Wants(prefetch.Pages) && !p.Wants(prefetch.Counters) || !p.View.Serves(graph.SlotOf(v)) {
+		return
+	}
+	p.Add(func() {
+		it := p.View.PrefetchList(p.Reader(prefetch.Pages), inList(v, d.Over)).Iter(edgelist.Query{})
+		for n := 0; n < maxOwners && it.Next(); n++ {
+			if c := derivedCounter(d, it.Edge().Neighbor); p.wants(prefetch.Counters, c.Slot()) {
+				_, _ = p.Reader(prefetch.Counters).Get(nil, codec.AppendCounterKey(nil, &c))
+			}
+		}
+	})
+}
+
+func (p planner) mayHave(t graph.EdgeType, dir graph.Direction) bool {
+	return slices.ContainsFunc(p.View.Totals, func(x codec.Total) bool { return x.Type == t && x.Edges[dir] > 0 })
+}
+
+func (p planner) wants(kind prefetch.Kind, slot graph.Slot) bool {
+	return p.Wants(kind) && p.View.Serves(slot)
+}
+
+func (p planner) edge(l graph.ListKey, neighbor uint64, time int64) {
+	if p.wants(prefetch.Pages, graph.SlotOf(l.Vertex)) && !p.View.Load.Hides(l.Type) {
+		p.Add(func() { p.View.PrefetchList(p.Reader(prefetch.Pages), l).LoadPaths(neighbor, time) })
+	}
+}
+
+func (p planner) counter(c graph.CounterRef) {
+	if p.wants(prefetch.Counters, c.Slot()) {
+		p.row(prefetch.Counters, codec.AppendCounterKey(nil, &c))
+	}
+}
+
+func (p planner) quota(owner counter.Ref, q *graph.Quota) {
+	if p.wants(prefetch.Counters, graph.Slot(owner.Slot)) {
+		p.row(prefetch.Counters, codec.QuotaKey(owner, q))
+	}
+}
+
+// request plans the lookup of an application's request ID. The results of writers are in memory.
+func (p planner) request(slot graph.Slot, id *graph.WriteID) {
+	if id.Request != "" && p.wants(prefetch.IDs, slot) {
+		prefix := codec.DedupeConfig(p.View.Descriptor).RecordPrefix(nil, uint16(slot))
+		p.row(prefetch.IDs, id.AppendName(prefix))
+	}
+}
+
+func (p planner) row(kind prefetch.Kind, key []byte) {
+	p.Add(func() { _, _ = p.Reader(kind).Get(nil, key) })
+}
