@@ -103,7 +103,7 @@ func (e *Entry) IsZero() bool { return e.Row == nil && e.Window == nil && e.Chun
 
 // size returns the entry's approximate memory use in bytes.
 func (e *Entry) size() int {
-	n := 160
+	n := 176
 	switch {
 	case e.Row != nil:
 		n += len(e.Row.Bytes)

@@ -18,6 +18,9 @@ type entryTable struct {
 	bytes    atomic.Int64
 	hand     atomic.Uint64 // eviction cursor into cells (the hand of the CLOCK algorithm)
 	cells    []atomic.Pointer[tableItem]
+	// tags[i] is part of the hash of the key in cells[i], so that a lookup need not fetch the other items
+	// of a bucket from memory. A wrong tag causes only a miss.
+	tags []atomic.Uint32
 }
 
 type tableItem struct {
@@ -26,6 +29,9 @@ type tableItem struct {
 	storedAt   time.Time
 	size       int64
 	referenced atomic.Bool // set by get and cleared by evict, so that recently read items survive
+	// A short row is stored in the item, which saves two allocations and two CPU cache misses.
+	rowBytes [36]byte
+	row      Row
 }
 
 const (
@@ -35,19 +41,26 @@ const (
 
 func newEntryTable(maxBytes uint64) *entryTable {
 	cells := uint64(1) << bits.Len64(min(maxBytes/typicalEntryBytes, 1<<20)|tableWays)
-	return &entryTable{maxBytes: int64(min(maxBytes, 1<<62)), cells: make([]atomic.Pointer[tableItem], cells)}
+	return &entryTable{
+		maxBytes: int64(min(maxBytes, 1<<62)),
+		cells:    make([]atomic.Pointer[tableItem], cells), tags: make([]atomic.Uint32, cells),
+	}
 }
 
-func (c *entryTable) bucket(k *Key) []atomic.Pointer[tableItem] {
-	first := k.hash() % uint64(len(c.cells)) / tableWays * tableWays
-	return c.cells[first : first+tableWays]
+// bucket returns the index of the first cell that may hold k, and the tag of k.
+func (c *entryTable) bucket(k *Key) (first int, tag uint32) {
+	hash := k.hash()
+	return int(hash & uint64(len(c.cells)-tableWays)), uint32(hash >> 32)
 }
 
 // get returns the item for k, or nil.
 func (c *entryTable) get(k *Key) *tableItem {
-	bucket := c.bucket(k)
-	for i := range bucket {
-		if item := bucket[i].Load(); item != nil && item.key == *k {
+	first, tag := c.bucket(k)
+	for i := first; i < first+tableWays; i++ {
+		if c.tags[i].Load() != tag {
+			continue
+		}
+		if item := c.cells[i].Load(); item != nil && item.key == *k {
 			if !item.referenced.Load() {
 				item.referenced.Store(true)
 			}
@@ -60,8 +73,8 @@ func (c *entryTable) get(k *Key) *tableItem {
 // put stores an entry. It prefers the cell that already holds k, then a free cell, then one that
 // was not read recently. If concurrent puts choose the same cell, only one takes effect.
 func (c *entryTable) put(k Key, e Entry, now time.Time) {
-	newItem := &tableItem{key: k, entry: e.detach(), storedAt: now, size: int64(e.size())}
-	bucket := c.bucket(&k)
+	first, tag := c.bucket(&k)
+	bucket := c.cells[first : first+tableWays]
 	rank := func(item *tableItem) int {
 		switch {
 		case item == nil:
@@ -84,7 +97,8 @@ func (c *entryTable) put(k Key, e Entry, now time.Time) {
 			panic(fmt.Sprintf("bug: two entries for the %v have position %v but differ: %v", k, e.At, err))
 		}
 	}
-	c.swap(&bucket[best], old, newItem)
+	c.swap(&bucket[best], old, newTableItem(k, e, now))
+	c.tags[first+best].Store(tag)
 	c.evict()
 }
 
@@ -118,22 +132,24 @@ func (c *entryTable) deleteVertex(v graph.Vertex) {
 	}
 }
 
-// detach copies the entry's bytes. Entries may point into one large reply buffer, which a single
+// newTableItem copies the bytes of e. Entries may point into one large reply buffer, which a single
 // cached entry would otherwise keep alive.
-func (e Entry) detach() Entry {
+func newTableItem(k Key, e Entry, now time.Time) *tableItem {
+	item := &tableItem{key: k, entry: e, storedAt: now, size: int64(e.size())}
 	switch {
 	case e.Row != nil:
-		e.Row = &Row{slices.Clone(e.Row.Bytes)}
+		item.row.Bytes = append(item.rowBytes[:0], e.Row.Bytes...)
+		item.entry.Row = &item.row
 	case e.Chunk != nil:
-		e.Chunk = &Chunk{slices.Clone(e.Chunk.Bits)}
+		item.entry.Chunk = &Chunk{slices.Clone(e.Chunk.Bits)}
 	}
-	return e
+	return item
 }
 
 // readCounter estimates recent reads per key in a fixed-size hash table. Each cell counts one key.
 // Reading a different key that hashes to the same cell decrements the count, and that key takes
 // over the cell when the count reaches zero.
-type readCounter [1 << 14]atomic.Uint64
+type readCounter [1 << 17]atomic.Uint64
 
 const readCountBits = 8 // a cell holds the count in its low bits and the key's hash in the rest
 

@@ -168,7 +168,7 @@ func TestMemoryTierSkipsColdKeys(t *testing.T) {
 
 // requiredPosition returns the slot's minimum position, or false if reads must bypass the cache.
 func requiredPosition(p *Poller, slot graph.Slot) (Version, bool) {
-	a := []queryState{{slot: slot}}
+	a := []slotState{{slot: slot}}
 	p.setMinPositions(a)
 	return a[0].min, !a[0].bypass
 }
@@ -192,6 +192,37 @@ func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 			t.Errorf("got position %d after all polls expired, want a bypass", at.Position)
 		}
 	})
+}
+
+// A token must not require more than the slot's last change, or entries that miss nothing would be stale.
+func TestTokenPositionIsLimitedToLastChange(t *testing.T) {
+	p := NewPoller(time.Hour)
+	p.record(5, time.Now(), Version{1, 10}, 20)
+	p.record(5, time.Now(), Version{1, 30}, 40)
+	for seen, want := range map[graph.Position]graph.Position{0: 10, 15: 10, 20: 10, 21: 21, 35: 30, 40: 30, 41: 41} {
+		s := []slotState{{slot: 5, seen: seen}}
+		if p.setMinPositions(s); s[0].bypass || s[0].min.Position != want {
+			t.Errorf("token at position %d: got %+v, want position %d", seen, s[0], want)
+		}
+	}
+}
+
+// An entry that has become stale is replaced at once, however rarely it is read.
+func TestMemoryTierReplacesStaleEntries(t *testing.T) {
+	g := &blockingSource{}
+	g.set(10, nil)
+	h := NewMemoryTier(g, NewTopK(8, 100), 2, 1<<16, 0)
+	for _, at := range []graph.Position{10, 10, 10, 11, 11, 12, 12} {
+		if g.set(at, nil); at > 10 {
+			h.reads = new(readCounter)
+		}
+		if err := h.Load(t.Context(), requestAt(at), make([]Entry, 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if g.count() != 4 {
+		t.Errorf("got %d loads, want 4", g.count())
+	}
 }
 
 func TestPollerHandlesReorderedResponses(t *testing.T) {
@@ -355,7 +386,7 @@ func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
 		run.Go(func() { p.Run(ctx, l, func(error) {}) })
-		results := []queryState{{slot: 1}, {slot: 2}}
+		results := []slotState{{slot: 1}, {slot: 2}}
 		for range 5000 {
 			p.setMinPositions(results)
 			time.Sleep(time.Millisecond)

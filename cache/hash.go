@@ -15,7 +15,15 @@ type neighborSet struct {
 	hasZero bool
 }
 
-func neighborSetBytes(edges int) int { return 8 * (2 << bits.Len(uint(edges))) }
+// minSetEdges is the length from which a window gets a neighborSet. A shorter one is searched as quickly.
+const minSetEdges = 48
+
+func neighborSetBytes(edges int) int {
+	if edges < minSetEdges {
+		return 0
+	}
+	return 8 * (2 << bits.Len(uint(edges)))
+}
 
 func newNeighborSet(edges []Edge) *neighborSet {
 	s := &neighborSet{table: make([]uint64, 2<<bits.Len(uint(len(edges))))}

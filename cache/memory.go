@@ -96,7 +96,8 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 		if m.invalidations.Load() != invalidations { // Do not cache entries that may predate an Invalidate call.
 			break
 		}
-		if !got[i].IsZero() && m.reads.add(&reqs[i].Key) >= m.admitAfter {
+		// An outdated entry has been admitted before. Any write to its slot makes it stale.
+		if k := &reqs[i].Key; !got[i].IsZero() && (m.table.get(k) != nil || m.reads.add(k) >= m.admitAfter) {
 			m.table.put(reqs[i].Key, got[i], m.now())
 		}
 	}

@@ -92,25 +92,30 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 	return &(*block)[slot%slotsPerBlock]
 }
 
-// setMinPositions sets, for each query, the oldest change log position at which a cache entry is
-// still fresh enough. A query bypasses the cache if its slot was not polled within the staleness
+// setMinPositions sets, for each slot, the oldest change log position at which a cache entry is
+// still fresh enough. A slot bypasses the cache if it was not polled within the staleness
 // bound. setMinPositions also marks the slots as recently read, so that they are polled.
-func (p *Poller) setMinPositions(states []queryState) {
+func (p *Poller) setMinPositions(states []slotState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now, allPolled := p.now(), true
 	for i := range states {
-		if i > 0 && states[i].slot == states[i-1].slot {
-			states[i].min, states[i].bypass = states[i-1].min, states[i-1].bypass
-			continue
-		}
-		s := p.slot(states[i].slot)
+		state := &states[i]
+		s := p.slot(state.slot)
 		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
 		at, ok := s.minPosition(now, monoTime(p.bound))
-		if floor := states[i].floor; ok && floor > 0 {
-			at, ok = s.positionAtFloor(floor)
+		if ok && state.floor > 0 {
+			at, ok = s.positionAtFloor(state.floor)
 		}
-		states[i].min, states[i].bypass = at, !ok
+		// A token's position may be that of the whole shard when an entry was loaded. Other entries
+		// of the slot stay behind that position, although they miss no change.
+		if seen := state.seen; seen > at.Position {
+			if last, known := s.positionAtFloor(seen); known {
+				seen = min(seen, last.Position)
+			}
+			at.Position = max(at.Position, seen)
+		}
+		state.min, state.bypass = at, !ok
 		allPolled = allPolled && (ok || polled)
 	}
 	if !allPolled {

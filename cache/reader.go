@@ -114,6 +114,11 @@ func (r *Reader) bypasses(ro graph.ReadOptions, queries int) bool {
 
 // batch holds the state of one read.
 type batch struct {
+	request
+	scratch
+}
+
+type request struct {
 	r            *Reader
 	qs           []graph.Lookup
 	window       graph.Window
@@ -121,27 +126,36 @@ type batch struct {
 	pages        []Page       // replaces results for lookups of kind lookupPage
 	allowInverse bool         // existence checks may use lists of incoming edges
 	token        *graph.Token // covers the entries that have served queries; nil if there are none
-	scratch
 }
 
 // scratch holds buffers that are reused between reads. Tiers must not retain them.
 type scratch struct {
 	states  []queryState
+	slots   []slotState
+	slotAt  [graph.NumSlots]uint16 // a slot's index in slots; valid only if that element has the slot
 	index   keyIndex
 	reqs    []Request
 	entries []Entry
 }
 
 type queryState struct {
-	min        Version        // oldest position at which a cache entry may serve the query
-	floor      graph.Position // the token's floor for the query's slot
-	hash       uint64         // hash of the chunk key, for LookupExists
-	request    int            // index into reqs, or -1
-	slot       graph.Slot
+	hash       uint64 // hash of the chunk key, for LookupExists
+	request    int    // index into reqs, or -1
+	slot       *slotState
 	chunkFirst bool // look up the list's Chunk before its Window
 	tryOther   bool // the query may be served by the other kind of entry (Window or Chunk)
-	bypass     bool // only storage may serve the query
 	done       bool
+}
+
+// slotState holds what the queries of one slot have in common. A feed page has several queries for each
+// vertex.
+type slotState struct {
+	slot        graph.Slot
+	bypass      bool           // only storage may serve the slot
+	hit         bool           // an entry has served a query
+	seen, floor graph.Position // the requirements of the token
+	min         Version        // oldest position at which a cache entry may serve a query
+	served      Version        // position of the newest entry that has served a query
 }
 
 // newBatch returns a batch, which the caller must release.
@@ -155,8 +169,8 @@ func (r *Reader) newBatch(qs []graph.Lookup, results []graph.LookupResult) *batc
 // release clears references to entries and returns the batch to the pool.
 func (b *batch) release() {
 	r := b.r
-	clear(b.entries[:cap(b.entries)])
-	*b = batch{scratch: b.scratch}
+	clear(b.entries)
+	b.request = request{}
 	r.batches.Put(b)
 }
 
@@ -172,36 +186,56 @@ func (b *batch) read(ctx context.Context, required *graph.Token) (misses int) {
 			break // Fall back to storage. Loading entries needs a leader, but queries can use a follower.
 		}
 	}
+	var bypassed uint64
 	for i := range b.states {
 		if !b.states[i].done {
 			misses++
 		}
+		if b.states[i].slot.bypass {
+			bypassed++
+		}
 	}
+	b.r.stats.FreshnessUnknown.Add(bypassed)
+	b.token = b.buildToken()
 	return misses
 }
 
-// setMinPositions sets, for each query, the change log position that a cache entry must have
+// setMinPositions sets, for each slot, the change log position that a cache entry must have
 // reached to satisfy both the staleness bound and the request's consistency token.
 func (b *batch) setMinPositions(t *graph.Token) {
+	b.slots = slices.Grow(b.slots[:0], len(b.qs)) // The queries point into it, so it must not move.
 	for i := range b.states {
-		state := &b.states[i]
-		if state.slot = b.r.storage.SlotOf(b.qs[i].List.Vertex); len(t.Floors) > 0 {
-			state.floor = t.Floor(state.slot)
+		slot := b.r.storage.SlotOf(b.qs[i].List.Vertex)
+		if at := int(b.slotAt[slot]); at >= len(b.slots) || b.slots[at].slot != slot {
+			b.slotAt[slot] = uint16(len(b.slots))
+			b.slots = append(b.slots, slotState{slot: slot, seen: t.Position(slot), floor: t.Floor(slot)})
 		}
+		b.states[i].slot = &b.slots[b.slotAt[slot]]
 	}
-	b.r.poller.setMinPositions(b.states)
-	timeline, bypassed := b.r.storage.Timeline(), uint64(0)
-	for i := range b.states {
-		state := &b.states[i]
-		other := func(timeline graph.Timeline) bool { return timeline != 0 && timeline != state.min.Timeline }
+	b.r.poller.setMinPositions(b.slots)
+	timeline := b.r.storage.Timeline()
+	for i := range b.slots {
+		s := &b.slots[i]
+		other := func(timeline graph.Timeline) bool { return timeline != 0 && timeline != s.min.Timeline }
 		// Only storage can wait for an inverse edge that another shard may not have delivered yet.
-		pending := slices.ContainsFunc(t.Pending, func(p graph.PendingInverse) bool { return p.Dst == state.slot })
-		if state.bypass = state.bypass || pending || other(t.Timeline) || other(timeline); state.bypass {
-			bypassed++
-		}
-		state.min.Position = max(state.min.Position, t.Position(state.slot))
+		pending := slices.ContainsFunc(t.Pending, func(p graph.PendingInverse) bool { return p.Dst == s.slot })
+		s.bypass = s.bypass || pending || other(t.Timeline) || other(timeline)
 	}
-	b.r.stats.FreshnessUnknown.Add(bypassed)
+}
+
+// buildToken returns a token for the entries that have served queries, or nil if there are none.
+func (b *batch) buildToken() (t *graph.Token) {
+	for i := range b.slots {
+		s := &b.slots[i]
+		if t == nil && s.hit {
+			seen := make([]graph.SlotPosition, 0, min(len(b.slots), graph.MaxTokenSlots))
+			t = &graph.Token{Timeline: s.served.Timeline, Seen: seen}
+		}
+		if s.hit && t.Timeline == s.served.Timeline { // Otherwise a backup was restored during the read.
+			t.Observe(s.slot, s.served.Position)
+		}
+	}
+	return t
 }
 
 // key returns the cache key to look up for query i, if any. A read makes two passes over the cache,
@@ -216,7 +250,7 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 		if q.List.Dir == graph.In && !b.allowInverse || !first && !state.tryOther {
 			return Key{}, false
 		}
-		chunk := ChunkKey(state.slot, q.List, q.Neighbor)
+		chunk := ChunkKey(state.slot.slot, q.List, q.Neighbor)
 		if first {
 			state.hash = chunk.hash()
 			state.chunkFirst = b.r.hints.preferChunk(state.hash)
@@ -224,11 +258,11 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 		if state.chunkFirst == first {
 			return chunk, true
 		}
-		return WindowKey(state.slot, q.List), true
+		return WindowKey(state.slot.slot, q.List), true
 	case q.Kind == graph.LookupCounter, q.Kind == graph.LookupCount && b.window.IsAll():
-		return RowKey(state.slot, q.List.Vertex), first
+		return RowKey(state.slot.slot, q.List.Vertex), first
 	}
-	return WindowKey(state.slot, q.List), first && (q.Kind != graph.LookupEdge || q.List.Dir != graph.In)
+	return WindowKey(state.slot.slot, q.List), first && (q.Kind != graph.LookupEdge || q.List.Dir != graph.In)
 }
 
 // readFromCache loads cache entries for the queries that have no result yet and evaluates those queries.
@@ -238,7 +272,7 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 	for i := range b.qs {
 		state := &b.states[i]
 		state.request = -1
-		if state.done || state.bypass {
+		if state.done || state.slot.bypass {
 			continue
 		}
 		key, ok := b.key(i, first)
@@ -247,7 +281,7 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 		}
 		index, known := b.index.findOrAdd(reqs, &key)
 		if !known {
-			reqs = append(reqs, Request{Key: key, Min: state.min})
+			reqs = append(reqs, Request{Key: key, Min: state.slot.min})
 		}
 		state.request = index
 	}
@@ -255,6 +289,7 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 		return nil
 	}
 	b.reqs = reqs
+	clear(b.entries)
 	b.entries = append(b.entries[:0], make([]Entry, len(reqs))...)
 	got := b.entries
 	err := b.r.source.Load(ctx, reqs, got)
@@ -281,13 +316,8 @@ func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64)
 	case e.IsZero() || !e.At.Covers(req.Min):
 	case b.evaluate(i, e):
 		state.done = true
-		if b.token == nil {
-			seen := make([]graph.SlotPosition, 0, min(len(b.qs), graph.MaxTokenSlots))
-			b.token = &graph.Token{Timeline: e.At.Timeline, Seen: seen}
-		}
-		if b.token.Timeline == e.At.Timeline { // Otherwise a backup was restored during the read.
-			b.token.Observe(state.slot, e.At.Position)
-		}
+		state.slot.hit = true
+		state.slot.served = Version{e.At.Timeline, max(state.slot.served.Position, e.At.Position)}
 		*hits++
 	default:
 		*notCovered++

@@ -36,8 +36,10 @@ func TestNeighborSetMatchesLinearSearch(t *testing.T) {
 			return found
 		}
 		first := read()
-		if w.neighbors.Load() == nil {
-			t.Fatal("neighbor set was not built")
+		if built := w.neighbors.Load() != nil; built != (len(w.Edges) >= minSetEdges) {
+			t.Fatalf("%d edges: neighbor set built = %t", len(w.Edges), built)
+		} else if !built {
+			w.neighbors.Store(newNeighborSet(w.Edges))
 		}
 		for i, f := range read() {
 			if f != first[i] {

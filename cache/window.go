@@ -82,7 +82,7 @@ func (w *Window) has(neighbor uint64) (found, known bool) {
 		found = set.has(neighbor)
 		return found, found || w.Complete()
 	}
-	if w.lookups.Add(1) == lookupsBeforeSet {
+	if len(w.Edges) >= minSetEdges && w.lookups.Add(1) == lookupsBeforeSet {
 		w.neighbors.Store(newNeighborSet(w.Edges))
 	}
 	for i := range w.Edges {

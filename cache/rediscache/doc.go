@@ -12,7 +12,6 @@
 //	l2{<slot>}<nonce>c<type>.<id>                 row
 //	l2{<slot>}<nonce>l<type>.<id>><edge>          window ('>' outgoing, '<' incoming)
 //	l2{<slot>}<nonce>b<type>.<id>><edge>.<chunk>  chunk
-//	<entry key>:x                                 lease for loading the entry
 //
 // # Values
 //

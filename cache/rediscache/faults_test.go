@@ -112,7 +112,7 @@ func TestFullRedisStillServesReads(t *testing.T) {
 	w.checkRead(count(1))
 	must(t, s.client().ConfigSet(t.Context(), "maxmemory", "1").Err())
 	for range breakerFailures {
-		r := w.tier.do(t.Context(), []call{{scriptLease, []string{"l2{000}x"}, []string{"1000"}}})
+		r := w.tier.do(t.Context(), []call{{scriptInit, []string{"l2{000}x"}, []string{"1"}}})
 		if !isReadOnly(r[0].err) {
 			t.Fatalf("write to a full Redis returned %v, want an OOM error", r[0].err)
 		}
@@ -193,12 +193,10 @@ func TestRedisRestartsEmpty(t *testing.T) {
 	}
 }
 
-// Concurrent misses cause one load. SingleFlight deduplicates them within a gateway, and the lease
-// does so across gateways.
-func TestOneLoadForAllGateways(t *testing.T) {
+// Concurrent misses cause at most one load per gateway.
+func TestOneLoadPerGateway(t *testing.T) {
 	s := startServer(t)
 	cfg := testTierConfig()
-	cfg.Lease = 10 * time.Second
 	w := newRedisEnv(t, cfg, s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	loads, _ := w.m.Calls()
@@ -217,8 +215,8 @@ func TestOneLoadForAllGateways(t *testing.T) {
 		}
 	}
 	all.Wait()
-	if now, _ := w.m.Calls(); now != loads+1 {
-		t.Errorf("got %d loads from four gateways, want 1", now-loads)
+	if now, _ := w.m.Calls(); now == loads || now > loads+4 {
+		t.Errorf("got %d loads from four gateways, want 1 to 4", now-loads)
 	}
 }
 

@@ -305,7 +305,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	defer running.Wait()
 	defer stop()
 	q := &queryHitCounter{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
-	tier := NewTier(TierConfig{Timeout: time.Second, Lease: time.Millisecond}, s.client(),
+	tier := NewTier(TierConfig{Timeout: time.Second}, s.client(),
 		loadRecorder{cache.NewSingleFlight(w.m), q.loaded})
 	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024, 64), 2, 1<<20, 0)
 	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), w.m)
@@ -361,7 +361,7 @@ func hitRate(b *testing.B, w *feedWorkload) {
 	b.ReportMetric(100*(1-float64(l-loads+r-reads)/float64(queries)), "%saved")
 }
 
-// usedMemory returns Redis's memory use. It scans all keys first to purge expired leases.
+// usedMemory returns Redis's memory use. It scans all keys first to purge those that have expired.
 func usedMemory(b *testing.B, c redis.UniversalClient) (n int) {
 	for keys := c.Scan(context.Background(), 0, "", 10_000).Iterator(); keys.Next(context.Background()); {
 	}

@@ -2,7 +2,6 @@ package rediscache
 
 import (
 	"math/bits"
-	"slices"
 	"strings"
 	"unsafe"
 
@@ -112,10 +111,10 @@ type keyBuilder struct {
 	keys []string
 }
 
-// reset starts a new buffer for the expected number of keys. Strings built earlier remain valid.
-func (n *keyBuilder) reset(keys int) {
+// newKeyBuilder returns a keyBuilder that can hold the given number of keys without moving them.
+func newKeyBuilder(keys int) keyBuilder {
 	const typical = 24
-	n.text, n.keys = make([]byte, 0, keys*typical), slices.Grow(n.keys[:0], keys)
+	return keyBuilder{make([]byte, 0, keys*typical), make([]string, 0, keys)}
 }
 
 func (n *keyBuilder) addHeader(timeline graph.Timeline, s graph.Slot) {
@@ -129,11 +128,6 @@ func (n *keyBuilder) add(text []byte) {
 	key := text[len(n.text):]
 	n.keys = append(n.keys, unsafe.String(unsafe.SliceData(key), len(key))) // These bytes are never modified.
 	n.text = text
-}
-
-func leaseKey(g nonce, k *cache.Key) string {
-	var stack [64]byte
-	return string(append(appendEntryKey(stack[:0], g, k), ":x"...))
 }
 
 // parseHeaderKey is the inverse of headerKey. It returns false for any other key.

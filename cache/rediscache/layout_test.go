@@ -49,8 +49,8 @@ func TestKeyRoundTrip(t *testing.T) {
 		if _, _, ok := parseHeaderKey(key); ok {
 			t.Errorf("entry key %s parsed as a header key", key)
 		}
-		if _, k, ok := parseEntryKey(leaseKey(35, &g.key)); ok {
-			t.Errorf("lease key parsed as entry key %v", k)
+		if _, k, ok := parseEntryKey(entryKey(35, &g.key) + ":x"); ok {
+			t.Errorf("foreign key parsed as entry key %v", k)
 		}
 	}
 	for _, slot := range []graph.Slot{0, 77, graph.NumSlots - 1} {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
@@ -34,12 +33,10 @@ type modelRedis struct {
 	bugs scriptBugs
 	mu   sync.Mutex
 	keys map[string]string
-
-	leases map[string]time.Time
 }
 
 func newModelRedis() *modelRedis {
-	return &modelRedis{keys: map[string]string{}, leases: map[string]time.Time{}}
+	return &modelRedis{keys: map[string]string{}}
 }
 
 func (r *modelRedis) flush() {
@@ -97,13 +94,6 @@ func (r *modelRedis) call(c *call) reply {
 			r.keys[c.keys[0]] = c.args[1]
 		}
 		return r.get(c.keys[0])
-	case scriptLease:
-		if time.Now().Before(r.leases[c.keys[0]]) {
-			return singleReply("0")
-		}
-		outcomes, _ := strconv.Atoi(c.args[0])
-		r.leases[c.keys[0]] = time.Now().Add(time.Duration(outcomes) * time.Millisecond)
-		return singleReply("1")
 	}
 	panic("bug: no such script")
 }

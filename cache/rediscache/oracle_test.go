@@ -39,7 +39,7 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 	o := &oracle{t: t, m: cachetest.NewModel(16)}
 	o.m.RecordHistory = true
 	for range 2 {
-		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond, Lease: 50 * time.Millisecond}, dial(),
+		tier := NewTier(TierConfig{Timeout: 100 * time.Millisecond}, dial(),
 			slowLoads{o.m})
 		poller := cache.NewPoller(oracleBound)
 		hot := cache.NewMemoryTier(tier, cache.NewTopK(64, 20), 20, 1<<20, 0)

@@ -82,7 +82,7 @@ func (w *scenario) checkRead(q cachetest.Query, tok graph.Token) (cachetest.Resu
 	must(w.t, poller.PollOnce(context.Background(), w.leaders))
 	inv := cachetest.Invocation{Query: q, At: time.Now(), Token: tok}
 	w.tier.rebuilds = cache.NewRebuildLimiter(cache.DefaultRebuildLimits())
-	time.Sleep(2 * time.Millisecond) // Let leases expire.
+	time.Sleep(2 * time.Millisecond) // The model can order writes and reads only if time passes.
 	got, err := reader.Read(context.Background(), cachetest.Options{Token: tok}, []cachetest.Query{q}, results)
 	must(w.t, err)
 	if err := w.m.Check(&inv, &results[0], &got); err != nil && w.violation == nil {

@@ -17,8 +17,6 @@ var (
 	luaInit string
 	//go:embed scripts/reset.lua
 	luaReset string
-	//go:embed scripts/lease.lua
-	luaLease string
 )
 
 // script identifies a Lua script.
@@ -30,17 +28,16 @@ const (
 	scriptFill
 	scriptInit
 	scriptReset
-	scriptLease
 	numScripts
 )
 
 func (s script) String() string {
-	return [...]string{"mget", "push", "fill", "init", "reset", "lease"}[s]
+	return [...]string{"mget", "push", "fill", "init", "reset"}[s]
 }
 
 func (s script) source() string {
 	return [...]string{
-		"", luaCommon + luaPush, luaCommon + luaFill, luaInit, luaReset, luaLease,
+		"", luaCommon + luaPush, luaCommon + luaFill, luaInit, luaReset,
 	}[s]
 }
 

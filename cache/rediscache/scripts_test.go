@@ -248,7 +248,7 @@ func TestScriptsAreReloaded(t *testing.T) {
 		must(t, c.ScriptFlush(ctx).Err())
 		calls := []call{
 			{scriptInit, []string{headerKey(1, 5)}, []string{slotHeader{3, graph.Position(i)}.encode()}},
-			{scriptLease, []string{fmt.Sprint("x", i)}, []string{"1000"}},
+			{scriptInit, []string{fmt.Sprint("x", i)}, []string{"1"}},
 			{keys: []string{headerKey(1, 5)}},
 		}
 		for j, r := range conn.do(ctx, calls) {

@@ -34,6 +34,7 @@ type simFaults struct {
 	oldLeader    bool // a deposed leader keeps feeding Redis
 	restore      bool
 	groupCommit  bool
+	slowLoads    bool // loaded entries take long to reach the gateway
 	rowWriters   bool // writers update rows directly
 	unconfirmed  bool // a deposed leader responds to polls
 	noPolls      bool // polls always return position 0
@@ -155,6 +156,8 @@ func (s *sim) deliver(reliable bool) bool {
 		remove()
 	}
 	switch {
+	case s.faults.slowLoads && !reliable && len(m.steps) == 0 && strings.HasSuffix(m.from, " load") &&
+		s.r.IntN(30) > 0:
 	case s.faults.lose && !reliable && s.r.IntN(25) == 0:
 		s.logf("%s: lost with %d steps to go", m.from, len(m.steps))
 		respond(errLost)
@@ -304,14 +307,16 @@ func (st *simStorage) Read(
 }
 
 func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
-	at := make([]cache.Version, len(slots))
+	at, heads := make([]cache.Version, len(slots)), make([]graph.Position, len(slots))
 	err := st.s.call(ctx, st.name+" poll", func() {
 		m := st.s.m
 		if st.s.old != nil && st.s.faults.unconfirmed && st.s.r.IntN(2) == 0 {
 			m = st.s.old
 		}
 		for i, slot := range slots {
-			at[i] = m.Last(slot)
+			_ = m.Poll(ctx, []graph.Slot{slot}, func(_ graph.Slot, last cache.Version, head graph.Position) {
+				at[i], heads[i] = last, head
+			})
 			if st.s.faults.noPolls {
 				at[i].Position = 0
 			}
@@ -321,7 +326,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.P
 		return err
 	}
 	for i, slot := range slots {
-		emit(slot, at[i], at[i].Position)
+		emit(slot, at[i], heads[i])
 	}
 	return nil
 }
@@ -341,7 +346,7 @@ func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 		g.conn = &simConn{s: s, name: g.name, usesOldMaster: make([]bool, len(s.nodes))}
 		st := &simStorage{s, g.name}
 		gens := rand.New(rand.NewPCG(seed, uint64(i)))
-		g.tier = newTier(TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond, Rand: gens.Uint64}, g.conn, st)
+		g.tier = newTier(TierConfig{Timeout: 10 * time.Second, Rand: gens.Uint64}, g.conn, st)
 		g.poller = cache.NewPoller(simBound)
 		g.reader = cachetest.NewReader(st, s.upperTiers(g), g.poller)
 		s.gateways = append(s.gateways, g)
@@ -502,16 +507,11 @@ func (s *sim) writeRow(ctx context.Context, c *graph.Change) {
 	}
 	g := s.gateways[0]
 	at := s.m.Last(c.Slot)
-	g.tier.slots.mu.Lock()
-	hint := g.tier.slots.hints[c.Slot]
-	g.tier.slots.mu.Unlock()
-	if !hint.matches(at.Timeline) {
-		return
-	}
+	guess := nonce(g.tier.nonces[c.Slot].Load())
 	key := cache.RowKey(c.Slot, c.List.Vertex)
 	s.send(g.name+" row", nil, []func(){func() {
 		r := s.nodes[nodeOf(headerKey(at.Timeline, c.Slot), len(s.nodes))].master
-		name := entryKey(hint.nonce, &key)
+		name := entryKey(guess, &key)
 		if v, ok := r.keys[name]; ok {
 			if v, ok = r.apply(v, 'c', string(appendRowOp(nil, c)), 3, 1); ok {
 				r.keys[name] = v

@@ -3,7 +3,6 @@ package rediscache
 import (
 	"context"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,9 +19,6 @@ type TierConfig struct {
 	TTL time.Duration
 	// Timeout limits each round trip to Redis; see cache.FallbackTimeout. The default is 25 ms.
 	Timeout time.Duration
-	// Lease is how long one gateway has the exclusive right to load an entry. The default is 500
-	// ms.
-	Lease time.Duration
 	// Rebuilds limits how often an entry is loaded. The default is cache.DefaultRebuildLimits.
 	Rebuilds cache.RebuildLimits
 	// Rand is the source of TTL jitter, cache admission decisions and nonces. It defaults to rand.Uint64.
@@ -37,9 +33,6 @@ func (c *TierConfig) setDefaults() {
 	}
 	if c.Timeout == 0 {
 		c.Timeout = 25 * time.Millisecond
-	}
-	if c.Lease == 0 {
-		c.Lease = 500 * time.Millisecond
 	}
 	if c.Rebuilds == (cache.RebuildLimits{}) {
 		c.Rebuilds = cache.DefaultRebuildLimits()
@@ -61,8 +54,8 @@ type Tier struct {
 	admission *admission
 	breakers  *breakers
 	stats     Stats
-	buffers   sync.Pool // holds *lookupBuffers
-	slots     slotHints
+	// nonces holds the nonce last seen in each slot. It is only a guess, which every read checks.
+	nonces [graph.NumSlots]atomic.Uint64
 }
 
 // Stats counts the outcomes of a Tier's lookups and of its attempts to store entries in Redis (fills).
@@ -75,14 +68,15 @@ type Stats struct {
 	Corrupt       atomic.Uint64
 	Fills         atomic.Uint64
 	FillsRejected atomic.Uint64 // loaded entries not stored because they were outdated or already in Redis
-	// Entries skipped due to a size or rate limit, or because another caller was loading them.
+	// Entries skipped due to a size or rate limit, or because Redis is full.
 	Throttled atomic.Uint64
 }
 
 // NewTier returns a Tier that loads missing entries from next. The client must be configured with
 // ReaderOptions.
 func NewTier(cfg TierConfig, client redis.UniversalClient, next cache.Source) *Tier {
-	return newTier(cfg, newRedisConn(client), next)
+	cfg.setDefaults()
+	return newTier(cfg, &sharedConn{conn: newRedisConn(client), timeout: cfg.Timeout}, next)
 }
 
 func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
@@ -90,7 +84,6 @@ func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 	return &Tier{
 		cfg: cfg, conn: c, next: next, rebuilds: cache.NewRebuildLimiter(cfg.Rebuilds), admission: newAdmission(),
 		breakers: newBreakers(readerCooldown, cfg.OnBreakerOpen),
-		buffers:  sync.Pool{New: func() any { return new(lookupBuffers) }}, slots: slotHints{start: time.Now()},
 	}
 }
 
@@ -99,8 +92,6 @@ func (t *Tier) Stats() *Stats { return &t.stats }
 
 // OpenBreakers returns the number of Redis servers whose circuit breaker is not closed.
 func (t *Tier) OpenBreakers() int { return t.breakers.numOpen() }
-
-func zeroed[T any](s []T, n int) []T { return append(s[:0], make([]T, n)...) }
 
 // Load implements cache.Source.
 func (t *Tier) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
@@ -119,11 +110,10 @@ func (k storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []
 }
 
 func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry, storedOnly bool) error {
-	l := lookup{t: t, reqs: reqs, got: got, storedOnly: storedOnly, lookupBuffers: t.buffers.Get().(*lookupBuffers)}
-	defer t.buffers.Put(l.lookupBuffers)
-	l.outcomes = zeroed(l.outcomes, len(reqs))
-	l.headers = zeroed(l.headers, len(reqs))
-	l.next = zeroed(l.next, len(reqs))
+	l := lookup{
+		t: t, reqs: reqs, got: got, storedOnly: storedOnly,
+		outcomes: make([]outcome, len(reqs)), nonces: make([]nonce, len(reqs)),
+	}
 	l.fetchAll(ctx)
 	t.count(l.outcomes)
 	return l.loadMissing(ctx)
@@ -178,9 +168,12 @@ const invalidateTimeout = 5 * time.Second
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
-	key := headerKey(timeline, slot)
+	key, c := headerKey(timeline, slot), t.conn
+	if shared, ok := c.(*sharedConn); ok {
+		c = shared.conn // A shared pipeline has the short timeout of reads.
+	}
 	for {
-		r := t.conn.do(ctx, []call{{keys: []string{key}}})[0]
+		r := c.do(ctx, []call{{keys: []string{key}}})[0]
 		if r.err != nil || r.values[0] == nil {
 			return r.err
 		}
@@ -189,11 +182,10 @@ func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot
 			return err
 		}
 		next := slotHeader{newNonce(t.cfg.Rand), header.applied}.encode()
-		if r = t.conn.do(ctx, []call{{scriptReset, []string{key}, []string{header.encode(), next}}})[0]; r.err != nil {
+		if r = c.do(ctx, []call{{scriptReset, []string{key}, []string{header.encode(), next}}})[0]; r.err != nil {
 			return r.err
 		}
 		if string(r.values[0]) == next {
-			t.slots.reset(slot)
 			return nil
 		}
 		if err := ctx.Err(); err != nil {

@@ -11,12 +11,11 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
-	"github.com/lianadb/liana/graph"
 )
 
 // testTierConfig has a timeout that is long enough for a busy machine.
 func testTierConfig() TierConfig {
-	return TierConfig{Timeout: 10 * time.Second, Lease: time.Millisecond}
+	return TierConfig{Timeout: 10 * time.Second}
 }
 
 // stack returns a tier and a feeder backed by m.
@@ -70,7 +69,7 @@ func TestConformanceOfModel(t *testing.T) {
 func TestConformanceStandalone(t *testing.T) {
 	s := startServer(t)
 	c := s.client()
-	runSuite(t, newRedisConn(c),
+	runSuite(t, &sharedConn{conn: newRedisConn(c), timeout: time.Minute},
 		newRedisConn(s.client(func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })), func() {
 			must(t, c.FlushAll(context.Background()).Err())
 		})
@@ -80,66 +79,60 @@ func TestConformanceCluster(t *testing.T) {
 	cl := startCluster(t)
 	c := newClient(t, cl.options()).(*redis.ClusterClient)
 	feeds := newClient(t, cl.options(), func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })
-	runSuite(t, newRedisConn(c), newRedisConn(feeds), func() {
+	runSuite(t, &sharedConn{conn: newRedisConn(c), timeout: time.Minute}, newRedisConn(feeds), func() {
 		must(t, c.ForEachMaster(context.Background(),
 			func(ctx context.Context, n *redis.Client) error { return n.FlushAll(ctx).Err() }))
 	})
 }
 
-// headerCounter counts reads of slot headers.
-type headerCounter struct {
-	*modelRedis
-	reads int
-}
-
-func (c *headerCounter) do(ctx context.Context, calls []call) []reply {
-	for i := range calls {
-		if calls[i].script == scriptNone && isHeaderKey(calls[i].keys[0]) {
-			c.reads++
+// A page takes one MGET if all of its entries are cached, and one script more for each that is not.
+func TestCallsPerPage(t *testing.T) {
+	m, c := cachetest.NewModel(16), &callCounter{conn: oneServer{newModelRedis()}}
+	tier, f := stack(m, c, c.conn)
+	feed(f)(t)
+	for _, step := range []struct {
+		desc                  string
+		do                    func()
+		rows                  int
+		trips, mgets, scripts int
+	}{
+		{"the nonces are unknown", func() {}, 20, 3, 2, 20},
+		{"nothing changes", func() {}, 20, 1, 1, 0},
+		{"a slot changes", func() { m.Apply(cachetest.Add(cachetest.Like(1), 1, 1)); feed(f)(t) }, 20, 1, 1, 0},
+		{"a row is missing", func() {}, 21, 2, 1, 1},
+		{"a nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 9)) }, 21, 3, 2, 1},
+	} {
+		step.do()
+		c.counts = [3]int{}
+		reqs, got := make([]cache.Request, step.rows), make([]cache.Entry, step.rows)
+		for i := range reqs {
+			v := cachetest.Like(uint64(i)).Vertex
+			reqs[i] = cache.Request{Key: cache.RowKey(m.SlotOf(v), v), Min: m.Last(m.SlotOf(v))}
+		}
+		must(t, tier.Load(t.Context(), reqs, got))
+		if want := [3]int{step.trips, step.mgets, step.scripts}; c.counts != want {
+			t.Errorf("%s: got %v round trips, MGETs and scripts, want %v", step.desc, c.counts, want)
+		}
+		for i := range got {
+			if stored := m.Entry(&reqs[i].Key); !got[i].At.Covers(reqs[i].Min) || got[i].Verify(&stored) != nil {
+				t.Errorf("%s: row %d is %+v, want %+v", step.desc, i, got[i], stored)
+			}
 		}
 	}
-	return c.modelRedis.do(ctx, calls)
 }
 
-// A lookup does not read the slot header if the position stored in the entry is recent enough.
-func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, c := cachetest.NewModel(4), &headerCounter{modelRedis: newModelRedis()}
-		tier, f := stack(m, c, c.modelRedis)
-		l, neighbor := cachetest.Like(1), cachetest.Like(5) // This list is in the same slot as l.
-		change := func(cs ...graph.Change) func() {
-			return func() {
-				m.Apply(cs...)
-				feed(f)(t)
-			}
-		}
-		change(cachetest.Add(l, 1, 1))()
-		for _, step := range []struct {
-			desc  string
-			do    func()
-			first int // expected header reads in the first lookup
-			then  int
-		}{
-			{"the slot is seen for the first time", func() {}, 2, 1},
-			{"nothing changes", func() {}, 0, 0},
-			{"the header has not been read recently", func() { time.Sleep(maxHeaderAge) }, 1, 0},
-			{"another list changes", change(cachetest.Add(neighbor, 1, 1)), 1, 1},
-			{"the entry changes", change(cachetest.Add(l, 2, 2)), 1, 0},
-			{"the nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 1)) }, 2, 1},
-		} {
-			step.do()
-			for i, want := range []int{step.first, step.then} {
-				c.reads = 0
-				got := make([]cache.Entry, 1)
-				must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
-				if c.reads != want || !got[0].At.Covers(m.Last(1)) {
-					t.Errorf("%s: lookup %d read the header %d times, want %d; entry %+v",
-						step.desc, i+1, c.reads, want, got[0])
-				}
-				time.Sleep(2 * time.Millisecond) // Let leases expire.
-			}
-		}
-	})
+// callCounter counts round trips, MGETs and scripts.
+type callCounter struct {
+	conn
+	counts [3]int
+}
+
+func (c *callCounter) do(ctx context.Context, calls []call) []reply {
+	c.counts[0]++
+	for i := range calls {
+		c.counts[1+min(calls[i].script, 1)]++
+	}
+	return c.conn.do(ctx, calls)
 }
 
 // cappedSource loads at most cache.MaxLoads entries per call.

@@ -142,11 +142,18 @@ func (c *Client) FindNeighbors(
 	return c.token(res.GetToken())
 }
 
-// ReadFills implements router.Service. It reads the data for cache entries. It does not use the
-// batch stream, because its responses can be large.
+// ReadFills implements router.Service. It reads the data for cache entries. It uses the shared
+// stream only if the response will be small.
 func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
 	req := &peerv1.ReadFillsRequest{Fills: mapSlice(requests, fillRequestToProto)}
-	res, err := c.callUnbatched(ctx, false,
+	call, edges := c.call, 0
+	for i := range requests {
+		edges += 1 + requests[i].Edges + int(requests[i].Span/128) // An edge takes as much space as 128 bits.
+	}
+	if edges > graph.MaxPageSize {
+		call = c.callUnbatched
+	}
+	res, err := call(ctx, false,
 		&peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ReadFills{ReadFills: req}})
 	if err != nil {
 		return err

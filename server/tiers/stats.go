@@ -77,8 +77,7 @@ func (f *statList) addGatewayStats(admin *Admin) {
 	f.counter("redis", "fills_rejected_total",
 		"Entries not stored in Redis because they may have become stale while being loaded.", &t.FillsRejected)
 	f.counter("redis", "throttled_total",
-		"Redis lookups and entry writes skipped because of rate or size limits, "+
-			"a concurrent load of the same entry, or a full Redis.", &t.Throttled)
+		"Redis lookups and entry writes skipped because of rate or size limits, or a full Redis.", &t.Throttled)
 	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
 	a := admin.Auditor.Stats()
 	f.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
