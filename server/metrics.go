@@ -161,6 +161,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.",
 		float64(a.Cluster.LastBackup()))
 	emit.scrub(a.Cluster.ScrubStats())
+	emit.autoSplits(a.Cluster.AutoSplitStats())
 	if a.AdmissionStats != nil {
 		small, batch := a.AdmissionStats()
 		emit.admission("small", small)

@@ -49,6 +49,8 @@ func (e emitter) shard(st replica.Status) {
 		float64(st.Raft.SnapshotsInstalled), "shard", id)
 	e.gauge("liana_shard_term", "Raft term of the replica. It increases with every election.", float64(st.Raft.Term),
 		"shard", id)
+	e.counter("liana_shard_apply_seconds_total", "Time spent applying Raft log entries.",
+		st.Raft.ApplyTime.Seconds(), "shard", id)
 	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Position of the latest change to a list or counter.", float64(st.Position),
 		"shard", id)
@@ -90,6 +92,13 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 
 // scrub emits the metrics of background consistency checks. It emits nothing until this node has
 // completed a check.
+func (e emitter) autoSplits(s backend.AutoSplitStats) {
+	for trigger, n := range s.Started { // any order: the registry sorts metrics
+		e.counter("liana_auto_splits_total", "Automatic splits that this node started.", float64(n), "trigger", trigger)
+	}
+	e.gauge("liana_auto_splits_waiting", "Automatic splits that are needed but have to wait.", float64(s.Waiting))
+}
+
 func (e emitter) scrub(s backend.ScrubStats) {
 	if s.EndTime.IsZero() {
 		return

@@ -193,7 +193,7 @@ var layers = []layer{
 	}},
 	{"server/cluster", []string{
 		"proto/catalog/v1",
-		"graph", "kv", "kv/catalog", "kv/shard", "proto/liana/v1", "proto/peer/v1", "server/auth",
+		"graph", "graph/replica", "kv", "kv/catalog", "kv/shard", "proto/liana/v1", "proto/peer/v1", "server/auth",
 		"server/cluster/internal/clusterbackup", "server/cluster/internal/clustercheck", "server/health",
 		"server/internal/backend", "server/internal/diskspace", "server/peer",
 	}},
@@ -300,7 +300,7 @@ var owners = []owner{
 	{"github.com/cenkalti/backoff/v5", []string{"..."}, nil},
 	{"github.com/KimMachineGun/automemlimit", []string{"server/node/memory"}, nil},
 	{"github.com/dustin/go-humanize", []string{"server/node/memory", "server/internal/console", "cmd/..."}, nil},
-	{"github.com/prometheus/procfs", []string{"cmd/lianabench/..."}, nil},
+	{"github.com/prometheus/procfs", []string{"cmd/lianabench/...", "server/cluster"}, nil},
 	{"github.com/sony/gobreaker/v2", []string{"cache/rediscache"}, nil},
 	{"github.com/swaggest/swgui", []string{"server/internal/web"}, nil},
 	{"github.com/anishathalye/porcupine", nil, []string{"..."}},

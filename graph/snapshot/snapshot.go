@@ -124,6 +124,13 @@ func (m *Manager) releaseExpired(now time.Time) {
 	}
 }
 
+// HasPinnedSnapshots reports whether any snapshot is pinned.
+func (m *Manager) HasPinnedSnapshots() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.pinned) > 0
+}
+
 // PauseWrites pauses writes on this node for d, or for replica.MaxPause if that is shorter. If d is
 // zero, it ends the backup's pause.
 func (m *Manager) PauseWrites(_ context.Context, backupID uint64, d time.Duration) error {

@@ -35,6 +35,7 @@ type Status struct {
 	Commands           uint64           // commands proposed by this replica
 	Latency            LatencyHistogram // time from proposing an entry to its result
 	EntriesApplied     uint64           // entries applied since startup
+	ApplyTime          time.Duration    // time spent applying entries since startup, including waits for the disk
 	ReadIndexRounds    uint64           // leadership checks run for ReadIndex
 	SnapshotsInstalled uint64           // snapshots installed since startup
 
@@ -81,6 +82,7 @@ func (s *Shard) Status() Status {
 		Commands:           s.proposer.commandsProposed.Load(),
 		Latency:            s.proposer.latency.histogram(),
 		EntriesApplied:     s.fsm.entries.Load(),
+		ApplyTime:          time.Duration(s.fsm.applyTime.Load()),
 		ReadIndexRounds:    s.readIndex.rounds.Load(),
 		SnapshotsInstalled: s.fsm.installs.Load(),
 		DiskProblem:        s.node.DiskProblem(),

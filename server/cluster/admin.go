@@ -44,7 +44,9 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	}
 	for _, rep := range reports { // any order: sorted below
 		out.Warnings = append(out.Warnings, rep.GetWarnings()...)
+		out.AutoSplits = append(out.AutoSplits, rep.GetAutoSplits()...)
 	}
+	slices.Sort(out.AutoSplits)
 	slices.Sort(out.Warnings)
 	for _, n := range mp.Nodes {
 		out.Nodes = append(out.Nodes, describeNode(n, reports[n.ID]))

@@ -21,6 +21,13 @@
 // A failed replica is removed from its group before it is destroyed. Its replacement has a new ID, so
 // it cannot vote under an old configuration with an empty log.
 //
+// # Automatic splits
+//
+// Every node measures its replicas (loadMeter) and includes the result in its status report. On the
+// catalog leader, splitPolicy turns the reports and the time into decisions, and autoSplitter starts
+// them like manual splits. Shards cannot be merged, so a missing report never causes a split.
+// Measurements are not replicated, and no state machine reads them.
+//
 // # Gateways
 //
 // A node without the storage role deletes its own entry from the map when it stops. The reconciler

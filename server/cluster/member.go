@@ -46,6 +46,7 @@ type Config struct {
 	MaxDead int
 	// MaxConcurrentMoves limits how many shards change their membership at the same time.
 	MaxConcurrentMoves int
+	AutoSplit          AutoSplitConfig
 	// Guard authenticates clients. The Member updates its API keys from the cluster map.
 	Guard *auth.Authenticator
 	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
@@ -86,6 +87,7 @@ type adminAPI struct {
 	*schemaManager
 	*keyManager
 	*healthPoller
+	*autoSplitter
 	*clustercheck.Checker
 	*clustercheck.Scrubber
 }
@@ -123,11 +125,13 @@ func (m *Member) Attach(shards Shards) {
 		Checker:       checker,
 		Scrubber:      clustercheck.NewScrubber(checker, cfg.ScrubInterval, m.catalog.replica.isLeader, cfg.Log),
 	}
+	m.api.autoSplitter = newAutoSplitter(cfg.AutoSplit, m.api.admin, cfg.Log)
+	m.reporter.splitter = m.api.autoSplitter
 	m.backup = clusterbackup.New(nodes, m.api, shards)
 	m.reconciler = &reconciler{
 		catalog: m.catalog, nodes: nodes, warnings: warnings, scrubWarning: m.api.Scrubber.Warning, log: cfg.Log,
 		deadAfter: cfg.DeadAfter, gatewayTimeout: cfg.GatewayTimeout, maxDead: cfg.MaxDead, initialMap: m.initialMap,
-		tasks: newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log),
+		tasks: newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log), splitter: m.api.autoSplitter,
 	}
 }
 
@@ -197,6 +201,8 @@ func (m *Member) Start(local Local) {
 		m.wg.Go(func() { m.api.reportDifferences(ctx, cfg.Schema) })
 	}
 	m.wg.Go(func() { m.reconciler.run(ctx) })
+	// The delay of an automatic split spans several measurements, so one burst cannot cause a split.
+	m.wg.Go(func() { m.reporter.meter.run(ctx, m.shards, min(cfg.AutoSplit.Delay/4, maxLoadPeriod)) })
 	m.wg.Go(func() { m.api.Scrubber.Run(ctx) })
 	m.wg.Go(func() { m.api.healthPoller.run(ctx) })
 }

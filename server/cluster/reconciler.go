@@ -29,6 +29,7 @@ type reconciler struct {
 	catalog        *catalogClient
 	nodes          *nodeClients
 	tasks          *taskRunner
+	splitter       *autoSplitter
 	warnings       *warningList
 	scrubWarning   func() string
 	onFinished     func(graph.FinishedJob)
@@ -77,6 +78,7 @@ func (l *reconciler) checkLeadership() bool {
 	leading := l.catalog.replica.isLeader()
 	if !leading {
 		l.warnings.set(nil)
+		l.splitter.reset()
 	}
 	if leading && !l.wasLeader {
 		l.leaderSince = time.Now()
@@ -132,6 +134,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 		l.schedule(ctx, mp, &s, group, c)
 	}
 	l.destroyStaleReplicas(ctx, mp, reports, groups)
+	l.splitter.runRound(ctx, mp, reports, status, now)
 }
 
 // missingReplicaTimeout is how long a replica may be absent from its node's reports before it is

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -27,6 +28,9 @@ type Shards interface {
 	ObserveDescriptors(claims []graph.ShardDescriptor) error
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error
 	SplitPoint(id uint32) (graph.Slot, error)
+	Usage() map[uint32]replica.Usage
+	UploadInProgress() string
+	HasPinnedSnapshots() bool
 	peer.Checker
 	peer.BackupSource
 	clustercheck.Shards

@@ -21,6 +21,8 @@ type reporter struct {
 	disk     *diskspace.Monitor // may be nil
 	warnings *warningList
 	local    Local
+	meter    loadMeter
+	splitter *autoSplitter
 }
 
 func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
@@ -28,11 +30,16 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	self := r.local.Health()
+	self, load, shards := r.local.Health(), r.meter.load(), r.replicas.shards
+	for _, replica := range replicas {
+		replica.Load = load.shards[replica.GetShard()]
+	}
 	report := &peerv1.GetReplicasResponse{
 		NodeId: r.self, Replicas: replicas, MapVersion: r.maps.Map().Version,
 		Warnings: append(r.local.Warnings(), r.warnings.get()...),
 		Problems: health.Encode(self.Problems()), HasSink: self.HasSink,
+		Upload: shards.UploadInProgress(), HasPinnedSnapshots: shards.HasPinnedSnapshots(),
+		SpareCores: load.spareCores, AutoSplits: r.splitter.describe(),
 	}
 	if disk := r.disk; disk != nil {
 		free, level := disk.State()
@@ -106,6 +113,16 @@ func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
 		}
 	}
 	return ""
+}
+
+// loadOf returns the load of a node's replica of a shard, or nil if it is unknown.
+func loadOf(rep *peerv1.GetReplicasResponse, id uint32) *peerv1.ShardLoad {
+	for _, r := range rep.GetReplicas() {
+		if r.GetShard() == id {
+			return r.GetLoad()
+		}
+	}
+	return nil
 }
 
 // hasReplica reports whether a node's status report includes the given replica. A node reports an

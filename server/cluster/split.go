@@ -18,7 +18,11 @@ import (
 // new shard (FinishSplit). Shards may learn the new slot ranges from the map or from each other, in any
 // order. Each range carries a version, and the higher one wins.
 
-const splitPollInterval = 100 * time.Millisecond
+const (
+	splitPollInterval = 100 * time.Millisecond
+	// uploadCheckPolls is the number of polls after which SplitShard asks the nodes what delays the split.
+	uploadCheckPolls = 10
+)
 
 // SplitShard splits a shard and reports progress until the split is done. The argument at is the
 // first slot of the new shard, or 0 to divide the data in half.
@@ -27,18 +31,23 @@ func (a *admin) SplitShard(
 ) error {
 	var v catalog.Split
 	err := a.catalog.retryIfStale(ctx, func() (err error) {
-		v, err = a.startSplit(ctx, id, at)
+		v, err = a.startSplit(ctx, a.nodes.Map(), id, at)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	for {
+	for waitingFor, n := "", 1; ; n++ {
 		mp := a.nodes.Map()
+		if n%uploadCheckPolls == 0 {
+			waitingFor = uploadInProgress(mp, a.nodes.Poll(ctx, mp))
+		}
 		res := &pb.SplitShardResponse{NewShard: v.New, At: uint32(v.At), Done: mp.Shard(v.New) != nil}
 		res.Phase = fmt.Sprintf("shard %d: moving slots %d and above to shard %d", id, v.At, v.New)
 		if res.Done {
 			res.Phase = fmt.Sprintf("shard %d has slots %d to %d", v.New, v.At, mp.Shard(v.New).Last)
+		} else {
+			res.WaitingFor = waitingFor
 		}
 		if err := progress(res); err != nil || res.Done {
 			return err
@@ -51,8 +60,7 @@ func (a *admin) SplitShard(
 }
 
 // startSplit records a split in the map. It is idempotent.
-func (a *admin) startSplit(ctx context.Context, id uint32, at uint16) (catalog.Split, error) {
-	mp := a.nodes.Map()
+func (a *admin) startSplit(ctx context.Context, mp *catalog.Map, id uint32, at uint16) (catalog.Split, error) {
 	s := mp.Shard(id)
 	if s == nil || id == catalogShard {
 		return catalog.Split{}, rejectOperation(fmt.Errorf("%w: shard %d", catalog.ErrNotFound, id))

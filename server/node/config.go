@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node/memory"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -86,8 +87,9 @@ type ClusterConfig struct {
 	// MoveBytesPerSecond limits the rate at which the node sends Raft snapshots; 0 means 2 MiB/s per core.
 	MoveBytesPerSecond int64 `yaml:"move_bytes_per_second"`
 	// ScrubInterval is the time between background consistency checks; 0 disables them.
-	ScrubInterval time.Duration `yaml:"scrub_interval"`
-	TLS           PeerTLSConfig `yaml:"tls"`
+	ScrubInterval time.Duration           `yaml:"scrub_interval"`
+	AutoSplit     cluster.AutoSplitConfig `yaml:"auto_split"`
+	TLS           PeerTLSConfig           `yaml:"tls"`
 }
 
 // HasRole reports whether the node has the given role.
@@ -161,6 +163,10 @@ func DefaultConfig() Config {
 			GatewayTimeout:     30 * time.Second,
 			MaxConcurrentMoves: 2,
 			ScrubInterval:      24 * time.Hour,
+			AutoSplit: cluster.AutoSplitConfig{
+				Enabled: true, ShardBytes: 60e9, BusyPercent: 80, SpareCores: 2,
+				Delay: 10 * time.Minute, Interval: time.Minute, MaxShards: graph.MaxShards,
+			},
 		},
 		Storage: StorageConfig{
 			RaftLogBytes:      256 << 20,

@@ -83,6 +83,12 @@ func (c ClusterConfig) validate() error {
 		checkOptionalRange("cluster.move_bytes_per_second", c.MoveBytesPerSecond, 1<<20, 1<<40),
 		errorIf(c.ScrubInterval != 0 && c.ScrubInterval < time.Second,
 			"cluster.scrub_interval: %v (allowed: 1s or more, or 0 to disable scrubbing)", c.ScrubInterval),
+		checkRange("cluster.auto_split.shard_bytes", c.AutoSplit.ShardBytes, 1, 1<<50),
+		checkRange("cluster.auto_split.busy_percent", c.AutoSplit.BusyPercent, 1, 100),
+		checkRange("cluster.auto_split.spare_cores", c.AutoSplit.SpareCores, 0, 1024),
+		checkRange("cluster.auto_split.delay", c.AutoSplit.Delay, time.Second, 30*24*time.Hour),
+		checkRange("cluster.auto_split.interval", c.AutoSplit.Interval, time.Second, 30*24*time.Hour),
+		checkRange("cluster.auto_split.max_shards", c.AutoSplit.MaxShards, 1, graph.MaxShards),
 		errorIf(c.TLS != (PeerTLSConfig{}) && (c.TLS.Cert == "" || c.TLS.Key == "" || c.TLS.CA == ""),
 			"cluster.tls: cert, key and ca must be set together"),
 	)

@@ -40,22 +40,26 @@ func systemRestarts() []systemFault {
 			if !all {
 				nodes = []*clusterNode{drawFrom(rng, s.storageNodes()...)}
 			}
-			for _, p := range nodes {
-				end(p)
-			}
-			var launched []*process
-			for _, p := range nodes {
-				launched = append(launched, p.launch("--peer-addr", p.peer))
-			}
-			for i, p := range nodes {
-				p.waitForStart(launched[i])
-			}
+			s.restartNodes(nodes, end)
 		}
 	}
 	return []systemFault{
 		{name: "restart", inject: restart((*clusterNode).stop, false)},
 		{name: "kill all", inject: restart((*clusterNode).kill, true)},
 		{name: "power cut", inject: (*systemRun).cutAllPower},
+	}
+}
+
+func (s *systemRun) restartNodes(nodes []*clusterNode, end func(*clusterNode)) {
+	for _, p := range nodes {
+		end(p)
+	}
+	var launched []*process
+	for _, p := range nodes {
+		launched = append(launched, p.launch("--peer-addr", p.peer))
+	}
+	for i, p := range nodes {
+		p.waitForStart(launched[i])
 	}
 }
 
@@ -130,7 +134,7 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 		}
 		plans[c] = append(plans[c], r)
 	}
-	return configs[member], plans[configs[member]]
+	return configs[member], withAutoSplit(seed, configs[member], plans[configs[member]])
 }
 
 // TestSystemTablesCoverEveryRPC fails if TestWholeSystem omits a public RPC that is not listed as exempt below.

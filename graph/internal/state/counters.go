@@ -194,6 +194,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		Ref: cs.ref(&e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds.Intersect(bounds),
 		ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
 	}
+	cs.log.activity.AddOperation(graph.Slot(edit.Ref.Slot))
 	if e.Quota != nil { // The quota is the last check, so that a rejected edit does not consume it.
 		old, err := cs.state.Get(edit.Ref, now)
 		if res, _ := edit.Evaluate(old, now); res.Changed && err == nil {

@@ -80,6 +80,10 @@ func effectOf(outcome graph.Outcome, err error) (codec.MutationEffect, error) {
 }
 
 func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
+	ew.log.activity.AddOperation(graph.SlotOf(f.list().Vertex))
+	if dst := graph.SlotOf(f.inverseList().Vertex); ew.meta.serves(dst) { // Otherwise its delivery counts.
+		ew.log.activity.AddOperation(dst)
+	}
 	e := edgelist.Edge{Neighbor: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
 	limited := mu.Quota != nil || f.def.MaxOutDegree > 0
 	exists := false

@@ -39,7 +39,11 @@ func (r *restoreState) closed() bool {
 }
 
 func (r *restoreState) blocksSplit(now int64) bool {
-	return r.closed() || r.staging() && now-r.Restore.LastActive < restoreIdleTimeout.Microseconds()
+	return r.closed() || r.staging() && now < r.idleAt()
+}
+
+func (r *restoreState) idleAt() int64 {
+	return r.Restore.LastActive + restoreIdleTimeout.Microseconds()
 }
 
 // touch records that the client performing the restore is still active.

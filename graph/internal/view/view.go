@@ -44,8 +44,10 @@ type View struct {
 	Restoring bool
 	Restore   *graph.Upload // restore in progress, or nil
 	Load      *graph.Upload // bulk load in progress, or nil
-	Lineage   *codec.Lineage
-	Origin    *graph.SplitOrigin
+	// RestoreIdleAt is when Restore stops blocking splits if its client stays silent, in Unix microseconds.
+	RestoreIdleAt int64
+	Lineage       *codec.Lineage
+	Origin        *graph.SplitOrigin
 	// Backfills lists the new counters that are still being computed from existing edges.
 	Backfills codec.BackfillCursors
 	Purge     *codec.Purge // non-nil while the shard may have rows of dropped types

@@ -74,8 +74,10 @@ type GetClusterResponse struct {
 	Health *Health `protobuf:"bytes,8,opt,name=health,proto3" json:"health,omitempty"`
 	// When the last backup was completed, in seconds since the Unix epoch, or 0 if there is none.
 	LastBackupTime int64 `protobuf:"varint,9,opt,name=last_backup_time,json=lastBackupTime,proto3" json:"last_backup_time,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Describes recent automatic splits, and what the next ones wait for. The wording may change.
+	AutoSplits    []string `protobuf:"bytes,10,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetClusterResponse) Reset() {
@@ -169,6 +171,13 @@ func (x *GetClusterResponse) GetLastBackupTime() int64 {
 		return x.LastBackupTime
 	}
 	return 0
+}
+
+func (x *GetClusterResponse) GetAutoSplits() []string {
+	if x != nil {
+		return x.AutoSplits
+	}
+	return nil
 }
 
 type ClusterNode struct {
@@ -916,8 +925,10 @@ type SplitShardResponse struct {
 	// The first slot of the new shard.
 	At uint32 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
 	// A description of the current step. Its wording may change.
-	Phase         string `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
-	Done          bool   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	Phase string `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
+	Done  bool   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	// The operation that delays the split, such as "a bulk load". Empty if there is none.
+	WaitingFor    string `protobuf:"bytes,5,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -978,6 +989,13 @@ func (x *SplitShardResponse) GetDone() bool {
 		return x.Done
 	}
 	return false
+}
+
+func (x *SplitShardResponse) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
 }
 
 type SetReplicationRequest struct {
@@ -1066,7 +1084,7 @@ var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\"\x13\n" +
-	"\x11GetClusterRequest\"\xd9\x02\n" +
+	"\x11GetClusterRequest\"\xfa\x02\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -1078,7 +1096,10 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05level\x18\a \x01(\rR\x05level\x12(\n" +
 	"\x06health\x18\b \x01(\v2\x10.liana.v1.HealthR\x06health\x12(\n" +
-	"\x10last_backup_time\x18\t \x01(\x03R\x0elastBackupTime\"\x99\x02\n" +
+	"\x10last_backup_time\x18\t \x01(\x03R\x0elastBackupTime\x12\x1f\n" +
+	"\vauto_splits\x18\n" +
+	" \x03(\tR\n" +
+	"autoSplits\"\x99\x02\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +
@@ -1132,12 +1153,14 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x04done\x18\x04 \x01(\bR\x04done\"9\n" +
 	"\x11SplitShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x0e\n" +
-	"\x02at\x18\x02 \x01(\rR\x02at\"k\n" +
+	"\x02at\x18\x02 \x01(\rR\x02at\"\x8c\x01\n" +
 	"\x12SplitShardResponse\x12\x1b\n" +
 	"\tnew_shard\x18\x01 \x01(\rR\bnewShard\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\rR\x02at\x12\x14\n" +
 	"\x05phase\x18\x03 \x01(\tR\x05phase\x12\x12\n" +
-	"\x04done\x18\x04 \x01(\bR\x04done\"3\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\x12\x1f\n" +
+	"\vwaiting_for\x18\x05 \x01(\tR\n" +
+	"waitingFor\"3\n" +
 	"\x15SetReplicationRequest\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\"\x18\n" +
 	"\x16SetReplicationResponse2\xf1\x04\n" +

@@ -879,7 +879,15 @@ type GetReplicasResponse struct {
 	// The health problems of this node.
 	Problems []*v11.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The node is configured to publish the changes of the shards that it leads.
-	HasSink       bool `protobuf:"varint,9,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
+	HasSink bool `protobuf:"varint,9,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
+	// "a restore" or "a bulk load" if one keeps a shard that the node leads from being split.
+	Upload string `protobuf:"bytes,19,opt,name=upload,proto3" json:"upload,omitempty"`
+	// A backup, an export or a sink is reading a snapshot on the node.
+	HasPinnedSnapshots bool `protobuf:"varint,20,opt,name=has_pinned_snapshots,json=hasPinnedSnapshots,proto3" json:"has_pinned_snapshots,omitempty"`
+	// The cores that more shards could use on this node, or 0 if that is unknown.
+	SpareCores float64 `protobuf:"fixed64,21,opt,name=spare_cores,json=spareCores,proto3" json:"spare_cores,omitempty"`
+	// See liana.v1.GetClusterResponse.auto_splits.
+	AutoSplits    []string `protobuf:"bytes,22,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -977,6 +985,34 @@ func (x *GetReplicasResponse) GetHasSink() bool {
 	return false
 }
 
+func (x *GetReplicasResponse) GetUpload() string {
+	if x != nil {
+		return x.Upload
+	}
+	return ""
+}
+
+func (x *GetReplicasResponse) GetHasPinnedSnapshots() bool {
+	if x != nil {
+		return x.HasPinnedSnapshots
+	}
+	return false
+}
+
+func (x *GetReplicasResponse) GetSpareCores() float64 {
+	if x != nil {
+		return x.SpareCores
+	}
+	return 0
+}
+
+func (x *GetReplicasResponse) GetAutoSplits() []string {
+	if x != nil {
+		return x.AutoSplits
+	}
+	return nil
+}
+
 type Replica struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Shard      uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -987,8 +1023,9 @@ type Replica struct {
 	Term       uint64                 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
 	Fault      string                 `protobuf:"bytes,7,opt,name=fault,proto3" json:"fault,omitempty"`
 	// Set only by the leader.
-	Members   []*Member `protobuf:"bytes,8,rep,name=members,proto3" json:"members,omitempty"`
-	DiskBytes uint64    `protobuf:"varint,9,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	Members []*Member `protobuf:"bytes,8,rep,name=members,proto3" json:"members,omitempty"`
+	// Absent until the replica has been measured twice with the same slots.
+	Load *ShardLoad `protobuf:"bytes,9,opt,name=load,proto3" json:"load,omitempty"`
 	// The replica has stopped. The fault field has the cause.
 	Failed bool `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`
 	// The stored data is corrupt, so a restart will not help.
@@ -1085,11 +1122,11 @@ func (x *Replica) GetMembers() []*Member {
 	return nil
 }
 
-func (x *Replica) GetDiskBytes() uint64 {
+func (x *Replica) GetLoad() *ShardLoad {
 	if x != nil {
-		return x.DiskBytes
+		return x.Load
 	}
-	return 0
+	return nil
 }
 
 func (x *Replica) GetFailed() bool {
@@ -1113,6 +1150,87 @@ func (x *Replica) GetAgeSeconds() uint32 {
 	return 0
 }
 
+// ShardLoad describes a replica during the last measurement period.
+type ShardLoad struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The descriptor version of the slot range that was measured.
+	Version   uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	DiskBytes uint64 `protobuf:"varint,2,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	// The fraction of the time that the apply thread was busy.
+	Busy float64 `protobuf:"fixed64,3,opt,name=busy,proto3" json:"busy,omitempty"`
+	// The fraction of the operations that went to the busiest slot. It is 1 if there were none.
+	HottestShare float64 `protobuf:"fixed64,4,opt,name=hottest_share,json=hottestShare,proto3" json:"hottest_share,omitempty"`
+	// The split point that divides the operations most evenly.
+	MedianSlot    uint32 `protobuf:"varint,5,opt,name=median_slot,json=medianSlot,proto3" json:"median_slot,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardLoad) Reset() {
+	*x = ShardLoad{}
+	mi := &file_peer_v1_cluster_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardLoad) ProtoMessage() {}
+
+func (x *ShardLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_cluster_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardLoad.ProtoReflect.Descriptor instead.
+func (*ShardLoad) Descriptor() ([]byte, []int) {
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ShardLoad) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetDiskBytes() uint64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetBusy() float64 {
+	if x != nil {
+		return x.Busy
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetHottestShare() float64 {
+	if x != nil {
+		return x.HottestShare
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetMedianSlot() uint32 {
+	if x != nil {
+		return x.MedianSlot
+	}
+	return 0
+}
+
 type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replica       string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -1123,7 +1241,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[18]
+	mi := &file_peer_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1135,7 +1253,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[18]
+	mi := &file_peer_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1148,7 +1266,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Member) GetReplica() string {
@@ -1221,7 +1339,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xda\x02\n" +
+	"\x12GetReplicasRequest\"\xe6\x03\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1232,7 +1350,13 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\bdisk_low\x18\a \x01(\bR\adiskLow\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x123\n" +
 	"\bproblems\x18\b \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\x12\x19\n" +
-	"\bhas_sink\x18\t \x01(\bR\ahasSink\"\xd3\x02\n" +
+	"\bhas_sink\x18\t \x01(\bR\ahasSink\x12\x16\n" +
+	"\x06upload\x18\x13 \x01(\tR\x06upload\x120\n" +
+	"\x14has_pinned_snapshots\x18\x14 \x01(\bR\x12hasPinnedSnapshots\x12\x1f\n" +
+	"\vspare_cores\x18\x15 \x01(\x01R\n" +
+	"spareCores\x12\x1f\n" +
+	"\vauto_splits\x18\x16 \x03(\tR\n" +
+	"autoSplits\"\xdc\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1242,14 +1366,21 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\aapplied\x18\x05 \x01(\x04R\aapplied\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05fault\x18\a \x01(\tR\x05fault\x12)\n" +
-	"\amembers\x18\b \x03(\v2\x0f.peer.v1.MemberR\amembers\x12\x1d\n" +
-	"\n" +
-	"disk_bytes\x18\t \x01(\x04R\tdiskBytes\x12\x16\n" +
+	"\amembers\x18\b \x03(\v2\x0f.peer.v1.MemberR\amembers\x12&\n" +
+	"\x04load\x18\t \x01(\v2\x12.peer.v1.ShardLoadR\x04load\x12\x16\n" +
 	"\x06failed\x18\n" +
 	" \x01(\bR\x06failed\x12\x18\n" +
 	"\acorrupt\x18\v \x01(\bR\acorrupt\x12\x1f\n" +
 	"\vage_seconds\x18\f \x01(\rR\n" +
-	"ageSeconds\"8\n" +
+	"ageSeconds\"\x9e\x01\n" +
+	"\tShardLoad\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18\x02 \x01(\x04R\tdiskBytes\x12\x12\n" +
+	"\x04busy\x18\x03 \x01(\x01R\x04busy\x12#\n" +
+	"\rhottest_share\x18\x04 \x01(\x01R\fhottestShare\x12\x1f\n" +
+	"\vmedian_slot\x18\x05 \x01(\rR\n" +
+	"medianSlot\"8\n" +
 	"\x06Member\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12\x14\n" +
 	"\x05voter\x18\x02 \x01(\bR\x05voter2\xc6\x04\n" +
@@ -1277,7 +1408,7 @@ func file_peer_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_peer_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_peer_v1_cluster_proto_goTypes = []any{
 	(ChangeMembersRequest_Change)(0), // 0: peer.v1.ChangeMembersRequest.Change
 	(*JoinRequest)(nil),              // 1: peer.v1.JoinRequest
@@ -1298,38 +1429,40 @@ var file_peer_v1_cluster_proto_goTypes = []any{
 	(*GetReplicasRequest)(nil),       // 16: peer.v1.GetReplicasRequest
 	(*GetReplicasResponse)(nil),      // 17: peer.v1.GetReplicasResponse
 	(*Replica)(nil),                  // 18: peer.v1.Replica
-	(*Member)(nil),                   // 19: peer.v1.Member
-	(*v1.Node)(nil),                  // 20: catalog.v1.Node
-	(*v11.HealthProblem)(nil),        // 21: liana.v1.HealthProblem
+	(*ShardLoad)(nil),                // 19: peer.v1.ShardLoad
+	(*Member)(nil),                   // 20: peer.v1.Member
+	(*v1.Node)(nil),                  // 21: catalog.v1.Node
+	(*v11.HealthProblem)(nil),        // 22: liana.v1.HealthProblem
 }
 var file_peer_v1_cluster_proto_depIdxs = []int32{
-	20, // 0: peer.v1.JoinRequest.node:type_name -> catalog.v1.Node
+	21, // 0: peer.v1.JoinRequest.node:type_name -> catalog.v1.Node
 	3,  // 1: peer.v1.JoinResponse.waiting:type_name -> peer.v1.WaitingNode
 	0,  // 2: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
 	18, // 3: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
-	21, // 4: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
-	19, // 5: peer.v1.Replica.members:type_name -> peer.v1.Member
-	1,  // 6: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
-	4,  // 7: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
-	6,  // 8: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
-	8,  // 9: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
-	10, // 10: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
-	12, // 11: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
-	14, // 12: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
-	16, // 13: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
-	2,  // 14: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
-	5,  // 15: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
-	7,  // 16: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
-	9,  // 17: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
-	11, // 18: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
-	13, // 19: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
-	15, // 20: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
-	17, // 21: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
-	14, // [14:22] is the sub-list for method output_type
-	6,  // [6:14] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	22, // 4: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
+	20, // 5: peer.v1.Replica.members:type_name -> peer.v1.Member
+	19, // 6: peer.v1.Replica.load:type_name -> peer.v1.ShardLoad
+	1,  // 7: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
+	4,  // 8: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
+	6,  // 9: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
+	8,  // 10: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
+	10, // 11: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
+	12, // 12: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
+	14, // 13: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
+	16, // 14: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
+	2,  // 15: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
+	5,  // 16: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
+	7,  // 17: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
+	9,  // 18: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
+	11, // 19: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
+	13, // 20: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
+	15, // 21: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
+	17, // 22: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
+	15, // [15:23] is the sub-list for method output_type
+	7,  // [7:15] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_cluster_proto_init() }
@@ -1343,7 +1476,7 @@ func file_peer_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_cluster_proto_rawDesc), len(file_peer_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

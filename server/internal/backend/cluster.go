@@ -40,6 +40,8 @@ type Cluster interface {
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
 	// ScrubStats returns the results of the background checks that this node has run.
 	ScrubStats() ScrubStats
+	// AutoSplitStats describes the automatic splits that this node has handled as the catalog leader.
+	AutoSplitStats() AutoSplitStats
 	// RecordBackup saves the current time in the cluster map as the time of the last backup.
 	RecordBackup(ctx context.Context) error
 	// LastBackup returns the Unix time in seconds that RecordBackup last saved, or 0.
@@ -50,6 +52,12 @@ type Cluster interface {
 	// EditKeys replaces the API keys with the result of edit. It calls edit again after a
 	// concurrent update. If edit fails, nothing is changed.
 	EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error
+}
+
+// AutoSplitStats counts automatic splits.
+type AutoSplitStats struct {
+	Started map[string]uint64 // by trigger, since the process started
+	Waiting int               // splits that are needed but not due
 }
 
 // ScrubStats describes the most recent scrub, which is a background check of the cluster.

@@ -115,7 +115,8 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 func fakeCluster() *pb.GetClusterResponse {
 	c := &pb.GetClusterResponse{
 		ClusterId: "c1a5e0f7b3", Replication: 3,
-		Warnings: []string{"Shard 2 is waiting for a node with free space: " + xssPayload},
+		Warnings:   []string{"Shard 2 is waiting for a node with free space: " + xssPayload},
+		AutoSplits: []string{"shard 1 needs a split because " + xssPayload},
 	}
 	c.Health = &pb.Health{
 		State:    "unhealthy",

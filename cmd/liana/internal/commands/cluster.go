@@ -69,6 +69,9 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n",
 			name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
 	}
+	if splits := resp.GetAutoSplits(); len(splits) > 0 {
+		fmt.Fprintf(w, "\nAUTOMATIC SPLITS\n%s\n", strings.Join(splits, "\n"))
+	}
 	printProblems(w, resp.GetHealth())
 	if len(resp.GetWarnings()) > 0 {
 		fmt.Fprintln(w)
@@ -370,8 +373,12 @@ again to keep waiting.`,
 			if err != nil {
 				return err
 			}
-			updates := uint64(0)
-			return awaitDone(env, stream, "status updates", func(*lianav1.SplitShardResponse) (uint64, float64) {
+			updates, reported := uint64(0), ""
+			return awaitDone(env, stream, "status updates", func(resp *lianav1.SplitShardResponse) (uint64, float64) {
+				if cause := resp.GetWaitingFor(); cause != "" && cause != reported {
+					reported = cause
+					env.Logf("waiting for %s to end; the split then runs even if you interrupt this command", cause)
+				}
 				updates++
 				return updates, -1
 			}, func(w io.Writer, resp *lianav1.SplitShardResponse) { fmt.Fprintln(w, resp.GetPhase()) })

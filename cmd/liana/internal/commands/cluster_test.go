@@ -39,7 +39,7 @@ func (f *fakeServer) GetCluster(context.Context, *lianav1.GetClusterRequest) (*l
 				MovingFrom: "bbbb-2", MovingTo: "aaaa-1",
 			},
 		},
-		Warnings: []string{"node bbbb-2 is unreachable"},
+		Warnings: []string{"node bbbb-2 is unreachable"}, AutoSplits: []string{"shard 1 needs a split"},
 	}, nil
 }
 
@@ -54,6 +54,7 @@ func (f *fakeServer) SplitShard(
 		}
 		if err := stream.Send(&lianav1.SplitShardResponse{
 			NewShard: 5, At: 1024, Done: done, Phase: map[bool]string{true: "shard 5 has slots 1024 to 2047"}[done],
+			WaitingFor: map[bool]string{false: "a bulk load"}[done],
 		}); err != nil {
 			return err
 		}
@@ -99,6 +100,7 @@ func TestClusterStatus(t *testing.T) {
 		"version 7, feature level 2", "draining, UNREACHABLE",
 		"aaaa, splitting at slot 1024 into shard 5",
 		"NONE", "bbbb (corrupt page), moving from bbbb to aaaa", "node bbbb-2 is unreachable",
+		"AUTOMATIC SPLITS\nshard 1 needs a split\n",
 	} {
 		if !strings.Contains(out, text) {
 			t.Errorf("status lacks %q:\n%s", text, out)
@@ -171,6 +173,7 @@ func TestSplitAndRebalanceWaitForCompletion(t *testing.T) {
 	if s := runJSON(t, new(lianav1.SplitShardResponse), "cluster", "split", "0", "--addr", addr); s.GetNewShard() != 5 {
 		t.Errorf("split in JSON: %v", s)
 	}
+	liana("cluster", "split", "0", "--addr", addr).expect(t, 0, "waiting for a bulk load")
 	liana("cluster", "split", "9", "--addr", addr).expect(t, 1, "before the operation finished")
 	liana("cluster", "split", "x", "--addr", addr).expect(t, exitUsage, "want a number")
 	out := mustRun(t, "cluster", "rebalance", "--dry-run", "--addr", addr)

@@ -1,0 +1,108 @@
+package cluster
+
+import (
+	"context"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/wait"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// maxLoadPeriod limits the time over which load is averaged.
+const maxLoadPeriod = 30 * time.Second
+
+// nodeLoad describes a node during one measurement period.
+type nodeLoad struct {
+	spareCores float64
+	shards     map[uint32]*peerv1.ShardLoad
+}
+
+// loadMeter measures the load of this node and its replicas in the background.
+type loadMeter struct{ latest atomic.Pointer[nodeLoad] }
+
+// load returns the latest measurement, or the zero value if there is none yet.
+func (m *loadMeter) load() nodeLoad {
+	if l := m.latest.Load(); l != nil {
+		return *l
+	}
+	return nodeLoad{}
+}
+
+func (m *loadMeter) run(ctx context.Context, shards Shards, period time.Duration) {
+	before := readUsage(shards)
+	for wait.Sleep(ctx, period) == nil {
+		after := readUsage(shards)
+		m.latest.Store(new(loadBetween(before, after, runtime.GOMAXPROCS(0))))
+		before = after
+	}
+}
+
+// nodeUsage holds the cumulative counters of a node at one time.
+type nodeUsage struct {
+	time   time.Time
+	shards map[uint32]replica.Usage
+	// These are CPU seconds. Both are 0 if they are unknown, as on a system without /proc.
+	processCPU, machineIdle float64
+}
+
+func readUsage(shards Shards) nodeUsage {
+	u := nodeUsage{shards: shards.Usage(), time: time.Now()}
+	fs, err := procfs.NewDefaultFS()
+	if err != nil {
+		return u
+	}
+	self, err := fs.Self()
+	if err != nil {
+		return u
+	}
+	process, processErr := self.Stat()
+	if machine, err := fs.Stat(); err == nil && processErr == nil {
+		u.processCPU, u.machineIdle = process.CPUTime(), machine.CPUTotal.Idle+machine.CPUTotal.Iowait
+	}
+	return u
+}
+
+// loadBetween returns the load between two readings of a process that may use the given number of cores.
+func loadBetween(before, after nodeUsage, cores int) nodeLoad {
+	load, seconds := nodeLoad{shards: map[uint32]*peerv1.ShardLoad{}}, after.time.Sub(before.time).Seconds()
+	if before.machineIdle > 0 {
+		// The machine's idle time accounts for other processes. Each apply thread counts as a whole core
+		// even while it waits, so a disk that stalls all of them cannot cause one split after another.
+		used := max((after.processCPU-before.processCPU)/seconds, float64(len(after.shards)))
+		load.spareCores = max(0, min(float64(cores)-used, (after.machineIdle-before.machineIdle)/seconds))
+	}
+	for id, u := range after.shards { // any order: fills a map
+		if old, ok := before.shards[id]; ok && old.Descriptor == u.Descriptor {
+			load.shards[id] = shardLoadBetween(old, u, seconds)
+		}
+	}
+	return load
+}
+
+func shardLoadBetween(before, after replica.Usage, seconds float64) *peerv1.ShardLoad {
+	load := &peerv1.ShardLoad{
+		Version: after.Descriptor.Version, DiskBytes: after.DiskBytes, HottestShare: 1,
+		Busy: (after.ApplyTime - before.ApplyTime).Seconds() / seconds,
+	}
+	operations := func(i int) uint64 { return after.Operations[i] - before.Operations[i] }
+	var total, hottest, below uint64
+	for i := range after.Operations {
+		total, hottest = total+operations(i), max(hottest, operations(i))
+	}
+	if total > 0 {
+		load.HottestShare = float64(hottest) / float64(total)
+	}
+	smallest := total + 1 // the operations of the busier part at the best split point so far
+	for i := 1; i < len(after.Operations); i++ {
+		below += operations(i - 1)
+		if busier := max(below, total-below); busier < smallest {
+			smallest, load.MedianSlot = busier, uint32(after.Descriptor.First)+uint32(i)
+		}
+	}
+	return load
+}

@@ -1,0 +1,368 @@
+package cluster
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/catalog"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// splitSim is a cluster in which splits and moves finish at once, and in which the first replica of
+// each shard leads it.
+type splitSim struct {
+	mp     *catalog.Map
+	policy splitPolicy
+	now    time.Time
+	load   func(s catalog.Shard, l *peerv1.ShardLoad) // edits the load of a small, idle shard
+	edit   func(nodeReports)                          // edits the reports of a healthy cluster
+	frozen bool                                       // planned moves do not run
+	splits []wantedSplit
+	times  []time.Time // of the splits
+}
+
+const (
+	simDelay    = 10 * time.Minute
+	simInterval = time.Minute
+	simRound    = 10 * time.Second
+)
+
+// newSplitSim returns a cluster with one shard and no idle nodes.
+func newSplitSim(t *testing.T, replication int) *splitSim {
+	mp := testMapWithReplication(t, replication, replication)
+	mp.Shards = mp.Shards[:1]
+	mp.Shards[0].Last = graph.NumSlots - 1
+	return &splitSim{
+		mp: mp, now: time.Unix(1e9, 0), load: func(catalog.Shard, *peerv1.ShardLoad) {}, edit: func(nodeReports) {},
+		policy: splitPolicy{cfg: AutoSplitConfig{
+			Enabled: true, ShardBytes: 60e9, BusyPercent: 80, SpareCores: 2, Delay: simDelay, Interval: simInterval,
+			MaxShards: graph.MaxShards,
+		}},
+	}
+}
+
+func (c *splitSim) join() *catalog.Node {
+	c.mp.Version++
+	c.mp.Nodes = append(c.mp.Nodes, catalog.Node{
+		ID: fmt.Sprintf("n%02d", len(c.mp.Nodes)), Storage: true, State: catalog.Active, Changed: c.mp.Version,
+	})
+	return &c.mp.Nodes[len(c.mp.Nodes)-1]
+}
+
+func (c *splitSim) reports() nodeReports {
+	reports := nodeReports{}
+	for _, n := range c.mp.Nodes {
+		reports[n.ID] = &peerv1.GetReplicasResponse{SpareCores: 8}
+	}
+	for _, s := range append(slices.Clone(c.mp.Shards), c.mp.Catalog) {
+		var members []*peerv1.Member
+		for _, r := range s.Replicas {
+			members = append(members, &peerv1.Member{Replica: r.Node + "-0000000000000001", Voter: true})
+		}
+		load := &peerv1.ShardLoad{Version: s.Version, HottestShare: 0.001, MedianSlot: uint32(s.First) + 1}
+		c.load(s, load)
+		for i, r := range s.Replicas {
+			reports[r.Node].Replicas = append(reports[r.Node].Replicas, &peerv1.Replica{
+				Shard: s.ID, Replica: members[i].Replica, Leader: i == 0, Members: members, Load: load,
+			})
+		}
+	}
+	c.edit(reports)
+	return reports
+}
+
+// run advances the time by d and returns what the splits of the last round wait for.
+func (c *splitSim) run(d time.Duration) (waitingFor string) {
+	for end := c.now.Add(d); c.now.Before(end); c.now = c.now.Add(simRound) {
+		reports := c.reports()
+		status := catalog.ClusterStatus{Leaders: leadersOf(raftGroups(reports)), Unreachable: map[string]bool{}}
+		for _, id := range unreachableNodes(c.mp, reports) {
+			status.Unreachable[id] = true
+		}
+		waitingFor = ""
+		for _, w := range c.policy.decide(c.mp, reports, status, c.now) {
+			if waitingFor += w.waitingFor; w.waitingFor == "" {
+				c.split(w)
+			}
+		}
+		for _, step := range catalog.MakePlan(c.mp, status).Steps {
+			if s := c.mp.Shard(step.Shard); !c.frozen {
+				s.Replicas[s.ReplicaIndex(step.From)].Node = step.To
+			}
+		}
+	}
+	return waitingFor
+}
+
+func (c *splitSim) split(w wantedSplit) {
+	c.splits, c.times = append(c.splits, w), append(c.times, c.now)
+	i := slices.IndexFunc(c.mp.Shards, func(s catalog.Shard) bool { return s.ID == w.shard })
+	s := &c.mp.Shards[i]
+	s.Version++
+	child := *s
+	child.ID, child.First, child.Replicas = c.mp.NextShardID(), (s.First+s.Last+1)/2, slices.Clone(s.Replicas)
+	s.Last = child.First - 1
+	c.mp.Shards = slices.Insert(c.mp.Shards, i+1, child)
+}
+
+func (c *splitSim) setLoad(bytes uint64, busy, hottestShare float64) {
+	c.load = func(s catalog.Shard, l *peerv1.ShardLoad) {
+		part := float64(s.Last-s.First+1) / graph.NumSlots
+		l.DiskBytes, l.Busy, l.HottestShare = uint64(float64(bytes)*part), busy*part, hottestShare
+	}
+}
+
+func TestSplitPolicyTriggersAndBlockers(t *testing.T) {
+	type sim = *splitSim
+	large := func(edit func(nodeReports)) func(sim) {
+		return func(c sim) { c.setLoad(61e9, 0, 1); c.edit = edit }
+	}
+	problem := func(condition string) func(sim) {
+		return large(func(r nodeReports) {
+			r["n01"].Problems = []*pb.HealthProblem{{Condition: condition, Node: "n01"}}
+		})
+	}
+	healthy := large(func(nodeReports) {})
+	for _, test := range []struct {
+		name    string
+		setup   func(sim)
+		trigger string // of the only split, or "" if there must be none
+		waiting string
+	}{
+		{"below the limits", func(c sim) { c.setLoad(60e9, 0.79, 0.001) }, "", ""},
+		{"large", healthy, triggerSize, ""},
+		{"saturated", func(c sim) { c.setLoad(0, 0.95, 0.001) }, triggerLoad, ""},
+		{"saturated and skewed", func(c sim) { c.setLoad(0, 0.95, 0.05) }, triggerLoad, ""},
+		{"hot note", func(c sim) { c.setLoad(0, 1, 0.5) }, "", "hot vertex"},
+		{"hot note gets a third of the likes", func(c sim) { c.setLoad(0, 1, 0.17) }, "", "hot vertex"},
+		{"hot counter", func(c sim) { c.setLoad(0, 1, 1) }, "", "hot vertex"},
+		{"large and hot", func(c sim) { c.setLoad(61e9, 1, 0.5) }, triggerSize, ""},
+		{"follower lacks cores", func(c sim) {
+			c.setLoad(0, 1, 0.001)
+			c.edit = func(r nodeReports) { r["n02"].SpareCores = 1.9 }
+		}, "", "spare cores"},
+		{"idle node", func(c sim) { c.join() }, triggerIdleNodes, ""},
+		{"gateway", func(c sim) { c.join().Storage = false }, "", ""},
+		{"replacement", func(c sim) { c.join(); c.mp.Nodes[1].State = catalog.Draining }, "", ""},
+		{"two nodes join during a drain", func(c sim) {
+			c.join()
+			c.join()
+			c.mp.Nodes[1].State = catalog.Draining
+		}, "", "n01 to be active"},
+		{"spare for an unreachable node", func(c sim) {
+			c.join()
+			c.edit = func(r nodeReports) { delete(r, "n01") }
+		}, "", "n01 to be active"},
+		{"switched off", func(c sim) { healthy(c); c.join(); c.policy.cfg.Enabled = false }, "", ""},
+		{"shard limit", func(c sim) { healthy(c); c.policy.cfg.MaxShards = 1 }, "", "max_shards"},
+		{"one slot", func(c sim) { c.setLoad(1e18, 0, 1); c.mp.Shards[0].Last = 0 }, "", ""},
+		{"outdated load", large(func(r nodeReports) { r["n00"].Replicas[0].Load.Version++ }), "", ""},
+		{"no load", large(func(r nodeReports) { r["n00"].Replicas[0].Load = nil }), "", ""},
+		{"backup", large(func(r nodeReports) { r["n02"].HasPinnedSnapshots = true }), "", "a backup"},
+		{"restore", large(func(r nodeReports) { r["n00"].Upload = "a restore" }), "", "a restore"},
+		{"unreachable node", large(func(r nodeReports) { delete(r, "n01") }), "", "node_unreachable"},
+		{"stuck outbox", problem("outbox_stuck"), "", "outbox_stuck"},
+		{"unknown problem", problem("from_a_newer_version"), "", "a healthy cluster"},
+		{"full disk", problem("disk_low"), triggerSize, ""},
+		{"unreachable gateway", func(c sim) {
+			large(func(r nodeReports) { delete(r, "n03") })(c)
+			c.join().Storage = false
+		}, triggerSize, ""},
+		{"pending move", func(c sim) {
+			healthy(c)
+			c.join()
+			c.mp.Nodes[1].State, c.frozen = catalog.Draining, true
+		}, "", "replica moves"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			c := newSplitSim(t, 3)
+			test.setup(c)
+			if c.run(simDelay); len(c.splits) > 0 {
+				t.Fatalf("split before the delay: %+v", c.splits)
+			}
+			waiting, triggers := c.run(3*simDelay), ""
+			for _, w := range c.splits {
+				triggers += w.condition.trigger
+			}
+			if triggers != test.trigger || !strings.Contains(waiting, test.waiting) ||
+				test.waiting == "" && waiting != "" {
+				t.Errorf("split for %q and waiting for %q, want %q and %q",
+					triggers, waiting, test.trigger, test.waiting)
+			}
+			if triggers == triggerLoad && c.splits[0].at != 1 {
+				t.Errorf("split at slot %d, want the median, 1", c.splits[0].at)
+			}
+		})
+	}
+}
+
+func TestSplitDelayRestarts(t *testing.T) {
+	type sim = *splitSim
+	for name, test := range map[string]struct {
+		interrupt func(sim)
+		restarts  bool
+	}{
+		"dip":        {func(c sim) { c.setLoad(0, 0.5, 0.001) }, true},
+		"hot vertex": {func(c sim) { c.setLoad(0, 1, 0.5) }, true},
+		"new leader": {func(c sim) { c.policy = splitPolicy{cfg: c.policy.cfg} }, true},
+		"bulk load":  {func(c sim) { c.edit = func(r nodeReports) { r["n00"].Upload = "a bulk load" } }, true},
+		"backup":     {func(c sim) { c.edit = func(r nodeReports) { r["n00"].HasPinnedSnapshots = true } }, false},
+	} {
+		c := newSplitSim(t, 3)
+		c.setLoad(0, 1, 0.001)
+		c.run(simDelay - simRound)
+		test.interrupt(c)
+		c.run(simRound)
+		c.setLoad(0, 1, 0.001)
+		c.edit = func(nodeReports) {}
+		if c.run(simDelay - simRound); (len(c.splits) == 0) != test.restarts {
+			t.Errorf("%s: %d splits, want the delay to restart: %t", name, len(c.splits), test.restarts)
+		}
+		if c.run(2 * simRound); len(c.splits) != 1 {
+			t.Errorf("%s: %d splits after another delay, want 1", name, len(c.splits))
+		}
+	}
+}
+
+// An operator adds three nodes and then retires the old ones, with pauses shorter than the delay.
+func TestRollingReplacementCausesNoSplit(t *testing.T) {
+	c := newSplitSim(t, 3)
+	for range 3 {
+		c.join()
+		c.run(simDelay - simInterval)
+	}
+	for i := range 3 {
+		for _, state := range []catalog.NodeState{catalog.Draining, catalog.Removed} {
+			c.mp.Version++
+			c.mp.Nodes[i].State, c.mp.Nodes[i].Changed = state, c.mp.Version
+			if c.run(simDelay / 2); state == catalog.Draining {
+				c.run(2 * simDelay) // A drain may take longer than the delay.
+			}
+		}
+	}
+	if waiting := c.run(2 * simDelay); len(c.splits) > 0 || waiting != "" {
+		t.Errorf("got splits %+v, waiting for %q", c.splits, waiting)
+	}
+}
+
+// A shard that cannot add a replica leaves a node idle. More shards would have the same problem.
+func TestFailingMovesCauseNoSplit(t *testing.T) {
+	c := newSplitSim(t, 3)
+	c.join()
+	status := catalog.ClusterStatus{Blocked: map[uint32]string{0: "the disk is broken"}}
+	for range 3 {
+		c.now = c.now.Add(simDelay)
+		if got := c.policy.decide(c.mp, c.reports(), status, c.now); len(got) != 1 || got[0].waitingFor == "" {
+			t.Fatalf("got %+v, want a waiting split", got)
+		}
+	}
+}
+
+// Random clusters must reach the fewest shards that meet the size limit and give every node data. Splits
+// must keep their distance although the catalog leader changes.
+func TestSplitsConvergeAndAreRateLimited(t *testing.T) {
+	for seed := range uint64(30) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		replication, zones, bySize := 1+2*rng.IntN(3), 1+seed%2*2, 1<<rng.IntN(4)
+		c := newSplitSim(t, replication)
+		c.policy.cfg.Delay = []time.Duration{simRound, 2 * simInterval}[rng.IntN(2)]
+		for range rng.IntN(10) {
+			c.join().Zone = fmt.Sprint(rng.Uint64N(zones))
+		}
+		for i := range replication {
+			c.mp.Nodes[i].Zone = fmt.Sprint(uint64(i) % zones)
+		}
+		c.setLoad(uint64(bySize)*59e9, 0, 1)
+		for range 10 {
+			c.run(time.Duration(rng.IntN(30)) * simRound)
+			c.policy = splitPolicy{cfg: c.policy.cfg}
+		}
+		if waiting := c.run(40 * simInterval); waiting != "" {
+			t.Errorf("seed %d: still waiting for %s", seed, waiting)
+		}
+		for i := 1; i < len(c.times); i++ {
+			if gap := c.times[i].Sub(c.times[i-1]); gap < simInterval {
+				t.Errorf("seed %d: %v between two splits", seed, gap)
+			}
+		}
+		for _, n := range c.mp.Nodes {
+			if !slices.ContainsFunc(c.mp.Shards, func(s catalog.Shard) bool { return s.ReplicaIndex(n.ID) >= 0 }) {
+				t.Errorf("seed %d: node %s has no data", seed, n.ID)
+			}
+		}
+		want, got := max(bySize, (len(c.mp.Nodes)+replication-1)/replication), len(c.mp.Shards)
+		if got < want || got > want && zones == 1 || got > max(bySize, len(c.mp.Nodes)) {
+			t.Errorf("seed %d: %d shards on %d nodes in %d zones, want %d", seed, got, len(c.mp.Nodes), zones, want)
+		}
+	}
+}
+
+func TestShardLoadMatchesModel(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 0))
+	for range 200 {
+		slots := 2 + rng.IntN(20)
+		desc := graph.ShardDescriptor{First: 100, Last: graph.Slot(99 + slots)}
+		before := replica.Usage{ApplyTime: time.Hour}
+		after := replica.Usage{Descriptor: desc, ApplyTime: time.Hour + time.Second}
+		var operations []float64
+		sum := func(values []float64) (total float64) {
+			for _, v := range values {
+				total += v
+			}
+			return total
+		}
+		for range slots {
+			old, added := rng.Uint64N(1000), 1+rng.Uint64N(1<<rng.IntN(10))
+			before.Operations, after.Operations = append(before.Operations, old), append(after.Operations, old+added)
+			operations = append(operations, float64(added))
+		}
+		got := shardLoadBetween(before, after, 4)
+		imbalance := func(i int) float64 { return math.Abs(sum(operations[:i]) - sum(operations[i:])) }
+		for i := 1; i < slots; i++ {
+			if imbalance(i) < imbalance(int(got.MedianSlot)-100) {
+				t.Fatalf("%v: slot %d is a better split point than %d", operations, 100+i, got.MedianSlot)
+			}
+		}
+		if got.Busy != 0.25 || got.HottestShare != slices.Max(operations)/sum(operations) {
+			t.Fatalf("%v: got %v", operations, got)
+		}
+	}
+}
+
+func TestSpareCores(t *testing.T) {
+	for _, test := range []struct {
+		name             string
+		cores, replicas  int
+		used, idle, want float64
+	}{
+		{"large machine", 16, 1, 3, 13, 13},
+		{"idle machine with two cores", 2, 1, 0, 2, 1},
+		{"other processes fill the machine", 16, 1, 1, 0.5, 0.5},
+		{"container on a large machine", 4, 1, 3.5, 60, 0.5},
+		{"apply threads wait for the disk", 8, 9, 1, 7, 0},
+	} {
+		before := nodeUsage{time: time.Unix(0, 0), processCPU: 5, machineIdle: 7}
+		after := nodeUsage{
+			time: time.Unix(10, 0), processCPU: 5 + 10*test.used, machineIdle: 7 + 10*test.idle,
+			shards: map[uint32]replica.Usage{},
+		}
+		for id := range uint32(test.replicas) {
+			after.shards[id] = replica.Usage{}
+		}
+		if got := loadBetween(before, after, test.cores).spareCores; got != test.want {
+			t.Errorf("%s: %v spare cores, want %v", test.name, got, test.want)
+		}
+		before.machineIdle = 0
+		if got := loadBetween(before, after, test.cores).spareCores; got != 0 {
+			t.Errorf("%s: %v spare cores after a failed reading, want 0", test.name, got)
+		}
+	}
+}

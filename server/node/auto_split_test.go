@@ -1,0 +1,148 @@
+package node_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// splitNode is a node that splits shards after a second.
+type splitNode struct {
+	feedNode
+	t       *testing.T
+	conn    *grpc.ClientConn
+	cluster pb.ClusterClient
+}
+
+// splitConfig returns the configuration of a new cluster with one shard.
+func splitConfig(t *testing.T) node.Config {
+	t.Parallel()
+	cfg := testConfig(t)
+	cfg.Shards, cfg.Schema = 1, testenv.WriteFile(t, "schema.yaml", feedSchema)
+	cfg.Cluster.AutoSplit.Delay, cfg.Cluster.AutoSplit.Interval = time.Second, time.Second
+	return cfg
+}
+
+func startSplitNode(t *testing.T, cfg node.Config) splitNode {
+	n := startNode(t, cfg)
+	conn := checked(grpc.NewClient(n.Info().GRPCAddr, grpc.WithTransportCredentials(insecure.NewCredentials())))(t)
+	t.Cleanup(func() { conn.Close() })
+	checked(n.WaitJoined(testContext(t)))(t)
+	clients := feedNode{n, pb.NewGraphClient(conn), pb.NewCountersClient(conn)}
+	return splitNode{clients, t, conn, pb.NewClusterClient(conn)}
+}
+
+// await calls work until the cluster has the given number of shards and its status has the text.
+func (n splitNode) await(shards int, text string, work func()) (status *pb.GetClusterResponse) {
+	n.t.Helper()
+	untilSuccess(n.t, func() (err error) {
+		work()
+		status, err = n.cluster.GetCluster(n.t.Context(), &pb.GetClusterRequest{})
+		if err == nil && (len(status.Shards) != shards+1 || !strings.Contains(fmt.Sprint(status.AutoSplits), text)) {
+			err = fmt.Errorf("want %d shards and %q, got %v", shards, text, status)
+		}
+		return err
+	})
+	return status
+}
+
+// like adds likes of random users for the notes that the function returns.
+func (n splitNode) like(likes int, note func() uint64) {
+	req := &pb.MutateEdgesRequest{RequestId: fmt.Sprint(rand.Uint64())}
+	for range likes {
+		req.Mutations = append(req.Mutations, &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: "favorite", SrcId: pb.FormatID(randomID()), DstId: pb.FormatID(note()),
+		})
+	}
+	untilSuccess(n.t, func() error { return errorOf(n.MutateEdges(n.t.Context(), req)) })
+}
+
+func randomID() uint64 { return rand.Uint64N(1 << 60) }
+
+func TestShardIsSplitForLoadButNotForHotVertex(t *testing.T) {
+	cfg := splitConfig(t)
+	split := &cfg.Cluster.AutoSplit
+	split.BusyPercent, split.SpareCores, split.MaxShards = 1, 0, 2
+	n := startSplitNode(t, cfg)
+	hotNote := func() { n.like(1000, func() uint64 { return 7 }) }
+	n.await(1, "one hot vertex", hotNote)
+	for start := time.Now(); time.Since(start) < 2*split.Delay; {
+		hotNote()
+	}
+	n.await(1, "one hot vertex", hotNote)
+	status := n.await(2, "began to split", func() { n.like(1000, randomID) })
+	at := status.Shards[1].FirstSlot
+	if !strings.Contains(status.AutoSplits[0], "apply thread") || at < graph.NumSlots/4 || at > graph.NumSlots*3/4 {
+		t.Errorf("want a split for load near the middle, got %v", status)
+	}
+}
+
+func TestLargeShardIsSplitAfterUploadsAndBackups(t *testing.T) {
+	cfg, ctx, idle := splitConfig(t), testContext(t), func() {}
+	n := startSplitNode(t, cfg)
+	n.like(1000, randomID)
+	load := checked(pb.NewUploadsClient(n.conn).BeginLoad(ctx,
+		&pb.BeginLoadRequest{Type: "like", Format: graph.LoadFormat}))(t)
+	closeNode(t, n.Node) // This flushes the data, which then counts toward the shard's size.
+
+	cfg.Cluster.AutoSplit.ShardBytes, cfg.Cluster.AutoSplit.MaxShards = 1000, 2
+	n = startSplitNode(t, cfg)
+	n.await(1, "waiting for a bulk load", idle)
+	uploads, backups := pb.NewUploadsClient(n.conn), pb.NewBackupClient(n.conn)
+	backup := checked(backups.BeginBackup(ctx, &pb.BeginBackupRequest{}))(t)
+	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: load.GetUpload()}))(t)
+	n.await(1, "waiting for a backup", idle)
+	restore := checked(uploads.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema()}))(t)
+	checked(backups.KeepBackup(ctx, &pb.KeepBackupRequest{Backup: backup.GetBackup(), Done: true}))(t)
+	n.await(1, "waiting for a restore", idle)
+	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: restore.GetUpload()}))(t)
+	n.await(2, "began to split shard 1 off shard 0 at slot 2048 because its", idle)
+}
+
+func TestManualSplitReportsBulkLoad(t *testing.T) {
+	n, ctx := startSplitNode(t, splitConfig(t)), testContext(t)
+	n.like(1, randomID)
+	uploads := pb.NewUploadsClient(n.conn)
+	load := checked(uploads.BeginLoad(ctx, &pb.BeginLoadRequest{Type: "like", Format: graph.LoadFormat}))(t)
+	stream := checked(n.cluster.SplitShard(ctx, &pb.SplitShardRequest{}))(t)
+	for checked(stream.Recv())(t).GetWaitingFor() != "a bulk load" {
+	}
+	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: load.GetUpload()}))(t)
+	for !checked(stream.Recv())(t).GetDone() {
+	}
+}
+
+func TestIdleNodesGetData(t *testing.T) {
+	cfg := splitConfig(t)
+	cfg.Cluster.Replication = 3
+	n := startSplitNode(t, cfg)
+	join := func() {
+		other := testConfig(t)
+		other.Cluster.Join, other.Cluster.AutoSplit = n.Info().PeerAddr, cfg.Cluster.AutoSplit
+		startSplitNode(t, other)
+	}
+	join()
+	join()
+	n.like(100, func() uint64 { return 7 })
+	join()
+	untilSuccess(t, func() error {
+		status := n.await(2, "too few shards", func() {})
+		isMoving := func(s *pb.ClusterShard) bool { return s.MovingTo != "" }
+		isIdle := func(n *pb.ClusterNode) bool { return n.Replicas == 0 }
+		if slices.ContainsFunc(status.Nodes, isIdle) || slices.ContainsFunc(status.Shards, isMoving) {
+			return fmt.Errorf("not all nodes have data: %v", status)
+		}
+		return nil
+	})
+}
