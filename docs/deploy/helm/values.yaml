@@ -9,7 +9,7 @@ image:
   pullSecrets: [] # names of Secrets
 
 # These two settings apply only when the cluster is created. Later, use `liana cluster replication`
-# and `liana cluster split`.
+# and `liana cluster split`. The cluster also splits shards automatically.
 replication: 3
 shards: 0 # 0 means the number of storage pods divided by replication, and at least 1
 
