@@ -41,10 +41,9 @@ type Config struct {
 	Timeline graph.Timeline
 	// PageKey signs page tokens. It must have at least 16 bytes.
 	PageKey []byte
-	// CacheBytes limits the cache of decoded pages. The default is 128 MiB.
+	// CacheBytes limits the cache of pages, including the edge filters. The default is 128 MiB.
 	CacheBytes int
-	// WriteBufferBytes limits the memory for changes that are not yet in Store and for the filters that
-	// detect new edges. The default is 64 MiB.
+	// WriteBufferBytes limits the memory for changes that are not yet in Store. The default is 32 MiB.
 	WriteBufferBytes int
 	// Lists sets the page sizes of edge lists. The default is edgelist.DefaultOptions.
 	Lists edgelist.Options
