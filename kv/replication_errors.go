@@ -15,6 +15,6 @@ var (
 	ErrReplicaFailed = errors.New("replica failed on this node")
 	// ErrOutcomeUnknown means that a command was proposed and may still take effect. Causes include
 	// lost leadership, a log failure, shutdown and context cancellation. Retry only commands that
-	// are idempotent or have a request ID.
+	// are idempotent or are deduplicated.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )

@@ -31,10 +31,10 @@ type Config struct {
 	FailFast bool
 	// DisableRetries limits every call to one attempt.
 	DisableRetries bool
-	// DisableRequestIDs sends writes without the writer IDs with which the server detects retries. A retried
+	// DisableWriterIDs sends writes without the writer IDs with which the server detects retries. A retried
 	// edge write may then report no change even though its first attempt made one. Toggles and increments
 	// are not retried if they may already have been applied. WithRequestID still works.
-	DisableRequestIDs bool
+	DisableWriterIDs bool
 	// DisableMultiplexing sends every call as a plain unary gRPC call. By default, a busy client sends small
 	// edge and counter calls on one stream per node, which needs much less CPU. Set it if a proxy must see
 	// each call.

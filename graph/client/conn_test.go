@@ -98,7 +98,7 @@ func TestWriteRetries(t *testing.T) {
 			})
 			req := &pb.ToggleEdgeRequest{}
 			_, err := newClient(t, client.Config{
-				Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs,
+				Addrs: []string{n.addr}, DisableWriterIDs: tc.noIDs,
 			}).Stub().ToggleEdge(t.Context(), req)
 			want(t, tc.want+" true true", reasonOf(err), len(ids) == len(tc.script), req.Writer == nil)
 			for first := <-ids; len(ids) > 0; {
@@ -158,7 +158,7 @@ func TestBatchRetries(t *testing.T) {
 			req := &pb.MutateEdgesRequest{Mutations: client.Convert(strings.Split(sources, ""),
 				func(id string) *pb.Mutation { return &pb.Mutation{SrcId: id} })}
 			resp := must(newClient(t, client.Config{
-				Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs,
+				Addrs: []string{n.addr}, DisableWriterIDs: tc.noIDs,
 			}).Stub().MutateEdges(t.Context(), req))
 			want(t, tc.want, resp.Outcomes, resp.Token)
 			for _, e := range resp.Errors {
@@ -177,7 +177,7 @@ func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {
 		}
 		return s.SendMsg(&pb.IncrByBatchResponse{Results: results})
 	})
-	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableRequestIDs: true})
+	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
 	results, err := c.IncrBatch(t.Context(), []client.Increment{{Delta: 1}, {Delta: 2},
 		{Delta: 3, Counter: client.Counter{Key: "other"}}})
 	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, client.Convert(err.(*client.BatchError).Items, reasonOf))

@@ -64,7 +64,7 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	if r, ok := req.(identified); ok {
 		if own := r.GetWriter(); own != nil {
 			w.writer, w.initialAge = proto.CloneOf(own), own.AgeMillis
-		} else if r.GetRequestId() == "" && !c.conn.cfg.DisableRequestIDs {
+		} else if r.GetRequestId() == "" && !c.conn.cfg.DisableWriterIDs {
 			w.writer = c.conn.writers.begin()
 			defer c.conn.writers.end(w.writer)
 		}

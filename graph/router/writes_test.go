@@ -54,6 +54,7 @@ func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {
 		"failed retry": {
 			"id", script{unknown, {Outcome: graph.Failed, Err: context.Canceled}}, kv.ErrOutcomeUnknown,
 		},
+		"expired call":    {"id", script{{Outcome: graph.Unknown, Err: graph.ErrCallExpired}}, graph.ErrCallExpired},
 		"final rejection": {"id", script{unknown, {Outcome: graph.Failed, Err: graph.ErrHidden}}, graph.ErrHidden},
 	} {
 		l := &scriptedLeader{gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}, tc.script}

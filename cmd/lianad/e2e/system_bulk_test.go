@@ -63,7 +63,7 @@ func (b *bulkRound) prepare(s *systemRun, rng *rand.Rand) error {
 				deletes = append(deletes, c.drawMutationOf(e, pb.MutationOp_DELETE))
 			}
 		}
-		if err := c.writeEdges(edgeWrite{mutations: deletes, requestID: c.newRequestID()}, c.sendBatch); err != nil {
+		if err := c.writeEdges(edgeWrite{mutations: deletes, requestID: c.newWriteID()}, c.sendBatch); err != nil {
 			return err
 		}
 		b.edges[c] = c.drawImport(300, b.kind)

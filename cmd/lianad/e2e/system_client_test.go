@@ -38,6 +38,7 @@ type systemClient struct {
 	covered map[any]bool // the edges, lists and counters that the token covers
 	recent  []modelEdge  // the edges of the last edge write, which reads prefer
 	replays []replay
+	writers [4]systemWriter
 
 	conn        *client.Conn
 	connAddrs   []string
@@ -57,7 +58,10 @@ func (c *systemClient) logf(format string, args ...any) {
 
 // call retries a request on random nodes, using gRPC, JSON or the Go client.
 func (c *systemClient) call(do nodeCall) error {
-	protocol := drawFrom(c.rng, "gRPC", "gRPC", "JSON", "Go client")
+	return c.callVia(drawFrom(c.rng, "gRPC", "gRPC", "JSON", "Go client"), do)
+}
+
+func (c *systemClient) callVia(protocol string, do nodeCall) error {
 	return c.s.retry(c.rng, func(ctx context.Context, d *daemon) error {
 		var conn grpc.ClientConnInterface = d.conn
 		switch protocol {
@@ -69,6 +73,7 @@ func (c *systemClient) call(do nodeCall) error {
 			}
 			conn = c.conn
 		}
+		conn = writerConn{conn}
 		copied := *d
 		copied.graph, copied.counters = pb.NewGraphClient(conn), pb.NewCountersClient(conn)
 		err := do(ctx, &copied)

@@ -26,6 +26,7 @@ func (c *systemClient) runRivals(work ...func(rival *systemClient) error) error 
 		r := *c
 		r.name, r.rng = fmt.Sprintf("%s rival%d", c.name, i), forkRand(c.rng)
 		r.token, r.conn, r.connAddrs, r.inDoubt = "", nil, nil, map[any]bool{}
+		r.replays, r.writers = nil, [len(c.writers)]systemWriter{}
 		wg.Go(func() {
 			defer r.disconnect()
 			errs[i] = c.s.abortOn(work[i](&r))
@@ -35,8 +36,6 @@ func (c *systemClient) runRivals(work ...func(rival *systemClient) error) error 
 	c.token = "" // The session does not cover the writes of the rivals.
 	return cmp.Or(errs...)
 }
-
-func (c *systemClient) newRequestID() string { return fmt.Sprint("r", c.rng.Int63()) }
 
 // allowEdgeValues lets stale reads return values that an edge may have had for a moment.
 func (m *systemModel) allowEdgeValues(e modelEdge, values ...edgeValue) {
@@ -196,9 +195,9 @@ func (c *systemClient) drawMutationOf(e modelEdge, ops ...pb.MutationOp) edgeMut
 	return m
 }
 
-// sendOnce sends a single mutation with a new request ID.
+// sendOnce sends a single mutation with a new write ID.
 func (c *systemClient) sendOnce(w edgeWrite) (resp edgeResponse, err error) {
-	w.requestID = c.newRequestID()
+	w.requestID = c.newWriteID()
 	c.logf("  %v %q %v", w.wait, w.requestID, w.mutations)
 	_, err = c.write(nil, func(ctx context.Context, d *daemon) (_ string, err error) {
 		resp, err = c.sendSingle(ctx, d, w)
@@ -225,7 +224,7 @@ func (c *systemClient) contestEdge(e modelEdge) (contestOp, error) {
 }
 
 func (c *systemClient) contestCounter(n counterName) (op contestOp, err error) {
-	id, written := c.newRequestID(), counterValue{}
+	id, written := c.newWriteID(), counterValue{}
 	var send func(context.Context, *daemon) (string, error)
 	switch c.rng.Intn(6) {
 	case 0:

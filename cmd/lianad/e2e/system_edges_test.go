@@ -110,11 +110,11 @@ func (c *systemClient) drawQuota(maxLimit int64) *pb.Quota {
 	return q
 }
 
-// drawWrite returns a write with a request ID and quotas in some cases.
+// drawWrite returns a write with a write ID and quotas in some cases.
 func (c *systemClient) drawWrite(ms []edgeMutation) edgeWrite {
 	w := edgeWrite{mutations: ms}
 	if c.rng.Intn(3) == 0 || slices.ContainsFunc(ms, edgeMutation.needsRequestID) {
-		w.requestID = fmt.Sprint(c.name, c.rng.Int63())
+		w.requestID = c.newWriteID()
 		for i, m := range ms {
 			if m.mayCreate() && !m.edge.kind.symmetric {
 				ms[i].quota = c.drawQuota(8)
@@ -155,7 +155,7 @@ func (c *systemClient) writeEdges(w edgeWrite, send edgeSender) error {
 		err = errors.Join(err, v.peers(l, nil).checkCount(l, *resp.count))
 	}
 	if w.requestID != "" {
-		c.replays = append(c.replays, replay{w.requestID, time.Now(), func(ctx context.Context, d *daemon) error {
+		c.replays = append(c.replays, replay{w.requestID, false, time.Now(), func(ctx context.Context, d *daemon) error {
 			again, err := send(ctx, d, w)
 			return cmp.Or(err, checkOneOf(w.mutations, fmt.Sprint(again.results), fmt.Sprint(resp.results)))
 		}})
@@ -327,11 +327,12 @@ func (c *systemClient) streamMutations() error {
 		})
 }
 
-// replay repeats a completed write that had a request ID, and compares the result with the original.
+// replay repeats a completed write that had a write ID, and compares the result with the original.
 type replay struct {
-	requestID string
-	completed time.Time
-	send      nodeCall
+	requestID  string
+	superseded bool // the call's writer has begun a later call
+	completed  time.Time
+	send       nodeCall
 }
 
 // replayWrite repeats an earlier write, possibly of an earlier round. The model does not change.
@@ -342,6 +343,9 @@ func (c *systemClient) replayWrite() error {
 	}
 	r := drawFrom(c.rng, c.replays...)
 	c.logf("  %q", r.requestID)
+	if r.superseded {
+		return c.replaySuperseded(r)
+	}
 	c.s.count("replay")
 	return c.call(r.send)
 }

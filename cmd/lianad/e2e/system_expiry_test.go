@@ -82,7 +82,7 @@ func (c *systemClient) useExpiringCounter() error {
 func (c *systemClient) incrementExpiring(n counterName) error {
 	state, known := c.model.expiring[n]
 	if !known {
-		state.quota = c.newRequestID()
+		state.quota = c.newWriteID()
 		if err := c.call(func(ctx context.Context, d *daemon) error {
 			_, err := d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: n.ref(), RequestId: state.quota})
 			return err
@@ -104,7 +104,7 @@ func (c *systemClient) incrementExpiring(n counterName) error {
 		Counter: n.ref(), Delta: 1, ExpireAt: before + drawFrom[int64](c.rng, 1, 2, 3)*microsPerSecond,
 		Quota: &pb.Quota{Name: state.quota, Limit: expiringLimit, PeriodSeconds: expiringPeriod},
 	}
-	id, count := c.newRequestID(), 1+c.rng.Intn(expiringLimit+1)
+	id, count := c.newWriteID(), 1+c.rng.Intn(expiringLimit+1)
 	var results []*pb.IncrementResult
 	if err := c.call(func(ctx context.Context, d *daemon) (err error) {
 		now, results, err = d.incrementAt(ctx, n, id, slices.Repeat([]*pb.Increment{in}, count)...)

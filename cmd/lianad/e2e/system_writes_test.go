@@ -25,7 +25,7 @@ type clientOp struct {
 func systemWrites() []clientOp {
 	return []clientOp{
 		{"Graph.AddEdge Graph.UpdateEdge Graph.DeleteEdge Graph.ToggleEdge", 24, (*systemClient).mutateEdge},
-		{"replay a request ID", 4, (*systemClient).replayWrite},
+		{"replay a write", 4, (*systemClient).replayWrite},
 		{"read your write", 8, (*systemClient).readYourWrite},
 		{"Graph.MutateEdges", 6, (*systemClient).mutateEdges},
 		{"Graph.StreamMutations", 2, (*systemClient).streamMutations},
@@ -144,13 +144,13 @@ func (c *systemClient) drawExpiry() int64 {
 	return drawFrom(c.rng, 0, 0, 0, 0, 0, time.Date(2200+c.rng.Intn(9), 1, 1, 0, 0, 0, 0, time.UTC).UnixMicro())
 }
 
-// increment increments random counters. It uses a request ID, so the results must be exact despite retries.
+// increment increments random counters. It uses a write ID, so the results must be exact despite retries.
 func (c *systemClient) increment() error {
 	names := c.drawCounters(drawFrom(c.rng, 1, 6))
 	if len(names) == 0 {
 		return nil
 	}
-	req := &pb.IncrByBatchRequest{RequestId: fmt.Sprint(c.name, c.rng.Int63())}
+	req := &pb.IncrByBatchRequest{RequestId: c.newWriteID()}
 	var keys []any
 	for _, n := range names {
 		keys = append(keys, n)
@@ -174,7 +174,7 @@ func (c *systemClient) increment() error {
 	for i, n := range names {
 		err = errors.Join(err, c.applyIncrement(n, req.Increments[i], resp.Results[i]))
 	}
-	c.replays = append(c.replays, replay{req.RequestId, time.Now(), func(ctx context.Context, d *daemon) error {
+	c.replays = append(c.replays, replay{req.RequestId, false, time.Now(), func(ctx context.Context, d *daemon) error {
 		again, err := c.sendIncrements(ctx, d, req)
 		return cmp.Or(err, checkOneOf(req, fmt.Sprint(again.GetResults()), fmt.Sprint(resp.Results)))
 	}})
