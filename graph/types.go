@@ -81,6 +81,8 @@ type Mutation struct {
 	// result has its own token, and admission control counts it as a small write. All mutations of a call
 	// have the same value.
 	Single bool
+	// ReturnCount asks the leader for MutationResult.Count. The mutation must be Single.
+	ReturnCount bool
 
 	// The server sets the remaining fields. Their values may change when a request is retried.
 	TimeAssigned bool        // Time comes from the leader's clock
@@ -130,6 +132,9 @@ type MutationResult struct {
 	Created bool // the change added the edge
 	Err     error
 	Token   *Token // covers only this mutation; nil unless it is Single and was applied
+	// Count is the length of the destination's list after the mutation. It is nil unless the mutation has
+	// ReturnCount and one node leads the shards of both vertices.
+	Count *uint64
 }
 
 // ReadLevel specifies how fresh a read must be. The levels are ordered from cheapest to most expensive.

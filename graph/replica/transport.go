@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/shard"
 )
 
@@ -165,7 +166,34 @@ func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte,
 	if err != nil {
 		return nil, t.replicas.WithLeaderHint(to, err)
 	}
-	return codec.EncodeDeliverResults(codec.DeliverResults(res)...), nil
+	results := codec.DeliverResults(res)
+	if r := t.replicas.Get(to); r != nil && cmd[0] == codec.CmdDeliver {
+		addChanges(r.Views, cmd, results)
+	}
+	return codec.EncodeDeliverResults(results...), nil
+}
+
+// maxChanges limits DeliverResult.Changes. A larger delivery is usually from a batch, whose consistency
+// token has no room for the positions.
+const maxChanges = 256
+
+// addChanges sets the Changes of the results of cmd, an applied CmdDeliver. It includes the records that an
+// earlier delivery applied. It omits slots that a split has moved, because the new owner may never reach the
+// positions that this shard reports for them.
+func addChanges(views *view.Publisher, cmd []byte, results []codec.DeliverResult) {
+	_ = codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error { // The command has been validated.
+		res := &results[0]
+		results = results[1:]
+		for _, row := range d.Rows {
+			for r := codec.ReadRow(row); len(res.Changes) < maxChanges && r.Next(); {
+				slot := graph.SlotOf(r.Rec.List.Vertex)
+				if pos, v := views.LastChange(slot), views.Peek(); v != nil && v.Serves(slot) {
+					res.Changes = append(res.Changes, graph.SlotPosition{Slot: slot, Position: pos})
+				}
+			}
+		}
+		return nil
+	})
 }
 
 // propose submits a command to the local replica, unless the replica cannot accept it yet.

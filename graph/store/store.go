@@ -155,7 +155,7 @@ func assemble(cfg *Config) *Store {
 		tokenWaitTimeout: cfg.TokenWaitTimeout, maxStaleness: cfg.MaxStaleness,
 	}
 	s.Writer = &Writer{
-		meta: meta, replicas: replicas, barrier: barrier, checkDisk: cfg.Admit,
+		meta: meta, replicas: replicas, barrier: barrier, reader: s.Reader, checkDisk: cfg.Admit,
 		maxBacklogBytes: cfg.MaxBacklogBytes, maxBacklogAge: cfg.MaxBacklogAge,
 	}
 	s.Uploader = &Uploader{

@@ -17,6 +17,7 @@ type Writer struct {
 	meta            *graph.Metadata
 	replicas        *replica.Set
 	barrier         *replica.Barrier
+	reader          *Reader
 	checkDisk       func(deleting bool) error
 	maxBacklogBytes int
 	maxBacklogAge   time.Duration

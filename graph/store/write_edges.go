@@ -66,6 +66,7 @@ func (w *Writer) Mutate(
 	for i := range p.results {
 		if r := &p.results[i]; r.Outcome != graph.Failed && r.Outcome != graph.Unknown {
 			r.Token = p.token(i, i+1)
+			r.Count = p.count(ctx, i)
 		}
 	}
 	return p.results, nil, nil
@@ -267,9 +268,27 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 		t.Observe(src, replicas.LastChange(e.from, src))
 		if e.from == e.to || p.wait == graph.WaitBoth && outcome != graph.InversePending && replicas.IsLeader(e.to) {
 			t.Observe(dst, replicas.LastChange(e.to, dst))
+		} else if e.appliedAt > 0 {
+			t.Observe(dst, e.appliedAt)
 		} else if e.pos > 0 {
 			t.AddPending(graph.PendingInverse{Src: e.from, Position: e.pos, Dst: dst})
 		}
 	}
 	return &t
+}
+
+// count returns the count that mutation i asks for, or nil if another node leads the destination's shard or the
+// inverse edge is pending. The caller of Mutate must then read the count itself.
+func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
+	m, r := &p.mutations[i], &p.results[i]
+	if !m.ReturnCount || r.Err != nil || len(r.Token.Pending) > 0 || !p.writer.replicas.IsLeader(p.inverses[i].to) {
+		return nil
+	}
+	def, _ := p.schema.EdgeTypeByID(m.Type)
+	qs, results := []graph.Lookup{{Kind: graph.LookupCount, List: def.InverseList(m.Dst)}}, [1]graph.LookupResult{}
+	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: r.Token}
+	if _, err := p.writer.reader.Lookup(ctx, opts, qs, graph.AllTime(), results[:]); err != nil {
+		return nil
+	}
+	return new(uint64(results[0].Value))
 }

@@ -16,6 +16,8 @@ import (
 type inverseEdge struct {
 	from, to uint32
 	pos      graph.Position // position that the stream must reach, or 0 if there is nothing to wait for
+	// If the receiver has reported it, appliedAt is the position of the destination's slot with the record.
+	appliedAt graph.Position
 }
 
 // checkBacklogs returns graph.ErrBacklogged if any of the edges' outbox streams exceeds
@@ -58,13 +60,17 @@ func (p *pendingWrite) awaitInverses(ctx context.Context) {
 // for the new owner instead.
 func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
 	e := &p.inverses[i]
+	_, dst := p.slots(i)
 	routesVersion := uint64(0) // version of the routing table that chose e.to after a split
 	for r := p.writer.replicas.Get(e.from); r != nil; {
 		if stream := r.Outbox.Stream(e.to); stream != nil {
-			if err := stream.WaitAcked(ctx, e.pos, routesVersion); !errors.Is(err, outbox.ErrRerouted) {
+			err := stream.WaitAcked(ctx, e.pos, routesVersion)
+			if err == nil {
+				e.appliedAt = stream.AppliedAt(e.pos, dst)
+			}
+			if !errors.Is(err, outbox.ErrRerouted) {
 				return err
 			}
-			_, dst := p.slots(i)
 			routes := r.Views.Routes()
 			e.to, routesVersion = routes.OfSlot(dst).Shard, routes.Version
 			continue

@@ -36,7 +36,7 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 				dst++
 			}
 			w.mutations = append(w.mutations, graph.Mutation{Type: 1, Dst: dst})
-			w.inverses = append(w.inverses, inverseEdge{0, parent, 9})
+			w.inverses = append(w.inverses, inverseEdge{to: parent, pos: 9})
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -59,14 +59,14 @@ func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 	return graph.Mutation{
 		Op: graph.Op(m.GetOp()), Type: graph.EdgeType(m.GetType()), Src: m.GetSrc(), Dst: m.GetDst(),
 		Time: m.GetTime(), Props: m.GetProperties(), Quota: quotaFromProto(m.GetQuota()),
-		ID: writeIDFromProto(m), DstState: graph.VertexState(m.GetDstState()),
+		ID: writeIDFromProto(m), DstState: graph.VertexState(m.GetDstState()), ReturnCount: m.GetReturnCount(),
 	}
 }
 
 func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 	return &peerv1.Mutation{
 		Op: uint32(m.Op), Type: uint32(m.Type), Src: m.Src, Dst: m.Dst, Time: m.Time, Properties: m.Props,
-		Quota: quotaToProto(m.Quota), DstState: uint32(m.DstState),
+		Quota: quotaToProto(m.Quota), DstState: uint32(m.DstState), ReturnCount: m.ReturnCount,
 		RequestId: m.ID.Request, Ordinal: m.ID.Ordinal, Sequence: m.ID.Sequence, AgeMillis: ageMillis(&m.ID),
 		WriterHigh: binary.BigEndian.Uint64(m.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(m.ID.Writer[8:]),
 	}
@@ -75,7 +75,7 @@ func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 func mutationResultToProto(r graph.MutationResult) *peerv1.MutationResult {
 	return &peerv1.MutationResult{
 		Outcome: uint32(r.Outcome), Changed: r.Changed, Created: r.Created, Error: encodeError(r.Err),
-		Token: r.Token.Encode(),
+		Token: r.Token.Encode(), Count: r.Count,
 	}
 }
 

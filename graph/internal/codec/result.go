@@ -29,6 +29,9 @@ type DeliverResult struct {
 	Rejected string
 	Owners   graph.Owners // set if the sender's slot owners may be out of date
 	Detail   []byte       // for CmdUpload, see EncodeUploadStatus
+	// Changes holds the position of the last change to slots that the delivery has records for. Each position
+	// covers the slot's records up to Cursor. Only results for other nodes have them, and any slot may be missing.
+	Changes []graph.SlotPosition
 }
 
 // DeliverResults converts the state machine's result to a slice, for a command that came from
@@ -42,7 +45,8 @@ func DeliverResults(result any) []DeliverResult {
 	return results
 }
 
-// EncodeDeliverResults encodes each result as cursor | "rejected" | "owners" | "detail".
+// EncodeDeliverResults encodes each result as cursor | "rejected" | "owners" | "detail" | count |
+// repeated (slot | position).
 func EncodeDeliverResults(results ...DeliverResult) (b []byte) {
 	for _, r := range results {
 		var owners []byte
@@ -50,7 +54,10 @@ func EncodeDeliverResults(results ...DeliverResult) (b []byte) {
 			owners = EncodeOwners(r.Owners)
 		}
 		b = wire.AppendBytes(wire.AppendBytes(binary.AppendUvarint(b, uint64(r.Cursor)), r.Rejected), owners)
-		b = wire.AppendBytes(b, r.Detail)
+		b = appendUvarints(wire.AppendBytes(b, r.Detail), uint64(len(r.Changes)))
+		for _, c := range r.Changes {
+			b = appendUvarints(b, uint64(c.Slot), uint64(c.Position))
+		}
 	}
 	return b
 }
@@ -61,6 +68,10 @@ func DecodeDeliverResults(b []byte) (results []DeliverResult, err error) {
 		r := DeliverResult{Cursor: graph.Position(d.Uvarint()), Rejected: string(d.Bytes())}
 		owners := d.Bytes()
 		r.Detail = append(r.Detail, d.Bytes()...)
+		for n := d.Count(); n > 0 && d.Err == nil; n-- {
+			c := graph.SlotPosition{Slot: graph.Slot(d.Uvarint()), Position: graph.Position(d.Uvarint())}
+			r.Changes = append(r.Changes, c)
+		}
 		if err = d.Err; err == nil && len(owners) > 0 {
 			r.Owners, err = DecodeOwners(owners)
 		}

@@ -17,6 +17,10 @@
 // then, the stream ignores the receiver's cursor, which does not cover the slots that have moved.
 // If the sending shard is split, pending records stay with the parent. See [codec.Predecessor].
 //
+// A receiver on another node also returns the position of each slot that it was sent records for. A write
+// puts that position into its consistency token, and so need not ask the receiver for it. See
+// [Stream.AppliedAt].
+//
 // # Sending
 //
 // A node has one [Sender], and each replica has an [Outbox] that holds its streams. When a state

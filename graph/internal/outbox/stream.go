@@ -22,15 +22,16 @@ type Stream struct {
 	pred  codec.Predecessor
 
 	// Invariant: trimmed <= acked <= sent <= loaded.
-	trimmed graph.Position // rows up to this position may be deleted
-	acked   graph.Position
-	sent    graph.Position
-	loaded  graph.Position // queue holds all rows in (acked, loaded]; later rows must be read from the store
-	last    graph.Position // position of the last published row
-	reach   graph.Position // see codec.Stream.Reach
-	queue   rowQueue
-	backlog backlog
-	changed signal // wakes the writers that wait for a row that is not in queue
+	trimmed  graph.Position // rows up to this position may be deleted
+	acked    graph.Position
+	sent     graph.Position
+	loaded   graph.Position // queue holds all rows in (acked, loaded]; later rows must be read from the store
+	last     graph.Position // position of the last published row
+	reach    graph.Position // see codec.Stream.Reach
+	queue    rowQueue
+	backlog  backlog
+	receipts []receipt // the latest results from another node, oldest first
+	changed  signal    // wakes the writers that wait for a row that is not in queue
 
 	ready        bool // the stream is in dest.ready
 	paused       bool // the stream waits for the Sender's goroutine to call resume
@@ -143,6 +144,9 @@ func (s *Stream) handleResult(r *codec.DeliverResult, now time.Time) {
 	}
 	s.ack(r.Cursor, now)
 	if r.Rejected == "" {
+		if len(r.Changes) > 0 {
+			s.receipts = append(s.receipts[max(0, len(s.receipts)+1-maxReceipts):], receipt{r.Cursor, r.Changes})
+		}
 		s.backoff, s.awaitsResult = 0, false
 		s.advance()
 		return

@@ -49,3 +49,27 @@ func (s *Stream) poll(pos graph.Position, routesVersion uint64) (<-chan struct{}
 	}
 	return s.changed.wait(), nil
 }
+
+// A receipt holds the fields of an accepted codec.DeliverResult that a consistency token needs.
+type receipt struct {
+	cursor  graph.Position
+	changes []graph.SlotPosition
+}
+
+// maxReceipts is how many receipts a stream keeps for writers that have been woken but have not run yet.
+const maxReceipts = 4
+
+// AppliedAt returns a position of the receiver at which slot has all records up to position pos of the stream.
+// It returns 0 if no recent result from another node has reported one.
+func (s *Stream) AppliedAt(pos graph.Position, slot graph.Slot) graph.Position {
+	s.dest.mu.Lock()
+	defer s.dest.mu.Unlock()
+	for _, r := range s.receipts {
+		for i := 0; r.cursor >= pos && i < len(r.changes); i++ {
+			if r.changes[i].Slot == slot {
+				return r.changes[i].Position
+			}
+		}
+	}
+	return 0
+}

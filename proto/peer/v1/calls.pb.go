@@ -1349,6 +1349,7 @@ type Mutation struct {
 	WriterLow     uint64 `protobuf:"fixed64,12,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
 	Sequence      uint64 `protobuf:"varint,13,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	AgeMillis     uint64 `protobuf:"varint,14,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
+	ReturnCount   bool   `protobuf:"varint,15,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1481,6 +1482,13 @@ func (x *Mutation) GetAgeMillis() uint64 {
 	return 0
 }
 
+func (x *Mutation) GetReturnCount() bool {
+	if x != nil {
+		return x.ReturnCount
+	}
+	return false
+}
+
 type MutateRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Mutations []*Mutation            `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
@@ -1549,6 +1557,7 @@ type MutationResult struct {
 	Error         *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	Created       bool                   `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
 	Token         string                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
+	Count         *uint64                `protobuf:"varint,6,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1616,6 +1625,13 @@ func (x *MutationResult) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *MutationResult) GetCount() uint64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
 }
 
 type Edge struct {
@@ -4273,7 +4289,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05texts\x18\x03 \x03(\tR\x05texts\"9\n" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xfd\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xa0\x03\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
@@ -4295,17 +4311,20 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"writer_low\x18\f \x01(\x06R\twriterLow\x12\x1a\n" +
 	"\bsequence\x18\r \x01(\x04R\bsequence\x12\x1d\n" +
 	"\n" +
-	"age_millis\x18\x0e \x01(\x04R\tageMillis\"l\n" +
+	"age_millis\x18\x0e \x01(\x04R\tageMillis\x12!\n" +
+	"\freturn_count\x18\x0f \x01(\bR\vreturnCount\"l\n" +
 	"\rMutateRequest\x12/\n" +
 	"\tmutations\x18\x01 \x03(\v2\x11.peer.v1.MutationR\tmutations\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\rR\x04wait\x12\x16\n" +
-	"\x06single\x18\x06 \x01(\bR\x06single\"\x9a\x01\n" +
+	"\x06single\x18\x06 \x01(\bR\x06single\"\xbf\x01\n" +
 	"\x0eMutationResult\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
 	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x18\n" +
 	"\acreated\x18\x04 \x01(\bR\acreated\x12\x14\n" +
-	"\x05token\x18\x05 \x01(\tR\x05token\"V\n" +
+	"\x05token\x18\x05 \x01(\tR\x05token\x12\x19\n" +
+	"\x05count\x18\x06 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x06_count\"V\n" +
 	"\x04Edge\x12\x1a\n" +
 	"\bneighbor\x18\x01 \x01(\x04R\bneighbor\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1e\n" +
@@ -4700,6 +4719,7 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
+	file_peer_v1_calls_proto_msgTypes[16].OneofWrappers = []any{}
 	file_peer_v1_calls_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -57,7 +57,7 @@ func (s *graphService) AddEdge(ctx context.Context, req *pb.AddEdgeRequest) (*pb
 		return nil, err
 	}
 	return &pb.AddEdgeResponse{
-		Changed: r.Changed, Created: r.Created, Token: r.token, Count: r.count, Hint: r.hint,
+		Changed: r.Changed, Created: r.Created, Token: r.token, Count: r.Count, Hint: r.hint,
 	}, nil
 }
 
@@ -66,7 +66,7 @@ func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.UpdateEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count, Hint: r.hint}, nil
+	return &pb.UpdateEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint}, nil
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
@@ -75,7 +75,7 @@ func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.DeleteEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count, Hint: r.hint}, nil
+	return &pb.DeleteEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint}, nil
 }
 
 func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest) (*pb.ToggleEdgeResponse, error) {
@@ -83,7 +83,7 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.count, Hint: r.hint}, nil
+	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.Count, Hint: r.hint}, nil
 }
 
 // identified provides the fields with which a write request can be deduplicated.
@@ -114,7 +114,6 @@ type edgeWriteOptions interface {
 type edgeWriteResult struct {
 	graph.MutationResult
 	token string
-	count *uint64
 	hint  *pb.WriteHint
 }
 
@@ -163,12 +162,12 @@ func (s *graphService) writeEdge(
 	if err != nil {
 		return r, err
 	}
-	m.Type = def.ID
+	m.Type, m.ReturnCount = def.ID, opts.GetReturnCount()
 	if r.MutationResult, err = s.mutateOne(ctx, &session, def, m, wait); err != nil {
 		return r, fields.rename(err)
 	}
-	if opts.GetReturnCount() {
-		r.count = s.countAfterWrite(ctx, def, m.Dst, r.Token)
+	if m.ReturnCount && r.Count == nil {
+		r.Count = s.countAfterWrite(ctx, def, m.Dst, r.Token)
 	}
 	r.token, r.hint = session.extend(ctx, r.Token), s.hints.forEdge(def.ForwardList(m.Src).Vertex)
 	return r, nil
