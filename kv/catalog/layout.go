@@ -22,6 +22,8 @@ type ClusterStatus struct {
 	LowDisk map[string]bool
 	// Leaders maps shard IDs to their leader nodes, if known.
 	Leaders map[uint32]string
+	// ShareLeader holds the shards that should have the same leader if they have the same replicas.
+	ShareLeader map[uint32]bool
 	// Blocked maps each shard that currently cannot add a replica to the reason. The planner skips
 	// these shards and cancels their unfinished replica additions, so that other shards can move.
 	Blocked map[uint32]string

@@ -1,7 +1,16 @@
 package catalog
 
-// PreferredLeaders returns the node that should lead each shard. It starts from the current leaders
-// and evens out the number of leaders per node with few transfers. Only active, reachable nodes are
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+)
+
+// PreferredLeaders returns the node that should lead each shard. The shards in status.ShareLeader that
+// have the same replicas get the same leader, and count as one. PreferredLeaders starts from the current
+// leaders and evens out the number of leaders per node with few transfers. Only active, reachable nodes are
 // chosen, and shards with no replica on such a node are omitted. The result is deterministic.
 //
 // A node that is low on disk space is chosen only if the shard's quorum depends on such a node. As
@@ -12,7 +21,9 @@ func PreferredLeaders(m *Map, status ClusterStatus) map[uint32]string {
 	b.balance()
 	chosen := make(map[uint32]string, len(b.shards))
 	for _, s := range b.shards {
-		chosen[s.shard] = b.nodes[s.leader].id
+		for _, id := range s.ids {
+			chosen[id] = b.nodes[s.leader].id
+		}
 	}
 	return chosen
 }
@@ -23,7 +34,8 @@ func PreferredLeaders(m *Map, status ClusterStatus) map[uint32]string {
 type leaderBalancer struct {
 	nodes  []candidate
 	shards []leadership
-	lo     int // lo and hi bound the leaders per node
+	shared map[string]int // index in shards, by list of candidates
+	lo     int            // lo and hi bound the leaders per node
 	hi     int
 }
 
@@ -33,14 +45,16 @@ type candidate struct {
 	leaderCount int
 }
 
+// leadership is a set of shards that get the same leader.
 type leadership struct {
-	shard      uint32
-	candidates []int // node indexes
-	leader     int   // node index
+	ids        []uint32
+	led        map[int]int // number of these shards that each node leads now
+	candidates []int       // node indexes
+	leader     int         // node index
 }
 
 func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
-	b := &leaderBalancer{}
+	b := &leaderBalancer{shared: map[string]int{}}
 	index := make(map[string]int)
 	for i := range m.Nodes {
 		if n := &m.Nodes[i]; n.Storage && n.State == Active && status.isReachable(n.ID) {
@@ -50,6 +64,9 @@ func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 	}
 	for i := range m.Shards {
 		b.add(&m.Shards[i], index, status)
+	}
+	for _, t := range b.shards {
+		b.nodes[t.leader].leaderCount++
 	}
 	eligible := 0
 	for _, n := range b.nodes {
@@ -79,26 +96,40 @@ func needsLowDisk(s *Shard, status ClusterStatus) bool {
 }
 
 func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatus) {
-	t := leadership{shard: s.ID, leader: -1}
+	var candidates []int
 	low := needsLowDisk(s, status)
 	for _, r := range s.Replicas {
 		// A replica that is being moved off its node may lead only if the shard has no other replica.
 		leaves := s.Moving != nil && s.Moving.From == r.Node && len(s.Replicas) > 1
 		if i, ok := index[r.Node]; ok && !leaves && status.LowDisk[r.Node] == low {
-			t.candidates = append(t.candidates, i)
-			if t.leader < 0 || status.Leaders[s.ID] == r.Node {
-				t.leader = i
-			}
+			candidates = append(candidates, i)
 		}
 	}
-	if t.leader < 0 {
+	if len(candidates) == 0 {
 		return
 	}
-	for _, i := range t.candidates {
-		b.nodes[i].shards = append(b.nodes[i].shards, len(b.shards))
+	k := len(b.shards)
+	if status.ShareLeader[s.ID] {
+		key := fmt.Sprint(slices.Sorted(slices.Values(candidates)))
+		if _, ok := b.shared[key]; !ok {
+			b.shared[key] = k
+		}
+		k = b.shared[key]
 	}
-	b.nodes[t.leader].leaderCount++
-	b.shards = append(b.shards, t)
+	if k == len(b.shards) {
+		b.shards = append(b.shards, leadership{candidates: candidates, leader: candidates[0], led: map[int]int{}})
+		for _, i := range candidates {
+			b.nodes[i].shards = append(b.nodes[i].shards, k)
+		}
+	}
+	// Start from the node that leads most of the set. Each transfer to it then confirms the choice.
+	t := &b.shards[k]
+	t.ids = append(t.ids, s.ID)
+	if i, ok := index[status.Leaders[s.ID]]; ok && slices.Contains(candidates, i) {
+		if t.led[i]++; t.led[i] > t.led[t.leader] {
+			t.leader = i
+		}
+	}
 }
 
 // balance brings each node's leader count into [b.lo, b.hi], as far as the replica placement allows.
@@ -186,4 +217,68 @@ func (b *leaderBalancer) search(
 		}
 	}
 	return nil, -1
+}
+
+const (
+	// A node is saturated if less than this fraction of the CPU that it can get is idle.
+	saturatedIdle = 0.1
+	// Another node can relieve a saturated one if it has more idle CPU by this fraction of the same total.
+	relievingIdle = 0.25
+	// These are the times for which the load must call for spreading or gathering leaders without a break.
+	spreadAfter = time.Minute
+	gatherAfter = 10 * time.Minute
+)
+
+// CPU holds the cores that a node has used recently, and the further cores that it could have used. Both are 0
+// if they are unknown.
+type CPU struct{ Used, Idle float64 }
+
+// LeaderPolicy decides which shards share a leader node. Sharing is the default, because the shards then share
+// disk syncs and their deliveries stay in one process. A node's shards stop sharing if it is saturated while a
+// node with other replicas of them is not. Nodes that compete for the same cores are saturated together,
+// and so keep their leaders. The shards share a leader again once any of the nodes could do the work of all.
+// A constant load therefore cannot move leaders back and forth. The zero value is ready for use.
+type LeaderPolicy struct {
+	spread map[string]bool      // nodes whose shards do not share a leader
+	since  map[string]time.Time // when the load of a node began to call for a change of spread
+}
+
+// ShareLeader updates the policy and returns the value for ClusterStatus.ShareLeader.
+func (p *LeaderPolicy) ShareLeader(
+	m *Map, leaders map[uint32]string, cpu map[string]CPU, now time.Time,
+) map[uint32]bool {
+	needsRelief, needsOthers := map[string]bool{}, map[string]bool{}
+	for _, s := range m.Shards {
+		used, leastIdle, mostIdle := 0.0, math.Inf(1), 0.0
+		for _, r := range s.Replicas {
+			if c, ok := cpu[r.Node]; ok {
+				used, leastIdle, mostIdle = used+c.Used, min(leastIdle, c.Idle), max(mostIdle, c.Idle)
+			}
+		}
+		leader := leaders[s.ID]
+		if c := cpu[leader]; c.Idle < saturatedIdle*(c.Used+c.Idle) {
+			needsRelief[leader] = needsRelief[leader] || mostIdle-c.Idle > relievingIdle*(c.Used+c.Idle)
+		}
+		for _, r := range s.Replicas {
+			needsOthers[r.Node] = needsOthers[r.Node] || leastIdle < used
+		}
+	}
+	spread, since := map[string]bool{}, map[string]time.Time{}
+	for _, n := range m.Nodes {
+		change, delay := needsRelief[n.ID], spreadAfter
+		if spread[n.ID] = p.spread[n.ID]; spread[n.ID] {
+			change, delay = !needsOthers[n.ID], gatherAfter
+		}
+		if start := cmp.Or(p.since[n.ID], now); change && now.Sub(start) >= delay {
+			spread[n.ID] = !spread[n.ID]
+		} else if change {
+			since[n.ID] = start
+		}
+	}
+	p.spread, p.since = spread, since
+	shared := map[uint32]bool{}
+	for _, s := range m.Shards {
+		shared[s.ID] = !slices.ContainsFunc(s.Replicas, func(r Replica) bool { return spread[r.Node] })
+	}
+	return shared
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -18,6 +19,7 @@ const maxLoadPeriod = 30 * time.Second
 
 // nodeLoad describes a node during one measurement period.
 type nodeLoad struct {
+	cpu        catalog.CPU
 	spareCores float64
 	shards     map[uint32]*peerv1.ShardLoad
 }
@@ -73,8 +75,10 @@ func loadBetween(before, after nodeUsage, cores int) nodeLoad {
 	if before.machineIdle > 0 {
 		// The machine's idle time accounts for other processes. Each apply thread counts as a whole core
 		// even while it waits, so a disk that stalls all of them cannot cause one split after another.
-		used := max((after.processCPU-before.processCPU)/seconds, float64(len(after.shards)))
-		load.spareCores = max(0, min(float64(cores)-used, (after.machineIdle-before.machineIdle)/seconds))
+		used := (after.processCPU - before.processCPU) / seconds
+		idle := max(0, min(float64(cores)-used, (after.machineIdle-before.machineIdle)/seconds))
+		load.cpu = catalog.CPU{Used: used, Idle: idle}
+		load.spareCores = max(0, min(idle, float64(cores-len(after.shards))))
 	}
 	for id, u := range after.shards { // any order: fills a map
 		if old, ok := before.shards[id]; ok && old.Descriptor == u.Descriptor {

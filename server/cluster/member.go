@@ -47,6 +47,8 @@ type Config struct {
 	// MaxConcurrentMoves limits how many shards change their membership at the same time.
 	MaxConcurrentMoves int
 	AutoSplit          AutoSplitConfig
+	// SpreadLeaders evens out the leaders per node, even if one node could lead all shards of its replica set.
+	SpreadLeaders bool
 	// Guard authenticates clients. The Member updates its API keys from the cluster map.
 	Guard *auth.Authenticator
 	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
@@ -132,6 +134,7 @@ func (m *Member) Attach(shards Shards) {
 		catalog: m.catalog, nodes: nodes, warnings: warnings, scrubWarning: m.api.Scrubber.Warning, log: cfg.Log,
 		deadAfter: cfg.DeadAfter, gatewayTimeout: cfg.GatewayTimeout, maxDead: cfg.MaxDead, initialMap: m.initialMap,
 		tasks: newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log), splitter: m.api.autoSplitter,
+		spreadLeaders: cfg.SpreadLeaders,
 	}
 }
 

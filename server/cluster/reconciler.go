@@ -37,6 +37,7 @@ type reconciler struct {
 	deadAfter      time.Duration
 	gatewayTimeout time.Duration
 	maxDead        int
+	spreadLeaders  bool
 	initialMap     *catalog.Map // non-nil if this node creates the cluster
 
 	wasLeader    bool
@@ -45,6 +46,7 @@ type reconciler struct {
 	lastSeen     map[string]time.Time // time of each node's last report
 	missingSince map[string]time.Time // when each replica was first absent from its node's report
 	failures     failureTracker
+	leaderPolicy catalog.LeaderPolicy
 }
 
 func (l *reconciler) run(ctx context.Context) {
@@ -84,6 +86,7 @@ func (l *reconciler) checkLeadership() bool {
 		l.leaderSince = time.Now()
 		l.lastSeen, l.missingSince = map[string]time.Time{}, map[string]time.Time{}
 		l.listedSince, l.failures = map[string]time.Time{}, failureTracker{}
+		l.leaderPolicy = catalog.LeaderPolicy{}
 		l.tasks.resetFailures()
 	}
 	l.wasLeader = leading
@@ -105,6 +108,9 @@ func (l *reconciler) runRound(ctx context.Context) {
 	groups := raftGroups(reports)
 	status := l.clusterStatus(mp, groups, now)
 	status.LowDisk = lowDiskNodes(reports)
+	if !l.spreadLeaders {
+		status.ShareLeader = l.leaderPolicy.ShareLeader(mp, status.Leaders, cpuOf(reports), now)
+	}
 	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.maxDead),
 		l.deadAfter, now)
 	warnings := append(l.clusterWarnings(mp, status, now), failed...)
@@ -280,7 +286,7 @@ func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, edits []
 	}
 }
 
-// balanceLeaders transfers shard leadership to even out the number of leaders per node. It skips
+// balanceLeaders transfers shard leadership to the nodes that catalog.PreferredLeaders chooses. It skips
 // shards with a replica move in progress, and never transfers to a replica that has failed or has a
 // slow disk. It makes one transfer per round. Transfers away from a node that is low on disk space
 // are exempt from this limit, because that node rejects writes.

@@ -39,6 +39,7 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 		Warnings: append(r.local.Warnings(), r.warnings.get()...),
 		Problems: health.Encode(self.Problems()), HasSink: self.HasSink,
 		Upload: shards.UploadInProgress(), HasPinnedSnapshots: shards.HasPinnedSnapshots(),
+		UsedCores: load.cpu.Used, IdleCores: load.cpu.Idle,
 		SpareCores: load.spareCores, AutoSplits: r.splitter.describe(),
 	}
 	if disk := r.disk; disk != nil {
@@ -89,6 +90,14 @@ func lowDiskNodes(reports nodeReports) map[string]bool {
 		low[node] = report.GetDiskLow()
 	}
 	return low
+}
+
+func cpuOf(reports nodeReports) map[string]catalog.CPU {
+	cpu := map[string]catalog.CPU{}
+	for node, report := range reports {
+		cpu[node] = catalog.CPU{Used: report.GetUsedCores(), Idle: report.GetIdleCores()}
+	}
+	return cpu
 }
 
 // outboxStuck reports whether any node has a shard that cannot deliver its queued updates to another shard.

@@ -84,6 +84,9 @@ type ClusterConfig struct {
 	// means a quarter of the storage nodes, but at least one.
 	MaxDeadNodes       int `yaml:"max_dead_nodes"`
 	MaxConcurrentMoves int `yaml:"max_concurrent_moves"`
+	// SpreadLeaders evens out the leaders per node. By default, shards with the same replicas share a leader
+	// node until that node runs out of CPU.
+	SpreadLeaders bool `yaml:"spread_leaders"`
 	// MoveBytesPerSecond limits the rate at which the node sends Raft snapshots; 0 means 2 MiB/s per core.
 	MoveBytesPerSecond int64 `yaml:"move_bytes_per_second"`
 	// ScrubInterval is the time between background consistency checks; 0 disables them.

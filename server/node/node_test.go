@@ -26,6 +26,7 @@ func testConfig(t testing.TB) node.Config {
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.DataDir = t.TempDir()
+	cfg.Cluster.SpreadLeaders = true // Forwards and deliveries must cross the network.
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
 	cfg.Host.Logger = node.NewLogger(cfg, t.Output())
 	return cfg

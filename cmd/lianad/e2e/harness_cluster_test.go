@@ -60,7 +60,8 @@ func startClusterWithReplication(t *testing.T, nodes, replication int, args ...s
 	return tc
 }
 
-// newEmptyCluster returns a cluster without nodes. args apply to every node that is added.
+// newEmptyCluster returns a cluster without nodes. args apply to every node that is added. Unless they
+// say otherwise, leaders are spread, so that forwards and deliveries cross the network.
 func newEmptyCluster(t *testing.T, args ...string) *testCluster {
 	t.Helper()
 	proxy, err := newFaultProxy()
@@ -68,7 +69,7 @@ func newEmptyCluster(t *testing.T, args ...string) *testCluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(proxy.close)
-	return &testCluster{t: t, proxy: proxy, commonArgs: args}
+	return &testCluster{t: t, proxy: proxy, commonArgs: append([]string{"--spread-leaders"}, args...)}
 }
 
 func startThreeNodes(t *testing.T, args ...string) *testCluster {

@@ -89,7 +89,8 @@ func startNetnsCluster(t *testing.T, storage, gateways int) netnsCluster {
 func (nc netnsCluster) startNode(t *testing.T, i int) {
 	t.Helper()
 	p, ip := nc.nodes[i], nodeIP(i)
-	args := startArgs(p.dir, "--insecure", "--grpc-addr", ip+":7400", "--http-addr", ip+":7401", "--peer-addr",
+	args := startArgs(p.dir, "--spread-leaders", "--insecure", "--grpc-addr", ip+":7400",
+		"--http-addr", ip+":7401", "--peer-addr",
 		ip+":"+peerPort)
 	args = append(append([]string{"netns", "exec", p.name, os.Args[0]}, args...), p.args...)
 	d := launchCommand(t, nil, exec.Command("ip", args...)).daemon()

@@ -142,6 +142,7 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 		"--config",
 		testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+s.startSink(seed)),
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
+		fmt.Sprint("--spread-leaders=", seed%2 == 0),
 	}
 	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
 	s.cache = &redisFaultEnv{}

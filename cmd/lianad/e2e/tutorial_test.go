@@ -57,7 +57,7 @@ func TestTutorialSurvivesNodeFailure(t *testing.T) {
 		id           func(int) string
 	}{{"integers", "", strconv.Itoa}, {"UUIDs", ", ids: string", uuid}} {
 		t.Run(test.name, func(t *testing.T) {
-			tc := newEmptyCluster(t, "--redis", startRedis(t).addr)
+			tc := newEmptyCluster(t, "--redis", startRedis(t).addr, "--spread-leaders=false")
 			tc.addNode("--replication", "3", "--shards", "4",
 				"--schema", testenv.WriteFile(t, "schema.yaml", fmt.Sprintf(tutorialSchema, test.option)))
 			tc.join()

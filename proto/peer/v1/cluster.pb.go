@@ -887,7 +887,11 @@ type GetReplicasResponse struct {
 	// The cores that more shards could use on this node, or 0 if that is unknown.
 	SpareCores float64 `protobuf:"fixed64,21,opt,name=spare_cores,json=spareCores,proto3" json:"spare_cores,omitempty"`
 	// See liana.v1.GetClusterResponse.auto_splits.
-	AutoSplits    []string `protobuf:"bytes,22,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
+	AutoSplits []string `protobuf:"bytes,22,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
+	// The cores that the process used recently, and the further cores that it could have used. Both are 0 if
+	// they are unknown.
+	UsedCores     float64 `protobuf:"fixed64,10,opt,name=used_cores,json=usedCores,proto3" json:"used_cores,omitempty"`
+	IdleCores     float64 `protobuf:"fixed64,11,opt,name=idle_cores,json=idleCores,proto3" json:"idle_cores,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1011,6 +1015,20 @@ func (x *GetReplicasResponse) GetAutoSplits() []string {
 		return x.AutoSplits
 	}
 	return nil
+}
+
+func (x *GetReplicasResponse) GetUsedCores() float64 {
+	if x != nil {
+		return x.UsedCores
+	}
+	return 0
+}
+
+func (x *GetReplicasResponse) GetIdleCores() float64 {
+	if x != nil {
+		return x.IdleCores
+	}
+	return 0
 }
 
 type Replica struct {
@@ -1339,7 +1357,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xe6\x03\n" +
+	"\x12GetReplicasRequest\"\xa4\x04\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1356,7 +1374,12 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\vspare_cores\x18\x15 \x01(\x01R\n" +
 	"spareCores\x12\x1f\n" +
 	"\vauto_splits\x18\x16 \x03(\tR\n" +
-	"autoSplits\"\xdc\x02\n" +
+	"autoSplits\x12\x1d\n" +
+	"\n" +
+	"used_cores\x18\n" +
+	" \x01(\x01R\tusedCores\x12\x1d\n" +
+	"\n" +
+	"idle_cores\x18\v \x01(\x01R\tidleCores\"\xdc\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +

@@ -33,14 +33,14 @@ type lianadProcess struct {
 }
 
 // startLianad starts lianad with a new data directory and waits until it listens. A new cluster has
-// four shards, regardless of the number of cores.
+// four shards, whose leaders are spread over its nodes.
 func startLianad(t *testing.T, flags ...string) *lianadProcess {
 	t.Helper()
 	binary := testenv.Binary(t, "lianad")
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}
-	s := &lianadProcess{t: t, binary: binary, dir: t.TempDir(), flags: flags}
+	s := &lianadProcess{t: t, binary: binary, dir: t.TempDir(), flags: append(flags, "--spread-leaders")}
 	for try := 1; ; try++ {
 		// Fixed ports let the server restart at the same addresses. Another process may take them
 		// before the server listens, so retry.

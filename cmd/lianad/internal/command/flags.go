@@ -69,6 +69,8 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 		"initial shard count of a new cluster (default: the nodes in --join divided by --replication, or 1)")
 	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
 		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")
+	set.BoolVar(&c.Cluster.SpreadLeaders, "spread-leaders", c.Cluster.SpreadLeaders,
+		"always spread shard leaders over the nodes, instead of keeping them together while CPU allows")
 	set.BoolVar(&c.Insecure, "insecure", c.Insecure,
 		"allow non-loopback addresses without TLS, "+
 			"and accept unauthenticated remote clients until an API key is created")
