@@ -69,8 +69,9 @@ func (f *fakeBackend) token() *graph.Token {
 	return &graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Position: graph.Position(f.calls)}}}
 }
 
-func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Token, _ bool) {
+func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Token, _ bool) bool {
 	session.Merge(result)
+	return true
 }
 
 func (f *fakeBackend) Mutate(

@@ -93,8 +93,10 @@ type serverStream struct {
 }
 
 func newServerStream(server *Server, rpc pb.Multiplexer_MultiplexServer) *serverStream {
+	// The Value method of a WithoutCancel context allocates unless it is reached through another context.
+	type unused struct{}
 	s := &serverStream{
-		server: server, rpc: rpc, values: context.WithoutCancel(rpc.Context()),
+		server: server, rpc: rpc, values: context.WithValue(context.WithoutCancel(rpc.Context()), unused{}, nil),
 		ended: make(chan struct{}), calls: map[uint32]*serverCall{},
 	}
 	s.runnable.L, s.sendable.L, s.writable.L = &s.mu, &s.mu, &s.mu

@@ -3,6 +3,7 @@ package client_test
 import (
 	"math/rand/v2"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -40,7 +41,7 @@ edges: [{name: like, from: user, to: tag}]`)).Session("")
 // BenchmarkSession measures the calls of an application that keeps a session for each user. The
 // allocations and the CPU time include both the client and the node.
 func BenchmarkSession(b *testing.B) {
-	const users, notes, likes, activeUsers = 10_000, 100_000, 300_000, 2_000
+	const users, notes, likes, activeUsers = 5_000, 100_000, 120_000, 2_000
 	c, ctx := lianatest.Start(b), b.Context()
 	vertex := func(vertexType string, id int) client.Vertex { return client.V(vertexType, strconv.Itoa(id)) }
 	noteIDs := make([]client.Vertex, notes)
@@ -55,34 +56,45 @@ func BenchmarkSession(b *testing.B) {
 		}
 		must(c.Mutate(ctx, batch))
 	}
-	type call func(s *client.Session, me client.Vertex)
+	first := c.Session("")
+	for id := 0; id < notes/10; id += 1000 {
+		views := make([]client.Increment, 1000)
+		for i := range views {
+			views[i] = client.Increment{Counter: noteIDs[id+i].Metric("views"), Delta: 1e9 / int64(id+i+1)}
+		}
+		must(c.IncrBatch(ctx, views))
+	}
+	must(first.AddEdge(ctx, client.E(vertex("user", 0), "like", note())))
+	cookies, viewers := make([]atomic.Value, activeUsers), make([]client.Vertex, activeUsers)
+	for i := range viewers {
+		viewers[i] = vertex("user", i)
+		cookies[i].Store(first.Token())
+	}
+	type call func(s *client.Session, user int)
 	counts := []client.ListKind{client.In("like"), client.In("favorite")}
 	metrics, edges := []string{"views"}, []string{"like"}
-	feed := func(s *client.Session, me client.Vertex) {
+	feed := func(s *client.Session, user int) {
 		var page [20]client.Vertex
 		for i := range page {
 			page[i] = note()
 		}
 		must(s.GetVertices(ctx, page[:],
-			client.VertexQuery{Counts: counts, Metrics: metrics, Viewer: me, ViewerEdges: edges}))
+			client.VertexQuery{Counts: counts, Metrics: metrics, Viewer: viewers[user], ViewerEdges: edges}))
 	}
-	list := func(s *client.Session, me client.Vertex) {
-		page, _, err := s.ListEdges(ctx, me.Out("like"), client.Page{Size: 20})
+	list := func(s *client.Session, user int) {
+		page, _, err := s.ListEdges(ctx, viewers[user].Out("like"), client.Page{Size: 20})
 		must(page, err)
 	}
-	mix := func(s *client.Session, me client.Vertex) {
+	mix := func(s *client.Session, user int) {
 		switch n := rand.IntN(100); {
 		case n < 90:
-			feed(s, me)
+			feed(s, user)
 		case n < 97:
-			list(s, me)
+			list(s, user)
 		default:
-			must(s.ToggleEdge(ctx, client.E(me, "like", note()), client.ReturnCount()))
+			must(s.ToggleEdge(ctx, client.E(viewers[user], "like", note()), client.ReturnCount()))
+			cookies[user].Store(s.Token())
 		}
-	}
-	sessions, viewers := make([]*client.Session, activeUsers), make([]client.Vertex, activeUsers)
-	for i := range sessions {
-		sessions[i], viewers[i] = c.Session(""), vertex("user", i)
 	}
 	run := func(name string, f call) {
 		b.Run(name, func(b *testing.B) {
@@ -92,7 +104,7 @@ func BenchmarkSession(b *testing.B) {
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
 					i := rand.IntN(activeUsers)
-					f(sessions[i], viewers[i])
+					f(c.Session(cookies[i].Load().(string)), i)
 				}
 			})
 			b.ReportMetric(float64(cpuTime()-start)/float64(b.N), "cpu-ns/op")

@@ -125,10 +125,11 @@ func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []E
 
 func fromPacked(owner Vertex, packed *pb.PackedEdges) []Edge {
 	edges := make([]Edge, len(packed.NeighborIds))
-	for i, id := range packed.NeighborIds {
+	ids := pb.FormatIDs(packed.NeighborIds)
+	for i, id := range ids {
 		e := &edges[i]
 		*e = Edge{
-			Src: owner, Type: packed.Type, Dst: Vertex{packed.NeighborType, pb.FormatID(id)},
+			Src: owner, Type: packed.Type, Dst: Vertex{packed.NeighborType, id},
 			Time: fromMicros(packed.Times[i]),
 		}
 		if packed.Incoming {

@@ -115,6 +115,16 @@ func (t *Token) Position(slot Slot) Position {
 	return 0
 }
 
+// SatisfiedBy reports whether a replica at position pos certainly has all changes that t requires in
+// the slots from first to last. It does not consider t.Overflow.
+func (t *Token) SatisfiedBy(first, last Slot, pos Position) bool {
+	in := func(s Slot) bool { return first <= s && s <= last }
+	return t.Floor(first) <= pos &&
+		!slices.ContainsFunc(t.Floors, func(f Floor) bool { return in(f.First) && f.Position > pos }) &&
+		!slices.ContainsFunc(t.Seen, func(s SlotPosition) bool { return in(s.Slot) && s.Position > pos }) &&
+		!slices.ContainsFunc(t.Pending, func(p PendingInverse) bool { return in(p.Dst) })
+}
+
 // IsEmpty reports whether t is nil or places no requirement on reads. Unlike other tokens, an empty
 // one stays valid after a backup is restored, because it may come from a node that has no replicas
 // and is unaware of the restore.

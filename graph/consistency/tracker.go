@@ -2,6 +2,7 @@ package consistency
 
 import (
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -24,6 +25,7 @@ type Version uint64
 type part struct {
 	added Version
 	token *Token
+	text  string // the encoded token, or "" if it is unknown
 }
 
 // maxParts limits the number of response tokens that a Tracker keeps unmerged.
@@ -49,7 +51,7 @@ func (t *Tracker) Update(sent Version, received string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.version++
-	t.parts = append(t.parts, part{t.version, token})
+	t.parts = append(t.parts, part{t.version, token, strings.TrimSpace(received)})
 	t.dropThrough(min(sent, t.version-1))
 	return nil
 }
@@ -68,6 +70,9 @@ func (t *Tracker) dropThrough(v Version) {
 		t.text = ""
 		return
 	}
+	if t.text = t.parts[0].text; len(t.parts) == 1 && t.text != "" {
+		return
+	}
 	var union Token
 	for _, p := range t.parts {
 		union.Merge(p.token)
@@ -75,7 +80,7 @@ func (t *Tracker) dropThrough(v Version) {
 	t.text = union.Encode()
 	if len(t.parts) > maxParts {
 		t.parts[0].token.Merge(t.parts[1].token)
-		t.parts[1].token = t.parts[0].token
+		t.parts[1].token, t.parts[1].text = t.parts[0].token, ""
 		t.parts = slices.Delete(t.parts, 0, 1)
 	}
 }

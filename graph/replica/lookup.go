@@ -91,6 +91,9 @@ func errNotInitialized(id uint32) error {
 // Activity returns the access statistics that the replicas share.
 func (s *Set) Activity() *view.Activity { return &s.activity }
 
+// TouchCounts speeds up the first lookups of qs and returns their number. See pagecache.Cache.Touch.
+func (s *Set) TouchCounts(qs []graph.Lookup) int { return s.cache.Touch(qs) }
+
 // LastChange returns the position of the last change to slot in this node's replica of shard
 // id. It returns 0 if the node has no such replica.
 func (s *Set) LastChange(id uint32, slot graph.Slot) graph.Position {

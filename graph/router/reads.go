@@ -50,15 +50,29 @@ type Service interface {
 func (r *Router) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	if r.leadsAllShards() {
+	kind := readKind(ro)
+	if leads := r.leadsAllShards(); leads || kind == kindLocalRead && r.servesAllShards() {
+		var token *graph.Token
+		var err error
 		inner, step := r.startSpan(ctx, r.cfg.Self)
-		token, err := r.cfg.Local.Lookup(inner, ro, qs, w, results)
-		step.End()
-		if !canRetry(err, kindLeaderRead) {
+		if leads {
+			token, err = r.cfg.Local.Lookup(inner, ro, qs, w, results)
+		} else {
+			err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
+				token, err = r.cfg.Local.Lookup(ctx, ro, qs, w, results)
+				return err
+			})
+		}
+		if step.End(); !canRetry(err, kind) {
+			r.refreshTimeline(ctx, err)
 			return token, err
 		}
+		for _, c := range r.meta.Owners() {
+			r.observeResponse(c.Shard, r.cfg.Self, err)
+		}
+		kind = kindLeaderRead // The local followers have had their attempt.
 	}
-	return routeReads(ctx, r, readKind(ro), qs, results, (*graph.Lookup).Slot,
+	return routeReads(ctx, r, kind, qs, results, (*graph.Lookup).Slot,
 		func(ctx context.Context, s Service, qs []graph.Lookup, results []graph.LookupResult) (*graph.Token, error) {
 			return s.Lookup(ctx, ro, qs, w, results)
 		})

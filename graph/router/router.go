@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -106,6 +107,13 @@ func (r *Router) leadsAllShards() bool {
 		}
 	}
 	return true
+}
+
+// servesAllShards reports whether the first attempt of every local read goes to this node.
+func (r *Router) servesAllShards() bool {
+	return !slices.ContainsFunc(r.meta.Owners(), func(c graph.ShardDescriptor) bool {
+		return !r.cfg.Local.IsLeader(c.Shard) && !r.cfg.Local.CanServeStale(c.Shard)
+	})
 }
 
 // chooseNode returns the node to try for a shard. Only the first attempt of a read prefers a local

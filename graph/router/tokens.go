@@ -31,17 +31,19 @@ const (
 // that caches and followers can keep serving its reads however many calls it covers.
 //
 // The slot positions in a write's token are always added. Those in a read's token are added only if
-// there are few, because a session should not have to track every vertex that it has read. If
-// session predates a restore from backup, it is replaced by result.
-func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, write bool) {
+// it read few slots, because a session should not have to track every vertex that it has read. If
+// session predates a restore from backup, it is replaced by result. ExtendToken returns false
+// only if it has not modified session.
+func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, write bool) (modified bool) {
 	if result.IsEmpty() {
 		result = &graph.Token{Timeline: session.Timeline}
 	}
-	if result.Timeline != session.Timeline {
+	if modified = result.Timeline != session.Timeline; modified {
 		if session.Merge(result); result.Timeline != session.Timeline {
-			return
+			return true
 		}
 	}
+	modified = modified || write || session.Overflow || session.Undelivered || len(session.Pending) > 0
 	// If the client chose not to wait for a write's inverse edges, compacting the token must not wait
 	// for them either.
 	async := write && result.Undelivered
@@ -55,12 +57,12 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	} else if !result.Overflow {
 		resolveFromRead(session, result)
 	}
-	newer := slices.DeleteFunc(slices.Clone(result.Seen), func(s graph.SlotPosition) bool {
-		return s.Position <= max(session.Position(s.Slot), session.Floor(s.Slot))
-	})
-	if write || !result.Overflow && len(newer) <= recentSlots {
-		for _, s := range newer {
-			observeRecent(session, s)
+	if write || !result.Overflow && len(result.Seen) <= recentSlots {
+		for _, s := range result.Seen {
+			if s.Position > max(session.Position(s.Slot), session.Floor(s.Slot)) {
+				observeRecent(session, s)
+				modified = true
+			}
 		}
 	}
 	if !async {
@@ -68,8 +70,9 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	}
 	if old := len(session.Seen) - recentSlots; old > 0 {
 		r.raiseFloors(session, session.Seen[:old])
-		session.Seen = session.Seen[old:]
+		session.Seen, modified = session.Seen[old:], true
 	}
+	return modified
 }
 
 // resolveFromRead replaces the pending inverse edges that a read has waited for with the positions

@@ -88,12 +88,18 @@ type readTxn struct {
 	confirmed   []uint32                 // shards whose leadership reachFloor has confirmed
 	releasedErr error                    // validation errors of views that were released early
 	observed    graph.Token
+	// observedSlots is a bitmap of the slots whose position in observed covers the held view.
+	observedSlots [graph.NumSlots / 64]uint64
+	// untilSample is the number of reads until the next one that counts toward the activity of its slot,
+	// or 0 if all of them count. Large batches are sampled, because all cores share the counters.
+	untilSample int
 }
 
 // heldView is a view that a readTxn has acquired.
 type heldView struct {
 	*view.View
 	reads uint64 // reads that have not been added to the replica's statistics yet
+	fresh bool   // the view satisfies the tokens for all slots, so they need not be checked one by one
 }
 
 func (h heldView) release() {
@@ -179,9 +185,10 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot, key graph.HotK
 			if v.Timeline != tx.observed.Timeline {
 				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, graph.ErrNotFresh)
 			}
-			r.replicas.Activity().AddRead(slot, key)
+			tx.countRead(slot, key)
 			tx.views[tx.viewIndex[id]-1].reads++
-			if !tx.observed.Overflow {
+			if word, bit := &tx.observedSlots[slot/64], uint64(1)<<(slot%64); *word&bit == 0 && !tx.observed.Overflow {
+				*word |= bit
 				tx.observed.Observe(slot, v.Publisher().LastChange(slot))
 			}
 			return v, nil
@@ -195,10 +202,21 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot, key graph.HotK
 	}
 }
 
+func (tx *readTxn) countRead(slot graph.Slot, key graph.HotKey) {
+	switch tx.untilSample {
+	case 0:
+		tx.reader.replicas.Activity().AddRead(slot, key)
+	case 1:
+		tx.reader.replicas.Activity().AddSampledRead(slot, key)
+		tx.untilSample = view.SampleInterval
+	default:
+		tx.untilSample--
+	}
+}
+
 // shardView returns a view of a shard that is fresh enough to read slot. It reuses a view held by tx if possible.
 func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*view.View, error) {
-	// Without a token, a view that was fresh enough for one slot is fresh enough for all of them.
-	if v := tx.heldView(id); v != nil && len(tx.tokens) == 0 && v.Position >= tx.minPos &&
+	if v := tx.heldView(id); v != nil && tx.views[tx.viewIndex[id]-1].fresh && v.Position >= tx.minPos &&
 		v.Publisher().Readable(slot) {
 		return v, nil
 	}
@@ -236,10 +254,18 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 		if v, err = r.acquireView(ctx, rep, required); err != nil {
 			return nil, err
 		}
-		tx.views = append(tx.views, heldView{View: v})
+		tx.views = append(tx.views, heldView{View: v, fresh: tx.satisfiedBy(v)})
 		tx.viewIndex[id] = uint16(len(tx.views))
 	}
 	return v, nil
+}
+
+// satisfiedBy reports whether v is recent enough for the tokens of tx in every slot that it owns.
+func (tx *readTxn) satisfiedBy(v *view.View) bool {
+	own := v.Descriptor
+	return !slices.ContainsFunc(tx.tokens, func(t *graph.Token) bool {
+		return own == nil || !t.SatisfiedBy(own.First, own.Last, v.Position)
+	})
 }
 
 // acquireView returns a view of the replica that has the required changes. Only the leader waits for
@@ -296,6 +322,7 @@ func (tx *readTxn) releaseView(id uint32) {
 	tx.views[at-1], tx.viewIndex[tx.views[last].Shard] = tx.views[last], at
 	tx.views, tx.viewIndex[id] = slices.Delete(tx.views, last, last+1), 0
 	tx.releasedErr = errors.Join(tx.releasedErr, v.Validate())
+	clear(tx.observedSlots[:]) // The next view may have later changes.
 	v.release()
 }
 

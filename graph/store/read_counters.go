@@ -4,27 +4,28 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // readCounter reads one counter. If the counter has expired by this node's clock but not by the
 // shard's replicated clock, readCounter first advances the replicated clock through Raft. Otherwise
 // the expired counter could reappear under a leader with a slower clock.
-func (tx *readTxn) readCounter(ctx context.Context, ref graph.CounterRef) (graph.CounterValue, error) {
+func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (counter.Counter, error) {
 	for attempt := 0; ; attempt++ {
 		v, err := tx.slotView(ctx, ref.Slot(), graph.HotKey{Vertex: ref.Vertex, Key: ref.Key})
 		if err != nil {
-			return graph.CounterValue{}, err
+			return counter.Counter{}, err
 		}
-		value, err := v.Counter(&ref)
+		value, err := v.Counter(ref)
 		if err != nil || value.ExpireAt == 0 || value.ExpireAt > tx.reader.meta.NowMicros() || attempt == 2 {
 			return value, err
 		}
 		group, err := tx.reader.replicas.Group(v.Shard)
 		if err != nil {
-			return graph.CounterValue{}, err
+			return counter.Counter{}, err
 		}
 		if err := group.Tick(ctx); err != nil {
-			return graph.CounterValue{}, err
+			return counter.Counter{}, err
 		}
 		tx.releaseView(v.Shard)
 	}

@@ -3,9 +3,11 @@ package store
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/view"
 )
 
 // Lookup stores the result of qs[i] in results[i]. The time window applies only to edge counts.
@@ -31,7 +33,13 @@ func (tx *readTxn) lookup(
 ) (_ *graph.Token, err error) {
 	schema := tx.reader.meta.Schema()
 	clear(results)
-	for i, n := 0, 0; i < len(qs); i += n {
+	if len(qs) >= view.SampleInterval {
+		tx.untilSample = 1 + rand.IntN(view.SampleInterval)
+	}
+	for i, n, touched := 0, 0, 0; i < len(qs); i += n {
+		if i >= touched && len(qs)-i > 1 {
+			touched = i + tx.reader.replicas.TouchCounts(qs[i:])
+		}
 		if qs[i].Kind == graph.LookupCounter {
 			n, err = 1, tx.lookupCounter(ctx, schema, qs[i].Counter(), &results[i])
 		} else {
@@ -50,7 +58,7 @@ func (tx *readTxn) lookupCounter(
 	if graph.ValidateCounter(schema, "", &ref, false) != nil { // Build the field path only on failure.
 		return graph.ValidateCounter(schema, "counter", &ref, false)
 	}
-	c, err := tx.readCounter(ctx, ref)
+	c, err := tx.readCounter(ctx, &ref)
 	result.Found, result.Value, result.Time = c.Exists, c.Value, c.ExpireAt
 	return err
 }

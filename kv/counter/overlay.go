@@ -1,11 +1,15 @@
 package counter
 
-import "sync"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // Overlay lets readers see rows that have been modified but not yet written to the store. It keeps
 // every published version of each row, so each reader sees a stable snapshot. A new Overlay is
 // started after each batch commit. An Overlay is safe for concurrent use.
 type Overlay struct {
+	used atomic.Bool // lets readers skip the lock until a counter changes
 	mu   sync.RWMutex
 	rows map[string]*overlayRow
 }
@@ -23,7 +27,7 @@ type rowVersion struct {
 // caller must read the row from the store. The caller must not modify the result. A nil Overlay is
 // empty.
 func (o *Overlay) Get(key []byte, version uint64) (row []byte, found bool) {
-	if o == nil {
+	if o == nil || !o.used.Load() {
 		return nil, false
 	}
 	o.mu.RLock()
@@ -68,6 +72,7 @@ func (c *rowCache) publishOverlay(version uint64) {
 		if r.overlay == nil {
 			r.overlay = &overlayRow{}
 			c.overlay.rows[r.key] = r.overlay
+			c.overlay.used.Store(true)
 		}
 		v := &rowVersion{version: version, prev: r.overlay.latest}
 		if r.present != 0 {

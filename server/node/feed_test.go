@@ -378,3 +378,33 @@ func TestGetVerticesInACluster(t *testing.T) {
 		}
 	}
 }
+
+// Writes of other users must not make a session's feed pages depend on the leader.
+func TestSessionReadsStayOnTheReceivingNode(t *testing.T) {
+	counter := new(tripCounter)
+	nodes := []feedNode{startFeedNode(t, func(c *node.Config) { c.Cluster.Replication, c.Host.Dial = 3, counter.dial })}
+	for range 2 {
+		nodes = append(nodes, startFeedNode(t, func(c *node.Config) {
+			c.Cluster.Join, c.Host.Dial = nodes[0].Info().PeerAddr, counter.dial
+		}))
+	}
+	m := newFeedModel()
+	for _, n := range nodes {
+		m.write(t, n)
+	}
+	token := m.token
+	untilSuccess(t, func() error { // The first attempts may precede the replicas or the session's writes.
+		for i := range 12 {
+			m.write(t, nodes[i/3%3])
+			req := feedPage("note", 20)
+			req.Consistency = &pb.Consistency{Token: token}
+			counter.reset(token)
+			resp, err := nodes[i%3].GetVertices(t.Context(), req)
+			if trips := counter.reset(""); err != nil || len(trips) > 0 || resp.Token != token {
+				return fmt.Errorf("node %d: got token %q for %q, peer calls %v, error %v",
+					i%3, resp.GetToken(), token, trips, err)
+			}
+		}
+		return nil
+	})
+}

@@ -210,3 +210,22 @@ func TestReadResolvesPendingInverseWithoutAnotherRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlySmallReadsOfNewChangesModifyTheToken(t *testing.T) {
+	pair := storetest.NewPair(t)
+	for _, test := range []struct {
+		slots    int
+		position graph.Position
+		want     bool
+	}{{1, 5, false}, {1, 6, true}, {16, 6, true}, {17, 6, false}} {
+		session := graph.Token{Seen: []graph.SlotPosition{{Slot: 0, Position: 5}}}
+		result, before := graph.Token{Seen: []graph.SlotPosition{{Slot: 0, Position: test.position}}}, session.Encode()
+		for slot := 1; slot < test.slots; slot++ {
+			result.Observe(graph.Slot(slot), 0)
+		}
+		got := pair.Routers[0].ExtendToken(t.Context(), &session, &result, false)
+		if got != test.want || got != (session.Encode() != before) {
+			t.Errorf("%+v: got %t and %+v", test, got, session)
+		}
+	}
+}

@@ -33,6 +33,12 @@ func AppendCounterKey(b []byte, c *graph.CounterRef) []byte {
 	return append(b, c.Key...)
 }
 
+// ParseMetricsKey returns the vertex whose metrics are stored under key. It returns false for other rows.
+func ParseMetricsKey(key []byte) (graph.Vertex, bool) {
+	v, ok := VertexOfKey(key)
+	return v, ok && len(key) == len(VertexPrefix{})+1 && key[len(key)-1] == FamilyCounter
+}
+
 // These are the kinds of rows that each slot has under the reserved type TypeDedupe. The kind is the
 // byte that follows the type.
 const (

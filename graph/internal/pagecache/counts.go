@@ -1,7 +1,7 @@
 package pagecache
 
 import (
-	"slices"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
@@ -9,15 +9,19 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// slotCounts holds the cached list lengths of one slot. To save memory, it stores one version
-// for all of them instead of one for each.
+// countKind holds the tables of one kind of count, such as the numbers of likes of notes. Cache.kinds
+// links the kinds that have been read, which the schema limits.
+type countKind struct {
+	kind   uint64 // see Key
+	next   *countKind
+	tables *[graph.NumSlots]atomic.Pointer[countTable]
+}
+
+// slotCounts serializes the writers of a slot's tables.
 type slotCounts struct {
-	mu      sync.Mutex
-	version Version // version of the newest count
-	tables  []countTable
-	size    int // bytes
-	hits    uint64
-	_       [8]byte // pads the struct to a cache line
+	mu   sync.Mutex
+	size int // bytes
+	hits atomic.Uint64
 }
 
 // ScanRows is the approximate number of stored rows that one scan for FillScan should read.
@@ -28,117 +32,174 @@ const (
 	// maxRowsPerCell limits the rows that are scanned for each count that a slot has room for.
 	// Without it, scans would read a whole large slot to find a few lists of a rare kind.
 	maxRowsPerCell = 8
+	// hitSample is the number of hits that one sampled hit stands for. If every hit were counted, the
+	// cores would compete for the counters.
+	hitSample = 64
 )
 
-// table returns the table for a kind of list. It returns nil if there is none, or if a reader with
-// the given version must not see the slot's counts.
-func (s *slotCounts) table(kind uint64, version Version) *countTable {
-	if Visible(s.version, version) {
-		for i := range s.tables {
-			if s.tables[i].kind == kind {
-				return &s.tables[i]
-			}
-		}
+// findKind returns the tables of a kind, or nil if no such count was ever cached.
+func (c *Cache) findKind(kind uint64) *countKind {
+	k := c.kinds.Load()
+	for k != nil && k.kind != kind {
+		k = k.next
+	}
+	return k
+}
+
+// table returns the table for the count of a key, or nil.
+func (c *Cache) table(key Key) *countTable {
+	if k := c.findKind(key.kind); k != nil {
+		return k.tables[key.slot()].Load()
 	}
 	return nil
 }
 
-// advance sets the slot's version before a count is stored. It discards the existing counts if
-// they are not valid for that version.
-func (s *slotCounts) advance(version Version) {
-	AssertForward(s.version, version)
-	if !Visible(s.version, version) {
-		s.tables = nil
+// change calls f with the lock of key's slot held. f receives the table for key, or nil, and returns the
+// table that replaces it. change then enforces the memory limits. It does nothing if key's kind is unknown.
+func (c *Cache) change(key Key, f func(*countTable) *countTable) {
+	k, slot := c.findKind(key.kind), key.slot()
+	if k == nil {
+		return
 	}
-	s.version = version
-}
-
-// trim evicts counts until the slot uses at most limit bytes. It returns the change of s.size.
-func (s *slotCounts) trim(limit int) (growth int) {
-	for {
-		size, largest := 0, 0
-		for i := range s.tables {
-			size += s.tables[i].bytes()
-			if s.tables[i].used > s.tables[largest].used {
-				largest = i
-			}
-		}
-		switch {
-		case size <= limit:
-			growth, s.size = size-s.size, size
-			return growth
-		case s.tables[largest].used == 0:
-			s.tables = slices.Delete(s.tables, largest, largest+1)
-		default:
-			s.tables[largest].evict()
-		}
-	}
-}
-
-func (c *Cache) lockSlot(k Key) *slotCounts {
-	s := &c.slots[graph.SlotOf(k.vertex())]
+	s, growth := &c.slots[slot], 0
 	s.mu.Lock()
-	return s
-}
-
-// trimAndUnlock enforces the memory limits after the counts of k's slot have changed.
-func (c *Cache) trimAndUnlock(s *slotCounts, k Key) {
-	growth := s.trim(c.slotLimit())
+	old := k.tables[slot].Load()
+	if t := f(old); t != old || s.size > c.slotLimit() {
+		k.tables[slot].Store(t)
+		size := c.trimSlot(slot, t)
+		growth, s.size = size-s.size, size
+	}
 	s.mu.Unlock()
 	if growth != 0 {
 		c.countBytes.Add(int64(growth))
-		p, _ := c.lockPartition(k)
+		p, _ := c.lockPartition(key)
 		p.trim(c.partitionLimit())
 		p.mu.Unlock()
+	}
+}
+
+// trimSlot evicts counts until a slot is within its limit, and returns its size. If current is not
+// nil, trimSlot also removes the tables of other version ranges.
+func (c *Cache) trimSlot(slot graph.Slot, current *countTable) int {
+	for {
+		var largest *atomic.Pointer[countTable]
+		size := 0
+		for k := c.kinds.Load(); k != nil; k = k.next {
+			switch t := k.tables[slot].Load(); {
+			case t == nil:
+			case current != nil && !SameRange(Version(t.version.Load()), Version(current.version.Load())):
+				k.tables[slot].Store(nil)
+			default:
+				if size += t.bytes(); largest == nil || t.used > largest.Load().used {
+					largest = &k.tables[slot]
+				}
+			}
+		}
+		switch {
+		case size <= c.slotLimit():
+			return size
+		case largest.Load().used == 0:
+			largest.Store(nil)
+		default:
+			largest.Store(largest.Load().evicted())
+		}
 	}
 }
 
 // Count returns the length of a list for a reader whose snapshot has the given version. head is
 // the key of the list's head page.
 func (c *Cache) Count(head Key, version Version) (n uint64, known bool) {
-	s := c.lockSlot(head)
-	if t := s.table(head.kind, version); t != nil {
-		n, known = t.get(head.id)
+	t := c.table(head)
+	if t == nil {
+		return 0, false
 	}
-	if known {
-		s.hits++
+	if n = t.get(head.vertex()); n == UnknownCount || !t.visible(version) {
+		return 0, false
 	}
-	s.mu.Unlock()
-	return n, known
+	if rand.Uint32()%hitSample == 0 {
+		c.slots[head.slot()].hits.Add(hitSample)
+	}
+	return n, true
+}
+
+// Touch loads the counts for the first lookups of qs into the CPU's cache, and returns the number of
+// those lookups. Most counts are only in main memory, and Count would wait for them one at a time. Touch
+// follows each level of pointers in a short loop of its own, so that the CPU waits for many loads at once.
+func (c *Cache) Touch(qs []graph.Lookup) int {
+	const batch = 80
+	qs = qs[:min(len(qs), batch)]
+	var refs [batch]*atomic.Pointer[countTable]
+	var tables [batch]*countTable
+	var tags [batch]uint64
+	n := 0
+	for i := range qs {
+		q := &qs[i]
+		key := MakeKey(&q.List, edgelist.PageID{})
+		if q.Kind == graph.LookupCounter {
+			key = MetricKey(q.List.Vertex, q.Metric)
+		} else if q.Kind != graph.LookupCount {
+			continue
+		}
+		if k := c.findKind(key.kind); k != nil {
+			refs[n], tags[n] = &k.tables[key.slot()], tagOf(key.vertex())
+			n++
+		}
+	}
+	for i, ref := range refs[:n] {
+		tables[i] = ref.Load()
+	}
+	for _, t := range tables[:n] {
+		if t != nil { // These fields may be in different cache lines.
+			t.version.Load()
+			t.scanned.Load()
+		}
+	}
+	cells := make([]*atomic.Uint64, 0, 2*batch)
+	for i, t := range tables[:n] {
+		if t != nil {
+			if cells = append(cells, &t.cells[t.home(tags[i], len(t.cells))]); len(t.large) > 0 {
+				cells = append(cells, &t.large[t.home(tags[i], len(t.large))].key)
+			}
+		}
+	}
+	for _, cell := range cells {
+		cell.Load()
+	}
+	return len(qs)
 }
 
 // isAbsent reports whether a scan has shown that a head page does not exist. A cached count of 0 is
 // not enough to show this, because a list keeps its head page when it becomes empty.
 func (c *Cache) isAbsent(head Key, version Version) bool {
-	s := c.lockSlot(head)
-	defer s.mu.Unlock()
-	t := s.table(head.kind, version)
-	return t != nil && head.id < t.scanned && !t.contains(head.id)
+	t := c.table(head)
+	return t != nil && head.id < t.scanned.Load() && !t.contains(head.vertex()) && t.visible(version)
 }
 
 // FillCount is like Fill, but caches only the length of a list. If scan is true, the caller should
 // read ahead and pass the result to FillScan. The scan starts at the vertex ID from, and covers the
 // lists that have the same slot, vertex type, edge type and direction as head.
 func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Uint64) (from uint64, scan bool) {
-	s := c.lockSlot(head)
-	defer c.trimAndUnlock(s, head)
-	if Version(latest.Load()) != version {
-		return 0, false
+	// The kind must be added before latest is checked. A concurrent writer then either finds the kind or
+	// has already made the count outdated.
+	for first := c.kinds.Load(); c.findKind(head.kind) == nil; first = c.kinds.Load() {
+		c.kinds.CompareAndSwap(first, &countKind{head.kind, first, new([graph.NumSlots]atomic.Pointer[countTable])})
 	}
-	s.advance(version)
-	t := s.table(head.kind, version)
-	if t == nil {
-		scans := c.slotLimit() / cellBytes * maxRowsPerCell / ScanRows
-		s.tables = append(s.tables, countTable{kind: head.kind, seed: c.seed, scansLeft: scans})
-		t = &s.tables[len(s.tables)-1]
-		t.resize()
-	}
-	t.set(head.id, n)
-	if head.id < t.scanned || t.scansLeft == 0 {
-		return 0, false
-	}
-	t.scansLeft--
-	return t.scanned, true
+	c.change(head, func(t *countTable) *countTable {
+		if Version(latest.Load()) != version {
+			return t
+		}
+		if !t.visible(version) {
+			t = &countTable{seed: c.seed, scansLeft: c.slotLimit() / cellBytes * maxRowsPerCell / ScanRows}
+		}
+		t.advance(version)
+		t = t.set(head.vertex(), n)
+		if from = t.scanned.Load(); head.id >= from && t.scansLeft > 0 {
+			t.scansLeft--
+			scan = true
+		}
+		return t
+	})
+	return from, scan
 }
 
 // VertexCount is the length of the list of the vertex with the given ID.
@@ -147,17 +208,17 @@ type VertexCount struct{ ID, Count uint64 }
 // FillScan caches the result of a scan that FillCount requested. counts must include every stored
 // list that has a vertex ID in [from, to) and the same slot, types and direction as head.
 func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, version Version, latest *atomic.Uint64) {
-	s := c.lockSlot(head)
-	defer c.trimAndUnlock(s, head)
-	t := s.table(head.kind, version)
-	if Version(latest.Load()) != version || t == nil || t.scanned != from {
-		return
-	}
-	s.advance(version)
-	for _, vc := range counts {
-		t.set(vc.ID, vc.Count)
-	}
-	t.scanned = to
+	c.change(head, func(t *countTable) *countTable {
+		if Version(latest.Load()) != version || !t.visible(version) || t.scanned.Load() != from {
+			return t
+		}
+		t.advance(version)
+		for _, vc := range counts {
+			t = t.set(graph.Vertex{Type: head.vertex().Type, ID: vc.ID}, vc.Count)
+		}
+		t.scanned.Store(to)
+		return t
+	})
 }
 
 // replaceCount updates the cached count after a head page was written.
@@ -172,21 +233,39 @@ func (c *Cache) replaceCount(head Key, page *edgelist.Page, version Version) {
 // SetCount records a count that the state machine wrote at the given version. It skips a key that
 // is neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
 func (c *Cache) SetCount(head Key, n uint64, version Version) {
-	s := c.lockSlot(head)
-	s.advance(version)
-	s.update(head, n)
-	c.trimAndUnlock(s, head)
+	c.change(head, func(t *countTable) *countTable {
+		if t == nil || !SameRange(Version(t.version.Load()), version) {
+			return nil
+		}
+		if !t.covers(head) {
+			return t
+		}
+		t.advance(version)
+		return t.set(head.vertex(), n)
+	})
+}
+
+// SetMetrics calls SetCount for each metric of v that has been read. count returns the new count of a metric.
+func (c *Cache) SetMetrics(v graph.Vertex, version Version, count func(graph.Metric) uint64) {
+	for k := c.kinds.Load(); k != nil; k = k.next {
+		metric := graph.Metric(k.kind >> 8)
+		if key := MetricKey(v, metric); key.kind == k.kind {
+			c.SetCount(key, count(metric), version)
+		}
+	}
 }
 
 // dropCount records that a head page has changed in an unknown way.
 func (c *Cache) dropCount(head Key) {
-	s := c.lockSlot(head)
-	s.update(head, UnknownCount)
-	c.trimAndUnlock(s, head)
+	c.change(head, func(t *countTable) *countTable {
+		if t == nil || !t.covers(head) {
+			return t
+		}
+		return t.set(head.vertex(), UnknownCount)
+	})
 }
 
-func (s *slotCounts) update(head Key, n uint64) {
-	if t := s.table(head.kind, s.version); t != nil && (head.id < t.scanned || t.contains(head.id)) {
-		t.set(head.id, n)
-	}
+// covers reports whether t has a count for key, either in a cell or because the key was scanned.
+func (t *countTable) covers(key Key) bool {
+	return key.id < t.scanned.Load() || t.contains(key.vertex())
 }

@@ -29,7 +29,8 @@
 // slot keeps only the counts that were read recently.
 //
 // The same tables record which vertices have a string ID, as a count of 0 or 1. Looking up an
-// unknown string ID therefore rarely reads the store.
+// unknown string ID therefore rarely reads the store. They also hold the metrics of vertices, in an
+// encoding that package view defines. Reading a count takes no lock.
 package pagecache
 
 import (
@@ -49,9 +50,9 @@ type Cache struct {
 	ranges     atomic.Uint64
 	countBytes atomic.Int64
 	lent       atomic.Int64 // bytes
-	// A partition's lock is acquired before a slot's lock.
-	parts *[numPartitions]partition
-	slots *[graph.NumSlots]slotCounts
+	parts      *[numPartitions]partition
+	slots      *[graph.NumSlots]slotCounts
+	kinds      atomic.Pointer[countKind]
 }
 
 const (
@@ -70,6 +71,8 @@ func (k Key) isHead() bool { return k.page == 0 }
 func (k Key) vertex() graph.Vertex {
 	return graph.Vertex{Type: graph.VertexType(k.kind >> 32), ID: k.id}
 }
+
+func (k Key) slot() graph.Slot { return graph.SlotOf(k.vertex()) }
 
 // New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
@@ -101,6 +104,12 @@ func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 func StringIDKey(v graph.Vertex) Key {
 	const noDirection = 0xff // distinguishes the key from those of lists
 	return Key{id: v.ID, kind: uint64(v.Type)<<32 | noDirection}
+}
+
+// MetricKey returns the key under which a metric of a vertex is cached as a count.
+func MetricKey(v graph.Vertex, m graph.Metric) Key {
+	const noDirection = 0xfe
+	return Key{id: v.ID, kind: uint64(v.Type)<<32 | uint64(m)<<8 | noDirection}
 }
 
 // Visible reports whether a reader may use a cache entry. The arguments are their versions.
@@ -234,8 +243,8 @@ type CacheStats struct {
 	Hits, Misses uint64
 }
 
-// Stats returns the size and the hit counts of the cache. Misses of Count are not included,
-// because its caller then looks up the head page.
+// Stats returns the size and the hit counts of the cache. The hits of Count are sampled. Its misses are
+// not included, because its caller then looks up the head page.
 func (c *Cache) Stats() CacheStats {
 	stats := CacheStats{Bytes: int(c.countBytes.Load())}
 	for i := range c.parts {
@@ -247,10 +256,7 @@ func (c *Cache) Stats() CacheStats {
 		p.mu.Unlock()
 	}
 	for i := range c.slots {
-		s := &c.slots[i]
-		s.mu.Lock()
-		stats.Hits += s.hits
-		s.mu.Unlock()
+		stats.Hits += c.slots[i].hits.Load()
 	}
 	return stats
 }

@@ -2,10 +2,13 @@ package pagecache
 
 import (
 	"math/rand/v2"
+	"runtime"
+	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
 )
 
 // A new versionRange hides the cached pages of one shard and does not affect other shards.
@@ -74,27 +77,71 @@ func TestOutdatedScanIsIgnored(t *testing.T) {
 }
 
 func TestCountTableMatchesMap(t *testing.T) {
-	var table countTable
-	table.resize()
-	rng, model := rand.New(rand.NewPCG(1, 2)), map[uint64]uint64{}
+	table, rng, model := new(countTable), rand.New(rand.NewPCG(1, 2)), map[graph.Vertex]uint64{}
 	values := []uint64{0, 1, 2043, 2044, 2045, 2048, 1 << 40, UnknownCount}
 	for range 20 {
 		for range 300 {
-			id, n := rng.Uint64N(500), values[rng.IntN(len(values))]
-			table.set(id, n)
-			model[id] = n
+			v, n := graph.Vertex{ID: rng.Uint64N(500)}, values[rng.IntN(len(values))]
+			table, model[v] = table.set(v, n), n
 		}
 		for id := range uint64(100) {
-			table.get(id)
+			table.get(graph.Vertex{ID: id})
 		}
-		table.evict()
-		for id, want := range model {
-			if id >= 100 && !table.contains(id) {
-				delete(model, id)
-			} else if n, known := table.get(id); known != (want != UnknownCount) || known && n != want {
-				t.Fatalf("get(%d) = %d, %v; want %d", id, n, known, want)
+		table = table.evicted()
+		for v, want := range model {
+			if v.ID >= 100 && !table.contains(v) {
+				delete(model, v)
+			} else if n := table.get(v); n != want {
+				t.Fatalf("get(%d) = %d; want %d", v.ID, n, want)
 			}
 		}
+	}
+}
+
+// Readers take no lock. While tables change, grow and shrink, each count must be that of the reader's version.
+func TestConcurrentCountsMatchTheirVersion(t *testing.T) {
+	var keys []Key
+	for id := uint64(0); len(keys) < 100; id++ {
+		if k := (Key{id: id}); k.slot() == 0 {
+			keys = append(keys, k)
+		}
+	}
+	countAt := func(i int, version uint64) uint64 { return (version + uint64(i)) % 5 * 1000 }
+	for _, bytes := range []int{12 << 20, 1 << 30} {
+		c := New(bytes)
+		var latest, published atomic.Uint64
+		var done atomic.Bool
+		var readers sync.WaitGroup
+		for range 3 {
+			readers.Go(func() {
+				for !done.Load() {
+					version, i := published.Load(), rand.IntN(len(keys))
+					if n, known := c.Count(keys[i], Version(version)); !known {
+						c.FillCount(keys[i], countAt(i, version), Version(version), &latest)
+					} else if want := countAt(i, version); n != want {
+						t.Errorf("count %d of version %d is %d, want %d", i, version, n, want)
+						return
+					}
+					if rand.IntN(200) == 0 {
+						runtime.Gosched()
+					}
+				}
+			})
+		}
+		for range 2000 {
+			version := latest.Add(1)
+			for i, k := range keys {
+				if rand.IntN(10) == 0 {
+					c.Drop(k)
+				} else {
+					c.SetCount(k, countAt(i, version), Version(version))
+				}
+			}
+			published.Store(version)
+			runtime.Gosched()
+		}
+		done.Store(true)
+		readers.Wait()
 	}
 }
 

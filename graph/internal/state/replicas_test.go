@@ -225,7 +225,9 @@ func readCounters(t *testing.T, m *state.Machine) []graph.CounterValue {
 			if v.Descriptor.Owns(c.Slot()) {
 				value, err := v.Counter(&c)
 				graphtest.Must(t, err)
-				out = append(out, value)
+				out = append(out, graph.CounterValue{
+					Counter: c, Value: value.Value, Exists: value.Exists, ExpireAt: value.ExpireAt,
+				})
 			}
 		}
 	}

@@ -26,14 +26,21 @@ type slotActivity struct{ reads, writes, operations atomic.Uint64 }
 // AddRead counts a read of a slot. key is the zero value if the read is not of a vertex or counter.
 func (a *Activity) AddRead(s graph.Slot, key graph.HotKey) {
 	if isSampled(s, a.slots[s].reads.Add(1)) && key != (graph.HotKey{}) {
-		a.hot[s%hotBuckets].add(s, key, sampleInterval, 0)
+		a.hot[s%hotBuckets].add(s, key, SampleInterval, 0)
+	}
+}
+
+// AddSampledRead counts a read that the caller has chosen to stand for SampleInterval reads.
+func (a *Activity) AddSampledRead(s graph.Slot, key graph.HotKey) {
+	if a.slots[s].reads.Add(SampleInterval); key != (graph.HotKey{}) {
+		a.hot[s%hotBuckets].add(s, key, SampleInterval, 0)
 	}
 }
 
 // AddWrite counts a change of a key in a slot.
 func (a *Activity) AddWrite(s graph.Slot, key graph.HotKey) {
 	if isSampled(s, a.slots[s].writes.Add(1)) {
-		a.hot[s%hotBuckets].add(s, key, 0, sampleInterval)
+		a.hot[s%hotBuckets].add(s, key, 0, SampleInterval)
 	}
 }
 

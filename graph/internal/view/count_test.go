@@ -1,8 +1,10 @@
 package view
 
 import (
+	"encoding/binary"
 	"errors"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"testing"
 
@@ -12,6 +14,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/invariants"
 	"github.com/lianadb/liana/kv/kvtest"
 )
 
@@ -184,5 +188,94 @@ func TestCorruptListDoesNotAffectNeighboringCounts(t *testing.T) {
 	f.must(f.views.Fault())
 	if n, err := f.views.Peek().Count(corrupt); !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("Count of a corrupt list = %d, %v; want ErrCorruption", n, err)
+	}
+}
+
+// setMetric writes a row in which only the second metric of x may exist.
+func (f *countFixture) setMetric(x graph.Vertex, c counter.Counter) {
+	var row []byte
+	if c.Exists {
+		row = binary.BigEndian.AppendUint64(make([]byte, 8), uint64(c.Value))
+		if c.ExpireAt == 0 {
+			row = append(row, 0b10, 2, 1)
+		} else {
+			row = append(binary.BigEndian.AppendUint64(row, uint64(c.ExpireAt)), 0b10, 0b10, 2, 2)
+		}
+	}
+	b, key := f.store.NewBatch(), codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: x})
+	f.views.BeginWrite()
+	if f.views.CounterRowWritten(key, row); c.Exists {
+		f.must(b.Set(key, row))
+	} else {
+		f.must(b.Delete(key))
+	}
+	f.must(errors.Join(b.Commit(kv.NoSync), b.Close()))
+}
+
+func TestCachedMetricsMatchTheirSnapshot(t *testing.T) {
+	values := []counter.Counter{{}, {Exists: true, Value: 3, ExpireAt: 9}}
+	for _, n := range []int64{0, 1, 2043, 2044, 1 << 40, math.MaxInt64, -1, -2, math.MinInt64} {
+		values = append(values, counter.Counter{Exists: true, Value: n})
+	}
+	for _, cacheBytes := range []int{32 << 10, 28 << 20, 1 << 30} {
+		f, rng := newCountFixture(t, cacheBytes), rand.New(rand.NewPCG(1, 2))
+		pick := func() graph.Vertex { return f.lists[rng.IntN(len(f.lists))].Vertex }
+		model := map[graph.Vertex]counter.Counter{}
+		write := func(x graph.Vertex) graph.Vertex {
+			model[x] = values[rng.IntN(len(values))]
+			f.setMetric(x, model[x])
+			f.publish()
+			return x
+		}
+		check := func(v *View, x graph.Vertex, second counter.Counter) {
+			for i, want := range []counter.Counter{{}, second} {
+				if got, err := v.Counter(&graph.CounterRef{Vertex: x, Metric: graph.Metric(i + 1)}); got != want {
+					t.Fatalf("metric %d of %v is %+v, %v; want %+v", i+1, x, got, err, want)
+				}
+			}
+		}
+		for range 100 {
+			write(pick())
+		}
+		for range 60 {
+			old, err := f.views.Acquire()
+			f.must(err)
+			oldModel := maps.Clone(model)
+			for range 10 {
+				for _, x := range []graph.Vertex{write(pick()), pick(), pick()} {
+					check(old, x, oldModel[x])
+					check(f.views.Peek(), x, model[x])
+				}
+			}
+			old.Release()
+		}
+	}
+}
+
+// countingSnapshot counts point lookups.
+type countingSnapshot struct {
+	kv.Snapshot
+	gets *int
+}
+
+func (s countingSnapshot) Get(dst, key []byte) ([]byte, error) {
+	*s.gets++
+	return s.Snapshot.Get(dst, key)
+}
+
+func TestMetricsNeedFewLookups(t *testing.T) {
+	f, gets := newCountFixture(t, 1<<30), 0
+	for i := 0; i < len(f.lists); i += 30 {
+		f.setMetric(f.lists[i].Vertex, counter.Counter{Exists: true, Value: 1e9})
+	}
+	snap, err := f.store.NewSnapshot()
+	f.must(err)
+	f.views.Publish(&View{Schema: new(graph.Schema)}, countingSnapshot{snap, &gets}, 0)
+	for _, l := range f.lists {
+		_, err := f.views.Peek().Counter(&graph.CounterRef{Vertex: l.Vertex, Metric: 2})
+		f.must(err)
+	}
+	if gets > 10 && !invariants.Slow {
+		t.Errorf("reading a metric of %d vertices took %d lookups", len(f.lists)/3, gets)
 	}
 }

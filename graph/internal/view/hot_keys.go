@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	sampleInterval = 16 // one in this many accesses is sampled
+	// SampleInterval is the number of accesses that one sample stands for.
+	SampleInterval = 16
 	// minHotSamples keeps a key that was sampled by chance from being reported as hot.
 	minHotSamples = 3
 	hotBuckets    = 64
@@ -27,7 +28,7 @@ type hotBucket struct {
 // isSampled reports whether the nth access to a slot is sampled. It hashes n so that a periodic
 // access pattern does not bias the sample.
 func isSampled(s graph.Slot, n uint64) bool {
-	return graph.Mix64(n*graph.NumSlots+uint64(s))%sampleInterval == 0
+	return graph.Mix64(n*graph.NumSlots+uint64(s))%SampleInterval == 0
 }
 
 // add records one sample, which stands for the given numbers of accesses.

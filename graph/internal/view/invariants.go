@@ -108,6 +108,14 @@ func (v *View) assertCounterRow(key, cached []byte) {
 	}
 }
 
+// assertMetric asserts that the cached count of a metric matches the stored row.
+func (v *View) assertMetric(ref counter.Ref, cached uint64) {
+	if stored, ok := v.storedRow(ref.Row); ok && cached != encodedMetricCount(stored, ref.Field) {
+		v.failf("field %d of counter row %x is cached as %d, but the snapshot has %x",
+			ref.Field, bytes.Clone(ref.Row), cached, stored)
+	}
+}
+
 // storedRow returns a row of the snapshot, or nil if it does not exist. ok is false if the read fails.
 func (v *View) storedRow(key []byte) (row []byte, ok bool) {
 	row, err := v.Snapshot.Get(nil, bytes.Clone(key))

@@ -19,7 +19,7 @@ import (
 // Only the state machine may call the exported methods. It is the only writer, so it reads without
 // locking. The zero value is empty.
 type Unwritten struct {
-	// changed is a bitmap, indexed by a hash of the vertex. A bit is set if a list of such a vertex
+	// changed is a bitmap, indexed by a hash of the vertex and edge type. A bit is set if such a list
 	// has changed. Most reads find their bit clear and skip the lock.
 	changed [1 << 10]atomic.Uint64
 
@@ -67,7 +67,7 @@ func (u *Unwritten) Next() *Unwritten {
 func (u *Unwritten) Bytes() int { return u.bytes }
 
 func (u *Unwritten) changedBit(l *graph.ListKey) (*atomic.Uint64, uint64) {
-	h := graph.Mix64(l.Vertex.ID)
+	h := graph.Mix64(l.Vertex.ID) + uint64(l.Type)
 	return &u.changed[h/64%uint64(len(u.changed))], 1 << (h % 64)
 }
 

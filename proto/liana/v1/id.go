@@ -3,16 +3,22 @@ package lianav1
 import (
 	"math"
 	"strconv"
+	"strings"
 )
 
 // FormatID returns an integer vertex ID in the form that Vertex.Id uses.
 func FormatID(id uint64) string { return strconv.FormatUint(id, 10) }
 
-// FormatIDs applies FormatID to each element of ids.
+// FormatIDs applies FormatID to each element of ids. The results share their memory.
 func FormatIDs(ids []uint64) []string {
 	texts := make([]string, len(ids))
+	var all strings.Builder
+	all.Grow(10 * len(ids))
 	for i, id := range ids {
-		texts[i] = FormatID(id)
+		var buf [20]byte
+		start := all.Len()
+		all.Write(strconv.AppendUint(buf[:0], id, 10))
+		texts[i] = all.String()[start:]
 	}
 	return texts
 }

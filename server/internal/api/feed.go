@@ -67,7 +67,6 @@ type feedPlan struct {
 	sc       schemaCodec
 	vertices []graph.Vertex
 	batch    *lookupBatch
-	cells    []feedCell // cells[i] receives the result of batch.qs[i]
 }
 
 // feedCell locates one value in a GetVertices response. row is the index of the vertex. column is
@@ -76,7 +75,7 @@ type feedCell struct{ row, column uint16 }
 
 // cell returns the batch to which the caller must add the lookup for a cell.
 func (p *feedPlan) cell(row, column int) *lookupBatch {
-	p.cells = append(p.cells, feedCell{uint16(row), uint16(column)})
+	p.batch.cells = append(p.batch.cells, feedCell{uint16(row), uint16(column)})
 	return p.batch
 }
 
@@ -86,7 +85,7 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 	if p.vertices, err = p.sc.decodeVertices(req.GetVertices()); err != nil {
 		return err
 	}
-	p.cells = make([]feedCell, 0, feedValues(req))
+	p.batch.cells = p.batch.cells[:0]
 	var viewer graph.Vertex
 	if req.GetViewer() != nil || len(req.GetViewerEdges()) > 0 {
 		if viewer, err = p.sc.decodeVertex("viewer", req.GetViewer()); err != nil {
@@ -216,7 +215,7 @@ func (p *feedPlan) encode(
 		}
 	}
 	propBytes := 0
-	for i, cell := range p.cells {
+	for i, cell := range p.batch.cells {
 		switch r := &results[i]; p.batch.qs[i].Kind {
 		case graph.LookupCount:
 			resp.Counts[cell.column].Values[cell.row] += r.Value

@@ -30,6 +30,7 @@ type lookupBatch struct {
 	qs      []graph.Lookup
 	window  graph.Window // applies to edge counts
 	results []graph.LookupResult
+	cells   []feedCell // for GetVertices, cells[i] receives the result of qs[i]
 }
 
 // newBatch returns an empty batch, which the caller must release.

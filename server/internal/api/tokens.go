@@ -9,8 +9,8 @@ import (
 
 type tokenExtender interface {
 	// ExtendToken merges result into session. session is the consistency token that the client sent,
-	// and result is the token that the completed call produced.
-	ExtendToken(ctx context.Context, session, result *graph.Token, write bool)
+	// and result is the token that the completed call produced. It returns false only if session is unchanged.
+	ExtendToken(ctx context.Context, session, result *graph.Token, write bool) (modified bool)
 }
 
 // sessions parses the consistency tokens of requests. A token is parsed here, is passed to the backend as
@@ -25,6 +25,7 @@ type sessions struct {
 type session struct {
 	graph.ReadOptions
 	owner *sessions
+	text  string // the token of a read as the client sent it
 	write bool
 	sc    schemaCodec // the codec that decoded a read
 }
@@ -34,7 +35,7 @@ type readRequest interface{ GetConsistency() *pb.Consistency }
 // read starts a read. It brings the schema up to date with the request's token, and then calls decode as
 // idCodec.read does.
 func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schemaCodec) error) (s session, err error) {
-	s.owner = ss
+	s.owner, s.text = ss, req.GetConsistency().GetToken()
 	if s.ReadOptions, err = decodeConsistency(req.GetConsistency()); err != nil {
 		return s, err
 	}
@@ -63,8 +64,12 @@ func (ss *sessions) write(token string) (s session, err error) {
 func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	switch {
 	case s.Token != nil:
-		s.owner.extender.ExtendToken(ctx, s.Token, result, s.write)
-		result = s.Token
+		revision := s.Token.SchemaRevision
+		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write)
+		if s.owner.ids.schema().StampToken(s.Token); !modified && !s.write && s.Token.SchemaRevision == revision {
+			return s.text
+		}
+		return s.Token.Encode()
 	case result == nil:
 		return ""
 	case result.Overflow && !s.write:
