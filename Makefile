@@ -132,13 +132,29 @@ tour: build ## Run the commands in the README and the guides
 
 ##@ Speed
 
-.PHONY: bench
-bench: build ## Compare Liana with Redis and PostgreSQL (BENCH_FLAGS)
+BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
+BENCH_RUNS = replicated six-nodes app write batch large cache cache-cold
+BENCH_ROWS ?= $(BENCH_RUNS) trickle
+
+.PHONY: bench bench-trickle $(BENCH_RUNS:%=bench-%)
+bench: ## Measure every row of docs/benchmarks.md, in about an hour (BENCH_ROWS, BENCH_FLAGS)
+	for row in $(BENCH_ROWS); do $(MAKE) bench-$$row || exit; done
+
+bench-replicated: ARGS = --mix write --callers 64 --targets liana-replicated,liana-12-shards,postgres-replicated
+bench-six-nodes: ARGS = --mix write --callers 256 --targets liana-six-nodes,liana-replicated
+bench-app: ARGS = --mix app --callers 32 --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
+bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
+bench-batch: ARGS = --mix write --callers 16 --batch 1000 --count 2000 --duration 10m --warmup 0s --targets liana,postgres
+bench-large: ARGS = --mix write --callers 64 --likes 120000000 --targets liana,liana+cold,liana+empty
+bench-cache: ARGS = --mix app --callers 32 --targets liana-cached,liana-gateway
+bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --targets liana-cached+cold,liana-gateway+cold
+
+$(BENCH_RUNS:%=bench-%): build
 	@.ci/deps
-	for args in 'write --callers 64' 'write --batch 1000 --callers 16' 'feed --callers 32' 'linkbench --callers 32' \
-	  'has --callers 16 --targets liana,redis' 'count --callers 16 --targets liana,redis'; do \
-	  bin/lianabench run --mix $$args --rounds 5 $(BENCH_FLAGS) || exit; \
-	done
+	bin/lianabench run $(ARGS) --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
+
+bench-trickle: build
+	bin/lianabench trickle --store-dir $(BENCH_STORES)
 
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)

@@ -82,7 +82,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 		}
 	}
 	for _, e := range c.Entries {
-		if err := h.tunePool(ctx, c, e); err != nil {
+		if err := h.warmUp(ctx, c, e); err != nil {
 			return fmt.Errorf("%s, %s: %w", c.Name, e.Label, err)
 		}
 	}
@@ -110,29 +110,31 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	return nil
 }
 
-// tunePool gives a system the pool size with the highest throughput in a short trial, unless the
-// configuration sets one.
-func (h *Harness) tunePool(ctx context.Context, c *Comparison, e *Entry) error {
-	p, ok := e.System.Server.(target.Pooler)
-	if !ok || e.Mix == nil {
-		return nil
-	}
-	if h.Config.PoolSize > 0 {
-		return p.SetPoolSize(h.Config.PoolSize)
-	}
-	if err := e.System.prepare(ctx); err != nil {
+// warmUp fills the caches of a system that has initial data. It then gives the system the pool size
+// with the highest throughput in a short trial, unless the configuration sets one.
+func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) error {
+	if err := e.System.prepare(ctx); err != nil || e.Mix == nil {
 		return err
 	}
 	trial := min(c.Load.Duration/10, time.Second)
-	best, bestRate := 1, 0.0
-	for i, size := range p.PoolSizes() {
-		load := measure.Load{Warmup: trial / 4, Duration: trial, Count: c.Load.Count / 20}
-		if size = min(size, e.Callers); i == 0 && !c.Equalize {
-			load.Warmup = 3 * trial // Otherwise, the first size would pay for filling the caches.
+	if e.Mix.Graph != nil && !c.Timeline {
+		if _, err := measure.Run(ctx, measure.Load{Duration: 5 * trial, Count: c.Load.Count}, e.Pool.Workers); err != nil {
+			return err
+		}
+	}
+	p, ok := e.System.Server.(target.Pooler)
+	if !ok {
+		return nil
+	}
+	best, bestRate := cmp.Or(h.Config.PoolSize, 1), 0.0
+	for _, size := range p.PoolSizes() {
+		if size = min(size, e.Callers); h.Config.PoolSize > 0 {
+			break
 		}
 		if err := p.SetPoolSize(size); err != nil {
 			return err
 		}
+		load := measure.Load{Warmup: trial / 3, Duration: trial, Count: (c.Load.Count + 9) / 10}
 		r, err := measure.Run(ctx, load, e.Pool.Workers)
 		if err != nil {
 			return err
@@ -214,7 +216,7 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	}
 	var live atomic.Int64
 	load := c.Load
-	load.Progress, load.Seed = &live, h.Config.Seed+uint64(round)
+	load.Progress = &live
 	if c.Equalize && load.Count > 0 && round == 0 {
 		load.Count = max(load.Count-e.issued, 1)
 	}

@@ -49,16 +49,9 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.StringVar(&c.Liana.Addr, "liana-addr", "",
 		"measure the running server at this gRPC address instead of starting one")
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default)")
-	f.IntVar(&c.Liana.Conns, "conns", 0,
-		"number of Go clients, shared by all callers (default 1, or 4 for liana-unary)")
 	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", defaultMemoryMiB,
 		"memory limit of each Liana node, and size of PostgreSQL's shared_buffers, in MiB")
-	f.StringVar(&c.Liana.API, "api", target.APIMutate,
-		"RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
-	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false,
-		"acknowledge a like once the user's copy is durable, without waiting for the note's copy")
 	f.IntVar(&c.PoolSize, "pool", 0, "connections to PostgreSQL and Redis (0: the fastest number in a short trial)")
-	f.BoolVar(&c.Liana.Linearizable, "linearizable", false, "use linearizable reads")
 }
 
 // defaultLianad returns the lianad binary next to this executable. If there is none, as under "go
@@ -77,9 +70,6 @@ func defaultLianad() string {
 func (c *Config) Validate() (workload.IDs, error) {
 	if c.Output != "table" && c.Output != "json" {
 		return workload.IDs{}, fmt.Errorf("--output: unknown format %q (allowed: table, json)", c.Output)
-	}
-	if c.Liana.API != target.APIMutate && c.Liana.API != target.APIStream {
-		return workload.IDs{}, fmt.Errorf("--api: unknown value %q (allowed: mutate, stream)", c.Liana.API)
 	}
 	if c.PoolSize < 0 || c.PoolSize > 256 {
 		return workload.IDs{}, fmt.Errorf("--pool: %d is out of range (allowed: 0 to 256)", c.PoolSize)

@@ -40,7 +40,8 @@ func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share
 		if err != nil {
 			return nil, err
 		}
-		return s, h.load(ctx, s, d)
+		_, err = h.Load(ctx, s, d)
+		return s, err
 	}
 	store, err := h.preparedStore(ctx, d)
 	if err != nil {
@@ -65,7 +66,9 @@ func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share
 // loadIdleTimeout limits the wait for the background work that follows a bulk load or a restart.
 const loadIdleTimeout = 10 * time.Minute
 
-func (h *Harness) load(ctx context.Context, s *System, d Dataset) error {
+// Load fills the empty system s, and waits for its background work. It returns the time until the
+// data was durable and readable.
+func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration, error) {
 	var sent atomic.Int64
 	defer h.Progress.Track("loading "+s.Name(), &sent, int64(d.Size))()
 	likes, start := d.Likes, time.Now()
@@ -76,15 +79,16 @@ func (h *Harness) load(ctx context.Context, s *System, d Dataset) error {
 		})
 	}
 	err := s.Server.(target.Loader).Load(ctx, d.Data)
+	elapsed := time.Since(start)
 	if err == nil {
 		err = s.prepare(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("load %s: %w", s.Name(), err)
+		return 0, fmt.Errorf("load %s: %w", s.Name(), err)
 	}
 	measure.WaitIdle(s.PIDs(), loadIdleTimeout)
 	h.Progress.Logf("loaded %s in %.1f s", s.Name(), time.Since(start).Seconds())
-	return nil
+	return elapsed, nil
 }
 
 // preparedStore returns the data directory of a stopped node that holds d. It creates the directory
@@ -94,6 +98,9 @@ func (h *Harness) preparedStore(ctx context.Context, d Dataset) (string, error) 
 	if _, err := os.Stat(store); !errors.Is(err, fs.ErrNotExist) {
 		return store, err
 	}
+	if err := os.MkdirAll(filepath.Dir(store), 0o755); err != nil {
+		return "", err
+	}
 	// The loading node gets the default memory, because the limit that is measured would only slow it.
 	defer func(mib int) { h.Config.Liana.MemoryMiB = mib }(h.Config.Liana.MemoryMiB)
 	h.Config.Liana.MemoryMiB = max(h.Config.Liana.MemoryMiB, defaultMemoryMiB)
@@ -101,7 +108,8 @@ func (h *Harness) preparedStore(ctx context.Context, d Dataset) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(store), 0o755), h.load(ctx, s, d), s.Stop()); err != nil {
+	_, err = h.Load(ctx, s, d)
+	if err := errors.Join(err, s.Stop()); err != nil {
 		return "", err
 	}
 	defer delete(h.systems, s.Name())

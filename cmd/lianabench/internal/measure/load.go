@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,9 +39,6 @@ type Load struct {
 	Count    int64
 	// Rate is the number of operations per second in an open loop. Zero selects a closed loop.
 	Rate float64
-	// Poisson selects exponentially distributed arrival intervals instead of constant ones.
-	Poisson bool
-	Seed    uint64
 	// Progress, if non-nil, is increased by the Outcome.Units of each measured operation.
 	Progress *atomic.Int64
 }
@@ -64,7 +60,7 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 	r := &run{load: l, cancel: cancel, start: time.Now().Add(l.Warmup)}
 	r.end = r.start.Add(l.Duration)
 	if l.Rate > 0 {
-		r.schedule = newSchedule(l, r.start.Add(-l.Warmup))
+		r.schedule = &schedule{next: r.start.Add(-l.Warmup), gap: time.Duration(float64(time.Second) / l.Rate)}
 	}
 	parts := make([]*Result, len(workers))
 	var wg sync.WaitGroup
@@ -181,16 +177,7 @@ func (r *run) next(ctx context.Context) (time.Time, bool) {
 type schedule struct {
 	mu   sync.Mutex
 	next time.Time
-	gap  time.Duration // mean interval between operations
-	rng  *rand.Rand    // nil for constant intervals
-}
-
-func newSchedule(l Load, start time.Time) *schedule {
-	s := &schedule{next: start, gap: time.Duration(float64(time.Second) / l.Rate)}
-	if l.Poisson {
-		s.rng = rand.New(rand.NewPCG(l.Seed, 0x6f70656e))
-	}
-	return s
+	gap  time.Duration // interval between operations
 }
 
 // take waits until the next operation is due and returns its scheduled time. It returns false if no
@@ -205,7 +192,7 @@ func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration)
 		s.mu.Unlock()
 		return due, false
 	}
-	s.next = due.Add(s.interval())
+	s.next = due.Add(s.gap)
 	s.mu.Unlock()
 	wait := time.Until(due)
 	if wait <= 0 {
@@ -219,13 +206,6 @@ func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration)
 	case <-ctx.Done():
 		return due, false
 	}
-}
-
-func (s *schedule) interval() time.Duration {
-	if s.rng == nil {
-		return s.gap
-	}
-	return time.Duration(s.rng.ExpFloat64() * float64(s.gap))
 }
 
 // missed returns the number of operations that were due before end but never started.

@@ -127,16 +127,6 @@ func TestOpenLoopReportsMissedCalls(t *testing.T) {
 	})
 }
 
-func TestPoissonArrivalsKeepTheRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r, err := Run(t.Context(), Load{Duration: 500 * time.Millisecond, Rate: 4000, Poisson: true, Seed: 9},
-			[]Worker{&fakeWorker{}, &fakeWorker{}})
-		if err != nil || r.Calls < 1800 || r.Calls > 2200 {
-			t.Errorf("got %d calls (error %v), want about 2000", r.Calls, err)
-		}
-	})
-}
-
 func TestErrorsAreCountedAndEndTheLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		boom := errors.New("boom")

@@ -11,7 +11,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
-	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
@@ -72,9 +71,6 @@ func (p *overloadPlan) check() error {
 	const maxCallers, maxBatch, maxLikes = 100_000, 10_000, 10_000_000
 	unknownRetry := func(r string) bool { return r != retryBackoff && r != retryImmediate }
 	switch {
-	case p.Liana.API != target.APIMutate:
-		return errors.New(
-			"--api: this command needs a deadline per call, which a stream cannot provide (allowed: mutate)")
 	case len(p.writers) == 0 || slices.Min(p.writers) < 1 || slices.Max(p.writers) > maxCallers:
 		return fmt.Errorf("--writers: %v is invalid (allowed: 1 to %d each)", p.writers, maxCallers)
 	case len(p.retries) == 0 || slices.ContainsFunc(p.retries, unknownRetry):

@@ -16,7 +16,6 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/kv/wait"
 )
 
 // runConfig holds the flags of the run command.
@@ -34,7 +33,6 @@ type runConfig struct {
 	warmup    time.Duration
 	count     int64
 	rate      float64
-	arrivals  string
 }
 
 func newRunCommand() *cobra.Command {
@@ -67,7 +65,6 @@ Targets:
   redis-fsync          Redis with appendfsync always
   redis                Redis without persistence
   redis-bitmap         the same with one bitmap per note (requires --ids dense)
-  kvrocks              Apache Kvrocks with synced writes (must be in PATH)
 
 With the suffix +cold, a target's files are dropped from the file cache once per
 second. With the suffix +empty, a target does not get the likes of --likes.
@@ -79,7 +76,7 @@ from the scheduled time (open loop).`,
   lianabench run --mix app --callers 32 --targets liana,postgres,redis-fsync
   lianabench run --mix app --callers 32 --likes 1000000 --targets liana-cached,liana-gateway
   lianabench run --likes 120000000 --targets liana,liana+cold,liana+empty --store-dir /tmp/stores
-  lianabench run --mix linkbench --rate 2000 --arrivals poisson -o json`,
+  lianabench run --mix linkbench --rate 2000 -o json`,
 	}
 	bind(cmd, &c.Config, []string{"liana", "redis-fsync", "postgres"}, c.check, c.run)
 	f := cmd.Flags()
@@ -100,7 +97,6 @@ from the scheduled time (open loop).`,
 	f.Int64Var(&c.count, "count", 0, "maximum number of calls per round (0: unlimited)")
 	f.Float64Var(&c.rate, "rate", 0,
 		"fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
-	f.StringVar(&c.arrivals, "arrivals", "even", "with --rate, how calls are spaced in time: even or poisson")
 	return cmd
 }
 
@@ -126,8 +122,6 @@ func (c *runConfig) check() error {
 		return errors.New("--users: --likes determines the number of users; remove --users")
 	case c.mix != "write" && strings.Contains(strings.Join(c.Targets, ","), "+empty"):
 		return errors.New("--targets: +empty needs --mix write")
-	case c.arrivals != "even" && c.arrivals != "poisson":
-		return fmt.Errorf("--arrivals: unknown distribution %q (allowed: even, poisson)", c.arrivals)
 	}
 	return nil
 }
@@ -161,9 +155,7 @@ func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.ID
 	c.WriteOnly = mix.Graph == nil
 	comparison := &harness.Comparison{
 		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
-		Load: measure.Load{
-			Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson",
-		},
+		Load:     measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate},
 		Equalize: c.WriteOnly && c.likes == 0,
 	}
 	return h.RunSteps(ctx, []harness.Step{{Name: mix.Name, Run: func(ctx context.Context) error {
@@ -222,10 +214,6 @@ func datasetOf(m *workload.Mix) harness.Dataset {
 
 // fillCache reads every note and user once, as the traffic of the cache's lifetime would have done.
 func (c *runConfig) fillCache(ctx context.Context, h *harness.Harness, e *harness.Entry) error {
-	// A gateway bypasses the cache until a first read has made it fetch the positions of the shards.
-	if err := wait.Sleep(ctx, positionPollDelay); err != nil {
-		return err
-	}
 	sweep, calls := e.Mix.Sweep()
 	pool, err := harness.NewPool(ctx, e.System, sweep, c.callers, 0, 0)
 	if err != nil {
@@ -254,7 +242,7 @@ func unitOf(mix string) string {
 func (c *runConfig) description() string {
 	loop := "closed loop"
 	if c.rate > 0 {
-		loop = fmt.Sprintf("open loop at %g calls/s (%s)", c.rate, c.arrivals)
+		loop = fmt.Sprintf("open loop at %g calls/s", c.rate)
 	}
 	size := ""
 	if c.batch > 1 {

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -120,9 +117,13 @@ func (r *scaleRun) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		s.Server = recordingServer{s.Server, expected}
+		pool, err := harness.NewPool(ctx, recordingServer{s, expected}, mix, r.c.callers, 0, 0)
+		if err != nil {
+			return err
+		}
 		samples = append(samples, expected)
-		feed.Entries = append(feed.Entries, &harness.Entry{Label: name, System: s, Mix: mix, Callers: r.c.callers})
+		feed.Entries = append(feed.Entries,
+			&harness.Entry{Label: name, System: s, Mix: mix, Callers: r.c.callers, Pool: pool})
 	}
 	if err := r.h.Compare(ctx, feed); err != nil {
 		return err
@@ -132,7 +133,7 @@ func (r *scaleRun) run(ctx context.Context) error {
 			return err
 		}
 		if e.Label == "liana" {
-			if err := r.measureRestart(ctx, e.System, mix); err != nil {
+			if err := r.measureRestart(ctx, e.System, samples[i], mix); err != nil {
 				return err
 			}
 		}
@@ -149,8 +150,8 @@ const restartTimeout = 10 * time.Minute
 
 // measureRestart kills s after an acknowledged write, and measures the time until that write is
 // readable again.
-func (r *scaleRun) measureRestart(ctx context.Context, s *harness.System, mix *workload.Mix) error {
-	session, err := s.Session(ctx)
+func (r *scaleRun) measureRestart(ctx context.Context, s *harness.System, expected *sample, mix *workload.Mix) error {
+	session, err := recordingServer{s, expected}.Session(ctx)
 	if err != nil {
 		return err
 	}
@@ -196,22 +197,11 @@ func (r *scaleRun) recordDisk(s *harness.System, when string) error {
 // load starts the named system and streams the likes to its bulk loader, which avoids a large
 // temporary file. The load time therefore includes formatting the likes as CSV.
 func (r *scaleRun) load(ctx context.Context, name string, likes workload.Source) (*harness.System, error) {
-	var sent atomic.Int64
-	counted := workload.Source(func(emit func(workload.Edge) error) error {
-		return likes(func(e workload.Edge) error {
-			sent.Add(1)
-			return emit(e)
-		})
-	})
-	reader, writer := io.Pipe()
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		defer r.h.Progress.Track("sending likes to "+name, &sent, int64(r.likes))()
-		writer.CloseWithError(counted.WriteCSV(writer))
-	})
-	s, elapsed, err := startLoaded(ctx, r.h, name, reader)
-	_ = reader.Close()
-	wg.Wait()
+	s, err := r.h.Start(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	elapsed, err := r.h.Load(ctx, s, harness.Dataset{Data: target.Data{Likes: likes}, Size: r.likes})
 	if err != nil {
 		return nil, err
 	}

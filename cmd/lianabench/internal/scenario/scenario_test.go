@@ -74,7 +74,8 @@ func requireRedis(t *testing.T) {
 func TestRunComparesSystems(t *testing.T) {
 	requireRedis(t)
 	r := runCommand(t, "run", "--mix", "write", "--targets", "redis-fsync,redis", "--callers", "4", "--rounds", "2",
-		"--duration", "1m", "--count", "100", "--warmup", "20ms", "--users", "1000", "--notes", "1000")
+		"--duration", "1m", "--count", "100", "--warmup", "20ms", "--pool", "1",
+		"--users", "1000", "--notes", "1000")
 	if len(r.Loads) != 1 || len(r.Loads[0].Cells) != 2 || len(r.Systems) != 2 {
 		t.Fatalf("%+v", r)
 	}
@@ -111,10 +112,11 @@ func TestBatchesAndOpenLoop(t *testing.T) {
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{
 		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "mysql"},
-		{"run", "--api", "x"},
+		{"run", "--pool", "-1"}, {"run", "--likes", "5"}, {"run", "--mix", "has", "--likes", "5000"},
+		{"run", "--mix", "app", "--targets", "liana+empty"}, {"run", "--targets", "liana+hot"},
 		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"},
 		{"run", "--batch", "0"},
-		{"run", "--mix", "feed", "--batch", "10"}, {"run", "--arrivals", "late"}, {"run", "extra"},
+		{"run", "--mix", "feed", "--batch", "10"}, {"trickle", "--rate", "0"}, {"run", "extra"},
 		{"size", "--likes", "0"}, {"scale", "--probes", "1"}, {"cluster", "--only", "x"},
 		{"counters", "--commands", "x"},
 		{"import", "--rounds", "0"}, {"overload", "--batch", "0"}, {"cache", "--liana-addr", "127.0.0.1:1"},
@@ -207,7 +209,7 @@ func TestProbesRejectIncorrectResults(t *testing.T) {
 func TestCacheRunsAllSteps(t *testing.T) {
 	requireRedis(t)
 	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "dense", Seed: 1}
-	cfg.Liana = target.LianaOptions{Binary: lianadBinary(t), Shards: 4, Conns: 2, API: target.APIMutate}
+	cfg.Liana = target.LianaOptions{Binary: lianadBinary(t), Shards: 4}
 	ids, err := cfg.Validate()
 	if err != nil {
 		t.Fatal(err)
@@ -260,5 +262,53 @@ func TestFeedMixWithUUIDs(t *testing.T) {
 		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--users", "200", "--notes", "1000")
 	if cell := r.Loads[0].Cells[0]; cell.Rate.Median == 0 {
 		t.Errorf("no call succeeded: %+v", cell)
+	}
+}
+
+// The run fails unless each system's pages match the initial data and its acknowledged writes.
+func TestAppMix(t *testing.T) {
+	requireRedis(t)
+	testenv.Program(t, "pg_basebackup")
+	stores := t.TempDir()
+	args := []string{
+		"run", "--mix", "app", "--lianad", lianadBinary(t), "--likes", "2400", "--notes", "500", "--callers", "4",
+		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--pool", "2", "--store-dir", stores,
+	}
+	r := runCommand(t, append(args, "--targets",
+		"liana-replicated,liana-cached+cold,liana-gateway+cold,postgres-replicated,redis-fsync")...)
+	for _, c := range r.Loads[0].Cells {
+		if c.Calls != 300 || c.Errors != 0 || c.ServerCPU.Median <= 0 || c.ClientCPU.Median <= 0 || len(c.Kinds) < 3 {
+			t.Errorf("%+v", c)
+		}
+	}
+	if len(r.Loads[0].Ratios) != 10 || metric(t, r, "liana-cached+cold / liana-gateway+cold") <= 0 ||
+		metric(t, r, "users read to fill the cache") != 100 {
+		t.Errorf("incomplete report: %+v", r)
+	}
+	// The next run reuses the store, which the writes of the first run must not have changed.
+	runCommand(t, append(args, "--targets", "liana")...)
+	if kept, err := os.ReadDir(stores); err != nil || len(kept) != 1 {
+		t.Errorf("the store directory contains %v (error %v), want one store", kept, err)
+	}
+}
+
+func TestTrickleChargesDeferredWork(t *testing.T) {
+	reading := func(logical, flushed, compacted float64) storeMetrics {
+		return storeMetrics{"state": {
+			"written_bytes_total": logical, "flushed_bytes_total": flushed, "compacted_bytes_total": compacted,
+		}}
+	}
+	// Ten likes write 1,000 logical bytes and flush 50. Later, each logical byte costs three.
+	var h harness.Harness
+	recordTrickle(&h, 10, reading(7, 7, 7), reading(1007, 57, 7), reading(3007, 1057, 5007))
+	if got := metric(t, &h.Report, "including deferred ones"); got != 305 {
+		t.Errorf("got %v bytes per like, want 305", got)
+	}
+}
+
+func TestTrickleCommand(t *testing.T) {
+	r := runCommand(t, "trickle", "--lianad", lianadBinary(t), "--likes", "1000", "--duration", "500ms", "--cycle", "1ms")
+	if metric(t, r, "state store: logical writes at the low rate") <= 0 || len(r.Notes) == 0 {
+		t.Errorf("want logical writes and a warning about the short cycle, got %+v", r)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -31,17 +32,11 @@ func TestRedisConforms(t *testing.T) {
 			s := startServer(t, name, Options{})
 			testConformance(t, s, f)
 			if name == "redis-fsync" {
+				testAppCalls(t, s)
 				testCrashRecovery(t, s)
 			}
 		})
 	}
-}
-
-func TestKvrocksConforms(t *testing.T) {
-	testenv.Program(t, "kvrocks")
-	s := startServer(t, "kvrocks", Options{})
-	testConformance(t, s, capabilities{lists: true, out: true})
-	testCrashRecovery(t, s)
 }
 
 func TestPostgresConforms(t *testing.T) {
@@ -49,32 +44,32 @@ func TestPostgresConforms(t *testing.T) {
 	if _, err := postgresBin(); err != nil {
 		t.Skip(err)
 	}
-	s := startServer(t, "postgres", Options{})
+	s := startServer(t, "postgres-replicated", Options{})
+	if err := s.(Preparer).Prepare(t.Context()); err != nil || len(s.PIDs()) != 3 {
+		t.Fatalf("got processes %v and error %v, want a primary and two standbys", s.PIDs(), err)
+	}
 	testConformance(t, s, capabilities{lists: true, out: true})
+	testAppCalls(t, s)
 	testCrashRecovery(t, s)
 }
 
 func TestLianaSessionConforms(t *testing.T) {
-	for _, api := range []string{APIMutate, APIStream} {
-		t.Run(api, func(t *testing.T) {
-			addr := serveFake(t)
-			s := startServer(t, "liana", Options{Liana: LianaOptions{Addr: addr, Conns: 2, API: api}})
-			testConformance(t, s, capabilities{lists: true, out: true})
-		})
-	}
+	s := startServer(t, "liana", Options{Liana: LianaOptions{Addr: serveFake(t)}})
+	testConformance(t, s, capabilities{lists: true, out: true})
 }
 
 func TestLianaWithUUIDsConforms(t *testing.T) {
 	addr := lianatest.Start(t, lianatest.WithSchema(uuidSchema)).Addr
-	s := startServer(t, "liana-uuid", Options{Liana: LianaOptions{Addr: addr, API: APIMutate}})
+	s := startServer(t, "liana-uuid", Options{Liana: LianaOptions{Addr: addr}})
 	testConformance(t, s, capabilities{lists: true, out: true})
 }
 
 func TestLianadConforms(t *testing.T) {
 	testenv.Integration(t)
 	binary := testenv.Binary(t, "lianad")
-	s := startServer(t, "liana", Options{Liana: LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: APIStream}})
+	s := startServer(t, "liana", Options{Liana: LianaOptions{Binary: binary, Shards: 4}})
 	testConformance(t, s, capabilities{lists: true, out: true})
+	testAppCalls(t, s)
 	testCrashRecovery(t, s)
 }
 
@@ -298,5 +293,31 @@ func TestDirBytesCountsFilesOnly(t *testing.T) {
 	}
 	if n, err := DirBytes(filepath.Join(dir, "absent")); n != 0 || err != nil {
 		t.Errorf("DirBytes of a missing directory = %d, %v; want 0, nil", n, err)
+	}
+}
+
+// testAppCalls checks the calls of the "app" workload on users and notes that have no likes.
+func testAppCalls(t *testing.T, s Server) {
+	t.Helper()
+	ctx, c := t.Context(), openSession(t, s)
+	for i, w := range []struct {
+		user, note     uint64
+		liked, changed bool
+		count          int64
+	}{
+		{901, 91, false, false, 0}, {901, 91, true, true, 1}, {901, 91, true, false, 1}, {902, 91, true, true, 2},
+		{902, 92, true, true, 1}, {901, 92, false, false, 1}, {901, 93, true, true, 1}, {901, 93, false, true, 0},
+	} {
+		changed, count, err := c.SetLike(ctx, workload.Edge{Src: w.user, Dst: w.note}, w.liked)
+		if err != nil || changed != w.changed || count != w.count {
+			t.Errorf("write %d: got changed %v, count %d and error %v; want %+v", i, changed, count, err, w)
+		}
+	}
+	page, want := make([]workload.Note, 4), []workload.Note{{Likes: 1}, {}, {Likes: 2, Liked: true}, {}}
+	if err := c.Feed(ctx, 901, []uint64{92, 94, 91, 93}, page); err != nil || !slices.Equal(page, want) {
+		t.Errorf("Feed = %v, %v; want %v", page, err, want)
+	}
+	if likes, err := c.OwnLikes(ctx, 902, 1, nil); err != nil || len(likes) != 1 || likes[0].ID != 92 {
+		t.Errorf("OwnLikes = %v, %v; want note 92", likes, err)
 	}
 }

@@ -2,8 +2,6 @@ package target
 
 import (
 	"context"
-	"errors"
-	"io"
 	"net"
 	"sort"
 	"sync"
@@ -106,22 +104,6 @@ func (f *fakeGraph) MutateEdges(
 	_ context.Context, r *lianav1.MutateEdgesRequest,
 ) (*lianav1.MutateEdgesResponse, error) {
 	return &lianav1.MutateEdgesResponse{Outcomes: f.outcomes(r.GetMutations())}, nil
-}
-
-func (f *fakeGraph) StreamMutations(s lianav1.Graph_StreamMutationsServer) error {
-	for {
-		r, err := s.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		response := &lianav1.StreamMutationsResponse{Sequence: r.GetSequence(), Outcomes: f.outcomes(r.GetMutations())}
-		if err := s.Send(response); err != nil {
-			return err
-		}
-	}
 }
 
 func (f *fakeGraph) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*lianav1.HasEdgesResponse, error) {

@@ -18,26 +18,15 @@ import (
 	"github.com/lianadb/liana/graph/client"
 )
 
-// RPCs that AddEdges can use.
-const (
-	APIMutate = "mutate" // MutateEdges, one batch per call
-	APIStream = "stream" // StreamMutations, one stream per caller
-)
-
 // LianaOptions configures the Liana server and its clients.
 type LianaOptions struct {
-	Binary      string // path of lianad
-	Addr        string // gRPC address of an external server to use instead of starting one
-	Shards      int    // 0 selects the lianad default
-	Conns       int    // gRPC connections, shared by all callers
-	API         string // APIMutate or APIStream
-	WaitForward bool   // do not wait for inverse edges
+	Binary string // path of lianad
+	Addr   string // gRPC address of an external server to use instead of starting one
+	Shards int    // 0 selects the lianad default
 	// MemoryMiB is the memory limit of a node. Zero selects the lianad default.
 	MemoryMiB int
 	// Unary sends each call as a separate gRPC request instead of multiplexing calls on a stream.
 	Unary bool
-	// Linearizable selects linearizable reads.
-	Linearizable bool
 	// UUIDs makes sessions use UUIDs as vertex IDs. An external server needs a schema with string IDs.
 	UUIDs bool
 	// DisableRetries turns off client retries, so that the benchmark sees every rejection by the server.
@@ -135,7 +124,11 @@ func (s *lianaServer) dataDir() string { return filepath.Join(s.dir, "data") }
 
 func (s *lianaServer) connect() error {
 	s.disconnect()
-	for range max(s.opts.Conns, 1) {
+	clients := 1
+	if s.opts.Unary {
+		clients = 4 // Without multiplexing, one connection limits the throughput.
+	}
+	for range clients {
 		conn, err := client.New(client.Config{
 			Addrs: strings.Split(s.addr, ","), FailFast: true, DisableRetries: s.opts.DisableRetries,
 			DisableMultiplexing: s.opts.Unary,
@@ -158,23 +151,13 @@ func (s *lianaServer) disconnect() {
 func (s *lianaServer) Name() string { return s.name }
 
 func (s *lianaServer) Settings() []string {
-	wait := "writes wait until both directions are durable"
-	if s.opts.WaitForward {
-		wait = "writes wait until the forward edge is durable"
-	}
-	topology := s.shards + " shards at the start, one replica"
+	topology := s.shards + " initial shards, one replica"
 	if s.opts.Addr != "" {
 		topology = "external server at " + s.opts.Addr
 	}
-	settings := []string{
-		topology, fmt.Sprintf("%s; Go clients: %d; batches by %s", wait, max(s.opts.Conns, 1),
-			s.opts.API),
-	}
+	settings := []string{topology, fmt.Sprintf("--memory %dMiB", s.opts.MemoryMiB), "the defaults of the Go client"}
 	if s.opts.Unary {
-		settings = append(settings, "plain unary gRPC")
-	}
-	if s.opts.Linearizable {
-		settings = append(settings, "linearizable reads")
+		settings = append(settings, "except plain unary gRPC on four connections")
 	}
 	if s.opts.UUIDs {
 		settings = append(settings, "UUIDs as vertex IDs")

@@ -2,7 +2,6 @@ package target
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"google.golang.org/grpc/codes"
@@ -24,69 +23,42 @@ const (
 )
 
 type lianaSession struct {
-	client      *client.Client
-	cookies     *cookieJar
-	notes       []client.Vertex // reused
-	graph       lianav1.GraphClient
-	ids         idFormat
-	api         string
-	wait        lianav1.Wait
-	consistency *lianav1.Consistency
-	mutations   []*lianav1.Mutation // reused
-	source      []uint64            // reused for the source ID of HasEdges
-
-	stream   lianav1.Graph_StreamMutationsClient // opened by the first batch
-	cancel   context.CancelFunc
-	sequence uint64
+	client    *client.Client
+	cookies   *cookieJar
+	notes     []client.Vertex // reused
+	graph     lianav1.GraphClient
+	ids       idFormat
+	mutations []*lianav1.Mutation // reused
+	source    []uint64            // reused for the source ID of HasEdges
 }
 
 func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lianaSession {
-	s := &lianaSession{
-		client: c, cookies: cookies, graph: lianav1.NewGraphClient(c.Conn()),
-		ids: idFormat{o.UUIDs}, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1),
+	return &lianaSession{
+		client: c, cookies: cookies, graph: lianav1.NewGraphClient(c.Conn()), ids: idFormat{o.UUIDs},
+		source: make([]uint64, 1),
 	}
-	if o.WaitForward {
-		s.wait = lianav1.Wait_FORWARD
-	}
-	if o.Linearizable {
-		s.client = c.Linearizable()
-		s.consistency = &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}
-	}
-	return s
 }
 
-// Close closes the mutation stream, if there is one, and waits for the server to finish it.
-func (s *lianaSession) Close() error {
-	if s.stream == nil {
-		return nil
-	}
-	defer s.cancel()
-	if err := s.stream.CloseSend(); err != nil {
-		return err
-	}
-	if _, err := s.stream.Recv(); err == nil {
-		return errors.New("liana: unexpected response after the last batch")
-	}
-	return nil
-}
+// Close does nothing, because all sessions share the client.
+func (s *lianaSession) Close() error { return nil }
 
 func (s *lianaSession) edge(e workload.Edge) *lianav1.Edge {
 	return &lianav1.Edge{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Time: e.Time}
 }
 
 func (s *lianaSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	r, err := s.graph.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: s.edge(e), Wait: s.wait})
+	r, err := s.graph.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: s.edge(e)})
 	return r.GetChanged(), err
 }
 
 func (s *lianaSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
 	r, err := s.graph.DeleteEdge(ctx,
-		&lianav1.DeleteEdgeRequest{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Wait: s.wait})
+		&lianav1.DeleteEdgeRequest{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst)})
 	return r.GetChanged(), err
 }
 
 func (s *lianaSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	r, err := s.graph.UpdateEdge(ctx, &lianav1.UpdateEdgeRequest{Edge: s.edge(e), Wait: s.wait})
+	r, err := s.graph.UpdateEdge(ctx, &lianav1.UpdateEdgeRequest{Edge: s.edge(e)})
 	if status.Code(err) == codes.NotFound {
 		return false, nil
 	}
@@ -101,43 +73,9 @@ func (s *lianaSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 	for i, e := range edges {
 		batch[i].SrcId, batch[i].DstId, batch[i].Time = s.ids.format(e.Src), s.ids.format(e.Dst), e.Time
 	}
-	if s.api == APIStream {
-		return s.sendBatch(ctx, batch)
-	}
-	r, err := s.graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: batch, Wait: s.wait})
+	r, err := s.graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: batch})
 	if err != nil {
 		return 0, err
-	}
-	return countChanged(r.GetOutcomes(), r.GetErrors(), len(batch))
-}
-
-// sendBatch sends a batch on the session's stream and waits for the response. Each session has at
-// most one batch in flight.
-func (s *lianaSession) sendBatch(ctx context.Context, batch []*lianav1.Mutation) (int, error) {
-	if s.stream == nil {
-		// The stream outlives the call that opens it.
-		streamCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-		stream, err := s.graph.StreamMutations(streamCtx)
-		if err != nil {
-			cancel()
-			return 0, err
-		}
-		s.stream, s.cancel = stream, cancel
-	}
-	// Canceling the call also cancels the stream.
-	defer context.AfterFunc(ctx, s.cancel)()
-	s.sequence++
-	if err := s.stream.Send(&lianav1.StreamMutationsRequest{
-		Sequence: s.sequence, Mutations: batch, Wait: s.wait,
-	}); err != nil {
-		return 0, err
-	}
-	r, err := s.stream.Recv()
-	if err != nil {
-		return 0, err
-	}
-	if r.GetSequence() != s.sequence {
-		return 0, fmt.Errorf("liana: got a response to batch %d, want %d", r.GetSequence(), s.sequence)
 	}
 	return countChanged(r.GetOutcomes(), r.GetErrors(), len(batch))
 }
@@ -170,7 +108,7 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 
 func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	s.source[0] = src
-	req := &lianav1.HasEdgesRequest{Type: likeType, Consistency: s.consistency}
+	req := &lianav1.HasEdgesRequest{Type: likeType}
 	req.SrcIds, req.PackedSrcIds = s.ids.batch(s.source)
 	req.DstIds, req.PackedDstIds = s.ids.batch(dsts)
 	r, err := s.graph.HasEdges(ctx, req)
@@ -190,8 +128,7 @@ func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 		Vertices: &lianav1.VertexBatch{
 			Types: []string{s.vertexOf(List{In: in}).GetType()}, Ids: texts, PackedIds: packed,
 		},
-		Lists:       []*lianav1.ListKind{{Type: likeType, Direction: direction(in), NeighborType: neighborType(in)}},
-		Consistency: s.consistency,
+		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in), NeighborType: neighborType(in)}},
 	})
 	if err != nil {
 		return err
@@ -230,7 +167,7 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 	r, err := s.graph.ListEdges(ctx, &lianav1.ListEdgesRequest{
 		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In),
 		Order:    lianav1.Order_NEWEST_FIRST,
-		PageSize: int32(limit), Skip: uint64(skip), AllowPacked: true, Consistency: s.consistency,
+		PageSize: int32(limit), Skip: uint64(skip), AllowPacked: true,
 	})
 	if err != nil {
 		return page, err
@@ -255,7 +192,7 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 func (s *lianaSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
 	r, err := s.graph.CountEdges(ctx, &lianav1.CountEdgesRequest{
 		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In),
-		Window: &lianav1.Window{Since: &since, Until: &until}, Consistency: s.consistency,
+		Window: &lianav1.Window{Since: &since, Until: &until},
 	})
 	return r.GetCount(), err
 }

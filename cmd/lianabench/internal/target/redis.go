@@ -23,10 +23,9 @@ const pipelineDepth = 50
 
 // redisMode selects the data layout and durability of Redis.
 type redisMode struct {
-	fsync   bool // appendfsync always; otherwise no persistence
-	bitmap  bool // one bitmap per note (dense IDs only) instead of sorted sets
-	sets    bool // also keep a set per user, in which lookups are faster than in a sorted set
-	kvrocks bool // run Apache Kvrocks instead of Redis
+	fsync  bool // appendfsync always; otherwise no persistence
+	bitmap bool // one bitmap per note (dense IDs only) instead of sorted sets
+	sets   bool // also keep a set per user, in which lookups are faster than in a sorted set
 }
 
 type redisServer struct {
@@ -48,17 +47,13 @@ type redisScripts struct {
 }
 
 func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisServer, error) {
-	program := "redis-server"
-	if mode.kvrocks {
-		program = "kvrocks"
-	}
-	binary, err := exec.LookPath(program)
+	binary, err := exec.LookPath("redis-server")
 	if err != nil {
-		return nil, fmt.Errorf("%s is not installed: %w", program, err)
+		return nil, fmt.Errorf("redis-server is not installed: %w", err)
 	}
 	version, err := exec.CommandContext(ctx, binary, "--version").Output()
 	if err != nil {
-		return nil, fmt.Errorf("cannot get the version of %s: %w", program, err)
+		return nil, fmt.Errorf("cannot get the version of redis-server: %w", err)
 	}
 	r := &redisServer{name: name, dir: dir, mode: mode, binary: binary, version: firstWords(string(version), 3)}
 	if err := r.Restart(ctx); err != nil {
@@ -74,13 +69,6 @@ func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisSe
 // args returns the server's arguments. Snapshots and AOF rewrites are disabled, because they would
 // disturb measurements.
 func (r *redisServer) args(port int) []string {
-	if r.mode.kvrocks {
-		// With these settings, a script locks only its own keys and commits as one synced batch.
-		return []string{
-			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir, "--rocksdb.write_options.sync", "yes",
-			"--rocksdb.block_cache_size", "1024", "--lua-strict-key-accessing", "yes", "--txn-context-enabled", "yes",
-		}
-	}
 	args := []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir,
 		"--save", "", "--auto-aof-rewrite-percentage", "0", "--loglevel", "warning", "--daemonize", "no"}
 	if r.mode.fsync {
@@ -137,9 +125,6 @@ func (r *redisServer) Settings() []string {
 	durability := "appendonly no"
 	if r.mode.fsync {
 		durability = "appendonly yes, appendfsync always"
-	}
-	if r.mode.kvrocks {
-		durability = "rocksdb.write_options.sync yes"
 	}
 	layout := "a sorted set per user and per note, and a string of three counts per note"
 	if r.mode.bitmap {

@@ -32,9 +32,6 @@ func (m redisMode) scripts() (add, del, update string) {
 		add, del = add+`redis.call('SADD',KEYS[4],ARGV[2]) `, del+`redis.call('SREM',KEYS[4],ARGV[2]) `
 	}
 	start, end := `local d='0' `, ` end return 2*`+count+`+(d=='0' and 0 or 1)`
-	if m.kvrocks { // Its BITFIELD would create a bitmap, which MGET cannot read.
-		start += `redis.call('SETNX',KEYS[1],string.rep('\0',8)) `
-	}
 	return start + add + `d='1'` + end, start + del + `d='-1'` + end,
 		`if not redis.call('ZSCORE',KEYS[2],ARGV[2]) then return 0 end
 redis.call('ZADD',KEYS[2],ARGV[3],ARGV[2]) redis.call('ZADD',KEYS[3],ARGV[3],ARGV[1]) return 1`

@@ -111,7 +111,6 @@ func Names() []string {
 	return []string{
 		"liana", "liana-replicated", "liana-12-shards", "liana-six-nodes", "liana-gateway", "liana-cached",
 		"liana-unary", "liana-uuid", "postgres", "postgres-replicated", "redis-fsync", "redis", "redis-bitmap",
-		"kvrocks",
 	}
 }
 
@@ -121,10 +120,7 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs, o.Liana.Unary = kind == "liana-uuid", kind == "liana-unary"
 	switch kind {
-	case "liana-unary":
-		o.Liana.Conns = cmp.Or(o.Liana.Conns, 4)
-		fallthrough
-	case "liana", "liana-uuid":
+	case "liana", "liana-unary", "liana-uuid":
 		s, err = startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o.Liana})
 	case "liana-12-shards":
 		o.Liana.Shards = 12
@@ -135,9 +131,9 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 		s, err = StartCluster(ctx, name, dir, 6, o.Liana)
 	case "liana-gateway", "liana-cached":
 		s, err = startTiers(ctx, name, dir, kind == "liana-cached", o.Liana)
-	case "redis-fsync", "redis", "redis-bitmap", "kvrocks":
+	case "redis-fsync", "redis", "redis-bitmap":
 		s, err = startRedis(ctx, name, dir, redisMode{
-			fsync: kind == "redis-fsync", bitmap: kind == "redis-bitmap", kvrocks: kind == "kvrocks", sets: !o.WriteOnly,
+			fsync: kind == "redis-fsync", bitmap: kind == "redis-bitmap", sets: !o.WriteOnly,
 		})
 	case "postgres", "postgres-replicated":
 		s, err = startPostgres(ctx, &postgresServer{

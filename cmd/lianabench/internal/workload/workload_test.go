@@ -155,7 +155,9 @@ func hashStream(s *Stream) uint64 {
 }
 
 func TestSharesOfMixes(t *testing.T) {
-	for name, shares := range map[string][]share{"feed": feedShares(), "linkbench": linkBenchShares()} {
+	for name, shares := range map[string][]share{
+		"app": appShares(), "feed": feedShares(), "linkbench": linkBenchShares(),
+	} {
 		m, err := NewMix(name, 1, 300, 2000, mustIDs(t, "dense"))
 		if err != nil {
 			t.Fatal(err)
@@ -320,5 +322,28 @@ func checkNear(t *testing.T, label string, got, want, tolerance float64) {
 	t.Helper()
 	if math.Abs(got-want) > tolerance {
 		t.Errorf("%s = %v, want %v within %v", label, got, want, tolerance)
+	}
+}
+
+func TestSweepReadsAllUsersAndNotes(t *testing.T) {
+	for _, size := range [][2]int{{7, 1010}, {500, 130}} {
+		m, err := NewMix("app", 1, size[0], size[1], mustIDs(t, "scattered"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		sweep, calls := m.Sweep()
+		streams := []*Stream{sweep.Stream(0, 2, 0), sweep.Stream(1, 2, 0)}
+		users, notes := map[uint64]bool{}, m.InitialNotes()
+		for i := range calls {
+			var op Op
+			streams[i%2].Next(&op)
+			users[op.Vertex] = true
+			for _, id := range op.IDs {
+				delete(notes, id)
+			}
+		}
+		if len(users) != m.Users || len(notes) > 0 {
+			t.Errorf("%v: read %d users and missed %d notes", size, len(users), len(notes))
+		}
 	}
 }
