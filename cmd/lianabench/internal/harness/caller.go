@@ -60,8 +60,6 @@ func (c *caller) execute(ctx context.Context) error {
 		return c.recordWrite(c.session.AddEdge(ctx, op.Edge))
 	case workload.Delete:
 		return c.recordWrite(c.session.DeleteEdge(ctx, op.Edge))
-	case workload.Update:
-		return c.recordWrite(c.session.UpdateEdge(ctx, op.Edge))
 	case workload.Has:
 		c.exists = resize(c.exists, len(op.IDs))
 		if err := c.session.HasEdges(ctx, op.Vertex, op.IDs, c.exists); err != nil {

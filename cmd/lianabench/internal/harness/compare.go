@@ -118,7 +118,8 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) error {
 	}
 	trial := min(c.Load.Duration/10, time.Second)
 	if e.Mix.Graph != nil && !c.Timeline {
-		if _, err := measure.Run(ctx, measure.Load{Duration: 5 * trial, Count: c.Load.Count}, e.Pool.Workers); err != nil {
+		load := measure.Load{Duration: 5 * trial, Count: c.Load.Count}
+		if _, err := measure.Run(ctx, load, e.Pool.Workers); err != nil {
 			return err
 		}
 	}

@@ -65,7 +65,7 @@ func (s countingSession) AddEdges(_ context.Context, edges []workload.Edge) (int
 }
 
 func TestRoundsStartWithEqualLikesAndTheBestPool(t *testing.T) {
-	for _, count := range []int64{0, 500} {
+	for _, count := range []int64{0, 1000} {
 		synctest.Test(t, func(t *testing.T) {
 			mix, err := workload.NewMix("write", 1, 1000, 1000, workload.IDs{})
 			if err != nil {
@@ -144,7 +144,8 @@ func TestCloneSharesOnlyTables(t *testing.T) {
 		for i, name := range names {
 			a, _ := os.Stat(filepath.Join(from, name))
 			b, _ := os.Stat(filepath.Join(to, name))
-			if text, _ := os.ReadFile(filepath.Join(to, name)); string(text) != name || os.SameFile(a, b) != (link && i == 0) {
+			text, _ := os.ReadFile(filepath.Join(to, name))
+			if string(text) != name || os.SameFile(a, b) != (link && i == 0) {
 				t.Errorf("link %v: %s contains %q, shared %v", link, name, text, os.SameFile(a, b))
 			}
 		}

@@ -264,7 +264,7 @@ func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.Sys
 	if _, err := measure.Run(ctx, measure.Load{Duration: r.load.Duration}, workers); err != nil {
 		return err
 	}
-	before, err := r.cacheStats(ctx, gateway)
+	before, err := cacheStats(ctx, gateway)
 	if err != nil {
 		return err
 	}
@@ -273,7 +273,7 @@ func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.Sys
 	if err != nil {
 		return err
 	}
-	after, err := r.cacheStats(ctx, gateway)
+	after, err := cacheStats(ctx, gateway)
 	if err != nil {
 		return err
 	}
@@ -285,7 +285,7 @@ func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.Sys
 	return nil
 }
 
-func (r *cacheScenario) cacheStats(ctx context.Context, s *harness.System) (map[string]float64, error) {
+func cacheStats(ctx context.Context, s *harness.System) (map[string]float64, error) {
 	provider, ok := s.Server.(target.CacheStatsProvider)
 	if !ok {
 		return nil, fmt.Errorf("%s does not report cache stats", s.Name())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -49,7 +50,6 @@ Mixes:
   has        100 membership lookups per call; half of the likes exist
   count      like counts of 100 notes per call
   feed       a synthetic feed workload with 97% reads and 3% writes
-  linkbench  the link operations and degree distribution of LinkBench
 
 Targets:
   liana                one node, through the Go client
@@ -76,7 +76,7 @@ from the scheduled time (open loop).`,
   lianabench run --mix app --callers 32 --targets liana,postgres,redis-fsync
   lianabench run --mix app --callers 32 --likes 1000000 --targets liana-cached,liana-gateway
   lianabench run --likes 120000000 --targets liana,liana+cold,liana+empty --store-dir /tmp/stores
-  lianabench run --mix linkbench --rate 2000 -o json`,
+  lianabench run --mix feed --rate 2000 -o json`,
 	}
 	bind(cmd, &c.Config, []string{"liana", "redis-fsync", "postgres"}, c.check, c.run)
 	f := cmd.Flags()
@@ -87,7 +87,7 @@ from the scheduled time (open loop).`,
 	f.DurationVar(&c.cacheFill, "cache-fill", time.Minute,
 		"with --mix app, the time limit for reading all notes and users into the cache of liana-cached")
 	f.IntVar(&c.users, "users", 0,
-		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed and linkbench)")
+		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
 	f.IntVar(&c.callers, "callers", 64, "concurrent callers")
 	f.IntVar(&c.batch, "batch", 1, "number of likes per call (only with --mix write or --mix hot)")
@@ -135,7 +135,7 @@ func (c *runConfig) setDefaultSizes() {
 		c.users = (c.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
 	}
 	if c.users == 0 {
-		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000, "linkbench": 100_000}[c.mix]
+		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000}[c.mix]
 	}
 	if c.users == 0 {
 		c.users = 1_000_000
@@ -171,7 +171,7 @@ func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.ID
 			}
 			comparison.Entries = append(comparison.Entries, e)
 		}
-		return h.Compare(ctx, comparison)
+		return compareWithHitRates(ctx, h, comparison)
 	}}})
 }
 
@@ -255,4 +255,28 @@ func (c *runConfig) description() string {
 		size += fmt.Sprintf(", at most %d calls per round", c.count)
 	}
 	return fmt.Sprintf("%d callers, %s%s, %s IDs, %v per round", c.callers, loop, size, c.IDs, c.duration)
+}
+
+// compareWithHitRates runs a comparison, and reports the hit rate of liana-cached. A low
+// rate means that the cache was not filled.
+func compareWithHitRates(ctx context.Context, h *harness.Harness, c *harness.Comparison) error {
+	i := slices.IndexFunc(c.Entries, func(e *harness.Entry) bool { return strings.HasPrefix(e.Label, "liana-cached") })
+	if i < 0 {
+		return h.Compare(ctx, c)
+	}
+	before, err := cacheStats(ctx, c.Entries[i].System)
+	if err != nil {
+		return err
+	}
+	if err := h.Compare(ctx, c); err != nil {
+		return err
+	}
+	after, err := cacheStats(ctx, c.Entries[i].System)
+	if err != nil {
+		return err
+	}
+	delta := func(name string) float64 { return after[name] - before[name] }
+	h.Record(c.Entries[i].Label+": Redis hit rate", "%",
+		100*delta("redis hits_total")/max(delta("redis hits_total")+delta("redis misses_total"), 1))
+	return nil
 }

@@ -89,7 +89,7 @@ func TestRunComparesSystems(t *testing.T) {
 
 func TestRunReadMixes(t *testing.T) {
 	requireRedis(t)
-	for _, mix := range []string{"has", "feed", "linkbench"} {
+	for _, mix := range []string{"has", "feed"} {
 		r := runCommand(t, "run", "--mix", mix, "--targets", "redis", "--callers", "2", "--rounds", "1",
 			"--duration", "20s", "--count", "60", "--warmup", "10ms", "--users", "200", "--notes", "2000",
 			"--ids", "dense")
@@ -307,7 +307,8 @@ func TestTrickleChargesDeferredWork(t *testing.T) {
 }
 
 func TestTrickleCommand(t *testing.T) {
-	r := runCommand(t, "trickle", "--lianad", lianadBinary(t), "--likes", "1000", "--duration", "500ms", "--cycle", "1ms")
+	r := runCommand(t, "trickle", "--lianad", lianadBinary(t), "--likes", "1000", "--duration", "500ms",
+		"--cycle", "1ms")
 	if metric(t, r, "state store: logical writes at the low rate") <= 0 || len(r.Notes) == 0 {
 		t.Errorf("want logical writes and a warning about the short cycle, got %+v", r)
 	}

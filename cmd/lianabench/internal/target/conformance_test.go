@@ -44,10 +44,7 @@ func TestPostgresConforms(t *testing.T) {
 	if _, err := postgresBin(); err != nil {
 		t.Skip(err)
 	}
-	s := startServer(t, "postgres-replicated", Options{})
-	if err := s.(Preparer).Prepare(t.Context()); err != nil || len(s.PIDs()) != 3 {
-		t.Fatalf("got processes %v and error %v, want a primary and two standbys", s.PIDs(), err)
-	}
+	s := startServer(t, "postgres", Options{})
 	testConformance(t, s, capabilities{lists: true, out: true})
 	testAppCalls(t, s)
 	testCrashRecovery(t, s)
@@ -170,7 +167,7 @@ func testConformance(t *testing.T, s Server, f capabilities) {
 		checkCounts(t, c, false, []uint64{1, 120, 50}, []uint64{3, 0, 2})
 	}
 	if f.lists {
-		testLists(t, c, edge, at)
+		testLists(t, c, at)
 	} else if _, err := c.ListNewest(ctx, List{Vertex: 10, In: true}, 0, 10, nil); err == nil {
 		t.Error("ListNewest succeeded with lists disabled, want an error")
 	}
@@ -192,7 +189,7 @@ func checkCounts(t *testing.T, c Session, in bool, ids, want []uint64) {
 
 // testLists checks the lists of note 10 (users 1 to 119) and user 1 (notes 10, 11 and 12). Adding
 // user 1's like again must not have changed its time.
-func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.Edge, at func(int) int64) {
+func testLists(t *testing.T, c Session, at func(int) int64) {
 	t.Helper()
 	ctx := t.Context()
 	likers := List{Vertex: 10, In: true}
@@ -210,12 +207,6 @@ func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.
 			t.Errorf("count in a window = %d, want 10 (error %v)", n, err)
 		}
 	}
-	changed, err := c.UpdateEdge(ctx, edge(5, 10, 300))
-	checkChanged(t, "update", changed, true, err)
-	changed, err = c.UpdateEdge(ctx, edge(120, 10, 300))
-	checkChanged(t, "update of an absent edge", changed, false, err)
-	page, err = c.ListNewest(ctx, likers, 0, 2, nil)
-	checkPage(t, "after an update", page, err, Neighbor{5, at(300)}, Neighbor{119, at(119)})
 }
 
 func checkPage(t *testing.T, label string, got []Neighbor, err error, want ...Neighbor) {

@@ -48,7 +48,7 @@ func (f *fakeGraph) apply(op lianav1.MutationOp, src, dst uint64, at int64) bool
 	key := [2]uint64{src, dst}
 	_, exists := f.likes[key]
 	switch {
-	case op == lianav1.MutationOp_ADD && !exists, op == lianav1.MutationOp_UPDATE && exists:
+	case op == lianav1.MutationOp_ADD && !exists:
 		f.likes[key] = at
 		return true
 	case op == lianav1.MutationOp_DELETE && exists:
@@ -77,15 +77,6 @@ func (f *fakeGraph) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest) 
 	changed := f.apply(lianav1.MutationOp_DELETE, lianav1.IntID(r.GetSrc().GetId()),
 		lianav1.IntID(r.GetDst().GetId()), 0)
 	return &lianav1.DeleteEdgeResponse{Changed: changed}, validateTypes(r.GetSrc(), r.GetType(), r.GetDst())
-}
-
-func (f *fakeGraph) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest) (*lianav1.UpdateEdgeResponse, error) {
-	e := r.GetEdge()
-	if !f.apply(lianav1.MutationOp_UPDATE, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId()),
-		e.GetTime()) {
-		return nil, status.Error(codes.NotFound, "no such edge")
-	}
-	return &lianav1.UpdateEdgeResponse{Changed: true}, nil
 }
 
 func (f *fakeGraph) outcomes(ms []*lianav1.Mutation) []lianav1.Outcome {

@@ -117,7 +117,8 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 func StoreMetrics(ctx context.Context, s Server) (map[string]map[string]float64, error) {
 	text, err := s.(*lianaServer).metrics(ctx)
 	stores := map[string]map[string]float64{}
-	for _, m := range regexp.MustCompile(`(?m)^liana_store_(\w+)\{store="(\w+)"\} (\S+)$`).FindAllStringSubmatch(text, -1) {
+	sample := regexp.MustCompile(`(?m)^liana_store_(\w+)\{store="(\w+)"\} (\S+)$`)
+	for _, m := range sample.FindAllStringSubmatch(text, -1) {
 		if stores[m[2]] == nil {
 			stores[m[2]] = map[string]float64{}
 		}

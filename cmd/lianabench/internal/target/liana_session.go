@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -54,14 +51,6 @@ func (s *lianaSession) AddEdge(ctx context.Context, e workload.Edge) (bool, erro
 func (s *lianaSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
 	r, err := s.graph.DeleteEdge(ctx,
 		&lianav1.DeleteEdgeRequest{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst)})
-	return r.GetChanged(), err
-}
-
-func (s *lianaSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	r, err := s.graph.UpdateEdge(ctx, &lianav1.UpdateEdgeRequest{Edge: s.edge(e)})
-	if status.Code(err) == codes.NotFound {
-		return false, nil
-	}
 	return r.GetChanged(), err
 }
 

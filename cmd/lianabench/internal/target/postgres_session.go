@@ -26,7 +26,6 @@ const (
 		counted AS (INSERT INTO note_counts SELECT note_id, count(*) FROM new GROUP BY note_id ORDER BY note_id
 			ON CONFLICT (note_id) DO UPDATE SET n = note_counts.n + EXCLUDED.n)
 		SELECT count(*) FROM new`
-	sqlUpdate   = `UPDATE likes SET created_at = $3 WHERE user_id = $1 AND note_id = $2`
 	sqlHas      = `SELECT note_id FROM likes WHERE user_id = $1 AND note_id = ANY($2)`
 	sqlCountIn  = `SELECT note_id, n FROM note_counts WHERE note_id = ANY($1)`
 	sqlCountOut = `SELECT user_id, count(*) FROM likes WHERE user_id = ANY($1) GROUP BY user_id`
@@ -54,10 +53,6 @@ func (s *postgresSession) AddEdge(ctx context.Context, e workload.Edge) (bool, e
 
 func (s *postgresSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
 	return s.exec(ctx, sqlDeleteLike+sqlDecrement, int64(e.Src), int64(e.Dst))
-}
-
-func (s *postgresSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.exec(ctx, sqlUpdate, int64(e.Src), int64(e.Dst), edgeTime(e))
 }
 
 func (s *postgresSession) exec(ctx context.Context, statement string, args ...any) (bool, error) {

@@ -43,7 +43,7 @@ type redisServer struct {
 
 // redisScripts holds the SHA-1 hashes of the loaded scripts.
 type redisScripts struct {
-	add, del, update string
+	add, del string
 }
 
 func startRedis(ctx context.Context, name, dir string, mode redisMode) (*redisServer, error) {
@@ -110,8 +110,8 @@ func (r *redisServer) loadScripts(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = c.Close() }()
-	add, del, update := r.mode.scripts()
-	for text, sha := range map[string]*string{add: &r.script.add, del: &r.script.del, update: &r.script.update} {
+	add, del := r.mode.scripts()
+	for text, sha := range map[string]*string{add: &r.script.add, del: &r.script.del} {
 		if *sha, err = c.call(ctx, "SCRIPT", "LOAD", text); err != nil {
 			return fmt.Errorf("load a Lua script into Redis: %w", err)
 		}

@@ -21,20 +21,19 @@ import (
 // KEYS is c, u, n, s, and ARGV is user, note, time. With bitmaps, c:NOTE is the like count in decimal,
 // and n:NOTE is a bitmap of users. A script returns twice the note's count, plus 1 if it changed the
 // edge.
-func (m redisMode) scripts() (add, del, update string) {
+func (m redisMode) scripts() (add, del string) {
 	count := `redis.call('BITFIELD',KEYS[1],'INCRBY','i64','0',d)[1]`
 	add = `if redis.call('ZADD',KEYS[2],'NX',ARGV[3],ARGV[2])==1 then redis.call('ZADD',KEYS[3],ARGV[3],ARGV[1]) `
 	del = `if redis.call('ZREM',KEYS[2],ARGV[2])==1 then redis.call('ZREM',KEYS[3],ARGV[1]) `
 	if m.bitmap {
 		count = `redis.call('INCRBY',KEYS[1],d)`
-		add, del = `if redis.call('SETBIT',KEYS[3],ARGV[1],1)==0 then `, `if redis.call('SETBIT',KEYS[3],ARGV[1],0)==1 then `
+		add = `if redis.call('SETBIT',KEYS[3],ARGV[1],1)==0 then `
+		del = `if redis.call('SETBIT',KEYS[3],ARGV[1],0)==1 then `
 	} else if m.sets {
 		add, del = add+`redis.call('SADD',KEYS[4],ARGV[2]) `, del+`redis.call('SREM',KEYS[4],ARGV[2]) `
 	}
 	start, end := `local d='0' `, ` end return 2*`+count+`+(d=='0' and 0 or 1)`
-	return start + add + `d='1'` + end, start + del + `d='-1'` + end,
-		`if not redis.call('ZSCORE',KEYS[2],ARGV[2]) then return 0 end
-redis.call('ZADD',KEYS[2],ARGV[3],ARGV[2]) redis.call('ZADD',KEYS[3],ARGV[3],ARGV[1]) return 1`
+	return start + add + `d='1'` + end, start + del + `d='-1'` + end
 }
 
 // redisSession sends commands through the rueidis client that all sessions of a server share.
@@ -81,10 +80,6 @@ func (s redisSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error
 func (s redisSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
 	changed, _, err := s.SetLike(ctx, e, false)
 	return changed, err
-}
-
-func (s redisSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	return s.client.Do(ctx, s.scriptCall(s.script.update, e)).AsBool()
 }
 
 // pipeline sends n commands together and passes each integer reply to onReply.

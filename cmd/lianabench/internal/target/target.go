@@ -45,10 +45,8 @@ type Session interface {
 	// AddEdges stores likes in a batch and returns how many are new. It has the same durability
 	// guarantee as AddEdge.
 	AddEdges(ctx context.Context, edges []workload.Edge) (int, error)
-	// DeleteEdge removes a like, and UpdateEdge changes a like's timestamp. Both report whether the
-	// like existed.
+	// DeleteEdge removes a like and reports whether it existed.
 	DeleteEdge(ctx context.Context, e workload.Edge) (bool, error)
-	UpdateEdge(ctx context.Context, e workload.Edge) (bool, error)
 	// HasEdges sets exists[i] to whether src likes dsts[i].
 	HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error
 	// CountEdges sets counts[i] to the number of likes that note ids[i] has received. If the argument

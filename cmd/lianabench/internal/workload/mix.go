@@ -33,7 +33,7 @@ type Mix struct {
 }
 
 // Names returns the workload names that NewMix accepts.
-func Names() []string { return []string{"app", "write", "hot", "has", "count", "feed", "linkbench"} }
+func Names() []string { return []string{"app", "write", "hot", "has", "count", "feed"} }
 
 // In the "has" and "count" workloads, each user has hasDegree likes and each request looks up
 // hasBatch notes.
@@ -50,7 +50,6 @@ const (
 //	has        100 lookups for a user with 128 likes; half of the edges exist
 //	count      like counts of 100 notes, chosen by Zipf 0.99
 //	feed       a synthetic read-heavy mix on a LinkBench graph
-//	linkbench  the link operations of LinkBench on the same graph
 func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	if users < 1 || notes < 100 || users > math.MaxInt32 || notes > math.MaxInt32 {
 		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 100 notes, "+
@@ -76,11 +75,6 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.next = (*Stream).nextCount
 	case "feed":
 		m.setFeed(NewLinkBenchGraph(seed, users, notes))
-	case "linkbench":
-		m.Graph = NewLinkBenchGraph(seed, users, notes)
-		m.shares = linkBenchShares()
-		m.popular = NewZipf(notes, storePopularity)
-		m.next = (*Stream).nextLink
 	default:
 		return nil, fmt.Errorf("unknown mix %q (allowed: %v)", name, Names())
 	}
@@ -177,31 +171,6 @@ func (s *Stream) nextFeed(op *Op) {
 		}
 		if op.Kind == ListOlder {
 			op.Skip = op.Limit * (1 + s.rng.IntN(10))
-		}
-	}
-}
-
-func (s *Stream) nextLink(op *Op) {
-	op.Kind = s.drawKind()
-	switch op.Kind {
-	case Add:
-		s.fillWrite(op, addExists)
-	case Delete:
-		s.fillWrite(op, deleteExists)
-	case Update:
-		s.fillWrite(op, updateExists)
-	case Count:
-		op.IDs = append(op.IDs, s.userID(s.mix.readers.Draw(s.rng)))
-	case Has:
-		size := 1
-		for size < multigetMax && s.rng.Float64() >= multigetP {
-			size++
-		}
-		s.fillHas(op, s.mix.readers.Draw(s.rng), size, s.uniformNote)
-	case ListNewest:
-		op.Vertex, op.Limit = s.userID(s.mix.readers.Draw(s.rng)), linkPageLimit
-		if s.rng.Float64() < linkTailShare {
-			op.Kind, op.Skip = ListOlder, linkPageLimit
 		}
 	}
 }

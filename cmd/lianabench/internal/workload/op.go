@@ -14,7 +14,6 @@ type Kind uint8
 const (
 	Add        Kind = iota // operates on Op.Edge
 	Delete                 // operates on Op.Edge
-	Update                 // sets the time of Op.Edge
 	Has                    // checks which notes in Op.IDs the user Op.Vertex likes
 	Count                  // counts the likes of each vertex in Op.IDs; Op.In sets the direction
 	ListNewest             // reads the first page of the list that Op.Vertex and Op.In select
@@ -28,7 +27,7 @@ const (
 
 func (k Kind) String() string {
 	return [...]string{
-		"add", "delete", "update", "has", "count", "list newest", "list older", "feed page", "list page", "like",
+		"add", "delete", "has", "count", "list newest", "list older", "feed page", "list page", "like",
 		"unlike",
 	}[k]
 }

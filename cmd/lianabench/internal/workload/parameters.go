@@ -28,15 +28,6 @@ func feedBatch() []Point {
 	return []Point{{1, 0}, {4, 0.5}, {49, 0.9}, {98, 0.95}, {241, 0.99}, {451, 0.999}, {500, 1}}
 }
 
-// linkBenchShares returns the percentage of each kind of operation, from LinkBench's
-// config/FBWorkload.properties. Operations on graph nodes are omitted, and the rest are scaled to
-// sum to 100.
-func linkBenchShares() []share {
-	return []share{
-		{Add, 11.809}, {Delete, 3.929}, {Update, 10.526}, {Count, 6.420}, {Has, 0.691}, {ListNewest, 66.624},
-	}
-}
-
 // feedShares returns the percentage of each kind of operation in a synthetic workload for a likes
 // service. It is modeled on LinkBench, TAO (Bronson et al., USENIX ATC 2013) and TAOBench, and does
 // not come from a production trace.
@@ -49,16 +40,11 @@ func feedShares() []share {
 // appShares returns the percentage of each kind of operation in the "app" workload.
 func appShares() []share { return []share{{Feed, 90}, {OwnLikes, 7}, {Like, 2.5}, {Unlike, 0.5}} }
 
-// These constants are parameters of the "app", "linkbench" and "feed" workloads.
+// These constants are parameters of the "app" and "feed" workloads.
 const (
 	linkReadShape   = 0.8   // Zipf exponent of the vertices that are read
 	linkWriteShape  = 0.741 // Zipf exponent of the vertices that are written, regardless of degree
-	linkPageLimit   = 10000 // maximum entries per list read (getlinklist in LinkBench)
-	linkTailShare   = 0.003 // fraction of list reads that fetch an older page
-	multigetP       = 0.382 // parameter of the geometric distribution of multiget sizes
-	multigetMax     = 128
-	getExists       = 0.5 // probabilities that an operation addresses an existing edge
-	updateExists    = 0.9
+	getExists       = 0.5   // probabilities that an operation addresses an existing edge
 	deleteExists    = 0.9
 	addExists       = 0.05
 	notePopularity  = 0.99 // Zipf exponent of notes in requests

@@ -155,9 +155,7 @@ func hashStream(s *Stream) uint64 {
 }
 
 func TestSharesOfMixes(t *testing.T) {
-	for name, shares := range map[string][]share{
-		"app": appShares(), "feed": feedShares(), "linkbench": linkBenchShares(),
-	} {
+	for name, shares := range map[string][]share{"app": appShares(), "feed": feedShares()} {
 		m, err := NewMix(name, 1, 300, 2000, mustIDs(t, "dense"))
 		if err != nil {
 			t.Fatal(err)
@@ -169,12 +167,6 @@ func TestSharesOfMixes(t *testing.T) {
 		for range draws {
 			s.Next(&op)
 			got[op.Kind] += 100.0 / draws
-		}
-		// LinkBench counts older pages as part of its list operations.
-		if name == "linkbench" {
-			checkNear(t, "linkbench: older pages", got[ListOlder]/(got[ListOlder]+got[ListNewest]),
-				linkTailShare, 0.002)
-			got[ListNewest] += got[ListOlder]
 		}
 		for _, sh := range shares {
 			checkNear(t, name+" "+sh.kind.String(), got[sh.kind], sh.percent, 0.6)
@@ -214,7 +206,7 @@ func TestHasMixFindsHalfOfEdges(t *testing.T) {
 }
 
 func TestShareOfWritesToExistingEdges(t *testing.T) {
-	m, err := NewMix("linkbench", 1, 3000, 100_000, mustIDs(t, "dense"))
+	m, err := NewMix("feed", 1, 3000, 100_000, mustIDs(t, "dense"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,14 +215,14 @@ func TestShareOfWritesToExistingEdges(t *testing.T) {
 	var all, found [NumKinds]float64
 	var op Op
 	s := m.Stream(0, 1, 0)
-	for range 100_000 {
+	for range 400_000 {
 		s.Next(&op)
 		all[op.Kind]++
 		if stored[op.Edge] {
 			found[op.Kind]++
 		}
 	}
-	for kind, want := range map[Kind]float64{Add: addExists, Delete: deleteExists, Update: updateExists} {
+	for kind, want := range map[Kind]float64{Add: addExists, Delete: deleteExists} {
 		// A random pair occasionally exists by chance.
 		checkNear(t, kind.String(), found[kind]/all[kind], want, 0.03)
 	}
