@@ -68,7 +68,7 @@ func TestWritesOfAFrameShareBackendCallsButNotFailures(t *testing.T) {
 		"no failure":     {},
 		"rejected write": {resultErr: graph.ErrHidden, want: codes.FailedPrecondition},
 		"invalid batch": {
-			batchErr: graph.Invalidf("mutations[0].time", "now", "is late"), want: codes.InvalidArgument, repeated: true,
+			batchErr: graph.Invalidf("time", "now", "is late"), want: codes.InvalidArgument, repeated: true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

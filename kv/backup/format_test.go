@@ -42,8 +42,8 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	goldentest.Check(t, "manifest.v5", file)
-	m, err := decodeManifest(golden(t, "manifest.v5"))
+	goldentest.Check(t, "manifest.v6", file)
+	m, err := decodeManifest(golden(t, "manifest.v6"))
 	if err != nil || m.Shards[0].Index[0].Digest != DigestOf(nil) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}
@@ -72,7 +72,7 @@ func TestGoldenIndexBlock(t *testing.T) {
 	must(t, errors.Join(w.Add(t.Context(), goldenIndex[0], nil), w.Flush(t.Context())))
 	content, err := d.Read(t.Context(), &s.Index[0])
 	must(t, err)
-	goldentest.Check(t, "index.v5", content)
+	goldentest.Check(t, "index.v6", content)
 }
 
 func FuzzBlock(f *testing.F) {
@@ -111,10 +111,10 @@ func TestOlderFormatIsRejected(t *testing.T) {
 	defer d.Close()
 	_, _, err = d.Put(t.Context(), goldenContent)
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v4"), 0o600))
+	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v5"), 0o600))
 	_, err = d.Load(t.Context(), goldenManifest.Name)
 	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) ||
-		!strings.Contains(err.Error(), "format 4, written by an older") {
+		!strings.Contains(err.Error(), "format 5, written by an older") {
 		t.Errorf("Load: got %v, want ErrFormat for an older version", err)
 	}
 	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {

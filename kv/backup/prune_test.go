@@ -73,7 +73,7 @@ func TestPruneChecksNewestBackupOfEachCluster(t *testing.T) {
 func TestPruneWithUnreadableOldManifest(t *testing.T) {
 	d := saveTwoClusters(t)
 	path := filepath.Join(d.location, backupName(0))
-	must(t, os.WriteFile(path, golden(t, "manifest.v4"), 0o600))
+	must(t, os.WriteFile(path, golden(t, "manifest.v5"), 0o600))
 	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, ErrFormat) || len(p.Backups) > 0 {
 		t.Errorf("Prune = %+v, %v; want ErrFormat and nothing removed", p, err)
 	}

@@ -31,7 +31,7 @@ func TestGoldenIdentity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	goldentest.Check(t, "LIANA.v5", golden)
+	goldentest.Check(t, "LIANA.v6", golden)
 	if got, err := decodeIdentity(golden); err != nil || !reflect.DeepEqual(got, id) {
 		t.Errorf("decoded %+v, %v", got, err)
 	}
@@ -79,7 +79,7 @@ func readFiles(t *testing.T, path string) map[string]string {
 }
 
 func TestOlderFormatIsRejectedUntouched(t *testing.T) {
-	old, err := os.ReadFile(filepath.Join("testdata", "LIANA.v4"))
+	old, err := os.ReadFile(filepath.Join("testdata", "LIANA.v5"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestOlderFormatIsRejectedUntouched(t *testing.T) {
 		before := readFiles(t, path)
 		check := func(call string, err error) {
 			t.Helper()
-			for _, want := range []string{path, "format 4, written by an older version", "liana export"} {
+			for _, want := range []string{path, "format 5, written by an older version", "liana export"} {
 				if !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), want) {
 					t.Errorf("%s: got %v, want ErrFormat containing %q", call, err, want)
 				}
