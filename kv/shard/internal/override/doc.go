@@ -25,7 +25,7 @@
 //	Denies votes to voters it does not know     admitCandidate         TestUnknownCandidate
 //	Loses an early acknowledgment of promotion  Raft.Promote           TestPromotion
 //	Limits an append by count, not size         limitAppendSize        TestAppendSize
-//	Deadlocks on unread pipeline responses      pipelineTimeout        TestUnreadPipeline
+//	Deadlocks on unread pipeline responses      maxUnreadResponses     TestUnreadPipeline
 //	Blocks writes on repeated failed transfers  Raft.CanTransferTo     TestRepeatedTransfer
 //	Reads a snapshot on its main goroutine      InstallSnapshot        TestSlowSnapshot
 //	Waits forever for snapshot data             stallReader            TestStalledSnapshot
@@ -37,8 +37,9 @@
 //	Backs off for up to 10 s per follower       AppendEntries          TestReplicationBackoff
 //	Blocks writes while TimeoutNow is pending   TimeoutNow             TestPendingTimeoutNow
 //
-// # Idle cost
+// # Cost per group
 //
+//	Uses one connection for each pipeline       sharedPipeline         TestSharedPipeline
 //	Sends heartbeats separately for each group  sendHeartbeat          TestIdleHeartbeats
 //	Resends an unchanged commit index           pipeline               TestIdleAppends
 package override

@@ -180,6 +180,7 @@ type peer struct {
 	state      *fakeState
 	overridden atomic.Pointer[Raft] // if set, handles the node's traffic instead of the script
 
+	dials     atomic.Int32
 	down      atomic.Bool // dials and writes to the peer fail
 	blackhole atomic.Bool // dials hang until they time out
 	hook      atomic.Pointer[func(req any) (resp any)]
@@ -204,6 +205,9 @@ func (f *fixture) newPeer(id string) *peer {
 	f.t.Cleanup(func() { p.Close(); p.host.Close() })
 	if id != idA {
 		go p.serve(&f.grantVotes)
+		go serveAppends(p.conns, func(req any) raft.RPCResponse {
+			return raft.RPCResponse{Response: p.respond(raft.RPC{Command: req}, false)}
+		})
 	}
 	return p
 }
@@ -214,6 +218,7 @@ func (f *fixture) dial(ctx context.Context, node string) (net.Conn, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
+	p.dials.Add(1)
 	client, server := net.Pipe()
 	go p.host.Accept(server)
 	return breakableConn{client, &p.down}, nil

@@ -8,7 +8,6 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"github.com/hashicorp/raft"
 
-	"github.com/lianadb/liana/kv/shard/internal/transport"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -19,12 +18,6 @@ const (
 	// maxQuiesce limits how long the replication goroutine of an idle group sleeps, because a
 	// sleeping goroutine cannot notice that hashicorp/raft wants it to stop.
 	maxQuiesce = 2 * time.Second
-	// pipelineTimeout is how long a send on an AppendEntries pipeline may block before the pipeline is
-	// closed. It is longer than the request timeout, so a slow response alone does not close the pipeline.
-	//
-	// Liveness: after a follower rejects an append, hashicorp/raft stops reading responses but may
-	// keep sending. The unread responses fill the pipeline, and the next send would block forever.
-	pipelineTimeout = transport.Timeout + time.Second
 )
 
 // follower holds the leader's replication state for one follower.
@@ -94,9 +87,9 @@ func limitAppendSize(req *raft.AppendEntriesRequest) {
 
 // AppendEntriesPipeline implements raft.Transport.
 func (t *raftTransport) AppendEntriesPipeline(
-	id raft.ServerID, target raft.ServerAddress,
+	_ raft.ServerID, target raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
-	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
+	inner, err := openPipeline(t.conns, target)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +126,6 @@ func (p *pipeline) AppendEntries(
 	}
 	p.follower.needsAppend.Store(false)
 	p.sentCommit = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
-	defer time.AfterFunc(pipelineTimeout, func() { _ = p.Close() }).Stop()
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 

@@ -53,6 +53,7 @@ func newTransport(cfg *Config, logger hclog.Logger) *raftTransport {
 		rpcs:     make(chan raft.RPC), followers: make(map[raft.ServerAddress]*follower),
 	}
 	t.TimeoutScale = snapshotTimeoutScale
+	t.spawn(func() { serveAppends(conns, func(req any) raft.RPCResponse { return t.inject(t.deliver, req) }) })
 	t.spawn(func() {
 		for {
 			select {

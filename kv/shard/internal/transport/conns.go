@@ -13,11 +13,12 @@ import (
 // Conns tracks the incoming and outgoing connections of one replica, so that all of them can be
 // closed at once. It is also the net.Listener for the replica's Raft connections.
 type Conns struct {
-	cfg     *Config
+	host    *Host
 	shard   uint32
 	replica string
 
 	incoming chan net.Conn
+	appends  chan Append
 	ctx      context.Context
 	cancel   context.CancelFunc
 	serving  sync.WaitGroup // counts incoming connections
@@ -30,7 +31,8 @@ type Conns struct {
 // NewConns returns an empty set of connections for a local replica.
 func (h *Host) NewConns(shard uint32, replica string) *Conns {
 	c := &Conns{
-		cfg: &h.cfg, shard: shard, replica: replica, incoming: make(chan net.Conn), open: map[*trackedConn]struct{}{},
+		host: h, shard: shard, replica: replica, incoming: make(chan net.Conn), open: map[*trackedConn]struct{}{},
+		appends: make(chan Append, maxQueuedAppends),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
@@ -78,12 +80,12 @@ func (c *Conns) untrack(conn *trackedConn) {
 
 // Dial connects to another replica of the shard. ctx must have a deadline.
 func (c *Conns) Dial(ctx context.Context, target string, purpose Purpose) (net.Conn, error) {
-	conn, err := c.cfg.dial(ctx, kv.NodeOf(target))
+	conn, err := c.host.cfg.dial(ctx, kv.NodeOf(target))
 	if err == nil {
 		conn, err = c.track(conn, target)
 	}
 	if err == nil {
-		if err = (handshake{purpose, c.cfg.ClusterID, c.shard, target}).send(ctx, conn); err == nil {
+		if err = (handshake{purpose, c.host.cfg.ClusterID, c.shard, target}).send(ctx, conn); err == nil {
 			return conn, nil
 		}
 		_ = conn.Close()
@@ -121,6 +123,9 @@ func (c *Conns) Close() error {
 	defer c.mu.Unlock()
 	for conn := range c.open {
 		_ = conn.Conn.Close()
+	}
+	if c.open != nil {
+		close(c.appends)
 	}
 	c.open = nil
 	return nil

@@ -1,7 +1,8 @@
 // Package transport manages the connections between replicas. It does not import Raft.
 //
 // A Host is the endpoint of a node, and Conns holds the connections of one replica. A connection
-// carries Raft RPCs, probes, one snapshot, or the heartbeats of all groups between two nodes.
+// carries Raft RPCs, probes, one snapshot, or the heartbeats or pipelined appends of all groups
+// between two nodes.
 //
 // In the formats below, sizes are in bytes and fixed-size integers are big-endian.
 //
@@ -18,6 +19,14 @@
 //
 //	request:   sequence [8]
 //	response:  sequence | term | open term | applied index | last index | wall time in µs [8 each]
+//
+// # Appends
+//
+// The response to a request repeats its ID and shard. The requests for one replica are handled in
+// order. Integers and string lengths are uvarints, and package override defines the payloads.
+//
+//	request:   length [4] | ID | shard | target ID | payload
+//	response:  length [4] | ID | shard | error, or the empty string | payload
 //
 // # Heartbeats
 //

@@ -28,6 +28,7 @@ const (
 	ForProbes     Purpose = 2
 	ForSnapshot   Purpose = 3
 	forHeartbeats Purpose = 4 // The target is a node ID, and the shard is 0.
+	forAppends    Purpose = 5 // The target and shard are as for heartbeats.
 )
 
 // ErrRejected means that the remote node rejected the handshake.

@@ -135,7 +135,7 @@ func (s *heartbeatSender) roundTrip(
 	if err := writeFrame(s.conn, encodeHeartbeats(s.timestamp, heartbeats)); err != nil {
 		return nil, err
 	}
-	frame, err := readFrame(s.conn)
+	frame, err := readFrame(s.conn, maxFrameBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -150,27 +150,6 @@ func (s *heartbeatSender) closeConn() {
 	}
 }
 
-// serveHeartbeats serves conn in a new goroutine. When the connection ends, the goroutine checks
-// whether the remote node is down.
-func (h *Host) serveHeartbeats(conn net.Conn) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	switch {
-	case h.ctx.Err() != nil:
-		return kv.ErrStopped
-	case !h.heartbeatConns.TryAcquire(1):
-		return errTooManyConns
-	}
-	h.wg.Go(func() {
-		node := h.heartbeatLoop(conn)
-		h.heartbeatConns.Release(1)
-		if node != "" && h.refusesConnections(node) {
-			h.cfg.OnNodeDown(node)
-		}
-	})
-	return nil
-}
-
 // heartbeatLoop responds to heartbeats on conn until the connection fails. It returns the ID of the
 // remote node, if known.
 func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
@@ -178,7 +157,7 @@ func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 	defer interruptOnDone(h.ctx, conn)()
 	var silence *time.Timer // Never stopped: it must still fire if a partition breaks the connection.
 	for {
-		frame, err := readFrame(conn)
+		frame, err := readFrame(conn, maxFrameBytes)
 		if err != nil {
 			return remote
 		}

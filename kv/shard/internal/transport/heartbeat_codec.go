@@ -21,13 +21,13 @@ func writeFrame(w io.Writer, body []byte) error {
 	return err
 }
 
-func readFrame(r io.Reader) ([]byte, error) {
+func readFrame(r io.Reader, limit uint32) ([]byte, error) {
 	var size uint32
 	if err := binary.Read(r, binary.BigEndian, &size); err != nil {
 		return nil, err
 	}
-	if size > maxFrameBytes {
-		return nil, fmt.Errorf("heartbeat message of %d bytes exceeds the limit of %d", size, maxFrameBytes)
+	if size > limit {
+		return nil, fmt.Errorf("peer message of %d bytes exceeds the limit of %d", size, limit)
 	}
 	b := make([]byte, size)
 	_, err := io.ReadFull(r, b)

@@ -21,7 +21,8 @@ const (
 	// maxHandshakes limits the incoming connections that have not completed the handshake.
 	maxHandshakes = 128
 	// maxAccepted limits the number of incoming connections per replica. A replica needs about ten
-	// for each peer. The same limit applies separately to a node's incoming heartbeat connections.
+	// for each peer. The same limit applies separately to a node's incoming heartbeat
+	// and append connections.
 	maxAccepted = 256
 )
 
@@ -66,17 +67,18 @@ type Host struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	handshakes, heartbeatConns *semaphore.Weighted
+	handshakes, nodeConns *semaphore.Weighted
 
 	mu      sync.Mutex // guards senders and keeps goroutines from starting during Close
 	senders map[string]*heartbeatSender
+	links   sync.Map // node ID to outgoing *link
 }
 
 // NewHost returns a Host, which the caller must close.
 func NewHost(cfg Config) *Host {
 	h := &Host{
 		cfg: cfg, start: time.Now(), senders: make(map[string]*heartbeatSender),
-		handshakes: semaphore.NewWeighted(maxHandshakes), heartbeatConns: semaphore.NewWeighted(maxAccepted),
+		handshakes: semaphore.NewWeighted(maxHandshakes), nodeConns: semaphore.NewWeighted(maxAccepted),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
@@ -114,17 +116,18 @@ func (h *Host) accept(conn net.Conn) error {
 	if err := cmp.Or(h.ctx.Err(), conn.SetDeadline(time.Now().Add(Timeout))); err != nil {
 		return err
 	}
-	switch req, err := readHandshake(conn); {
+	req, err := readHandshake(conn)
+	switch {
 	case err != nil:
 		return err
 	case req.cluster != h.cfg.ClusterID:
 		return rejectHandshake(conn, errors.New("the dialed node belongs to another cluster"))
 	case h.cfg.Dial == nil:
 		return rejectHandshake(conn, errStandalone)
-	case req.purpose < ForRaft || req.purpose > forHeartbeats:
+	case req.purpose < ForRaft || req.purpose > forAppends:
 		return rejectHandshake(conn,
 			fmt.Errorf("the dialed node's software version does not support connection type %d", req.purpose))
-	case req.purpose != forHeartbeats:
+	case req.purpose < forHeartbeats:
 		return h.acceptForReplica(conn, req)
 	case req.target != h.cfg.NodeID:
 		return rejectHandshake(conn,
@@ -133,7 +136,23 @@ func (h *Host) accept(conn net.Conn) error {
 	if err := acceptHandshake(conn); err != nil {
 		return err
 	}
-	return h.serveHeartbeats(conn)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.ctx.Err() != nil:
+		return kv.ErrStopped
+	case !h.nodeConns.TryAcquire(1):
+		return errTooManyConns
+	}
+	h.wg.Go(func() {
+		defer h.nodeConns.Release(1)
+		if req.purpose == forAppends {
+			h.serveLink(conn)
+		} else if node := h.heartbeatLoop(conn); node != "" && h.refusesConnections(node) {
+			h.cfg.OnNodeDown(node)
+		}
+	})
+	return nil
 }
 
 func (h *Host) acceptForReplica(raw net.Conn, req handshake) error {

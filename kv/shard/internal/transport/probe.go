@@ -84,7 +84,7 @@ type probeConfig struct {
 // NewProber returns a Prober whose requests time out after two heartbeat timeouts.
 func NewProber(c *Conns) *Prober {
 	return &Prober{
-		cfg: probeConfig{c.Dial, c.cfg.Clock, 2 * c.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{},
+		cfg: probeConfig{c.Dial, c.host.cfg.Clock, 2 * c.host.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{},
 	}
 }
 

@@ -1,0 +1,138 @@
+package override
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+const (
+	maxInflightAppends = 2
+	// maxUnreadResponses is the number of responses at which a pipeline fails.
+	//
+	// Liveness: after a follower rejects an append, hashicorp/raft stops reading responses but may
+	// keep sending. In its own pipeline, the next send would then block forever.
+	maxUnreadResponses = 64
+)
+
+// sharedPipeline is a raft.AppendPipeline on the connection that all groups share.
+//
+// Cost per group: hashicorp/raft gives each pipeline a connection of its own. Every append then takes four
+// system calls, and the appends of different groups reach a follower too far apart to share a disk sync.
+type sharedPipeline struct {
+	*transport.Pipe
+	inflight  chan struct{} // a semaphore
+	responses chan raft.AppendFuture
+	timer     *time.Timer
+}
+
+func openPipeline(conns *transport.Conns, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	ctx, cancel := context.WithTimeout(conns.Context(), transport.Timeout)
+	defer cancel()
+	pipe, err := conns.OpenPipe(ctx, string(target))
+	return &sharedPipeline{
+		pipe, make(chan struct{}, maxInflightAppends), make(chan raft.AppendFuture, maxUnreadResponses),
+		time.NewTimer(transport.Timeout),
+	}, err
+}
+
+func (p *sharedPipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
+
+// AppendEntries returns a nil future, because hashicorp/raft reads futures only from Consumer. If the append
+// fails, its response is unsuccessful, which makes hashicorp/raft close the pipeline.
+func (p *sharedPipeline) AppendEntries(
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
+	p.timer.Reset(transport.Timeout)
+	select {
+	case p.inflight <- struct{}{}:
+	case <-p.Closed():
+		return nil, raft.ErrPipelineShutdown
+	case <-p.timer.C: // The follower is blocked, but other groups keep the connection alive.
+		return nil, raft.ErrPipelineShutdown
+	}
+	if len(p.responses)+maxInflightAppends > maxUnreadResponses { // The callback below must never block.
+		return nil, raft.ErrPipelineShutdown
+	}
+	f := &appendFuture{start: time.Now(), req: req, resp: resp}
+	return nil, p.Send(encodeAppend(req), func(response []byte, err error) {
+		d := wire.Decoder{Rest: response}
+		term, success := d.Uvarint(), d.Uvarint() == 1
+		if f.err = cmp.Or(err, d.Err); f.err == nil {
+			resp.Term, resp.Success = term, success
+		}
+		p.responses <- f
+		<-p.inflight
+	})
+}
+
+// appendFuture is a completed append.
+type appendFuture struct {
+	start time.Time
+	req   *raft.AppendEntriesRequest
+	resp  *raft.AppendEntriesResponse
+	err   error
+}
+
+func (f *appendFuture) Error() error                          { return f.err }
+func (f *appendFuture) Start() time.Time                      { return f.start }
+func (f *appendFuture) Request() *raft.AppendEntriesRequest   { return f.req }
+func (f *appendFuture) Response() *raft.AppendEntriesResponse { return f.resp }
+
+// serveAppends passes the appends from shared pipelines to handle until conns is closed. A response is
+// term | success.
+func serveAppends(conns *transport.Conns, handle func(req any) raft.RPCResponse) {
+	for a := range conns.Appends() {
+		var result raft.RPCResponse
+		req, err := decodeAppend(a.Request)
+		if err = cmp.Or(err, conns.Context().Err()); err == nil {
+			result = handle(req)
+		}
+		var b []byte
+		if resp, ok := result.Response.(*raft.AppendEntriesResponse); ok {
+			if b = append(binary.AppendUvarint(b, resp.Term), 0); resp.Success {
+				b[len(b)-1] = 1
+			}
+		}
+		a.Respond(b, cmp.Or(err, result.Error))
+	}
+}
+
+// encodeAppend returns leader | term | previous index | previous term | commit index, followed by
+// index | term | type | extensions | data for each entry. Integers and lengths are uvarints.
+func encodeAppend(req *raft.AppendEntriesRequest) []byte {
+	b := wire.AppendBytes(make([]byte, 0, 512), req.ID)
+	put := func(numbers ...uint64) {
+		for _, n := range numbers {
+			b = binary.AppendUvarint(b, n)
+		}
+	}
+	put(req.Term, req.PrevLogEntry, req.PrevLogTerm, req.LeaderCommitIndex)
+	for _, e := range req.Entries {
+		put(e.Index, e.Term, uint64(e.Type))
+		b = wire.AppendBytes(wire.AppendBytes(b, e.Extensions), e.Data)
+	}
+	return b
+}
+
+// decodeAppend is the inverse of encodeAppend. The entries refer to the memory of b.
+func decodeAppend(b []byte) (*raft.AppendEntriesRequest, error) {
+	d := wire.Decoder{Rest: b}
+	req := &raft.AppendEntriesRequest{
+		RPCHeader: rpcHeader(string(d.Bytes())), Term: d.Uvarint(),
+		PrevLogEntry: d.Uvarint(), PrevLogTerm: d.Uvarint(), LeaderCommitIndex: d.Uvarint(),
+	}
+	for len(d.Rest) > 0 && d.Err == nil {
+		req.Entries = append(req.Entries, &raft.Log{
+			Index: d.Uvarint(), Term: d.Uvarint(), Type: raft.LogType(d.Uvarint()),
+			Extensions: d.Bytes(), Data: d.Bytes(),
+		})
+	}
+	return req, d.Err
+}
