@@ -59,7 +59,6 @@ func checkCasesReached(t *testing.T, seeds []map[string]int) {
 		"edge QUOTA_EXCEEDED", "edge DEGREE_LIMIT_EXCEEDED", "counter QUOTA_EXCEEDED", "replay", "return_count",
 		"restore of an older schema", "revoked grant", "tool on user:like:post",
 		"competing writers", "competing vertex job", "counter expired", "quota reset", "automatic split",
-		"competing writers", "competing vertex job", "counter expired", "quota reset",
 		"writer ID", "replay of a superseded call",
 	} {
 		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
