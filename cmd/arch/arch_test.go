@@ -37,7 +37,7 @@ var layers = []layer{
 	{"kv/goldentest", nil},
 	{"kv/expiry", []string{"kv"}},
 	{"kv/counter", []string{"kv", "kv/expiry"}},
-	{"kv/dedupe", []string{"kv", "kv/expiry"}},
+	{"kv/dedupe", []string{"kv", "kv/expiry", "kv/wire"}},
 	{"kv/datadir", []string{"kv"}},
 	{"kv/kvtest", []string{"kv"}},
 	{"kv/backup", []string{"kv", "kv/datadir", "kv/extsort", "kv/wire"}},
@@ -52,7 +52,7 @@ var layers = []layer{
 	{"kv/shard/internal/snapshot", []string{"kv", "kv/shard/internal/raftlog", "kv/wire"}},
 	{"kv/shard/internal/override", []string{
 		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/raftlog",
-		"kv/shard/internal/snapshot", "kv/shard/internal/stablestore", "kv/shard/internal/transport",
+		"kv/shard/internal/snapshot", "kv/shard/internal/stablestore", "kv/shard/internal/transport", "kv/wire",
 	}},
 	{"kv/shard", []string{
 		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/override",

@@ -141,7 +141,8 @@ type writerModel struct {
 func TestWritersAgainstModel(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(60) {
-		m := &writerModel{t: t, rng: rand.New(rand.NewPCG(seed, 0)), bytes: []int{1 << 20, 1500, 500}[seed%3], seen: seen}
+		limit := []int{1 << 20, 1500, 500}[seed%3]
+		m := &writerModel{t: t, rng: rand.New(rand.NewPCG(seed, 0)), bytes: limit, seen: seen}
 		s := &modelShard{end: 8, latest: map[WriterID]*modelCall{}}
 		for i := range s.replicas {
 			s.replicas[i] = &harness{t: t, store: kvtest.NewMem(nil)}

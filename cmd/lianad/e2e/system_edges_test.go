@@ -155,10 +155,11 @@ func (c *systemClient) writeEdges(w edgeWrite, send edgeSender) error {
 		err = errors.Join(err, v.peers(l, nil).checkCount(l, *resp.count))
 	}
 	if w.requestID != "" {
-		c.replays = append(c.replays, replay{w.requestID, false, time.Now(), func(ctx context.Context, d *daemon) error {
+		resend := func(ctx context.Context, d *daemon) error {
 			again, err := send(ctx, d, w)
 			return cmp.Or(err, checkOneOf(w.mutations, fmt.Sprint(again.results), fmt.Sprint(resp.results)))
-		}})
+		}
+		c.replays = append(c.replays, replay{w.requestID, false, time.Now(), resend})
 	}
 	return err
 }

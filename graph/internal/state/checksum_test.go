@@ -69,6 +69,9 @@ func TestChecksumIgnoresPageLayout(t *testing.T) {
 			graphtest.MustApply(t, m, i+1,
 				graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(i + 1), Dst: 2, Time: i}))
 		}
+		// Adds need not read the list, but an update does. That splits the list if it is too large.
+		graphtest.MustApply(t, m, 201,
+			graphtest.MutateCommand(graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: 1, Dst: 2, Time: 500}))
 		sum := computeChecksum(t, m)
 		checksums = append(checksums, sum)
 	}

@@ -162,11 +162,13 @@ func (s *graphService) writeEdge(
 	if err != nil {
 		return r, err
 	}
-	m.Type, m.ReturnCount = def.ID, opts.GetReturnCount()
+	// Storage swaps the endpoints of a symmetric edge whose source has the larger ID. It would then count the
+	// edges of the wrong vertex.
+	m.Type, m.ReturnCount = def.ID, opts.GetReturnCount() && !(def.Symmetric && m.Src > m.Dst)
 	if r.MutationResult, err = s.mutateOne(ctx, &session, def, m, wait); err != nil {
 		return r, fields.rename(err)
 	}
-	if m.ReturnCount && r.Count == nil {
+	if opts.GetReturnCount() && r.Count == nil {
 		r.Count = s.countAfterWrite(ctx, def, m.Dst, r.Token)
 	}
 	r.token, r.hint = session.extend(ctx, r.Token), s.hints.forEdge(def.ForwardList(m.Src).Vertex)

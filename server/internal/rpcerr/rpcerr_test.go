@@ -43,6 +43,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrDerived":             {graph.ErrDerived, codes.FailedPrecondition, "DERIVED_METRIC", false},
 	"graph.ErrRequestIDReused":     {graph.ErrRequestIDReused, codes.FailedPrecondition, "REQUEST_ID_REUSED", false},
 	"graph.ErrIDTooOld":            {graph.ErrIDTooOld, codes.FailedPrecondition, "REQUEST_ID_TOO_OLD", false},
+	"graph.ErrCallExpired":         {graph.ErrCallExpired, codes.Unknown, "OUTCOME_UNKNOWN", false},
 	"graph.ErrDiskFull":            {graph.ErrDiskFull, codes.ResourceExhausted, "DISK_FULL", true},
 	"graph.ErrDeleting":            {graph.ErrDeleting, codes.FailedPrecondition, "VERTEX_DELETING", false},
 	"graph.ErrQuotaExceeded":       {graph.ErrQuotaExceeded, codes.FailedPrecondition, "QUOTA_EXCEEDED", false},
