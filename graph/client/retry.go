@@ -121,6 +121,9 @@ func (w *writeCall) canRetry(s writeState) bool {
 		!w.hasID && (s.progress == inversePending || s.progress == maybeApplied && !w.idempotent) {
 		return false
 	}
+	if s.last.Metadata["cause"] == "call_expired" {
+		return false
+	}
 	return s.last.temporary() || s.last.Reason == reasonUnknown || s.last.Reason == reasonPending
 }
 

@@ -1,9 +1,11 @@
 package client_test
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -73,4 +75,22 @@ func TestWriterProtocol(t *testing.T) {
 			want(t, "call_expired", err.(*client.Error).Metadata["cause"])
 		}
 	}
+}
+
+func TestExpiredCallIsNotRetried(t *testing.T) {
+	retries := 0
+	conn := must(client.Dial(client.Config{
+		Addrs: []string{lianatest.Start(t).Addr}, RetryTimeout: time.Second,
+		OnRetry: func(err error) {
+			if errors.Is(err, client.ErrOutcomeUnknown) {
+				retries++
+			}
+		},
+	}))
+	defer conn.Close()
+	_, err := pb.NewCountersClient(conn).IncrBy(t.Context(), &pb.IncrByRequest{
+		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1},
+		Writer:    &pb.WriterCall{IdLow: 1, Sequence: 1, AgeMillis: 400_000},
+	})
+	want(t, "true 0", errors.Is(err, client.ErrOutcomeUnknown), retries)
 }

@@ -464,3 +464,22 @@ func TestFloorAcrossSplit(t *testing.T) {
 		}
 	}
 }
+
+// The first attempt writes both lists in one shard, so the outbox has no record that the retry could wait for.
+func TestRetryAfterSplitCoversInverseEdge(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	m := graph.Mutation{
+		Op: graph.OpAdd, Type: 1, ID: graph.WriteID{Request: "id"},
+		Src: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1),
+		Dst: graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1),
+	}
+	node.Mutate(m)
+	graphtest.Must(t, node.Store.Replicas.Split(t.Context(), 0, 1, graphtest.HalfSlot))
+	storetest.Eventually(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
+	results, token, err := node.Store.Mutate(t.Context(), []graph.Mutation{m}, graph.WaitForward)
+	graphtest.Must(t, err)
+	if dst := graph.SlotOf(graph.Vertex{Type: 2, ID: m.Dst}); !results[0].Changed ||
+		!token.Overflow && token.Position(dst) == 0 {
+		t.Errorf("got %+v and the token %+v, want a change and a token that covers slot %d", results[0], token, dst)
+	}
+}

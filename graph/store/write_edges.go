@@ -272,6 +272,10 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 			t.Observe(dst, e.appliedAt)
 		} else if e.pos > 0 {
 			t.AddPending(graph.PendingInverse{Src: e.from, Position: e.pos, Dst: dst})
+		} else if p.results[i].Changed {
+			// The mutation is a retry, and a split has separated the two lists since the first attempt. The
+			// position of the inverse edge is not known here.
+			t.Overflow = true
 		}
 	}
 	return &t

@@ -92,7 +92,8 @@ func (p *splitPolicy) decide(
 		case blocker != "":
 			w.waitingFor = blocker
 		case now.Sub(start) < p.cfg.Delay:
-			w.waitingFor = fmt.Sprintf("this to last for cluster.auto_split.delay (%v)", p.cfg.Delay)
+			w.waitingFor = fmt.Sprintf("this to last until %s (cluster.auto_split.delay is %v)",
+				start.Add(p.cfg.Delay).UTC().Format(time.RFC3339), p.cfg.Delay)
 		case now.Sub(p.lastSplit) < p.cfg.Interval:
 			w.waitingFor = fmt.Sprintf("cluster.auto_split.interval (%v) to pass", p.cfg.Interval)
 		default:

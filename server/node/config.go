@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"os"
 	"regexp"
 	"runtime"
@@ -235,6 +236,28 @@ func (c *Config) DecodeYAML(text []byte) error {
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return errors.New("the file contains more than one document")
+	}
+	// The decoder silently drops the fraction of a number that it stores in an integer.
+	var given, stored any
+	encoded, err := yaml.Marshal(c)
+	if err := errors.Join(err, yaml.Unmarshal(text, &given), yaml.Unmarshal(encoded, &stored)); err != nil {
+		return err
+	}
+	return checkFractions("", given, stored)
+}
+
+// checkFractions returns an error if a number in the document given became a different integer in stored.
+func checkFractions(path string, given, stored any) error {
+	number, isFloat := given.(float64)
+	if n, isInt := stored.(int); isFloat && isInt && number != float64(n) {
+		return fmt.Errorf("%s: %v is not a whole number", path[1:], number)
+	}
+	fields, _ := given.(map[string]any)
+	storedFields, _ := stored.(map[string]any)
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		if err := checkFractions(path+"."+key, fields[key], storedFields[key]); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -44,9 +44,10 @@ func (c *combiner) mutate(
 	ctx context.Context, def *graph.EdgeTypeDef, m graph.Mutation, wait graph.Wait,
 ) (graph.MutationResult, error) {
 	owners := c.owners()
+	forward, dst := def.Locate(m.Src, m.Dst)
 	class := writeClass{
-		shard:        owners.OfSlot(graph.SlotOf(def.ForwardList(m.Src).Vertex)).Shard,
-		inverseShard: owners.OfSlot(graph.SlotOf(def.InverseList(m.Dst).Vertex)).Shard,
+		shard:        owners.OfSlot(graph.SlotOf(forward.Vertex)).Shard,
+		inverseShard: owners.OfSlot(graph.SlotOf(def.InverseList(dst).Vertex)).Shard,
 		wait:         wait,
 	}
 	m.Single = true

@@ -27,11 +27,12 @@ func (h hinter) forAll() *pb.WriteHint {
 	return &pb.WriteHint{LastSlot: graph.NumSlots - 1}
 }
 
-// forEdge returns a hint if this node leads the shard of src. Clients cannot compute the slot of a string
-// ID, so such a source gets a hint only if the slot does not matter.
-func (h hinter) forEdge(src graph.Vertex) *pb.WriteHint {
+// forEdge returns a hint if this node leads the shard of the source vertex id. Clients cannot compute the slot
+// of a string ID, and either end may store a symmetric edge. Such writes get a hint only if the slot does not matter.
+func (h hinter) forEdge(def *graph.EdgeTypeDef, id uint64) *pb.WriteHint {
+	src := def.ForwardList(id).Vertex
 	d := h.owners().OfSlot(graph.SlotOf(src))
-	if h.schema().StringIDs(src.Type) || d.Fraction() == 1 {
+	if h.schema().StringIDs(src.Type) || def.Symmetric || d.Fraction() == 1 {
 		return h.forAll()
 	}
 	if !h.node.Leads(d.Shard) {

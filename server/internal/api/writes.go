@@ -171,7 +171,7 @@ func (s *graphService) writeEdge(
 	if opts.GetReturnCount() && r.Count == nil {
 		r.Count = s.countAfterWrite(ctx, def, m.Dst, r.Token)
 	}
-	r.token, r.hint = session.extend(ctx, r.Token), s.hints.forEdge(def.ForwardList(m.Src).Vertex)
+	r.token, r.hint = session.extend(ctx, r.Token), s.hints.forEdge(def, m.Src)
 	return r, nil
 }
 

@@ -84,6 +84,10 @@ func TestInvalidConfigExitsWithUsageError(t *testing.T) {
 		{file("data_dir: x\nshard: 4\n"), []string{"line 2", `unknown key "shard"`, "liana.yaml"}},
 		{file("limits:\n  max_cals: 4\n"), []string{"line 2", `unknown key "max_cals"`}},
 		{file("shards: many\n"), []string{"line 1", "many"}},
+		{
+			file("cluster: {auto_split: {spare_cores: 0.5}}\n"),
+			[]string{"cluster.auto_split.spare_cores: 0.5 is not a whole number"},
+		},
 		{file("stop_timeout: 10\n"), []string{"line 1", "time.Duration"}},
 		{file("shards: 4\nshards: 5\n"), []string{"line 2", "already defined"}},
 		{file("shards: 4\n---\nshards: 5\n"), []string{"more than one document"}},
