@@ -54,7 +54,7 @@ type fsm struct {
 	appliedIndex atomic.Uint64 // copy of applied.Index that can be read without mu
 	freshness    freshness
 	entries      atomic.Uint64 // entries applied since startup
-	applyTime    atomic.Int64  // nanoseconds spent in ApplyBatch since startup
+	applyTime    stopwatch     // runs during ApplyBatch
 	// installs counts finished snapshot installations, and installsStarted counts started ones.
 	installs, installsStarted atomic.Uint64
 	receiver                  snapshot.Receiver
@@ -101,7 +101,8 @@ func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	defer s.timers.Apply.Stop()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer func(start time.Time) { s.applyTime.Add(int64(time.Since(start))) }(time.Now())
+	s.applyTime.start()
+	defer s.applyTime.stop()
 	responses := make([]any, len(logs))
 	if err := s.applyAll(logs, responses); err != nil {
 		s.fault.set(err)

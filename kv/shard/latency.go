@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -50,4 +51,33 @@ func (t *latencyRecorder) histogram() (out LatencyHistogram) {
 	}
 	out.Sum = time.Duration(t.sum.Load())
 	return out
+}
+
+// stopwatch adds up the durations of intervals that do not overlap. It is safe for concurrent use.
+type stopwatch struct {
+	mu      sync.Mutex
+	total   time.Duration
+	started time.Time // zero while the stopwatch is stopped
+}
+
+func (w *stopwatch) start() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.started = time.Now()
+}
+
+func (w *stopwatch) stop() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.total, w.started = w.total+time.Since(w.started), time.Time{}
+}
+
+// elapsed includes the current interval. Otherwise a long interval would look like idle time until it ends.
+func (w *stopwatch) elapsed() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.started.IsZero() {
+		return w.total
+	}
+	return w.total + time.Since(w.started)
 }

@@ -82,7 +82,7 @@ func (s *Shard) Status() Status {
 		Commands:           s.proposer.commandsProposed.Load(),
 		Latency:            s.proposer.latency.histogram(),
 		EntriesApplied:     s.fsm.entries.Load(),
-		ApplyTime:          time.Duration(s.fsm.applyTime.Load()),
+		ApplyTime:          s.fsm.applyTime.elapsed(),
 		ReadIndexRounds:    s.readIndex.rounds.Load(),
 		SnapshotsInstalled: s.fsm.installs.Load(),
 		DiskProblem:        s.node.DiskProblem(),

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,11 +45,10 @@ func startSplitNode(t *testing.T, cfg node.Config) splitNode {
 	return splitNode{clients, t, conn, pb.NewClusterClient(conn)}
 }
 
-// await calls work until the cluster has the given number of shards and its status has the text.
-func (n splitNode) await(shards int, text string, work func()) (status *pb.GetClusterResponse) {
+// await waits until the cluster has the given number of shards and its status has the text.
+func (n splitNode) await(shards int, text string) (status *pb.GetClusterResponse) {
 	n.t.Helper()
 	untilSuccess(n.t, func() (err error) {
-		work()
 		status, err = n.cluster.GetCluster(n.t.Context(), &pb.GetClusterRequest{})
 		if err == nil && (len(status.Shards) != shards+1 || !strings.Contains(fmt.Sprint(status.AutoSplits), text)) {
 			err = fmt.Errorf("want %d shards and %q, got %v", shards, text, status)
@@ -59,13 +60,36 @@ func (n splitNode) await(shards int, text string, work func()) (status *pb.GetCl
 
 // like adds likes of random users for the notes that the function returns.
 func (n splitNode) like(likes int, note func() uint64) {
+	req := randomLikes(likes, note)
+	untilSuccess(n.t, func() error { return errorOf(n.MutateEdges(n.t.Context(), req)) })
+}
+
+// keepLiking adds likes until stop is called. It uses several callers, because a pause would restart the
+// delay of a split.
+func (n splitNode) keepLiking(note func() uint64) (stop func()) {
+	var stopped atomic.Bool
+	var callers sync.WaitGroup
+	for range 4 {
+		callers.Go(func() {
+			for !stopped.Load() && n.t.Context().Err() == nil {
+				_, _ = n.MutateEdges(n.t.Context(), randomLikes(200, note)) // Only the load matters.
+			}
+		})
+	}
+	return func() {
+		stopped.Store(true)
+		callers.Wait()
+	}
+}
+
+func randomLikes(likes int, note func() uint64) *pb.MutateEdgesRequest {
 	req := &pb.MutateEdgesRequest{RequestId: fmt.Sprint(rand.Uint64())}
 	for range likes {
 		req.Mutations = append(req.Mutations, &pb.Mutation{
 			Op: pb.MutationOp_ADD, Type: "favorite", SrcId: pb.FormatID(randomID()), DstId: pb.FormatID(note()),
 		})
 	}
-	untilSuccess(n.t, func() error { return errorOf(n.MutateEdges(n.t.Context(), req)) })
+	return req
 }
 
 func randomID() uint64 { return rand.Uint64N(1 << 60) }
@@ -75,13 +99,13 @@ func TestShardIsSplitForLoadButNotForHotVertex(t *testing.T) {
 	split := &cfg.Cluster.AutoSplit
 	split.BusyPercent, split.SpareCores, split.MaxShards = 1, 0, 2
 	n := startSplitNode(t, cfg)
-	hotNote := func() { n.like(1000, func() uint64 { return 7 }) }
-	n.await(1, "one hot vertex", hotNote)
-	for start := time.Now(); time.Since(start) < 2*split.Delay; {
-		hotNote()
-	}
-	n.await(1, "one hot vertex", hotNote)
-	status := n.await(2, "began to split", func() { n.like(1000, randomID) })
+	stop := n.keepLiking(func() uint64 { return 7 })
+	n.await(1, "one hot vertex")
+	time.Sleep(2 * split.Delay)
+	n.await(1, "one hot vertex")
+	stop()
+	defer n.keepLiking(randomID)()
+	status := n.await(2, "began to split")
 	at := status.Shards[1].FirstSlot
 	if !strings.Contains(status.AutoSplits[0], "apply thread") || at < graph.NumSlots/4 || at > graph.NumSlots*3/4 {
 		t.Errorf("want a split for load near the middle, got %v", status)
@@ -89,7 +113,7 @@ func TestShardIsSplitForLoadButNotForHotVertex(t *testing.T) {
 }
 
 func TestLargeShardIsSplitAfterUploadsAndBackups(t *testing.T) {
-	cfg, ctx, idle := splitConfig(t), testContext(t), func() {}
+	cfg, ctx := splitConfig(t), testContext(t)
 	n := startSplitNode(t, cfg)
 	n.like(1000, randomID)
 	load := checked(pb.NewUploadsClient(n.conn).BeginLoad(ctx,
@@ -98,16 +122,16 @@ func TestLargeShardIsSplitAfterUploadsAndBackups(t *testing.T) {
 
 	cfg.Cluster.AutoSplit.ShardBytes, cfg.Cluster.AutoSplit.MaxShards = 1000, 2
 	n = startSplitNode(t, cfg)
-	n.await(1, "waiting for a bulk load", idle)
+	n.await(1, "waiting for a bulk load")
 	uploads, backups := pb.NewUploadsClient(n.conn), pb.NewBackupClient(n.conn)
 	backup := checked(backups.BeginBackup(ctx, &pb.BeginBackupRequest{}))(t)
 	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: load.GetUpload()}))(t)
-	n.await(1, "waiting for a backup", idle)
+	n.await(1, "waiting for a backup")
 	restore := checked(uploads.BeginRestore(ctx, &pb.BeginRestoreRequest{Schema: load.GetSchema()}))(t)
 	checked(backups.KeepBackup(ctx, &pb.KeepBackupRequest{Backup: backup.GetBackup(), Done: true}))(t)
-	n.await(1, "waiting for a restore", idle)
+	n.await(1, "waiting for a restore")
 	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: restore.GetUpload()}))(t)
-	n.await(2, "began to split shard 1 off shard 0 at slot 2048 because its", idle)
+	n.await(2, "began to split shard 1 off shard 0 at slot 2048 because its")
 }
 
 func TestManualSplitReportsBulkLoad(t *testing.T) {
@@ -137,7 +161,7 @@ func TestIdleNodesGetData(t *testing.T) {
 	n.like(100, func() uint64 { return 7 })
 	join()
 	untilSuccess(t, func() error {
-		status := n.await(2, "too few shards", func() {})
+		status := n.await(2, "too few shards")
 		isMoving := func(s *pb.ClusterShard) bool { return s.MovingTo != "" }
 		isIdle := func(n *pb.ClusterNode) bool { return n.Replicas == 0 }
 		if slices.ContainsFunc(status.Nodes, isIdle) || slices.ContainsFunc(status.Shards, isMoving) {
