@@ -85,6 +85,12 @@ func (c *trickleConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 		return err
 	}
 	slow, err := write(c.slow)
+	// A shard buffers its changes before it writes them to the store, so a short run may have written none yet.
+	for end := time.Now().Add(harness.IdleTimeout); err == nil && time.Now().Before(end) &&
+		slow["state"]["written_bytes_total"] == start["state"]["written_bytes_total"]; {
+		time.Sleep(100 * time.Millisecond)
+		slow, err = target.StoreMetrics(ctx, s.Server)
+	}
 	fast, likes := slow, float64(max(live.Load()-1, 1))
 	// A compaction that only finishes the work of the slow period does not complete a cycle.
 	complete := func() bool {
