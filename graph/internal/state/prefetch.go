@@ -97,7 +97,8 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if p.mayHave(def.ID, graph.HiddenOut) {
 		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time)
 	}
-	// An upsert or a toggle may also add the edge, but only the outgoing list would tell.
+	// Whether an upsert or a toggle adds the edge depends on the outgoing list, which has not been read yet.
+	// They are therefore planned like deletes, which always read the inverse list.
 	if rec.List, rec.Neighbor = def.InverseList(mu.Dst), mu.Src; mu.Op != graph.OpAdd {
 		rec.Kind = codec.RecDelete
 	}
