@@ -89,6 +89,47 @@ func TestGoodputUnderLoad(t *testing.T) {
 	}
 }
 
+// A shard rejects proposals once its queue is a second long. The limiters of three nodes that write to it must
+// keep the queue shorter, although none of them knows of the others.
+func TestLimitersKeepASharedQueueShort(t *testing.T) {
+	const rate, batch, writersPerNode = 35_000, 500, 100
+	synctest.Test(t, func(t *testing.T) {
+		var (
+			mu        sync.Mutex
+			busyUntil time.Time
+			longest   time.Duration
+			wg        sync.WaitGroup
+		)
+		end := time.Now().Add(30 * time.Second)
+		write := func(l *Limiter) {
+			permit, err := l.Acquire(t.Context(), batch)
+			if err != nil {
+				time.Sleep(time.Second)
+				return
+			}
+			defer permit.Release()
+			mu.Lock()
+			wait := max(time.Until(busyUntil), 0) + batch*time.Second/rate
+			busyUntil, longest = time.Now().Add(wait), max(longest, wait)
+			mu.Unlock()
+			time.Sleep(wait)
+		}
+		for range 3 {
+			l := NewLimiter(16 << 10)
+			for range writersPerNode {
+				wg.Go(func() {
+					for time.Now().Before(end) {
+						write(l)
+					}
+				})
+			}
+		}
+		if wg.Wait(); longest > 900*time.Millisecond {
+			t.Errorf("an admitted write waited for %v, want well under a second", longest)
+		}
+	})
+}
+
 func TestLimiterRejectsBeforeTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLimiter(100)

@@ -27,9 +27,10 @@ const (
 const (
 	// The latency target of an admitted request is half of the time until its deadline, clamped to
 	// these bounds. Without minTarget, one client with short deadlines could lower the concurrency
-	// limit for all clients.
+	// limit for all clients. maxTarget is well below the delay at which a shard's queue rejects proposals.
+	// Otherwise the limiters of several nodes that write to one shard would admit writes that it then rejects.
 	minTarget = 250 * time.Millisecond
-	maxTarget = time.Second
+	maxTarget = 600 * time.Millisecond
 	// maxQueueDelay is the longest acceptable queueing time. A new request is rejected if it is
 	// expected to wait longer and the queue holds at least Limiter.burst items.
 	maxQueueDelay = 5 * time.Second
