@@ -69,7 +69,9 @@ func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (r
 		default:
 			retry = append(retry, i)
 		}
-		later[k] = max(later[k], s.progress)
+		if s.progress > later[k] { // A rejected batch adds no keys, so retries are cheap during overload.
+			later[k] = s.progress
+		}
 	}
 	slices.Reverse(retry)
 	return retry, reorders
