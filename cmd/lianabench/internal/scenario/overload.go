@@ -90,18 +90,18 @@ func (p *overloadPlan) check() error {
 // run runs one step per phase. Each adds its result to the report.
 func (p *overloadPlan) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	var steps []harness.Step
-	add := func(name string, phase overloadPhase) {
+	add := func(name string, phase *overloadPhase) {
 		phase.name, phase.plan, phase.h, phase.ids = name, p, h, ids.Space(overloadVertices)
 		steps = append(steps, harness.Step{Name: name, Run: phase.run})
 	}
-	add(fmt.Sprintf("%d writers", p.writers[0]), overloadPhase{writers: p.writers[0], retry: p.retries[0]})
+	add(fmt.Sprintf("%d writers", p.writers[0]), &overloadPhase{writers: p.writers[0], retry: p.retries[0]})
 	for _, n := range p.writers[1:] {
 		for _, retry := range p.retries {
-			add(fmt.Sprintf("%d writers, %s retry", n, retry), overloadPhase{writers: n, retry: retry})
+			add(fmt.Sprintf("%d writers, %s retry", n, retry), &overloadPhase{writers: n, retry: retry})
 		}
 	}
 	if p.traversers > 0 {
-		add(fmt.Sprintf("%d traversers", p.traversers), overloadPhase{traversers: p.traversers, retry: retryBackoff})
+		add(fmt.Sprintf("%d traversers", p.traversers), &overloadPhase{traversers: p.traversers, retry: retryBackoff})
 	}
 	err := h.RunSteps(ctx, steps)
 	setSharesOfPeak(h.Report.Overload)

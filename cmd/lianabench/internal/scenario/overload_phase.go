@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -44,6 +45,7 @@ type overloadPhase struct {
 	cluster *target.Cluster
 	// readers has its own connections, so point reads do not queue behind the load in the client.
 	readers *target.Cluster
+	turn    sync.Mutex // see waitTurn
 }
 
 func (p *overloadPhase) run(ctx context.Context) (err error) {
@@ -161,6 +163,7 @@ func (p *overloadPhase) callWithRetries(
 	ctx context.Context, rec *callRecorder, timeout time.Duration, call func(context.Context) error,
 ) {
 	for ctx.Err() == nil {
+		p.waitTurn()
 		delay, rejected := rec.do(ctx, time.Now(), timeout, call)
 		if !rejected {
 			return
@@ -169,6 +172,15 @@ func (p *overloadPhase) callWithRetries(
 			_ = wait.Sleep(ctx, delay+rand.N(delay+1)) // The loop detects a canceled ctx.
 		}
 	}
+}
+
+// waitTurn lets the goroutines that are ready to run go first, one caller at a time. The server often
+// responds to hundreds of writers at once. If all of them encoded their next batch right away, a point read would
+// wait for them in this process, and its latency would say nothing about the server.
+func (p *overloadPhase) waitTurn() {
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	runtime.Gosched()
 }
 
 // readPoints looks up existing likes in an open loop until ctx ends.
