@@ -146,8 +146,8 @@ bench-app: ARGS = --mix app --callers 32 --targets liana-replicated,postgres-rep
 bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
 bench-batch: ARGS = --mix write --callers 16 --batch 1000 --count 2000 --duration 10m --warmup 0s --targets liana,postgres
 bench-large: ARGS = --mix write --callers 64 --likes 120000000 --targets liana,liana+cold,liana+empty
-bench-cache: ARGS = --mix app --callers 32 --targets liana-cached,liana-gateway
-bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --targets liana-cached+cold,liana-gateway+cold
+bench-cache: ARGS = --mix app --callers 32 --cache-fill 3m --targets liana-cached,liana-gateway
+bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --cache-fill 15m --targets liana-cached+cold,liana-gateway+cold
 
 $(BENCH_RUNS:%=bench-%): build
 	@.ci/deps
