@@ -137,7 +137,7 @@ BENCH_RUNS = replicated six-nodes app write batch large cache cache-cold
 BENCH_ROWS ?= $(BENCH_RUNS) trickle
 
 .PHONY: bench bench-trickle $(BENCH_RUNS:%=bench-%)
-bench: ## Measure every row of docs/benchmarks.md, in about an hour (BENCH_ROWS, BENCH_FLAGS)
+bench: ## Run all bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
 	for row in $(BENCH_ROWS); do $(MAKE) bench-$$row || exit; done
 
 bench-replicated: ARGS = --mix write --callers 64 --targets liana-replicated,liana-12-shards,postgres-replicated
