@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"reflect"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -591,21 +592,21 @@ func TestStreamsAndCallsShareThePort(t *testing.T) {
 func TestAPoolFollowsChangedAddresses(t *testing.T) {
 	first, _ := serve(t, &fakeNode{}, nil)
 	second, _ := serve(t, &fakeNode{}, nil)
-	addr := first.Addr()
-	pool := NewPool(PoolConfig{Address: func(string) string { return addr }})
+	var addr atomic.Value // The pool also reads the address while it connects in the background.
+	pool := NewPool(PoolConfig{Address: func(string) string { return addr.Load().(string) }})
 	defer pool.Close()
 	for _, p := range []*Server{first, second} {
-		addr = p.Addr()
+		addr.Store(p.Addr())
 		c, err := pool.Client("b")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.Deliver(testCtx(t), 1, nil); err != nil {
-			t.Errorf("at %s: %v", addr, err)
+			t.Errorf("at %s: %v", p.Addr(), err)
 		}
 		p.Stop()
 	}
-	addr = ""
+	addr.Store("")
 	if _, err := pool.Client("b"); !errors.Is(err, graph.ErrUnreachable) {
 		t.Errorf("without an address: %v", err)
 	}
