@@ -10,8 +10,25 @@ import (
 	"time"
 )
 
-// simulation models a server and its writers. The server executes admitted writes in order at a fixed rate,
-// even if their callers have given up. Each writer sends one request at a time and retries immediately.
+// server executes writes in order at a fixed rate, even if their callers have given up.
+type server struct {
+	rate int // items per second
+
+	mu        sync.Mutex
+	busyUntil time.Time
+	longest   time.Duration // the longest result of submit
+}
+
+// submit queues a write and returns the time until it is done.
+func (s *server) submit(items int) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	wait := max(time.Until(s.busyUntil), 0) + time.Duration(items)*time.Second/time.Duration(s.rate)
+	s.busyUntil, s.longest = time.Now().Add(wait), max(s.longest, wait)
+	return wait
+}
+
+// simulation models a server and its writers. Each writer sends one request at a time and retries immediately.
 type simulation struct {
 	rate           int // items per second
 	writers, batch int
@@ -22,12 +39,11 @@ type simulation struct {
 func (s simulation) run() (share, rejections float64) {
 	const duration = time.Minute
 	var (
-		limiter   = NewLimiter(16 << 10)
-		pacer     Pacer
-		mu        sync.Mutex
-		busyUntil time.Time
-		done      atomic.Int64
-		wg        sync.WaitGroup
+		limiter = NewLimiter(16 << 10)
+		pacer   Pacer
+		srv     = server{rate: s.rate}
+		done    atomic.Int64
+		wg      sync.WaitGroup
 	)
 	end := time.Now().Add(duration)
 	write := func() {
@@ -39,12 +55,8 @@ func (s simulation) run() (share, rejections float64) {
 			return
 		}
 		defer permit.Release()
-		mu.Lock()
-		wait := max(time.Until(busyUntil), 0) + time.Duration(s.batch)*time.Second/time.Duration(s.rate)
-		busyUntil = time.Now().Add(wait)
-		mu.Unlock()
 		select {
-		case now := <-time.After(wait):
+		case now := <-time.After(srv.submit(s.batch)):
 			if now.Before(end) {
 				done.Add(int64(s.batch))
 			}
@@ -89,17 +101,13 @@ func TestGoodputUnderLoad(t *testing.T) {
 	}
 }
 
-// A shard rejects proposals once its queue is a second long. The limiters of three nodes that write to it must
-// keep the queue shorter, although none of them knows of the others.
+// A shard rejects proposals once they have been queued for a second. Three nodes write to one shard,
+// and each has its own limiter. Together, the limiters must keep the wait below that second.
 func TestLimitersKeepASharedQueueShort(t *testing.T) {
 	const rate, batch, writersPerNode = 35_000, 500, 100
 	synctest.Test(t, func(t *testing.T) {
-		var (
-			mu        sync.Mutex
-			busyUntil time.Time
-			longest   time.Duration
-			wg        sync.WaitGroup
-		)
+		var wg sync.WaitGroup
+		shard := server{rate: rate}
 		end := time.Now().Add(30 * time.Second)
 		write := func(l *Limiter) {
 			permit, err := l.Acquire(t.Context(), batch)
@@ -108,11 +116,7 @@ func TestLimitersKeepASharedQueueShort(t *testing.T) {
 				return
 			}
 			defer permit.Release()
-			mu.Lock()
-			wait := max(time.Until(busyUntil), 0) + batch*time.Second/rate
-			busyUntil, longest = time.Now().Add(wait), max(longest, wait)
-			mu.Unlock()
-			time.Sleep(wait)
+			time.Sleep(shard.submit(batch))
 		}
 		for range 3 {
 			l := NewLimiter(16 << 10)
@@ -124,8 +128,8 @@ func TestLimitersKeepASharedQueueShort(t *testing.T) {
 				})
 			}
 		}
-		if wg.Wait(); longest > 900*time.Millisecond {
-			t.Errorf("an admitted write waited for %v, want well under a second", longest)
+		if wg.Wait(); shard.longest > 900*time.Millisecond {
+			t.Errorf("an admitted write waited for %v, want well under a second", shard.longest)
 		}
 	})
 }

@@ -27,8 +27,10 @@ const (
 const (
 	// The latency target of an admitted request is half of the time until its deadline, clamped to
 	// these bounds. Without minTarget, one client with short deadlines could lower the concurrency
-	// limit for all clients. maxTarget is well below the delay at which a shard's queue rejects proposals.
-	// Otherwise the limiters of several nodes that write to one shard would admit writes that it then rejects.
+	// limit for all clients.
+	//
+	// A shard rejects proposals once they have been queued for a second. maxTarget must stay well below
+	// that, so that the shard does not reject writes that a node has already admitted.
 	minTarget = 250 * time.Millisecond
 	maxTarget = 600 * time.Millisecond
 	// maxQueueDelay is the longest acceptable queueing time. A new request is rejected if it is

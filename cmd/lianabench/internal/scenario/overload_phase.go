@@ -174,9 +174,9 @@ func (p *overloadPhase) callWithRetries(
 	}
 }
 
-// waitTurn lets the goroutines that are ready to run go first, one caller at a time. The server often
-// responds to hundreds of writers at once. If all of them encoded their next batch right away, a point read would
-// wait for them in this process, and its latency would say nothing about the server.
+// waitTurn makes callers start their calls one at a time, each after yielding the CPU. The server often
+// responds to hundreds of writers at once. Without waitTurn, they would all become runnable together
+// and delay the point reads in this process, so the read latency would measure the benchmark itself.
 func (p *overloadPhase) waitTurn() {
 	p.turn.Lock()
 	defer p.turn.Unlock()
