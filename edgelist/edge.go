@@ -28,7 +28,7 @@ func corruptf(format string, args ...any) error {
 type Edge struct {
 	Neighbor uint64 // ID of the vertex at the other end
 	Time     int64  // microseconds since the epoch
-	Props    []byte // opaque, at most MaxProps bytes; nil if empty
+	Props    []byte // see Attributes; at most MaxProps bytes, and nil if empty
 }
 
 // Order is a sort order of edges. A large list has one B+ tree per order, so an Order also

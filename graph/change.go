@@ -15,7 +15,7 @@ type ChangeKind uint8
 const (
 	EdgeAdded ChangeKind = iota + 1
 	EdgeDeleted
-	EdgeUpdated // the time or the properties changed
+	EdgeUpdated // the time or the attributes changed
 	CounterChanged
 	// SlotsMoved records that a shard split moved hash slots to a new shard. Later changes to those
 	// slots are in the new shard's change log.
@@ -40,7 +40,8 @@ type Change struct {
 	List     ListKey       // only Vertex is set for a counter
 	Edge     edgelist.Edge // a deleted edge has its former time and no properties
 	OldTime  int64         // set for EdgeUpdated
-	OldProps []byte        // set for EdgeUpdated of a forward edge; encoded like Edge.Props
+	OldProps []byte        // for a forward edge, the former Props if EdgeUpdated, and only the labels if EdgeDeleted
+	Expired  bool          // set for EdgeDeleted of a forward edge that reached its expiry
 
 	Counter CounterRef
 	Value   int64

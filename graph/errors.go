@@ -41,6 +41,14 @@ var (
 	ErrQuotaExceeded = errors.New("the quota is used up; nothing was changed")
 	// ErrDegreeLimit means that the source of a new edge has reached max_out_degree. See LimitError.
 	ErrDegreeLimit = errors.New("the source vertex has too many edges; nothing was changed")
+	// ErrConditionFailed means that a Condition of a write does not hold.
+	ErrConditionFailed = errors.New("a condition of the write does not hold; nothing was changed")
+	// ErrLabelLimit means that an edge has no room for another label.
+	ErrLabelLimit = fmt.Errorf("an edge can have at most %d labels, and %d bytes of labels and properties; "+
+		"remove a label first; nothing was changed", MaxLabels, MaxProps)
+	// ErrWriteTooOld means that a write is older than the ConflictWindow of its edge type.
+	ErrWriteTooOld = errors.New("the time of the write is before the conflicts.by_time period of the edge type, " +
+		"so a later delete may have been forgotten; set allow_old to load history; nothing was changed")
 	// ErrDiskFull means that free disk space is below the configured reserve.
 	ErrDiskFull = errors.New("free disk space is below the reserve; nothing was changed")
 	// ErrTrimmed means that the requested changes were deleted from the change log by its retention

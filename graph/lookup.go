@@ -44,5 +44,5 @@ type LookupResult struct {
 	Value int64 // the number of edges, or the value of the counter
 	// Time is the time of the edge or the expiry time of the counter, in Unix microseconds.
 	Time  int64
-	Props []byte // the properties of the edge, encoded by EncodeProps
+	Props []byte // the encoded Attributes of the edge
 }

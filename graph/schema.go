@@ -69,6 +69,7 @@ type EdgeTypeDef struct {
 	// MaxOutDegree limits the number of edges of this type that one source vertex may have, across
 	// all destination types. Zero means no limit.
 	MaxOutDegree uint64
+	EdgeOptions
 
 	// origin is assigned when the type is added, and stays the same in backups and in the clusters
 	// that they are restored into. A restore uses it to recognize the types that keep their identity.

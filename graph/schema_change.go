@@ -149,6 +149,8 @@ func (s *Schema) settings(d declaration, latest *Schema) []setting {
 		return []setting{
 			{"from", latest.lastVertexName(e.From)}, {"inverse", e.Inverse}, settingIf(e.Symmetric, "symmetric", true),
 			settingIf(e.MaxOutDegree != 0, "max_out_degree", e.MaxOutDegree),
+			{"labels", string(e.Labels)}, {"allowed_labels", strings.Join(e.AllowedLabels, " ")},
+			{"ttl", formatDuration(e.TTL)}, {"conflicts.by_time", formatDuration(e.ConflictWindow)},
 			{"destination", cmp.Or(settingIf(position > 0, "", position+1).value, "default")},
 		}
 	case kindMetric:

@@ -43,16 +43,20 @@ type derivedDoc struct {
 }
 
 type edgeDoc struct {
-	Name         string            `yaml:"name" json:"name"`
-	RenamedFrom  string            `yaml:"renamed_from,omitempty" json:"-"`
-	ID           oneOrMore[uint32] `yaml:"id,flow" json:"id"` // one for each element of To
-	From         string            `yaml:"from" json:"from"`
-	To           oneOrMore[string] `yaml:"to,flow" json:"to"`
-	Inverse      string            `yaml:"inverse,omitempty" json:"inverse,omitempty"`
-	Symmetric    bool              `yaml:"symmetric,omitempty" json:"symmetric,omitempty"`
-	MaxOutDegree uint64            `yaml:"max_out_degree,omitempty" json:"max_out_degree,omitempty"`
-	Origin       uint64            `yaml:"-" json:"origin,omitempty"`   // the default is the first ID
-	Identity     uint64            `yaml:"-" json:"identity,omitempty"` // the default is the origin
+	Name          string            `yaml:"name" json:"name"`
+	RenamedFrom   string            `yaml:"renamed_from,omitempty" json:"-"`
+	ID            oneOrMore[uint32] `yaml:"id,flow" json:"id"` // one for each element of To
+	From          string            `yaml:"from" json:"from"`
+	To            oneOrMore[string] `yaml:"to,flow" json:"to"`
+	Inverse       string            `yaml:"inverse,omitempty" json:"inverse,omitempty"`
+	Symmetric     bool              `yaml:"symmetric,omitempty" json:"symmetric,omitempty"`
+	MaxOutDegree  uint64            `yaml:"max_out_degree,omitempty" json:"max_out_degree,omitempty"`
+	Labels        LabelMode         `yaml:"labels,omitempty" json:"labels,omitempty"`
+	AllowedLabels oneOrMore[string] `yaml:"allowed_labels,omitempty,flow" json:"allowed_labels,omitempty"`
+	TTL           string            `yaml:"ttl,omitempty" json:"ttl,omitempty"`
+	Conflicts     *conflictsDoc     `yaml:"conflicts,omitempty,flow" json:"conflicts,omitempty"`
+	Origin        uint64            `yaml:"-" json:"origin,omitempty"`   // the default is the first ID
+	Identity      uint64            `yaml:"-" json:"identity,omitempty"` // the default is the origin
 }
 
 const defaultSchema = `
@@ -135,6 +139,7 @@ func (s *Schema) doc() schemaDoc {
 			Name: e.Name, From: s.VertexTypeName(e.From), Inverse: e.Inverse, Symmetric: e.Symmetric,
 			MaxOutDegree: e.MaxOutDegree,
 		}
+		ed.setOptions(&e.EdgeOptions)
 		for _, v := range e.variants {
 			ed.ID, ed.To = append(ed.ID, uint32(v.ID)), append(ed.To, s.VertexTypeName(v.To))
 		}

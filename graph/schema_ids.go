@@ -229,6 +229,10 @@ func (s *Schema) checkEdgeChange(old *EdgeTypeDef, e edgeDoc, vertexIDs map[stri
 			"or, if you renamed vertex type %s, set renamed_from on its entry under vertices",
 			e.Name, s.VertexTypeName(old.From))
 	}
+	if old.Labels != NoLabels && e.Labels != old.Labels && e.Labels != ManyLabels {
+		return schemaErrorf(`edges[%s].labels: cannot change from %q to %.64q, because stored edges may have `+
+			"more labels than that allows; add a new edge type", e.Name, old.Labels, e.Labels)
+	}
 	_, existed := old.Variant(vertexIDs[e.To[0]])
 	if !existed || slices.ContainsFunc(e.To[1:], func(to string) bool { return vertexIDs[to] == old.To }) {
 		return schemaErrorf("edges[%s].to: %s must stay first, because it is the default destination type; "+

@@ -158,6 +158,10 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		return schemaErrorf(
 			"%s.max_out_degree: a symmetric edge type cannot have a limit, because its edges have no direction", path)
 	}
+	options, err := e.options(path)
+	if err != nil {
+		return err
+	}
 	origin := cmp.Or(e.Origin, uint64(e.ID[0]))
 	identity := cmp.Or(e.Identity, origin)
 	variants := make([]*EdgeTypeDef, len(e.To))
@@ -180,7 +184,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		}
 		variants[i] = &EdgeTypeDef{
 			ID: id, Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric,
-			MaxOutDegree: e.MaxOutDegree, origin: origin, identity: identity, variants: variants,
+			MaxOutDegree: e.MaxOutDegree, EdgeOptions: options, origin: origin, identity: identity, variants: variants,
 		}
 		s.edgeByID[id] = variants[i]
 	}

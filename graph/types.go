@@ -65,14 +65,24 @@ func WriterCall(high, low, sequence, ageMillis uint64) WriteID {
 	return id
 }
 
+// Condition requires that an edge between the two vertices of a Mutation exists, or that it does not.
+type Condition struct {
+	Type    EdgeType
+	Reverse bool // the edge leads from Mutation.Dst to Mutation.Src
+	Absent  bool // the edge must not exist
+}
+
 // Mutation is a write of one edge. Type determines the vertex types of Src and Dst.
 type Mutation struct {
 	Op       Op
 	Type     EdgeType
 	Src, Dst uint64
 	Time     int64  // Unix microseconds; 0 uses the leader's clock
-	Props    []byte // encoded by EncodeProps
+	Props    []byte // encoded Attributes; a delete may have only labels, and then removes only those
 	Quota    *Quota // if non-nil, charged 1 when the edge is created
+
+	Conditions []Condition // must all hold
+	AllowOld   bool        // accept a time before the type's ConflictWindow
 
 	// ID, if set, makes a retry return the original result. Each mutation of a call may have any ID.
 	ID WriteID
@@ -113,14 +123,18 @@ const (
 
 	// The remaining outcomes are internal to the state machine. Unless noted, clients see Failed with
 	// the corresponding error.
-	RejectedDeleting // reported to clients as ErrDeleting
-	RejectedHidden   // reported to clients as ErrHidden
-	RejectedQuota    // reported to clients as a LimitError
-	RejectedDegree   // reported to clients as a LimitError
-	RejectedIDReused // reported to clients as ErrRequestIDReused
-	RejectedIDTooOld // reported to clients as ErrIDTooOld
-	RejectedLoading  // reported to clients as ErrLoading
-	RejectedExpired  // reported to clients as Unknown with ErrCallExpired
+	RejectedDeleting   // reported to clients as ErrDeleting
+	RejectedHidden     // reported to clients as ErrHidden
+	RejectedQuota      // reported to clients as a LimitError
+	RejectedDegree     // reported to clients as a LimitError
+	RejectedIDReused   // reported to clients as ErrRequestIDReused
+	RejectedIDTooOld   // reported to clients as ErrIDTooOld
+	RejectedLoading    // reported to clients as ErrLoading
+	RejectedExpired    // reported to clients as Unknown with ErrCallExpired
+	RejectedCondition  // reported to clients as ErrConditionFailed
+	RejectedLabels     // reported to clients as ErrLabelLimit
+	RejectedTooOld     // reported to clients as ErrWriteTooOld
+	RejectedPastExpiry // reported to clients as an InvalidError
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or
@@ -130,8 +144,11 @@ type MutationResult struct {
 	Outcome Outcome
 	Changed bool
 	Created bool // the change added the edge
-	Err     error
-	Token   *Token // covers only this mutation; nil unless it is Single and was applied
+	// PreviousLabel is the edge's label before the mutation. For a type with ManyLabels, it is the first of
+	// the mutation's labels that the edge already had.
+	PreviousLabel string
+	Err           error
+	Token         *Token // covers only this mutation; nil unless it is Single and was applied
 	// Count is the length of the destination's list after the mutation. It is nil unless the mutation has
 	// ReturnCount and one node leads the shards of both vertices.
 	Count *uint64
@@ -158,7 +175,10 @@ const (
 	MaxBatch          = 10_000               // items per request
 	MaxPageSize       = 10_000               // edges
 	MaxPageBytes      = 1 << 20              // bytes of edges in a page, well under gRPC's 4 MiB
-	MaxProps          = 1 << 10              // bytes of an edge's encoded properties
+	MaxProps          = 1 << 10              // bytes of an edge's encoded properties and labels
+	MaxLabels         = 16                   // per edge
+	MaxLabelBytes     = 64                   // bytes of a label
+	MaxConditions     = 4                    // per mutation
 	MaxCounterKey     = 512                  // bytes
 	MaxRequestID      = dedupe.MaxID         // bytes
 	maxClockAhead     = 5 * 60e6             // microseconds by which an edge's time may be in the future

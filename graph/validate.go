@@ -1,10 +1,12 @@
 package graph
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/kv/counter"
 )
 
@@ -126,23 +128,25 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 			return Invalidf(field("dst_id"), "an ID other than src_id",
 				"symmetric edge type %s cannot connect a vertex to itself", def.Name)
 		}
-		m.Src, m.Dst = min(m.Src, m.Dst), max(m.Src, m.Dst)
+		if m.Src > m.Dst {
+			m.Src, m.Dst, m.Conditions = m.Dst, m.Src, slices.Clone(m.Conditions)
+			for i := range m.Conditions {
+				m.Conditions[i].Reverse = !m.Conditions[i].Reverse
+			}
+		}
 	}
 	switch m.Op {
 	case OpAdd, OpUpdate, OpUpsert, OpToggle:
-		if err := validateTime(field("time"), m.Time, now); err != nil {
-			return err
-		}
 	case OpDelete:
-		m.Time, m.Props = 0, nil
+		m.Props = edgelist.Attributes{Labels: edgelist.ParseAttributes(m.Props).Labels}.Encode()
+		if def.ConflictWindow == 0 {
+			m.Time = 0
+		}
 	default:
 		return Invalidf(field("op"), "ADD, DELETE, UPDATE or UPSERT", "unknown operation %d", m.Op)
 	}
-	if len(m.Props) > MaxProps {
-		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes",
-			len(m.Props))
-	}
-	return validateEdgeQuota(field, def, m)
+	return cmp.Or(validateTime(field("time"), m.Time, now), validateAttributes(field, def, m),
+		validateConflicts(field, def, m), validateConditions(s, field, def, m), validateEdgeQuota(field, def, m))
 }
 
 // ValidateBatchSize checks that a request has 1 to MaxBatch items.

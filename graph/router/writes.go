@@ -224,7 +224,7 @@ func (b *writeBatch[I, R]) record(indexes []int, results []R) (retry []int) {
 func isFinalRejection(err error) bool {
 	final := []error{
 		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow,
-		graph.ErrRequestIDReused,
+		graph.ErrRequestIDReused, graph.ErrConditionFailed, graph.ErrLabelLimit, graph.ErrWriteTooOld,
 	}
 	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
 }

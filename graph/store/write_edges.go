@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -39,7 +40,7 @@ func (w *Writer) Mutate(
 		return nil, nil, err
 	}
 	p := w.newPendingWrite(schema, mutations, wait)
-	w.assignTimestamps(p.mutations)
+	w.assignTimestamps(schema, p.mutations)
 	onlyDeletes := !slices.ContainsFunc(mutations, func(m graph.Mutation) bool { return m.Op != graph.OpDelete })
 	if err := w.admit(ctx, onlyDeletes); err != nil {
 		return nil, nil, err
@@ -74,9 +75,10 @@ func (w *Writer) Mutate(
 
 // assignTimestamps assigns a time to each edge that has none. This happens on the leader instead of
 // the forwarding node, whose clock could be wrong enough for the leader to reject the time.
-func (w *Writer) assignTimestamps(mutations []graph.Mutation) {
+func (w *Writer) assignTimestamps(schema *graph.Schema, mutations []graph.Mutation) {
 	for i := range mutations {
-		if m := &mutations[i]; m.Op != graph.OpDelete && m.Time == 0 {
+		m := &mutations[i]
+		if def, _ := schema.EdgeTypeByID(m.Type); m.Time == 0 && (m.Op != graph.OpDelete || def.ConflictWindow > 0) {
 			m.Time, m.TimeAssigned = w.clock.next(w.meta.NowMicros()), true
 		}
 	}
@@ -219,6 +221,7 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 		}
 		p.results[i] = graph.MutationResult{
 			Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created,
+			PreviousLabel: effect.PreviousLabel,
 		}
 		p.inverses[i].to, p.inverses[i].pos = effect.Inverse.Shard, effect.Inverse.Position
 	}
@@ -242,6 +245,14 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 	case graph.RejectedDegree:
 		def, _ := p.schema.EdgeTypeByID(m.Type)
 		return &graph.LimitError{Name: def.Name, Limit: effect.Detail}
+	case graph.RejectedCondition:
+		return fmt.Errorf("conditions[%d]: %w", effect.Detail, graph.ErrConditionFailed)
+	case graph.RejectedLabels:
+		return graph.ErrLabelLimit
+	case graph.RejectedTooOld:
+		return graph.ErrWriteTooOld
+	case graph.RejectedPastExpiry:
+		return graph.Invalidf("expire_at", "a future time in microseconds", "the time is in the past")
 	case graph.Failed:
 		src, _ := p.slots(i)
 		return p.writer.errNotOwned(shard, src)

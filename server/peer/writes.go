@@ -63,7 +63,7 @@ func (c *Client) Mutate(
 	for i, r := range res.GetMutations() {
 		results[i] = graph.MutationResult{
 			Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Created: r.GetCreated(),
-			Err: decodeError(c.node, r.GetError()), Count: r.Count,
+			Err: decodeError(c.node, r.GetError()), Count: r.Count, PreviousLabel: r.GetPreviousLabel(),
 		}
 		if results[i].Token, err = c.token(r.GetToken()); err != nil {
 			return nil, nil, err

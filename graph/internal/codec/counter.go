@@ -46,6 +46,7 @@ const (
 	slotRequestExpiry = 2 // see package dedupe
 	slotRequest       = 3 // see package dedupe
 	slotQuota         = 4 // see QuotaKey
+	slotTombstone     = 5 // see TombstoneRef
 )
 
 // AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs and quota usage.
@@ -91,6 +92,16 @@ func QuotaPrefix(owner counter.Ref) []byte {
 //	slot [2] | TypeDedupe [2] | slotQuota [1] | owner's field [1] | "owner's row" | period [4] | name
 func QuotaKey(owner counter.Ref, q *graph.Quota) []byte {
 	return append(binary.BigEndian.AppendUint32(QuotaPrefix(owner), uint32(q.PeriodSeconds)), q.Name...)
+}
+
+// TombstoneRef returns the counter that remembers the deletion of the edge to neighbor in l. Its value is
+// the time of the deletion.
+//
+//	slot [2] | TypeDedupe [2] | slotTombstone [1] | list head key | neighbor [8]
+func TombstoneRef(l graph.ListKey, neighbor uint64) counter.Ref {
+	slot := uint16(graph.SlotOf(l.Vertex))
+	row := AppendHeadKey(append(AppendSlotRowPrefix(make([]byte, 0, 32), slot), slotTombstone), l)
+	return counter.Ref{Slot: slot, Row: binary.BigEndian.AppendUint64(row, neighbor)}
 }
 
 // appendQuota appends: "name" | ±limit | ±period | ±UTC offset.

@@ -27,7 +27,7 @@
 //	counter row        vertex | 0x20
 //	string ID          vertex | 0x21
 //	vertex mark        slot [2] | 0xFFFD | vertex type [2] | vertex ID [8]
-//	per-slot rows      slot [2] | 0xFFFE | kind [1] | expiry queue entry, request ID or quota usage
+//	per-slot rows      slot [2] | 0xFFFE | kind [1] | expiry queue entry, request ID, quota usage or tombstone
 //	free-form counter  slot [2] | 0xFFFF | key
 //	shard-local row    0xFFF0 | shard [4] | family [1] | suffix (see LocalPrefix)
 package codec

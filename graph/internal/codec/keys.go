@@ -222,7 +222,7 @@ func InBackup(key []byte) bool {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
 		return key[6] != LocalChange && key[6] != LocalStaged && key[6] != LocalLoad && key[6] != LocalWriters
 	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe:
-		return len(key) == 4 || key[4] == slotCounterExpiry || key[4] == slotQuota
+		return len(key) == 4 || key[4] != slotRequestExpiry && key[4] != slotRequest
 	}
 	return true
 }

@@ -75,9 +75,11 @@ const (
 	flagProps   = 0x20
 	flagKey     = 0x80
 
-	// Only counter records have these flags. They have no properties, so flagExpires reuses that bit.
+	flagExpired = 0x40 // only in a RecDelete
+
+	// Only counter records have these flags, so they reuse the bits of edge records.
 	flagExpires = flagProps
-	flagDeleted = 0x40
+	flagDeleted = flagExpired
 )
 
 // Record describes one change of an edge or counter. In a change log, List is the list that
@@ -88,10 +90,11 @@ type Record struct {
 
 	List     graph.ListKey
 	Neighbor uint64
-	Time     int64 // the edge's new time, or its former time for a delete
-	OldTime  int64 // for RecUpdate
-	Props    []byte
+	Time     int64  // the edge's new time, or its former time for a delete
+	OldTime  int64  // for RecUpdate
+	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
+	Expired  bool   // for RecDelete in a change log, the edge reached its expiry
 
 	Metric   graph.Metric
 	Key      string // free-form counter
@@ -151,7 +154,7 @@ func (w *RowWriter) Add(r *Record) {
 	if r.ExpireAt != 0 {
 		head |= flagExpires
 	}
-	if r.Deleted {
+	if r.Deleted || r.Expired {
 		head |= flagDeleted
 	}
 	b := append(w.Buf, head)
@@ -245,7 +248,7 @@ func (r *RowReader) Next() bool {
 	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
 		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
 		rec.List.Type = graph.EdgeType(in.Uint16())
-		rec.Neighbor = in.Uvarint()
+		rec.Neighbor, rec.Expired = in.Uvarint(), head&flagExpired != 0
 		rec.Time = r.time + in.Varint()
 		r.time = rec.Time
 		if rec.Kind == RecUpdate {
@@ -309,7 +312,9 @@ func changeOf(r *Record) (graph.Change, error) {
 			RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated,
 		}[r.Kind]
 		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
-		c.OldProps = r.OldProps
+		if c.OldProps, c.Expired = r.OldProps, r.Expired; r.Kind == RecDelete {
+			c.Edge.Props, c.OldProps = nil, r.Props
+		}
 	case RecSync:
 		c.Kind, c.Repair, c.Edge = graph.EdgeDeleted, true, edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 		if r.Bits == SyncVisible {

@@ -72,20 +72,37 @@ func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, err
 	return graph.Changed, ew.logAndSend(f, l, rec)
 }
 
+// deletion describes why an edge is deleted.
+type deletion struct {
+	// time is when the delete happened, for a type that resolves conflicts by time. A deleted edge's own time
+	// counts if it is later.
+	time    int64
+	expired bool
+}
+
 // delete deletes a forward edge, whether it is visible or hidden.
-func (ew *edgeWriter) delete(f forwardEdge) (graph.Outcome, error) {
+func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 	l, err := ew.lists.open(f.list())
 	if err != nil {
 		return 0, err
 	}
 	old, found, err := l.w.Delete(f.dst)
-	if err != nil {
+	switch {
+	case err != nil:
 		return 0, l.wrap(err)
+	case found:
+		rec := codec.Record{Kind: codec.RecDelete, Time: old.Time, Props: onlyLabels(old.Props), Expired: d.expired}
+		err = ew.logAndSend(f, l, rec)
+	default:
+		old, found, err = ew.deleteHidden(f)
+	}
+	if err == nil {
+		err = ew.rememberDelete(f, max(d.time, old.Time))
 	}
 	if !found {
-		return ew.deleteHidden(f)
+		return graph.Unchanged, err
 	}
-	return graph.Changed, ew.logAndSend(f, l, codec.Record{Kind: codec.RecDelete, Time: old.Time})
+	return graph.Changed, err
 }
 
 func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) error {
@@ -112,6 +129,9 @@ func (ew *edgeWriter) logRecord(rec *codec.Record) graph.Position {
 // sendInverse passes a change of a forward edge to the shard of its inverse edge.
 func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 	rec.List, rec.Neighbor, rec.OldProps = f.inverseList(), f.src, nil
+	if rec.Kind == codec.RecDelete {
+		rec.Props, rec.Expired = nil, false
+	}
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
 	if local {
 		return ew.applyInverse(&rec)

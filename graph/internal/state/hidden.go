@@ -27,15 +27,15 @@ func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, e edgelist.Edge, fo
 	return ew.lists.get(f.list().WithDir(graph.HiddenOut), f.dst)
 }
 
-// checkHidden returns 0 if mu may add the edge. If the edge is hidden, or one of its vertices is
+// checkHidden returns 0 if op may add the edge. If the edge is hidden, or one of its vertices is
 // hidden or being deleted, it returns the outcome to report instead.
-func (ew *edgeWriter) checkHidden(f forwardEdge, mu *graph.Mutation) (graph.Outcome, error) {
-	states := []graph.VertexState{ew.marks.state(f.list().Vertex), ew.marks.state(f.inverseList().Vertex), mu.DstState}
+func (ew *edgeWriter) checkHidden(f forwardEdge, op graph.Op, dst graph.VertexState) (graph.Outcome, error) {
+	states := []graph.VertexState{ew.marks.state(f.list().Vertex), ew.marks.state(f.inverseList().Vertex), dst}
 	if slices.Contains(states, graph.VertexDeleting) {
 		return graph.RejectedDeleting, nil
 	}
 	if _, _, found, err := ew.getHidden(f); found || err != nil {
-		if mu.Op == graph.OpAdd && !mu.DstState.HidesEdges() {
+		if op == graph.OpAdd && !dst.HidesEdges() {
 			return graph.Unchanged, err
 		}
 		return graph.RejectedHidden, err
@@ -49,16 +49,35 @@ func (ew *edgeWriter) checkHidden(f forwardEdge, mu *graph.Mutation) (graph.Outc
 	return graph.RejectedHidden, nil
 }
 
-func (ew *edgeWriter) deleteHidden(f forwardEdge) (graph.Outcome, error) {
+// deleteHidden deletes a hidden forward edge and returns it, without the flags in its properties.
+func (ew *edgeWriter) deleteHidden(f forwardEdge) (old edgelist.Edge, found bool, err error) {
 	hidden, old, found, err := ew.getHidden(f)
 	if err != nil || !found {
-		return graph.Unchanged, err
+		return old, false, err
 	}
 	if _, _, err := hidden.w.Delete(f.dst); err != nil {
-		return 0, hidden.wrap(err)
+		return old, false, hidden.wrap(err)
 	}
-	pos := ew.countHiddenChange(hidden, codec.RecDelete)
-	return graph.Changed, ew.sendInverse(f, codec.Record{Kind: codec.RecDeleteHidden, Position: pos, Time: old.Time})
+	rec := codec.Record{Kind: codec.RecDeleteHidden, Time: old.Time}
+	rec.Position = ew.countHiddenChange(hidden, codec.RecDelete)
+	return withoutHiddenBits(old), true, ew.sendInverse(f, rec)
+}
+
+func withoutHiddenBits(e edgelist.Edge) edgelist.Edge {
+	e.Props = e.Props[min(1, len(e.Props)):]
+	return e
+}
+
+// setHiddenProps replaces the properties of a hidden forward edge, which must exist.
+func (ew *edgeWriter) setHiddenProps(f forwardEdge, props []byte) error {
+	hidden, e, _, err := ew.getHidden(f)
+	if err != nil {
+		return err
+	}
+	e.Props = slices.Concat(e.Props[:1], props)
+	_, _, err = hidden.w.Update(e)
+	ew.countHiddenChange(hidden, codec.RecUpdate)
+	return hidden.wrap(err)
 }
 
 // countHiddenChange updates the list version and the edge totals after a hidden list has changed.
@@ -77,7 +96,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	case state == graph.VertexDeleting:
 		// Delete the edge now instead of hiding it. The job that deletes the vertex scans hidden edges
 		// first, so it could miss an edge that is hidden after that scan.
-		_, err := ew.delete(f)
+		_, err := ew.delete(f, deletion{time: ew.meta.clock.Now})
 		return err
 	case state.HidesEdges():
 		set, unset = set|codec.HiddenBySource, unset&^codec.HiddenBySource
@@ -146,7 +165,9 @@ func (ew *edgeWriter) move(
 	}
 	from, to, hiddenChange := visible, hidden, codec.RecAdd
 	change := codec.Record{Kind: codec.RecDelete, Neighbor: e.Neighbor, Time: e.Time}
-	if kind == codec.RecShow {
+	if kind == codec.RecHide && hiddenDir == graph.HiddenOut {
+		change.Props = onlyLabels(withoutHiddenBits(e).Props)
+	} else if kind == codec.RecShow {
 		from, to, hiddenChange = hidden, visible, codec.RecDelete
 		change.Kind, change.Props = codec.RecAdd, e.Props
 	}
@@ -241,6 +262,6 @@ func (ew *edgeWriter) changeOnBehalfOf(bit byte, request codec.RecordKind, f for
 	case codec.RecRequestShow:
 		return ew.setHiddenBits(f, 0, bit)
 	}
-	_, err := ew.delete(f)
+	_, err := ew.delete(f, deletion{time: ew.meta.clock.Now})
 	return err
 }

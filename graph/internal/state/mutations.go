@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -49,7 +50,8 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 // effect after the later mutations in that batch.
 func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
 	// This rejection is temporary, so it is not saved as the result of the write.
-	if ew.meta.bulk.Fences(f.def.ID) {
+	if ew.meta.bulk.Fences(f.def.ID) ||
+		slices.ContainsFunc(mu.Conditions, func(c graph.Condition) bool { return ew.meta.bulk.Fences(c.Type) }) {
 		return effectOf(graph.RejectedLoading, nil)
 	}
 	if !mu.ID.IsSet() {
@@ -79,37 +81,121 @@ func effectOf(outcome graph.Outcome, err error) (codec.MutationEffect, error) {
 	return codec.MutationEffect{Outcome: outcome}, err
 }
 
-func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
+// write is a mutation on its way through the rules of its edge type, which may change op and edge.
+type write struct {
+	forwardEdge
+	op   graph.Op
+	edge edgelist.Edge
+	// The stored edge is read only if a rule needs it. At most one of visible and hidden is true.
+	old             edgelist.Edge
+	visible, hidden bool
+}
+
+// find sets the stored edge of w.
+func (ew *edgeWriter) find(w *write) (err error) {
+	if _, w.old, w.visible, err = ew.lists.get(w.list(), w.dst); err == nil && !w.visible {
+		_, w.old, w.hidden, err = ew.getHidden(w.forwardEdge)
+		w.old = withoutHiddenBits(w.old)
+	}
+	return err
+}
+
+func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.MutationEffect, err error) {
 	ew.log.activity.AddOperation(graph.SlotOf(f.list().Vertex))
 	if dst := graph.SlotOf(f.inverseList().Vertex); ew.meta.serves(dst) { // Otherwise its delivery counts.
 		ew.log.activity.AddOperation(dst)
 	}
-	e := edgelist.Edge{Neighbor: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
-	limited := mu.Quota != nil || f.def.MaxOutDegree > 0
-	exists := false
-	if mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle || mu.Op == graph.OpAdd && limited {
-		// Other writes skip this lookup.
-		var err error
-		if _, _, exists, err = ew.lists.get(f.list(), f.dst); err != nil {
-			return codec.MutationEffect{}, err
+	w := write{forwardEdge: f, op: mu.Op}
+	w.edge = edgelist.Edge{Neighbor: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
+	if expireAt := w.edge.ExpireAt(); expireAt != 0 && expireAt <= w.edge.Time {
+		return effectOf(graph.RejectedPastExpiry, nil)
+	}
+	w.edge.Props = f.def.WithDefaultExpiry(w.edge.Time, mu.Props)
+	if effect, err = ew.checkConditions(f, mu.Conditions); effect.Outcome != 0 || err != nil {
+		return effect, err
+	}
+	if needsStoredEdge(f.def, mu) {
+		if err := ew.find(&w); err != nil {
+			return effect, err
 		}
 	}
-	switch {
-	case mu.Op == graph.OpDelete, mu.Op == graph.OpToggle && exists:
-		return effectOf(ew.delete(f))
-	case mu.Op == graph.OpUpdate, mu.Op == graph.OpUpsert && exists:
-		return effectOf(ew.update(f, e))
+	var previous string
+	if f.def.Labels != graph.NoLabels {
+		previous = w.previousLabel()
 	}
-	if outcome, err := ew.checkHidden(f, mu); outcome != 0 || err != nil {
+	if f.def.ConflictWindow > 0 {
+		effect.Outcome, err = ew.resolveConflict(&w, mu.AllowOld)
+	} else if f.def.Labels != graph.NoLabels {
+		effect.Outcome = w.mergeLabels()
+	}
+	if effect.Outcome == 0 && err == nil {
+		effect, err = ew.applyWrite(&w, mu)
+	}
+	effect.PreviousLabel = previous
+	return effect, err
+}
+
+// needsStoredEdge reports whether the rules for mu depend on the edge that it would replace.
+func needsStoredEdge(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
+	return mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle || mu.Op == graph.OpAdd && isLimited(def, mu) ||
+		def.Labels != graph.NoLabels || def.ConflictWindow > 0
+}
+
+func isLimited(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
+	return mu.Quota != nil || def.MaxOutDegree > 0
+}
+
+func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEffect, error) {
+	f := w.forwardEdge
+	switch {
+	case w.op == graph.OpDelete, w.op == graph.OpToggle && w.visible:
+		return effectOf(ew.delete(f, deletion{time: w.edge.Time}))
+	case w.op == graph.OpUpdate && mu.Op == graph.OpDelete && w.hidden: // The delete removes only some labels.
+		return effectOf(graph.Changed, ew.setHiddenProps(f, w.edge.Props))
+	case w.op == graph.OpUpdate, w.op == graph.OpUpsert && w.visible:
+		return effectOf(ew.update(f, w.edge))
+	}
+	if outcome, err := ew.checkHidden(f, w.op, mu.DstState); outcome != 0 || err != nil {
 		return effectOf(outcome, err)
 	}
-	if limited && !exists {
+	if isLimited(f.def, mu) && !w.visible {
 		if rejection, err := ew.enforceLimits(f, mu.Quota); rejection.Outcome != 0 || err != nil {
 			return rejection, err
 		}
 	}
-	outcome, err := ew.add(f, e)
+	outcome, err := ew.add(f, w.edge)
 	return codec.MutationEffect{Outcome: outcome, Created: outcome == graph.Changed}, err
+}
+
+// checkConditions returns a zero MutationEffect if all conditions hold. It reads only lists of f's source,
+// so it sees an edge in the opposite direction once that edge's inverse has arrived.
+func (ew *edgeWriter) checkConditions(f forwardEdge, conditions []graph.Condition) (codec.MutationEffect, error) {
+	for i, c := range conditions {
+		def, ok := ew.meta.schema.EdgeTypeByID(c.Type)
+		if !ok {
+			return effectOf(graph.Failed, nil)
+		}
+		if exists, err := ew.connects(def, f, c.Reverse); exists == c.Absent || err != nil {
+			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(i)}, err
+		}
+	}
+	return codec.MutationEffect{}, nil
+}
+
+// connects reports whether an edge of type def leads from f's source to its destination, or back if reverse
+// is true. Hidden edges count. Otherwise a write could pass while a job is unhiding the edge that forbids it.
+func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bool) (bool, error) {
+	visible, hidden := def.ForwardList(f.src), graph.HiddenOut
+	if def.Symmetric && f.src > f.dst || !def.Symmetric && reverse {
+		visible, hidden = def.InverseList(f.src), graph.HiddenIn
+	}
+	_, e, found, err := ew.lists.get(visible, f.dst)
+	if err == nil && !found && ew.lists.mayHave(def.ID, hidden) {
+		_, e, found, err = ew.lists.get(visible.WithDir(hidden), f.dst)
+		e = withoutHiddenBits(e)
+	}
+	expireAt := e.ExpireAt()
+	return found && (expireAt == 0 || expireAt > ew.meta.clock.Now), err
 }
 
 // enforceLimits checks max_out_degree and charges a new edge to the quota, which may be nil. It

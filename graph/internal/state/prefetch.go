@@ -91,7 +91,7 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if mu.Quota != nil {
 		p.quota(edgeQuotaOwner(rec.List.Vertex), mu.Quota)
 	}
-	if mu.Op != graph.OpAdd || mu.Quota != nil || def.MaxOutDegree > 0 || p.lists.mayNeedRead(&rec) {
+	if needsStoredEdge(def, mu) || mu.Op != graph.OpAdd || p.lists.mayNeedRead(&rec) {
 		p.edge(rec.List, rec.Neighbor, rec.Time)
 	}
 	if p.mayHave(def.ID, graph.HiddenOut) {

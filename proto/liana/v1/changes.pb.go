@@ -28,7 +28,7 @@ const (
 	ChangeKind_CHANGE_KIND_UNSPECIFIED ChangeKind = 0
 	ChangeKind_EDGE_ADDED              ChangeKind = 1
 	ChangeKind_EDGE_DELETED            ChangeKind = 2
-	// The time or the properties of an edge changed.
+	// The time, properties, labels or expiry of an edge changed.
 	ChangeKind_EDGE_UPDATED    ChangeKind = 3
 	ChangeKind_COUNTER_CHANGED ChangeKind = 4
 )
@@ -298,7 +298,7 @@ func (x *WatchResponse) GetResumeToken() string {
 type Change struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  ChangeKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=liana.v1.ChangeKind" json:"kind,omitempty"`
-	// The edge after the change. For EDGE_DELETED it has its last time and no properties.
+	// The edge after the change. For EDGE_DELETED it has its last time and no other details.
 	Edge *Edge `protobuf:"bytes,2,opt,name=edge,proto3" json:"edge,omitempty"`
 	// For EDGE_UPDATED, the previous time of the edge.
 	OldTime int64 `protobuf:"varint,3,opt,name=old_time,json=oldTime,proto3" json:"old_time,omitempty"`
@@ -323,6 +323,10 @@ type Change struct {
 	Delta int64 `protobuf:"varint,11,opt,name=delta,proto3" json:"delta,omitempty"`
 	// For EDGE_UPDATED, the previous properties of the edge.
 	OldProperties map[string]string `protobuf:"bytes,12,rep,name=old_properties,json=oldProperties,proto3" json:"old_properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For EDGE_UPDATED and EDGE_DELETED, the previous labels of the edge.
+	OldLabels []string `protobuf:"bytes,13,rep,name=old_labels,json=oldLabels,proto3" json:"old_labels,omitempty"`
+	// For EDGE_DELETED, true if the edge reached its expire_at.
+	Expired       bool `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -441,6 +445,20 @@ func (x *Change) GetOldProperties() map[string]string {
 	return nil
 }
 
+func (x *Change) GetOldLabels() []string {
+	if x != nil {
+		return x.OldLabels
+	}
+	return nil
+}
+
+func (x *Change) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
 var File_liana_v1_changes_proto protoreflect.FileDescriptor
 
 const file_liana_v1_changes_proto_rawDesc = "" +
@@ -458,7 +476,7 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x0funtil_caught_up\x18\b \x01(\bR\runtilCaughtUp\"^\n" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xe3\x03\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\x9c\x04\n" +
 	"\x06Change\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.ChangeKindR\x04kind\x12\"\n" +
 	"\x04edge\x18\x02 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x19\n" +
@@ -473,7 +491,10 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	" \x01(\x03R\n" +
 	"commitTime\x12\x14\n" +
 	"\x05delta\x18\v \x01(\x03R\x05delta\x12J\n" +
-	"\x0eold_properties\x18\f \x03(\v2#.liana.v1.Change.OldPropertiesEntryR\roldProperties\x1a@\n" +
+	"\x0eold_properties\x18\f \x03(\v2#.liana.v1.Change.OldPropertiesEntryR\roldProperties\x12\x1d\n" +
+	"\n" +
+	"old_labels\x18\r \x03(\tR\toldLabels\x12\x18\n" +
+	"\aexpired\x18\x0e \x01(\bR\aexpired\x1a@\n" +
 	"\x12OldPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*r\n" +

@@ -83,7 +83,7 @@ const (
 	MutationOp_ADD                     MutationOp = 1
 	MutationOp_DELETE                  MutationOp = 2
 	MutationOp_UPDATE                  MutationOp = 3
-	// Adds the edge, or replaces its time and properties if it exists.
+	// Adds the edge, or replaces its time, properties, labels and expiry if it exists.
 	MutationOp_UPSERT MutationOp = 4
 )
 
@@ -209,12 +209,17 @@ type AddEdgeRequest struct {
 	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	// An optional quota of the source vertex. It is consumed only if the edge is new.
 	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
-	// If the edge exists, replace its time and properties.
+	// If the edge exists, replace its time, properties, labels and expiry.
 	Upsert bool `protobuf:"varint,7,opt,name=upsert,proto3" json:"upsert,omitempty"`
 	// Accept an edge time in 1970. Such a time is usually in seconds or milliseconds by mistake.
 	Allow1970 bool `protobuf:"varint,8,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,9,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,9,opt,name=writer,proto3" json:"writer,omitempty"`
+	// Up to 4 conditions, which must all hold.
+	Conditions []*Condition `protobuf:"bytes,10,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// For a type with `conflicts.by_time`, accept a time that is older than that period. The write may
+	// then undo a delete that is no longer remembered, so use it only to load history.
+	AllowOld      bool `protobuf:"varint,11,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +317,20 @@ func (x *AddEdgeRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *AddEdgeRequest) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *AddEdgeRequest) GetAllowOld() bool {
+	if x != nil {
+		return x.AllowOld
+	}
+	return false
+}
+
 type AddEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge already existed and was not modified.
@@ -324,7 +343,10 @@ type AddEdgeResponse struct {
 	// True if the edge is new. It differs from changed only if an upsert updated an existing edge.
 	Created bool `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
-	Hint          *WriteHint `protobuf:"bytes,5,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint *WriteHint `protobuf:"bytes,5,opt,name=hint,proto3" json:"hint,omitempty"`
+	// With `labels: one`, the label that the edge had before the write. With `labels: many`, the first
+	// of the write's labels in byte order that the edge already had. It is empty if there is none.
+	PreviousLabel string `protobuf:"bytes,6,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -394,6 +416,13 @@ func (x *AddEdgeResponse) GetHint() *WriteHint {
 	return nil
 }
 
+func (x *AddEdgeResponse) GetPreviousLabel() string {
+	if x != nil {
+		return x.PreviousLabel
+	}
+	return ""
+}
+
 type DeleteEdgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Src   *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
@@ -409,7 +438,17 @@ type DeleteEdgeRequest struct {
 	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
 	ReturnCount bool `protobuf:"varint,7,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
+	// If set, only these labels are removed. The edge is deleted if that removes its last label.
+	Labels []string `protobuf:"bytes,9,rep,name=labels,proto3" json:"labels,omitempty"`
+	// For a type with `conflicts.by_time`, the time of the delete. See Edge.time. It must otherwise be 0.
+	Time int64 `protobuf:"varint,10,opt,name=time,proto3" json:"time,omitempty"`
+	// See AddEdgeRequest.allow1970.
+	Allow1970 bool `protobuf:"varint,11,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	// Up to 4 conditions, which must all hold.
+	Conditions []*Condition `protobuf:"bytes,12,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// See AddEdgeRequest.allow_old.
+	AllowOld      bool `protobuf:"varint,13,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -500,6 +539,41 @@ func (x *DeleteEdgeRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *DeleteEdgeRequest) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *DeleteEdgeRequest) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *DeleteEdgeRequest) GetAllow1970() bool {
+	if x != nil {
+		return x.Allow1970
+	}
+	return false
+}
+
+func (x *DeleteEdgeRequest) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *DeleteEdgeRequest) GetAllowOld() bool {
+	if x != nil {
+		return x.AllowOld
+	}
+	return false
+}
+
 type DeleteEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge did not exist.
@@ -510,7 +584,9 @@ type DeleteEdgeResponse struct {
 	// absent if the write succeeded but the count could not be read in time.
 	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
-	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	// See AddEdgeResponse.previous_label.
+	PreviousLabel string `protobuf:"bytes,5,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -573,6 +649,13 @@ func (x *DeleteEdgeResponse) GetHint() *WriteHint {
 	return nil
 }
 
+func (x *DeleteEdgeResponse) GetPreviousLabel() string {
+	if x != nil {
+		return x.PreviousLabel
+	}
+	return ""
+}
+
 type UpdateEdgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Edge  *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
@@ -587,7 +670,11 @@ type UpdateEdgeRequest struct {
 	// See AddEdgeRequest.allow1970.
 	Allow1970 bool `protobuf:"varint,6,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,7,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,7,opt,name=writer,proto3" json:"writer,omitempty"`
+	// Up to 4 conditions, which must all hold.
+	Conditions []*Condition `protobuf:"bytes,8,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// See AddEdgeRequest.allow_old.
+	AllowOld      bool `protobuf:"varint,9,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -671,6 +758,20 @@ func (x *UpdateEdgeRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *UpdateEdgeRequest) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *UpdateEdgeRequest) GetAllowOld() bool {
+	if x != nil {
+		return x.AllowOld
+	}
+	return false
+}
+
 type UpdateEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge already had this time and these properties.
@@ -681,7 +782,9 @@ type UpdateEdgeResponse struct {
 	// absent if the write succeeded but the count could not be read in time.
 	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
-	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	// See AddEdgeResponse.previous_label.
+	PreviousLabel string `protobuf:"bytes,5,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -744,9 +847,17 @@ func (x *UpdateEdgeResponse) GetHint() *WriteHint {
 	return nil
 }
 
+func (x *UpdateEdgeResponse) GetPreviousLabel() string {
+	if x != nil {
+		return x.PreviousLabel
+	}
+	return ""
+}
+
 type ToggleEdgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The time and properties are used only if the edge is added.
+	// If the edge has a label, the call removes that label if it is present, and sets it otherwise. The
+	// other fields are used only if the edge is added or, with `labels: one`, gets another label.
 	Edge *Edge `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
 	Wait Wait  `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
@@ -761,7 +872,9 @@ type ToggleEdgeRequest struct {
 	// See AddEdgeRequest.allow1970.
 	Allow1970 bool `protobuf:"varint,7,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
+	// Up to 4 conditions, which must all hold.
+	Conditions    []*Condition `protobuf:"bytes,9,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -852,9 +965,16 @@ func (x *ToggleEdgeRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *ToggleEdgeRequest) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
 type ToggleEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// True if the call added the edge, and false if it deleted the edge.
+	// True if the call added the edge or label, and false if it removed it.
 	Exists bool `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
@@ -862,7 +982,9 @@ type ToggleEdgeResponse struct {
 	// absent if the write succeeded but the count could not be read in time.
 	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
-	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	// See AddEdgeResponse.previous_label.
+	PreviousLabel string `protobuf:"bytes,5,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -925,6 +1047,13 @@ func (x *ToggleEdgeResponse) GetHint() *WriteHint {
 	return nil
 }
 
+func (x *ToggleEdgeResponse) GetPreviousLabel() string {
+	if x != nil {
+		return x.PreviousLabel
+	}
+	return ""
+}
+
 // One write in a batch.
 type Mutation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -934,7 +1063,7 @@ type Mutation struct {
 	// See Vertex.id.
 	SrcId string `protobuf:"bytes,3,opt,name=src_id,json=srcId,proto3" json:"src_id,omitempty"`
 	DstId string `protobuf:"bytes,4,opt,name=dst_id,json=dstId,proto3" json:"dst_id,omitempty"`
-	// See Edge.time. Must be 0 for DELETE.
+	// See Edge.time. Must be 0 for DELETE, unless the type has `conflicts.by_time`.
 	Time int64 `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
 	// See Edge.properties. Must be empty for DELETE.
 	Properties map[string]string `protobuf:"bytes,6,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -944,7 +1073,13 @@ type Mutation struct {
 	// An optional quota of the source vertex. It is consumed only if the edge is new.
 	Quota *Quota `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	// If set, the vertex type of the source must have this name. The edge type already implies it.
-	SrcType       string `protobuf:"bytes,9,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
+	SrcType string `protobuf:"bytes,9,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
+	// See Edge.labels and DeleteEdgeRequest.labels.
+	Labels []string `protobuf:"bytes,10,rep,name=labels,proto3" json:"labels,omitempty"`
+	// See Edge.expire_at. Must be 0 for DELETE.
+	ExpireAt int64 `protobuf:"varint,11,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// Up to 4 conditions, which must all hold.
+	Conditions    []*Condition `protobuf:"bytes,12,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1040,6 +1175,27 @@ func (x *Mutation) GetSrcType() string {
 		return x.SrcType
 	}
 	return ""
+}
+
+func (x *Mutation) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *Mutation) GetExpireAt() int64 {
+	if x != nil {
+		return x.ExpireAt
+	}
+	return 0
+}
+
+func (x *Mutation) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
 }
 
 type MutationError struct {
@@ -1144,7 +1300,9 @@ type MutateEdgesRequest struct {
 	// See AddEdgeRequest.allow1970.
 	Allow1970 bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
+	// See AddEdgeRequest.allow_old.
+	AllowOld      bool `protobuf:"varint,7,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1221,6 +1379,13 @@ func (x *MutateEdgesRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *MutateEdgesRequest) GetAllowOld() bool {
+	if x != nil {
+		return x.AllowOld
+	}
+	return false
+}
+
 type MutateEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One outcome per mutation, in request order.
@@ -1230,9 +1395,11 @@ type MutateEdgesResponse struct {
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
-	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Hint *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	// AddEdgeResponse.previous_label for the mutations that have one. The key is the mutation's index.
+	PreviousLabels map[uint32]string `protobuf:"bytes,5,rep,name=previous_labels,json=previousLabels,proto3" json:"previous_labels,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MutateEdgesResponse) Reset() {
@@ -1293,6 +1460,13 @@ func (x *MutateEdgesResponse) GetHint() *WriteHint {
 	return nil
 }
 
+func (x *MutateEdgesResponse) GetPreviousLabels() map[uint32]string {
+	if x != nil {
+		return x.PreviousLabels
+	}
+	return nil
+}
+
 type StreamMutationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A number that the client chooses to identify the batch. The response repeats it.
@@ -1303,7 +1477,9 @@ type StreamMutationsRequest struct {
 	// The caller's previous consistency token. The token in the response covers it and this write.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	// See AddEdgeRequest.allow1970.
-	Allow1970     bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	Allow1970 bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
+	// See AddEdgeRequest.allow_old.
+	AllowOld      bool `protobuf:"varint,6,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1373,6 +1549,13 @@ func (x *StreamMutationsRequest) GetAllow1970() bool {
 	return false
 }
 
+func (x *StreamMutationsRequest) GetAllowOld() bool {
+	if x != nil {
+		return x.AllowOld
+	}
+	return false
+}
+
 type StreamMutationsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -1381,9 +1564,11 @@ type StreamMutationsResponse struct {
 	// Details for the outcomes other than CHANGED and UNCHANGED.
 	Errors []*MutationError `protobuf:"bytes,3,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	// AddEdgeResponse.previous_label for the mutations that have one. The key is the mutation's index.
+	PreviousLabels map[uint32]string `protobuf:"bytes,5,rep,name=previous_labels,json=previousLabels,proto3" json:"previous_labels,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StreamMutationsResponse) Reset() {
@@ -1442,6 +1627,13 @@ func (x *StreamMutationsResponse) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *StreamMutationsResponse) GetPreviousLabels() map[uint32]string {
+	if x != nil {
+		return x.PreviousLabels
+	}
+	return nil
 }
 
 type HasEdgeRequest struct {
@@ -1860,7 +2052,11 @@ type CountEdgesRequest struct {
 	Window      *Window      `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	NeighborType  string `protobuf:"bytes,6,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	NeighborType string `protobuf:"bytes,6,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	// Selects only the edges that have this label.
+	Label string `protobuf:"bytes,7,opt,name=label,proto3" json:"label,omitempty"`
+	// Also return this many of the most used labels, up to 100. It cannot be combined with label.
+	TopLabels     uint32 `protobuf:"varint,8,opt,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1937,11 +2133,27 @@ func (x *CountEdgesRequest) GetNeighborType() string {
 	return ""
 }
 
+func (x *CountEdgesRequest) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *CountEdgesRequest) GetTopLabels() uint32 {
+	if x != nil {
+		return x.TopLabels
+	}
+	return 0
+}
+
 type CountEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// Set if the request has top_labels.
+	Labels        *LabelCounts `protobuf:"bytes,3,opt,name=labels,proto3" json:"labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1990,6 +2202,13 @@ func (x *CountEdgesResponse) GetToken() string {
 	return ""
 }
 
+func (x *CountEdgesResponse) GetLabels() *LabelCounts {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
 // Selects one of the edge lists of a vertex.
 type ListKind struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1997,7 +2216,9 @@ type ListKind struct {
 	Type      string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	NeighborType  string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	NeighborType string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	// Selects only the edges that have this label.
+	Label         string `protobuf:"bytes,4,opt,name=label,proto3" json:"label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2049,6 +2270,13 @@ func (x *ListKind) GetDirection() Direction {
 func (x *ListKind) GetNeighborType() string {
 	if x != nil {
 		return x.NeighborType
+	}
+	return ""
+}
+
+func (x *ListKind) GetLabel() string {
+	if x != nil {
+		return x.Label
 	}
 	return ""
 }
@@ -2195,8 +2423,11 @@ type ListEdgesRequest struct {
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
 	NeighborType string `protobuf:"bytes,10,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	// Allows the server to return the page in `packed` instead of `edges`, which is faster. The server
-	// does so if the edges have no properties and their other vertices have one type with integer IDs.
-	AllowPacked   bool `protobuf:"varint,11,opt,name=allow_packed,json=allowPacked,proto3" json:"allow_packed,omitempty"`
+	// does so if the edges have no properties, labels or expiry, and their other vertices have one type
+	// with integer IDs.
+	AllowPacked bool `protobuf:"varint,11,opt,name=allow_packed,json=allowPacked,proto3" json:"allow_packed,omitempty"`
+	// Selects only the edges that have this label.
+	Label         string `protobuf:"bytes,12,opt,name=label,proto3" json:"label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2306,6 +2537,13 @@ func (x *ListEdgesRequest) GetAllowPacked() bool {
 		return x.AllowPacked
 	}
 	return false
+}
+
+func (x *ListEdgesRequest) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
 }
 
 type ListEdgesResponse struct {
@@ -2479,12 +2717,16 @@ type GetVerticesRequest struct {
 	Viewer *Vertex `protobuf:"bytes,4,opt,name=viewer,proto3" json:"viewer,omitempty"`
 	// The edge types to look up from the viewer to each vertex.
 	ViewerEdges []string `protobuf:"bytes,5,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
-	// Also return the time and properties of the viewer's edges. The call fails if the properties
+	// Also return the time, properties, labels and expiry of the viewer's edges. The call fails if they
 	// exceed 1 MiB, which cannot happen with up to 1,000 edges.
-	EdgeDetails   bool         `protobuf:"varint,6,opt,name=edge_details,json=edgeDetails,proto3" json:"edge_details,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	EdgeDetails bool         `protobuf:"varint,6,opt,name=edge_details,json=edgeDetails,proto3" json:"edge_details,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// The edge lists whose most used labels to return for each vertex. The limit is 1 to 100.
+	TopLabels []*ListTop `protobuf:"bytes,8,rep,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
+	// The edge lists whose newest neighbors to return for each vertex. The limit is 1 to 20.
+	NewestNeighbors []*ListTop `protobuf:"bytes,9,rep,name=newest_neighbors,json=newestNeighbors,proto3" json:"newest_neighbors,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetVerticesRequest) Reset() {
@@ -2566,23 +2808,91 @@ func (x *GetVerticesRequest) GetConsistency() *Consistency {
 	return nil
 }
 
-// A table with a column for each element of the request's counts, metrics and viewer_edges, and a
-// row for each vertex, all in request order. For example, counts[0].values[i] is the first count of
-// vertex i.
+func (x *GetVerticesRequest) GetTopLabels() []*ListTop {
+	if x != nil {
+		return x.TopLabels
+	}
+	return nil
+}
+
+func (x *GetVerticesRequest) GetNewestNeighbors() []*ListTop {
+	if x != nil {
+		return x.NewestNeighbors
+	}
+	return nil
+}
+
+// Selects the first few labels or neighbors of an edge list.
+type ListTop struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	List          *ListKind              `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTop) Reset() {
+	*x = ListTop{}
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTop) ProtoMessage() {}
+
+func (x *ListTop) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTop.ProtoReflect.Descriptor instead.
+func (*ListTop) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ListTop) GetList() *ListKind {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+func (x *ListTop) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// A table with a column for each list, metric and viewer edge of the request, and a row for each
+// vertex, all in request order. For example, counts[0].values[i] is the first count of vertex i.
 type GetVerticesResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Counts      []*ValueColumn         `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty"`
 	Metrics     []*ValueColumn         `protobuf:"bytes,2,rep,name=metrics,proto3" json:"metrics,omitempty"`
 	ViewerEdges []*ViewerEdgeColumn    `protobuf:"bytes,3,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Token           string             `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	TopLabels       []*LabelsColumn    `protobuf:"bytes,5,rep,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
+	NewestNeighbors []*NeighborsColumn `protobuf:"bytes,6,rep,name=newest_neighbors,json=newestNeighbors,proto3" json:"newest_neighbors,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetVerticesResponse) Reset() {
 	*x = GetVerticesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2594,7 +2904,7 @@ func (x *GetVerticesResponse) String() string {
 func (*GetVerticesResponse) ProtoMessage() {}
 
 func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2607,7 +2917,7 @@ func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
 func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetVerticesResponse) GetCounts() []*ValueColumn {
@@ -2638,6 +2948,20 @@ func (x *GetVerticesResponse) GetToken() string {
 	return ""
 }
 
+func (x *GetVerticesResponse) GetTopLabels() []*LabelsColumn {
+	if x != nil {
+		return x.TopLabels
+	}
+	return nil
+}
+
+func (x *GetVerticesResponse) GetNewestNeighbors() []*NeighborsColumn {
+	if x != nil {
+		return x.NewestNeighbors
+	}
+	return nil
+}
+
 // One count or metric of all requested vertices.
 type ValueColumn struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2649,7 +2973,7 @@ type ValueColumn struct {
 
 func (x *ValueColumn) Reset() {
 	*x = ValueColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2661,7 +2985,7 @@ func (x *ValueColumn) String() string {
 func (*ValueColumn) ProtoMessage() {}
 
 func (x *ValueColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2674,12 +2998,149 @@ func (x *ValueColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueColumn.ProtoReflect.Descriptor instead.
 func (*ValueColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ValueColumn) GetValues() []int64 {
 	if x != nil {
 		return x.Values
+	}
+	return nil
+}
+
+// The most used labels in one edge list of all requested vertices.
+type LabelsColumn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One element per vertex.
+	Values        []*LabelCounts `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelsColumn) Reset() {
+	*x = LabelsColumn{}
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelsColumn) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelsColumn) ProtoMessage() {}
+
+func (x *LabelsColumn) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelsColumn.ProtoReflect.Descriptor instead.
+func (*LabelsColumn) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *LabelsColumn) GetValues() []*LabelCounts {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+// The newest neighbors in one edge list of all requested vertices.
+type NeighborsColumn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One element per vertex.
+	Values        []*Neighbors `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NeighborsColumn) Reset() {
+	*x = NeighborsColumn{}
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NeighborsColumn) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NeighborsColumn) ProtoMessage() {}
+
+func (x *NeighborsColumn) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NeighborsColumn.ProtoReflect.Descriptor instead.
+func (*NeighborsColumn) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *NeighborsColumn) GetValues() []*Neighbors {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+// The vertices at the other end of a list's newest edges, newest first.
+type Neighbors struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Vertices      []*Vertex              `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Neighbors) Reset() {
+	*x = Neighbors{}
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Neighbors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Neighbors) ProtoMessage() {}
+
+func (x *Neighbors) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Neighbors.ProtoReflect.Descriptor instead.
+func (*Neighbors) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *Neighbors) GetVertices() []*Vertex {
+	if x != nil {
+		return x.Vertices
 	}
 	return nil
 }
@@ -2697,7 +3158,7 @@ type ViewerEdgeColumn struct {
 
 func (x *ViewerEdgeColumn) Reset() {
 	*x = ViewerEdgeColumn{}
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2709,7 +3170,7 @@ func (x *ViewerEdgeColumn) String() string {
 func (*ViewerEdgeColumn) ProtoMessage() {}
 
 func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[31]
+	mi := &file_liana_v1_graph_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2722,7 +3183,7 @@ func (x *ViewerEdgeColumn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewerEdgeColumn.ProtoReflect.Descriptor instead.
 func (*ViewerEdgeColumn) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ViewerEdgeColumn) GetExists() []bool {
@@ -2739,19 +3200,22 @@ func (x *ViewerEdgeColumn) GetDetails() []*EdgeDetails {
 	return nil
 }
 
-// The time and properties of an edge. Both are unset if the edge does not exist.
+// The fields of an edge other than its type and vertices. All are unset if the edge does not exist.
 type EdgeDetails struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Microseconds since the Unix epoch.
-	Time          int64             `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
-	Properties    map[string]string `protobuf:"bytes,2,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Time       int64             `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
+	Properties map[string]string `protobuf:"bytes,2,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Labels     []string          `protobuf:"bytes,3,rep,name=labels,proto3" json:"labels,omitempty"`
+	// Microseconds since the Unix epoch, or 0 if the edge does not expire.
+	ExpireAt      int64 `protobuf:"varint,4,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EdgeDetails) Reset() {
 	*x = EdgeDetails{}
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2763,7 +3227,7 @@ func (x *EdgeDetails) String() string {
 func (*EdgeDetails) ProtoMessage() {}
 
 func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[32]
+	mi := &file_liana_v1_graph_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2776,7 +3240,7 @@ func (x *EdgeDetails) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDetails.ProtoReflect.Descriptor instead.
 func (*EdgeDetails) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{32}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EdgeDetails) GetTime() int64 {
@@ -2793,11 +3257,187 @@ func (x *EdgeDetails) GetProperties() map[string]string {
 	return nil
 }
 
+func (x *EdgeDetails) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *EdgeDetails) GetExpireAt() int64 {
+	if x != nil {
+		return x.ExpireAt
+	}
+	return 0
+}
+
+type GetRankingRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of a ranking in the schema.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The maximum number of vertices, 1 to 1,000 (default 100).
+	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetRankingRequest) Reset() {
+	*x = GetRankingRequest{}
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetRankingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetRankingRequest) ProtoMessage() {}
+
+func (x *GetRankingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetRankingRequest.ProtoReflect.Descriptor instead.
+func (*GetRankingRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *GetRankingRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GetRankingRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type GetRankingResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The vertices whose count is positive, ordered by descending count and then by ascending ID.
+	Entries []*RankedVertex `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// For a ranking with a window, the counts include the edges whose time is at or after this one, in
+	// microseconds since the Unix epoch. It is otherwise 0.
+	Since         int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetRankingResponse) Reset() {
+	*x = GetRankingResponse{}
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetRankingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetRankingResponse) ProtoMessage() {}
+
+func (x *GetRankingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetRankingResponse.ProtoReflect.Descriptor instead.
+func (*GetRankingResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *GetRankingResponse) GetEntries() []*RankedVertex {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *GetRankingResponse) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+type RankedVertex struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The number of edges, or the value of the metric.
+	Count         int64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RankedVertex) Reset() {
+	*x = RankedVertex{}
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RankedVertex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RankedVertex) ProtoMessage() {}
+
+func (x *RankedVertex) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RankedVertex.ProtoReflect.Descriptor instead.
+func (*RankedVertex) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *RankedVertex) GetVertex() *Vertex {
+	if x != nil {
+		return x.Vertex
+	}
+	return nil
+}
+
+func (x *RankedVertex) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 var File_liana_v1_graph_proto protoreflect.FileDescriptor
 
 const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"\xbb\x02\n" +
+	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"\x8d\x03\n" +
 	"\x0eAddEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2808,14 +3448,20 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x16\n" +
 	"\x06upsert\x18\a \x01(\bR\x06upsert\x12\x1c\n" +
 	"\tallow1970\x18\b \x01(\bR\tallow1970\x12,\n" +
-	"\x06writer\x18\t \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\xa9\x01\n" +
+	"\x06writer\x18\t \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x123\n" +
+	"\n" +
+	"conditions\x18\n" +
+	" \x03(\v2\x13.liana.v1.ConditionR\n" +
+	"conditions\x12\x1b\n" +
+	"\tallow_old\x18\v \x01(\bR\ballowOld\"\xd0\x01\n" +
 	"\x0fAddEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12\x18\n" +
 	"\acreated\x18\x04 \x01(\bR\acreated\x12'\n" +
-	"\x04hint\x18\x05 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
-	"\x06_count\"\x99\x02\n" +
+	"\x04hint\x18\x05 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
+	"\x0eprevious_label\x18\x06 \x01(\tR\rpreviousLabelB\b\n" +
+	"\x06_count\"\xb5\x03\n" +
 	"\x11DeleteEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -2825,13 +3471,22 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\a \x01(\bR\vreturnCount\x12,\n" +
-	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x92\x01\n" +
+	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12\x16\n" +
+	"\x06labels\x18\t \x03(\tR\x06labels\x12\x12\n" +
+	"\x04time\x18\n" +
+	" \x01(\x03R\x04time\x12\x1c\n" +
+	"\tallow1970\x18\v \x01(\bR\tallow1970\x123\n" +
+	"\n" +
+	"conditions\x18\f \x03(\v2\x13.liana.v1.ConditionR\n" +
+	"conditions\x12\x1b\n" +
+	"\tallow_old\x18\r \x01(\bR\ballowOld\"\xb9\x01\n" +
 	"\x12DeleteEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
-	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
-	"\x06_count\"\xff\x01\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
+	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabelB\b\n" +
+	"\x06_count\"\xd1\x02\n" +
 	"\x11UpdateEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2840,13 +3495,18 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12\x1c\n" +
 	"\tallow1970\x18\x06 \x01(\bR\tallow1970\x12,\n" +
-	"\x06writer\x18\a \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x92\x01\n" +
+	"\x06writer\x18\a \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x123\n" +
+	"\n" +
+	"conditions\x18\b \x03(\v2\x13.liana.v1.ConditionR\n" +
+	"conditions\x12\x1b\n" +
+	"\tallow_old\x18\t \x01(\bR\ballowOld\"\xb9\x01\n" +
 	"\x12UpdateEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
-	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
-	"\x06_count\"\xa6\x02\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
+	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabelB\b\n" +
+	"\x06_count\"\xdb\x02\n" +
 	"\x11ToggleEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2856,13 +3516,17 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
 	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x1c\n" +
 	"\tallow1970\x18\a \x01(\bR\tallow1970\x12,\n" +
-	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x90\x01\n" +
+	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x123\n" +
+	"\n" +
+	"conditions\x18\t \x03(\v2\x13.liana.v1.ConditionR\n" +
+	"conditions\"\xb7\x01\n" +
 	"\x12ToggleEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
-	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hintB\b\n" +
-	"\x06_count\"\xe6\x02\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
+	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabelB\b\n" +
+	"\x06_count\"\xd0\x03\n" +
 	"\bMutation\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.liana.v1.MutationOpR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x15\n" +
@@ -2874,7 +3538,13 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"properties\x12\x19\n" +
 	"\bdst_type\x18\a \x01(\tR\adstType\x12%\n" +
 	"\x05quota\x18\b \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x19\n" +
-	"\bsrc_type\x18\t \x01(\tR\asrcType\x1a=\n" +
+	"\bsrc_type\x18\t \x01(\tR\asrcType\x12\x16\n" +
+	"\x06labels\x18\n" +
+	" \x03(\tR\x06labels\x12\x1b\n" +
+	"\texpire_at\x18\v \x01(\x03R\bexpireAt\x123\n" +
+	"\n" +
+	"conditions\x18\f \x03(\v2\x13.liana.v1.ConditionR\n" +
+	"conditions\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x01\n" +
@@ -2884,7 +3554,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xeb\x01\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\x88\x02\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -2892,23 +3562,33 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1c\n" +
 	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12,\n" +
-	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\xb4\x01\n" +
+	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12\x1b\n" +
+	"\tallow_old\x18\a \x01(\bR\ballowOld\"\xd3\x02\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
-	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xbe\x01\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12Z\n" +
+	"\x0fprevious_labels\x18\x05 \x03(\v21.liana.v1.MutateEdgesResponse.PreviousLabelsEntryR\x0epreviousLabels\x1aA\n" +
+	"\x13PreviousLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdb\x01\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x03 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1c\n" +
-	"\tallow1970\x18\x05 \x01(\bR\tallow1970\"\xab\x01\n" +
+	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12\x1b\n" +
+	"\tallow_old\x18\x06 \x01(\bR\ballowOld\"\xce\x02\n" +
 	"\x17StreamMutationsResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12-\n" +
 	"\boutcomes\x18\x02 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x03 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\"\xa5\x01\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\x12^\n" +
+	"\x0fprevious_labels\x18\x05 \x03(\v25.liana.v1.StreamMutationsResponse.PreviousLabelsEntryR\x0epreviousLabels\x1aA\n" +
+	"\x13PreviousLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x01\n" +
 	"\x0eHasEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -2936,21 +3616,26 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"K\n" +
 	"\x0fGetEdgeResponse\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x8c\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xc1\x02\n" +
 	"\x11CountEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12(\n" +
 	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
 	"\vconsistency\x18\x05 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12#\n" +
-	"\rneighbor_type\x18\x06 \x01(\tR\fneighborType\"@\n" +
+	"\rneighbor_type\x18\x06 \x01(\tR\fneighborType\x12\x14\n" +
+	"\x05label\x18\a \x01(\tR\x05label\x12\x1d\n" +
+	"\n" +
+	"top_labels\x18\b \x01(\rR\ttopLabels\"o\n" +
 	"\x12CountEdgesResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"v\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12-\n" +
+	"\x06labels\x18\x03 \x01(\v2\x15.liana.v1.LabelCountsR\x06labels\"\x8c\x01\n" +
 	"\bListKind\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
-	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\"\xd8\x01\n" +
+	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\x12\x14\n" +
+	"\x05label\x18\x04 \x01(\tR\x05label\"\xd8\x01\n" +
 	"\x16CountEdgesBatchRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12(\n" +
 	"\x05lists\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x05lists\x12(\n" +
@@ -2958,7 +3643,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"G\n" +
 	"\x17CountEdgesBatchResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xa5\x03\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xbb\x03\n" +
 	"\x10ListEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -2972,7 +3657,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\t \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12#\n" +
 	"\rneighbor_type\x18\n" +
 	" \x01(\tR\fneighborType\x12!\n" +
-	"\fallow_packed\x18\v \x01(\bR\vallowPacked\"\xb6\x01\n" +
+	"\fallow_packed\x18\v \x01(\bR\vallowPacked\x12\x14\n" +
+	"\x05label\x18\f \x01(\tR\x05label\"\xb6\x01\n" +
 	"\x11ListEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
@@ -2984,7 +3670,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\bincoming\x18\x02 \x01(\bR\bincoming\x12#\n" +
 	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\x12!\n" +
 	"\fneighbor_ids\x18\x04 \x03(\x06R\vneighborIds\x12\x14\n" +
-	"\x05times\x18\x05 \x03(\x10R\x05times\"\xb6\x02\n" +
+	"\x05times\x18\x05 \x03(\x10R\x05times\"\xa6\x03\n" +
 	"\x12GetVerticesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +
@@ -2992,25 +3678,51 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06viewer\x18\x04 \x01(\v2\x10.liana.v1.VertexR\x06viewer\x12!\n" +
 	"\fviewer_edges\x18\x05 \x03(\tR\vviewerEdges\x12!\n" +
 	"\fedge_details\x18\x06 \x01(\bR\vedgeDetails\x127\n" +
-	"\vconsistency\x18\a \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\xca\x01\n" +
+	"\vconsistency\x18\a \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x120\n" +
+	"\n" +
+	"top_labels\x18\b \x03(\v2\x11.liana.v1.ListTopR\ttopLabels\x12<\n" +
+	"\x10newest_neighbors\x18\t \x03(\v2\x11.liana.v1.ListTopR\x0fnewestNeighbors\"G\n" +
+	"\aListTop\x12&\n" +
+	"\x04list\x18\x01 \x01(\v2\x12.liana.v1.ListKindR\x04list\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xc7\x02\n" +
 	"\x13GetVerticesResponse\x12-\n" +
 	"\x06counts\x18\x01 \x03(\v2\x15.liana.v1.ValueColumnR\x06counts\x12/\n" +
 	"\ametrics\x18\x02 \x03(\v2\x15.liana.v1.ValueColumnR\ametrics\x12=\n" +
 	"\fviewer_edges\x18\x03 \x03(\v2\x1a.liana.v1.ViewerEdgeColumnR\vviewerEdges\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\"%\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\x125\n" +
+	"\n" +
+	"top_labels\x18\x05 \x03(\v2\x16.liana.v1.LabelsColumnR\ttopLabels\x12D\n" +
+	"\x10newest_neighbors\x18\x06 \x03(\v2\x19.liana.v1.NeighborsColumnR\x0fnewestNeighbors\"%\n" +
 	"\vValueColumn\x12\x16\n" +
-	"\x06values\x18\x01 \x03(\x03R\x06values\"[\n" +
+	"\x06values\x18\x01 \x03(\x03R\x06values\"=\n" +
+	"\fLabelsColumn\x12-\n" +
+	"\x06values\x18\x01 \x03(\v2\x15.liana.v1.LabelCountsR\x06values\">\n" +
+	"\x0fNeighborsColumn\x12+\n" +
+	"\x06values\x18\x01 \x03(\v2\x13.liana.v1.NeighborsR\x06values\"9\n" +
+	"\tNeighbors\x12,\n" +
+	"\bvertices\x18\x01 \x03(\v2\x10.liana.v1.VertexR\bvertices\"[\n" +
 	"\x10ViewerEdgeColumn\x12\x16\n" +
 	"\x06exists\x18\x01 \x03(\bR\x06exists\x12/\n" +
-	"\adetails\x18\x02 \x03(\v2\x15.liana.v1.EdgeDetailsR\adetails\"\xa7\x01\n" +
+	"\adetails\x18\x02 \x03(\v2\x15.liana.v1.EdgeDetailsR\adetails\"\xdc\x01\n" +
 	"\vEdgeDetails\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12E\n" +
 	"\n" +
 	"properties\x18\x02 \x03(\v2%.liana.v1.EdgeDetails.PropertiesEntryR\n" +
-	"properties\x1a=\n" +
+	"properties\x12\x16\n" +
+	"\x06labels\x18\x03 \x03(\tR\x06labels\x12\x1b\n" +
+	"\texpire_at\x18\x04 \x01(\x03R\bexpireAt\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*3\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"=\n" +
+	"\x11GetRankingRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\\\n" +
+	"\x12GetRankingResponse\x120\n" +
+	"\aentries\x18\x01 \x03(\v2\x16.liana.v1.RankedVertexR\aentries\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x03R\x05since\"N\n" +
+	"\fRankedVertex\x12(\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x03R\x05count*3\n" +
 	"\x04Wait\x12\x14\n" +
 	"\x10WAIT_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04BOTH\x10\x01\x12\v\n" +
@@ -3032,7 +3744,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\x97\x14\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\x94\x16\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\x9a\x01\n" +
 	"\n" +
@@ -3050,11 +3762,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"CountEdges\x12\x1b.liana.v1.CountEdgesRequest\x1a\x1c.liana.v1.CountEdgesResponse\"I\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:count\x12z\n" +
 	"\x0fCountEdgesBatch\x12 .liana.v1.CountEdgesBatchRequest\x1a!.liana.v1.CountEdgesBatchResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:count\x12t\n" +
-	"\vGetVertices\x12\x1c.liana.v1.GetVerticesRequest\x1a\x1d.liana.v1.GetVerticesResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/vertices:batchGet\x12z\n" +
+	"\vGetVertices\x12\x1c.liana.v1.GetVerticesRequest\x1a\x1d.liana.v1.GetVerticesResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/vertices:batchGet\x12l\n" +
+	"\n" +
+	"GetRanking\x12\x1b.liana.v1.GetRankingRequest\x1a\x1c.liana.v1.GetRankingResponse\"#\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/rankings/{name}\x12z\n" +
 	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\"6\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x02(*&/v1/vertices/{vertex.type}/{vertex.id}\x12~\n" +
 	"\n" +
 	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\">\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x020:\x01*\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\x87\x01\n" +
-	"\rRestoreVertex\x12\x1e.liana.v1.RestoreVertexRequest\x1a\x13.liana.v1.VertexJob\"A\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x023:\x01*\"./v1/vertices/{vertex.type}/{vertex.id}:restore\x12~\n" +
+	"\rRestoreVertex\x12\x1e.liana.v1.RestoreVertexRequest\x1a\x13.liana.v1.VertexJob\"A\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x023:\x01*\"./v1/vertices/{vertex.type}/{vertex.id}:restore\x12\x8c\x01\n" +
+	"\n" +
+	"ClearEdges\x12\x1b.liana.v1.ClearEdgesRequest\x1a\x13.liana.v1.VertexJob\"L\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x02>:\x01*\"9/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:clear\x12~\n" +
 	"\fGetVertexJob\x12\x1d.liana.v1.GetVertexJobRequest\x1a\x13.liana.v1.VertexJob\":\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02,\x12*/v1/vertices/{vertex.type}/{vertex.id}/job\x12[\n" +
 	"\bListJobs\x12\x19.liana.v1.ListJobsRequest\x1a\x1a.liana.v1.ListJobsResponse\"\x18\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\n" +
 	"\x12\b/v1/jobs\x12j\n" +
@@ -3077,7 +3793,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(MutationOp)(0),                 // 1: liana.v1.MutationOp
@@ -3111,149 +3827,183 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*ListEdgesResponse)(nil),       // 29: liana.v1.ListEdgesResponse
 	(*PackedEdges)(nil),             // 30: liana.v1.PackedEdges
 	(*GetVerticesRequest)(nil),      // 31: liana.v1.GetVerticesRequest
-	(*GetVerticesResponse)(nil),     // 32: liana.v1.GetVerticesResponse
-	(*ValueColumn)(nil),             // 33: liana.v1.ValueColumn
-	(*ViewerEdgeColumn)(nil),        // 34: liana.v1.ViewerEdgeColumn
-	(*EdgeDetails)(nil),             // 35: liana.v1.EdgeDetails
-	nil,                             // 36: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 37: liana.v1.EdgeDetails.PropertiesEntry
-	(*Edge)(nil),                    // 38: liana.v1.Edge
-	(*Quota)(nil),                   // 39: liana.v1.Quota
-	(*WriterCall)(nil),              // 40: liana.v1.WriterCall
-	(*WriteHint)(nil),               // 41: liana.v1.WriteHint
-	(*Vertex)(nil),                  // 42: liana.v1.Vertex
-	(*Consistency)(nil),             // 43: liana.v1.Consistency
-	(Direction)(0),                  // 44: liana.v1.Direction
-	(*Window)(nil),                  // 45: liana.v1.Window
-	(*VertexBatch)(nil),             // 46: liana.v1.VertexBatch
-	(Order)(0),                      // 47: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 48: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 49: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 50: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),     // 51: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 52: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 53: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 54: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 55: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 56: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 57: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 58: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 59: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 60: liana.v1.IntersectManyResponse
+	(*ListTop)(nil),                 // 32: liana.v1.ListTop
+	(*GetVerticesResponse)(nil),     // 33: liana.v1.GetVerticesResponse
+	(*ValueColumn)(nil),             // 34: liana.v1.ValueColumn
+	(*LabelsColumn)(nil),            // 35: liana.v1.LabelsColumn
+	(*NeighborsColumn)(nil),         // 36: liana.v1.NeighborsColumn
+	(*Neighbors)(nil),               // 37: liana.v1.Neighbors
+	(*ViewerEdgeColumn)(nil),        // 38: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 39: liana.v1.EdgeDetails
+	(*GetRankingRequest)(nil),       // 40: liana.v1.GetRankingRequest
+	(*GetRankingResponse)(nil),      // 41: liana.v1.GetRankingResponse
+	(*RankedVertex)(nil),            // 42: liana.v1.RankedVertex
+	nil,                             // 43: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 44: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	nil,                             // 45: liana.v1.StreamMutationsResponse.PreviousLabelsEntry
+	nil,                             // 46: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 47: liana.v1.Edge
+	(*Quota)(nil),                   // 48: liana.v1.Quota
+	(*WriterCall)(nil),              // 49: liana.v1.WriterCall
+	(*Condition)(nil),               // 50: liana.v1.Condition
+	(*WriteHint)(nil),               // 51: liana.v1.WriteHint
+	(*Vertex)(nil),                  // 52: liana.v1.Vertex
+	(*Consistency)(nil),             // 53: liana.v1.Consistency
+	(Direction)(0),                  // 54: liana.v1.Direction
+	(*Window)(nil),                  // 55: liana.v1.Window
+	(*LabelCounts)(nil),             // 56: liana.v1.LabelCounts
+	(*VertexBatch)(nil),             // 57: liana.v1.VertexBatch
+	(Order)(0),                      // 58: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 59: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 60: liana.v1.HideVertexRequest
+	(*RestoreVertexRequest)(nil),    // 61: liana.v1.RestoreVertexRequest
+	(*ClearEdgesRequest)(nil),       // 62: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),     // 63: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 64: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 65: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 66: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 67: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 68: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 69: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 70: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 71: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 72: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	38, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	39, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	40, // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	41, // 4: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	42, // 5: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	42, // 6: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
-	0,  // 7: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	40, // 8: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	41, // 9: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	38, // 10: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 11: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	40, // 12: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	41, // 13: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	38, // 14: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 15: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	39, // 16: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	40, // 17: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	41, // 18: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	1,  // 19: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	36, // 20: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	39, // 21: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	11, // 22: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 23: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	40, // 24: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	2,  // 25: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	12, // 26: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	41, // 27: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	11, // 28: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 29: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
-	2,  // 30: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
-	12, // 31: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	42, // 32: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	42, // 33: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	43, // 34: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	43, // 35: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	42, // 36: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	42, // 37: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	43, // 38: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 39: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	42, // 40: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	44, // 41: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	45, // 42: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	43, // 43: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	44, // 44: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	46, // 45: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	25, // 46: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	45, // 47: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	43, // 48: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	42, // 49: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	44, // 50: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	47, // 51: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	45, // 52: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	43, // 53: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 54: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	30, // 55: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	46, // 56: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	25, // 57: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	42, // 58: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	43, // 59: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	33, // 60: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	33, // 61: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	34, // 62: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	35, // 63: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	37, // 64: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	3,  // 65: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,  // 66: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,  // 67: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,  // 68: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13, // 69: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15, // 70: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21, // 71: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17, // 72: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19, // 73: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28, // 74: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23, // 75: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26, // 76: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	31, // 77: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	48, // 78: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	49, // 79: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	50, // 80: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	51, // 81: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	52, // 82: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	53, // 83: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	54, // 84: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	55, // 85: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,  // 86: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,  // 87: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,  // 88: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10, // 89: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14, // 90: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16, // 91: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22, // 92: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18, // 93: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20, // 94: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29, // 95: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24, // 96: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27, // 97: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	32, // 98: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	56, // 99: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	56, // 100: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	56, // 101: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	56, // 102: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	57, // 103: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	58, // 104: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	59, // 105: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	60, // 106: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	86, // [86:107] is the sub-list for method output_type
-	65, // [65:86] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	47,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,   // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
+	48,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	49,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	50,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
+	51,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	52,  // 6: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 7: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	0,   // 8: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
+	49,  // 9: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	50,  // 10: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
+	51,  // 11: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	47,  // 12: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,   // 13: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
+	49,  // 14: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	50,  // 15: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
+	51,  // 16: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	47,  // 17: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,   // 18: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
+	48,  // 19: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	49,  // 20: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	50,  // 21: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
+	51,  // 22: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	1,   // 23: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
+	43,  // 24: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	48,  // 25: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	50,  // 26: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
+	11,  // 27: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
+	0,   // 28: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
+	49,  // 29: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	2,   // 30: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
+	12,  // 31: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
+	51,  // 32: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	44,  // 33: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	11,  // 34: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
+	0,   // 35: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
+	2,   // 36: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
+	12,  // 37: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
+	45,  // 38: liana.v1.StreamMutationsResponse.previous_labels:type_name -> liana.v1.StreamMutationsResponse.PreviousLabelsEntry
+	52,  // 39: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 40: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	53,  // 41: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	53,  // 42: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	52,  // 43: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 44: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	53,  // 45: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	47,  // 46: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	52,  // 47: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	54,  // 48: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	55,  // 49: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	53,  // 50: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	56,  // 51: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	54,  // 52: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	57,  // 53: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	25,  // 54: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	55,  // 55: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	53,  // 56: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	52,  // 57: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	54,  // 58: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	58,  // 59: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	55,  // 60: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	53,  // 61: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	47,  // 62: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	30,  // 63: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	57,  // 64: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	25,  // 65: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	52,  // 66: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	53,  // 67: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	32,  // 68: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	32,  // 69: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	25,  // 70: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	34,  // 71: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	34,  // 72: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	38,  // 73: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	35,  // 74: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	36,  // 75: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	56,  // 76: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
+	37,  // 77: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	52,  // 78: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	39,  // 79: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	46,  // 80: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	42,  // 81: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	52,  // 82: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	3,   // 83: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,   // 84: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,   // 85: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,   // 86: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13,  // 87: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15,  // 88: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21,  // 89: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17,  // 90: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19,  // 91: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28,  // 92: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23,  // 93: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26,  // 94: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	31,  // 95: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	40,  // 96: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	59,  // 97: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	60,  // 98: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	61,  // 99: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	62,  // 100: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	63,  // 101: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	64,  // 102: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	65,  // 103: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	66,  // 104: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	67,  // 105: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,   // 106: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,   // 107: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,   // 108: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10,  // 109: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14,  // 110: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16,  // 111: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22,  // 112: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18,  // 113: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20,  // 114: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29,  // 115: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24,  // 116: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27,  // 117: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	33,  // 118: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	41,  // 119: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	68,  // 120: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	68,  // 121: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	68,  // 122: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	68,  // 123: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	68,  // 124: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	69,  // 125: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	70,  // 126: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	71,  // 127: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	72,  // 128: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	106, // [106:129] is the sub-list for method output_type
+	83,  // [83:106] is the sub-list for method input_type
+	83,  // [83:83] is the sub-list for extension type_name
+	83,  // [83:83] is the sub-list for extension extendee
+	0,   // [0:83] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -3277,7 +4027,7 @@ func file_liana_v1_graph_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   35,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -32,9 +32,11 @@ const (
 	Graph_CountEdges_FullMethodName      = "/liana.v1.Graph/CountEdges"
 	Graph_CountEdgesBatch_FullMethodName = "/liana.v1.Graph/CountEdgesBatch"
 	Graph_GetVertices_FullMethodName     = "/liana.v1.Graph/GetVertices"
+	Graph_GetRanking_FullMethodName      = "/liana.v1.Graph/GetRanking"
 	Graph_DeleteVertex_FullMethodName    = "/liana.v1.Graph/DeleteVertex"
 	Graph_HideVertex_FullMethodName      = "/liana.v1.Graph/HideVertex"
 	Graph_RestoreVertex_FullMethodName   = "/liana.v1.Graph/RestoreVertex"
+	Graph_ClearEdges_FullMethodName      = "/liana.v1.Graph/ClearEdges"
 	Graph_GetVertexJob_FullMethodName    = "/liana.v1.Graph/GetVertexJob"
 	Graph_ListJobs_FullMethodName        = "/liana.v1.Graph/ListJobs"
 	Graph_Traverse_FullMethodName        = "/liana.v1.Graph/Traverse"
@@ -54,11 +56,13 @@ const (
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.
 type GraphClient interface {
-	// Adds an edge. An existing edge keeps its time and properties, unless upsert is set.
+	// Adds an edge. An existing edge is not changed, unless upsert is set. If the type declares
+	// `labels: many`, an existing edge gains the labels of the request.
 	AddEdge(ctx context.Context, in *AddEdgeRequest, opts ...grpc.CallOption) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(ctx context.Context, in *DeleteEdgeRequest, opts ...grpc.CallOption) (*DeleteEdgeResponse, error)
-	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
+	// Replaces the time, properties, labels and expiry of an edge. Fails with EDGE_NOT_FOUND if it does
+	// not exist. For a type with `conflicts.by_time`, it adds a missing edge instead.
 	UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opts ...grpc.CallOption) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
 	// if it has a request_id or a writer.
@@ -88,6 +92,10 @@ type GraphClient interface {
 	// Returns the data for a feed page: the edge counts and metrics of each vertex, and the viewer's
 	// own edges to it.
 	GetVertices(ctx context.Context, in *GetVerticesRequest, opts ...grpc.CallOption) (*GetVerticesResponse, error)
+	// Returns the vertices with the highest counts in a ranking that the schema declares.
+	//
+	// The result is exact, but up to 10 seconds old. If a shard is unavailable, the call fails.
+	GetRanking(ctx context.Context, in *GetRankingRequest, opts ...grpc.CallOption) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
 	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
@@ -100,6 +108,10 @@ type GraphClient interface {
 	HideVertex(ctx context.Context, in *HideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
 	RestoreVertex(ctx context.Context, in *RestoreVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
+	// Deletes the edges in one list of a vertex, including hidden ones.
+	//
+	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress.
+	ClearEdges(ctx context.Context, in *ClearEdgesRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Returns the state of a vertex and the progress of its job.
 	GetVertexJob(ctx context.Context, in *GetVertexJobRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Lists the running background jobs.
@@ -256,6 +268,16 @@ func (c *graphClient) GetVertices(ctx context.Context, in *GetVerticesRequest, o
 	return out, nil
 }
 
+func (c *graphClient) GetRanking(ctx context.Context, in *GetRankingRequest, opts ...grpc.CallOption) (*GetRankingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetRankingResponse)
+	err := c.cc.Invoke(ctx, Graph_GetRanking_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *graphClient) DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(VertexJob)
@@ -280,6 +302,16 @@ func (c *graphClient) RestoreVertex(ctx context.Context, in *RestoreVertexReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(VertexJob)
 	err := c.cc.Invoke(ctx, Graph_RestoreVertex_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *graphClient) ClearEdges(ctx context.Context, in *ClearEdgesRequest, opts ...grpc.CallOption) (*VertexJob, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VertexJob)
+	err := c.cc.Invoke(ctx, Graph_ClearEdges_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -357,11 +389,13 @@ func (c *graphClient) IntersectMany(ctx context.Context, in *IntersectManyReques
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.
 type GraphServer interface {
-	// Adds an edge. An existing edge keeps its time and properties, unless upsert is set.
+	// Adds an edge. An existing edge is not changed, unless upsert is set. If the type declares
+	// `labels: many`, an existing edge gains the labels of the request.
 	AddEdge(context.Context, *AddEdgeRequest) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(context.Context, *DeleteEdgeRequest) (*DeleteEdgeResponse, error)
-	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
+	// Replaces the time, properties, labels and expiry of an edge. Fails with EDGE_NOT_FOUND if it does
+	// not exist. For a type with `conflicts.by_time`, it adds a missing edge instead.
 	UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
 	// if it has a request_id or a writer.
@@ -391,6 +425,10 @@ type GraphServer interface {
 	// Returns the data for a feed page: the edge counts and metrics of each vertex, and the viewer's
 	// own edges to it.
 	GetVertices(context.Context, *GetVerticesRequest) (*GetVerticesResponse, error)
+	// Returns the vertices with the highest counts in a ranking that the schema declares.
+	//
+	// The result is exact, but up to 10 seconds old. If a shard is unavailable, the call fails.
+	GetRanking(context.Context, *GetRankingRequest) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
 	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
@@ -403,6 +441,10 @@ type GraphServer interface {
 	HideVertex(context.Context, *HideVertexRequest) (*VertexJob, error)
 	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
 	RestoreVertex(context.Context, *RestoreVertexRequest) (*VertexJob, error)
+	// Deletes the edges in one list of a vertex, including hidden ones.
+	//
+	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress.
+	ClearEdges(context.Context, *ClearEdgesRequest) (*VertexJob, error)
 	// Returns the state of a vertex and the progress of its job.
 	GetVertexJob(context.Context, *GetVertexJobRequest) (*VertexJob, error)
 	// Lists the running background jobs.
@@ -465,6 +507,9 @@ func (UnimplementedGraphServer) CountEdgesBatch(context.Context, *CountEdgesBatc
 func (UnimplementedGraphServer) GetVertices(context.Context, *GetVerticesRequest) (*GetVerticesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetVertices not implemented")
 }
+func (UnimplementedGraphServer) GetRanking(context.Context, *GetRankingRequest) (*GetRankingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetRanking not implemented")
+}
 func (UnimplementedGraphServer) DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteVertex not implemented")
 }
@@ -473,6 +518,9 @@ func (UnimplementedGraphServer) HideVertex(context.Context, *HideVertexRequest) 
 }
 func (UnimplementedGraphServer) RestoreVertex(context.Context, *RestoreVertexRequest) (*VertexJob, error) {
 	return nil, status.Error(codes.Unimplemented, "method RestoreVertex not implemented")
+}
+func (UnimplementedGraphServer) ClearEdges(context.Context, *ClearEdgesRequest) (*VertexJob, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClearEdges not implemented")
 }
 func (UnimplementedGraphServer) GetVertexJob(context.Context, *GetVertexJobRequest) (*VertexJob, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetVertexJob not implemented")
@@ -733,6 +781,24 @@ func _Graph_GetVertices_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Graph_GetRanking_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetRankingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GraphServer).GetRanking(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Graph_GetRanking_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GraphServer).GetRanking(ctx, req.(*GetRankingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Graph_DeleteVertex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DeleteVertexRequest)
 	if err := dec(in); err != nil {
@@ -783,6 +849,24 @@ func _Graph_RestoreVertex_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(GraphServer).RestoreVertex(ctx, req.(*RestoreVertexRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Graph_ClearEdges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClearEdgesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GraphServer).ClearEdges(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Graph_ClearEdges_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GraphServer).ClearEdges(ctx, req.(*ClearEdgesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -926,6 +1010,10 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Graph_GetVertices_Handler,
 		},
 		{
+			MethodName: "GetRanking",
+			Handler:    _Graph_GetRanking_Handler,
+		},
+		{
 			MethodName: "DeleteVertex",
 			Handler:    _Graph_DeleteVertex_Handler,
 		},
@@ -936,6 +1024,10 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RestoreVertex",
 			Handler:    _Graph_RestoreVertex_Handler,
+		},
+		{
+			MethodName: "ClearEdges",
+			Handler:    _Graph_ClearEdges_Handler,
 		},
 		{
 			MethodName: "GetVertexJob",

@@ -322,8 +322,14 @@ type Edge struct {
 	// more than 5 minutes in the future is rejected. So is a time in 1970, unless the request sets
 	// allow1970.
 	Time int64 `protobuf:"varint,4,opt,name=time,proto3" json:"time,omitempty"`
-	// At most 1 KiB in total. Keys must not be empty.
-	Properties    map[string]string `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// At most 1 KiB in total, together with the labels. Keys must not be empty.
+	Properties map[string]string `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Each label is 1 to 64 bytes of UTF-8. An edge has at most one if its type declares `labels: one`,
+	// and at most 16 with `labels: many`. Responses list them in byte order.
+	Labels []string `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty"`
+	// When the edge is deleted, in microseconds since the Unix epoch. It must be after the edge's time.
+	// In a write, 0 selects the edge's time plus the `ttl` of its type, or no expiry if there is none.
+	ExpireAt      int64 `protobuf:"varint,7,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +399,196 @@ func (x *Edge) GetProperties() map[string]string {
 	return nil
 }
 
+func (x *Edge) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *Edge) GetExpireAt() int64 {
+	if x != nil {
+		return x.ExpireAt
+	}
+	return 0
+}
+
+// Requires that another edge between the two vertices of a write exists, or that it does not. If a
+// condition does not hold, the write fails with CONDITION_FAILED and changes nothing.
+//
+// The check sees every write that was acknowledged with `wait: BOTH` before the call began. Two
+// concurrent writes in opposite directions may both succeed, although each excludes the other.
+type Condition struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema. An inverse name reverses the direction.
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// Check the edge from the write's destination to its source.
+	Reverse bool `protobuf:"varint,2,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	// Require that the edge does not exist.
+	Absent        bool `protobuf:"varint,3,opt,name=absent,proto3" json:"absent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Condition) Reset() {
+	*x = Condition{}
+	mi := &file_liana_v1_types_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Condition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Condition) ProtoMessage() {}
+
+func (x *Condition) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Condition.ProtoReflect.Descriptor instead.
+func (*Condition) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Condition) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *Condition) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *Condition) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
+	}
+	return false
+}
+
+// The most used labels of an edge list.
+type LabelCounts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ordered by descending count, and then by label.
+	Top []*LabelCount `protobuf:"bytes,1,rep,name=top,proto3" json:"top,omitempty"`
+	// The sum of the counts of all other labels. Edges without a label are not included.
+	Other         uint64 `protobuf:"varint,2,opt,name=other,proto3" json:"other,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelCounts) Reset() {
+	*x = LabelCounts{}
+	mi := &file_liana_v1_types_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelCounts) ProtoMessage() {}
+
+func (x *LabelCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelCounts.ProtoReflect.Descriptor instead.
+func (*LabelCounts) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LabelCounts) GetTop() []*LabelCount {
+	if x != nil {
+		return x.Top
+	}
+	return nil
+}
+
+func (x *LabelCounts) GetOther() uint64 {
+	if x != nil {
+		return x.Other
+	}
+	return 0
+}
+
+// The number of edges in a list that have a label.
+type LabelCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Label         string                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelCount) Reset() {
+	*x = LabelCount{}
+	mi := &file_liana_v1_types_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelCount) ProtoMessage() {}
+
+func (x *LabelCount) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelCount.ProtoReflect.Descriptor instead.
+func (*LabelCount) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LabelCount) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *LabelCount) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 // Specifies how fresh a read must be.
 type Consistency struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -406,7 +602,7 @@ type Consistency struct {
 
 func (x *Consistency) Reset() {
 	*x = Consistency{}
-	mi := &file_liana_v1_types_proto_msgTypes[3]
+	mi := &file_liana_v1_types_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -418,7 +614,7 @@ func (x *Consistency) String() string {
 func (*Consistency) ProtoMessage() {}
 
 func (x *Consistency) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[3]
+	mi := &file_liana_v1_types_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -431,7 +627,7 @@ func (x *Consistency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consistency.ProtoReflect.Descriptor instead.
 func (*Consistency) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Consistency) GetLevel() ReadLevel {
@@ -464,7 +660,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_liana_v1_types_proto_msgTypes[4]
+	mi := &file_liana_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +672,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[4]
+	mi := &file_liana_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +685,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Window) GetSince() int64 {
@@ -537,7 +733,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_liana_v1_types_proto_msgTypes[5]
+	mi := &file_liana_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -549,7 +745,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[5]
+	mi := &file_liana_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -562,7 +758,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Quota) GetName() string {
@@ -609,7 +805,7 @@ type WriteHint struct {
 
 func (x *WriteHint) Reset() {
 	*x = WriteHint{}
-	mi := &file_liana_v1_types_proto_msgTypes[6]
+	mi := &file_liana_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +817,7 @@ func (x *WriteHint) String() string {
 func (*WriteHint) ProtoMessage() {}
 
 func (x *WriteHint) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[6]
+	mi := &file_liana_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +830,7 @@ func (x *WriteHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHint.ProtoReflect.Descriptor instead.
 func (*WriteHint) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WriteHint) GetFirstSlot() uint32 {
@@ -677,7 +873,7 @@ type WriterCall struct {
 
 func (x *WriterCall) Reset() {
 	*x = WriterCall{}
-	mi := &file_liana_v1_types_proto_msgTypes[7]
+	mi := &file_liana_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -689,7 +885,7 @@ func (x *WriterCall) String() string {
 func (*WriterCall) ProtoMessage() {}
 
 func (x *WriterCall) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[7]
+	mi := &file_liana_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -702,7 +898,7 @@ func (x *WriterCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriterCall.ProtoReflect.Descriptor instead.
 func (*WriterCall) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WriterCall) GetIdHigh() uint64 {
@@ -745,7 +941,7 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x05types\x18\x01 \x03(\tR\x05types\x12\x10\n" +
 	"\x03ids\x18\x02 \x03(\tR\x03ids\x12\x1d\n" +
 	"\n" +
-	"packed_ids\x18\x03 \x03(\x06R\tpackedIds\"\xf5\x01\n" +
+	"packed_ids\x18\x03 \x03(\x06R\tpackedIds\"\xaa\x02\n" +
 	"\x04Edge\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -753,10 +949,23 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x04time\x18\x04 \x01(\x03R\x04time\x12>\n" +
 	"\n" +
 	"properties\x18\x05 \x03(\v2\x1e.liana.v1.Edge.PropertiesEntryR\n" +
-	"properties\x1a=\n" +
+	"properties\x12\x16\n" +
+	"\x06labels\x18\x06 \x03(\tR\x06labels\x12\x1b\n" +
+	"\texpire_at\x18\a \x01(\x03R\bexpireAt\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"N\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
+	"\tCondition\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x18\n" +
+	"\areverse\x18\x02 \x01(\bR\areverse\x12\x16\n" +
+	"\x06absent\x18\x03 \x01(\bR\x06absent\"K\n" +
+	"\vLabelCounts\x12&\n" +
+	"\x03top\x18\x01 \x03(\v2\x14.liana.v1.LabelCountR\x03top\x12\x14\n" +
+	"\x05other\x18\x02 \x01(\x04R\x05other\"8\n" +
+	"\n" +
+	"LabelCount\x12\x14\n" +
+	"\x05label\x18\x01 \x01(\tR\x05label\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"N\n" +
 	"\vConsistency\x12)\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x13.liana.v1.ReadLevelR\x05level\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"p\n" +
@@ -814,7 +1023,7 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(ReadLevel)(0),      // 1: liana.v1.ReadLevel
@@ -822,23 +1031,27 @@ var file_liana_v1_types_proto_goTypes = []any{
 	(*Vertex)(nil),      // 3: liana.v1.Vertex
 	(*VertexBatch)(nil), // 4: liana.v1.VertexBatch
 	(*Edge)(nil),        // 5: liana.v1.Edge
-	(*Consistency)(nil), // 6: liana.v1.Consistency
-	(*Window)(nil),      // 7: liana.v1.Window
-	(*Quota)(nil),       // 8: liana.v1.Quota
-	(*WriteHint)(nil),   // 9: liana.v1.WriteHint
-	(*WriterCall)(nil),  // 10: liana.v1.WriterCall
-	nil,                 // 11: liana.v1.Edge.PropertiesEntry
+	(*Condition)(nil),   // 6: liana.v1.Condition
+	(*LabelCounts)(nil), // 7: liana.v1.LabelCounts
+	(*LabelCount)(nil),  // 8: liana.v1.LabelCount
+	(*Consistency)(nil), // 9: liana.v1.Consistency
+	(*Window)(nil),      // 10: liana.v1.Window
+	(*Quota)(nil),       // 11: liana.v1.Quota
+	(*WriteHint)(nil),   // 12: liana.v1.WriteHint
+	(*WriterCall)(nil),  // 13: liana.v1.WriterCall
+	nil,                 // 14: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
 	3,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
 	3,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	11, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
-	1,  // 3: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
-	4,  // [4:4] is the sub-list for method output_type
-	4,  // [4:4] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	14, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	8,  // 3: liana.v1.LabelCounts.top:type_name -> liana.v1.LabelCount
+	1,  // 4: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
+	5,  // [5:5] is the sub-list for method output_type
+	5,  // [5:5] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_types_proto_init() }
@@ -846,14 +1059,14 @@ func file_liana_v1_types_proto_init() {
 	if File_liana_v1_types_proto != nil {
 		return
 	}
-	file_liana_v1_types_proto_msgTypes[4].OneofWrappers = []any{}
+	file_liana_v1_types_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -91,7 +91,9 @@ type VertexJob struct {
 	// The number of edges that the vertex had when the job started.
 	Total uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	// The number of edges processed. It can exceed total if edges arrive while the job runs.
-	Done          uint64 `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	Done uint64 `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	// True while the job deletes the edges of one list. The state of the vertex does not change.
+	Clearing      bool `protobuf:"varint,6,opt,name=clearing,proto3" json:"clearing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -159,6 +161,13 @@ func (x *VertexJob) GetDone() uint64 {
 		return x.Done
 	}
 	return 0
+}
+
+func (x *VertexJob) GetClearing() bool {
+	if x != nil {
+		return x.Clearing
+	}
+	return false
 }
 
 type DeleteVertexRequest struct {
@@ -293,6 +302,77 @@ func (x *RestoreVertexRequest) GetVertex() *Vertex {
 	return nil
 }
 
+type ClearEdgesRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The name of an edge type in the schema.
+	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	// Deletes only the edges whose time is before this one, in microseconds since the Unix epoch. The
+	// default is the time of the call, so edges that are added while the job runs remain.
+	Before        int64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClearEdgesRequest) Reset() {
+	*x = ClearEdgesRequest{}
+	mi := &file_liana_v1_vertex_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClearEdgesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClearEdgesRequest) ProtoMessage() {}
+
+func (x *ClearEdgesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_vertex_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClearEdgesRequest.ProtoReflect.Descriptor instead.
+func (*ClearEdgesRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ClearEdgesRequest) GetVertex() *Vertex {
+	if x != nil {
+		return x.Vertex
+	}
+	return nil
+}
+
+func (x *ClearEdgesRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *ClearEdgesRequest) GetDirection() Direction {
+	if x != nil {
+		return x.Direction
+	}
+	return Direction_DIRECTION_UNSPECIFIED
+}
+
+func (x *ClearEdgesRequest) GetBefore() int64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
+}
+
 type GetVertexJobRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
@@ -302,7 +382,7 @@ type GetVertexJobRequest struct {
 
 func (x *GetVertexJobRequest) Reset() {
 	*x = GetVertexJobRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[4]
+	mi := &file_liana_v1_vertex_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -314,7 +394,7 @@ func (x *GetVertexJobRequest) String() string {
 func (*GetVertexJobRequest) ProtoMessage() {}
 
 func (x *GetVertexJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[4]
+	mi := &file_liana_v1_vertex_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -327,7 +407,7 @@ func (x *GetVertexJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexJobRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexJobRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetVertexJobRequest) GetVertex() *Vertex {
@@ -345,7 +425,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[5]
+	mi := &file_liana_v1_vertex_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -357,7 +437,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[5]
+	mi := &file_liana_v1_vertex_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -370,7 +450,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{6}
 }
 
 type ListJobsResponse struct {
@@ -387,7 +467,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[6]
+	mi := &file_liana_v1_vertex_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -399,7 +479,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[6]
+	mi := &file_liana_v1_vertex_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -412,7 +492,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListJobsResponse) GetVertices() []*VertexJob {
@@ -449,7 +529,7 @@ type DropJob struct {
 
 func (x *DropJob) Reset() {
 	*x = DropJob{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[7]
+	mi := &file_liana_v1_vertex_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -461,7 +541,7 @@ func (x *DropJob) String() string {
 func (*DropJob) ProtoMessage() {}
 
 func (x *DropJob) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[7]
+	mi := &file_liana_v1_vertex_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -474,7 +554,7 @@ func (x *DropJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropJob.ProtoReflect.Descriptor instead.
 func (*DropJob) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DropJob) GetDropped() []string {
@@ -495,20 +575,26 @@ var File_liana_v1_vertex_proto protoreflect.FileDescriptor
 
 const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x14liana/v1/types.proto\"\xab\x01\n" +
+	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x14liana/v1/types.proto\"\xc7\x01\n" +
 	"\tVertexJob\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.liana.v1.VertexStateR\x05state\x12\x1d\n" +
 	"\n" +
 	"start_time\x18\x03 \x01(\x03R\tstartTime\x12\x14\n" +
 	"\x05total\x18\x04 \x01(\x04R\x05total\x12\x12\n" +
-	"\x04done\x18\x05 \x01(\x04R\x04done\"?\n" +
+	"\x04done\x18\x05 \x01(\x04R\x04done\x12\x1a\n" +
+	"\bclearing\x18\x06 \x01(\bR\bclearing\"?\n" +
 	"\x13DeleteVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"=\n" +
 	"\x11HideVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"@\n" +
 	"\x14RestoreVertexRequest\x12(\n" +
-	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"?\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x9c\x01\n" +
+	"\x11ClearEdgesRequest\x12(\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
+	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x16\n" +
+	"\x06before\x18\x04 \x01(\x03R\x06before\"?\n" +
 	"\x13GetVertexJobRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x11\n" +
 	"\x0fListJobsRequest\"\x9c\x01\n" +
@@ -541,35 +627,39 @@ func file_liana_v1_vertex_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_vertex_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_vertex_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_liana_v1_vertex_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_liana_v1_vertex_proto_goTypes = []any{
 	(VertexState)(0),             // 0: liana.v1.VertexState
 	(*VertexJob)(nil),            // 1: liana.v1.VertexJob
 	(*DeleteVertexRequest)(nil),  // 2: liana.v1.DeleteVertexRequest
 	(*HideVertexRequest)(nil),    // 3: liana.v1.HideVertexRequest
 	(*RestoreVertexRequest)(nil), // 4: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),  // 5: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),      // 6: liana.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),     // 7: liana.v1.ListJobsResponse
-	(*DropJob)(nil),              // 8: liana.v1.DropJob
-	(*Vertex)(nil),               // 9: liana.v1.Vertex
-	(*Backfill)(nil),             // 10: liana.v1.Backfill
+	(*ClearEdgesRequest)(nil),    // 5: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),  // 6: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),      // 7: liana.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),     // 8: liana.v1.ListJobsResponse
+	(*DropJob)(nil),              // 9: liana.v1.DropJob
+	(*Vertex)(nil),               // 10: liana.v1.Vertex
+	(Direction)(0),               // 11: liana.v1.Direction
+	(*Backfill)(nil),             // 12: liana.v1.Backfill
 }
 var file_liana_v1_vertex_proto_depIdxs = []int32{
-	9,  // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
+	10, // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
 	0,  // 1: liana.v1.VertexJob.state:type_name -> liana.v1.VertexState
-	9,  // 2: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
-	9,  // 3: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
-	9,  // 4: liana.v1.RestoreVertexRequest.vertex:type_name -> liana.v1.Vertex
-	9,  // 5: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
-	1,  // 6: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
-	10, // 7: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
-	8,  // 8: liana.v1.ListJobsResponse.drop:type_name -> liana.v1.DropJob
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 2: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
+	10, // 3: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
+	10, // 4: liana.v1.RestoreVertexRequest.vertex:type_name -> liana.v1.Vertex
+	10, // 5: liana.v1.ClearEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	11, // 6: liana.v1.ClearEdgesRequest.direction:type_name -> liana.v1.Direction
+	10, // 7: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
+	1,  // 8: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
+	12, // 9: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
+	9,  // 10: liana.v1.ListJobsResponse.drop:type_name -> liana.v1.DropJob
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_vertex_proto_init() }
@@ -585,7 +675,7 @@ func file_liana_v1_vertex_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_vertex_proto_rawDesc), len(file_liana_v1_vertex_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

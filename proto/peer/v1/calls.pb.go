@@ -1344,12 +1344,14 @@ type Mutation struct {
 	Ordinal  uint32 `protobuf:"varint,8,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
 	DstState uint32 `protobuf:"varint,9,opt,name=dst_state,json=dstState,proto3" json:"dst_state,omitempty"`
 	// These fields and ordinal are the graph.WriteID.
-	RequestId     string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	WriterHigh    uint64 `protobuf:"fixed64,11,opt,name=writer_high,json=writerHigh,proto3" json:"writer_high,omitempty"`
-	WriterLow     uint64 `protobuf:"fixed64,12,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
-	Sequence      uint64 `protobuf:"varint,13,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	AgeMillis     uint64 `protobuf:"varint,14,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
-	ReturnCount   bool   `protobuf:"varint,15,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	RequestId     string       `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	WriterHigh    uint64       `protobuf:"fixed64,11,opt,name=writer_high,json=writerHigh,proto3" json:"writer_high,omitempty"`
+	WriterLow     uint64       `protobuf:"fixed64,12,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
+	Sequence      uint64       `protobuf:"varint,13,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	AgeMillis     uint64       `protobuf:"varint,14,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
+	ReturnCount   bool         `protobuf:"varint,15,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	Conditions    []*Condition `protobuf:"bytes,16,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	AllowOld      bool         `protobuf:"varint,17,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1489,6 +1491,80 @@ func (x *Mutation) GetReturnCount() bool {
 	return false
 }
 
+func (x *Mutation) GetConditions() []*Condition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *Mutation) GetAllowOld() bool {
+	if x != nil {
+		return x.AllowOld
+	}
+	return false
+}
+
+type Condition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Type          uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
+	Reverse       bool                   `protobuf:"varint,2,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	Absent        bool                   `protobuf:"varint,3,opt,name=absent,proto3" json:"absent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Condition) Reset() {
+	*x = Condition{}
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Condition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Condition) ProtoMessage() {}
+
+func (x *Condition) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Condition.ProtoReflect.Descriptor instead.
+func (*Condition) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Condition) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *Condition) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *Condition) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
+	}
+	return false
+}
+
 type MutateRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Mutations []*Mutation            `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
@@ -1501,7 +1577,7 @@ type MutateRequest struct {
 
 func (x *MutateRequest) Reset() {
 	*x = MutateRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1513,7 +1589,7 @@ func (x *MutateRequest) String() string {
 func (*MutateRequest) ProtoMessage() {}
 
 func (x *MutateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1526,7 +1602,7 @@ func (x *MutateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateRequest.ProtoReflect.Descriptor instead.
 func (*MutateRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MutateRequest) GetMutations() []*Mutation {
@@ -1558,13 +1634,14 @@ type MutationResult struct {
 	Created       bool                   `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
 	Token         string                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
 	Count         *uint64                `protobuf:"varint,6,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	PreviousLabel string                 `protobuf:"bytes,7,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1653,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1666,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MutationResult) GetOutcome() uint32 {
@@ -1634,6 +1711,13 @@ func (x *MutationResult) GetCount() uint64 {
 	return 0
 }
 
+func (x *MutationResult) GetPreviousLabel() string {
+	if x != nil {
+		return x.PreviousLabel
+	}
+	return ""
+}
+
 type Edge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Neighbor      uint64                 `protobuf:"varint,1,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
@@ -1645,7 +1729,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1657,7 +1741,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1670,7 +1754,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Edge) GetNeighbor() uint64 {
@@ -1706,7 +1790,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1718,7 +1802,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1731,7 +1815,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1772,7 +1856,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1784,7 +1868,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1797,7 +1881,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1832,7 +1916,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1844,7 +1928,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1857,7 +1941,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LookupRequest) GetSelectors() []uint64 {
@@ -1908,7 +1992,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2004,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2017,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LookupResponse) GetFound() []bool {
@@ -1979,7 +2063,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2075,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2088,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -2067,7 +2151,7 @@ type EdgePage struct {
 
 func (x *EdgePage) Reset() {
 	*x = EdgePage{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2163,7 @@ func (x *EdgePage) String() string {
 func (*EdgePage) ProtoMessage() {}
 
 func (x *EdgePage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2176,7 @@ func (x *EdgePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
 func (*EdgePage) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *EdgePage) GetEdges() []*Edge {
@@ -2127,7 +2211,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2139,7 +2223,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2152,7 +2236,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Key) GetTime() int64 {
@@ -2186,7 +2270,7 @@ type ListRead struct {
 
 func (x *ListRead) Reset() {
 	*x = ListRead{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2282,7 @@ func (x *ListRead) String() string {
 func (*ListRead) ProtoMessage() {}
 
 func (x *ListRead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2295,7 @@ func (x *ListRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRead.ProtoReflect.Descriptor instead.
 func (*ListRead) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListRead) GetList() *List {
@@ -2272,7 +2356,7 @@ type ReadListsRequest struct {
 
 func (x *ReadListsRequest) Reset() {
 	*x = ReadListsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2284,7 +2368,7 @@ func (x *ReadListsRequest) String() string {
 func (*ReadListsRequest) ProtoMessage() {}
 
 func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2297,7 +2381,7 @@ func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadListsRequest.ProtoReflect.Descriptor instead.
 func (*ReadListsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadListsRequest) GetReads() []*ListRead {
@@ -2321,7 +2405,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2417,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2430,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListRun) GetNeighbors() []uint64 {
@@ -2395,7 +2479,7 @@ type FindNeighborsRequest struct {
 
 func (x *FindNeighborsRequest) Reset() {
 	*x = FindNeighborsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2491,7 @@ func (x *FindNeighborsRequest) String() string {
 func (*FindNeighborsRequest) ProtoMessage() {}
 
 func (x *FindNeighborsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2504,7 @@ func (x *FindNeighborsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindNeighborsRequest.ProtoReflect.Descriptor instead.
 func (*FindNeighborsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FindNeighborsRequest) GetLists() []*List {
@@ -2448,7 +2532,7 @@ type FoundNeighbors struct {
 
 func (x *FoundNeighbors) Reset() {
 	*x = FoundNeighbors{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2544,7 @@ func (x *FoundNeighbors) String() string {
 func (*FoundNeighbors) ProtoMessage() {}
 
 func (x *FoundNeighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2557,7 @@ func (x *FoundNeighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundNeighbors.ProtoReflect.Descriptor instead.
 func (*FoundNeighbors) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FoundNeighbors) GetAt() []uint32 {
@@ -2503,7 +2587,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2599,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2612,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2568,7 +2652,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2664,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2677,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -2648,7 +2732,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2660,7 +2744,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2673,7 +2757,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2704,7 +2788,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2716,7 +2800,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2729,7 +2813,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -2771,7 +2855,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +2867,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +2880,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -2829,7 +2913,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2925,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2938,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -2890,7 +2974,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +2986,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +2999,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3046,7 +3130,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3058,7 +3142,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3071,7 +3155,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3134,7 +3218,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3230,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3243,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3187,7 +3271,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3199,7 +3283,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3212,7 +3296,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3250,7 +3334,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3262,7 +3346,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3275,7 +3359,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3331,7 +3415,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3427,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3440,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3385,7 +3469,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3397,7 +3481,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3410,7 +3494,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3436,7 +3520,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3448,7 +3532,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3461,7 +3545,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3484,7 +3568,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3580,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3593,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3551,7 +3635,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3563,7 +3647,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3576,7 +3660,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -3604,7 +3688,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3616,7 +3700,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3629,7 +3713,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3664,7 +3748,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3760,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3773,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -3720,7 +3804,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3732,7 +3816,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3745,7 +3829,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -3785,7 +3869,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +3881,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +3894,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -3839,7 +3923,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +3935,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +3948,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -3958,7 +4042,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3970,7 +4054,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3983,7 +4067,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4061,7 +4145,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4073,7 +4157,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4086,7 +4170,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4128,7 +4212,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4140,7 +4224,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4153,7 +4237,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4289,7 +4373,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05texts\x18\x03 \x03(\tR\x05texts\"9\n" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xa0\x03\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xf1\x03\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
@@ -4312,18 +4396,27 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\bsequence\x18\r \x01(\x04R\bsequence\x12\x1d\n" +
 	"\n" +
 	"age_millis\x18\x0e \x01(\x04R\tageMillis\x12!\n" +
-	"\freturn_count\x18\x0f \x01(\bR\vreturnCount\"l\n" +
+	"\freturn_count\x18\x0f \x01(\bR\vreturnCount\x122\n" +
+	"\n" +
+	"conditions\x18\x10 \x03(\v2\x12.peer.v1.ConditionR\n" +
+	"conditions\x12\x1b\n" +
+	"\tallow_old\x18\x11 \x01(\bR\ballowOld\"Q\n" +
+	"\tCondition\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\rR\x04type\x12\x18\n" +
+	"\areverse\x18\x02 \x01(\bR\areverse\x12\x16\n" +
+	"\x06absent\x18\x03 \x01(\bR\x06absent\"l\n" +
 	"\rMutateRequest\x12/\n" +
 	"\tmutations\x18\x01 \x03(\v2\x11.peer.v1.MutationR\tmutations\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\rR\x04wait\x12\x16\n" +
-	"\x06single\x18\x06 \x01(\bR\x06single\"\xbf\x01\n" +
+	"\x06single\x18\x06 \x01(\bR\x06single\"\xe6\x01\n" +
 	"\x0eMutationResult\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
 	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x18\n" +
 	"\acreated\x18\x04 \x01(\bR\acreated\x12\x14\n" +
 	"\x05token\x18\x05 \x01(\tR\x05token\x12\x19\n" +
-	"\x05count\x18\x06 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x05count\x18\x06 \x01(\x04H\x00R\x05count\x88\x01\x01\x12%\n" +
+	"\x0eprevious_label\x18\a \x01(\tR\rpreviousLabelB\b\n" +
 	"\x06_count\"V\n" +
 	"\x04Edge\x12\x1a\n" +
 	"\bneighbor\x18\x01 \x01(\x04R\bneighbor\x12\x12\n" +
@@ -4559,7 +4652,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -4577,81 +4670,82 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*DictionaryResponse)(nil),      // 13: peer.v1.DictionaryResponse
 	(*ReadOptions)(nil),             // 14: peer.v1.ReadOptions
 	(*Mutation)(nil),                // 15: peer.v1.Mutation
-	(*MutateRequest)(nil),           // 16: peer.v1.MutateRequest
-	(*MutationResult)(nil),          // 17: peer.v1.MutationResult
-	(*Edge)(nil),                    // 18: peer.v1.Edge
-	(*List)(nil),                    // 19: peer.v1.List
-	(*Window)(nil),                  // 20: peer.v1.Window
-	(*LookupRequest)(nil),           // 21: peer.v1.LookupRequest
-	(*LookupResponse)(nil),          // 22: peer.v1.LookupResponse
-	(*ListEdgesRequest)(nil),        // 23: peer.v1.ListEdgesRequest
-	(*EdgePage)(nil),                // 24: peer.v1.EdgePage
-	(*Key)(nil),                     // 25: peer.v1.Key
-	(*ListRead)(nil),                // 26: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 27: peer.v1.ReadListsRequest
-	(*ListRun)(nil),                 // 28: peer.v1.ListRun
-	(*FindNeighborsRequest)(nil),    // 29: peer.v1.FindNeighborsRequest
-	(*FoundNeighbors)(nil),          // 30: peer.v1.FoundNeighbors
-	(*ChangeRowsRequest)(nil),       // 31: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 32: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 33: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 34: peer.v1.Counter
-	(*CounterValue)(nil),            // 35: peer.v1.CounterValue
-	(*EditCountersRequest)(nil),     // 36: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 37: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 38: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 39: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 40: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 41: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 42: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 43: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 44: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 45: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 46: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 47: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 48: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 49: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 50: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 51: peer.v1.FillRequest
-	(*Fill)(nil),                    // 52: peer.v1.Fill
-	(*Metric)(nil),                  // 53: peer.v1.Metric
-	(*Length)(nil),                  // 54: peer.v1.Length
-	nil,                             // 55: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 56: peer.v1.LookupResponse.PropertiesEntry
+	(*Condition)(nil),               // 16: peer.v1.Condition
+	(*MutateRequest)(nil),           // 17: peer.v1.MutateRequest
+	(*MutationResult)(nil),          // 18: peer.v1.MutationResult
+	(*Edge)(nil),                    // 19: peer.v1.Edge
+	(*List)(nil),                    // 20: peer.v1.List
+	(*Window)(nil),                  // 21: peer.v1.Window
+	(*LookupRequest)(nil),           // 22: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 23: peer.v1.LookupResponse
+	(*ListEdgesRequest)(nil),        // 24: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 25: peer.v1.EdgePage
+	(*Key)(nil),                     // 26: peer.v1.Key
+	(*ListRead)(nil),                // 27: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 28: peer.v1.ReadListsRequest
+	(*ListRun)(nil),                 // 29: peer.v1.ListRun
+	(*FindNeighborsRequest)(nil),    // 30: peer.v1.FindNeighborsRequest
+	(*FoundNeighbors)(nil),          // 31: peer.v1.FoundNeighbors
+	(*ChangeRowsRequest)(nil),       // 32: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 33: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 34: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 35: peer.v1.Counter
+	(*CounterValue)(nil),            // 36: peer.v1.CounterValue
+	(*EditCountersRequest)(nil),     // 37: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 38: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 39: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 40: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 41: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 42: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 43: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 44: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 45: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 46: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 47: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 48: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 49: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 50: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 51: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 52: peer.v1.FillRequest
+	(*Fill)(nil),                    // 53: peer.v1.Fill
+	(*Metric)(nil),                  // 54: peer.v1.Metric
+	(*Length)(nil),                  // 55: peer.v1.Length
+	nil,                             // 56: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 57: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
 	14, // 1: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
-	21, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
-	23, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	27, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	29, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
-	50, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	22, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	24, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	28, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	30, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
+	51, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	11, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	12, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	16, // 9: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	39, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	36, // 11: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	40, // 12: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	17, // 9: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	40, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	37, // 11: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	41, // 12: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
 	11, // 13: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	31, // 14: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	48, // 15: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	42, // 16: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	44, // 17: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	46, // 18: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	32, // 14: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	49, // 15: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	43, // 16: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	45, // 17: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	47, // 18: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
 	3,  // 19: peer.v1.Response.error:type_name -> peer.v1.Error
-	22, // 20: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	24, // 21: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	28, // 22: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	30, // 23: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
-	52, // 24: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	17, // 25: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	38, // 26: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	41, // 27: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	32, // 28: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	49, // 29: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	43, // 30: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	45, // 31: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	23, // 20: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	25, // 21: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	29, // 22: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	31, // 23: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
+	53, // 24: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	18, // 25: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	39, // 26: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	42, // 27: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	33, // 28: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	50, // 29: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	44, // 30: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	46, // 31: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
 	13, // 32: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
 	4,  // 33: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
 	6,  // 34: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
@@ -4660,39 +4754,40 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	9,  // 37: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
 	10, // 38: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
 	7,  // 39: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	15, // 40: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 41: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	20, // 42: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	55, // 43: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	56, // 44: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	19, // 45: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	20, // 46: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	18, // 47: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	19, // 48: peer.v1.ListRead.list:type_name -> peer.v1.List
-	20, // 49: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	25, // 50: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	26, // 51: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	19, // 52: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
-	8,  // 53: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	33, // 54: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	37, // 55: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	34, // 56: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	7,  // 57: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
-	35, // 58: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 59: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	41, // 60: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	47, // 61: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	8,  // 62: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	51, // 63: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	53, // 64: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	54, // 65: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 66: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 67: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	67, // [67:68] is the sub-list for method output_type
-	66, // [66:67] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	16, // 40: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
+	15, // 41: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 42: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	21, // 43: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	56, // 44: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	57, // 45: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	20, // 46: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	21, // 47: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	19, // 48: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	20, // 49: peer.v1.ListRead.list:type_name -> peer.v1.List
+	21, // 50: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	26, // 51: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	27, // 52: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	20, // 53: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
+	8,  // 54: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	34, // 55: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	38, // 56: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	35, // 57: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	7,  // 58: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
+	36, // 59: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 60: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	42, // 61: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	48, // 62: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	8,  // 63: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	52, // 64: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	54, // 65: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	55, // 66: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 67: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 68: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	68, // [68:69] is the sub-list for method output_type
+	67, // [67:68] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4719,15 +4814,15 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[16].OneofWrappers = []any{}
-	file_peer_v1_calls_proto_msgTypes[36].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[17].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

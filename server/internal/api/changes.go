@@ -246,21 +246,18 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 		out.Deleted, out.ExpireAt = c.Deleted, c.ExpireAt
 		return out, nil
 	}
-	props, err := graph.DecodeProps(c.Edge.Props)
+	old, err := graph.DecodeAttributes(c.OldProps)
 	if err != nil {
 		return nil, err
 	}
-	if out.OldProperties, err = graph.DecodeProps(c.OldProps); err != nil {
-		return nil, err
-	}
 	def, _ := sc.EdgeTypeByID(c.List.Type)
-	out.OldTime = c.OldTime
+	out.OldTime, out.OldProperties, out.OldLabels, out.Expired = c.OldTime, old.Properties, old.Labels, c.Expired
 	out.Edge = &pb.Edge{
-		Type: def.Name, Time: c.Edge.Time, Properties: props,
+		Type: def.Name, Time: c.Edge.Time,
 		Src: sc.encodeChangedVertex(c.List.Vertex, c.StringID),
 		Dst: sc.encodeChangedVertex(graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID),
 	}
-	return out, nil
+	return out, setAttributes(out.Edge, c.Edge.Props)
 }
 
 // encodeChangedVertex converts a vertex in a change event to protobuf. It needs no dictionary

@@ -114,14 +114,11 @@ func (enc *encoder) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error
 	if !ok {
 		return nil, kv.Corruptionf("edge type %d is not in the schema", e.Type)
 	}
-	props, err := graph.DecodeProps(e.Props)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.Edge{
+	out := &pb.Edge{
 		Src: enc.vertex(graph.Vertex{Type: def.From, ID: e.Src}), Type: def.Name,
-		Dst: enc.vertex(graph.Vertex{Type: def.To, ID: e.Dst}), Time: e.Time, Properties: props,
-	}, nil
+		Dst: enc.vertex(graph.Vertex{Type: def.To, ID: e.Dst}), Time: e.Time,
+	}
+	return out, setAttributes(out, e.Props)
 }
 
 func (enc *encoder) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCounter, error) {

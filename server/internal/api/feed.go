@@ -230,12 +230,14 @@ func (p *feedPlan) encode(
 				return graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties", graph.MaxPageBytes),
 					"the response is too large; request fewer vertices or viewer edges")
 			}
-			props, err := graph.DecodeProps(r.Props)
+			a, err := graph.DecodeAttributes(r.Props)
 			if err != nil {
 				return err
 			}
 			c := resp.ViewerEdges[cell.column]
-			c.Exists[cell.row], c.Details[cell.row].Time, c.Details[cell.row].Properties = r.Found, r.Time, props
+			d := c.Details[cell.row]
+			c.Exists[cell.row], d.Time = r.Found, r.Time
+			d.Properties, d.Labels, d.ExpireAt = a.Properties, a.Labels, a.ExpireAt
 		}
 	}
 	return nil

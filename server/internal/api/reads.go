@@ -77,7 +77,7 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (_ *
 	token, err := s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) (err error) {
 		def, err = sc.addEdgeLookup(b, graph.LookupEdge, req)
 		return err
-	}, func(results []graph.LookupResult) (err error) {
+	}, func(results []graph.LookupResult) error {
 		if !results[0].Found {
 			return graph.ErrNoEdge
 		}
@@ -85,8 +85,7 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (_ *
 			edge.Src, edge.Dst = edge.Dst, edge.Src
 		}
 		edge.Type, edge.Time = def.Name, results[0].Time
-		edge.Properties, err = graph.DecodeProps(results[0].Props)
-		return err
+		return setAttributes(edge, results[0].Props)
 	})
 	return &pb.GetEdgeResponse{Edge: edge, Token: token}, err
 }
@@ -313,18 +312,23 @@ func (enc *encoder) encodePage(
 		if len(page.NeighborTypes) > 0 {
 			neighborType = page.NeighborTypes[i]
 		}
-		props, err := graph.DecodeProps(e.Props)
-		if err != nil {
-			return nil, err
-		}
 		enc.setVertex(&neighbors[i], graph.Vertex{Type: neighborType, ID: e.Neighbor})
 		m := &messages[i]
 		m.Src, m.Dst = owner, &neighbors[i]
 		if dir == graph.In {
 			m.Src, m.Dst = m.Dst, m.Src
 		}
-		m.Type, m.Time, m.Properties = def.Name, e.Time, props
-		edges[i] = m
+		m.Type, m.Time, edges[i] = def.Name, e.Time, m
+		if err := setAttributes(m, e.Props); err != nil {
+			return nil, err
+		}
 	}
 	return edges, nil
+}
+
+// setAttributes sets the properties, labels and expiry of e from their stored form.
+func setAttributes(e *pb.Edge, props []byte) error {
+	a, err := graph.DecodeAttributes(props)
+	e.Properties, e.Labels, e.ExpireAt = a.Properties, a.Labels, a.ExpireAt
+	return err
 }

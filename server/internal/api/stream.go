@@ -166,7 +166,8 @@ func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 			return err
 		}
 		n := 1
-		for n < len(batches) && batches[n].err == nil && batches[n].req.GetWait() == batches[0].req.GetWait() {
+		for n < len(batches) && batches[n].err == nil && batches[n].req.GetWait() == batches[0].req.GetWait() &&
+			batches[n].req.GetAllowOld() == batches[0].req.GetAllowOld() {
 			n++
 		}
 		if err := p.applyGroup(batches[:n]); err != nil {
@@ -192,10 +193,10 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 	ctx, cancel := context.WithTimeout(p.stream.Context(), s.streams.BatchTimeout)
 	defer cancel()
 	start := time.Now()
-	result, err := s.mutateBatch(ctx, mutations, group[0].req.GetWait(), graph.WriteID{})
+	result, err := s.mutateBatch(ctx, mutations, group[0].req, graph.WriteID{})
 	if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
 		// The rejection has updated this node's schema.
-		result, err = s.mutateBatch(ctx, mutations, group[0].req.GetWait(), graph.WriteID{})
+		result, err = s.mutateBatch(ctx, mutations, group[0].req, graph.WriteID{})
 	}
 	if err != nil && len(group) > 1 && ctx.Err() == nil && !graph.IsOutcomeUnknown(err) {
 		// Nothing was applied. Apply the batches separately to find the one that is rejected.
@@ -230,6 +231,7 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 		end := start + uint32(len(b.req.GetMutations()))
 		resp := &pb.StreamMutationsResponse{
 			Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode(),
+			PreviousLabels: result.previousLabels(int(start), int(end)),
 		}
 		for ; len(result.errors) > 0 && result.errors[0].Index < end; result.errors = result.errors[1:] {
 			result.errors[0].Index -= start

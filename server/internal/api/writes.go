@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -40,10 +41,12 @@ type graphService struct {
 var (
 	edgeFields = fieldMap{
 		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0].quota", "quota",
-		"mutations[0]", "edge", "properties", "edge.properties",
+		"mutations[0].conditions", "conditions", "mutations[0]", "edge", "properties", "edge.properties",
+		"labels", "edge.labels", "expire_at", "edge.expire_at", "time", "edge.time",
 	}
 	endpointFields = fieldMap{
 		"mutations[0].src_id", "src.id", "mutations[0].dst_id", "dst.id", "mutations[0].type", "type",
+		"mutations[0].time", "time", "mutations[0].labels", "labels", "mutations[0].conditions", "conditions",
 	}
 )
 
@@ -58,6 +61,7 @@ func (s *graphService) AddEdge(ctx context.Context, req *pb.AddEdgeRequest) (*pb
 	}
 	return &pb.AddEdgeResponse{
 		Changed: r.Changed, Created: r.Created, Token: r.token, Count: r.Count, Hint: r.hint,
+		PreviousLabel: r.PreviousLabel,
 	}, nil
 }
 
@@ -66,16 +70,22 @@ func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.UpdateEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint}, nil
+	return &pb.UpdateEdgeResponse{
+		Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint, PreviousLabel: r.PreviousLabel,
+	}, nil
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
-	r, err := s.writeEdge(ctx, graph.OpDelete,
-		&pb.Edge{Src: req.GetSrc(), Type: req.GetType(), Dst: req.GetDst()}, nil, req)
+	e := &pb.Edge{
+		Src: req.GetSrc(), Type: req.GetType(), Dst: req.GetDst(), Time: req.GetTime(), Labels: req.GetLabels(),
+	}
+	r, err := s.writeEdge(ctx, graph.OpDelete, e, nil, req)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.DeleteEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint}, nil
+	return &pb.DeleteEdgeResponse{
+		Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint, PreviousLabel: r.PreviousLabel,
+	}, nil
 }
 
 func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest) (*pb.ToggleEdgeResponse, error) {
@@ -83,7 +93,11 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.Count, Hint: r.hint}, nil
+	labels := req.GetEdge().GetLabels()
+	return &pb.ToggleEdgeResponse{
+		Exists: r.Created || len(labels) > 0 && labels[0] != r.PreviousLabel, Token: r.token, Count: r.Count,
+		Hint: r.hint, PreviousLabel: r.PreviousLabel,
+	}, nil
 }
 
 // identified provides the fields with which a write request can be deduplicated.
@@ -109,6 +123,8 @@ type edgeWriteOptions interface {
 	GetWait() pb.Wait
 	identified
 	GetReturnCount() bool
+	GetAllow1970() bool
+	GetConditions() []*pb.Condition
 }
 
 type edgeWriteResult struct {
@@ -136,23 +152,28 @@ func (s *graphService) writeEdge(
 		return r, graph.Invalidf("return_count", "only if wait is BOTH",
 			"with wait FORWARD, the write returns before the destination's count is updated")
 	}
-	early, ok := opts.(interface{ GetAllow1970() bool }) // A delete has no time.
-	if err := graph.ValidateTimeUnit("edge.time", e.GetTime(), ok && early.GetAllow1970()); err != nil {
-		return r, err
-	}
 	m := graph.Mutation{Op: op, Time: e.GetTime(), Quota: decodeQuota(quota)}
+	if o, ok := opts.(interface{ GetAllowOld() bool }); ok { // A toggle lacks the field.
+		m.AllowOld = o.GetAllowOld()
+	}
 	if m.ID, err = decodeWriteID(opts); err != nil {
 		return r, err
 	}
-	if m.Props, err = graph.EncodeProps(e.GetProperties()); err != nil {
+	m.Props, err = decodeAttributes(e)
+	if err = cmp.Or(graph.ValidateTimeUnit("time", m.Time, opts.GetAllow1970()), err); err != nil {
 		return r, fields.rename(err)
 	}
 	var def *graph.EdgeTypeDef
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, &m.ID)).decodeEndpoints(e.GetType(),
-			e.GetSrc(), e.GetDst())
+		def, _ = sc.EdgeType(e.GetType())
+		sc = sc.creating(def != nil && needsStableIDs(def, &m))
+		def, m.Src, m.Dst, err = sc.decodeEndpoints(e.GetType(), e.GetSrc(), e.GetDst())
 		if err != nil && op != graph.OpDelete {
 			return prefixField("edge", err)
+		}
+		if err == nil {
+			m.Conditions, err = sc.decodeConditions(def, opts.GetConditions())
+			err = cmp.Or(checkDeleteTime(def, &m), err)
 		}
 		return err
 	}, func(md *graph.Metadata) error {
@@ -178,8 +199,10 @@ func (s *graphService) writeEdge(
 // needsStableIDs reports whether a mutation must assign permanent internal IDs to string IDs that
 // have none yet. Mutations that may add an edge need them, and so do deletes with a write ID.
 // Otherwise, if the edge were added between a delete and its retry, the retry would have different
-// internal IDs and would not be recognized as a duplicate.
-func needsStableIDs(op graph.Op, id *graph.WriteID) bool { return op.MayAdd() || id.IsSet() }
+// internal IDs and would not be recognized as a duplicate. A delete that is remembered needs them too.
+func needsStableIDs(def *graph.EdgeTypeDef, m *graph.Mutation) bool {
+	return m.Op.MayAdd() || m.ID.IsSet() || def.ConflictWindow > 0
+}
 
 // mutateOne applies a single mutation. An edge is stored in its source's list and then copied to
 // its destination's list. If the backend reports that the copy is still pending, mutateOne returns
@@ -198,7 +221,7 @@ func (s *graphService) mutateOne(
 	case graph.InversePending:
 		return r, rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
 			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token",
-			session.extend(ctx, r.Token))
+			session.extend(ctx, r.Token), "previous_label", r.PreviousLabel)
 	}
 	return r, r.Err
 }
@@ -241,20 +264,19 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	if err := cmp.Or(err, idErr, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
 		return nil, err
 	}
-	b, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), id)
+	b, err := s.mutateBatch(ctx, req.GetMutations(), req, id)
 	if err != nil {
 		return nil, err
 	}
 	return &pb.MutateEdgesResponse{
 		Outcomes: b.outcomes, Errors: b.errors, Token: session.extend(ctx, b.token), Hint: s.hints.forAll(),
+		PreviousLabels: b.previousLabels(0, len(b.outcomes)),
 	}, nil
 }
 
 func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 	for i, m := range batch {
-		// decodeMutations has a better message for a delete with a time.
-		err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970)
-		if err != nil && m.GetOp() != pb.MutationOp_DELETE {
+		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil {
 			return prefixField(elementPath("mutations", i), err)
 		}
 	}
@@ -265,19 +287,39 @@ type batchResult struct {
 	outcomes []pb.Outcome
 	errors   []*pb.MutationError
 	token    *graph.Token
+	results  []graph.MutationResult
+}
+
+// previousLabels returns the previous labels of the mutations from start to end, by their offset from start.
+func (b *batchResult) previousLabels(start, end int) (labels map[uint32]string) {
+	for i := start; i < end; i++ {
+		if label := b.results[i].PreviousLabel; label != "" {
+			if labels == nil {
+				labels = map[uint32]string{}
+			}
+			labels[uint32(i-start)] = label
+		}
+	}
+	return labels
+}
+
+// batchOptions provides the fields that are common to all requests that write a batch.
+type batchOptions interface {
+	GetWait() pb.Wait
+	GetAllowOld() bool
 }
 
 // mutateBatch applies a batch. An error means that no mutation was applied.
 func (s *graphService) mutateBatch(
-	ctx context.Context, batch []*pb.Mutation, wait pb.Wait, id graph.WriteID,
+	ctx context.Context, batch []*pb.Mutation, opts batchOptions, id graph.WriteID,
 ) (batchResult, error) {
-	w, err := decodeWait(wait)
+	w, err := decodeWait(opts.GetWait())
 	if err != nil {
 		return batchResult{}, err
 	}
 	var ms []graph.Mutation
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ms, err = decodeMutations(sc, batch, id)
+		ms, err = decodeMutations(sc, batch, id, opts.GetAllowOld())
 		return err
 	}, func(md *graph.Metadata) error {
 		return md.NormalizeMutations(md.Schema(), ms)
@@ -294,7 +336,7 @@ func (s *graphService) mutateBatch(
 	if err != nil {
 		return batchResult{}, err
 	}
-	a := batchResult{outcomes: make([]pb.Outcome, len(results)), token: token}
+	a := batchResult{outcomes: make([]pb.Outcome, len(results)), token: token, results: results}
 	for i, r := range results {
 		a.outcomes[i] = encodeOutcome(r.Outcome)
 		if r.Err == nil {
@@ -310,49 +352,91 @@ func (s *graphService) mutateBatch(
 	return a, nil
 }
 
-func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID) ([]graph.Mutation, error) {
+func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID, allowOld bool) ([]graph.Mutation, error) {
 	if len(batch) == 0 || len(batch) > graph.MaxBatch {
 		return nil, batchSizeError("mutations", len(batch))
 	}
 	ms := make([]graph.Mutation, len(batch))
 	for i, m := range batch {
-		op, err := decodeOp("op", m.GetOp())
-		if err != nil {
-			return nil, prefixField(elementPath("mutations", i), err)
-		}
-		def, err := sc.decodeEdgeType("type", m.GetType())
-		if t := m.GetSrcType(); err == nil && t != "" && t != sc.VertexTypeName(def.From) {
-			err = endpointTypeError("src_type", "source", def, t, sc.VertexTypeName(def.From))
-		}
-		if err == nil {
-			def, err = sc.decodeVariant("dst_type", def, m.GetDstType())
-		}
-		if err != nil {
-			return nil, prefixField(elementPath("mutations", i), err)
-		}
-		if op == graph.OpDelete && m.GetTime() != 0 {
-			return nil, graph.Invalidf(elementPath("mutations", i)+".time", "0 with DELETE",
-				"DELETE removes the edge regardless of its time; omit the time")
-		}
-		if op == graph.OpDelete && len(m.GetProperties()) > 0 {
-			return nil, graph.Invalidf(elementPath("mutations", i)+".properties", "none with DELETE",
-				"a DELETE removes the whole edge; use UPDATE to remove properties")
-		}
-		props, err := graph.EncodeProps(m.GetProperties())
-		if err != nil {
-			return nil, prefixField(elementPath("mutations", i), err)
-		}
-		sc := sc.creating(needsStableIDs(op, &id))
-		src, srcErr := sc.decodeID("src_id", def.From, m.GetSrcId())
-		dst, dstErr := sc.decodeID("dst_id", def.To, m.GetDstId())
-		if err := cmp.Or(srcErr, dstErr); err != nil {
-			return nil, prefixField(elementPath("mutations", i), err)
-		}
 		id.Ordinal = uint32(i)
-		ms[i] = graph.Mutation{
-			Op: op, Type: def.ID, Src: src, Dst: dst, Time: m.GetTime(), Props: props,
-			Quota: decodeQuota(m.GetQuota()), ID: id,
+		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: id, AllowOld: allowOld}
+		if err := sc.decodeMutation(&ms[i], m); err != nil {
+			return nil, prefixField(elementPath("mutations", i), err)
 		}
 	}
 	return ms, nil
+}
+
+// decodeMutation sets the fields of out whose conversion can fail.
+func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err error) {
+	if out.Op, err = decodeOp("op", m.GetOp()); err != nil {
+		return err
+	}
+	def, err := sc.decodeEdgeType("type", m.GetType())
+	if t := m.GetSrcType(); err == nil && t != "" && t != sc.VertexTypeName(def.From) {
+		err = endpointTypeError("src_type", "source", def, t, sc.VertexTypeName(def.From))
+	}
+	if err == nil {
+		def, err = sc.decodeVariant("dst_type", def, m.GetDstType())
+	}
+	switch isDelete := out.Op == graph.OpDelete; {
+	case err != nil:
+		return err
+	case isDelete && len(m.GetProperties()) > 0:
+		return graph.Invalidf("properties", "none with DELETE",
+			"a DELETE removes the whole edge; use UPDATE to remove properties")
+	case isDelete && m.GetExpireAt() != 0:
+		return graph.Invalidf("expire_at", "0 with DELETE", "use UPDATE to make an edge expire")
+	}
+	var propsErr, srcErr, dstErr error
+	out.Type, sc = def.ID, sc.creating(needsStableIDs(def, out))
+	out.Props, propsErr = decodeAttributes(m)
+	out.Src, srcErr = sc.decodeID("src_id", def.From, m.GetSrcId())
+	out.Dst, dstErr = sc.decodeID("dst_id", def.To, m.GetDstId())
+	out.Conditions, err = sc.decodeConditions(def, m.GetConditions())
+	return cmp.Or(checkDeleteTime(def, out), propsErr, srcErr, dstErr, err)
+}
+
+// decodeAttributes returns the value for graph.Mutation.Props.
+func decodeAttributes(m interface {
+	GetProperties() map[string]string
+	GetLabels() []string
+	GetExpireAt() int64
+},
+) ([]byte, error) {
+	return graph.Attributes{Properties: m.GetProperties(), Labels: m.GetLabels(), ExpireAt: m.GetExpireAt()}.Encode()
+}
+
+// checkDeleteTime rejects a delete whose time would be ignored.
+func checkDeleteTime(def *graph.EdgeTypeDef, m *graph.Mutation) error {
+	if m.Op == graph.OpDelete && m.Time != 0 && def.ConflictWindow == 0 {
+		return graph.Invalidf("time", "0 with DELETE", "DELETE removes the edge regardless of its time; "+
+			"omit the time, or declare conflicts.by_time for edge type %q", def.Name)
+	}
+	return nil
+}
+
+// decodeConditions converts the conditions of a write of an edge of type def.
+func (sc schemaCodec) decodeConditions(def *graph.EdgeTypeDef, in []*pb.Condition) (out []graph.Condition, _ error) {
+	if len(in) > graph.MaxConditions {
+		return nil, graph.Invalidf("conditions", fmt.Sprintf("at most %d", graph.MaxConditions), "got %d", len(in))
+	}
+	for i, c := range in {
+		field, dir := elementPath("conditions", i)+".type", graph.Out
+		if c.GetReverse() {
+			dir = graph.In
+		}
+		other, dir, err := sc.decodeDirectedType(field, c.GetType(), dir)
+		if err != nil {
+			return nil, err
+		}
+		variants := other.Select(def.From, dir, def.To)
+		if len(variants) == 0 {
+			return nil, graph.Invalidf(field, "an edge type between the vertex types of the write",
+				"%q does not connect %s and %s in that direction; check the field reverse",
+				c.GetType(), sc.VertexTypeName(def.From), sc.VertexTypeName(def.To))
+		}
+		out = append(out, graph.Condition{Type: variants[0].ID, Reverse: dir == graph.In, Absent: c.GetAbsent()})
+	}
+	return out, nil
 }

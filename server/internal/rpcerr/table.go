@@ -94,6 +94,9 @@ var rules = []rule{
 	// dashboards would count it as overload.
 	{graph.ErrQuotaExceeded, "QUOTA_EXCEEDED", codes.FailedPrecondition, never, short},
 	{graph.ErrDegreeLimit, "DEGREE_LIMIT_EXCEEDED", codes.FailedPrecondition, never, short},
+	{graph.ErrLabelLimit, "LABEL_LIMIT_EXCEEDED", codes.FailedPrecondition, never, short},
+	{graph.ErrConditionFailed, "CONDITION_FAILED", codes.FailedPrecondition, never, short},
+	{graph.ErrWriteTooOld, "WRITE_TOO_OLD", codes.FailedPrecondition, never, short},
 	{graph.ErrDiskFull, "DISK_FULL", codes.ResourceExhausted, muchLater, short},
 	{graph.ErrSplitRejected, "SPLIT_REJECTED", codes.FailedPrecondition, never, short},
 	{graph.ErrDeleting, "VERTEX_DELETING", codes.FailedPrecondition, never, short},

@@ -1,0 +1,64 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+)
+
+// Labels are part of an edge's Props, so the inverse edge, the change log and repairs carry them without
+// further rules. Only the shard of the source decides which labels an edge has.
+
+// onlyLabels returns props without properties and expiry.
+func onlyLabels(props []byte) []byte {
+	return edgelist.Attributes{Labels: edgelist.ParseAttributes(props).Labels}.Encode()
+}
+
+// previousLabel returns the value for graph.MutationResult.PreviousLabel.
+func (w *write) previousLabel() string {
+	given := edgelist.ParseAttributes(w.edge.Props).Labels
+	for _, label := range edgelist.ParseAttributes(w.old.Props).Labels {
+		if w.def.Labels == graph.OneLabel || slices.Contains(given, label) {
+			return label
+		}
+	}
+	return ""
+}
+
+// mergeLabels turns a write of some labels of an existing edge into a write of the whole edge. It returns
+// 0 if w must be applied, and otherwise the outcome.
+func (w *write) mergeLabels() graph.Outcome {
+	given, a := edgelist.ParseAttributes(w.edge.Props).Labels, edgelist.ParseAttributes(w.old.Props)
+	if len(given) == 0 || !w.visible && !w.hidden {
+		return 0
+	}
+	before := len(a.Labels)
+	switch {
+	case w.op == graph.OpDelete, w.op == graph.OpToggle && w.visible && slices.Contains(a.Labels, given[0]):
+		a.Labels = slices.DeleteFunc(a.Labels, func(label string) bool { return slices.Contains(given, label) })
+		if len(a.Labels) == before {
+			return graph.Unchanged
+		}
+		if w.op = graph.OpUpdate; len(a.Labels) == 0 {
+			w.op = graph.OpDelete
+			return 0
+		}
+	case w.op == graph.OpToggle && (w.def.Labels == graph.OneLabel || w.hidden):
+		w.op = graph.OpUpsert
+		return 0
+	case w.op == graph.OpToggle, w.op == graph.OpAdd && w.def.Labels == graph.ManyLabels:
+		a.Labels = slices.Compact(slices.Sorted(slices.Values(append(a.Labels, given...))))
+		if len(a.Labels) == before {
+			return 0
+		}
+		if len(a.Labels) > graph.MaxLabels || graph.AttributesSize(a) > graph.MaxProps {
+			return graph.RejectedLabels
+		}
+		w.op = graph.OpUpsert
+	default:
+		return 0
+	}
+	w.edge.Time, w.edge.Props = w.old.Time, a.Encode()
+	return 0
+}
