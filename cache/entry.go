@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Edge is a cached edge. Properties are not cached.
+// Edge is a cached edge. Its properties, labels and expiry are not cached.
 type Edge struct {
 	Time     int64 // Unix microseconds
 	Neighbor uint64

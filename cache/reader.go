@@ -34,7 +34,8 @@ func (r *Reader) Stats() *Stats { return &r.stats }
 func (r *Reader) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	hasKey := func(q graph.Lookup) bool { return q.Key != "" } // Only the counters of vertices are cached.
+	// Only the counters of vertices are cached.
+	hasKey := func(q graph.Lookup) bool { return q.Key != "" && q.Kind == graph.LookupCounter }
 	if r.bypasses(ro, len(qs)) || w.Since > w.Until || slices.ContainsFunc(qs, hasKey) {
 		return r.storage.Lookup(ctx, ro, qs, w, results)
 	}
@@ -244,6 +245,8 @@ func (b *batch) buildToken() (t *graph.Token) {
 func (b *batch) key(i int, first bool) (Key, bool) {
 	q, state := &b.qs[i], &b.states[i]
 	switch {
+	case q.Key != "" || q.Kind == graph.LookupTopLabels:
+		return Key{}, false // Labels are not cached.
 	case q.Kind == graph.LookupExists:
 		// Only the source vertex's outgoing list is authoritative for whether an edge exists. Incoming
 		// lists are updated asynchronously, so even a freshly cached one can be missing the edge.
@@ -339,6 +342,8 @@ func (b *batch) evaluate(i int, e *Entry) (known bool) {
 		result.Found, known = e.Window.has(q.Neighbor)
 	case e.Window != nil && q.Kind == graph.LookupEdge:
 		result.Time, result.Found, known = e.Window.get(q.Neighbor)
+	case e.Window != nil && q.Kind == graph.LookupNewest:
+		result, known = e.Window.newest(int(q.Limit))
 	case e.Window != nil && q.Kind == graph.LookupCount:
 		var n uint64
 		n, known = e.Window.count(b.window.Since, b.window.Until)

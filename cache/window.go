@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"sync/atomic"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // Window is the cached part of an edge list. It holds exactly the newest edges, those that sort at
@@ -12,7 +14,7 @@ type Window struct {
 	Edges    []Edge // oldest first
 	Total    uint64 // length of the whole list
 	Floor    Edge   // lower bound of the cached edges; ignored if Complete returns true
-	HasProps bool   // some edges have properties, so pages must come from storage
+	HasProps bool   // some edges have properties, labels or an expiry, so pages must come from storage
 
 	density   atomic.Uint32 // result of edgesPerChunk plus 1, or 0 if not yet computed
 	lookups   atomic.Uint32
@@ -103,6 +105,14 @@ func (w *Window) get(neighbor uint64) (time int64, found, known bool) {
 		return 0, false, false
 	}
 	return w.Edges[slices.IndexFunc(w.Edges, func(e Edge) bool { return e.Neighbor == neighbor })].Time, true, true
+}
+
+// newest returns the result of a graph.LookupNewest of n edges. known is false if w holds too few of them.
+func (w *Window) newest(n int) (result graph.LookupResult, known bool) {
+	for _, e := range slices.Backward(w.Edges[max(0, len(w.Edges)-n):]) {
+		result.AppendNewest(e.Time, e.Neighbor)
+	}
+	return result, n <= len(w.Edges) || w.Complete()
 }
 
 // span returns the index range of edges with since <= time < until. If until is math.MaxInt64,

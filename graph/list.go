@@ -74,6 +74,7 @@ type ListQuery struct {
 	PageToken string
 	Skip      uint64
 	Window    Window
+	Label     string // if not empty, selects only the edges with this label
 	// NeighborTypes, if not empty, restricts the result to neighbors of these vertex types. The query
 	// merges one stored list per type, and orders otherwise equal edges by vertex type. NeighborTypes may
 	// change between pages.

@@ -1,14 +1,23 @@
 package graph
 
+import (
+	"encoding/binary"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv/wire"
+)
+
 // LookupKind selects what a Lookup reads.
 type LookupKind uint8
 
 // Lookup kinds.
 const (
-	LookupCount   LookupKind = iota + 1 // the number of edges in List
-	LookupCounter                       // the value of a counter; see CounterLookup
-	LookupExists                        // whether List contains Neighbor
-	LookupEdge                          // like LookupExists, but also reads the time and properties
+	LookupCount     LookupKind = iota + 1 // the number of edges in List
+	LookupCounter                         // the value of a counter; see CounterLookup
+	LookupExists                          // whether List contains Neighbor
+	LookupEdge                            // like LookupExists, but also reads the time and properties
+	LookupNewest                          // the newest edges of List; see LookupResult.AppendNewest
+	LookupTopLabels                       // like LookupCount, but also reads the most used labels; see LookupResult.TopLabels
 )
 
 // Lookup is a read of a single value. A batch may mix all kinds of lookup, so loading the data for
@@ -17,9 +26,15 @@ const (
 type Lookup struct {
 	List     ListKey
 	Neighbor uint64
-	Key      string // set only for a counter that has a string key
-	Metric   Metric
-	Kind     LookupKind
+	// Key is the string key of a counter. For LookupCount and LookupNewest, a Key that is not empty selects
+	// only the edges with that label.
+	Key    string
+	Metric Metric
+	Kind   LookupKind
+	Limit  uint8 // the maximum number of edges or labels, at most 127
+	// AllVariants makes LookupTopLabels read the outgoing lists of all destination types. The caller cannot
+	// merge separate results, because a label may be among the most used overall but in none of the lists.
+	AllVariants bool
 }
 
 // CounterLookup returns a lookup of a counter.
@@ -34,6 +49,9 @@ func (q *Lookup) Counter() CounterRef {
 
 // Slot returns the slot that stores the value.
 func (q *Lookup) Slot() Slot {
+	if q.Kind != LookupCounter {
+		return SlotOf(q.List.Vertex)
+	}
 	c := q.Counter()
 	return c.Slot()
 }
@@ -43,6 +61,44 @@ type LookupResult struct {
 	Found bool  // whether the edge or counter exists
 	Value int64 // the number of edges, or the value of the counter
 	// Time is the time of the edge or the expiry time of the counter, in Unix microseconds.
-	Time  int64
-	Props []byte // the encoded Attributes of the edge
+	Time int64
+	// Props holds the encoded Attributes of the edge. It also holds the encoded results of LookupNewest and
+	// LookupTopLabels, because separate fields would slow down large batches of other lookups.
+	Props []byte
+}
+
+// AppendNewest adds an edge to the result of a LookupNewest. Edges must be added newest first.
+func (r *LookupResult) AppendNewest(time int64, neighbor uint64) {
+	r.Props = binary.AppendUvarint(binary.AppendVarint(r.Props, time), neighbor)
+	r.Value++
+}
+
+// Newest returns the edges that AppendNewest has added.
+func (r *LookupResult) Newest() ([]edgelist.Key, error) {
+	in := wire.Decoder{Rest: r.Props}
+	keys := make([]edgelist.Key, uint8(r.Value))
+	for i := range keys {
+		keys[i] = edgelist.Key{Time: in.Varint(), ID: in.Uvarint()}
+	}
+	return keys, in.Finish()
+}
+
+// SetTopLabels stores the results of edgelist.TopLabels.
+func (r *LookupResult) SetTopLabels(top []edgelist.LabelCount, other uint64) {
+	r.Props = binary.AppendUvarint(nil, uint64(len(top)))
+	for _, c := range top {
+		r.Props = binary.AppendUvarint(wire.AppendBytes(r.Props, c.Label), c.Count)
+	}
+	r.Props = binary.AppendUvarint(r.Props, other)
+}
+
+// TopLabels is the inverse of SetTopLabels.
+func (r *LookupResult) TopLabels() (top []edgelist.LabelCount, other uint64, err error) {
+	in := wire.Decoder{Rest: r.Props}
+	top = make([]edgelist.LabelCount, in.Count())
+	for i := range top {
+		top[i] = edgelist.LabelCount{Label: string(in.Bytes()), Count: in.Uvarint()}
+	}
+	other = in.Uvarint()
+	return top, other, in.Finish()
 }

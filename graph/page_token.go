@@ -36,7 +36,7 @@ func queryFingerprint(q *ListQuery) uint64 {
 	out = append(out, byte(q.List.Dir), byte(q.Order), byte(min(len(q.NeighborTypes), 1)))
 	out = binary.BigEndian.AppendUint64(out, uint64(q.Window.Since))
 	out = binary.BigEndian.AppendUint64(out, uint64(q.Window.Until))
-	sum := sha256.Sum256(out)
+	sum := sha256.Sum256(append(out, q.Label...))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
@@ -96,7 +96,7 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	}
 	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
 		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, neighbor type, " +
-			"direction, order or window")
+			"direction, label, order or window")
 	}
 	first, err := ParseToken(string(body[cursorHeaderSize:]))
 	return &PageCursor{

@@ -55,9 +55,9 @@ func scanQuery(order graph.Order, window graph.Window) (edgelist.Query, bool) {
 
 // openVariants opens one list per neighbor type in neighborTypes for the vertex and edge type of key,
 // all from the same view. It appends them to parts and returns their total length. If neighborTypes is
-// empty, it opens only the list that key names.
+// empty, it opens only the list that key names. It applies withLabel to each list.
 func (tx *readTxn) openVariants(
-	ctx context.Context, parts []edgelist.Part, key graph.ListKey, neighborTypes []graph.VertexType,
+	ctx context.Context, parts []edgelist.Part, key graph.ListKey, neighborTypes []graph.VertexType, label string,
 ) (_ []edgelist.Part, total uint64, err error) {
 	v, err := tx.vertexView(ctx, key.Vertex)
 	if err != nil {
@@ -74,9 +74,20 @@ func (tx *readTxn) openVariants(
 		if part.List, err = v.List(key); err != nil {
 			return nil, 0, err
 		}
+		if part.List, err = withLabel(part.List, label); err != nil {
+			return nil, 0, v.ListError(err, key)
+		}
 		parts, total = append(parts, part), total+part.List.Count()
 	}
 	return parts, total, nil
+}
+
+// withLabel returns the edges of list that have a label, or all of them if label is empty.
+func withLabel(list *edgelist.List, label string) (*edgelist.List, error) {
+	if label == "" {
+		return list, nil
+	}
+	return list.WithLabel(label)
 }
 
 // mergeError returns the iterator's error, if any, after passing it to listError with the key of
@@ -94,7 +105,7 @@ func (tx *readTxn) mergeError(it *edgelist.MergeIterator, key graph.ListKey) err
 func (tx *readTxn) readPage(
 	ctx context.Context, q *graph.ListQuery, from *graph.PageCursor,
 ) (page graph.ListPage, more bool, err error) {
-	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.NeighborTypes)
+	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.NeighborTypes, q.Label)
 	scan, ok := scanQuery(q.Order, q.Window)
 	if err != nil || !ok {
 		return page, false, err
@@ -156,7 +167,7 @@ func (r *Reader) ReadLists(
 func (tx *readTxn) readRun(
 	ctx context.Context, run *graph.ListRun, key graph.ListKey, q *graph.ListRead, limit int,
 ) error {
-	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), key, q.NeighborTypes)
+	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), key, q.NeighborTypes, "")
 	if err != nil {
 		return err
 	}

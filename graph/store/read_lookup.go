@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// Lookup stores the result of qs[i] in results[i]. The time window applies only to edge counts.
+// Lookup stores the result of qs[i] in results[i]. The time window applies only to edge and label counts.
 // Lookups in the same list are cheaper if they are adjacent in qs.
 func (r *Reader) Lookup(
 	ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
@@ -77,7 +77,7 @@ func (tx *readTxn) lookupInList(
 	if err != nil {
 		return 0, err
 	}
-	if qs[0].Kind == graph.LookupCount && window.IsAll() { // Counts have a cache of their own.
+	if qs[0].Kind == graph.LookupCount && window.IsAll() && qs[0].Key == "" { // Counts have a cache of their own.
 		count, err := v.Count(key)
 		results[0].Value = int64(count)
 		return 1, err
@@ -95,11 +95,14 @@ func (tx *readTxn) lookupInList(
 			e, result.Found, err = list.Get(q.Neighbor)
 			result.Time, result.Props = e.Time, e.Props
 		case graph.LookupCount:
-			count := list.Count()
-			if !window.IsAll() {
-				count, err = list.CountWindow(window.Since, window.Until)
+			result.Value, err = countEdges(list, q.Key, window)
+		case graph.LookupNewest:
+			err = lookupNewest(list, q, result)
+		case graph.LookupTopLabels:
+			if err := ctx.Err(); err != nil { // The cost grows with the number of distinct labels.
+				return 0, err
 			}
-			result.Value = int64(count)
+			err = tx.lookupTopLabels(v, list, q, window, result)
 		default:
 			return 0, graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
 		}
@@ -108,4 +111,62 @@ func (tx *readTxn) lookupInList(
 		}
 	}
 	return n, nil
+}
+
+func countEdges(list *edgelist.List, label string, window graph.Window) (int64, error) {
+	list, err := withLabel(list, label)
+	if err != nil {
+		return 0, err
+	}
+	count := list.Count()
+	if !window.IsAll() {
+		count, err = list.CountWindow(window.Since, window.Until)
+	}
+	return int64(count), err
+}
+
+func lookupNewest(list *edgelist.List, q *graph.Lookup, result *graph.LookupResult) error {
+	list, err := withLabel(list, q.Key)
+	if err != nil {
+		return err
+	}
+	it := list.Iter(edgelist.Query{Order: edgelist.ByTime, Descending: true, OmitProps: true})
+	for result.Value < int64(q.Limit) && it.Next() {
+		result.AppendNewest(it.Edge().Time, it.Edge().Neighbor)
+	}
+	return it.Err()
+}
+
+// lookupTopLabels executes q, whose list has been opened from v.
+func (tx *readTxn) lookupTopLabels(
+	v *view.View, list *edgelist.List, q *graph.Lookup, window graph.Window, result *graph.LookupResult,
+) error {
+	lists := []*edgelist.List{list}
+	if q.AllVariants {
+		// The schema is read after v was acquired, so it has every destination type for which v has edges.
+		def, ok := tx.reader.meta.Schema().EdgeTypeByID(q.List.Type)
+		if !ok {
+			return errSchemaDiffers
+		}
+		for _, variant := range def.Variants() {
+			if variant == def {
+				continue
+			}
+			list, err := v.List(variant.ForwardList(q.List.Vertex.ID))
+			if err != nil {
+				return err
+			}
+			lists = append(lists, list)
+		}
+	}
+	for _, list := range lists {
+		count, err := countEdges(list, "", window)
+		if err != nil {
+			return err
+		}
+		result.Value += count
+	}
+	top, other, err := edgelist.TopLabels(lists, int(q.Limit), window.Since, window.Until)
+	result.SetTopLabels(top, other)
+	return err
 }

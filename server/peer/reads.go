@@ -22,7 +22,7 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
 			List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), PageSize: int(r.GetPageSize()),
 			PageToken: r.GetPageToken(), Skip: r.GetSkip(), Window: windowFromProto(r.GetWindow()),
-			NeighborTypes: convertAll[graph.VertexType](r.GetNeighborTypes()),
+			NeighborTypes: convertAll[graph.VertexType](r.GetNeighborTypes()), Label: r.GetLabel(),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
 		return &peerv1.Response{Token: page.Token.Encode(), Page: &peerv1.EdgePage{
@@ -68,7 +68,7 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	req := &peerv1.ListEdgesRequest{
 		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
 		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window),
-		NeighborTypes: convertAll[uint32](q.NeighborTypes),
+		NeighborTypes: convertAll[uint32](q.NeighborTypes), Label: q.Label,
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// ListEdges is the cached version of the router's ListEdges. Only newest-first order is cached.
+// ListEdges is the cached version of the router's ListEdges. It caches only the newest-first pages
+// that select no label.
 func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	if page, ok := r.cachedPage(ctx, ro, q); ok {
 		return page, nil
@@ -22,7 +23,7 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, bool) {
 	meta := r.Meta()
 	from, err := meta.PageStart(&q)
-	if err != nil || q.Order != graph.NewestFirst || q.Window.Since == q.Window.Until {
+	if err != nil || q.Order != graph.NewestFirst || q.Label != "" || q.Window.Since == q.Window.Until {
 		return graph.ListPage{}, false
 	}
 	var first *graph.Token

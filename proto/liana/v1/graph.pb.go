@@ -2703,8 +2703,9 @@ func (x *PackedEdges) GetTimes() []int64 {
 // type of a vertex is zero for that vertex. It is an error to omit the direction of a count if the
 // vertices can have only incoming edges of that type.
 //
-// A request may have 100 each of counts, metrics and viewer edges, and may read 10,000 values in
-// total. A count reads one value per destination type.
+// A request may have 100 elements in each repeated field, and may read 10,000 values in total. Each
+// element reads one value per vertex, but a count or a list of newest neighbors reads one per
+// destination type. The sum of all limits times the number of vertices may also be at most 10,000.
 type GetVerticesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 to 1,000 vertices.
@@ -2718,10 +2719,11 @@ type GetVerticesRequest struct {
 	// The edge types to look up from the viewer to each vertex.
 	ViewerEdges []string `protobuf:"bytes,5,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
 	// Also return the time, properties, labels and expiry of the viewer's edges. The call fails if they
-	// exceed 1 MiB, which cannot happen with up to 1,000 edges.
+	// exceed 1 MiB, which cannot happen with up to 1,000 edges, or if the whole response exceeds 4 MiB.
 	EdgeDetails bool         `protobuf:"varint,6,opt,name=edge_details,json=edgeDetails,proto3" json:"edge_details,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// The edge lists whose most used labels to return for each vertex. The limit is 1 to 100.
+	// The edge lists whose most used labels to return for each vertex. The limit is 1 to 100, and
+	// the list must not select a label.
 	TopLabels []*ListTop `protobuf:"bytes,8,rep,name=top_labels,json=topLabels,proto3" json:"top_labels,omitempty"`
 	// The edge lists whose newest neighbors to return for each vertex. The limit is 1 to 20.
 	NewestNeighbors []*ListTop `protobuf:"bytes,9,rep,name=newest_neighbors,json=newestNeighbors,proto3" json:"newest_neighbors,omitempty"`
@@ -3744,11 +3746,11 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\x94\x16\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\xab\x16\n" +
 	"\x05Graph\x12\\\n" +
-	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\x9a\x01\n" +
+	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\xb1\x01\n" +
 	"\n" +
-	"DeleteEdge\x12\x1b.liana.v1.DeleteEdgeRequest\x1a\x1c.liana.v1.DeleteEdgeResponse\"Q\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02C*A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12e\n" +
+	"DeleteEdge\x12\x1b.liana.v1.DeleteEdgeRequest\x1a\x1c.liana.v1.DeleteEdgeResponse\"h\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02ZZ\x15:\x01*\"\x10/v1/edges:delete*A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12e\n" +
 	"\n" +
 	"UpdateEdge\x12\x1b.liana.v1.UpdateEdgeRequest\x1a\x1c.liana.v1.UpdateEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*2\t/v1/edges\x12l\n" +
 	"\n" +

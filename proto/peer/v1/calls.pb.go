@@ -1902,13 +1902,13 @@ func (x *Window) GetUntil() int64 {
 // without an allocation per lookup.
 type LookupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From the least significant bit: kind (8 bits), direction (8), vertex type (16), edge type (16)
-	// and metric (16).
+	// From the least significant bit: kind (7 bits), all variants (1), direction (1), limit (7),
+	// vertex type (16), edge type (16) and metric (16).
 	Selectors []uint64 `protobuf:"fixed64,1,rep,packed,name=selectors,proto3" json:"selectors,omitempty"`
 	VertexIds []uint64 `protobuf:"fixed64,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
 	Neighbors []uint64 `protobuf:"varint,3,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
 	Window    *Window  `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
-	// The keys of counters that have one. The key of the map is the index of the lookup.
+	// The counter keys and labels that are not empty. The key of the map is the index of the lookup.
 	Keys          map[uint32][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2057,6 +2057,7 @@ type ListEdgesRequest struct {
 	Skip          uint64                 `protobuf:"varint,5,opt,name=skip,proto3" json:"skip,omitempty"`
 	Window        *Window                `protobuf:"bytes,6,opt,name=window,proto3" json:"window,omitempty"`
 	NeighborTypes []uint32               `protobuf:"varint,7,rep,packed,name=neighbor_types,json=neighborTypes,proto3" json:"neighbor_types,omitempty"`
+	Label         string                 `protobuf:"bytes,8,opt,name=label,proto3" json:"label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2138,6 +2139,13 @@ func (x *ListEdgesRequest) GetNeighborTypes() []uint32 {
 		return x.NeighborTypes
 	}
 	return nil
+}
+
+func (x *ListEdgesRequest) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
 }
 
 type EdgePage struct {
@@ -4452,7 +4460,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xeb\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x81\x02\n" +
 	"\x10ListEdgesRequest\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
@@ -4461,7 +4469,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x12\n" +
 	"\x04skip\x18\x05 \x01(\x04R\x04skip\x12'\n" +
 	"\x06window\x18\x06 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12%\n" +
-	"\x0eneighbor_types\x18\a \x03(\rR\rneighborTypes\"~\n" +
+	"\x0eneighbor_types\x18\a \x03(\rR\rneighborTypes\x12\x14\n" +
+	"\x05label\x18\b \x01(\tR\x05label\"~\n" +
 	"\bEdgePage\x12#\n" +
 	"\x05edges\x18\x01 \x03(\v2\r.peer.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12%\n" +

@@ -11,7 +11,7 @@ import (
 
 const (
 	maxFeedVertices = 1000
-	maxFeedColumns  = 100 // elements in each of counts, metrics and viewer_edges
+	maxFeedColumns  = 100 // elements in each of the other repeated fields
 )
 
 func (s *graphService) GetVertices(
@@ -26,7 +26,10 @@ func (s *graphService) GetVertices(
 		plan = feedPlan{sc: sc, batch: b}
 		return plan.decode(req)
 	}, func(results []graph.LookupResult) error {
-		return plan.encode(resp, req, results)
+		if err := plan.encode(resp, req, results); err != nil || !hasListTops(req) {
+			return err
+		}
+		return plan.encodeListTops(ctx, s.ids, resp, req)
 	})
 	return resp, err
 }
@@ -38,6 +41,8 @@ func checkFeedSize(req *pb.GetVerticesRequest) error {
 	}{
 		{"vertices", req.GetVertices().Len(), maxFeedVertices}, {"counts", len(req.GetCounts()), maxFeedColumns},
 		{"metrics", len(req.GetMetrics()), maxFeedColumns}, {"viewer_edges", len(req.GetViewerEdges()), maxFeedColumns},
+		{"top_labels", len(req.GetTopLabels()), maxFeedColumns},
+		{"newest_neighbors", len(req.GetNewestNeighbors()), maxFeedColumns},
 	} {
 		if f.n > f.limit {
 			return graph.Invalidf(f.name, fmt.Sprintf("0 to %d", f.limit), "has %d elements; split the request", f.n)
@@ -48,21 +53,22 @@ func checkFeedSize(req *pb.GetVerticesRequest) error {
 
 // feedValues returns the number of values that the response to req will contain.
 func feedValues(req *pb.GetVerticesRequest) int {
-	return req.GetVertices().Len() * (len(req.GetCounts()) + len(req.GetMetrics()) + len(req.GetViewerEdges()))
+	return req.GetVertices().Len() * (len(req.GetCounts()) + len(req.GetMetrics()) + len(req.GetViewerEdges()) +
+		len(req.GetTopLabels()) + len(req.GetNewestNeighbors()))
 }
 
 func checkFeedValues(n int) error {
 	if n <= graph.MaxBatch {
 		return nil
 	}
-	return graph.Invalidf("vertices", fmt.Sprintf("at most %d counts, metrics and viewer edges in total",
-		graph.MaxBatch),
+	return graph.Invalidf("vertices", fmt.Sprintf("at most %d values in total", graph.MaxBatch),
 		"the request reads at least %d values; request fewer vertices", n)
 }
 
 // feedPlan converts a GetVertices request to storage lookups and builds the response from their
 // results. The response is a table with one row per vertex. Each column is an edge count, a metric,
-// or a check for an edge between the viewing user and the vertex.
+// a check for an edge between the viewing user and the vertex, or the top labels or newest neighbors
+// of a list.
 type feedPlan struct {
 	sc       schemaCodec
 	vertices []graph.Vertex
@@ -70,10 +76,11 @@ type feedPlan struct {
 }
 
 // feedCell locates one value in a GetVertices response. row is the index of the vertex. column is
-// an index into Counts, Metrics or ViewerEdges, depending on the kind of lookup.
+// an index into the field of the response that belongs to the kind of lookup.
 type feedCell struct{ row, column uint16 }
 
-// cell returns the batch to which the caller must add the lookup for a cell.
+// cell assigns a cell to the first lookup that has none. It returns the batch, so that the caller can add
+// that lookup.
 func (p *feedPlan) cell(row, column int) *lookupBatch {
 	p.batch.cells = append(p.batch.cells, feedCell{uint16(row), uint16(column)})
 	return p.batch
@@ -107,7 +114,7 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 		}
 	}
 	for i, list := range req.GetCounts() {
-		if err := p.addCount(i, list); err != nil {
+		if err := p.addList(i, list, graph.LookupCount, 0); err != nil {
 			return prefixField(elementPath("counts", i), err)
 		}
 		// Check the limit on the number of values again. A requested edge count needs one lookup per
@@ -116,7 +123,7 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 			return err
 		}
 	}
-	return nil
+	return p.addListTops(req)
 }
 
 func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, kind graph.LookupKind) error {
@@ -171,8 +178,11 @@ func (p *feedPlan) addMetric(column int, name string) error {
 	return unknownNameError(elementPath("metrics", column), name, "metric", slices.Compact(known))
 }
 
-func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
+func (p *feedPlan) addList(column int, req *pb.ListKind, kind graph.LookupKind, limit uint8) error {
 	k, err := p.sc.decodeListKind(req)
+	if err == nil && kind == graph.LookupTopLabels {
+		err = checkTopLabels("type", k.def, k.label)
+	}
 	if err != nil {
 		return err
 	}
@@ -182,8 +192,9 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 		if row == 0 || v.Type != p.vertices[row-1].Type {
 			variants = k.def.Select(v.Type, k.dir, k.neighbor)
 		}
-		for _, variant := range variants {
-			p.cell(row, column).addCount(variant, k.dir, v.ID)
+		p.batch.addList(listLookup{kind, k.dir, limit, k.label}, variants, v.ID)
+		for len(p.batch.cells) < len(p.batch.qs) {
+			p.cell(row, column)
 		}
 	}
 	// The request may select outgoing edges implicitly, by omitting the direction or by combining IN
@@ -198,7 +209,7 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 	return nil
 }
 
-// encode sets the columns of resp. It allocates the messages and their values in bulk.
+// encode sets the counts, metrics and viewer edges of resp. It allocates the messages and their values in bulk.
 func (p *feedPlan) encode(
 	resp *pb.GetVerticesResponse, req *pb.GetVerticesRequest, results []graph.LookupResult,
 ) error {
@@ -223,7 +234,7 @@ func (p *feedPlan) encode(
 			resp.Metrics[cell.column].Values[cell.row] = r.Value
 		case graph.LookupExists:
 			resp.ViewerEdges[cell.column].Exists[cell.row] = r.Found
-		default:
+		case graph.LookupEdge:
 			// Limit the total size of edge properties, so that the response fits in a gRPC message (see
 			// maxPageOverhead). Only a request for several edges per vertex can exceed the limit.
 			if propBytes += len(r.Props); propBytes > graph.MaxPageBytes {

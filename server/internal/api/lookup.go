@@ -10,7 +10,7 @@ import (
 
 type lookupReader interface {
 	// Lookup stores the result of qs[i] in results[i]. The time range w applies only to lookups that
-	// count edges.
+	// count edges or labels.
 	Lookup(
 		ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 	) (*graph.Token, error)
@@ -60,12 +60,28 @@ func (b *lookupBatch) addEdge(kind graph.LookupKind, def *graph.EdgeTypeDef, src
 	q.List, q.Neighbor = def.Locate(src, dst)
 }
 
-// addCount adds a lookup of the number of edges that a vertex has in one direction.
-func (b *lookupBatch) addCount(def *graph.EdgeTypeDef, dir graph.Direction, id uint64) {
-	if q := b.next(graph.LookupCount); dir == graph.In {
-		q.List = def.InverseList(id)
-	} else {
-		q.List = def.ForwardList(id)
+// listLookup describes a lookup that reads a whole edge list.
+type listLookup struct {
+	kind  graph.LookupKind
+	dir   graph.Direction
+	limit uint8
+	label string
+}
+
+// addList adds the lookups that read the given variants of a vertex's list. There is one for each variant,
+// except that a single LookupTopLabels reads all of them.
+func (b *lookupBatch) addList(l listLookup, variants []*graph.EdgeTypeDef, id uint64) {
+	for _, def := range variants {
+		q := b.next(l.kind)
+		if q.Key, q.Limit = l.label, l.limit; l.dir == graph.In {
+			q.List = def.InverseList(id)
+		} else {
+			q.List = def.ForwardList(id)
+		}
+		if l.kind == graph.LookupTopLabels {
+			q.AllVariants = len(variants) > 1
+			return
+		}
 	}
 }
 

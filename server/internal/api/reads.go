@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -99,12 +100,25 @@ func (s *graphService) CountEdges(
 		if err != nil {
 			return err
 		}
-		list.addCounts(b)
+		if n := req.GetTopLabels(); n == 0 {
+			list.addCounts(b)
+		} else { // This lookup also returns the count, so both come from one snapshot.
+			err := cmp.Or(checkTopLimit("top_labels", n, maxTopLabels),
+				checkTopLabels("top_labels", list.variants[0], list.label))
+			if err != nil {
+				return err
+			}
+			l := listLookup{kind: graph.LookupTopLabels, dir: list.Dir, limit: uint8(n)}
+			b.addList(l, list.variants, list.Vertex.ID)
+		}
 		b.window, err = decodeWindow(req.GetWindow())
 		return err
 	}, func(results []graph.LookupResult) error {
-		resp.Count = sumCounts(results)
-		return nil
+		if resp.Count = sumCounts(results); req.GetTopLabels() == 0 {
+			return nil
+		}
+		resp.Labels = &pb.LabelCounts{}
+		return setLabelCounts(resp.Labels, &results[0])
 	})
 	return resp, err
 }
@@ -220,8 +234,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	}
 	page, err := s.backend.ListEdges(ctx, session.ReadOptions, graph.ListQuery{
 		List: list.ListKey, NeighborTypes: list.mergedTypes(), Order: order, PageSize: size,
-		PageToken: req.GetPageToken(),
-		Skip:      req.GetSkip(), Window: window,
+		PageToken: req.GetPageToken(), Skip: req.GetSkip(), Window: window, Label: list.label,
 	})
 	if err != nil {
 		return nil, readFields.rename(err)
@@ -267,6 +280,7 @@ func (sc schemaCodec) packPage(def *graph.EdgeTypeDef, dir graph.Direction, page
 // maxPageOverhead is how many bytes a page of edges may use for everything except edge properties.
 // It is what remains of a 4 MiB gRPC message after reserving space for the properties. They can
 // take up to three times their stored size, because protobuf encodes each property as a map entry.
+// Labels and expiry are stored with the properties and grow less, so they need no space of their own.
 const maxPageOverhead = 4<<20 - 3*graph.MaxPageBytes - 64<<10
 
 // pageSize validates the requested number of edges per page, and reduces it if the response might

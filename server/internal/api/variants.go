@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -36,11 +37,12 @@ func endpointTypeError(field, side string, def *graph.EdgeTypeDef, got, allowed 
 }
 
 // listKind selects which edges of a vertex to read, by edge type, direction and, optionally, the
-// type of the other vertex.
+// type of the other vertex and a label.
 type listKind struct {
 	def      *graph.EdgeTypeDef
 	dir      graph.Direction
 	neighbor graph.VertexType // 0 selects all types
+	label    string           // "" selects all edges
 }
 
 // listKindRequest is a request message that selects a vertex's edges by type and direction.
@@ -63,6 +65,10 @@ func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error
 			return k, endpointTypeError("neighbor_type", "neighbor", k.def, name, sc.VertexTypeNames(allowed))
 		}
 	}
+	if r, ok := req.(interface{ GetLabel() string }); ok && r.GetLabel() != "" { // A traversal step lacks the field.
+		k.label = r.GetLabel()
+		return k, cmp.Or(requireLabels("label", k.def), graph.ValidateLabel("label", k.label))
+	}
 	return k, nil
 }
 
@@ -74,6 +80,7 @@ type edgeList struct {
 	// key must be stable because page tokens depend on it.
 	graph.ListKey
 	neighbor graph.VertexType // see listKind
+	label    string
 	variants []*graph.EdgeTypeDef
 }
 
@@ -86,6 +93,7 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 	}
 	l := edgeList{
 		ListKey: graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir}, neighbor: k.neighbor, variants: variants,
+		label: k.label,
 	}
 	for _, def := range variants[1:] {
 		l.Type = min(l.Type, def.ID)
@@ -95,9 +103,7 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 
 // addCounts adds the lookups that count the edges of l. There is one for each destination vertex type.
 func (l *edgeList) addCounts(b *lookupBatch) {
-	for _, def := range l.variants {
-		b.addCount(def, l.Dir, l.Vertex.ID)
-	}
+	b.addList(listLookup{kind: graph.LookupCount, dir: l.Dir, label: l.label}, l.variants, l.Vertex.ID)
 }
 
 func sumCounts(results []graph.LookupResult) (sum uint64) {

@@ -241,7 +241,7 @@ func (s *graphService) countAfterWrite(
 	defer cancel()
 	b := s.lookups.newBatch()
 	defer b.release()
-	b.addCount(def, graph.In, dst)
+	b.addList(listLookup{kind: graph.LookupCount, dir: graph.In}, []*graph.EdgeTypeDef{def}, dst)
 	if _, err := b.run(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}); err != nil {
 		rpcerr.Report(ctx, s.log, err) // This logs bugs and corruption.
 		return nil

@@ -1,0 +1,155 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	maxTopLabels       = 100
+	maxNewestNeighbors = 20
+	// maxFeedTops limits the labels and neighbors in a GetVertices response. Each takes less than 340 bytes,
+	// so the response can exceed maxFeedBytes only together with edge details.
+	maxFeedTops  = 10_000
+	maxFeedBytes = 4<<20 - 64<<10 // leaves room for the token in a 4 MiB gRPC message
+)
+
+func requireLabels(field string, def *graph.EdgeTypeDef) error {
+	if def.Labels != graph.NoLabels {
+		return nil
+	}
+	return graph.Invalidf(field, "only for an edge type with labels",
+		"edge type %q has no labels; declare `labels: one` or `labels: many` in the schema", def.Name)
+}
+
+// checkTopLabels checks that a list with the given type and label filter can report its most used labels.
+func checkTopLabels(field string, def *graph.EdgeTypeDef, label string) error {
+	if label != "" {
+		return graph.Invalidf("label", "label or top_labels", "cannot be combined with top_labels; omit one")
+	}
+	return requireLabels(field, def)
+}
+
+func checkTopLimit(field string, n, limit uint32) error {
+	if n == 0 || n > limit {
+		return graph.Invalidf(field, fmt.Sprintf("1 to %d", limit), "%d is out of range", n)
+	}
+	return nil
+}
+
+// setLabelCounts converts the result of a graph.LookupTopLabels.
+func setLabelCounts(out *pb.LabelCounts, r *graph.LookupResult) error {
+	top, other, err := r.TopLabels()
+	out.Top, out.Other = newMessages[pb.LabelCount](len(top)), other
+	for i, c := range top {
+		out.Top[i].Label, out.Top[i].Count = c.Label, c.Count
+	}
+	return err
+}
+
+func hasListTops(req *pb.GetVerticesRequest) bool {
+	return len(req.GetTopLabels())+len(req.GetNewestNeighbors()) > 0
+}
+
+// addListTops adds the lookups for the top labels and newest neighbors of req.
+func (p *feedPlan) addListTops(req *pb.GetVerticesRequest) error {
+	total := 0
+	for _, f := range [...]struct {
+		name  string
+		tops  []*pb.ListTop
+		kind  graph.LookupKind
+		limit uint32
+	}{
+		{"top_labels", req.GetTopLabels(), graph.LookupTopLabels, maxTopLabels},
+		{"newest_neighbors", req.GetNewestNeighbors(), graph.LookupNewest, maxNewestNeighbors},
+	} {
+		for i, top := range f.tops {
+			err := cmp.Or(checkTopLimit("limit", top.GetLimit(), f.limit),
+				prefixField("list", p.addList(i, top.GetList(), f.kind, uint8(top.GetLimit()))))
+			if err != nil {
+				return prefixField(elementPath(f.name, i), err)
+			}
+			if total += len(p.vertices) * int(top.GetLimit()); total > maxFeedTops {
+				return graph.Invalidf("vertices", fmt.Sprintf("at most %d labels and neighbors in total", maxFeedTops),
+					"the request asks for at least %d; request fewer vertices or lower the limits", total)
+			}
+			if err := checkFeedValues(len(p.batch.qs)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// encodeListTops adds the top labels and newest neighbors to an otherwise complete response.
+func (p *feedPlan) encodeListTops(
+	ctx context.Context, ids idCodec, resp *pb.GetVerticesResponse, req *pb.GetVerticesRequest,
+) (err error) {
+	resp.TopLabels = newMessages[pb.LabelsColumn](len(req.GetTopLabels()))
+	for _, c := range resp.TopLabels {
+		c.Values = newMessages[pb.LabelCounts](len(p.vertices))
+	}
+	resp.NewestNeighbors = newMessages[pb.NeighborsColumn](len(req.GetNewestNeighbors()))
+	for _, c := range resp.NewestNeighbors {
+		c.Values = newMessages[pb.Neighbors](len(p.vertices))
+	}
+	b, enc := p.batch, ids.encoder(p.sc, len(p.vertices)*len(resp.NewestNeighbors))
+	for i, end := 0, 0; i < len(b.qs) && err == nil; i = end {
+		cell, kind := b.cells[i], b.qs[i].Kind
+		for end < len(b.qs) && b.cells[end] == cell && b.qs[end].Kind == kind {
+			end++
+		}
+		switch kind {
+		case graph.LookupTopLabels:
+			err = setLabelCounts(resp.TopLabels[cell.column].Values[cell.row], &b.results[i])
+		case graph.LookupNewest:
+			err = enc.setNewest(resp.NewestNeighbors[cell.column].Values[cell.row], b.qs[i:end], b.results[i:end])
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if err := enc.flush(ctx); err != nil {
+		return err
+	}
+	if req.GetEdgeDetails() && proto.Size(resp) > maxFeedBytes {
+		return graph.Invalidf("edge_details", fmt.Sprintf("a response of at most %d bytes", maxFeedBytes),
+			"the response is too large; request fewer vertices, labels or neighbors")
+	}
+	return nil
+}
+
+// setNewest merges the newest edges of a list's variants, in the same order as ListEdges.
+func (enc *encoder) setNewest(out *pb.Neighbors, qs []graph.Lookup, results []graph.LookupResult) error {
+	type neighbor struct {
+		edgelist.Key
+		vertexType graph.VertexType
+	}
+	merged := make([]neighbor, 0, maxNewestNeighbors)
+	for i := range qs {
+		keys, err := results[i].Newest()
+		if err != nil {
+			return err
+		}
+		def, _ := enc.EdgeTypeByID(qs[i].List.Type)
+		for _, key := range keys {
+			merged = append(merged, neighbor{key, def.NeighborType(qs[i].List.Dir)})
+		}
+	}
+	slices.SortFunc(merged, func(a, b neighbor) int {
+		return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(b.ID, a.ID), cmp.Compare(b.vertexType, a.vertexType))
+	})
+	out.Vertices = newMessages[pb.Vertex](min(len(merged), int(qs[0].Limit)))
+	for i, v := range out.Vertices {
+		enc.setVertex(v, graph.Vertex{Type: merged[i].vertexType, ID: merged[i].ID})
+	}
+	return nil
+}
