@@ -52,6 +52,29 @@ func (s labelSet) all(yield func([]byte) bool) {
 	}
 }
 
+// distinct is like all, but skips repeated labels, so malformed props cannot corrupt the label index.
+func (s labelSet) distinct(yield func([]byte) bool) {
+	for i := 0; i < len(s); i += 1 + int(s[i]) {
+		if label := s[i+1:][:s[i]]; !s[:i].has(label) && !yield(label) {
+			return
+		}
+	}
+}
+
+func (s labelSet) has(label []byte) bool {
+	for other := range s.all {
+		if string(other) == string(label) {
+			return true
+		}
+	}
+	return false
+}
+
+func labelsOf(props []byte) labelSet {
+	_, labels, _ := splitProps(props)
+	return labels
+}
+
 func splitProps(props []byte) (expireAt int64, labels labelSet, data []byte) {
 	if len(props) == 0 || props[0] != 0 {
 		return 0, nil, props

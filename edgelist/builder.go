@@ -1,14 +1,19 @@
 package edgelist
 
-import "fmt"
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+)
 
 // A Builder builds lists bottom-up from sorted edges. It holds one page per tree level in memory,
 // regardless of the length of a list.
 //
 // To build a list, call Add for each edge in ascending order of neighbor ID. If IsTree then reports
 // true, the list also needs a tree that is sorted by time, so call AddByTime for the same edges in
-// ByTime order. Finish completes the list and prepares the Builder for the next one. After an
-// error, the Builder must not be used.
+// ByTime order, and then StartLabel for each distinct label of the edges. Finish completes the list and
+// prepares the Builder for the next one. After an error, the Builder must not be used.
 type Builder struct {
 	opt  Options
 	emit func(PageID, []byte) error
@@ -19,6 +24,17 @@ type Builder struct {
 	last   Key
 	levels [maxHeight + 1]builderLevel
 	buf    []byte
+
+	unindexed uint64        // labels of the added edges that are not in the label index yet
+	index     *indexBuilder // nil until the list's first StartLabel
+	parent    *Builder      // set if this Builder builds part of another's label index
+}
+
+// indexBuilder builds the label index of a list.
+type indexBuilder struct {
+	directory, edges *Builder
+	label            []byte // the current label
+	hash             [3]uint64
 }
 
 // builderLevel holds the entries of one tree level that are not in a page yet.
@@ -54,11 +70,16 @@ func (b *Builder) Add(e Edge) error {
 	}
 	b.head.count++
 	b.head.countProps(nil, e.Props)
+	for range labelsOf(e.Props).distinct {
+		b.unindexed++
+	}
 	return b.addEdge(&row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
 }
 
 // IsTree reports whether the edges that were added so far need more than one page.
-func (b *Builder) IsTree() bool { return b.head.nextPage > 1 }
+func (b *Builder) IsTree() bool {
+	return b.head.nextPage > 1 || b.parent != nil && b.head.count > maxInlineEdges
+}
 
 // AddByTime adds the next edge in ByTime order.
 func (b *Builder) AddByTime(k Key) error {
@@ -69,6 +90,44 @@ func (b *Builder) AddByTime(k Key) error {
 		b.startTree(ByTime)
 	}
 	return b.addEdge(&row{id: k.ID, time: k.Time})
+}
+
+// StartLabel returns a Builder for the edges that have label. The caller must use it to build one list
+// of those edges, without properties and with version 0, before it uses b again. The labels must be in
+// ascending order of LabelHash.
+func (b *Builder) StartLabel(label []byte) (*Builder, error) {
+	if b.index == nil {
+		if err := b.finishByTime(); err != nil {
+			return nil, err
+		}
+		emit := b.emitIndexPage
+		b.index = &indexBuilder{directory: NewBuilder(b.opt, emit), edges: NewBuilder(b.opt, emit)}
+		b.index.directory.parent, b.index.edges.parent = b, b
+	}
+	x, hash := b.index, LabelHash(label)
+	if slices.Compare(hash[:], x.hash[:]) <= 0 {
+		return nil, fmt.Errorf("edgelist: label %q is a duplicate or is not in hash order", label)
+	}
+	x.label, x.hash = append(x.label[:0], label...), hash
+	return x.edges, nil
+}
+
+// emitIndexPage emits a page of the label index. The head of a label's list becomes a directory entry.
+func (b *Builder) emitIndexPage(id PageID, value []byte) error {
+	if id != (PageID{}) {
+		return b.emit(PageID{Order: labelIndex, Num: id.Num}, value)
+	}
+	count, err := DecodeCount(value)
+	if err != nil {
+		return err
+	}
+	b.unindexed -= count
+	e, directory := labelEntry{firstKey(b.index.label), count, b.index.label, value}, b.index.directory
+	if directory.added > 0 && sameHash(directory.last.ID, e.key) {
+		e.key = directory.last.ID + 1
+	}
+	r := e.row()
+	return directory.addEdge(&r)
 }
 
 func (b *Builder) addEdge(r *row) error {
@@ -119,11 +178,13 @@ func (b *Builder) addPage(height uint8, n int) error {
 }
 
 func (b *Builder) emitPage(rows *table) (num uint32, err error) {
-	if b.head.nextPage >= 1<<32 {
+	owner := &cmp.Or(b.parent, b).head
+	if owner.nextPage >= 1<<32 {
 		return 0, ErrFull
 	}
-	num = uint32(b.head.nextPage)
-	b.head.nextPage++
+	num = uint32(owner.nextPage)
+	owner.nextPage++
+	b.head.nextPage = owner.nextPage
 	b.buf = appendPage(b.buf[:0], 0, 0, rows)
 	return num, b.emit(PageID{Order: b.order, Num: num}, b.buf)
 }
@@ -140,13 +201,30 @@ func (b *Builder) finishTree() error {
 	return err
 }
 
+func (b *Builder) finishByTime() error {
+	if b.order != ByTime || b.added != b.head.count {
+		return fmt.Errorf("edgelist: AddByTime was not called once for each of the list's %d edges", b.head.count)
+	}
+	return b.finishTree()
+}
+
+// finishTrees finishes the last tree of the list, which is the label directory if there is one.
+func (b *Builder) finishTrees() error {
+	if b.unindexed != 0 {
+		return errors.New("edgelist: the edges that were added with StartLabel do not match the list's labels")
+	}
+	if b.index == nil {
+		return b.finishByTime()
+	}
+	err := b.index.directory.finishTree()
+	b.head.labels = b.index.directory.head.roots[ByID]
+	return err
+}
+
 // Finish emits the remaining pages of the list and gives the list a version (see Writer.SetVersion).
 func (b *Builder) Finish(version uint64) error {
 	if b.IsTree() {
-		if b.order != ByTime || b.added != b.head.count {
-			return fmt.Errorf("edgelist: AddByTime was not called once for each of the list's %d edges", b.head.count)
-		}
-		if err := b.finishTree(); err != nil {
+		if err := b.finishTrees(); err != nil {
 			return err
 		}
 		b.head.version = version
@@ -156,7 +234,7 @@ func (b *Builder) Finish(version uint64) error {
 		rows.kind = kindPacked
 		b.buf = appendPage(b.buf[:0], 0, version, rows)
 	}
-	b.head = treeHead{nextPage: 1}
+	b.head, b.unindexed, b.index = treeHead{nextPage: 1}, 0, nil
 	b.startTree(ByID)
 	return b.emit(PageID{}, b.buf)
 }
@@ -172,7 +250,7 @@ func InspectPage(id PageID, value []byte) (count uint64, isTree bool, err error)
 	count, isHead := CountFromHead(&p)
 	order := p.kind.order()
 	switch {
-	case isHead != (id.Num == 0) || order != id.Order:
+	case isHead != (id.Num == 0) || order != id.Order && (isHead || id.Order != labelIndex):
 		return 0, false, corruptf("page %s cannot be of kind %d", id, p.kind)
 	case len(value) > maxPageBytes:
 		return 0, false, corruptf("page %s: size %d exceeds the limit of %d bytes", id, len(value), maxPageBytes)

@@ -1,12 +1,14 @@
 package edgelist
 
+import "fmt"
+
 // Stats describes a list that Check has read.
 type Stats struct {
 	Tree      bool   // whether the list is stored as B+ trees rather than in one page
 	Count     uint64 // number of edges
 	Version   uint64
 	WithProps uint64 // edges that have properties
-	Pages     int    // number of pages, including the head page
+	Pages     int    // number of pages, including the head page and the label index
 	Bytes     int    // total encoded size of the pages after applying merge operands
 	Trees     [2]TreeStats
 	// Maximums over all pages of the list.
@@ -20,8 +22,9 @@ type TreeStats struct {
 }
 
 // Check reads a whole list and verifies its invariants: key order, separator bounds, edge counts, property
-// totals, page sizes, and that the ID-ordered and time-ordered B+ trees contain the same edges. A violation
-// is returned as ErrCorrupt. Check reads each page once and keeps only page IDs in memory.
+// totals, page sizes, and that the ID-ordered and time-ordered B+ trees contain the same edges. It also
+// verifies the label index against the edges. A violation is returned as ErrCorrupt. Check reads the label
+// directory twice and every other page once, and keeps only page IDs in memory.
 //
 // If pages is non-nil, Check also detects orphaned pages. pages must return the ID of every stored
 // page of the list, but may omit the head page.
@@ -37,8 +40,8 @@ func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 	}
 	if l.head.tree == nil {
 		err = c.checkPacked()
-	} else {
-		err = c.checkTrees()
+	} else if err = c.checkTrees(); err == nil {
+		err = c.checkIndex()
 	}
 	if err == nil && pages != nil {
 		err = c.checkOrphans(pages)
@@ -52,6 +55,7 @@ type checker struct {
 	stats     Stats
 	propBytes uint64
 	checksums [2]uint64 // sum of edge hashes, indexed by Order
+	labelSum  uint64    // sum of edge hash × labelFactor over all labels of all edges
 }
 
 // checkPage verifies the invariants that involve only one page.
@@ -128,7 +132,7 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	if err != nil {
 		return 0, err
 	}
-	id := PageID{Order: o, Num: num}
+	id := c.list.pageID(o, num)
 	if uint64(num) >= c.list.head.tree.nextPage {
 		return 0, corruptf("page %s was never allocated (next page number is %d)", id, c.list.head.tree.nextPage)
 	}
@@ -183,12 +187,71 @@ func (c *checker) countLeaf(o Order, rows *table) {
 	for i := range rows.n {
 		c.checksums[o] += hashEdge(rows.cols[colID][i], rows.cols[colTime][i])
 	}
-	for _, b := range rows.props {
+	for i, b := range rows.props {
 		if len(b) > 0 {
 			c.stats.WithProps++
 			c.propBytes += uint64(len(b))
 		}
+		for label := range labelsOf(b).distinct {
+			c.labelSum += hashEdge(rows.cols[colID][i], rows.cols[colTime][i]) * labelFactor(label)
+		}
 	}
+}
+
+// labelFactor returns the weight of a label in checksums. It is odd, so multiplying by it loses no bits.
+func labelFactor(label []byte) uint64 { return LabelHash(label)[1] | 1 }
+
+// checkIndex verifies the structure of the label index, and compares its checksum with that of the edges.
+func (c *checker) checkIndex() (err error) {
+	var sum uint64
+	if c.list.hasIndex() {
+		sum, err = c.checkLabels()
+	}
+	if err == nil && sum != c.labelSum {
+		err = corruptf("the label index does not match the labels of the edges")
+	}
+	return err
+}
+
+// checkLabels verifies the label directory and the list of each label. It returns their checksum.
+func (c *checker) checkLabels() (sum uint64, err error) {
+	index, top := checker{list: c.list.directory(), used: c.used, stats: c.stats}, c.list.head.tree.labels
+	if _, err := index.checkSubtree(ByID, top.num, top.height, minKey(), nil); err != nil {
+		return 0, err
+	}
+	var previous uint64
+	group := map[string]bool{} // labels that have the hash of the previous entry
+	err = c.list.forEachLabel(func(e labelEntry, list *List) (err error) {
+		if !sameHash(previous, e.key) {
+			clear(group)
+		}
+		if !sameHash(firstKey(e.label), e.key) || group[string(e.label)] {
+			return corruptf("label %q is repeated or has the wrong key %#x in the label directory", e.label, e.key)
+		}
+		previous, group[string(e.label)] = e.key, true
+		index = checker{list: list, used: c.used, stats: index.stats}
+		index.stats.WithProps = 0
+		if list.IsTree() {
+			err = index.checkTrees()
+		} else {
+			rows := decodeRows(list.head)
+			if _, ok := rows.sorted(); !ok {
+				err = corruptf("the edges are out of order")
+			}
+			index.countLeaf(ByID, rows)
+		}
+		if err == nil && (index.stats.WithProps > 0 || list.hasIndex()) {
+			err = corruptf("the index has properties or labels")
+		}
+		if err != nil {
+			return fmt.Errorf("label %q: %w", e.label, err)
+		}
+		sum += index.checksums[ByID] * labelFactor(e.label)
+		return nil
+	})
+	index.stats.WithProps, index.stats.Trees = c.stats.WithProps, c.stats.Trees
+	c.stats = index.stats
+	return sum, err
 }
 
 func decodeRows(p *Page) *table {
@@ -218,7 +281,7 @@ func (c *checker) checkTreesMatch() error {
 	if c.checksums[ByID] == c.checksums[ByTime] {
 		return nil
 	}
-	it := c.list.Iter(Query{})
+	it := c.list.Iter(Query{OmitProps: true})
 	for it.Next() {
 		e := it.Edge()
 		k := Key{Time: e.Time, ID: e.Neighbor}

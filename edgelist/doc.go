@@ -25,6 +25,23 @@
 // A deleted edge leaves nothing behind: every separator except the first of a level is the key of an
 // existing edge, and an empty list has no pages.
 //
+// # Label index
+//
+// A packed list has no index, so a read by label filters its one page. A tree in which an edge has a
+// label (see [Attributes]) also has a label index, which the Writer maintains from the properties.
+//
+// Each label has a nested list of the neighbors and times of its edges. Properties are read from the
+// outer list. The head of a nested list is not a stored page, but part of the label's entry in the
+// directory. A nested list is packed up to 16 edges, so a rare label needs only that entry. A larger
+// one has its own pair of trees. The outer head allocates all page numbers.
+//
+// The directory is a by-id tree with one entry for each label that an edge has. The high 48 bits of
+// an entry's ID are those of [LabelHash], and the low 16 bits distinguish labels whose hashes collide.
+// A lookup compares the labels of all entries with its hash. The time of an entry holds the label's
+// edge count, and its properties have this layout:
+//
+//	entry := length [1] | label | packed head or tree head
+//
 // # Page layout
 //
 // The first byte holds the kind and flags. A new layout requires a new kind. Sizes in bytes are in
@@ -54,7 +71,8 @@
 // has the minimum key (id 0, time -2^63). The fields of a tree head are uvarints:
 //
 //	tree head := kind [1] | version | count | edges with props | props bytes | next page number |
-//	             by-id root | by-id height | by-time root | by-time height
+//	             by-id root | by-id height | by-time root | by-time height |
+//	             directory root | directory height      (both only if an edge has a label)
 //
 // # Merge operands
 //

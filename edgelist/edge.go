@@ -41,10 +41,16 @@ const (
 	ByTime              // by time, then neighbor
 )
 
-// String returns "by-id" or "by-time".
+// labelIndex takes the place of the sort order in the PageID of every page of the label index.
+const labelIndex Order = 2
+
+// String returns "by-id" or "by-time", or "labels" for the Order in the ID of a page of the label index.
 func (o Order) String() string {
-	if o == ByTime {
+	switch o {
+	case ByTime:
 		return "by-time"
+	case labelIndex:
+		return "labels"
 	}
 	return "by-id"
 }
@@ -83,13 +89,14 @@ func (o Order) compare(a, b Key) int {
 }
 
 // PageID identifies a page within its list. The zero value identifies the head page, the list's
-// entry point. B+ tree pages are numbered from 1, and the list's two trees never share a number.
+// entry point. B+ tree pages are numbered from 1, and the list's trees never share a number.
+// The pages of the label index have an Order of their own, which follows ByTime.
 type PageID struct {
 	Order Order
 	Num   uint32
 }
 
-// String formats the ID as "head", "by-id/7" or "by-time/8".
+// String formats the ID as "head", "by-id/7", "by-time/8" or "labels/9".
 func (id PageID) String() string {
 	if id == (PageID{}) {
 		return "head"
@@ -98,7 +105,7 @@ func (id PageID) String() string {
 }
 
 // pack encodes the ID as an integer that sorts in the order in which pages are written: the head
-// page, the pages of the ByID tree, then the pages of the ByTime tree.
+// page, then the pages of the ByID tree, the ByTime tree and the label index.
 func (id PageID) pack() uint64 { return uint64(id.Order)<<32 | uint64(id.Num) }
 
 func unpack(v uint64) PageID { return PageID{Order: Order(v >> 32), Num: uint32(v)} }

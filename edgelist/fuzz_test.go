@@ -217,8 +217,12 @@ func FuzzCombine(f *testing.F) {
 func FuzzOps(f *testing.F) {
 	f.Add(uint64(1), []byte("\x00\x01\x00\x02\x01\x01\x00\x03\x03\x00"))
 	f.Add(uint64(7), bytes.Repeat([]byte{0, 1, 0, 2, 0, 3, 2, 2, 1, 1, 3, 0, 0, 9}, 20))
+	f.Add(uint64(4), bytes.Repeat([]byte{0, 80, 0, 80, 0, 80, 6, 0, 0, 0}, 60))
 	f.Fuzz(func(t *testing.T, seed uint64, ops []byte) {
 		r := newModelRun(t, seed)
+		if seed%5 == 4 {
+			r.useLabels()
+		}
 		ops = ops[:min(len(ops), 600)]
 		for len(ops) >= 2 {
 			verb, arg := ops[0], ops[1]

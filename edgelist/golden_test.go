@@ -36,10 +36,16 @@ func goldenBytes(t *testing.T, d *datadriven.TestData) []byte {
 	d.MaybeScanArgs(t, "version", &version)
 	d.MaybeScanArgs(t, "weight", &weight)
 	k := kindNames[name]
+	if name == "label-directory" {
+		return goldenDirectory(t)
+	}
 	if k == kindTree {
 		head := &treeHead{
 			version: uint64(version), count: 700, withProps: 2, propBytes: 33, nextPage: 9,
 			roots: [2]root{{num: 7, height: 1}, {num: 8, height: 2}},
+		}
+		if d.HasArg("labels") {
+			head.labels = root{num: 6, height: 3}
 		}
 		return head.append(nil)
 	}

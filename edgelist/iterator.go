@@ -1,6 +1,9 @@
 package edgelist
 
-import "math"
+import (
+	"cmp"
+	"math"
+)
 
 // Query selects and orders the edges that an Iterator returns. The zero value selects all edges in
 // ascending order of neighbor.
@@ -17,7 +20,8 @@ type Query struct {
 	// by time. An Until of math.MaxInt64 means no upper bound. A query in ByTime order reads only the
 	// matching range, whereas one in ByID order scans and filters the whole list.
 	Since, Until int64
-	// OmitProps allows the iterator to skip properties, which cost an extra lookup per edge in ByTime order.
+	// OmitProps allows the iterator to skip properties, which cost an extra lookup per edge in ByTime order
+	// and in the result of WithLabel.
 	OmitProps bool
 
 	includeFrom bool // From is inclusive
@@ -232,7 +236,7 @@ func (it *Iterator) step() (bool, error) {
 			continue
 		}
 		it.edge = Edge{Neighbor: r.id, Time: r.time, Props: r.props}
-		if it.q.Order == ByTime {
+		if it.q.Order == ByTime || it.list.parent != nil {
 			return true, it.fetchProps()
 		}
 		return true, nil
@@ -279,17 +283,14 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 	return c.next(r)
 }
 
-// fetchProps looks up the current edge by neighbor ID to get its properties, because the time-ordered
-// index does not store them.
-func (it *Iterator) fetchProps() error {
-	head := it.list.head
+// fetchProps looks up the current edge by neighbor ID to get its properties, because neither the
+// by-time tree nor the label index stores them.
+func (it *Iterator) fetchProps() (err error) {
+	l := cmp.Or(it.list.parent, it.list)
+	head := l.head
 	if it.q.OmitProps || head.tree == nil && head.propBytes == 0 || head.tree != nil && head.tree.withProps == 0 {
 		return nil
 	}
-	r, ok, err := it.list.lookup(it.edge.Neighbor)
-	if err == nil && (!ok || r.time != it.edge.Time) {
-		err = corruptf("edge to neighbor %d at time %d is missing from the by-id tree", it.edge.Neighbor, it.edge.Time)
-	}
-	it.edge.Props = r.props
+	it.edge.Props, err = l.propsOf(it.edge.Neighbor, it.edge.Time)
 	return err
 }

@@ -2,8 +2,146 @@ package edgelist
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"math"
 	"slices"
 )
+
+const (
+	// maxInlineEdges is the number of edges up to which a label's list is packed, and so needs no pages.
+	maxInlineEdges = 16
+	// collisionBits is the number of low bits of a directory key that number the labels whose hashes agree
+	// in the other bits. The hash is cryptographic, so a client cannot use up these numbers.
+	collisionBits = 16
+)
+
+var errFiltered = errors.New("edgelist: the list is already filtered by a label")
+
+// LabelHash returns the first 192 bits of the SHA-256 hash of label, most significant word first.
+func LabelHash(label []byte) [3]uint64 {
+	sum, order := sha256.Sum256(label), binary.BigEndian
+	return [3]uint64{order.Uint64(sum[:]), order.Uint64(sum[8:]), order.Uint64(sum[16:])}
+}
+
+// firstKey returns the lowest directory key that label can have.
+func firstKey(label []byte) uint64 { return LabelHash(label)[0] >> collisionBits << collisionBits }
+
+// sameHash reports whether two directory keys belong to labels with the same hash.
+func sameHash(a, b uint64) bool { return a>>collisionBits == b>>collisionBits }
+
+// labelEntry is a decoded entry of the label directory.
+type labelEntry struct {
+	key   uint64
+	count uint64
+	label []byte
+	head  []byte // encoded head page of the label's list
+}
+
+func (e labelEntry) row() row {
+	return row{id: e.key, time: int64(e.count), props: slices.Concat([]byte{byte(len(e.label))}, e.label, e.head)}
+}
+
+func parseLabelEntry(e Edge) (labelEntry, error) {
+	if len(e.Props) == 0 || int(e.Props[0]) >= len(e.Props) || e.Time <= 0 {
+		return labelEntry{}, corruptf("entry %#x of the label directory is malformed", e.Neighbor)
+	}
+	end := 1 + int(e.Props[0])
+	return labelEntry{key: e.Neighbor, count: uint64(e.Time), label: e.Props[1:end], head: e.Props[end:]}, nil
+}
+
+func (l *List) hasIndex() bool { return l.head.tree != nil && l.head.tree.labels.num != 0 }
+
+// directory returns the label directory of a tree as a list that has only a by-id tree. Its length is
+// not stored, so a query must not skip entries. A query must set OmitProps to get the entries' own
+// properties.
+func (l *List) directory() *List {
+	t := &treeHead{count: math.MaxUint64, nextPage: l.head.tree.nextPage, roots: [2]root{ByID: l.head.tree.labels}}
+	return &List{src: l.src, head: &Page{kind: kindTree, tree: t}, parent: l}
+}
+
+// labelList returns the list of a directory entry. Its head is a private copy.
+func (l *List) labelList(e labelEntry) (*List, error) {
+	if e.count == 0 {
+		return &List{head: &Page{kind: kindPacked}, parent: l}, nil
+	}
+	head, err := DecodePage(e.head)
+	if err != nil {
+		return nil, err
+	}
+	if n, ok := CountFromHead(head); !ok || n != e.count {
+		return nil, corruptf("label %q has %d edges, but the label directory records %d", e.label, n, e.count)
+	}
+	if head.tree != nil {
+		head.tree.nextPage = l.head.tree.nextPage
+	}
+	return &List{src: l.src, head: head, parent: l}, nil
+}
+
+// findLabel returns the directory entry of label. If there is none, it returns an empty entry with an
+// unused key.
+func (l *List) findLabel(label []byte) (labelEntry, error) {
+	first := firstKey(label)
+	absent := labelEntry{key: first, label: label}
+	if !l.hasIndex() {
+		return absent, nil
+	}
+	it := l.directory().Iter(Query{From: &Key{ID: first}, includeFrom: true, OmitProps: true})
+	for it.Next() && sameHash(it.edge.Neighbor, first) {
+		e, err := parseLabelEntry(it.edge)
+		if err != nil || string(e.label) == string(label) {
+			return e, err
+		}
+		if e.key == absent.key {
+			absent.key++
+		}
+	}
+	return absent, it.Err()
+}
+
+// forEachLabel calls fn with each directory entry and its list, in key order.
+func (l *List) forEachLabel(fn func(labelEntry, *List) error) error {
+	it := l.directory().Iter(Query{OmitProps: true})
+	for it.Next() {
+		e, err := parseLabelEntry(it.edge)
+		if err != nil {
+			return err
+		}
+		list, err := l.labelList(e)
+		if err != nil {
+			return err
+		}
+		if err := fn(e, list); err != nil {
+			return err
+		}
+	}
+	return it.Err()
+}
+
+// WithLabel returns the edges of l that have the given label, in O(log n) time. The result supports all
+// reads of a List except WithLabel and TopLabels, and is valid until l is modified. Reading the
+// properties of one of its edges costs a lookup in l, which Query.OmitProps avoids.
+func (l *List) WithLabel(label string) (*List, error) {
+	if l.parent != nil {
+		return nil, errFiltered
+	}
+	if l.head.tree != nil {
+		e, err := l.findLabel([]byte(label))
+		if err != nil {
+			return nil, err
+		}
+		return l.labelList(e)
+	}
+	head := &Page{kind: kindPacked}
+	var r row
+	for c := l.head.first(); c.next(&r); {
+		if labelsOf(r.props).has([]byte(label)) {
+			head.put(location{deltaIdx: head.live}, row{id: r.id, time: r.time})
+		}
+	}
+	return &List{head: head, parent: l}, nil
+}
 
 // LabelCount is the number of edges that have a label.
 type LabelCount struct {
@@ -11,53 +149,112 @@ type LabelCount struct {
 	Count uint64
 }
 
-// WithLabel returns the edges of l that have the given label. The result supports all reads of a List,
-// and is valid for as long as l is.
-func (l *List) WithLabel(label string) (*List, error) {
-	w, err := new(Scratch).OpenWriter(noSource{}, &Options{})
-	it := l.Iter(Query{})
-	for err == nil && it.Next() {
-		if slices.Contains(ParseAttributes(it.Edge().Props).Labels, label) {
-			_, err = w.Insert(it.Edge())
-		}
-	}
-	if err = cmp.Or(err, it.Err()); err != nil {
-		return nil, err
-	}
-	return &w.List, nil
-}
-
-type noSource struct{}
-
-func (noSource) Page(PageID) (*Page, error) { return nil, nil }
-
 // TopLabels returns the n labels that the most edges of the lists have, among the edges with
 // since <= time < until. They are ordered by descending count and then by label. other is the sum of the
 // counts of all remaining labels. An until of math.MaxInt64 means no upper bound.
+//
+// For a tree, TopLabels reads one directory entry per distinct label, and O(log n) pages per label if
+// the window excludes an edge. Its memory does not depend on the number of labels in trees.
 func TopLabels(lists []*List, n int, since, until int64) (top []LabelCount, other uint64, err error) {
-	counts := map[string]uint64{}
+	r := labelRanking{n: n, since: since, until: until, packed: map[string]uint64{}}
 	for _, l := range lists {
-		it := l.Iter(Query{})
-		for it.Next() {
-			if e := it.Edge(); e.Time >= since && e.Time < until {
-				for _, label := range ParseAttributes(e.Props).Labels {
-					counts[label]++
+		if err := r.addList(l); err != nil {
+			return nil, 0, err
+		}
+	}
+	if err := r.mergeDirectories(); err != nil {
+		return nil, 0, err
+	}
+	for label, count := range r.packed { // any order: truncate sorts the labels
+		r.add(LabelCount{label, count})
+	}
+	r.truncate()
+	return r.top, r.other, nil
+}
+
+// labelRanking holds the state of TopLabels.
+type labelRanking struct {
+	n            int
+	since, until int64
+	packed       map[string]uint64 // counts in packed lists that are not in top or other yet
+	directories  []Part            // the tag is the index
+	partial      []bool            // for each directory, whether the window excludes an edge of its list
+	top          []LabelCount
+	other        uint64
+}
+
+func (r *labelRanking) addList(l *List) error {
+	switch {
+	case l.parent != nil:
+		return errFiltered
+	case l.hasIndex():
+		n, err := l.CountWindow(r.since, r.until)
+		if n > 0 {
+			r.directories = append(r.directories, Part{l.directory(), uint16(len(r.directories))})
+			r.partial = append(r.partial, n < l.Count())
+		}
+		return err
+	case l.head.tree == nil:
+		var e row
+		for c := l.head.first(); c.next(&e); {
+			if e.time >= r.since && (e.time < r.until || r.until == math.MaxInt64) {
+				for label := range labelsOf(e.props).distinct {
+					r.packed[string(label)]++
 				}
 			}
 		}
-		if it.Err() != nil {
-			return nil, 0, it.Err()
+	}
+	return nil
+}
+
+// mergeDirectories adds the labels of all trees. The directories are sorted by the same hash, so the
+// count of a label is complete as soon as the merge reaches another hash.
+func (r *labelRanking) mergeDirectories() error {
+	var group []LabelCount // labels that have the hash of the previous entry
+	var previous uint64
+	it := Merge(r.directories, Query{OmitProps: true}, 0)
+	for it.Next() {
+		e, err := parseLabelEntry(it.Edge())
+		if err == nil && r.partial[it.Tag()] {
+			var list *List
+			if list, err = r.directories[it.Tag()].List.parent.labelList(e); err == nil {
+				e.count, err = list.CountWindow(r.since, r.until)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if !sameHash(previous, e.key) {
+			r.add(group...)
+			group, previous = group[:0], e.key
+		}
+		if i := slices.IndexFunc(group, func(c LabelCount) bool { return c.Label == string(e.label) }); i >= 0 {
+			group[i].Count += e.count
+		} else if e.count > 0 {
+			label := string(e.label)
+			group = append(group, LabelCount{label, e.count + r.packed[label]})
+			delete(r.packed, label)
 		}
 	}
-	for label, count := range counts {
-		top = append(top, LabelCount{label, count})
+	r.add(group...)
+	return it.Err()
+}
+
+// add adds labels with their complete counts.
+func (r *labelRanking) add(counts ...LabelCount) {
+	if r.top = append(r.top, counts...); len(r.top)/2 > r.n {
+		r.truncate()
 	}
-	slices.SortFunc(top, func(a, b LabelCount) int {
+}
+
+// truncate sorts r.top and moves all but the first n labels to r.other.
+func (r *labelRanking) truncate() {
+	slices.SortFunc(r.top, func(a, b LabelCount) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Label, b.Label))
 	})
-	n = min(n, len(top))
-	for _, c := range top[n:] {
-		other += c.Count
+	n := min(r.n, len(r.top))
+	for _, c := range r.top[n:] {
+		r.other += c.Count
 	}
-	return top[:n], other, nil
+	r.top = r.top[:n]
 }

@@ -3,6 +3,7 @@ package edgelist
 import (
 	"fmt"
 	"math"
+	"slices"
 )
 
 // List reads an edge list. Open loads only the head page, and other pages are loaded on demand, so
@@ -10,6 +11,8 @@ import (
 type List struct {
 	src  Source
 	head *Page // the head page; empty rather than nil if the list does not exist
+	// parent is set if the list is part of the label index of another list, or is the result of WithLabel.
+	parent *List
 }
 
 // Open opens the list stored in src by reading its head page. If that page does not exist, the list
@@ -86,17 +89,29 @@ func DecodeNeighbors(dst []uint64, head []byte) (_ []uint64, isTree bool, err er
 	return dst, false, nil
 }
 
-// LoadPaths requests from the Source the pages that are needed to delete the edge to neighbor, or to
-// write it with the given time, unless that merges pages. It ignores errors.
-func (l *List) LoadPaths(neighbor uint64, time int64) {
-	if old, found, _ := l.lookup(neighbor); found {
+// LoadPaths requests from the Source the pages that are needed to delete the edge to e.Neighbor, or to
+// write e, unless that merges pages. It ignores errors.
+func (l *List) LoadPaths(e Edge) {
+	old, found, _ := l.lookup(e.Neighbor)
+	if found {
 		_, _ = l.findLeaf(ByTime, old.key(ByTime))
 	}
-	_, _ = l.findLeaf(ByTime, Key{Time: time, ID: neighbor})
+	_, _ = l.findLeaf(ByTime, Key{Time: e.Time, ID: e.Neighbor})
+	if !l.hasIndex() {
+		return
+	}
+	for label := range slices.Concat(labelsOf(old.props), labelsOf(e.Props)).distinct {
+		if list, err := l.WithLabel(string(label)); err == nil {
+			list.LoadPaths(Edge{Neighbor: e.Neighbor, Time: e.Time})
+		}
+	}
 }
 
 // Version returns the value last passed to Writer.SetVersion.
 func (l *List) Version() uint64 {
+	if l.parent != nil {
+		return l.parent.Version()
+	}
 	if t := l.head.tree; t != nil {
 		return t.version
 	}
@@ -123,7 +138,19 @@ func (p *Page) hasNeighbor(neighbor uint64) bool {
 // Get returns the edge to neighbor and whether it exists. The caller must not modify its properties.
 func (l *List) Get(neighbor uint64) (Edge, bool, error) {
 	r, ok, err := l.lookup(neighbor)
+	if ok && l.parent != nil {
+		r.props, err = l.parent.propsOf(neighbor, r.time)
+	}
 	return Edge{Neighbor: r.id, Time: r.time, Props: r.props}, ok, err
+}
+
+// propsOf returns the properties of an edge that was found in a tree that does not store them.
+func (l *List) propsOf(neighbor uint64, time int64) ([]byte, error) {
+	r, ok, err := l.lookup(neighbor)
+	if err == nil && (!ok || r.time != time) {
+		err = corruptf("edge to neighbor %d at time %d is missing from the by-id tree", neighbor, time)
+	}
+	return r.props, err
 }
 
 func (l *List) lookup(neighbor uint64) (row, bool, error) {
@@ -206,7 +233,7 @@ func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 // loadNode loads a B+ tree page and verifies that it is the kind of page expected at the given
 // level of the tree sorted by o.
 func (l *List) loadNode(o Order, num uint32, level uint8) (*Page, error) {
-	id := PageID{Order: o, Num: num}
+	id := l.pageID(o, num)
 	p, err := l.src.Page(id)
 	if err != nil {
 		return nil, fmt.Errorf("edgelist: page %s: %w", id, err)
@@ -218,6 +245,14 @@ func (l *List) loadNode(o Order, num uint32, level uint8) (*Page, error) {
 		return nil, corruptf("page %s: has kind %d at height %d, expected kind %d", id, p.kind, level, want)
 	}
 	return p, nil
+}
+
+// pageID returns the ID of a page of the tree sorted by o.
+func (l *List) pageID(o Order, num uint32) PageID {
+	if l.parent != nil {
+		o = labelIndex
+	}
+	return PageID{Order: o, Num: num}
 }
 
 func nodeKind(o Order, level uint8) kind {

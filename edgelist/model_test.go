@@ -153,6 +153,7 @@ type modelRun struct {
 	w             *Writer
 	ver           uint64
 	insertPercent int
+	hasLabels     bool
 }
 
 func newModelRun(t testing.TB, seed uint64) *modelRun {
@@ -252,6 +253,11 @@ func (r *modelRun) checkReads(l *List) {
 	}
 	compareEdges(r.t, fmt.Sprintf("%+v", q), collect(r.t, l, q, math.MaxInt), r.model.query(q))
 	r.checkFinder(l)
+	if r.hasLabels {
+		label := r.gen.label()
+		r.checkLabel(l, label, r.model.byLabel()[label])
+		checkTopLabels(r.t, r.gen, []*List{l}, r.model)
+	}
 }
 
 // checkFinder looks up neighbors with one Finder, first in random and then in ascending order.
@@ -317,6 +323,12 @@ func (r *modelRun) finish() {
 	s := r.store.check(r.t)
 	if s.Count != uint64(len(r.model)) {
 		r.t.Fatalf("Check counted %d edges, want %d", s.Count, len(r.model))
+	}
+	if shape, err := l.Shape(); err != nil || shape.Pages() != s.Pages || shape.Trees != s.Trees {
+		r.t.Fatalf("Shape = %+v, %v; but Check found %+v", shape, err, s)
+	}
+	for label, edges := range r.model.byLabel() {
+		r.checkLabel(l, label, edges)
 	}
 	if s.MaxLeafEntries > r.opt.SplitEntries || s.MaxPageBytes > r.opt.MaxPageBytes ||
 		s.MaxBranchEntries > r.opt.MaxChildren {

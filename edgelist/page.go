@@ -30,6 +30,7 @@ type treeHead struct {
 	propBytes uint64 // total size of properties
 	nextPage  uint64 // next unused page number; 2^32 if they are exhausted
 	roots     [2]root
+	labels    root // root of the label directory; zero if no edge has a label
 }
 
 // root locates the root page of a tree. At height 0 the root is a leaf.
@@ -110,16 +111,19 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 // clampWeight caps a decoded weight (a count of changes) so that sums of weights cannot overflow.
 func clampWeight(v uint64) int { return int(min(v, 1<<30)) }
 
-func (t *treeHead) decode(r *reader) error {
+func (t *treeHead) decode(r *reader) (err error) {
 	t.version, t.count = r.uvarint(), r.uvarint()
 	t.withProps, t.propBytes = r.uvarint(), r.uvarint()
 	t.nextPage = r.uvarint()
 	for o := range t.roots {
-		num, height := r.uvarint(), r.uvarint()
-		if num == 0 || num >= t.nextPage || height > maxHeight {
-			return corruptf("invalid root page %d at height %d in the %s tree", num, height, Order(o))
+		if t.roots[o], err = t.decodeRoot(r, Order(o)); err != nil {
+			return err
 		}
-		t.roots[o] = root{num: uint32(num), height: uint8(height)}
+	}
+	if r.off < len(r.buf) {
+		if t.labels, err = t.decodeRoot(r, labelIndex); err != nil {
+			return err
+		}
 	}
 	if t.nextPage > 1<<32 || t.withProps > t.count {
 		return corruptf(
@@ -129,14 +133,26 @@ func (t *treeHead) decode(r *reader) error {
 	return nil
 }
 
+func (t *treeHead) decodeRoot(r *reader, o Order) (root, error) {
+	num, height := r.uvarint(), r.uvarint()
+	if num == 0 || num >= t.nextPage || height > maxHeight {
+		return root{}, corruptf("invalid root page %d at height %d in the %s tree", num, height, o)
+	}
+	return root{num: uint32(num), height: uint8(height)}, nil
+}
+
+func (r root) append(dst []byte) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.num)), uint64(r.height))
+}
+
 func (t *treeHead) append(dst []byte) []byte {
 	dst = append(dst, byte(kindTree))
 	for _, v := range []uint64{t.version, t.count, t.withProps, t.propBytes, t.nextPage} {
 		dst = binary.AppendUvarint(dst, v)
 	}
-	for _, root := range t.roots {
-		dst = binary.AppendUvarint(dst, uint64(root.num))
-		dst = binary.AppendUvarint(dst, uint64(root.height))
+	dst = t.roots[ByTime].append(t.roots[ByID].append(dst))
+	if t.labels.num != 0 {
+		dst = t.labels.append(dst)
 	}
 	return dst
 }

@@ -75,7 +75,7 @@ func (w *Writer) modifyLeaf(o Order, at location, added int, modify func(p *Page
 // mutablePathPage returns a modifiable version of the page at w.path[depth].
 func (w *Writer) mutablePathPage(o Order, depth int) *Page {
 	s := &w.path[depth]
-	s.page = w.mutablePage(PageID{Order: o, Num: s.num}, s.page)
+	s.page = w.mutablePage(w.pageID(o, s.num), s.page)
 	return s.page
 }
 
@@ -119,7 +119,7 @@ func (w *Writer) rebalanceRoot(o Order, bias splitBias) error {
 		var child row
 		c := p.first()
 		c.next(&child)
-		w.remove(PageID{Order: o, Num: r.num})
+		w.remove(w.pageID(o, r.num))
 		r.num, r.height = child.child, r.height-1
 		var err error
 		if p, err = w.loadNode(o, r.num, r.height); err != nil {
@@ -198,13 +198,13 @@ func (w *Writer) writePages(o Order, sep Key, nums []uint32, parts []table) ([]r
 		if i > 0 {
 			sep = part.keyAt(o, 0)
 		}
-		if _, err := w.rewrite(PageID{Order: o, Num: num}, part); err != nil {
+		if _, err := w.rewrite(w.pageID(o, num), part); err != nil {
 			return nil, err
 		}
 		children = append(children, row{id: sep.ID, time: sep.Time, child: num, count: part.edgeCount()})
 	}
 	for _, num := range nums[min(len(parts), len(nums)):] {
-		w.remove(PageID{Order: o, Num: num})
+		w.remove(w.pageID(o, num))
 	}
 	return children, nil
 }
@@ -215,12 +215,15 @@ func (w *Writer) pageNumber(o Order, nums []uint32, i int) (uint32, error) {
 		return nums[i], nil
 	}
 	t := w.mutableHead().tree
+	if w.parent != nil {
+		t = w.parent.head.tree
+	}
 	if t.nextPage > math.MaxUint32 {
 		return 0, ErrFull
 	}
 	num := uint32(t.nextPage)
 	t.nextPage++
-	if id := (PageID{Order: o, Num: num}); w.pages[id.pack()] == nil {
+	if id := w.pageID(o, num); w.pages[id.pack()] == nil {
 		w.track(id, &pageState{unstored: true})
 	}
 	return num, nil

@@ -2,22 +2,24 @@ package edgelist
 
 // Shape describes the page structure of a list.
 type Shape struct {
-	Count     uint64
-	PropBytes uint64       // total size of properties
-	Tree      bool         // false if the list is a single packed page
-	Trees     [2]TreeStats // indexed by Order
+	Count      uint64
+	PropBytes  uint64       // total size of properties
+	Tree       bool         // false if the list is a single packed page
+	Trees      [2]TreeStats // indexed by Order
+	LabelPages int          // number of pages of the label index
 }
 
 // Pages returns the number of pages, including the head.
 func (s *Shape) Pages() int {
-	n := 1
+	n := 1 + s.LabelPages
 	for _, t := range s.Trees {
 		n += t.Leaves + t.Branches
 	}
 	return n
 }
 
-// Shape returns the page structure of l. It reads only the branches, about 1% of the pages.
+// Shape returns the page structure of l. It reads only the branches, about 1% of the pages, and
+// the label directory.
 func (l *List) Shape() (Shape, error) {
 	s := Shape{Count: l.Count(), PropBytes: uint64(l.head.propBytes)}
 	t := l.head.tree
@@ -31,7 +33,20 @@ func (l *List) Shape() (Shape, error) {
 			return s, err
 		}
 	}
-	return s, nil
+	if !l.hasIndex() {
+		return s, nil
+	}
+	var directory TreeStats
+	if err := l.directory().countPages(ByID, t.labels, &directory); err != nil {
+		return s, err
+	}
+	s.LabelPages = directory.Leaves + directory.Branches
+	err := l.forEachLabel(func(_ labelEntry, list *List) error {
+		shape, err := list.Shape()
+		s.LabelPages += shape.Pages() - 1 // The head is in the directory.
+		return err
+	})
+	return s, err
 }
 
 func (l *List) countPages(o Order, at root, s *TreeStats) error {

@@ -23,7 +23,7 @@ func (w *Writer) treeInsert(r row) (bool, error) {
 	t := w.mutableHead().tree
 	t.count++
 	t.countProps(nil, r.props)
-	return true, nil
+	return true, w.reindex(row{}, r)
 }
 
 func (w *Writer) timeInsert(r row) error {
@@ -60,6 +60,9 @@ func (w *Writer) treeDelete(neighbor uint64) (row, bool, error) {
 	t := w.mutableHead().tree
 	t.count--
 	t.countProps(old.props, nil)
+	if err := w.reindex(old, row{}); err != nil {
+		return row{}, false, err
+	}
 	return old, true, w.demote()
 }
 
@@ -131,6 +134,9 @@ func (w *Writer) treeUpdate(n row) (row, bool, error) {
 		}
 	}
 	w.mutableHead().tree.countProps(old.props, n.props)
+	if err := w.reindex(old, n); err != nil {
+		return row{}, false, err
+	}
 	return old, true, w.demote()
 }
 
@@ -146,7 +152,8 @@ func (t *treeHead) countProps(old, new []byte) {
 	}
 }
 
-// promote converts a list that has outgrown its single page into by-id and by-time B+ trees.
+// promote converts a list that has outgrown its single page into by-id and by-time B+ trees, and
+// indexes its labels.
 func (w *Writer) promote() error {
 	head := w.head
 	var rows table
@@ -169,7 +176,12 @@ func (w *Writer) promote() error {
 	for _, k := range keys {
 		rows.appendKey(k)
 	}
-	return w.buildTree(ByTime, &rows)
+	err := w.buildTree(ByTime, &rows)
+	var r row
+	for c := head.first(); err == nil && t.withProps > 0 && c.next(&r); {
+		err = w.reindex(row{}, r)
+	}
+	return err
 }
 
 // buildTree builds the B+ tree for sort order o. rows must already be sorted in that order.
@@ -207,14 +219,14 @@ func (w *Writer) buildBranches(o Order, top []row) error {
 // demote replaces the list's B+ trees with a single page if its edges fit in half a page.
 func (w *Writer) demote() error {
 	t := w.head.tree
-	if t.count > uint64(w.opt.SplitEntries/2) ||
+	if t.count > uint64(w.maxEdges(kindPacked)/2) ||
 		uint64(sizeBound(kindPacked, int(t.count), 0))+t.count*propsRowBytes+
 			t.propBytes > uint64(w.opt.MaxPageBytes/2) {
 		return nil
 	}
 	rows := &w.rows
 	rows.reset(kindPacked)
-	it := w.Iter(Query{})
+	it := w.Iter(Query{OmitProps: true}) // This yields only the properties that the by-id tree itself stores.
 	for it.Next() && uint64(rows.n) <= t.count {
 		e := it.Edge()
 		rows.append(&row{id: e.Neighbor, time: e.Time, props: e.Props})
@@ -225,10 +237,8 @@ func (w *Writer) demote() error {
 	if uint64(rows.n) != t.count {
 		return corruptf("by-id tree has %d edges, but the head records %d", rows.n, t.count)
 	}
-	for _, o := range []Order{ByID, ByTime} {
-		if err := w.removeSubtree(o, t.roots[o].num, t.roots[o].height); err != nil {
-			return err
-		}
+	if err := w.removeTrees(&w.List); err != nil {
+		return err
 	}
 	head, err := w.encode(t.version, rows)
 	if err != nil {
@@ -238,20 +248,20 @@ func (w *Writer) demote() error {
 	return nil
 }
 
-func (w *Writer) removeSubtree(o Order, num uint32, height uint8) error {
-	if height > 0 {
-		p, err := w.loadNode(o, num, height)
+func (w *Writer) removeSubtree(l *List, o Order, at root) error {
+	if at.height > 0 {
+		p, err := l.loadNode(o, at.num, at.height)
 		if err != nil {
 			return err
 		}
 		var r row
 		for c := p.first(); c.next(&r); {
-			if err := w.removeSubtree(o, r.child, height-1); err != nil {
+			if err := w.removeSubtree(l, o, root{num: r.child, height: at.height - 1}); err != nil {
 				return err
 			}
 		}
 	}
-	id := PageID{Order: o, Num: num}
+	id := l.pageID(o, at.num)
 	if s := w.pages[id.pack()]; s != nil && s.removed {
 		return corruptf("page %s is used twice in the list's B+ trees", id)
 	}

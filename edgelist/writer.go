@@ -203,7 +203,15 @@ func (w *Writer) exceedsLimits(k kind, n, propBytes int) bool {
 	if k.isBranch() {
 		return n > w.opt.MaxChildren
 	}
-	return n > w.opt.SplitEntries || sizeBound(k, n, propBytes) > w.opt.MaxPageBytes
+	return n > w.maxEdges(k) || sizeBound(k, n, propBytes) > w.opt.MaxPageBytes
+}
+
+// maxEdges returns the number of edges that a leaf or a packed head may hold.
+func (w *Writer) maxEdges(k kind) int {
+	if k == kindPacked && w.parent != nil {
+		return min(w.opt.SplitEntries, maxInlineEdges)
+	}
+	return w.opt.SplitEntries
 }
 
 // mutableHead marks the head dirty and returns a modifiable version of it.

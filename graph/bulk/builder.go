@@ -13,6 +13,7 @@ package bulk
 
 import (
 	"cmp"
+	"encoding/binary"
 	"hash/crc32"
 
 	"github.com/lianadb/liana/edgelist"
@@ -129,8 +130,10 @@ func (b *Builder) Build(
 	w := &listWriter{
 		keepLast: b.cfg.KeepLast, timeBase: now - b.untimed, parts: parts,
 		pages: edgelist.NewBuilder(b.cfg.Lists, parts.addPage), byTime: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
+		byLabel: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
 	}
 	defer w.byTime.Reset()
+	defer w.byLabel.Reset()
 	err := b.sorter.Each(func(r *extsort.Record) error {
 		read++
 		return w.add(r)
@@ -150,7 +153,9 @@ type listWriter struct {
 	timeBase int64
 	parts    *partWriter
 	pages    *edgelist.Builder
-	byTime   *extsort.Sorter // edges of the current list
+	byTime   *extsort.Sorter // edges of the current list, or of one of its labels
+	byLabel  *extsort.Sorter // one record for each label of each edge of the current list
+	buf      []byte
 
 	// The latest edge is held back, because a duplicate may replace it.
 	started bool
@@ -182,22 +187,75 @@ func (w *listWriter) add(r *extsort.Record) (err error) {
 
 func (w *listWriter) writeEdge() error {
 	w.written++
-	if err := w.pages.Add(w.edge); err != nil {
+	for _, label := range edgelist.ParseAttributes(w.edge.Props).Labels {
+		w.buf = append(binary.BigEndian.AppendUint64(w.buf[:0], uint64(w.edge.Time)), label...)
+		r := extsort.Record{Key: edgelist.LabelHash(w.buf[8:]), Value: w.edge.Neighbor, Data: w.buf}
+		if err := w.byLabel.Add(r); err != nil {
+			return err
+		}
+	}
+	return w.addByID(w.pages, w.edge)
+}
+
+func (w *listWriter) addByID(pages *edgelist.Builder, e edgelist.Edge) error {
+	if err := pages.Add(e); err != nil {
 		return err
 	}
-	return w.byTime.Add(extsort.Record{Key: extsort.Key{uint64(w.edge.Time), w.edge.Neighbor}})
+	return w.byTime.Add(extsort.Record{Key: extsort.Key{uint64(e.Time), e.Neighbor}})
+}
+
+// addByTime adds the edges that were passed to addByID again in time order, if they form a tree.
+func (w *listWriter) addByTime(pages *edgelist.Builder) error {
+	defer w.byTime.Reset()
+	if !pages.IsTree() {
+		return nil
+	}
+	return w.byTime.Each(func(r *extsort.Record) error {
+		return pages.AddByTime(edgelist.Key{Time: int64(r.Key[0]), ID: r.Key[1]})
+	})
+}
+
+// addLabels builds the label index. The sort is stable, so each label's edges are in order of neighbor.
+func (w *listWriter) addLabels() error {
+	var pages *edgelist.Builder
+	var hash extsort.Key
+	finishLabel := func() error {
+		if pages == nil {
+			return nil
+		}
+		if err := w.addByTime(pages); err != nil {
+			return err
+		}
+		return pages.Finish(0)
+	}
+	err := w.byLabel.Each(func(r *extsort.Record) (err error) {
+		if pages == nil || r.Key != hash {
+			if err = finishLabel(); err == nil {
+				pages, err = w.pages.StartLabel(r.Data[8:])
+			}
+			if hash = r.Key; err != nil {
+				return err
+			}
+		}
+		return w.addByID(pages, edgelist.Edge{Neighbor: r.Value, Time: int64(binary.BigEndian.Uint64(r.Data))})
+	})
+	if err != nil {
+		return err
+	}
+	return finishLabel()
 }
 
 func (w *listWriter) finishList() error {
 	err := w.writeEdge()
+	if err == nil {
+		err = w.addByTime(w.pages)
+	}
 	if err == nil && w.pages.IsTree() {
-		err = w.byTime.Each(func(r *extsort.Record) error {
-			return w.pages.AddByTime(edgelist.Key{Time: int64(r.Key[0]), ID: r.Key[1]})
-		})
+		err = w.addLabels()
 	}
 	if err != nil {
 		return err
 	}
-	w.byTime.Reset()
+	w.byLabel.Reset()
 	return w.pages.Finish(listVersion)
 }

@@ -92,10 +92,10 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 		p.quota(edgeQuotaOwner(rec.List.Vertex), mu.Quota)
 	}
 	if needsStoredEdge(def, mu) || mu.Op != graph.OpAdd || p.lists.mayNeedRead(&rec) {
-		p.edge(rec.List, rec.Neighbor, rec.Time)
+		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
 	if p.mayHave(def.ID, graph.HiddenOut) {
-		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time)
+		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time, nil)
 	}
 	// Whether an upsert or a toggle adds the edge depends on the outgoing list, which has not been read yet.
 	// They are therefore planned like deletes, which always read the inverse list.
@@ -113,11 +113,11 @@ func (p planner) inverse(rec *codec.Record) {
 		return
 	}
 	if p.lists.mayNeedRead(rec) {
-		p.edge(rec.List, rec.Neighbor, rec.Time)
+		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
 	for _, d := range p.View.Schema.DerivedByOver(rec.List.Type) {
 		if p.mayHave(d.Sum, graph.In) {
-			p.edge(inList(v, d.Sum), 0, math.MaxInt64)
+			p.edge(inList(v, d.Sum), 0, math.MaxInt64, nil)
 			p.counter(derivedCounter(d, rec.Neighbor))
 		}
 	}
@@ -153,9 +153,10 @@ func (p planner) wants(kind prefetch.Kind, slot graph.Slot) bool {
 	return p.Wants(kind) && p.View.Serves(slot)
 }
 
-func (p planner) edge(l graph.ListKey, neighbor uint64, time int64) {
+func (p planner) edge(l graph.ListKey, neighbor uint64, time int64, props []byte) {
 	if p.wants(prefetch.Pages, graph.SlotOf(l.Vertex)) && !p.View.Load.Hides(l.Type) {
-		p.Add(func() { p.View.PrefetchList(p.Reader(prefetch.Pages), l).LoadPaths(neighbor, time) })
+		e := edgelist.Edge{Neighbor: neighbor, Time: time, Props: props}
+		p.Add(func() { p.View.PrefetchList(p.Reader(prefetch.Pages), l).LoadPaths(e) })
 	}
 }
 
