@@ -66,6 +66,13 @@ groups:
         annotations:
           summary: 'The changes that {{ $labels.instance }} publishes are more than a minute behind.'
           description: 'Run liana sink status. This is expected while a large snapshot is published.'
+      - alert: LianaExpiryLagging
+        expr: 'liana_health_problems{condition="expiry_lagging"} > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} deletes expired edges more than a minute late, so reads still return them.'
+          description: 'See liana_shard_expiry_lag_seconds. Look for a burst of expiries or an unavailable shard.'
       - alert: LianaHealthUnknown
         expr: 'liana_health_problems{condition="unconfirmed"} > 0'
         for: 5m

@@ -57,3 +57,18 @@ tests:
             exp_annotations:
               summary: 'A certificate from node.pem on a has expired.'
               description: 'New connections that depend on it fail. Renew it as security.md describes.'
+  - name: a lasting expiry lag causes a warning, until the shard has caught up
+    interval: 5m
+    input_series:
+      - series: 'liana_health_problems{job="liana",instance="a",condition="expiry_lagging"}'
+        values: '0 1 1 1 0'
+    alert_rule_test:
+      - {eval_time: 5m, alertname: LianaExpiryLagging, exp_alerts: []}
+      - eval_time: 15m
+        alertname: LianaExpiryLagging
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, condition: expiry_lagging, severity: warning}
+            exp_annotations:
+              summary: 'a deletes expired edges more than a minute late, so reads still return them.'
+              description: 'See liana_shard_expiry_lag_seconds. Look for a burst of expiries or an unavailable shard.'
+      - {eval_time: 20m, alertname: LianaExpiryLagging, exp_alerts: []}

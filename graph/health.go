@@ -24,6 +24,8 @@ type ReplicaHealth struct {
 	Stuck *StuckOutbox
 	// BulkLoad describes the bulk load in progress if the replica is the leader, and is empty otherwise.
 	BulkLoad string
+	// ExpiryLag is how far the deletion of expired edges is behind schedule. It is 0 on a follower.
+	ExpiryLag time.Duration
 }
 
 // StuckOutbox describes a queue of updates that are not reaching their destination shard. That

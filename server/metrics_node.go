@@ -78,6 +78,8 @@ func (e emitter) shard(st replica.Status) {
 	}
 	e.gauge("liana_shard_outbox_pending", "Changes waiting for delivery to other shards.", float64(st.OutboxPending),
 		"shard", id)
+	e.gauge("liana_shard_expiry_lag_seconds", "How far the leader is behind in deleting expired edges.",
+		st.ExpiryLag.Seconds(), "shard", id)
 }
 
 func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {

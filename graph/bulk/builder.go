@@ -5,7 +5,7 @@
 // the storage keys. One pass over the result removes duplicates, builds each list bottom-up and
 // divides the rows into parts. A part is the unit that is uploaded to a shard (see graph.UploadPart).
 // The edges of a list that needs several pages are also sorted by time, for the list's second B+
-// tree.
+// tree. The lists of each slot are followed by the expiry queue entries of their edges.
 //
 // The parts depend only on the input. An interrupted load can therefore resume by building them
 // again and skipping those that the shards already have.
@@ -18,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv/extsort"
 )
 
@@ -44,6 +45,7 @@ type Config struct {
 type Builder struct {
 	cfg     Config
 	sorter  *extsort.Sorter
+	def     *graph.EdgeTypeDef // any variant of the edge type; they have the same options
 	added   uint64
 	untimed int64 // number of edges without a time
 	digest  uint64
@@ -75,8 +77,12 @@ func (b *Builder) hash(words ...uint64) {
 func (b *Builder) Digest() uint64 { return b.digest }
 
 // Add adds the edge that m describes, whose type is def. The mutation must have passed
-// graph.Metadata.NormalizeMutations.
+// graph.Metadata.NormalizeMutations. The types of all edges must be variants of one edge type.
 func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation) error {
+	if b.def == nil && def.TTL != 0 {
+		b.hash(uint64(def.TTL))
+	}
+	b.def = def
 	b.added++
 	b.hash(uint64(def.ID), m.Src, m.Dst, uint64(m.Time))
 	if len(m.Props) > 0 {
@@ -131,15 +137,17 @@ func (b *Builder) Build(
 		keepLast: b.cfg.KeepLast, timeBase: now - b.untimed, parts: parts,
 		pages: edgelist.NewBuilder(b.cfg.Lists, parts.addPage), byTime: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
 		byLabel: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
+		def:     b.def, expiries: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
 	}
 	defer w.byTime.Reset()
 	defer w.byLabel.Reset()
+	defer w.expiries.Reset()
 	err := b.sorter.Each(func(r *extsort.Record) error {
 		read++
 		return w.add(r)
 	})
 	if err == nil && read > 0 {
-		err = w.finishList()
+		err = w.finishList(graph.NumSlots)
 	}
 	if err == nil {
 		err = parts.advanceTo(graph.NumSlots)
@@ -155,6 +163,8 @@ type listWriter struct {
 	pages    *edgelist.Builder
 	byTime   *extsort.Sorter // edges of the current list, or of one of its labels
 	byLabel  *extsort.Sorter // one record for each label of each edge of the current list
+	expiries *extsort.Sorter // keys of the current slot's expiry queue entries
+	def      *graph.EdgeTypeDef
 	buf      []byte
 
 	// The latest edge is held back, because a duplicate may replace it.
@@ -169,7 +179,7 @@ func (w *listWriter) add(r *extsort.Record) (err error) {
 	case !w.started:
 		w.started, err = true, w.parts.startList(listOf(r.Key))
 	case r.Key[0] != w.key[0] || r.Key[1] != w.key[1]:
-		if err = w.finishList(); err == nil {
+		if err = w.finishList(graph.SlotOf(listOf(r.Key).Vertex)); err == nil {
 			err = w.parts.startList(listOf(r.Key))
 		}
 	case r.Key[2] != w.key[2]:
@@ -187,6 +197,13 @@ func (w *listWriter) add(r *extsort.Record) (err error) {
 
 func (w *listWriter) writeEdge() error {
 	w.written++
+	w.edge.Props = w.def.WithDefaultExpiry(w.edge.Time, w.edge.Props)
+	// The sort is stable, and entries with the same time arrive in key order.
+	if x, ok := codec.ExpiryOf(w.def, w.parts.list, w.edge); ok {
+		if err := w.expiries.Add(extsort.Record{Key: extsort.Key{uint64(x.Time)}, Data: x.Key()}); err != nil {
+			return err
+		}
+	}
 	for _, label := range edgelist.ParseAttributes(w.edge.Props).Labels {
 		w.buf = append(binary.BigEndian.AppendUint64(w.buf[:0], uint64(w.edge.Time)), label...)
 		r := extsort.Record{Key: edgelist.LabelHash(w.buf[8:]), Value: w.edge.Neighbor, Data: w.buf}
@@ -245,7 +262,8 @@ func (w *listWriter) addLabels() error {
 	return finishLabel()
 }
 
-func (w *listWriter) finishList() error {
+// finishList writes the rest of the current list. next is the slot of the following list.
+func (w *listWriter) finishList(next graph.Slot) error {
 	err := w.writeEdge()
 	if err == nil {
 		err = w.addByTime(w.pages)
@@ -257,5 +275,9 @@ func (w *listWriter) finishList() error {
 		return err
 	}
 	w.byLabel.Reset()
-	return w.pages.Finish(listVersion)
+	if err := w.pages.Finish(listVersion); err != nil || next == graph.SlotOf(w.parts.list.Vertex) {
+		return err
+	}
+	defer w.expiries.Reset()
+	return w.expiries.Each(func(r *extsort.Record) error { return w.parts.addExpiry(r.Data) })
 }

@@ -71,6 +71,15 @@ func (w *partWriter) addPage(id edgelist.PageID, value []byte) error {
 	return nil
 }
 
+// addExpiry adds the key of an expiry queue entry, after the last list of its slot.
+func (w *partWriter) addExpiry(key []byte) (err error) {
+	if len(w.rows) >= w.limit {
+		err, w.rows = w.emitPart(w.rows, false), w.rows[:0]
+	}
+	w.rows = wire.AppendBytes(wire.AppendBytes(w.rows, key), "")
+	return err
+}
+
 func (w *partWriter) emitPart(rows []byte, last bool) error {
 	w.index++
 	return w.emit(graph.UploadPart{Shard: w.shards[0].Shard, Index: w.index - 1, Last: last, Rows: bytes.Clone(rows)})

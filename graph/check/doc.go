@@ -1,9 +1,9 @@
 // Package check verifies and repairs stored graph data.
 //
 // A check verifies that every list and counter row is well formed, that every forward edge has an
-// inverse edge with the same time and properties and vice versa, and that derived counters and
-// per-shard edge totals match the edges. Edges and counters that cannot be verified are counted in
-// [Report.Skipped].
+// inverse edge with the same time and properties and vice versa, and that derived counters,
+// per-shard edge totals and expiry queues match the edges. Edges and counters that cannot be verified
+// are counted in [Report.Skipped].
 //
 // A [Checker] checks a running node, and [Offline] checks the store of a stopped one. A [Comparison]
 // compares shards with each other, whether they are local or remote.

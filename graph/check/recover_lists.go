@@ -311,5 +311,10 @@ func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []Los
 			return err
 		}
 	}
+	for i := range lists {
+		if err := m.ReconcileExpiry(lists[i].Key); err != nil {
+			return err
+		}
+	}
 	return m.WriteBatch(b)
 }

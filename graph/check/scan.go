@@ -169,6 +169,14 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		} else {
 			s.edges.addEdge(def, l, e)
 		}
+		if x, ok := codec.ExpiryOf(def, l, *e); ok {
+			_, err := v.Snapshot.Get(nil, x.Key())
+			if !errors.Is(err, kv.ErrNotFound) {
+				return err
+			}
+			s.report.Faultf("%s: the edge to ID %d expires at %d, but is not in the expiry queue",
+				listName(v.Schema, l), e.Neighbor, x.Time)
+		}
 		return nil
 	})
 }
@@ -279,10 +287,37 @@ func (s *scan) reportProgress(listsTotal uint64) {
 
 func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
 	cfg := codec.CounterConfig(v.Descriptor)
+	cfg.External = func(_ uint16, time int64, name []byte) error { return s.verifyEdgeExpiry(v, slot, time, name) }
 	return errors.Join(
 		counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault),
 		dedupe.CheckSlot(codec.DedupeConfig(v.Descriptor), v.Snapshot, slot, s.reportFault),
 		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotQuotaPrefix(slot)), func(key, value []byte) error {
 			return counter.CheckRow(cfg, v.Snapshot, slot, key, value, s.reportFault)
 		}))
+}
+
+// verifyEdgeExpiry verifies that an entry in a slot's expiry queue matches an edge, which may be hidden.
+func (s *scan) verifyEdgeExpiry(v *view.View, slot uint16, time int64, name []byte) error {
+	x, ok := codec.ParseEdgeExpiry(time, name)
+	if !ok || x.Slot() != slot {
+		s.report.Faultf("slot %d: invalid edge expiry entry %x", slot, name)
+		return nil
+	}
+	def, known := v.Schema.EdgeTypeByID(x.List.Type)
+	for _, l := range [...]graph.ListKey{x.List, x.List.WithDir(graph.HiddenOut)} {
+		if !known || s.corrupt[l] {
+			return nil // The type has been dropped, or the list has been reported.
+		}
+		list, err := openList(v, l)
+		if err != nil {
+			return err
+		}
+		e, _, err := list.Get(x.Neighbor)
+		if stored, ok := codec.ExpiryOf(def, l, e); err != nil || ok && stored == x {
+			return err
+		}
+	}
+	s.report.Faultf("%s: the expiry queue has an entry for ID %d at %d, but no such edge expires then",
+		listName(v.Schema, x.List), x.Neighbor, time)
+	return nil
 }

@@ -34,6 +34,7 @@ type Replica struct {
 	joined bool // whether the replica was started to join an existing shard or a split child
 	// lastServing is when a health check last found the replica serving, or nil if none has.
 	lastServing atomic.Pointer[time.Time]
+	expiryLag   atomic.Int64 // a time.Duration
 }
 
 // Group returns the Raft group, or nil if it has not started yet.

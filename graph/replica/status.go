@@ -33,6 +33,7 @@ type Status struct {
 	ApplyReads        uint64 // rows that the state machine read from the store itself
 	InverseMismatches uint64 // delivered records that did not match their inverse list
 	Fault             string // empty unless the replica has failed
+	ExpiryLag         time.Duration
 	Backfills         []graph.Backfill
 	Log               graph.ChangeLogSize
 	Raft              shard.Status
@@ -65,7 +66,7 @@ func (r *Replica) state() (string, error) {
 }
 
 func (r *Replica) status() Status {
-	st := Status{ID: r.ID, Reads: r.Views.Reads.Load()}
+	st := Status{ID: r.ID, Reads: r.Views.Reads.Load(), ExpiryLag: r.ExpiryLag()}
 	var err error
 	if st.State, err = r.state(); st.State == stateFailed {
 		st.Fault = err.Error()
@@ -107,13 +108,27 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 			state, err := r.state()
 			out = append(out, graph.ReplicaHealth{
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
-				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state),
+				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
 		}
 	}
 	return out
+}
+
+// ExpiryLag returns how far the deletion of expired edges is behind schedule. It is 0 on a follower.
+func (r *Replica) ExpiryLag() time.Duration { return time.Duration(r.expiryLag.Load()) }
+
+// RecordSweep updates ExpiryLag after a round of sweeps, which began at now in Unix microseconds. The lag is
+// the age of the oldest due entry. It grows by at most the length of a round, because an imported or restored
+// edge can be overdue by years when it arrives.
+func (r *Replica) RecordSweep(behind bool, round time.Duration, now int64) {
+	var lag time.Duration
+	if v := r.Views.Peek(); behind && v != nil && v.NextExpiry < now {
+		lag = min(time.Duration(now-v.NextExpiry)*time.Microsecond, r.ExpiryLag()+round)
+	}
+	r.expiryLag.Store(int64(lag))
 }
 
 // failoverTime is how long a replica may need to find a leader again after a node or a link has failed.

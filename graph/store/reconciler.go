@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/wait"
 )
@@ -21,6 +23,7 @@ const (
 	maxReconcileInterval = 200 * time.Millisecond
 	idleInterval         = 500 * time.Millisecond
 	expiryInterval       = time.Second
+	expiryRetryInterval  = 100 * time.Millisecond // delay while an outbox is backlogged
 )
 
 // reconciler applies this node's schema and configuration to the shards that the node leads. It
@@ -99,8 +102,8 @@ func (c *reconciler) syncRetention(r *replica.Replica) {
 	}
 }
 
-// runExpiry proposes a command when counters, request IDs or change log rows are due to expire. An
-// idle shard would otherwise keep them, because its state changes only with log entries.
+// runExpiry proposes a command when edges, counters, request IDs or change log rows are due to expire.
+// An idle shard would otherwise keep them, because its state changes only with log entries.
 func (c *reconciler) runExpiry(ctx context.Context) {
 	for next := time.Now().Add(expiryInterval); wait.Sleep(ctx, time.Until(next)) == nil; {
 		next = time.Now().Add(expiryInterval)
@@ -111,11 +114,13 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 			if err != nil {
 				continue
 			}
-			due := v.NextExpiry <= now || v.NextRequestIDExpiry <= v.Elapsed ||
+			due := v.NextExpiry <= max(now, v.Now) || v.NextRequestIDExpiry <= v.Elapsed ||
 				v.Retention.NextTrimTime(v.Position) <= now
 			v.Release()
 			if due {
-				sweeps.Go(func() { sweepExpired(ctx, r, next) })
+				sweeps.Go(func() { r.RecordSweep(sweepExpired(ctx, r, next), expiryInterval, now) })
+			} else {
+				r.RecordSweep(false, expiryInterval, now)
 			}
 		}
 		sweeps.Wait()
@@ -140,23 +145,42 @@ func (c *reconciler) runWriteBack(ctx context.Context) {
 	}
 }
 
-// sweepExpired removes expired rows until none remain or the deadline passes. It proposes one small
-// command at a time, so that client writes are not delayed.
-func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) {
+// sweepExpired removes expired rows until none remain or the deadline passes, and reports whether edges are
+// behind schedule. It proposes one small command at a time, so that client writes are not delayed. Deleting
+// edges costs much more than deleting other rows, so it takes at most half of the time.
+func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (behind bool) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	for ctx.Err() == nil {
-		proposal, err := r.Propose([]byte{codec.CmdExpire})
+	behind = r.ExpiryLag() > 0
+	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
+		start, cmd := time.Now(), []byte{codec.CmdExpire}
+		backlogged := slices.ContainsFunc(r.Outbox.Streams(), func(s *outbox.Stream) bool {
+			bytes, _ := s.Backlog(start)
+			return bytes > maxJobBacklogBytes
+		})
+		if backlogged {
+			cmd = append(cmd, codec.ExpireRequestsOnly)
+		}
+		proposal, err := r.Propose(cmd)
 		if err != nil {
-			return
+			return behind && r.Views.IsLeader()
 		}
 		select { // Proposal.Wait could withdraw the command, and a slow shard would then never expire rows.
 		case <-proposal.Done():
 		case <-ctx.Done():
-			return
+			return behind
 		}
-		if res, err := proposal.Result(); err != nil || res != (codec.ExpireResult{More: true}) {
-			return
+		result, _ := proposal.Result() // After an error, the next round tries again.
+		switch res, _ := result.(codec.ExpireResult); {
+		case res.More && res.Edges:
+			behind, pause = true, time.Since(start)
+		case res.More:
+			pause = 0
+		case backlogged:
+			behind, pause = true, expiryRetryInterval
+		default:
+			return false
 		}
 	}
+	return behind
 }

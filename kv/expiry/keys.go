@@ -1,5 +1,5 @@
 // Package expiry stores, for each slot of a shard, a queue of entries in the order in which they
-// expire. Packages counter and dedupe use it to find the rows that they can delete.
+// expire. It finds the counters, edges and request IDs that are due for deletion.
 //
 // An entry is a row with an empty value and the following key. The time is big-endian.
 //

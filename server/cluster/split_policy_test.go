@@ -171,6 +171,7 @@ func TestSplitPolicyTriggersAndBlockers(t *testing.T) {
 		{"unreachable node", large(func(r nodeReports) { delete(r, "n01") }), "", "node_unreachable"},
 		{"stuck outbox", problem("outbox_stuck"), "", "outbox_stuck"},
 		{"unknown problem", problem("from_a_newer_version"), "", "a healthy cluster"},
+		{"expiry lag", problem("expiry_lagging"), triggerSize, ""},
 		{"full disk", problem("disk_low"), triggerSize, ""},
 		{"unreachable gateway", func(c sim) {
 			large(func(r nodeReports) { delete(r, "n03") })(c)

@@ -54,6 +54,7 @@ const (
 	UnderReplicated    Condition = "under_replicated"
 	DiskSlow           Condition = "disk_slow"
 	SinkLagging        Condition = "sink_lagging"
+	ExpiryLagging      Condition = "expiry_lagging"
 	NotServing         Condition = "not_serving"
 	BulkLoad           Condition = "bulk_load"
 )
@@ -62,7 +63,7 @@ const (
 func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, Unconfirmed,
-		NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad,
+		NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, ExpiryLagging, NotServing, BulkLoad,
 	}
 }
 
@@ -72,7 +73,7 @@ func (c Condition) State() State {
 	switch c {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped:
 		return Unhealthy
-	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad:
+	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, ExpiryLagging, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown

@@ -79,6 +79,10 @@ func TestEvaluate(t *testing.T) {
 			n.Replicas[0].Stuck = &graph.StuckOutbox{NoLeader: true}
 		}, Unhealthy, true, "[outbox_stuck]"},
 		{"low disk", func(n *Node, _ *Cluster) { n.DiskLow = true }, Unhealthy, true, "[disk_low]"},
+		{"burst of expiries", func(n *Node, _ *Cluster) { n.Replicas[0].ExpiryLag = time.Minute }, Healthy, true, "[]"},
+		{"expiry lag", func(n *Node, _ *Cluster) {
+			n.Replicas[0].ExpiryLag = time.Hour
+		}, Degraded, true, "[expiry_lagging]"},
 		{"bulk load", func(n *Node, _ *Cluster) { n.Replicas[0].BulkLoad = "load" }, Degraded, true, "[bulk_load]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},
 		{"stopped sink", func(n *Node, _ *Cluster) {

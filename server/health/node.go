@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -46,6 +47,9 @@ func (l BrokenLink) String() string {
 // maxMessageBytes limits Problem.Message, so that a report on thousands of shards fits in a gRPC message.
 const maxMessageBytes = 400
 
+// maxExpiryLag is long enough that a burst of expiries is not a problem.
+const maxExpiryLag = time.Minute
+
 // Problems returns the problems of the node.
 func (n Node) Problems() []Problem {
 	var out []Problem
@@ -75,6 +79,10 @@ func (n Node) Problems() []Problem {
 			// destination has no leader, keep this node ready. Every node has the same problem in that
 			// case, and removing them all from the load balancer would cause a total outage.
 			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
+		}
+		if r.ExpiryLag > maxExpiryLag {
+			add(ExpiryLagging, &r.Shard, false,
+				fmt.Sprintf("expired edges are deleted %v late", r.ExpiryLag.Round(time.Second)))
 		}
 		if r.SlowDisk != "" {
 			slowDisk = r.SlowDisk

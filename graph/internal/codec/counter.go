@@ -42,7 +42,7 @@ func ParseMetricsKey(key []byte) (graph.Vertex, bool) {
 // These are the kinds of rows that each slot has under the reserved type TypeDedupe. The kind is the
 // byte that follows the type.
 const (
-	slotCounterExpiry = 1 // see package counter
+	slotCounterExpiry = 1 // see package counter and EdgeExpiry
 	slotRequestExpiry = 2 // see package dedupe
 	slotRequest       = 3 // see package dedupe
 	slotQuota         = 4 // see QuotaKey

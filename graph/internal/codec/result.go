@@ -8,8 +8,11 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// ExpireResult is the result of CmdExpire. More is set if the command reached its work limit.
-type ExpireResult struct{ More bool }
+// ExpireResult is the result of CmdExpire.
+type ExpireResult struct {
+	More  bool // the command reached its work limit
+	Edges bool // some of the due entries belonged to edges
+}
 
 // StreamPosition is a position in the stream of outbox records that is sent to or received
 // from Shard.

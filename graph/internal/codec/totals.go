@@ -19,9 +19,19 @@ type Total struct {
 
 const totalsVersion = 3
 
+func (ts Totals) search(t graph.EdgeType) (int, bool) {
+	return slices.BinarySearchFunc(ts, t, func(x Total, t graph.EdgeType) int { return int(x.Type) - int(t) })
+}
+
+// Has reports whether the count of a type and direction is positive. Unlike Of, it never changes the stored row.
+func (ts Totals) Has(t graph.EdgeType, dir graph.Direction) bool {
+	i, ok := ts.search(t)
+	return ok && ts[i].Edges[dir] > 0
+}
+
 // Of returns the entry for an edge type and inserts it if needed.
 func (ts *Totals) Of(t graph.EdgeType) *Total {
-	i, ok := slices.BinarySearchFunc(*ts, t, func(x Total, t graph.EdgeType) int { return int(x.Type) - int(t) })
+	i, ok := ts.search(t)
 	if !ok {
 		*ts = slices.Insert(*ts, i, Total{Type: t})
 	}

@@ -92,10 +92,13 @@ func (s UploadState) validate() error {
 	return s.Load.Totals.validate()
 }
 
-// HiddenByLoad reports whether a row belongs to a list that a bulk load has not committed.
+// HiddenByLoad reports whether a row belongs to edges that a bulk load has not committed.
 func HiddenByLoad(load *graph.Upload, key []byte) bool {
 	if !load.InProgress() {
 		return false
+	}
+	if x, ok := ParseEdgeExpiryKey(key); ok {
+		return load.Hides(x.List.Type)
 	}
 	const localKeySize = 2 + 4 + 1
 	if len(key) == localKeySize+HeadSize && key[0] == LocalPrefix>>8 && key[localKeySize-1] == LocalTree {

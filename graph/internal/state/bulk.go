@@ -32,6 +32,7 @@ type bulkLoader struct {
 	newTrees   []graph.ListKey // ingested inverse lists that have several pages
 	clearing   []kv.Span       // ranges from which to delete the ingested rows
 	staleCache bool            // cached pages of the edge type are out of date
+	released   bool            // the expiry queue must be reopened, because it no longer hides the loaded edges
 }
 
 func (bl *bulkLoader) load() error {
@@ -50,6 +51,7 @@ func (bl *bulkLoader) finishEntry() {
 	if bl.Phase == graph.UploadCommitted && bl.meta.bulk.Phase != graph.UploadCommitted {
 		bl.commit()
 	}
+	bl.released = !bl.Active
 	bl.meta.bulk = bl.shared()
 }
 
@@ -194,7 +196,8 @@ func (bl *bulkLoader) write(b kv.Batch) (err error) {
 	return cmp.Or(err, b.Set(bl.rows.key(codec.LocalLoad), bl.Encode()))
 }
 
-// deleteLists deletes the lists of the load's edge types in a span. A list may lack its head page.
+// deleteLists deletes the lists and expiry entries of the load's edge types in a span. A list may lack its
+// head page.
 func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
 	it, err := bl.rows.store.NewIter(span)
 	if err != nil {
@@ -202,7 +205,8 @@ func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
 	}
 	for ok := it.First(); ok && err == nil; {
 		l, page, isList := codec.ParseListKey(it.Key())
-		loaded := isList && slices.Contains(bl.Types, l.Type)
+		x, isExpiry := codec.ParseEdgeExpiryKey(it.Key())
+		loaded := isList && slices.Contains(bl.Types, l.Type) || isExpiry && slices.Contains(bl.Types, x.List.Type)
 		if !isList || len(page) == 0 {
 			if loaded {
 				err = b.Delete(it.Key())

@@ -27,6 +27,9 @@ func (bl *bulkLoader) decodePart(
 	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.Load.Totals)
 	err = backup.EachRow(content, func(key, value []byte) error {
 		l, page, ok := codec.ParseListKey(key)
+		if x, isExpiry := codec.ParseEdgeExpiryKey(key); isExpiry {
+			l, page, ok = x.List, nil, x.Time > 0 && len(value) == 0 && bytes.Equal(key, x.Key())
+		}
 		if !ok || !bl.accepts(l, graph.Slot(binary.BigEndian.Uint16(key))) {
 			return fmt.Errorf("key %x does not belong to this shard and edge type", key)
 		}
@@ -43,7 +46,10 @@ func (bl *bulkLoader) decodePart(
 		for end < len(rows) && bytes.HasPrefix(rows[end].Key, rows[start].Key[:codec.HeadSize]) {
 			end++
 		}
-		l, _, _ := codec.ParseListKey(rows[start].Key)
+		l, _, isList := codec.ParseListKey(rows[start].Key)
+		if !isList {
+			continue // The rows are entries of the expiry queue.
+		}
 		count, isTree, err := inspectList(rows[start:end], start == 0, end == len(rows))
 		if err != nil {
 			return nil, nil, nil, fmt.Errorf("list %v: %w", l, err)

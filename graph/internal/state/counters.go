@@ -26,10 +26,11 @@ type counterSet struct {
 	meta        *metadata
 	log         *changeLog
 
-	state     *counter.State   // nil until the shard owns slots
-	requests  *dedupe.Table    // nil if state is nil
-	changed   []changedCounter // counters that the current entry has changed; may contain duplicates
-	entries   uint64           // number of entries applied; lets finishEntry skip duplicates in changed
+	state     *counter.State     // nil until the shard owns slots
+	requests  *dedupe.Table      // nil if state is nil
+	changed   []changedCounter   // counters that the current entry has changed; may contain duplicates
+	entries   uint64             // number of entries applied; lets finishEntry skip duplicates in changed
+	dueEdges  []codec.EdgeExpiry // entries that the current sweep has removed
 	keyBuf    []byte
 	dedupeBuf []byte
 }
@@ -43,10 +44,11 @@ type changedCounter struct {
 // open opens the counters of the shard's slots. There must be no unwritten changes.
 func (cs *counterSet) open() (err error) {
 	cfg := codec.CounterConfig(cs.meta.own)
-	cfg.CacheRows, cfg.OnWrite = cs.cacheRows, cs.views.CounterRowWritten
+	cfg.CacheRows, cfg.OnWrite, cfg.External = cs.cacheRows, cs.views.CounterRowWritten, cs.collectDue
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}
+	cs.state.Queue().Hidden = cs.isLoading
 	if cs.requests, err = dedupe.Open(codec.DedupeConfig(cs.meta.own), cs.requestRows); err != nil {
 		return fmt.Errorf("open request IDs and writers: %w", err)
 	}
@@ -210,8 +212,11 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 	return effect, err
 }
 
-func (cs *counterSet) applyExpire() (codec.ExpireResult, error) {
-	counters, err := cs.state.Sweep(cs.meta.clock.Now, maxExpiredRows)
+func (cs *counterSet) applyExpire(requestsOnly bool) (_ codec.ExpireResult, err error) {
+	var counters int
+	if !requestsOnly {
+		counters, err = cs.state.Sweep(cs.meta.clock.Now, maxExpiredRows)
+	}
 	requests, requestsErr := cs.requests.Sweep(cs.meta.clock, maxExpiredRows)
 	return codec.ExpireResult{More: counters+requests >= maxExpiredRows}, errors.Join(err, requestsErr)
 }

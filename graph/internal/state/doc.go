@@ -21,7 +21,7 @@
 //	counterSet       counters, quotas, request IDs and writers
 //	derivedCounters  updates and backfills of derived counters
 //	purger           deletion of the rows of dropped types
-//	edgeWriter       rules for forward, inverse and hidden edges
+//	edgeWriter       rules for forward, inverse, hidden and expiring edges
 //	jobRunner        rules for jobs that delete, hide or unhide a vertex
 //	bulkLoader       progress of a bulk load, and ingestion of its rows
 //

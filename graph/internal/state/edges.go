@@ -54,6 +54,7 @@ func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge) (graph.Outcome, error)
 	if inserted, err := l.w.Insert(e); err != nil || !inserted {
 		return graph.Unchanged, l.wrap(err)
 	}
+	ew.moveExpiry(f, 0, e.ExpireAt())
 	return graph.Changed, ew.logAndSend(f, l, rec)
 }
 
@@ -68,6 +69,7 @@ func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, err
 	if _, _, err := l.w.Update(e); err != nil {
 		return 0, l.wrap(err)
 	}
+	ew.moveExpiry(f, old.ExpireAt(), e.ExpireAt())
 	rec := codec.Record{Kind: codec.RecUpdate, Time: e.Time, OldTime: old.Time, Props: e.Props, OldProps: old.Props}
 	return graph.Changed, ew.logAndSend(f, l, rec)
 }
@@ -97,6 +99,7 @@ func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 		old, found, err = ew.deleteHidden(f)
 	}
 	if err == nil {
+		ew.moveExpiry(f, old.ExpireAt(), 0)
 		err = ew.rememberDelete(f, max(d.time, old.Time))
 	}
 	if !found {

@@ -74,6 +74,7 @@ func (ew *edgeWriter) setHiddenProps(f forwardEdge, props []byte) error {
 	if err != nil {
 		return err
 	}
+	ew.moveExpiry(f, withoutHiddenBits(e).ExpireAt(), edgelist.Edge{Props: props}.ExpireAt())
 	e.Props = slices.Concat(e.Props[:1], props)
 	_, _, err = hidden.w.Update(e)
 	ew.countHiddenChange(hidden, codec.RecUpdate)

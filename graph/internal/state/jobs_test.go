@@ -88,6 +88,7 @@ func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 	k := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
 	src, dst := k.Ends()
 	m := s.owner(def.ForwardList(mu.Src).Vertex)
+	s.expireInModel()
 	got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
 	_, exists := s.model[k]
 	uncertain := s.uncertain[k] || s.states[src] == graph.VertexDeleting || s.states[dst] == graph.VertexDeleting
@@ -202,6 +203,8 @@ func (s *jobCluster) visibleEdges() graphtest.Model {
 // finishAndVerify finishes all jobs and compares all lists and derived counters with the model.
 func (s *jobCluster) finishAndVerify() {
 	s.t.Helper()
+	s.sweep()
+	s.expireInModel()
 	s.finishJobs()
 	for k := range s.uncertain { // Copy the actual state of these edges into the model.
 		def := graphtest.EdgeDef(k.Type)
@@ -252,7 +255,7 @@ func (s *jobCluster) finishAndVerify() {
 	}
 }
 
-// This test deletes, hides and restores random vertices during writes, splits and restarts.
+// This test deletes, hides and restores random vertices during writes, expiries, splits and restarts.
 // Deliveries are delayed, duplicated and reordered across streams. At the end, every edge without a
 // hidden endpoint must be intact in both of its lists, and derived counters must match the model.
 func TestRandomJobsMatchModel(t *testing.T) {
@@ -294,7 +297,7 @@ func (s *jobCluster) randomMachine(rng *rand.Rand) *state.Machine {
 
 // randomStep performs one random action, such as a write, delivery, job step, restart or split.
 func (s *jobCluster) randomStep(rng *rand.Rand) {
-	switch n := rng.Intn(24); {
+	switch n := rng.Intn(25); {
 	case n < 9:
 		mu := graphtest.RandomMutation(rng, []graph.EdgeType{1, 1, 2, 3, 4, graphtest.FriendType})
 		if mu.Type == graphtest.FriendType {
@@ -303,7 +306,7 @@ func (s *jobCluster) randomStep(rng *rand.Rand) {
 			}
 			mu.Src, mu.Dst = min(mu.Src, mu.Dst), max(mu.Src, mu.Dst)
 		}
-		s.mutateEdge(mu, rng.Intn(2) == 0)
+		s.mutateEdge(s.withRandomExpiry(rng, mu), rng.Intn(2) == 0)
 	case n < 15:
 		from, to := s.randomMachine(rng).Config().ID, s.randomMachine(rng).Config().ID
 		if d := s.nextDelivery(from, to, 1+rng.Intn(3)); d != nil && from != to {
@@ -336,6 +339,10 @@ func (s *jobCluster) randomStep(rng *rand.Rand) {
 		}
 	case n == 23 && rng.Intn(20) == 0:
 		s.finishAndVerify()
+	case n == 24:
+		if s.clockOffset += expiryStep; rng.Intn(3) == 0 {
+			s.apply(s.randomMachine(rng), rng.Intn(2) == 0, []byte{codec.CmdExpire})
+		}
 	}
 }
 

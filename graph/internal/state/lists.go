@@ -99,7 +99,7 @@ func (ls *listSet) load() error {
 
 // mayHave reports whether the shard may have edges of a type and direction. It does not read the store.
 func (ls *listSet) mayHave(t graph.EdgeType, dir graph.Direction) bool {
-	return ls.totals.Of(t).Edges[dir] > 0
+	return ls.totals.Has(t, dir)
 }
 
 // open returns an edge list that is ready to be modified. It reads the list unless the current

@@ -256,7 +256,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		for range 12 {
 			mu := graphtest.RandomMutation(rng, []graph.EdgeType{1, 1, 2, 3, 4, graphtest.FriendType})
 			if mu.Type != graphtest.FriendType || mu.Src < mu.Dst {
-				ms = append(ms, mu)
+				ms = append(ms, s.withRandomExpiry(rng, mu))
 			}
 		}
 		// The command has no revision, the current one, an earlier one, or one from another timeline.
@@ -302,7 +302,7 @@ func (r *reopenTest) bulkLoad(commit bool) {
 		m := graph.Mutation{
 			Op: graph.OpAdd, Type: def.ID, Src: uint64(r.rng.Intn(12)), Dst: uint64(r.rng.Intn(12)), Time: 1,
 		}
-		graphtest.Must(r.t, b.Add(def, &m))
+		graphtest.Must(r.t, b.Add(def, new(s.withRandomExpiry(r.rng, m))))
 	}
 	_, err := b.Build(s.machines[0].Applied().Owners, 1, func(p graph.UploadPart, _ float64) error {
 		step(p.Shard, codec.UploadCommand{Op: codec.UploadOpStage, Part: p})

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -105,6 +106,11 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	if dst := graph.SlotOf(f.inverseList().Vertex); ew.meta.serves(dst) { // Otherwise its delivery counts.
 		ew.log.activity.AddOperation(dst)
 	}
+	if ew.mayBeOverdue(f) {
+		if err := ew.expire(f); err != nil {
+			return effect, err
+		}
+	}
 	w := write{forwardEdge: f, op: mu.Op}
 	w.edge = edgelist.Edge{Neighbor: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
 	if expireAt := w.edge.ExpireAt(); expireAt != 0 && expireAt <= w.edge.Time {
@@ -194,8 +200,7 @@ func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bo
 		_, e, found, err = ew.lists.get(visible.WithDir(hidden), f.dst)
 		e = withoutHiddenBits(e)
 	}
-	expireAt := e.ExpireAt()
-	return found && (expireAt == 0 || expireAt > ew.meta.clock.Now), err
+	return found && !ew.isOverdue(e.ExpireAt()), err
 }
 
 // enforceLimits checks max_out_degree and charges a new edge to the quota, which may be nil. It
@@ -203,7 +208,7 @@ func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bo
 // that a rejected write never consumes quota.
 func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
 	if limit := f.def.MaxOutDegree; limit > 0 {
-		if degree, err := ew.outDegree(f); degree >= uint64(limit) || err != nil {
+		if ok, err := ew.makeRoom(f, uint64(limit)); !ok || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, err
 		}
 	}
@@ -216,20 +221,40 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 	return codec.MutationEffect{}, nil
 }
 
-// outDegree counts the source vertex's outgoing edges of f's edge type, across all destination
-// vertex types. It includes hidden edges, so that unhiding them later cannot exceed max_out_degree.
-func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {
-	for _, def := range f.def.Variants() {
-		for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
-			if !ew.lists.mayHave(def.ID, dir) {
-				continue
+// makeRoom reports whether the source has fewer than limit edges of f's type, after deleting overdue ones if
+// necessary. It counts all destination types. It also counts hidden edges, so that unhiding them later cannot
+// exceed max_out_degree.
+func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (ok bool, err error) {
+	var degree uint64
+	for def, dir := range ew.outLists(f.def) {
+		n, err := ew.lists.count(def.ForwardList(f.src).WithDir(dir))
+		if err != nil {
+			return false, err
+		}
+		degree += n
+	}
+	for def, dir := range ew.outLists(f.def) {
+		if degree < limit || !ew.mayBeOverdue(f) {
+			break
+		}
+		n, err := ew.expireSome(def, def.ForwardList(f.src).WithDir(dir), degree-limit+1)
+		if err != nil {
+			return false, err
+		}
+		degree -= n
+	}
+	return degree < limit, nil
+}
+
+// outLists yields the variants and directions in which the shard may have forward edges of a type.
+func (ew *edgeWriter) outLists(of *graph.EdgeTypeDef) iter.Seq2[*graph.EdgeTypeDef, graph.Direction] {
+	return func(yield func(*graph.EdgeTypeDef, graph.Direction) bool) {
+		for _, def := range of.Variants() {
+			for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
+				if ew.lists.mayHave(def.ID, dir) && !yield(def, dir) {
+					return
+				}
 			}
-			n, err := ew.lists.count(def.ForwardList(f.src).WithDir(dir))
-			if err != nil {
-				return 0, err
-			}
-			degree += n
 		}
 	}
-	return degree, nil
 }

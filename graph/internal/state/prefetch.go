@@ -3,7 +3,6 @@ package state
 import (
 	"cmp"
 	"math"
-	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -94,7 +93,7 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if needsStoredEdge(def, mu) || mu.Op != graph.OpAdd || p.lists.mayNeedRead(&rec) {
 		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
-	if p.mayHave(def.ID, graph.HiddenOut) {
+	if p.View.Totals.Has(def.ID, graph.HiddenOut) {
 		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time, nil)
 	}
 	// Whether an upsert or a toggle adds the edge depends on the outgoing list, which has not been read yet.
@@ -116,13 +115,13 @@ func (p planner) inverse(rec *codec.Record) {
 		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
 	for _, d := range p.View.Schema.DerivedByOver(rec.List.Type) {
-		if p.mayHave(d.Sum, graph.In) {
+		if p.View.Totals.Has(d.Sum, graph.In) {
 			p.edge(inList(v, d.Sum), 0, math.MaxInt64, nil)
 			p.counter(derivedCounter(d, rec.Neighbor))
 		}
 	}
 	for _, d := range p.View.Schema.DerivedBySum(rec.List.Type) {
-		if p.mayHave(d.Over, graph.In) {
+		if p.View.Totals.Has(d.Over, graph.In) {
 			p.owners(d, v)
 		}
 	}
@@ -143,10 +142,6 @@ func (p planner) owners(d *graph.Derived, v graph.Vertex) {
 			}
 		}
 	})
-}
-
-func (p planner) mayHave(t graph.EdgeType, dir graph.Direction) bool {
-	return slices.ContainsFunc(p.View.Totals, func(x codec.Total) bool { return x.Type == t && x.Edges[dir] > 0 })
 }
 
 func (p planner) wants(kind prefetch.Kind, slot graph.Slot) bool {

@@ -87,6 +87,9 @@ func (m *Machine) Publish(uint64) {
 		m.views.Invalidate()
 	}
 	err := m.finishSplit()
+	if err == nil && m.bulk.released {
+		m.bulk.released, err = false, m.counters.open()
+	}
 	if err == nil && m.restore.needsReload {
 		err = m.reload()
 	}

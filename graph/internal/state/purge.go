@@ -69,6 +69,8 @@ func (p *purger) applyStep(step codec.PurgeStep) error {
 			if err := p.purgeRow(v, key); err != nil {
 				return err
 			}
+		} else if x, ok := codec.ParseEdgeExpiryKey(key); ok && p.meta.serves(graph.Slot(x.Slot())) {
+			p.counters.state.Queue().Remove(x.Slot(), x.Time, x.Name())
 		}
 	}
 	if bytes.Compare(step.To, codec.DataSpan(p.meta.own).Upper) >= 0 {

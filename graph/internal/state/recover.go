@@ -85,6 +85,10 @@ func (m *Machine) ReplaceList(key graph.ListKey, edges []edgelist.Edge) error {
 		if _, err := l.w.Insert(e); err != nil {
 			return err
 		}
+		f, _ := m.edges.resolve(key.Type, key.Vertex.ID, e.Neighbor)
+		if x, ok := codec.ExpiryOf(f.def, key, e); ok {
+			m.edges.moveExpiry(f, 0, x.Time)
+		}
 	}
 	l.w.SetVersion(uint64(m.log.pos))
 	return nil

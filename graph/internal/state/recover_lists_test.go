@@ -161,7 +161,7 @@ func runRandomListLoss(t *testing.T, seed int64) {
 			for _, e := range original[l] {
 				k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor})
 				if s.model[k].Time == e.Time {
-					s.model[k] = edgelist.Edge{Time: e.Time}
+					s.model[k] = edgelist.Edge{Time: e.Time, Props: expiring(s.model[k].ExpireAt())}
 				}
 			}
 			original[l] = graphtest.WithoutProps(original[l])

@@ -34,8 +34,8 @@ type View struct {
 	Totals      codec.Totals
 	Now         int64 // timestamp of the last log entry, in Unix microseconds
 	Elapsed     int64 // clock for request ID expiry, in microseconds
-	// NextExpiry is the earliest value of Now at which a counter can expire. NextRequestIDExpiry is
-	// the earliest value of Elapsed at which a request ID can expire.
+	// NextExpiry is the earliest value of Now at which a counter or an edge can expire. NextRequestIDExpiry
+	// is the earliest value of Elapsed at which a request ID can expire.
 	NextExpiry, NextRequestIDExpiry int64
 
 	Owners     graph.Owners

@@ -1,0 +1,243 @@
+package state_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/bulk"
+	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// expiryStep is one second. Expiry times and changes of clockOffset are multiples of it. Each entry
+// advances the log time by only a microsecond, so no edge becomes due while a test compares with its model.
+const expiryStep = 1_000_000
+
+func expiring(at int64) []byte { return edgelist.Attributes{ExpireAt: at}.Encode() }
+
+// withRandomExpiry gives some mutations an expiry time, which may already have passed.
+func (s *testCluster) withRandomExpiry(rng *rand.Rand, mu graph.Mutation) graph.Mutation {
+	if mu.Op != graph.OpDelete && rng.Intn(3) == 0 {
+		at := max(s.clockOffset+rng.Int63n(6)*expiryStep, expiryStep)
+		mu.Props = edgelist.Attributes{ExpireAt: at, Data: mu.Props}.Encode()
+	}
+	return mu
+}
+
+func (s *testCluster) expireInModel() {
+	maps.DeleteFunc(s.model, func(_ graphtest.EdgeKey, e edgelist.Edge) bool {
+		return e.ExpireAt() != 0 && e.ExpireAt() <= s.clockOffset
+	})
+}
+
+// sweep does what the leaders do: it proposes CmdExpire to each shard whose view has a due entry.
+func (s *testCluster) sweep() {
+	s.t.Helper()
+	for _, id := range s.ids() {
+		for m := s.machines[id]; m.Applied().NextExpiry <= s.clockOffset; {
+			s.apply(m, true, []byte{codec.CmdExpire})
+		}
+	}
+}
+
+// queuedEdges returns the edges' entries in the stored expiry queues.
+func (s *testCluster) queuedEdges() (entries []codec.EdgeExpiry) {
+	graphtest.Must(s.t, kv.ForEach(s.store, kv.Span{}, func(key, _ []byte) error {
+		if x, ok := codec.ParseEdgeExpiryKey(key); ok {
+			entries = append(entries, x)
+		}
+		return nil
+	}))
+	return entries
+}
+
+// setLikeOptions adds JSON fields to the edge type "like" of the default schema.
+func (s *testCluster) setLikeOptions(fields string) *graph.EdgeTypeDef {
+	text := strings.Replace(string(graphtest.WithFriends().Encode()), `"name":"like",`, `"name":"like",`+fields+",", 1)
+	schema, err := graph.DecodeSchema([]byte(text))
+	graphtest.Must(s.t, err)
+	schema.Version = 1 + s.machines[0].Applied().Schema.Version
+	for _, id := range s.ids() {
+		s.apply(s.machines[id], true, codec.EncodeInit(77, schema, 1))
+	}
+	def, _ := schema.EdgeTypeByID(1)
+	return def
+}
+
+// wantOutcome applies a mutation to shard 0.
+func (s *testCluster) wantOutcome(want graph.Outcome, mu graph.Mutation) {
+	s.t.Helper()
+	got := s.apply(s.machines[0], true, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
+	if got != want {
+		s.t.Fatalf("%+v: outcome = %v, want %v", mu, got, want)
+	}
+}
+
+func (s *testCluster) wantEdgesAndEntries(edges uint64, entries int) {
+	s.t.Helper()
+	r, err := check.Offline(s.t.Context(), s.store, nil)
+	graphtest.Must(s.t, err)
+	if got := len(s.queuedEdges()); r.Faults > 0 || r.Edges != 2*edges || got != entries {
+		s.t.Fatalf("got %d queue entries and the report %+v, want %d entries and %d edges", got, r, entries, edges)
+	}
+}
+
+func expiringLike(user, note uint64, expireAt int64) graph.Mutation {
+	return graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: 1, Props: expiring(expireAt)}
+}
+
+func TestOverdueEdgesDoNotCountTowardMaxOutDegree(t *testing.T) {
+	s := newJobCluster(t, 1)
+	def := s.setLikeOptions(`"max_out_degree":3`)
+	ofComment := expiringLike(1, 1, expiryStep)
+	ofComment.Type = def.Variants()[1].ID
+	for _, mu := range []graph.Mutation{expiringLike(1, 1, 0), ofComment, expiringLike(1, 2, expiryStep)} {
+		s.wantOutcome(graph.Changed, mu)
+	}
+	s.markVertex(graph.VertexHide, graph.Vertex{Type: 2, ID: 2}, true)
+	s.finishJobs()
+	s.wantOutcome(graph.RejectedDegree, expiringLike(1, 3, 0))
+	s.clockOffset = expiryStep
+	s.wantOutcome(graph.Changed, expiringLike(1, 3, 0))
+	s.wantOutcome(graph.Changed, expiringLike(1, 4, 0))
+	s.wantOutcome(graph.RejectedDegree, expiringLike(1, 5, 0))
+	s.wantEdgesAndEntries(3, 0)
+}
+
+// A tombstone is a counter, and a counter edit cleans up the queue that also holds the overdue edges.
+func TestCounterEditsLeaveOverdueEdgesInQueue(t *testing.T) {
+	s := newTestCluster(t, 1)
+	s.setLikeOptions(`"ttl":"1s","conflicts":{"by_time":"1h"}`)
+	const likes = 300 // more than one command deletes
+	var ms []graph.Mutation
+	for note := range uint64(likes) {
+		ms = append(ms, expiringLike(1, note, 0))
+	}
+	s.apply(s.machines[0], true, graphtest.MutateCommand(ms...))
+	s.clockOffset = 60 * expiryStep
+	s.wantOutcome(graph.Unchanged, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: 1, Dst: likes, Time: 1})
+	s.apply(s.machines[0], true, []byte{codec.CmdExpire, codec.ExpireRequestsOnly})
+	s.wantEdgesAndEntries(likes, likes)
+	s.wantOutcome(graph.Unchanged, ms[7]) // The write expires the edge and then loses to its tombstone.
+	s.wantEdgesAndEntries(likes-1, likes-1)
+	res := s.apply(s.machines[0], true, []byte{codec.CmdExpire})[0]
+	if want := (codec.ExpireResult{More: true, Edges: true}); res != want {
+		t.Errorf("the first sweep returned %+v, want %+v", res, want)
+	}
+	s.sweep()
+	s.wantOutcome(graph.Unchanged, ms[8])
+	s.wantEdgesAndEntries(0, 0)
+}
+
+// loadLikes stages likes with a ttl of 2 s. Half of them have no time, and a few have their own expiry.
+func (s *testCluster) loadLikes(n uint64) {
+	def := s.setLikeOptions(`"ttl":"2s"`)
+	s.loadStep(codec.UploadOpBegin, graph.UploadPart{})
+	s.loadStep(codec.UploadOpStart, graph.UploadPart{})
+	lists := edgelist.DefaultOptions()
+	lists.SplitEntries = 16
+	b := bulk.NewBuilder(bulk.Config{PartBytes: 300, RunBytes: 1 << 10, TempDir: s.t.TempDir(), Lists: lists})
+	defer b.Close()
+	for i := range n {
+		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i % 3, Dst: i, Time: int64(i % 2)}
+		if i%10 == 0 {
+			mu.Props = expiring(9 * expiryStep)
+		}
+		graphtest.Must(s.t, b.Add(def, &mu))
+	}
+	_, err := b.Build(s.owners(), 1000, func(p graph.UploadPart, _ float64) error {
+		if rejected := s.loadStep(codec.UploadOpStage, p); rejected != "" {
+			return errors.New(rejected)
+		}
+		return nil
+	})
+	graphtest.Must(s.t, err)
+}
+
+func TestLoadedEdgesExpireAfterRelease(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		s := newTestCluster(t, 1)
+		s.wantOutcome(graph.Changed, graph.Mutation{Op: graph.OpAdd, Type: 2, Time: 1, Props: expiring(3 * expiryStep)})
+		s.loadLikes(100)
+		for _, x := range s.queuedEdges() {
+			if got := codec.HiddenByLoad(s.machines[0].Applied().Load, x.Key()); got != (x.List.Type == 1) {
+				t.Fatalf("HiddenByLoad(%+v) = %v", x, got)
+			}
+		}
+		s.clockOffset = 3 * expiryStep
+		for _, op := range []codec.UploadOp{codec.UploadOpCommit, codec.UploadOpRelease} {
+			if restart {
+				s.restart(0)
+			}
+			if s.sweep(); len(s.queuedEdges()) != 100 {
+				t.Fatalf("got %d queue entries during the load, want only the loaded 100", len(s.queuedEdges()))
+			}
+			s.loadStep(op, graph.UploadPart{})
+		}
+		s.wantEdgesAndEntries(100, 100)
+		s.sweep()
+		s.wantEdgesAndEntries(10, 10)
+	}
+}
+
+func TestAbortDeletesQueueEntriesOfLoad(t *testing.T) {
+	s := newTestCluster(t, 1)
+	s.loadLikes(10)
+	abort := codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}.Encode()
+	for s.machines[0].Applied().Load.Phase < graph.UploadAborted {
+		s.apply(s.machines[0], true, slices.Repeat([][]byte{abort}, 64)...)
+	}
+	s.loadStep(codec.UploadOpRelease, graph.UploadPart{})
+	s.wantEdgesAndEntries(0, 0)
+}
+
+// The entries of a dropped type hold vertex IDs, so they must not stay until they are due.
+func TestPurgeDeletesQueueEntries(t *testing.T) {
+	s := newTestCluster(t, 1)
+	m, follow := s.machines[0], expiringLike(1, 2, 100*expiryStep)
+	follow.Type = s.edgeType("follow")
+	for _, mu := range []graph.Mutation{expiringLike(1, 1, expiryStep), expiringLike(1, 2, 100*expiryStep), follow} {
+		s.wantOutcome(graph.Changed, mu)
+	}
+	s.apply(m, true, graphtest.EditCommand("", graph.CounterEdit{
+		Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put, ExpireAt: 100 * expiryStep,
+	}))
+	schema, err := m.Applied().Schema.Successor(onlyFollows(t))
+	graphtest.Must(t, err)
+	s.apply(m, true, codec.EncodeInit(77, schema, 1))
+	s.clockOffset = expiryStep
+	s.sweep()
+	s.wantEdgesAndEntries(1, 2)
+	for m.Applied().Purge != nil {
+		s.apply(m, true, nextPurgeStep(t, m))
+	}
+	s.wantEdgesAndEntries(1, 1)
+}
+
+func TestCheckAndRecoveryReconcileQueueWithEdges(t *testing.T) {
+	s := newTestCluster(t, 1)
+	s.wantOutcome(graph.Changed, expiringLike(1, 2, expiryStep))
+	entry := s.queuedEdges()[0]
+	moved := entry
+	moved.Time++
+	b := s.store.NewBatch()
+	graphtest.Must(t, errors.Join(b.Delete(entry.Key()), b.Set(moved.Key(), nil), b.Commit(kv.NoSync), b.Close()))
+	r, err := check.Offline(t.Context(), s.store, nil)
+	if text := fmt.Sprint(r.Findings); err != nil || r.Faults != 2 ||
+		!strings.Contains(text, "is not in the expiry queue") || !strings.Contains(text, "no such edge expires") {
+		t.Fatalf("got findings %s and error %v, want a missing and a stale entry", text, err)
+	}
+	lost := check.LostList{Key: entry.List, Edges: []edgelist.Edge{{Neighbor: 2, Time: 1, Props: expiring(expiryStep)}}}
+	graphtest.Must(t, check.RecoverLists(s.store, new(laggingShard), []check.LostList{lost}))
+	s.wantEdgesAndEntries(1, 1)
+}
