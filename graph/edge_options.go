@@ -1,8 +1,10 @@
 package graph
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,6 +50,22 @@ func (o *EdgeOptions) WithDefaultExpiry(edgeTime int64, props []byte) []byte {
 	a := edgelist.ParseAttributes(props)
 	a.ExpireAt = cmp.Or(a.ExpireAt, edgeTime+o.TTL.Microseconds())
 	return a.Encode()
+}
+
+// CompareAdds orders two adds of the same edge of a type with a ConflictWindow. The greater one wins. At
+// equal times the earlier expiry wins, because its tombstone would defeat the other add if that arrived late.
+func CompareAdds(a, b edgelist.Edge) int {
+	return cmp.Or(cmp.Compare(a.Time, b.Time),
+		cmp.Compare(cmp.Or(b.ExpireAt(), math.MaxInt64), cmp.Or(a.ExpireAt(), math.MaxInt64)),
+		bytes.Compare(a.Props, b.Props))
+}
+
+// UniteLabels returns the Props of a stored edge with the labels of added included. It returns false if
+// the result would exceed MaxLabels or MaxProps.
+func UniteLabels(stored, added []byte) (props []byte, ok bool) {
+	a := edgelist.ParseAttributes(stored)
+	a.Labels = slices.Compact(slices.Sorted(slices.Values(append(a.Labels, edgelist.ParseAttributes(added).Labels...))))
+	return a.Encode(), len(a.Labels) <= MaxLabels && AttributesSize(a) <= MaxProps
 }
 
 type conflictsDoc struct {
@@ -116,6 +134,11 @@ func formatDuration(d time.Duration) string {
 		}
 	}
 	return ""
+}
+
+// ValidateAttributes checks the labels, expiry and properties of an add with the given time and Props.
+func (d *EdgeTypeDef) ValidateAttributes(edgeTime int64, props []byte) error {
+	return validateAttributes(func(name string) string { return name }, d, &Mutation{Time: edgeTime, Props: props})
 }
 
 // validateAttributes checks the labels, expiry and properties of m against its edge type.

@@ -2,7 +2,7 @@
 // graph.UploadPhase for the protocol that installs the rows.
 //
 // A [Builder] sorts the forward and the inverse copy of every edge on local disk, in the order of
-// the storage keys. One pass over the result removes duplicates, builds each list bottom-up and
+// the storage keys. One pass over the result merges duplicates, builds each list bottom-up and
 // divides the rows into parts. A part is the unit that is uploaded to a shard (see graph.UploadPart).
 // The edges of a list that needs several pages are also sorted by time, for the list's second B+
 // tree. The lists of each slot are followed by the expiry queue entries of their edges.
@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv/extsort"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // listVersion is the version of every loaded list. A later change sets the version to the change's
@@ -31,8 +32,11 @@ type Config struct {
 	// PartBytes is the target size of a part. A part may exceed it by one page. It must be set.
 	PartBytes int
 	// KeepLast selects which of several edges between the same two vertices is kept: the last if it
-	// is true, and otherwise the first.
+	// is true, and otherwise the first. See Merge for the edge types that have other rules.
 	KeepLast bool
+	// OnLabelLimit is called during Build with the origin of each add that is skipped because its edge
+	// has no room for its labels. An error ends the Build. It must be set if Add receives origins.
+	OnLabelLimit func(origin []byte) error
 	// TempDir is the directory for sorting. The default is the system's temporary directory.
 	TempDir string
 	// RunBytes is the amount of data that is sorted in memory at once. The default is 32 MiB.
@@ -78,7 +82,8 @@ func (b *Builder) Digest() uint64 { return b.digest }
 
 // Add adds the edge that m describes, whose type is def. The mutation must have passed
 // graph.Metadata.NormalizeMutations. The types of all edges must be variants of one edge type.
-func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation) error {
+// The optional origin identifies the edge to Config.OnLabelLimit.
+func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation, origin ...byte) error {
 	if b.def == nil && def.TTL != 0 {
 		b.hash(uint64(def.TTL))
 	}
@@ -96,11 +101,14 @@ func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation) error {
 		time = -b.untimed
 	}
 	r := extsort.Record{Key: sortKey(def.ForwardList(m.Src), m.Dst), Value: uint64(time), Data: m.Props}
+	inverse := extsort.Record{Key: sortKey(def.InverseList(m.Dst), m.Src), Value: r.Value, Data: m.Props}
+	if def.Labels == graph.ManyLabels { // Only one copy has the origin, so that it is reported once.
+		r.Data, inverse.Data = append(wire.AppendBytes(nil, origin), m.Props...), append([]byte{0}, m.Props...)
+	}
 	if err := b.sorter.Add(r); err != nil {
 		return err
 	}
-	r.Key = sortKey(def.InverseList(m.Dst), m.Src)
-	return b.sorter.Add(r)
+	return b.sorter.Add(inverse)
 }
 
 // sortKey returns a key that orders edges by the storage key of their list, and then by neighbor. The
@@ -120,7 +128,8 @@ func listOf(k extsort.Key) graph.ListKey {
 	return graph.ListKey{Vertex: v, Type: graph.EdgeType(k[1] >> 8), Dir: graph.Direction(k[1])}
 }
 
-// Build passes the parts of all shards to emit, in order, and returns the number of distinct edges.
+// Build passes the parts of all shards to emit, in order, and returns the number of adds whose
+// outcome is graph.Changed (see Merge). For a plain edge type, that is the number of distinct edges.
 // emit may retain the part. Its argument done is the fraction of the work that is complete. shards
 // must be sorted by slot and cover all slots.
 //
@@ -134,7 +143,7 @@ func (b *Builder) Build(
 		return emit(p, float64(read)/float64(max(1, 2*b.added)))
 	}}
 	w := &listWriter{
-		keepLast: b.cfg.KeepLast, timeBase: now - b.untimed, parts: parts,
+		cfg: &b.cfg, now: now, timeBase: now - b.untimed, parts: parts,
 		pages: edgelist.NewBuilder(b.cfg.Lists, parts.addPage), byTime: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
 		byLabel: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
 		def:     b.def, expiries: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
@@ -157,7 +166,8 @@ func (b *Builder) Build(
 
 // listWriter builds lists from sorted records.
 type listWriter struct {
-	keepLast bool
+	cfg      *Config
+	now      int64
 	timeBase int64
 	parts    *partWriter
 	pages    *edgelist.Builder
@@ -184,20 +194,43 @@ func (w *listWriter) add(r *extsort.Record) (err error) {
 		}
 	case r.Key[2] != w.key[2]:
 		err = w.writeEdge()
-	case !w.keepLast:
-		return nil
+	default:
+		return w.merge(r)
 	}
+	e, _ := w.decode(r)
 	w.key = r.Key
-	w.edge = edgelist.Edge{Neighbor: r.Key[2], Time: int64(r.Value), Props: append(w.edge.Props[:0], r.Data...)}
-	if w.edge.Time < 0 {
-		w.edge.Time = w.timeBase - w.edge.Time
-	}
+	w.edge, w.edge.Props = e, append(w.edge.Props[:0], e.Props...)
 	return err
+}
+
+// decode returns the edge of a record as it would be stored, and the origin that was passed to Add.
+func (w *listWriter) decode(r *extsort.Record) (e edgelist.Edge, origin []byte) {
+	e = edgelist.Edge{Neighbor: r.Key[2], Time: int64(r.Value), Props: r.Data}
+	if e.Time < 0 {
+		e.Time = w.timeBase - e.Time
+	}
+	if w.def.Labels == graph.ManyLabels {
+		origin, e.Props, _ = wire.CutBytes(r.Data)
+	}
+	e.Props = w.def.WithDefaultExpiry(e.Time, e.Props)
+	return e, origin
+}
+
+// merge combines the edge that is held back with a duplicate.
+func (w *listWriter) merge(r *extsort.Record) error {
+	next, origin := w.decode(r)
+	e, outcome := Merge(&w.def.EdgeOptions, w.edge, next, w.cfg.KeepLast, w.now)
+	w.edge, w.edge.Props = e, append(w.edge.Props[:0], e.Props...)
+	if outcome == graph.Changed {
+		w.written++
+	} else if outcome == graph.RejectedLabels && len(origin) > 0 {
+		return w.cfg.OnLabelLimit(origin)
+	}
+	return nil
 }
 
 func (w *listWriter) writeEdge() error {
 	w.written++
-	w.edge.Props = w.def.WithDefaultExpiry(w.edge.Time, w.edge.Props)
 	// The sort is stable, and entries with the same time arrive in key order.
 	if x, ok := codec.ExpiryOf(w.def, w.parts.list, w.edge); ok {
 		if err := w.expiries.Add(extsort.Record{Key: extsort.Key{uint64(x.Time)}, Data: x.Key()}); err != nil {

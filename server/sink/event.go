@@ -45,6 +45,7 @@ type Event struct {
 
 	*Edge
 	*Counter
+	ExpireAt int64 `json:"expire_at,omitempty"` // of the edge or counter
 }
 
 // Edge holds the fields of an edge event. Vertices have the form "user:42".
@@ -54,8 +55,11 @@ type Edge struct {
 	Dst           string            `json:"dst"`
 	Time          int64             `json:"time"`
 	Properties    map[string]string `json:"properties,omitempty"`
+	Labels        []string          `json:"labels,omitempty"`
 	OldTime       *int64            `json:"old_time,omitempty"`
 	OldProperties map[string]string `json:"old_properties,omitempty"`
+	OldLabels     []string          `json:"old_labels,omitempty"`
+	Expired       bool              `json:"expired,omitempty"`
 }
 
 // Counter holds the fields of a counter event. It has either Vertex and Metric, or Key, or
@@ -68,7 +72,6 @@ type Counter struct {
 	Value     int64  `json:"value"`
 	Delta     int64  `json:"delta"`
 	Deleted   bool   `json:"deleted,omitempty"`
-	ExpireAt  int64  `json:"expire_at,omitempty"` // Unix microseconds
 }
 
 // OrderingKey returns the source vertex of an edge, or the vertex or key of a counter. Events with
@@ -135,29 +138,32 @@ func (e *Event) describe(s *graph.Schema, c *graph.Change) (err error) {
 	case graph.SlotsMoved:
 		e.Shard = new(c.Child)
 	case graph.CounterChanged:
-		e.Counter = counterOf(s, c)
+		e.Counter, e.ExpireAt = counterOf(s, c), c.ExpireAt
 	default:
 		e.Edge, err = edgeOf(s, c)
+		e.ExpireAt = c.Edge.ExpireAt()
 	}
 	return err
 }
 
-func edgeOf(s *graph.Schema, c *graph.Change) (e *Edge, err error) {
+func edgeOf(s *graph.Schema, c *graph.Change) (*Edge, error) {
 	def, _ := s.EdgeTypeByID(c.List.Type)
-	e = &Edge{
+	a, err := graph.DecodeAttributes(c.Edge.Props)
+	old, oldErr := graph.DecodeAttributes(c.OldProps)
+	e := &Edge{
 		Src: vertexName(s, c.List.Vertex, c.StringID), Type: def.Name,
 		Dst: vertexName(s, graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID), Time: c.Edge.Time,
+		Properties: a.Properties, Labels: a.Labels,
+		OldProperties: old.Properties, OldLabels: old.Labels, Expired: c.Expired,
 	}
-	if e.Properties, err = graph.DecodeProps(c.Edge.Props); err != nil || c.Kind != graph.EdgeUpdated {
-		return e, err
+	if c.Kind == graph.EdgeUpdated {
+		e.OldTime = new(c.OldTime)
 	}
-	e.OldTime = new(c.OldTime)
-	e.OldProperties, err = graph.DecodeProps(c.OldProps)
-	return e, err
+	return e, cmp.Or(err, oldErr)
 }
 
 func counterOf(s *graph.Schema, c *graph.Change) *Counter {
-	out := &Counter{Value: c.Value, Delta: c.Delta, Deleted: c.Deleted, ExpireAt: c.ExpireAt}
+	out := &Counter{Value: c.Value, Delta: c.Delta, Deleted: c.Deleted}
 	switch key := c.Counter.Key; {
 	case key == "":
 		def, _ := s.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)

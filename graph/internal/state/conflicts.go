@@ -1,11 +1,6 @@
 package state
 
 import (
-	"bytes"
-	"cmp"
-	"math"
-
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv/counter"
@@ -18,14 +13,6 @@ import (
 // A delete leaves a tombstone, which is an expiring counter that holds the delete's time. The tombstone
 // outlives the window, so every write that could lose against it is rejected as too old by then.
 
-// compareAdds orders two adds of the same edge. At equal times the earlier expiry wins, because its
-// tombstone would defeat the other add if that arrived late.
-func compareAdds(a, b edgelist.Edge) int {
-	return cmp.Or(cmp.Compare(a.Time, b.Time),
-		cmp.Compare(cmp.Or(b.ExpireAt(), math.MaxInt64), cmp.Or(a.ExpireAt(), math.MaxInt64)),
-		bytes.Compare(a.Props, b.Props))
-}
-
 // resolveConflict returns 0 if w wins and must be applied, and otherwise its outcome.
 func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, error) {
 	now, exists := ew.meta.clock.Now, w.visible || w.hidden
@@ -36,7 +23,7 @@ func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, e
 		return graph.Unchanged, nil
 	case w.op == graph.OpDelete:
 		return 0, nil
-	case exists && compareAdds(w.edge, w.old) <= 0:
+	case exists && graph.CompareAdds(w.edge, w.old) <= 0:
 		return graph.Unchanged, nil
 	}
 	deleted, err := ew.counters.state.Get(codec.TombstoneRef(w.list(), w.dst), now)

@@ -48,14 +48,14 @@ func (w *write) mergeLabels() graph.Outcome {
 		w.op = graph.OpUpsert
 		return 0
 	case w.op == graph.OpToggle, w.op == graph.OpAdd && w.def.Labels == graph.ManyLabels:
-		a.Labels = slices.Compact(slices.Sorted(slices.Values(append(a.Labels, given...))))
-		if len(a.Labels) == before {
-			return 0
-		}
-		if len(a.Labels) > graph.MaxLabels || graph.AttributesSize(a) > graph.MaxProps {
+		props, ok := graph.UniteLabels(w.old.Props, w.edge.Props)
+		if !ok {
 			return graph.RejectedLabels
 		}
-		w.op = graph.OpUpsert
+		if len(props) > len(w.old.Props) {
+			w.op, w.edge.Time, w.edge.Props = graph.OpUpsert, w.old.Time, props
+		}
+		return 0
 	default:
 		return 0
 	}

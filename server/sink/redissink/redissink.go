@@ -256,9 +256,9 @@ func (f *fieldList) addIf(present bool, name string, value any) {
 	}
 }
 
-func (f *fieldList) addProperties(name string, properties map[string]string) {
-	if len(properties) > 0 {
-		text, _ := json.Marshal(properties) // Encoding strings cannot fail.
+func (f *fieldList) addJSONIf(present bool, name string, value any) {
+	if present {
+		text, _ := json.Marshal(value) // Encoding strings cannot fail.
 		*f = append(*f, name, text)
 	}
 }
@@ -278,11 +278,14 @@ func entryFields(e *sink.Event) fieldList {
 	f.addIf(e.Repair, "repair", 1)
 	if e.Edge != nil {
 		f = append(f, "src", e.Src, "type", e.Type, "dst", e.Dst, "time", e.Time)
-		f.addProperties("properties", e.Properties)
+		f.addJSONIf(len(e.Properties) > 0, "properties", e.Properties)
+		f.addJSONIf(len(e.Labels) > 0, "labels", e.Labels)
 		if e.OldTime != nil {
 			f = append(f, "old_time", *e.OldTime)
 		}
-		f.addProperties("old_properties", e.OldProperties)
+		f.addJSONIf(len(e.OldProperties) > 0, "old_properties", e.OldProperties)
+		f.addJSONIf(len(e.OldLabels) > 0, "old_labels", e.OldLabels)
+		f.addIf(e.Expired, "expired", 1)
 	}
 	if e.Counter != nil {
 		if e.Vertex != "" {
@@ -292,7 +295,7 @@ func entryFields(e *sink.Event) fieldList {
 		}
 		f = append(f, "value", e.Value, "delta", e.Delta)
 		f.addIf(e.Deleted, "deleted", 1)
-		f.addIf(e.ExpireAt != 0, "expire_at", e.ExpireAt)
 	}
+	f.addIf(e.ExpireAt != 0, "expire_at", e.ExpireAt)
 	return f
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 )
 
@@ -18,6 +19,8 @@ type EdgeKey struct{ Src, Type, Dst string }
 type Edge struct {
 	Time       int64
 	Properties map[string]string
+	Labels     []string // in byte order
+	ExpireAt   int64
 }
 
 // Data is a set of edges and counters. A counter's name is its key, or its vertex and metric, such
@@ -47,7 +50,8 @@ func (d Data) Equal(want Data) error {
 		for key := range side.Edges {
 			a, inGot := d.Edges[key]
 			b, inWant := want.Edges[key]
-			if inGot != inWant || a.Time != b.Time || !maps.Equal(a.Properties, b.Properties) {
+			if inGot != inWant || a.Time != b.Time || !maps.Equal(a.Properties, b.Properties) ||
+				!slices.Equal(a.Labels, b.Labels) || a.ExpireAt != b.ExpireAt {
 				return fmt.Errorf("edge %v is %v (exists: %t), want %v (exists: %t)", key, a, inGot, b, inWant)
 			}
 		}
@@ -97,6 +101,9 @@ type event struct {
 	OldTime             int64 `json:"old_time"`
 	Properties          map[string]string
 	OldProperties       map[string]string `json:"old_properties"`
+	Labels              []string
+	OldLabels           []string `json:"old_labels"`
+	Expired             bool
 	Vertex, Metric, Key string
 	BinaryKey           []byte `json:"binary_key"`
 	Value, Delta        int64
@@ -178,15 +185,16 @@ func (c *Copy) startGeneration(partition int, e *event) {
 func (c *Copy) applyEdge(from source, e *event) (consistent bool) {
 	key := EdgeKey{e.Src, e.Type, e.Dst}
 	old, existed := c.Edges[key]
-	c.Edges[key], c.edgeSource[key] = Edge{e.Time, e.Properties}, from
+	c.Edges[key], c.edgeSource[key] = Edge{e.Time, e.Properties, e.Labels, e.ExpireAt}, from
+	matches := existed && slices.Equal(old.Labels, e.OldLabels)
 	switch e.Kind {
 	case "EDGE_ADDED":
 		return !existed
 	case "EDGE_UPDATED":
-		return existed && old.Time == e.OldTime && maps.Equal(old.Properties, e.OldProperties)
+		return matches && old.Time == e.OldTime && maps.Equal(old.Properties, e.OldProperties)
 	}
 	delete(c.Edges, key)
-	return existed && e.Kind == "EDGE_DELETED"
+	return matches && e.Kind == "EDGE_DELETED" && (!e.Expired || old.ExpireAt != 0 && old.ExpireAt <= e.CommitTime)
 }
 
 func (c *Copy) applyCounter(from source, e *event) (consistent bool) {

@@ -74,9 +74,9 @@ func entryJSON(e redis.XMessage) []byte {
 		text := fmt.Sprint(value)
 		switch name {
 		case "slot", "last_slot", "commit_time", "time", "old_time", "value", "delta", "expire_at", "properties",
-			"old_properties":
+			"old_properties", "labels", "old_labels":
 			fields[name] = json.RawMessage(text)
-		case "deleted", "snapshot", "repair":
+		case "deleted", "snapshot", "repair", "expired":
 			fields[name] = text == "1"
 		default:
 			if fields[name] = text; !utf8.ValidString(text) {
