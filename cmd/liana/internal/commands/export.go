@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -40,7 +42,7 @@ func newExportCommand(env *cli.Env) *cobra.Command {
 }
 
 func newExportEdgesCommand(env *cli.Env) *cobra.Command {
-	flags, edgeType, vertexName := new(exportFlags), "", ""
+	flags, edgeType, vertexName, allColumns := new(exportFlags), "", "", false
 	cmd := &cobra.Command{
 		Use:   "edges",
 		Short: "Export edges as CSV, JSON Lines or Parquet",
@@ -50,6 +52,9 @@ func newExportEdgesCommand(env *cli.Env) *cobra.Command {
            since 1970, and properties are a JSON object.
   jsonl    One Edge message per line.
   parquet  src_type, src_id, type, dst_type, dst_id, time, properties. IDs are strings.
+
+If the schema uses labels or a ttl, or if an edge has an expiry, the columns labels (a JSON array)
+and expire_at follow. See --all-columns.
 
 An edge of a symmetric type appears once, with the smaller ID as its source if IDs are integers.
 The edges of hidden vertices are not exported; only a backup keeps them.
@@ -74,18 +79,31 @@ not a snapshot. It fails if the vertex is hidden, and omits edges to or from oth
 					return exportReader(env).VertexEdges(ctx, v, edgeType, fn)
 				}
 			}
-			return runExport(env, flags, "edge", func(w io.Writer) (uint64, error) {
-				rows := export.NewEdgeWriter(flags.format, w)
+			write := func(w io.Writer) (uint64, error) {
+				schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+				if err != nil {
+					return 0, err
+				}
+				rows := export.NewEdgeWriter(flags.format, w, allColumns || slices.ContainsFunc(schema.EdgeTypes(),
+					func(def *graph.EdgeTypeDef) bool { return def.Labels != graph.NoLabels || def.TTL > 0 }))
 				n, err := read(cmd.Context(), edgeType, rows.Write)
 				if err != nil {
 					return n, err
 				}
 				return n, rows.Flush()
-			})
+			}
+			err := runExport(env, flags, "edge", write)
+			if allColumns = errors.Is(err, export.ErrNeedsAllColumns); allColumns && flags.file != "" {
+				env.Logf("an edge has an expiry; starting again with --all-columns")
+				return runExport(env, flags, "edge", write)
+			}
+			return err
 		},
 	}
 	cmd.Flags().StringVar(&edgeType, "type", "", "export only edges of this type (default: all types)")
 	cmd.Flags().StringVar(&vertexName, "vertex", "", "export only the edges from and to this vertex, such as user:42")
+	cmd.Flags().BoolVar(&allColumns, "all-columns", false,
+		"always write the columns labels and expire_at; use it for standard output if any write sets an expiry")
 	flags.register(cmd)
 	return cmd
 }

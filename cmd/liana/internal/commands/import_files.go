@@ -54,6 +54,9 @@ them by name (--columns src=who,dst=post.id) or list the role of each field (--c
 A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may have a fraction. The
 role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns.
 
+The role label or the flag --label gives an edge its label, and the role expire_at its expiry. With
+"labels: many", the labels of all rows of an edge are united.
+
 If it is doubtful how the file should be read, nothing is imported. The error shows the first rows and
 names the flag that settles the doubt. Examples are a first row that could be a header, a column that
 would be ignored, and times in 1970.
@@ -91,6 +94,7 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
     --columns src=user_id,dst=photo_id,time=created_at --time-zone Europe/Berlin --dry-run
   liana import edges votes.csv --type like --from user --to note --where direction=up --duplicates newest
   liana import edges ratings.dat --type like --from user --to note --columns src,dst,-,time_s
+  liana import edges ratings.dat --type rating --from user --to movie --columns src,dst,label,time_s
   liana import edges events.jsonl --type like --from user --to note \
     --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,
 	}

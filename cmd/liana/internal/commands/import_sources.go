@@ -23,6 +23,7 @@ func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 		"destination vertex types, such as note,comment; if the dst_type column holds codes, "+
 			"map them as note=1,comment=2")
 	cmd.Flags().StringVar(&m.To, "dst-type", "", "same as --to")
+	cmd.Flags().StringVar(&m.Label, "label", "", "label of every edge, if no column has the role label")
 	cmd.MarkFlagsMutuallyExclusive("to", "dst-type")
 }
 
@@ -30,7 +31,7 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.Sets, "set", nil,
-		"Redis sets to read as edges, given as PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'")
+		"Redis sets to read as edges, given as PATTERN=FROM:TYPE:TO[:LABEL], such as 'likes:{user}=user:like:note'")
 	flags.StringArrayVar(&f.SortedSets, "zset", nil,
 		"Redis sorted sets to read as edges (same syntax as --set); each score is the edge's timestamp")
 	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil,
@@ -46,7 +47,7 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
 	addAllow1970Flag(&f.Allow1970, cmd)
 	flags.StringVar(&f.Expiring, "expiring", "keep",
-		"what to do with edges in keys that have a TTL: keep (the edges never expire) or skip; counters keep their TTL")
+		"what to do with edges in keys that have a TTL: keep (the edges do not get it) or skip; counters keep their TTL")
 }
 
 func newImportRedisCommand(env *cli.Env) *cobra.Command {
@@ -59,6 +60,7 @@ scanned incrementally, so the import does not block other clients.
 
 Patterns select the keys. In 'likes:{user}=user:like:note', {user} marks the user's ID in the
 key, and the members are note IDs. Use {src} or {dst} if both vertices have the same type.
+A fourth part is the label of the edges, as in 'upvotes:{note}=user:vote:note:up'.
 A string ID matches any text. If several patterns match a key, the longest pattern is used.
 
 Every key that exists for the whole import is read, even if cluster slots move. A key may be

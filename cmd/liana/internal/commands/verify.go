@@ -34,8 +34,9 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 const verifyHelp = `By default, random source edges are looked up in Liana. The edge counts of some of their
 vertices are also compared, which can reveal edges that only Liana has.
 
---full compares every edge. It needs temporary disk space: 32 bytes plus the IDs per edge and side.
-Times are compared if the source has them, and properties if --columns maps them.
+--full compares every edge. It needs temporary disk space: 32 bytes plus the IDs and attributes
+per edge and side. Times are compared if the source has them, and properties, labels and expiry if
+they are mapped. A row that has expired is not missing.
 
 Both sides may be written during the comparison. Each difference is rechecked three times, and
 is reported only if it persists.
@@ -191,6 +192,10 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 		fmt.Fprintf(w, "; %s", cli.Plural(v.Rejected, "invalid source row"))
 	}
 	fmt.Fprintln(w)
+	if v.Lost > 0 {
+		fmt.Fprintf(w, "not repaired: %s that Liana wrote or deleted at the same or a later time than the source\n",
+			cli.Plural(v.Lost, "edge"))
+	}
 	if v.Skipped > 0 {
 		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, restored or deleted\n",
 			cli.Plural(v.Skipped, "edge"))

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -260,23 +261,36 @@ func matchesVertexFilters(r *lianav1.WatchRequest, e *lianav1.Edge) bool {
 
 func printChange(env *cli.Env, change *lianav1.Change) error {
 	if env.Out.JSON {
-		text, err := cli.MarshalJSON(change)
-		if err != nil {
-			return err
-		}
-		_, err = env.Stdout.Write(append(text, '\n'))
-		return err
+		return export.WriteJSONLine(env.Stdout, change)
 	}
 	var item, value string
 	if e := change.GetEdge(); e != nil {
 		item = fmt.Sprintf("%s %s %s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()))
-		value = cli.FormatTime(e.GetTime())
+		value = formatEdgeChange(change)
 	} else {
 		item, value = cli.FormatCounter(change.GetCounter()), formatCounterChange(change)
 	}
 	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n",
 		change.GetKind(), item, value, change.GetSlot(), change.GetPosition())
 	return err
+}
+
+func formatEdgeChange(change *lianav1.Change) string {
+	e := change.GetEdge()
+	text := cli.FormatTime(e.GetTime())
+	if len(e.GetLabels()) > 0 {
+		text += " labels=" + export.FormatLabels(e.GetLabels())
+	}
+	if e.GetExpireAt() != 0 {
+		text += " expire_at=" + cli.FormatTime(e.GetExpireAt())
+	}
+	if len(change.GetOldLabels()) > 0 {
+		text += " old_labels=" + export.FormatLabels(change.GetOldLabels())
+	}
+	if change.GetExpired() {
+		text += " expired"
+	}
+	return text
 }
 
 func formatCounterChange(change *lianav1.Change) string {

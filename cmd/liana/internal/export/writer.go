@@ -3,6 +3,7 @@ package export
 import (
 	"bufio"
 	"encoding/csv"
+	"encoding/json"
 	"errors"
 	"io"
 	"strconv"
@@ -57,6 +58,48 @@ var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	},
 }
 
+// AttributeColumns follow the other columns of an edge export that may have labels or expiry times.
+const AttributeColumns = "labels,expire_at"
+
+type parquetFullEdge struct {
+	ParquetEdge
+	Labels   string     `parquet:"labels,optional,json"`
+	ExpireAt *time.Time `parquet:"expire_at,optional,timestamp(microsecond)"`
+}
+
+var fullEdgeLayout = layout[*lianav1.Edge, parquetFullEdge]{
+	header: strings.Split(EdgeColumns+","+AttributeColumns, ","),
+	record: func(e *lianav1.Edge) []string {
+		return append(edgeLayout.record(e), FormatLabels(e.GetLabels()), expiryField(e.GetExpireAt()))
+	},
+	columns: func(e *lianav1.Edge) parquetFullEdge {
+		return parquetFullEdge{edgeLayout.columns(e), FormatLabels(e.GetLabels()), expiryColumn(e.GetExpireAt())}
+	},
+}
+
+// FormatLabels returns a JSON array, or "" if there are no labels.
+func FormatLabels(labels []string) string {
+	if len(labels) == 0 {
+		return ""
+	}
+	text, _ := json.Marshal(labels) // Encoding strings cannot fail.
+	return string(text)
+}
+
+func expiryField(micros int64) string {
+	if micros == 0 {
+		return ""
+	}
+	return strconv.FormatInt(micros, 10)
+}
+
+func expiryColumn(micros int64) *time.Time {
+	if micros == 0 {
+		return nil
+	}
+	return new(time.UnixMicro(micros).UTC())
+}
+
 // ParquetCounter is the Parquet schema of a counter. A row has either a vertex and metric, or a
 // key.
 type ParquetCounter struct {
@@ -76,26 +119,19 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	header: strings.Split(CounterColumns, ","),
 	record: func(c *lianav1.ExportedCounter) []string {
 		out := []string{
-			"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10), "",
+			"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10),
+			expiryField(c.GetExpireAt()),
 		}
 		if c.GetVertex() != nil {
 			out[0] = vertexField(c.GetVertex())
 		}
-		if c.GetExpireAt() != 0 {
-			out[4] = strconv.FormatInt(c.GetExpireAt(), 10)
-		}
 		return out
 	},
 	columns: func(c *lianav1.ExportedCounter) ParquetCounter {
-		out := ParquetCounter{
+		return ParquetCounter{
 			VertexType: c.GetVertex().GetType(), VertexID: c.GetVertex().GetId(), Metric: c.GetMetric(),
-			Key: c.GetKey(), BinaryKey: c.GetBinaryKey(), Value: c.GetValue(),
+			Key: c.GetKey(), BinaryKey: c.GetBinaryKey(), Value: c.GetValue(), ExpireAt: expiryColumn(c.GetExpireAt()),
 		}
-		if c.GetExpireAt() != 0 {
-			at := time.UnixMicro(c.GetExpireAt()).UTC()
-			out.ExpireAt = &at
-		}
-		return out
 	},
 }
 
@@ -105,9 +141,67 @@ type Writer[Row any] struct {
 	Flush func() error
 }
 
-// NewEdgeWriter returns a Writer for edges. The format is "csv", "jsonl" or "parquet".
-func NewEdgeWriter(format string, w io.Writer) Writer[*lianav1.Edge] {
-	return newRowWriter(format, w, edgeLayout)
+// ErrNeedsAllColumns means that an export without AttributeColumns reached an edge that needs them.
+var ErrNeedsAllColumns = errors.New("an edge has an expiry or labels, but the export has no columns for them; " +
+	"repeat the export with --all-columns")
+
+// lookaheadEdges is the number of edges that an edge writer holds back before it chooses its columns.
+const lookaheadEdges = 10_000
+
+// NewEdgeWriter returns a Writer for edges. The format is "csv", "jsonl" or "parquet". The output has
+// AttributeColumns if allColumns is true, or if one of the first edges needs them. The schema alone cannot
+// decide that, because an edge of any type may have an expiry.
+func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.Edge] {
+	if allColumns || format == "jsonl" {
+		return newRowWriter(format, w, fullEdgeLayout)
+	}
+	var out Writer[*lianav1.Edge]
+	var held []*lianav1.Edge
+	start := func() (err error) {
+		if allColumns {
+			out = newRowWriter(format, w, fullEdgeLayout)
+		} else {
+			out = newRowWriter(format, w, edgeLayout)
+		}
+		for ; len(held) > 0 && err == nil; held = held[1:] {
+			err = out.Write(held[0])
+		}
+		return err
+	}
+	return Writer[*lianav1.Edge]{Write: func(e *lianav1.Edge) error {
+		switch needsAll := len(e.GetLabels()) > 0 || e.GetExpireAt() != 0; {
+		case out.Write == nil:
+			if held, allColumns = append(held, e), needsAll; needsAll || len(held) == lookaheadEdges {
+				return start()
+			}
+			return nil
+		case needsAll && !allColumns:
+			return ErrNeedsAllColumns
+		}
+		return out.Write(e)
+	}, Flush: func() error {
+		if out.Write == nil {
+			if err := start(); err != nil {
+				return err
+			}
+		}
+		return out.Flush()
+	}}
+}
+
+// emptyAttributes matches no text inside a JSON string or a map of properties, because each pattern has
+// an unescaped quote next to a bracket or a Boolean.
+var emptyAttributes = strings.NewReplacer(`,"labels":[],"expire_at":"0"`, "", `,"labels":[]`, "",
+	`],"expire_at":"0"`, "]", `,"old_labels":[]`, "", `,"expired":false`, "")
+
+// WriteJSONLine writes m as cli.MarshalJSON does, but omits the labels and expiry of an edge or a change if
+// they are empty. Most edge types have neither.
+func WriteJSONLine(w io.Writer, m proto.Message) error {
+	text, err := cli.MarshalJSON(m)
+	if err == nil {
+		_, err = io.WriteString(w, emptyAttributes.Replace(string(text))+"\n")
+	}
+	return err
 }
 
 // NewCounterWriter is like NewEdgeWriter, but for counters.
@@ -129,13 +223,7 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 	}
 	buffered := bufio.NewWriterSize(w, 1<<16)
 	if format == "jsonl" {
-		return Writer[Row]{Flush: buffered.Flush, Write: func(r Row) error {
-			text, err := cli.MarshalJSON(r)
-			if err == nil {
-				_, err = buffered.Write(append(text, '\n'))
-			}
-			return err
-		}}
+		return Writer[Row]{Flush: buffered.Flush, Write: func(r Row) error { return WriteJSONLine(buffered, r) }}
 	}
 	table := csv.NewWriter(buffered)
 	_ = table.Write(l.header) // Flush reports any error.

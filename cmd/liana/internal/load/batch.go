@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -83,4 +84,14 @@ func (o *BatchOptions) Validate() error {
 		return cli.Usagef("--in-flight: want 1 to %d, got %d", MaxInFlight, o.InFlight)
 	}
 	return nil
+}
+
+// EncodeAttributes returns the stored form of the properties, labels and expiry of an edge or mutation.
+func EncodeAttributes(e interface {
+	GetProperties() map[string]string
+	GetLabels() []string
+	GetExpireAt() int64
+},
+) ([]byte, error) {
+	return graph.Attributes{Properties: e.GetProperties(), Labels: e.GetLabels(), ExpireAt: e.GetExpireAt()}.Encode()
 }

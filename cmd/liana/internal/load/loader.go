@@ -42,7 +42,7 @@ type Options struct {
 	// InFlight is the maximum number of unacknowledged batches.
 	InFlight int
 	// Overwrite, if non-nil, receives the rows whose edges already exist. It reports for each whether
-	// its time and properties replace the stored ones.
+	// its time and attributes replace the stored ones.
 	Overwrite func(context.Context, []*lianav1.Mutation) ([]bool, error)
 	// StallTimeout limits the wait for a response on the stream. Zero means one minute.
 	StallTimeout time.Duration
@@ -239,9 +239,10 @@ func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait) {
 	if s.broken || len(b.Mutations) == 0 {
 		return
 	}
-	// The source has checked the unit of its times, and may date rows without a time to 1970.
+	// The source has checked the unit of its times, and may date rows without a time to 1970. An
+	// import loads history, so its times may also be older than the conflict window of an edge type.
 	err := s.stream.Send(&lianav1.StreamMutationsRequest{
-		Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true,
+		Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true, AllowOld: true,
 	})
 	s.broken = err != nil
 }

@@ -115,7 +115,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 			b.RowNumbers = append(b.RowNumbers, row.number)
 			b.RowTexts = append(b.RowTexts, s.keepText(row.text))
 			b.AddWarning(row.warning, 1)
-			b.AddWarning(row.mapping.vertices.warning(mutation), 1)
+			b.AddWarning(row.mapping.warning(mutation), 1)
 			size += mutationBytes(mutation)
 		case !s.reject(b, row, err):
 			return s.finish(b)
@@ -176,6 +176,9 @@ func mutationBytes(m *lianav1.Mutation) int {
 	size := len(m.Type) + len(m.SrcId) + len(m.DstType) + len(m.DstId) + 32
 	for name, value := range m.Properties {
 		size += len(name) + len(value) + 8
+	}
+	for _, label := range m.Labels {
+		size += len(label) + 2
 	}
 	return size
 }

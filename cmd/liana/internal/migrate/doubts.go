@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -129,6 +131,9 @@ func prepare(
 	if out.schema, err = bindSchema(ctx, target, info); err != nil {
 		return out, err
 	}
+	for _, m := range info.mappings {
+		m.duplicates = duplicates
+	}
 	var doubts []string
 	for _, part := range info.parts {
 		s, err := readSample(ctx, part, min(pageRows, samplePageRows))
@@ -152,14 +157,18 @@ func prepare(
 }
 
 // checkOverwrite returns an error if most of the first edges are already stored with another time
-// or other properties. The user is then probably correcting an earlier import, and by default this
+// or other attributes. The user is then probably correcting an earlier import, and by default this
 // one would change nothing.
 func (in inspection) checkOverwrite(ctx context.Context, source Source, target Target) error {
 	var edges []*lianav1.Mutation
 	seen := make(map[edgeName]bool)
 	for _, m := range in.edges {
 		def, _ := in.schema.EdgeType(m.Type)
-		if name := nameOf(m, def.Symmetric); !seen[name] && (m.Time != 0 || len(m.Properties) > 0) {
+		if def.ConflictWindow > 0 || def.Labels == graph.ManyLabels && len(m.Labels) > 0 {
+			continue // Such a row can change a stored edge.
+		}
+		hasData := m.Time != 0 || len(m.Properties) > 0 || len(m.Labels) > 0 || m.ExpireAt != 0
+		if name := nameOf(m, def.Symmetric); !seen[name] && hasData {
 			seen[name], edges = true, append(edges, m)
 		}
 	}
@@ -171,7 +180,9 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 	for i, m := range edges {
 		delta := time.Duration(m.Time-stored[i].GetTime()) * time.Microsecond
 		if stored[i] != nil && (m.Time != 0 && delta.Abs() > time.Second ||
-			len(m.Properties) > 0 && propertiesHash(m.Properties) != propertiesHash(stored[i].Properties)) {
+			len(m.Properties) > 0 && !maps.Equal(m.Properties, stored[i].Properties) ||
+			len(m.Labels) > 0 && !slices.Equal(m.Labels, stored[i].Labels) ||
+			m.ExpireAt != 0 && m.ExpireAt != stored[i].ExpireAt) {
 			differing++
 		}
 	}
@@ -179,7 +190,7 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 		return nil
 	}
 	return doubtError(ctx, source,
-		fmt.Sprintf("%d of the first %s already exist with another time or other properties; "+
+		fmt.Sprintf("%d of the first %s already exist with another time or other properties, labels or expiry; "+
 			"use --duplicates last to overwrite them, or --duplicates first to keep them", differing,
 			cli.Plural(len(edges), "edge")))
 }

@@ -17,6 +17,8 @@ import (
 type recordKind struct {
 	// exports holds the --columns value that reads each format of "liana export".
 	exports map[datafile.Format]string
+	// exportExtras lists the columns that follow in some exports.
+	exportExtras []string
 	// aliases maps each role to the normalized column names that select it if --columns is omitted.
 	aliases map[string][]string
 	// required lists the roles that must be found among the column names.
@@ -51,7 +53,9 @@ func edgeKind(from, to string) recordKind {
 			datafile.JSONLines: "src_type=src.type,src=src.id,type,dst_type=dst.type,dst=dst.id,time,properties",
 			datafile.Parquet:   "src_type,src=src_id,type,dst_type,dst=dst_id,time,properties",
 		},
+		exportExtras: strings.Split(export.AttributeColumns, ","),
 		aliases: map[string][]string{
+			"label": {"label"}, "labels": {"labels"}, "expire_at": {"expireat", "expiresat"},
 			"src": src, "dst": dst, "type": {"type", "edgetype"}, "properties": {"properties"},
 			"src_type": {"srctype"}, "dst_type": {"dsttype", "targettype"},
 			"time":   {"time", "timestamp", "ts", "date", "datetime", "created", "createdat", "creationdate"},
@@ -133,9 +137,19 @@ var columnName = regexp.MustCompile(`^$|^\D*\pL(\D*|[_ .-]?\d\d?\D*)$`)
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789.") == "" }
 
+// exportColumns returns the entries of --columns that read the file if it is an export. Any line of
+// JSON Lines may have the extra keys.
+func (k recordKind) exportColumns(file *datafile.File) []string {
+	entries := strings.Split(k.exports[file.Format], ",")
+	if file.Format == datafile.JSONLines || len(file.Names) > len(entries) {
+		return append(entries, k.exportExtras...)
+	}
+	return entries
+}
+
 // isExport reports whether the file has the columns that "liana export" writes.
 func (k recordKind) isExport(file *datafile.File) bool {
-	entries := strings.Split(k.exports[file.Format], ",")
+	entries := k.exportColumns(file)
 	if file.Format != datafile.JSONLines && len(entries) != len(file.Names) {
 		return false
 	}
@@ -144,7 +158,8 @@ func (k recordKind) isExport(file *datafile.File) bool {
 		if parent, _, _ := strings.Cut(name, "."); parent == "vertex" { // It is null if the counter has a key.
 			name = parent
 		}
-		return !slices.Contains(file.Names, name)
+		optional := file.Format == datafile.JSONLines && slices.Contains(k.exportExtras, name)
+		return !optional && !slices.Contains(file.Names, name)
 	})
 }
 
@@ -201,7 +216,7 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 	case named && !hasNames:
 		return nil, cli.Usagef("--columns: ROLE=NAME requires a header, but --header is false")
 	case spec == "" && c.isExport:
-		return c, c.byName(file, kind, strings.Split(kind.exports[file.Format], ","))
+		return c, c.byName(file, kind, kind.exportColumns(file))
 	case spec == "" && hasNames:
 		return c, c.infer(file, kind)
 	case named:
@@ -216,7 +231,7 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 
 func (c *fileColumns) add(role, name string, index int) {
 	c.roles = append(c.roles, role)
-	nested := role == "properties" || strings.HasPrefix(role, "prop:")
+	nested := role == "properties" || role == "labels" || strings.HasPrefix(role, "prop:")
 	c.selection.Columns = append(c.selection.Columns, datafile.Column{Name: name, Index: index, Nested: nested})
 }
 
@@ -270,7 +285,7 @@ func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []str
 		case index >= 0:
 			name = file.Names[index]
 		case file.Empty, file.Format == datafile.JSONLines && c.isExport &&
-			slices.Contains(file.Names, strings.Split(name, ".")[0]):
+			(slices.Contains(file.Names, strings.Split(name, ".")[0]) || slices.Contains(kind.exportExtras, name)):
 		case file.Format == datafile.JSONLines && !slices.Contains(kind.required, role):
 			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
 		default:

@@ -18,7 +18,7 @@ import (
 // EdgeFileOptions configure OpenEdgeFile. The fields correspond to the flags of "liana import edges".
 type EdgeFileOptions struct {
 	FileOptions
-	// Mapping supplies Type, From and To. If all are empty, the file must have a type column.
+	// Mapping supplies Type, From, To and Label. If the first three are empty, the file must have a type column.
 	Mapping Mapping
 	// NoTime is the time for rows that have none. If it is empty, a NULL time is rejected.
 	NoTime string
@@ -85,6 +85,7 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 
 func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
 	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone, defaultTime: s.defaultTime}
+	m.Label = s.opts.Mapping.Label
 	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
 	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
 	return m, m.compile(now)

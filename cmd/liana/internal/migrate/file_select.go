@@ -13,6 +13,8 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/extsort"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -148,7 +150,11 @@ func identify(r row, m *lianav1.Mutation) (_ edgeName, value int64, ok bool) {
 	if m.Reset(); r.mapping == nil || r.mapping.apply(m, r.fields) != nil {
 		return edgeName{}, 0, false
 	}
-	return nameOf(m, r.mapping.symmetric), m.Time, true
+	name := nameOf(m, r.mapping.def.Symmetric)
+	if r.mapping.def.Labels == graph.ManyLabels { // Each label has its own history.
+		name[0] += export.FormatLabels(m.Labels)
+	}
+	return name, m.Time, true
 }
 
 // rowChoice records how the duplicates of a file were resolved.
@@ -200,6 +206,9 @@ func (f *dataFile) scan(
 // resolveDuplicates implements sourceInfo.resolveDuplicates. The first or last of several rows wins
 // when the edges are written, so only --duplicates newest and --where need a scan.
 func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []string, err error) {
+	for _, m := range s.byType { // any order: the mappings are independent
+		m.duplicates = duplicates
+	}
 	newest := duplicates == "newest"
 	switch {
 	case newest && !s.columns.hasTime():

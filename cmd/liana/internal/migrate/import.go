@@ -240,7 +240,8 @@ func (r *importer) overwriteRule(duplicates string) func(context.Context, []*lia
 		return func(ctx context.Context, ms []*lianav1.Mutation) (newer []bool, err error) {
 			stored, err := storedEdges(ctx, r.target, r.schema, ms)
 			for i, e := range stored {
-				newer = append(newer, e != nil && ms[i].Time > e.Time)
+				def, _ := r.schema.EdgeType(ms[i].Type) // An update would remove the labels of the other rows.
+				newer = append(newer, e != nil && ms[i].Time > e.Time && def.Labels != graph.ManyLabels)
 			}
 			return newer, err
 		}

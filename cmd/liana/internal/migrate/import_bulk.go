@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
+	"github.com/lianadb/liana/graph"
 )
 
 const (
@@ -51,7 +52,7 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*upload.S
 	fmt.Fprintf(source, "%q %q", r.checkpoint.Source, r.checkpoint.Mapping)
 	session, err := upload.BeginLoad(ctx, upload.Options{
 		Client: r.target.Uploads, Type: edgeType, Source: source.Sum64(),
-		KeepLast: opts.Duplicates == "last", TempDir: opts.TempDir, Logf: r.logf,
+		KeepLast: opts.Duplicates == "last", TempDir: opts.TempDir, Logf: r.logf, OnLabelLimit: r.rejectLabels,
 	})
 	switch code := status.Code(err); {
 	case auto && (code == codes.FailedPrecondition || code == codes.PermissionDenied || code == codes.Unimplemented):
@@ -118,6 +119,19 @@ func (r *importer) readBulk(ctx context.Context, session *upload.Session, batche
 	return ctx.Err()
 }
 
+// rejectLabels implements upload.Options.OnLabelLimit. Later rows are already part of the load, so the
+// import cannot stop at this row. Unless bad rows are skipped, it gives up the whole load.
+func (r *importer) rejectLabels(bad load.RejectedRow) error {
+	if r.stopAtBadRow {
+		return fmt.Errorf("%s %d: %w (use --policy skip to omit such rows)",
+			r.source.rowNoun, bad.Number, graph.ErrLabelLimit)
+	}
+	r.counts.Created--
+	err := r.reportRejected(bad)
+	r.checkpoint.Counts = r.counts
+	return err
+}
+
 // commitBulk uploads and commits the session's edges. rows is the number of valid input rows. It
 // corrects the import's statistics, so that duplicate rows count as existing instead of created.
 func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows uint64) error {
@@ -126,6 +140,7 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 	}
 	r.bar.Clear()
 	r.bar = r.console.NewProgress("rows uploaded")
+	rejected := r.counts.Rejected
 	edges, err := session.Upload(ctx, func(done float64) { r.bar.Update(uint64(done*float64(rows)), done) })
 	if err != nil {
 		return err
@@ -133,7 +148,7 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 	for _, c := range []*Counts{&r.counts, &r.checkpoint.Counts} {
 		// The checkpoint omits a batch that contains a bad row, so it may count fewer rows than
 		// there are duplicates.
-		duplicates := min(rows-edges, c.Created)
+		duplicates := min(rows-edges-(r.counts.Rejected-rejected), c.Created)
 		c.Created, c.Existing = c.Created-duplicates, c.Existing+duplicates
 	}
 	if err := r.checkNotRestored(ctx); err != nil { // A restore can remap the string IDs that the rows use.
@@ -150,7 +165,8 @@ func abandonBulk(ctx context.Context, session *upload.Session, cause error) erro
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bulkAbortTimeout)
 	defer cancel()
-	if (!session.HasParts() || cli.ErrorInfo(cause).GetReason() == "BULK_LOAD_REJECTED") && session.Abort(ctx) == nil {
+	permanent := cli.ErrorInfo(cause).GetReason() == "BULK_LOAD_REJECTED" || errors.Is(cause, graph.ErrLabelLimit)
+	if (!session.HasParts() || permanent) && session.Abort(ctx) == nil {
 		return fmt.Errorf("the bulk load was aborted and imported nothing: %w", cause)
 	}
 	return fmt.Errorf(

@@ -30,6 +30,7 @@ type Mapping struct {
 	From    string `json:"from"`
 	To      string `json:"to"` // comma-separated TYPE or TYPE=VALUE entries
 	Columns string `json:"columns"`
+	Label   string `json:"label,omitempty"` // the label of every row
 
 	zone *time.Location // see timeParser.zone
 	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
@@ -37,15 +38,18 @@ type Mapping struct {
 	defaultTime int64
 	unitAdvice  string // overrides columnUnitAdvice
 	vertices    vertexColumns
-	symmetric   bool // set by bindSchema
-	columns     []columnParser
-	typeIndex   int   // index of the type column, or -1
-	maxTime     int64 // latest accepted time, in microseconds
+	def         graph.EdgeTypeDef // set by bindSchema
+	duplicates  string            // the value of --duplicates, set by prepare
+	// These fields say what the rows provide. labelRows means that a row has one label, not all of an edge's.
+	hasTime, hasProperties, hasLabels, labelRows, hasExpiry bool
+	columns                                                 []columnParser
+	typeIndex                                               int   // index of the type column, or -1
+	maxTime                                                 int64 // latest accepted time, in microseconds
 }
 
 // FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.
 const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type, src_type, dst_type, properties, " +
-	"prop:NAME or - (ignore)"
+	"prop:NAME, " + attributeRoles + " or - (ignore)"
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
@@ -79,7 +83,11 @@ func (m *Mapping) compile(now time.Time) error {
 	if times > 1 || !slices.Contains(names, "src") || !slices.Contains(names, "dst") {
 		return cli.Usagef("--columns: want src and dst once each, and at most one time column; got %q", m.Columns)
 	}
-	var err error
+	m.hasTime = times > 0
+	err := m.compileAttributes(names)
+	if err != nil {
+		return err
+	}
 	m.vertices, err = newVertexColumns(m.From, m.To, names)
 	return err
 }
@@ -93,6 +101,13 @@ func (m *Mapping) parserFor(name string) columnParser {
 		return m.checkSourceType
 	case "properties":
 		return propertiesColumn
+	case "label":
+		return labelColumn
+	case "labels":
+		return labelsColumn
+	}
+	if suffix, ok := strings.CutPrefix(name, "expire_at"); ok && isTimeRole("time"+suffix) {
+		return m.expiryColumn(name, timeUnits["time"+suffix])
 	}
 	if unit, ok := timeUnits[name]; ok {
 		return m.timeColumn(name, unit)
@@ -233,5 +248,5 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if size > maxPropertyBytes {
 		return rejectf("the properties are %d bytes long; the limit is %d", size, maxPropertyBytes)
 	}
-	return nil
+	return m.applyOptions(mutation)
 }

@@ -169,7 +169,7 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 }
 
 func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
-	m.symmetric = def.Symmetric
+	m.def = *def
 	m.vertices.from.stringIDs = cli.HasStringIDs(schema, m.From)
 	for i, to := range m.vertices.to {
 		m.vertices.to[i].stringIDs = cli.HasStringIDs(schema, to.name)

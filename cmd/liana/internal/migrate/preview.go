@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -37,6 +38,8 @@ type PreviewRow struct {
 	// one gets the time of the import.
 	Time       string            `json:"time,omitempty"`
 	Properties map[string]string `json:"properties,omitempty"`
+	Labels     []string          `json:"labels,omitempty"`
+	ExpireAt   string            `json:"expire_at,omitempty"` // of an edge, in RFC 3339
 	Value      *int64            `json:"value,omitempty"`
 	Warning    string            `json:"warning,omitempty"`
 }
@@ -48,7 +51,11 @@ func (p PreviewRow) String() string {
 	case p.Rejected != "":
 		return "rejected: " + p.Rejected
 	case p.Edge != "":
-		parts = []string{p.Edge, cmp.Or(p.Time, "(time of the import)"), cli.FormatProperties(p.Properties)}
+		parts = []string{p.Edge, cmp.Or(p.Time, "(time of the import)"), cli.FormatProperties(p.Properties),
+			export.FormatLabels(p.Labels)}
+		if p.ExpireAt != "" {
+			parts = append(parts, "expires "+p.ExpireAt)
+		}
 	case p.Time != "":
 		parts = []string{fmt.Sprintf("%s = %d", p.Counter, *p.Value), "expires " + p.Time}
 	default:
@@ -112,6 +119,10 @@ func (p *PreviewRow) setEdge(r row) error {
 	if m.Time != 0 {
 		p.Time = cli.FormatTime(m.Time)
 	}
+	if m.ExpireAt != 0 {
+		p.ExpireAt = cli.FormatTime(m.ExpireAt)
+	}
+	p.Labels, p.Warning = m.Labels, cmp.Or(p.Warning, r.mapping.warning(m))
 	return nil
 }
 

@@ -237,7 +237,7 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 		out.warning = "the source has no timestamp; using " + cli.FormatTime(r.opts.defaultTime)
 	}
 	if item.ExpireAt != 0 {
-		out.warning = "the key has a TTL, but edges do not expire in Liana (use --expiring skip to omit such keys)"
+		out.warning = "the key has a TTL, but its edges do not inherit it (use --expiring skip to omit such keys)"
 	}
 	out.mapping, out.fields = key.edges, [][]byte{src, dst, timestamp}
 }

@@ -27,7 +27,7 @@ type keyMapping struct {
 }
 
 const (
-	edgePatternUsage    = "want PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'"
+	edgePatternUsage    = "want PATTERN=FROM:TYPE:TO[:LABEL], such as 'likes:{user}=user:like:note'"
 	counterPatternUsage = "want PATTERN=VERTEX:METRIC, such as 'views:{note}=note:views', or a prefix such as 'quota:*'"
 )
 
@@ -35,20 +35,21 @@ const (
 // braces are literal.
 var placeholder = regexp.MustCompile(`\{(\w+)\}`)
 
-// parseEdgeKeys parses PATTERN=FROM:TYPE:TO. For hashes it also accepts PATTERN=VERTEX:METRICS.
+// parseEdgeKeys parses PATTERN=FROM:TYPE:TO[:LABEL]. For hashes it also accepts PATTERN=VERTEX:METRICS.
 func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time) (*keyMapping, error) {
 	pattern, role, _ := strings.Cut(text, "=")
-	parts := strings.Split(role, ":")
+	parts := strings.SplitN(role, ":", 4)
 	at := placeholder.FindStringSubmatchIndex(pattern)
 	if kind == rediskeys.Hash && len(parts) == 2 {
 		return parseCounterKeys(flag, kind, text)
 	}
-	if at == nil || len(parts) != 3 || strings.ContainsAny(role, ",=") {
+	if at == nil || len(parts) < 3 || strings.ContainsAny(role, ",=") {
 		return nil, cli.Usagef("%s: %s, got %q", flag, edgePatternUsage, text)
 	}
 	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
 		edges: &Mapping{
 			From: parts[0], Type: parts[1], To: parts[2], Columns: "src,dst,time", unitAdvice: scoreUnitAdvice,
+			Label: strings.Join(parts[3:], ""),
 		}}
 	switch id := pattern[at[2]:at[3]]; {
 	case id == "src", id == parts[0] && parts[0] != parts[2]:

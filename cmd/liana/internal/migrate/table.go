@@ -39,12 +39,12 @@ type TableOptions struct {
 
 // timeColumn returns the index of the column with the "time" role, or -1.
 func (o *TableOptions) timeColumn() int {
-	return slices.IndexFunc(o.sqlColumns, func(c sqltable.Column) bool { return c.IsTime })
+	return slices.Index(strings.Split(o.Mapping.Columns, ","), "time")
 }
 
 // TableColumnRoles lists the valid roles in TableOptions.Columns, for help and error messages.
 const TableColumnRoles = "src, dst, dst_type, time (a date, or microseconds), time_s, time_ms, time_us, " +
-	"properties, prop:NAME"
+	"properties, prop:NAME, " + attributeRoles
 
 // Compile validates and parses the options. It must be called once, before they are used.
 func (o *TableOptions) Compile(now time.Time) error {
@@ -59,7 +59,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 			return cli.Usagef("--columns: want ROLE=COLUMN, such as src=user_id, got %q", pair)
 		}
 		roles = append(roles, role)
-		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time"})
+		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"})
 	}
 	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
 		return cli.Usagef("--columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)

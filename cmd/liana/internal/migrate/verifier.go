@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -17,6 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/extsort"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -43,6 +42,8 @@ type verifier struct {
 	overflow uint64
 	// seenInSource records, for each edge in v.suspects, whether a row for that edge was seen in the source.
 	seenInSource map[edgeID]bool
+	// hasInvalidRow and lost mark the suspects that have an invalid row, and those whose repair had no effect.
+	hasInvalidRow, lost map[edgeID]bool
 }
 
 const (
@@ -57,14 +58,18 @@ const (
 
 // comparedType is an edge type to verify, restricted to one of its destination types.
 type comparedType struct {
-	name      string
-	from, to  endpoint
-	symmetric bool
+	name     string
+	from, to endpoint
+	def      graph.EdgeTypeDef
+	// These fields say which attributes the source provides. The others are neither compared nor repaired.
+	properties, labels, expiry bool
+	// united is true if an edge has one row for each label.
+	united bool
 }
 
 // canonicalID returns the ID of an edge. For a symmetric edge type, swapping src and dst gives the same ID.
 func (v *verifier) canonicalID(typeIndex int, src, dst string) edgeID {
-	if v.types[typeIndex].symmetric && compareIDs(src, dst) > 0 {
+	if v.types[typeIndex].def.Symmetric && compareIDs(src, dst) > 0 {
 		src, dst = dst, src
 	}
 	return edgeID{typeIndex, src, dst}
@@ -92,7 +97,7 @@ func (v *verifier) protectInvalidRow(r row, m *lianav1.Mutation) {
 		}
 		id := v.canonicalID(v.typeIndex(m.Type, to.name), m.SrcId, dst)
 		if _, suspect := v.seenInSource[id]; suspect {
-			v.seenInSource[id] = true
+			v.seenInSource[id], v.hasInvalidRow[id] = true, true
 		}
 	}
 }
@@ -128,27 +133,22 @@ func (v *verifier) readSource(
 		}
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
-		if err != nil || row.mapping.symmetric && m.SrcId == m.DstId { // Symmetric types forbid self-loops.
+		props, propsErr := load.EncodeAttributes(m)
+		// Symmetric types forbid self-loops.
+		if err != nil || propsErr != nil || row.mapping.def.Symmetric && m.SrcId == m.DstId {
 			v.report.Rejected++
 			v.protectInvalidRow(row, m)
 			continue
 		}
-		f := edgeRecord{edgeID: v.canonicalID(v.typeIndex(m.Type, m.DstType), m.SrcId, m.DstId), time: m.Time}
-		if m.Time == v.defaultTime {
-			f.time = 0
+		if m.Time != 0 {
+			props = row.mapping.def.WithDefaultExpiry(m.Time, props)
 		}
-		if strings.Contains(row.mapping.Columns, "prop") {
-			f.properties = propertiesHash(m.Properties)
-		}
+		f := edgeRecord{v.canonicalID(v.typeIndex(m.Type, m.DstType), m.SrcId, m.DstId), m.Time, string(props)}
 		if err := each(f, m); err != nil {
 			return err
 		}
 		bar.Update(n, rows.fraction())
 	}
-}
-
-func propertiesHash(properties map[string]string) uint64 {
-	return xxhash.Sum64String(cli.FormatProperties(properties)) | 1 // 0 is reserved for "not compared".
 }
 
 // compareAll compares every edge of the source with Liana, using an on-disk sort-merge join.
@@ -204,20 +204,18 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 	return nil
 }
 
-func (v *verifier) recordOf(typeIndex int, e *lianav1.Edge) edgeRecord {
-	return edgeRecord{edgeID: v.canonicalID(typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()), time: e.GetTime(),
-		properties: propertiesHash(e.GetProperties())}
-}
-
 // findSuspects queues the edges that differ between the source and Liana for a recheck.
 func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 	var missing []edgeID
-	if err := join.each(v.opts.Duplicates == "last", func(p edgePair) (err error) {
+	if err := join.each(v.merge, func(p edgePair) (err error) {
 		source, stored := p.sides[sourceSide], p.sides[storedSide]
 		if source != nil {
 			v.report.SourceEdges++
 		}
 		if stored == nil {
+			if v.hasExpired(source) {
+				return nil
+			}
 			if missing = append(missing, p.edgeID); len(missing) == lookupBatch {
 				missing, err = missing[:0], v.addMissing(ctx, missing)
 			}
@@ -260,19 +258,6 @@ func (v *verifier) addSuspect(id edgeID, seenInSource bool) {
 	v.suspects, v.seenInSource[id] = append(v.suspects, id), seenInSource
 }
 
-// differenceKind returns what differs between two versions of an edge: "time", "properties", or ""
-// if they match.
-func (v *verifier) differenceKind(source, stored edgeRecord) string {
-	delta := source.time - stored.time
-	switch {
-	case source.time != 0 && max(delta, -delta) > v.opts.Tolerance.Microseconds():
-		return "time"
-	case source.properties != 0 && source.properties != stored.properties:
-		return "properties"
-	}
-	return ""
-}
-
 // mismatch is an edge that differs between the source and Liana. repair is nil if there is no safe fix.
 type mismatch struct {
 	Difference
@@ -313,6 +298,10 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 		return err
 	}
 	for _, d := range mismatches {
+		if v.lost[d.id] {
+			v.report.Lost++
+			d.Liana += " (wins over the repair)"
+		}
 		v.addDifference(d.Difference)
 	}
 	v.report.DifferenceCount += v.overflow
@@ -380,13 +369,13 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	}
 	// These rows may already have been counted as rejected, so undo any change to that count on return.
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
-	source := make(map[edgeID][]*sourceEdge)
+	source := make(map[edgeID][]sourceEdge)
 	for typeIndex, m := range v.types {
 		ofType := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.typeIndex != typeIndex })
 		if len(ofType) == 0 {
 			continue
 		}
-		if m.symmetric {
+		if m.def.Symmetric {
 			for _, id := range slices.Clone(ofType) {
 				ofType = append(ofType, edgeID{id.typeIndex, id.dst, id.src})
 			}
@@ -397,7 +386,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 		}
 		err = v.readSource(ctx, rows, func(f edgeRecord, row *lianav1.Mutation) error {
 			if f.typeIndex == typeIndex {
-				source[f.edgeID] = append(source[f.edgeID], &sourceEdge{f, row})
+				source[f.edgeID] = append(source[f.edgeID], sourceEdge{&f, row.SrcId != f.src})
 			}
 			return nil
 		})
@@ -407,7 +396,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	}
 	var out []mismatch
 	for i, id := range ids {
-		row := v.chooseRow(source[id], stored[i])
+		row := v.mergeRows(source[id], stored[i])
 		if d := v.describeDifference(id, row, stored[i]); d != nil {
 			out = append(out, mismatch{*d, id, stored[i], v.repairMutation(id, row, stored[i])})
 		}
@@ -415,104 +404,20 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	return out, nil
 }
 
-// chooseRow picks one of the source rows for an edge according to --duplicates, or returns nil if
-// there are none. If a symmetric edge has rows in both directions, it prefers the row that matches
-// Liana's edge. The import may have read either row first, because Redis scans are unordered.
-func (v *verifier) chooseRow(rows []*sourceEdge, stored *lianav1.Edge) *sourceEdge {
-	if len(rows) == 0 {
-		return nil
-	}
-	if v.opts.Duplicates == "last" {
-		slices.Reverse(rows)
-	}
-	i := slices.IndexFunc(rows, func(r *sourceEdge) bool { return r.row.SrcId != rows[0].row.SrcId })
-	if i >= 0 && stored != nil && v.differenceKind(rows[i].edgeRecord, v.recordOf(rows[i].typeIndex, stored)) == "" {
-		return rows[i]
-	}
-	return rows[0]
-}
-
-// sourceEdge is an edge in the source, with the mutation that would import it.
-type sourceEdge struct {
-	edgeRecord
-	row *lianav1.Mutation
-}
-
-// repairMutation returns the mutation that makes Liana match the source, or nil. It preserves
-// Liana's time and properties if the source has none.
-func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1.Edge) *lianav1.Mutation {
-	switch {
-	case source == nil && v.seenInSource[id]:
-		// The source scan found this edge, but the later lookup by ID did not. The row may have been
-		// deleted, but it may also still exist with an ID such as 007 instead of 7. Deleting the edge
-		// from Liana is not safe.
-		return nil
-	case source == nil:
-		t := v.types[id.typeIndex]
-		return &lianav1.Mutation{
-			Op: lianav1.MutationOp_DELETE, Type: t.name, SrcId: id.src, DstType: t.to.name, DstId: id.dst,
-		}
-	case stored == nil:
-		return source.row
-	}
-	source.row.Op = lianav1.MutationOp_UPDATE
-	if source.time == 0 {
-		source.row.Time = stored.GetTime()
-	}
-	if source.properties == 0 {
-		source.row.Properties = stored.GetProperties()
-	}
-	return source.row
-}
-
-// getEdge reads an edge from Liana. It returns nil if the edge does not exist.
+// getEdge reads an edge from Liana. It returns nil if the edge does not exist or is overdue.
 func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
 	m := v.types[id.typeIndex]
 	resp, err := v.target.Graph.GetEdge(ctx, &lianav1.GetEdgeRequest{
 		Src: &lianav1.Vertex{Type: m.from.name, Id: id.src}, Type: m.name,
 		Dst:         &lianav1.Vertex{Type: m.to.name, Id: id.dst},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
-	if status.Code(err) == codes.NotFound {
+	if status.Code(err) == codes.NotFound || hasExpired(&m.def, 0, resp.GetEdge().GetExpireAt()) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	return resp.GetEdge(), nil
-}
-
-// describeDifference describes how an edge differs between the source and Liana. It returns nil if they agree.
-func (v *verifier) describeDifference(id edgeID, source *sourceEdge, stored *lianav1.Edge) *Difference {
-	d := &Difference{Item: v.formatEdge(id), Source: "-", Liana: "-"}
-	if source != nil {
-		d.Source = formatEdgeTime(source.time)
-	} else if v.seenInSource[id] {
-		d.Source = "not found on recheck"
-	}
-	if stored != nil {
-		d.Liana = formatEdgeTime(stored.GetTime())
-	}
-	switch {
-	case source == nil && stored == nil:
-		return nil
-	case stored == nil:
-		d.Kind = "missing"
-	case source == nil:
-		d.Kind = "extra"
-	default:
-		d.Kind = v.differenceKind(source.edgeRecord, v.recordOf(id.typeIndex, stored))
-	}
-	if d.Kind == "" {
-		return nil
-	}
-	return d
-}
-
-func formatEdgeTime(micros int64) string {
-	if micros == 0 {
-		return "present"
-	}
-	return cli.FormatTime(micros)
 }
 
 func (v *verifier) formatEdge(id edgeID) string {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -38,8 +39,8 @@ func (o *VerifyOptions) Validate() error {
 
 // Difference describes an edge, edge count or counter that differs between the source and Liana.
 type Difference struct {
-	// Kind is "missing" (only in the source), "extra" (only in Liana), "time", "properties", "count"
-	// or "counter".
+	// Kind is "missing" (only in the source), "extra" (only in Liana), "time", "properties", "labels",
+	// "expire_at", "count" or "counter".
 	Kind string `json:"kind"`
 	Item string `json:"item"`
 	// Source and Liana are the values on each side.
@@ -60,6 +61,9 @@ type Report struct {
 	// Resolved counts the differences that disappeared when they were rechecked.
 	Resolved uint64 `json:"resolved"`
 	Repaired uint64 `json:"repaired"`
+	// Lost counts the remaining differences whose repair lost against a write or delete that is at least
+	// as new. It applies to edge types that resolve conflicts by time.
+	Lost uint64 `json:"lost_repairs,omitempty"`
 	// DifferenceCount and Differences describe the differences that remain after any repair.
 	DifferenceCount uint64       `json:"difference_count"`
 	Differences     []Difference `json:"differences"`
@@ -82,10 +86,12 @@ func Verify(
 	info := source.info()
 	v := &verifier{
 		source: source, target: target, opts: opts, console: console, defaultTime: info.defaultTime,
-		counters:     &load.CounterSync{Client: target.Counters, ReadSource: info.readCounters},
-		inactive:     &inactiveVertices{client: target.Graph},
-		seenInSource: make(map[edgeID]bool),
-		report:       Report{Full: opts.Full, Differences: []Difference{}},
+		counters:      &load.CounterSync{Client: target.Counters, ReadSource: info.readCounters},
+		inactive:      &inactiveVertices{client: target.Graph},
+		seenInSource:  make(map[edgeID]bool),
+		hasInvalidRow: make(map[edgeID]bool),
+		lost:          make(map[edgeID]bool),
+		report:        Report{Full: opts.Full, Differences: []Difference{}},
 	}
 	if _, err := prepare(ctx, source, target, opts.Duplicates, samplePageRows); err != nil {
 		return Report{}, err
@@ -106,9 +112,14 @@ func (v *verifier) addTypes(mappings []*Mapping) {
 	for _, m := range mappings {
 		for _, to := range m.vertices.to {
 			if v.typeIndex(m.Type, to.name) < 0 {
-				v.types = append(v.types,
-					comparedType{name: m.Type, from: m.vertices.from, to: to, symmetric: m.symmetric})
+				v.types = append(v.types, comparedType{
+					name: m.Type, from: m.vertices.from, to: to, def: m.def,
+					properties: m.hasProperties, expiry: m.hasExpiry,
+				})
 			}
+			t := &v.types[v.typeIndex(m.Type, to.name)] // Only some of a type's Redis patterns may have a label.
+			t.labels = t.labels || m.hasLabels
+			t.united = t.united || m.labelRows && m.def.Labels == graph.ManyLabels
 		}
 	}
 }

@@ -88,16 +88,16 @@ func (v *verifier) repairDoubts(mismatches []mismatch) string {
 // repair makes Liana agree with the source. It first writes local backup files with every edge that
 // it will delete or overwrite.
 func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
-	var deletes, writes []*lianav1.Mutation
+	var deletes, writes []mismatch
 	replaced := make([][]*lianav1.Edge, len(v.types))
 	for _, d := range mismatches {
 		if d.repair == nil {
 			continue
 		}
 		if d.repair.Op == lianav1.MutationOp_DELETE {
-			deletes = append(deletes, d.repair)
+			deletes = append(deletes, d)
 		} else {
-			writes = append(writes, d.repair)
+			writes = append(writes, d)
 		}
 		if d.stored != nil {
 			replaced[d.id.typeIndex] = append(replaced[d.id.typeIndex], d.stored)
@@ -114,15 +114,28 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 				"another --save-dir): %w", err)
 		}
 		v.report.Saved = append(v.report.Saved, name)
+		if m.def.ConflictWindow > 0 { // The saved edges would lose against the repair.
+			v.console.Logf("saved %s to %s; to undo the repair, write them again with newer times",
+				cli.Plural(len(edges), "edge"), name)
+			continue
+		}
 		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+
 			"  liana import edges '%s' --addr %s --duplicates last",
 			cli.Plural(len(edges), "edge"), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr)
 	}
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
-		_, err := v.target.Graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: part, Allow1970: true})
+		request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true}
+		for _, d := range part {
+			request.Mutations = append(request.Mutations, d.repair)
+		}
+		resp, err := v.target.Graph.MutateEdges(ctx, request)
 		if err != nil {
 			return err
+		}
+		for i, outcome := range resp.GetOutcomes()[:min(len(part), len(resp.GetOutcomes()))] {
+			id := part[i].id
+			v.lost[id] = outcome == lianav1.Outcome_UNCHANGED && v.types[id.typeIndex].def.ConflictWindow > 0
 		}
 	}
 	return nil
@@ -134,7 +147,7 @@ func saveEdges(dir, edgeType string, edges []*lianav1.Edge) (string, error) {
 	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv",
 		edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
 	return name, cli.WriteFileAtomic(name, func(w io.Writer) error {
-		rows := export.NewEdgeWriter("csv", w)
+		rows := export.NewEdgeWriter("csv", w, false) // There are few enough edges to choose the columns.
 		for _, e := range edges {
 			if err := rows.Write(e); err != nil {
 				return err

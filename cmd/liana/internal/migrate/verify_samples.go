@@ -74,7 +74,7 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 		for _, l := range []countedList{
 			{id.typeIndex, lianav1.Direction_OUT, id.src}, {id.typeIndex, lianav1.Direction_IN, id.dst},
 		} {
-			if v.types[l.typeIndex].symmetric {
+			if v.types[l.typeIndex].def.Symmetric {
 				l.direction = lianav1.Direction_OUT // A symmetric type has one list for both directions.
 			}
 			if !slices.Contains(lists, l) && len(lists) < maxCountedLists {
@@ -155,7 +155,7 @@ func (t comparedType) neighbor(d lianav1.Direction) endpoint {
 // directions returns the edge directions in the source that together make up Liana's list in
 // direction d. A symmetric edge type needs both directions.
 func (t comparedType) directions(d lianav1.Direction) []lianav1.Direction {
-	if t.symmetric {
+	if t.def.Symmetric {
 		return []lianav1.Direction{lianav1.Direction_OUT, lianav1.Direction_IN}
 	}
 	return []lianav1.Direction{d}
@@ -173,7 +173,7 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 		for _, text := range neighbors {
 			neighbor, err := m.neighbor(d).parseID(text, false)
 			switch {
-			case err != nil, m.symmetric && neighbor == l.id:
+			case err != nil, m.def.Symmetric && neighbor == l.id:
 			case d == lianav1.Direction_IN:
 				edges = append(edges, v.canonicalID(l.typeIndex, neighbor, l.id))
 			default:
@@ -185,8 +185,8 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 	return slices.Compact(edges), nil
 }
 
-// visibleCount returns the expected length of edge list l in Liana: the source's edges, minus those
-// of hidden or otherwise inactive vertices. If Liana lacks an edge for any other reason,
+// visibleCount returns the expected length of edge list l in Liana: the source's edges, minus the expired
+// ones and those of hidden or otherwise inactive vertices. If Liana lacks an edge for any other reason,
 // visibleCount stops early and returns an upper bound.
 func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, error) {
 	edges, err := v.sourceList(ctx, l)
@@ -217,7 +217,15 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 		if err != nil {
 			return 0, err
 		}
-		if count -= len(absent) - len(missing); len(missing) > 0 {
+		unexplained := len(missing)
+		if t := &v.types[l.typeIndex]; t.expiry || t.def.TTL > 0 { // The rows may have expired.
+			differing, err := v.compareEdges(ctx, missing)
+			if err != nil {
+				return 0, err
+			}
+			unexplained = len(differing)
+		}
+		if count -= len(absent) - unexplained; unexplained > 0 {
 			break
 		}
 	}

@@ -15,10 +15,10 @@ import (
 // edgeRecord is the form in which edges are sorted and compared.
 type edgeRecord struct {
 	edgeID
-	// time is in microseconds, or 0 if it is unknown.
+	// time is in microseconds. See verifier.hasTime.
 	time int64
-	// properties is a hash of the properties, or 0 if they are not compared.
-	properties uint64
+	// props holds the encoded attributes.
+	props string
 }
 
 // edgeID identifies an edge. typeIndex is an index into verifier.types.
@@ -65,17 +65,17 @@ func sortWord(id string) uint64 {
 	return xxhash.Sum64String(id)
 }
 
-// add stores a record. Its data has the layout: side [1] | properties [8] | len(src) [2] | src | dst.
+// add stores a record. Its data has the layout: side [1] | len(src) [2] | len(dst) [2] | src | dst | props.
 func (j edgeJoin) add(side byte, r edgeRecord) error {
-	data := binary.LittleEndian.AppendUint64(append(make([]byte, 0, 128), side), r.properties)
-	data = append(append(binary.LittleEndian.AppendUint16(data, uint16(len(r.src))), r.src...), r.dst...)
+	data := binary.LittleEndian.AppendUint16(append(make([]byte, 0, 128), side), uint16(len(r.src)))
+	data = binary.LittleEndian.AppendUint16(data, uint16(len(r.dst)))
+	data = append(append(append(data, r.src...), r.dst...), r.props...)
 	key := extsort.Key{uint64(r.typeIndex), sortWord(r.src), sortWord(r.dst)}
 	return j.Add(extsort.Record{Key: key, Value: uint64(r.time), Data: data})
 }
 
-// each calls fn once for each edge. If the source has duplicates, keepLast selects the last one
-// instead of the first.
-func (j edgeJoin) each(keepLast bool, fn func(edgePair) error) error {
+// each calls fn once for each edge. If the source has duplicates, merge combines them in order.
+func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(edgePair) error) error {
 	var key extsort.Key
 	var group []edgePair // the edges with that key; there are several only if hashes collide
 	flush := func() (err error) {
@@ -89,15 +89,18 @@ func (j edgeJoin) each(keepLast bool, fn func(edgePair) error) error {
 		if r.Key != key {
 			key, err = r.Key, flush()
 		}
-		side, ids, n := r.Data[0], string(r.Data[11:]), binary.LittleEndian.Uint16(r.Data[9:])
-		id := edgeID{int(key[0]), ids[:n], ids[n:]}
+		side, text, srcEnd := r.Data[0], string(r.Data[5:]), binary.LittleEndian.Uint16(r.Data[1:])
+		dstEnd := srcEnd + binary.LittleEndian.Uint16(r.Data[3:])
+		id := edgeID{int(key[0]), text[:srcEnd], text[srcEnd:dstEnd]}
 		i := slices.IndexFunc(group, func(p edgePair) bool { return p.edgeID == id })
 		if i < 0 {
 			i, group = len(group), append(group, edgePair{edgeID: id})
 		}
-		if p := &group[i]; p.sides[side] == nil || keepLast || side == storedSide {
-			p.sides[side] = &edgeRecord{id, int64(r.Value), binary.LittleEndian.Uint64(r.Data[1:])}
+		p, next := &group[i], &edgeRecord{id, int64(r.Value), text[dstEnd:]}
+		if side == sourceSide && p.sides[side] != nil {
+			next = merge(p.sides[side], next)
 		}
+		p.sides[side] = next
 		return err
 	}); err != nil {
 		return err

@@ -9,18 +9,16 @@ import (
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/extsort"
 )
 
 func TestRepairMutation(t *testing.T) {
 	id := edgeID{0, "1", "2"}
-	v := &verifier{types: []comparedType{{name: "like"}}, seenInSource: map[edgeID]bool{}}
-	row := func() *sourceEdge {
-		return &sourceEdge{
-			edgeRecord{edgeID: id, properties: 1},
-			&lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}},
-		}
-	}
+	v := &verifier{types: []comparedType{{name: "like", properties: true}}, seenInSource: map[edgeID]bool{}}
+	v.defaultTime = 9
+	props, _ := graph.EncodeProps(map[string]string{"a": "new"})
+	row := func() *edgeRecord { return &edgeRecord{id, 9, string(props)} }
 	stored := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
 	if m := v.repairMutation(id, row(), stored); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 ||
 		m.Properties["a"] != "new" {
@@ -47,7 +45,8 @@ func TestEdgeJoin(t *testing.T) {
 		want := map[edgeID][2]*edgeRecord{}
 		for i := range 3000 {
 			src := strings.Repeat("0", rng.IntN(2)) + lianav1.FormatID(rng.Uint64N(40))
-			r := edgeRecord{edgeID{rng.IntN(2), src, strings.Repeat("x", 256-rng.IntN(10))}, int64(-i), rng.Uint64()}
+			id := edgeID{rng.IntN(2), src, strings.Repeat("x", 256-rng.IntN(10))}
+			r := edgeRecord{id, int64(-i), lianav1.FormatID(rng.Uint64())}
 			side, sides := rng.IntN(2), want[r.edgeID]
 			if sides[side] == nil || last || side == storedSide {
 				sides[side] = &r
@@ -58,7 +57,11 @@ func TestEdgeJoin(t *testing.T) {
 			}
 		}
 		var before []uint64
-		err := join.each(last, func(p edgePair) error {
+		v := &verifier{types: make([]comparedType, 2)}
+		if last {
+			v.opts.Duplicates = "last"
+		}
+		err := join.each(v.merge, func(p edgePair) error {
 			key := []uint64{uint64(p.typeIndex), sortWord(p.src)}
 			if slices.Compare(before, key) > 0 || !reflect.DeepEqual(p.sides, want[p.edgeID]) {
 				t.Fatalf("got %+v after key %d, want %+v", p, before, want[p.edgeID])

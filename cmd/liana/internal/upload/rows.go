@@ -3,6 +3,7 @@ package upload
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,17 +24,29 @@ func (s *Session) Add(ctx context.Context, b *load.Batch) (rejected []load.Rejec
 	}
 	for i, in := range b.Mutations {
 		m := &c.mutations[i]
-		if m.Props, err = graph.EncodeProps(in.GetProperties()); err == nil {
+		if m.Props, err = load.EncodeAttributes(in); err == nil {
 			err = c.meta.NormalizeMutations(c.schema, c.mutations[i:i+1])
 		}
 		if err != nil {
 			reason := strings.TrimPrefix(err.Error(), "mutations[0].")
 			rejected = append(rejected, load.RejectedRow{Number: b.RowNumbers[i], Reason: reason, Text: b.RowTexts[i]})
-		} else if err := s.builder.Add(c.defs[i], m); err != nil {
+			continue
+		}
+		var origin []byte
+		if c.defs[i].Labels == graph.ManyLabels {
+			origin = append(binary.AppendUvarint(nil, b.RowNumbers[i]), b.RowTexts[i]...)
+		}
+		if err := s.builder.Add(c.defs[i], m, origin...); err != nil {
 			return nil, err
 		}
 	}
 	return rejected, nil
+}
+
+// rejectLabels implements bulk.Config.OnLabelLimit.
+func (s *Session) rejectLabels(origin []byte) error {
+	number, n := binary.Uvarint(origin)
+	return s.opts.OnLabelLimit(load.RejectedRow{Number: number, Reason: graph.ErrLabelLimit.Error(), Text: origin[n:]})
 }
 
 // converter replaces the names and IDs in mutations with the integers that storage uses.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/bulk"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -24,6 +25,9 @@ type Options struct {
 	// KeepLast and TempDir have the same meaning as in bulk.Config.
 	KeepLast bool
 	TempDir  string
+	// OnLabelLimit receives each row that Upload skips because its edge has no room for its labels. It must
+	// not retain the row's text. An error ends the upload.
+	OnLabelLimit func(load.RejectedRow) error
 	// Logf prints a message for the user.
 	Logf func(format string, args ...any)
 }
@@ -49,6 +53,7 @@ func BeginLoad(ctx context.Context, opts Options) (s *Session, err error) {
 	}
 	s.builder = bulk.NewBuilder(bulk.Config{
 		PartBytes: int(s.load.GetPartBytes()), KeepLast: opts.KeepLast, TempDir: opts.TempDir,
+		OnLabelLimit: s.rejectLabels,
 	})
 	return s, nil
 }
@@ -80,7 +85,7 @@ func (s *Session) Restart(ctx context.Context) error {
 
 // Upload builds the edge lists, divides them into parts (see graph.UploadPart) and sends the parts
 // that the shards do not have yet. It calls progress with the fraction of the work that is
-// complete. It returns the number of distinct edges.
+// complete. It returns the number of rows that created or changed an edge.
 func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edges uint64, err error) {
 	differs := func(sh *lianav1.UploadShard) bool { return sh.GetParts() > 0 && sh.GetDigest() != s.builder.Digest() }
 	if slices.ContainsFunc(s.load.GetShards(), differs) {

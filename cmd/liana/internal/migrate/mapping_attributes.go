@@ -1,0 +1,119 @@
+package migrate
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const attributeRoles = "label, labels (a JSON array), expire_at (with the same unit suffixes as time)"
+
+// compileAttributes records which attributes the roles provide.
+func (m *Mapping) compileAttributes(roles []string) error {
+	count := func(prefix string) int {
+		return len(slices.DeleteFunc(slices.Clone(roles), func(r string) bool { return !strings.HasPrefix(r, prefix) }))
+	}
+	labels, expiries := count("label"), count("expire_at")
+	if labels > 1 || labels > 0 && m.Label != "" || expiries > 1 {
+		return cli.Usagef("--columns: want at most one expire_at column, and only one of label, labels and --label; "+
+			"got %q", m.Columns)
+	}
+	m.labelRows = m.Label != "" || slices.Contains(roles, "label")
+	m.hasProperties, m.hasLabels, m.hasExpiry = count("prop") > 0, labels > 0 || m.labelRows, expiries > 0
+	return nil
+}
+
+// labelColumn parses one label. An empty field sets none.
+func labelColumn(m *lianav1.Mutation, field []byte) error {
+	if len(field) > 0 {
+		m.Labels = []string{string(field)}
+	}
+	return nil
+}
+
+// labelsColumn parses a JSON array of strings. An empty field sets no labels.
+func labelsColumn(m *lianav1.Mutation, field []byte) error {
+	if len(field) > 0 && (!utf8.Valid(field) || json.Unmarshal(field, &m.Labels) != nil) {
+		return rejectf("labels: want a JSON array of strings, got %.80q; a single label has the role label", field)
+	}
+	return nil
+}
+
+// expiryColumn returns a parser for dates, and for numbers in the given unit. A missing time sets no expiry.
+func (m *Mapping) expiryColumn(name string, unit timeUnit) columnParser {
+	parser := &timeParser{unit: unit, zone: m.zone}
+	return func(mutation *lianav1.Mutation, field []byte) (err error) {
+		if isMissingTime(field) {
+			return nil
+		}
+		if mutation.ExpireAt, err = parser.parse(field); err != nil {
+			return rejectf("%s: %v", name, err)
+		}
+		if at := mutation.ExpireAt; at < graph.StartOf1971 || at >= graph.StartOf10000 {
+			return rejectf("%s: %s is not in the years 1971 to 9999; check the unit "+
+				"(expire_at_s, expire_at_ms, expire_at_us or expire_at_ns in --columns)", name, field)
+		}
+		return nil
+	}
+}
+
+// applyOptions completes a mutation according to the options of its edge type, and checks it against them.
+func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
+	if m.Label != "" {
+		mutation.Labels = []string{m.Label}
+	}
+	if m.def.ConflictWindow > 0 && !m.hasTime {
+		// The time of the import would defeat every earlier write and delete of the application.
+		if mutation.Time = m.defaultTime; mutation.Time == 0 {
+			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
+				"add a time to --columns, or use --no-time", m.Type)
+		}
+	}
+	if m.def.Labels == graph.ManyLabels && m.duplicates == "last" {
+		if m.labelRows {
+			return rejectf("--duplicates last would replace all labels of an edge with the label of one row; " +
+				"use --duplicates first, which unites them")
+		}
+		mutation.Op = lianav1.MutationOp_UPSERT // An add would keep the stored labels.
+	}
+	if len(mutation.Labels) == 0 && mutation.ExpireAt == 0 {
+		return nil
+	}
+	props, err := load.EncodeAttributes(mutation)
+	if err == nil {
+		err = m.def.ValidateAttributes(cmp.Or(mutation.Time, time.Now().UnixMicro()), props)
+	}
+	if err != nil {
+		return rejectf("%v", err)
+	}
+	return nil
+}
+
+// warning describes what may surprise the user about a mutation, or returns "".
+func (m *Mapping) warning(mutation *lianav1.Mutation) string {
+	switch byTime := m.def.ConflictWindow > 0; {
+	case hasExpired(&m.def, mutation.Time, mutation.ExpireAt):
+		return "the edge's expire_at, or its time plus the ttl, has passed, so it is deleted at once"
+	case byTime && !m.hasTime:
+		return "the source has no timestamp; using " + cli.FormatTime(m.defaultTime)
+	case byTime && (m.duplicates == "first" || m.duplicates == "last"):
+		return "the edge type resolves conflicts by time, so the newest write wins regardless of --duplicates"
+	}
+	return m.vertices.warning(mutation)
+}
+
+// hasExpired reports whether an edge is overdue. Its time and its expiry are 0 if it has none.
+func hasExpired(def *graph.EdgeTypeDef, edgeTime, expireAt int64) bool {
+	if expireAt == 0 && edgeTime != 0 && def.TTL > 0 {
+		expireAt = edgeTime + def.TTL.Microseconds()
+	}
+	return expireAt != 0 && expireAt <= time.Now().UnixMicro()
+}
