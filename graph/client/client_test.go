@@ -73,27 +73,28 @@ func testEdges(t *testing.T, s *client.Session) {
 	e := client.E(ann, "like", client.V("comment", "1"))
 	wantError(t, errorOf(s.UpdateEdge(ctx, e)), client.ErrNotFound)
 	for range 2 {
-		want(t, "{true true 1}", must(s.AddEdge(ctx, e, client.ReturnCount(), client.WithRequestID("first"))))
+		want(t, "{true true 1 }", must(s.AddEdge(ctx, e, client.ReturnCount(), client.WithRequestID("first"))))
 	}
-	want(t, "{false false -1}", must(s.AddEdge(ctx, e, client.ForwardOnly())))
+	want(t, "{false false -1 }", must(s.AddEdge(ctx, e, client.ForwardOnly())))
 	e.Time, e.Properties = time.Unix(5, 0).UTC(), map[string]string{"emoji": "heart"}
 	wantError(t, errorOf(s.UpsertEdge(ctx, e)), client.ErrInvalid)
-	want(t, "{true false -1} {false false -1}", must(s.UpsertEdge(ctx, e, client.Allow1970())),
+	want(t, "{true false -1 } {false false -1 }", must(s.UpsertEdge(ctx, e, client.Allow1970())),
 		must(s.UpdateEdge(ctx, e, client.Allow1970())))
 	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, client.E(e.Src, e.Type, e.Dst))))
 	want(t, "true [true false]", must(s.HasEdge(ctx, e)),
 		must(s.HasEdges(ctx, []client.Edge{e, client.E(client.V("user", "x"), "like", e.Dst)})))
-	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, client.ReturnCount())),
+	want(t, "{true false 0 } {true true -1 }", must(s.DeleteEdge(ctx, e, client.ReturnCount())),
 		must(s.ToggleEdge(ctx, e, client.Allow1970())))
 	wantError(t, errorOf(s.DeleteEdge(ctx, e, client.WithQuota(client.Quota{Limit: 1}))), client.ErrInvalid)
 	wantError(t, errorOf(s.AddEdge(ctx, client.E(ann, "like", client.V("note", "x")))), client.ErrInvalid)
 
-	changed, err := s.Mutate(ctx, []client.Mutation{
+	results, err := s.Mutate(ctx, []client.Mutation{
 		{Op: client.Add, Edge: client.E(ann, "follow", client.V("user", "x"))},
 		{Op: client.Add, Edge: client.E(ann, "follow", client.V("user", "y"))}, {Op: client.Delete, Edge: e},
 	})
 	wantError(t, err, client.ErrListFull)
-	want(t, "[true false true] 1", changed, err.(*client.BatchError).Items[1].(*client.Error).Metadata["limit"])
+	want(t, "[{true } {false } {true }] 1", results,
+		err.(*client.BatchError).Items[1].(*client.Error).Metadata["limit"])
 
 	must(s.HideVertex(ctx, ann))
 	wantError(t, errorOf(s.AddEdge(ctx, e, client.Allow1970())), client.ErrVertexInactive)

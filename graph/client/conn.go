@@ -207,6 +207,7 @@ func loadMethods() map[string]method {
 	// Counters.Set and Counters.Delete are not listed, because a retry could erase concurrent increments.
 	idempotent := []protoreflect.Name{
 		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex",
+		"ClearEdges",
 		"KeepBackup", "RecordBackup", "BeginLoad", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload",
 	}
 	methods := map[string]method{}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/lianadb/liana/graph/client"
 	"github.com/lianadb/liana/graph/consistency"
@@ -58,6 +59,8 @@ func scripted(letter byte) *client.Error {
 		'P': client.ItemError("INVERSE_PENDING", "", false),
 		'F': client.ItemError("FORBIDDEN", "", false), 'Q': client.ItemError("QUOTA_EXCEEDED", "", false),
 		'L': client.ItemError("CONNECTION_LOST", "", true), 'T': {Code: codes.Unavailable},
+		'I': client.ItemError("CONDITION_FAILED", "", false), 'O': client.ItemError("WRITE_TOO_OLD", "", false),
+		'M': client.ItemError("LABEL_LIMIT_EXCEEDED", "", false),
 		'X': {Code: codes.ResourceExhausted},
 	}[letter]
 }
@@ -77,7 +80,8 @@ func TestWriteRetries(t *testing.T) {
 	}{
 		{"RUTC", false, "OK"}, {"LPC", false, "OK"}, {"RF", false, "FORBIDDEN"},
 		{"UF", false, "OUTCOME_UNKNOWN"}, {"TRF", false, "OUTCOME_UNKNOWN"}, {"PUF", false, "INVERSE_PENDING"},
-		{"UQ", false, "QUOTA_EXCEEDED"},
+		{"UQ", false, "QUOTA_EXCEEDED"}, {"UI", false, "CONDITION_FAILED"}, {"UO", false, "WRITE_TOO_OLD"},
+		{"UM", false, "LABEL_LIMIT_EXCEEDED"},
 		{"RC", true, "OK"}, {"U", true, "OUTCOME_UNKNOWN"}, {"T", true, "OUTCOME_UNKNOWN"},
 		{"L", true, "OUTCOME_UNKNOWN"},
 		{"P", true, "INVERSE_PENDING"},
@@ -166,6 +170,47 @@ func TestBatchRetries(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestUnknownConditionalWriteWithoutIDIsNotRepeated(t *testing.T) {
+	var attempts atomic.Int64
+	n := serve(t, func(_ *emptypb.Empty, s grpc.ServerStream) error {
+		return scripted("UF"[min(attempts.Add(1), 2)-1])
+	})
+	c, ctx := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true}), t.Context()
+	for i, conditions := range [][]client.Condition{{client.Absent("block")}, nil} {
+		wantError(t, errorOf(c.AddEdge(ctx, client.Edge{}, client.If(conditions...))), client.ErrOutcomeUnknown)
+		want(t, fmt.Sprint(i+1), attempts.Swap(0))
+		wantError(t, errorOf(c.Mutate(ctx, []client.Mutation{{}, {If: conditions}})), client.ErrOutcomeUnknown)
+		want(t, fmt.Sprint(i+1), attempts.Swap(0))
+	}
+}
+
+func TestPreviousLabelsSurviveRetries(t *testing.T) {
+	n := serve(t, func(req *pb.MutateEdgesRequest, s grpc.ServerStream) error {
+		resp := &pb.MutateEdgesResponse{PreviousLabels: map[uint32]string{}}
+		for i, m := range req.Mutations {
+			resp.Outcomes, resp.PreviousLabels[uint32(i)] = append(resp.Outcomes, pb.Outcome_CHANGED), m.SrcId
+		}
+		if len(req.Mutations) > 1 {
+			resp.Outcomes[1], resp.PreviousLabels[1] = pb.Outcome_FAILED, ""
+			resp.Errors = []*pb.MutationError{{Index: 1, Reason: "NO_LEADER", Retryable: true}}
+		}
+		return s.SendMsg(resp)
+	})
+	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
+	batch := client.Convert([]string{"a", "b", "c"}, func(id string) client.Mutation {
+		return client.Mutation{Edge: client.Edge{Src: client.V("user", id)}}
+	})
+	want(t, "[{true a} {true b} {true c}]", must(c.Mutate(t.Context(), batch)))
+
+	n = serve(t, func(*pb.AddEdgeRequest, grpc.ServerStream) error {
+		return &client.Error{Code: codes.Aborted, Reason: "INVERSE_PENDING",
+			Metadata: map[string]string{"changed": "true", "previous_label": "up"}}
+	})
+	c = newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
+	result, err := c.UpsertEdge(t.Context(), client.Edge{})
+	want(t, "{true false -1 up} INVERSE_PENDING", result, reasonOf(err))
 }
 
 func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {

@@ -46,7 +46,7 @@ type IncrResult struct {
 
 // Incr adds delta to a counter. Use IncrBatch for bounds and expiration times.
 func (c *Client) Incr(ctx context.Context, counter Counter, delta int64, opts ...WriteOption) (IncrResult, error) {
-	o, err := applyOptions(opts, optionCount, optionForward)
+	o, err := counterOptions(opts)
 	if err != nil {
 		return IncrResult{}, err
 	}
@@ -60,7 +60,7 @@ func (c *Client) Incr(ctx context.Context, counter Counter, delta int64, opts ..
 // IncrBatch applies up to 10,000 increments and returns one result for each. The batch is not
 // atomic: if individual increments fail, the error is a [*BatchError].
 func (c *Client) IncrBatch(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
-	o, err := applyOptions(opts, optionCount, optionForward, optionQuota)
+	o, err := counterOptions(opts, optionQuota)
 	if err != nil || len(increments) == 0 {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func (c *Client) Metrics(ctx context.Context, v Vertex) (map[string]int64, error
 func (c *Client) SetCounter(
 	ctx context.Context, counter Counter, value int64, expireAt time.Time, opts ...WriteOption,
 ) error {
-	o, err := applyOptions(opts, optionQuota, optionCount, optionForward)
+	o, err := counterOptions(opts, optionQuota)
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (c *Client) SetCounter(
 
 // DeleteCounter deletes a counter and reports whether it existed.
 func (c *Client) DeleteCounter(ctx context.Context, counter Counter, opts ...WriteOption) (bool, error) {
-	o, err := applyOptions(opts, optionQuota, optionCount, optionForward)
+	o, err := counterOptions(opts, optionQuota)
 	if err != nil {
 		return false, err
 	}

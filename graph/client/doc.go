@@ -28,9 +28,9 @@
 // a retry returns the original result. The ID contains the time, so the client's clock must be
 // within a few minutes of the servers' clocks.
 //
-// A write that is not safe to repeat, such as a toggle without an ID, is retried only if it
-// certainly had no effect. If a write fails and any attempt may have been applied, the error matches
-// [ErrOutcomeUnknown].
+// A write that is not safe to repeat, such as a toggle or a conditional write without an ID, is
+// retried only if it certainly had no effect. If a write fails and any attempt may have been applied,
+// the error matches [ErrOutcomeUnknown].
 //
 // Failed items of a batch are retried too, unless that would reorder the writes of one source vertex
 // or counter.

@@ -28,6 +28,13 @@ var (
 	ErrQuotaExceeded = errors.New("quota exceeded")
 	// ErrListFull means that an edge list has reached its limit, such as max_out_degree.
 	ErrListFull = errors.New("the edge list is full")
+	// ErrLabelLimit means that an edge has no room for another label.
+	ErrLabelLimit = errors.New("the edge has no room for another label")
+	// ErrConditionFailed means that a Condition of a write does not hold.
+	ErrConditionFailed = errors.New("a condition of the write does not hold")
+	// ErrWriteTooOld means that the time of a write is older than the `conflicts.by_time` period of its
+	// edge type. See AllowOld.
+	ErrWriteTooOld = errors.New("the write is too old")
 	// ErrVertexInactive means that a vertex is hidden or is being deleted.
 	ErrVertexInactive = errors.New("the vertex is hidden or is being deleted")
 	// ErrUnauthorized means that the API key is missing, is invalid or does not permit the call.
@@ -103,6 +110,12 @@ func (e *Error) Is(target error) bool {
 		return e.Reason == "QUOTA_EXCEEDED"
 	case ErrListFull:
 		return e.Reason == "LIST_FULL" || e.Reason == "DEGREE_LIMIT_EXCEEDED"
+	case ErrLabelLimit:
+		return e.Reason == "LABEL_LIMIT_EXCEEDED"
+	case ErrConditionFailed:
+		return e.Reason == "CONDITION_FAILED"
+	case ErrWriteTooOld:
+		return e.Reason == "WRITE_TOO_OLD"
 	case ErrVertexInactive:
 		return e.Reason == "VERTEX_HIDDEN" || e.Reason == "VERTEX_DELETING"
 	case ErrUnauthorized:
@@ -136,7 +149,8 @@ func (e *Error) ambiguous() bool {
 // storedWithID reports whether the server remembers this error for the ID of the write, and so returns
 // it for every attempt with that ID.
 func (e *Error) storedWithID() bool {
-	return e.Reason == "QUOTA_EXCEEDED" || e.Reason == "DEGREE_LIMIT_EXCEEDED" || e.Reason == "EDGE_NOT_FOUND"
+	return e.Reason == "QUOTA_EXCEEDED" || e.Reason == "DEGREE_LIMIT_EXCEEDED" || e.Reason == "EDGE_NOT_FOUND" ||
+		e.Reason == "LABEL_LIMIT_EXCEEDED" || e.Reason == "CONDITION_FAILED" || e.Reason == "WRITE_TOO_OLD"
 }
 
 // fromStatus converts a non-nil gRPC error.

@@ -19,6 +19,7 @@ func TestGetVerticesWithNumericStringIDs(t *testing.T) {
 vertices: [{name: user}, {name: tag, ids: string, metrics: [{name: views}]}]
 edges: [{name: like, from: user, to: tag}]`)).Session("")
 	ctx, me := t.Context(), client.V("user", "1")
+	never := time.Time{}.String()
 	ids := []string{"7", "0", "07", "00", "+7", "18446744073709551615", "18446744073709551616", "x"}
 	for i, id := range ids {
 		must(c.Incr(ctx, client.V("tag", id).Metric("views"), int64(i+1)))
@@ -32,8 +33,8 @@ edges: [{name: like, from: user, to: tag}]`)).Session("")
 				Counts: []client.ListKind{client.In("like")}, Metrics: []string{"views"},
 				Viewer: me, ViewerEdges: []string{"like"}, EdgeDetails: true,
 			}))
-		want(t, "{tag:8 [0] [0] [{false 0001-01-01 00:00:00 +0000 UTC map[]}]}", data[0])
-		want(t, "{tag:7 [1] [1] [{true 2001-09-09 01:46:40 +0000 UTC map[emoji:heart]}]}", data[1])
+		want(t, "{tag:8 [0] [0] [{false "+never+" map[] [] "+never+"}] [] []}", data[0])
+		want(t, "{tag:7 [1] [1] [{true 2001-09-09 01:46:40 +0000 UTC map[emoji:heart] [] "+never+"}] [] []}", data[1])
 		want(t, "tag:"+id+" ["+strconv.Itoa(i+1)+"]", data[2].Vertex, data[2].Metrics)
 	}
 }

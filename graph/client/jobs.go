@@ -2,8 +2,10 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"time"
 
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -23,8 +25,8 @@ const (
 
 func (s VertexState) String() string { return pb.VertexState(s).String() }
 
-// Job is the progress of deleting, hiding or restoring a vertex in the background. A session's
-// read-your-writes guarantee does not cover the changes that a job makes.
+// Job is the progress of deleting, hiding or restoring a vertex in the background, or of clearing one
+// of its lists. A session's read-your-writes guarantee does not cover the changes that a job makes.
 type Job struct {
 	Vertex Vertex
 	State  VertexState
@@ -32,12 +34,19 @@ type Job struct {
 	// Done is the number of edges processed so far. Total is the number of edges that the vertex had
 	// when the job started.
 	Done, Total int64
+	// Clearing is true while the job deletes the edges of one list, which does not change State.
+	Clearing bool
+}
+
+// Running reports whether the job has yet to finish.
+func (j Job) Running() bool {
+	return j.Clearing || j.State == Deleting || j.State == Hiding || j.State == Restoring
 }
 
 func fromJob(j *pb.VertexJob) Job {
 	return Job{
 		fromVertex(j.GetVertex()), VertexState(j.GetState()), fromMicros(j.GetStartTime()), int64(j.GetDone()),
-		int64(j.GetTotal()),
+		int64(j.GetTotal()), j.GetClearing(),
 	}
 }
 
@@ -57,6 +66,35 @@ func (c *Client) HideVertex(ctx context.Context, v Vertex) (Job, error) {
 func (c *Client) RestoreVertex(ctx context.Context, v Vertex) (Job, error) {
 	job, err := c.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v.proto()})
 	return fromJob(job), err
+}
+
+// ClearEdges starts a job that deletes the edges in a list, including hidden ones. It deletes only the
+// edges before list.Until, which defaults to the time of the call. The list must have no other filter.
+func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
+	// The server would take the Unix epoch for the default, and delete the whole list.
+	isEpoch := !list.Until.IsZero() && list.Until.UnixMicro() == 0
+	if list.NeighborType != "" || list.Label != "" || !list.Since.IsZero() || isEpoch {
+		return Job{}, fmt.Errorf("liana: %w: the only filter that ClearEdges supports is an Until after the Unix epoch",
+			ErrInvalid)
+	}
+	job, err := c.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{
+		Vertex: list.Vertex.proto(), Type: list.Type, Direction: direction(list.Incoming), Before: toMicros(list.Until),
+	})
+	return fromJob(job), err
+}
+
+// WaitJob polls until the vertex has no running job, and returns its state. If ctx ends first, the job
+// continues.
+func (c *Client) WaitJob(ctx context.Context, v Vertex) (Job, error) {
+	for delay := minBackoff; ; delay = min(2*delay, time.Second) {
+		job, err := c.GetJob(ctx, v)
+		if err != nil || !job.Running() {
+			return job, err
+		}
+		if err := wait.Sleep(ctx, delay); err != nil {
+			return job, err
+		}
+	}
 }
 
 // GetJob returns the state of a vertex and the progress of its job.

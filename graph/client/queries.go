@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
+
+// errLabelFilter prevents a query from silently ignoring a label that its request cannot carry.
+var errLabelFilter = fmt.Errorf("liana: %w: set operations and traversals cannot filter by label", ErrInvalid)
 
 // Member is a vertex in the result of a set operation.
 type Member struct {
@@ -44,6 +48,9 @@ func (c *Client) Union(ctx context.Context, a, b List) iter.Seq2[Member, error] 
 
 func (c *Client) combine(ctx context.Context, op pb.SetOp, a, b List) iter.Seq2[Member, error] {
 	return paginate(func(token string, size int32) ([]Member, string, error) {
+		if a.Label != "" || b.Label != "" {
+			return nil, "", errLabelFilter
+		}
 		req := &pb.CombineListsRequest{Op: op, A: a.proto(), B: b.proto(), PageToken: token, PageSize: size}
 		resp, err := read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
 		return fromMembers(resp.GetMembers()), resp.GetNextPageToken(), err
@@ -63,6 +70,9 @@ type Intersection struct {
 func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex, limit int) ([]Intersection, error) {
 	if b.NeighborType != "" {
 		return nil, fmt.Errorf("liana: %w: b.NeighborType is not supported; set a.NeighborType instead", ErrInvalid)
+	}
+	if a.Label != "" || b.Label != "" {
+		return nil, errLabelFilter
 	}
 	if len(vertices) == 0 {
 		return nil, nil
@@ -89,7 +99,7 @@ type Traversal struct {
 	MaxEdges int
 }
 
-// Step selects the edges that one hop follows.
+// Step selects the edges that one hop follows. It cannot filter them by label.
 type Step struct {
 	Edges        ListKind
 	Order        Order
@@ -116,6 +126,9 @@ type Reached struct {
 // Traverse returns each reachable vertex once, sorted by depth, and reports whether a limit
 // truncated the result.
 func (c *Client) Traverse(ctx context.Context, t Traversal) (vertices []Reached, truncated bool, err error) {
+	if slices.ContainsFunc(t.Steps, func(s Step) bool { return s.Edges.Label != "" }) {
+		return nil, false, errLabelFilter
+	}
 	req := &pb.TraverseRequest{
 		Start: t.Start.proto(), Steps: convert(t.Steps, Step.proto),
 		Depth: toInt32(t.Depth), Limit: toInt32(t.Limit), MaxEdges: toInt32(t.MaxEdges),

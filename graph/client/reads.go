@@ -11,7 +11,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// GetEdge returns e with its stored time and properties, or fails with ErrNotFound.
+// GetEdge returns e with its stored time, properties, labels and expiry, or fails with ErrNotFound.
 func (c *Client) GetEdge(ctx context.Context, e Edge) (Edge, error) {
 	req := &pb.GetEdgeRequest{Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto()}
 	resp, err := read(ctx, c, c.graph.GetEdge, req, &req.Consistency)
@@ -49,12 +49,46 @@ func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
 
 // Count returns the exact number of edges in a list.
 func (c *Client) Count(ctx context.Context, list List) (int64, error) {
+	resp, err := c.count(ctx, list, 0)
+	return int64(resp.GetCount()), err
+}
+
+func (c *Client) count(ctx context.Context, list List, topLabels int) (*pb.CountEdgesResponse, error) {
 	l := list.proto()
 	req := &pb.CountEdgesRequest{
 		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType,
+		Label: list.Label, TopLabels: uint32(toInt32(topLabels)),
 	}
-	resp, err := read(ctx, c, c.graph.CountEdges, req, &req.Consistency)
-	return int64(resp.GetCount()), err
+	return read(ctx, c, c.graph.CountEdges, req, &req.Consistency)
+}
+
+// LabelCounts holds the most used labels of a list.
+type LabelCounts struct {
+	// Top is ordered by descending count, and then by label.
+	Top []LabelCount
+	// Other is the sum of the counts of all other labels. It does not include edges without a label.
+	Other int64
+}
+
+// LabelCount is the number of edges in a list that have a label.
+type LabelCount struct {
+	Label string
+	Count int64
+}
+
+func fromLabelCounts(counts *pb.LabelCounts) LabelCounts {
+	top := convert(counts.GetTop(), func(c *pb.LabelCount) LabelCount { return LabelCount{c.Label, int64(c.Count)} })
+	return LabelCounts{top, int64(counts.GetOther())}
+}
+
+// TopLabels returns the exact counts of the n most used labels in a list. n must be 1 to 100, and
+// list.Label must be empty.
+func (c *Client) TopLabels(ctx context.Context, list List, n int) (LabelCounts, error) {
+	if n < 1 {
+		return LabelCounts{}, fmt.Errorf("liana: %w: n must be 1 to 100, got %d", ErrInvalid, n)
+	}
+	resp, err := c.count(ctx, list, n)
+	return fromLabelCounts(resp.GetLabels()), err
 }
 
 // CountMany is like Count, but returns one count for each of up to 10,000 vertices, using that
@@ -65,7 +99,7 @@ func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([
 	}
 	req := &pb.CountEdgesBatchRequest{
 		Vertices: vertexBatch(vertices), Window: window(list.Since, list.Until, list.Allow1970),
-		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.NeighborType}.proto()},
+		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.NeighborType, list.Label}.proto()},
 	}
 	resp, err := read(ctx, c, c.graph.CountEdgesBatch, req, &req.Consistency)
 	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
@@ -110,7 +144,7 @@ func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []E
 	req := &pb.ListEdgesRequest{
 		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType,
 		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip,
-		AllowPacked: true,
+		AllowPacked: true, Label: list.Label,
 	}
 	resp, err := read(ctx, c, c.graph.ListEdges, req, &req.Consistency)
 	packed := resp.GetPacked()
@@ -171,6 +205,7 @@ type ListKind struct {
 	Type         string
 	Incoming     bool
 	NeighborType string
+	Label        string
 }
 
 // Out selects the outgoing edges of a type.
@@ -180,7 +215,20 @@ func Out(edgeType string) ListKind { return ListKind{Type: edgeType} }
 func In(edgeType string) ListKind { return ListKind{Type: edgeType, Incoming: true} }
 
 func (k ListKind) proto() *pb.ListKind {
-	return &pb.ListKind{Type: k.Type, Direction: direction(k.Incoming), NeighborType: k.NeighborType}
+	return &pb.ListKind{Type: k.Type, Direction: direction(k.Incoming), NeighborType: k.NeighborType, Label: k.Label}
+}
+
+// ListTop selects the first few labels or neighbors of an edge list.
+type ListTop struct {
+	List  ListKind
+	Limit int
+}
+
+// Top selects the first n labels or neighbors of the list, for use in a VertexQuery.
+func (k ListKind) Top(n int) ListTop { return ListTop{k, n} }
+
+func (t ListTop) proto() *pb.ListTop {
+	return &pb.ListTop{List: t.List.proto(), Limit: uint32(toInt32(t.Limit))}
 }
 
 // VertexQuery selects the data that GetVertices returns for each vertex.
@@ -191,17 +239,24 @@ type VertexQuery struct {
 	// whether Viewer has such an edge to each requested vertex.
 	Viewer      Vertex
 	ViewerEdges []string
-	// EdgeDetails also returns the time and properties of the viewer's edges.
+	// EdgeDetails also returns the time, properties, labels and expiry of the viewer's edges.
 	EdgeDetails bool
+	// TopLabels selects up to 100 of the most used labels in each of its lists.
+	TopLabels []ListTop
+	// NewestNeighbors selects the vertices at the other end of up to 20 of the newest edges in each of its
+	// lists.
+	NewestNeighbors []ListTop
 }
 
 // VertexData holds the data of one vertex. Each slice is parallel to the VertexQuery field of the
 // same name.
 type VertexData struct {
-	Vertex      Vertex
-	Counts      []int64
-	Metrics     []int64
-	ViewerEdges []ViewerEdge
+	Vertex          Vertex
+	Counts          []int64
+	Metrics         []int64
+	ViewerEdges     []ViewerEdge
+	TopLabels       []LabelCounts
+	NewestNeighbors [][]Vertex // newest first
 }
 
 // ViewerEdge describes an edge from VertexQuery.Viewer to a requested vertex.
@@ -209,6 +264,8 @@ type ViewerEdge struct {
 	Exists     bool
 	Time       time.Time
 	Properties map[string]string
+	Labels     []string
+	ExpireAt   time.Time
 }
 
 // GetVertices returns the data that q selects for up to 1,000 vertices in one call, for example to
@@ -217,6 +274,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	req := &pb.GetVerticesRequest{
 		Vertices: vertexBatch(vertices), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,
 		Viewer: q.Viewer.proto(), ViewerEdges: q.ViewerEdges, EdgeDetails: q.EdgeDetails,
+		TopLabels: convert(q.TopLabels, ListTop.proto), NewestNeighbors: convert(q.NewestNeighbors, ListTop.proto),
 	}
 	resp, err := read(ctx, c, c.graph.GetVertices, req, &req.Consistency)
 	if err != nil {
@@ -225,7 +283,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	if !resp.Answers(req) {
 		return nil, errMalformed
 	}
-	// All rows share two arrays, so a page takes three allocations.
+	// All rows share two arrays, so a page without labels or neighbors takes three allocations.
 	nc, nv, ne := len(q.Counts), len(q.Counts)+len(q.Metrics), len(q.ViewerEdges)
 	data := make([]VertexData, len(vertices))
 	values, edges := make([]int64, len(data)*nv), make([]ViewerEdge, len(data)*ne)
@@ -242,8 +300,39 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 			e := &d.ViewerEdges[j]
 			if e.Exists = column.Exists[i]; q.EdgeDetails {
 				e.Time, e.Properties = fromMicros(column.Details[i].Time), column.Details[i].Properties
+				e.Labels, e.ExpireAt = column.Details[i].Labels, fromMicros(column.Details[i].ExpireAt)
 			}
+		}
+		for _, column := range resp.TopLabels {
+			d.TopLabels = append(d.TopLabels, fromLabelCounts(column.Values[i]))
+		}
+		for _, column := range resp.NewestNeighbors {
+			d.NewestNeighbors = append(d.NewestNeighbors, convert(column.Values[i].Vertices, fromVertex))
 		}
 	}
 	return data, nil
+}
+
+// Ranking holds the top of a ranking that the schema declares.
+type Ranking struct {
+	// Entries is ordered by descending count, and then by ascending ID. All counts are positive.
+	Entries []RankedVertex
+	// Since is the start of the ranking's window, or zero if it has none.
+	Since time.Time
+}
+
+// RankedVertex is a vertex with its number of edges, or with the value of its metric.
+type RankedVertex struct {
+	Vertex Vertex
+	Count  int64
+}
+
+// Ranking returns the first vertices of the named ranking. limit is at most 1,000, and 0 means 100.
+// The result is exact, but up to 10 seconds old, even in a Session or a Linearizable view.
+func (c *Client) Ranking(ctx context.Context, name string, limit int) (Ranking, error) {
+	resp, err := c.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: name, Limit: uint32(toInt32(limit))})
+	entries := convert(resp.GetEntries(), func(e *pb.RankedVertex) RankedVertex {
+		return RankedVertex{fromVertex(e.Vertex), e.Count}
+	})
+	return Ranking{entries, fromMicros(resp.GetSince())}, err
 }

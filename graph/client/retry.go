@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -73,6 +74,7 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 			w.req.ProtoReflect().Set(c.writerField, protoreflect.ValueOfMessage(w.writer.ProtoReflect()))
 		}
 	}
+	w.idempotent = w.idempotent && !isConditional(req)
 	switch req := w.req.(type) {
 	case *pb.MutateEdgesRequest:
 		return w.mutateEdges(ctx, shallowCopy(req), reply.(*pb.MutateEdgesResponse))
@@ -90,6 +92,16 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 			return state.result()
 		}
 	}
+}
+
+// isConditional reports whether a write has conditions. Repeating it without an ID is unsafe, because
+// the conditions would be checked again, after the first attempt or the rest of its batch took effect.
+func isConditional(req proto.Message) bool {
+	if batch, ok := req.(*pb.MutateEdgesRequest); ok {
+		return slices.ContainsFunc(batch.Mutations, func(m *pb.Mutation) bool { return len(m.GetConditions()) > 0 })
+	}
+	r, ok := req.(interface{ GetConditions() []*pb.Condition })
+	return ok && len(r.GetConditions()) > 0
 }
 
 // identified is a request that the server can deduplicate.

@@ -80,6 +80,7 @@ func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (r
 func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest, reply *pb.MutateEdgesResponse) error {
 	all := req.Mutations
 	states, outcomes := make([]writeState, len(all)), make([]pb.Outcome, len(all))
+	previousLabels := map[uint32]string{}
 	// Mutations of one source vertex must stay in order. They do not include the vertex's type, so
 	// group them by ID alone, which at worst orders unrelated mutations too.
 	key := func(i int) orderKey { return orderKey{all[i].GetSrcId()} }
@@ -95,6 +96,9 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 		for j, i := range indexes {
 			if states[i].progress != applied {
 				outcomes[i] = reply.Outcomes[j]
+				if label := reply.PreviousLabels[uint32(j)]; label != "" {
+					previousLabels[uint32(i)] = label
+				}
 			}
 		}
 		return mutationErrors(reply), true, nil
@@ -102,7 +106,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	if err != nil {
 		return err
 	}
-	reply.Outcomes, reply.Errors, reply.Token = outcomes, nil, req.Token
+	reply.Outcomes, reply.Errors, reply.Token, reply.PreviousLabels = outcomes, nil, req.Token, previousLabels
 	for i, s := range states {
 		switch s.progress {
 		case applied:

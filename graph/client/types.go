@@ -45,21 +45,57 @@ type Edge struct {
 	// Time has microsecond precision. In a write, the zero value selects the server's time, and
 	// a time in 1970 requires the option [Allow1970].
 	Time time.Time
-	// Properties holds at most 1 KiB.
+	// Properties and Labels together hold at most 1 KiB.
 	Properties map[string]string
+	// Labels has at most one element if the type declares `labels: one`, and at most 16 with
+	// `labels: many`. Each is 1 to 64 bytes of UTF-8. Reads return them in byte order.
+	Labels []string
+	// ExpireAt is when the server deletes the edge, or zero for never. In a write, the zero value
+	// selects the `ttl` of the edge type, if it has one.
+	ExpireAt time.Time
 }
 
 // E returns the edge of the given type from src to dst.
 func E(src Vertex, edgeType string, dst Vertex) Edge { return Edge{Src: src, Type: edgeType, Dst: dst} }
 
+// WithLabels returns a copy of e that has the given labels.
+func (e Edge) WithLabels(labels ...string) Edge {
+	e.Labels = labels
+	return e
+}
+
 func (e Edge) proto() *pb.Edge {
 	return &pb.Edge{
 		Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Time: toMicros(e.Time), Properties: e.Properties,
+		Labels: e.Labels, ExpireAt: toMicros(e.ExpireAt),
 	}
 }
 
 func fromEdge(e *pb.Edge) Edge {
-	return Edge{fromVertex(e.GetSrc()), e.GetType(), fromVertex(e.GetDst()), fromMicros(e.GetTime()), e.GetProperties()}
+	return Edge{
+		fromVertex(e.GetSrc()), e.GetType(), fromVertex(e.GetDst()), fromMicros(e.GetTime()), e.GetProperties(),
+		e.GetLabels(), fromMicros(e.GetExpireAt()),
+	}
+}
+
+// Condition requires that another edge between the two vertices of a write exists, or that it does not.
+type Condition struct {
+	// Type is the name of an edge type. The name that the schema gives to its reverse direction
+	// selects the edge from the write's destination to its source, and so does Reverse.
+	Type    string
+	Reverse bool
+	// Absent requires that the edge does not exist.
+	Absent bool
+}
+
+// Exists returns the condition that an edge of the given type exists.
+func Exists(edgeType string) Condition { return Condition{Type: edgeType} }
+
+// Absent returns the condition that no edge of the given type exists.
+func Absent(edgeType string) Condition { return Condition{Type: edgeType, Absent: true} }
+
+func (c Condition) proto() *pb.Condition {
+	return &pb.Condition{Type: c.Type, Reverse: c.Reverse, Absent: c.Absent}
 }
 
 // List selects edges of one vertex. [Vertex.Out] and [Vertex.In] return a List without filters.
@@ -70,10 +106,18 @@ type List struct {
 	Incoming bool
 	// NeighborType, if set, selects the edges whose other vertex has this type.
 	NeighborType string
+	// Label, if set, selects the edges that have this label. Set operations do not support it.
+	Label string
 	// Since and Until, if set, select the edges with Since <= Time < Until.
 	Since, Until time.Time
 	// Allow1970 accepts a Since or Until before 1971, which usually results from a wrong unit.
 	Allow1970 bool
+}
+
+// WithLabel returns a copy of l that selects only the edges with the given label.
+func (l List) WithLabel(label string) List {
+	l.Label = label
+	return l
 }
 
 func (l List) proto() *pb.EdgeList {

@@ -50,6 +50,10 @@ type Change struct {
 	Edge          Edge
 	OldTime       time.Time
 	OldProperties map[string]string
+	// OldLabels holds the previous labels of an edge that was updated or deleted.
+	OldLabels []string
+	// Expired is true if Kind is EdgeDeleted and the edge reached its ExpireAt.
+	Expired bool
 	// These fields describe the new state of a counter. Delta is Value minus the previous value.
 	Counter      Counter
 	Value, Delta int64
@@ -66,6 +70,7 @@ func fromChange(c *pb.Change) Change {
 	return Change{
 		Kind: ChangeKind(c.Kind), CommitTime: fromMicros(c.CommitTime),
 		Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime), OldProperties: c.OldProperties,
+		OldLabels: c.OldLabels, Expired: c.Expired,
 		Counter: Counter{fromVertex(c.Counter.GetVertex()), c.Counter.GetMetric(), c.Counter.GetKey()},
 		Value:   c.Value, Delta: c.Delta, Deleted: c.Deleted, ExpireAt: fromMicros(c.ExpireAt),
 		Slot: c.Slot, Position: c.Position,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -16,17 +17,23 @@ type WriteOption struct {
 }
 
 type writeOptions struct {
-	requestID string
-	quota     Quota
-	count     bool
-	allow1970 bool
-	wait      pb.Wait
+	requestID  string
+	quota      Quota
+	count      bool
+	allow1970  bool
+	wait       pb.Wait
+	allowOld   bool
+	deleteAt   time.Time
+	conditions []*pb.Condition
 }
 
 const (
-	optionCount   = "ReturnCount"
-	optionQuota   = "WithQuota"
-	optionForward = "ForwardOnly"
+	optionCount    = "ReturnCount"
+	optionQuota    = "WithQuota"
+	optionForward  = "ForwardOnly"
+	optionIf       = "If"
+	optionAllowOld = "AllowOld"
+	optionDeleteAt = "DeleteAt"
 )
 
 // ReturnCount makes a single-edge write return the destination's new edge count in EdgeResult.Count.
@@ -59,6 +66,34 @@ func Allow1970() WriteOption {
 	return WriteOption{"Allow1970", func(o *writeOptions) { o.allow1970 = true }}
 }
 
+// If makes a single-edge write fail with ErrConditionFailed unless all of up to 4 conditions hold. The
+// check is atomic with the write, and sees every write without ForwardOnly that returned before the
+// call began. Two concurrent writes in opposite directions may both succeed, although each excludes
+// the other.
+func If(conditions ...Condition) WriteOption {
+	return WriteOption{optionIf, func(o *writeOptions) {
+		o.conditions = append(o.conditions, convert(conditions, Condition.proto)...)
+	}}
+}
+
+// AllowOld makes an edge write accept a time that is older than the `conflicts.by_time` period of its
+// type. The write may then undo a delete that is no longer remembered, so use it only to load history.
+func AllowOld() WriteOption {
+	return WriteOption{optionAllowOld, func(o *writeOptions) { o.allowOld = true }}
+}
+
+// DeleteAt gives DeleteEdge the time of the event, so that a newer edge survives it. The edge type must
+// declare `conflicts.by_time`. Without this option, a delete has the server's time.
+func DeleteAt(t time.Time) WriteOption {
+	return WriteOption{optionDeleteAt, func(o *writeOptions) { o.deleteAt = t }}
+}
+
+// counterOptions is like applyOptions, but also rejects the options that only edge writes support.
+func counterOptions(opts []WriteOption, unsupported ...string) (writeOptions, error) {
+	edgeOnly := [...]string{optionCount, optionForward, optionIf, optionAllowOld, optionDeleteAt}
+	return applyOptions(opts, append(edgeOnly[:], unsupported...)...)
+}
+
 func applyOptions(opts []WriteOption, unsupported ...string) (writeOptions, error) {
 	var o writeOptions
 	for _, opt := range opts {
@@ -76,15 +111,19 @@ func applyOptions(opts []WriteOption, unsupported ...string) (writeOptions, erro
 type EdgeResult struct {
 	// Changed is false if the edge was already in the requested state.
 	Changed bool
-	// Created is true if the write added the edge. For ToggleEdge, false means that the edge was deleted.
+	// Created is true if the write added the edge. For ToggleEdge, it is true if the write added
+	// the edge or label, and false if it removed it.
 	Created bool
 	// Count is the new number of edges of this type that point to the destination. It is -1 without
 	// ReturnCount, or if the write succeeded but the server could not read the count in time.
 	Count int64
+	// PreviousLabel is the label that the edge had before the write, or "" if it had none. With
+	// `labels: many`, it is the first of the write's labels in byte order that the edge already had.
+	PreviousLabel string
 }
 
-func edgeResult(changed, created bool, count *uint64) (EdgeResult, error) {
-	r := EdgeResult{Changed: changed, Created: created, Count: -1}
+func edgeResult(changed, created bool, count *uint64, previousLabel string) (EdgeResult, error) {
+	r := EdgeResult{Changed: changed, Created: created, Count: -1, PreviousLabel: previousLabel}
 	if count != nil {
 		r.Count = int64(*count)
 	}
@@ -95,65 +134,77 @@ func edgeError(err error) (EdgeResult, error) {
 	r := EdgeResult{Count: -1}
 	if e, ok := errors.AsType[*Error](err); ok {
 		r.Changed, r.Created = e.Metadata["changed"] == "true", e.Metadata["created"] == "true"
+		r.PreviousLabel = e.Metadata["previous_label"]
 	}
 	return r, err
 }
 
-// AddEdge adds an edge. An existing edge keeps its time and properties.
+// AddEdge adds an edge. An existing edge does not change, except that with `labels: many` it gains
+// the labels of e. For a type with `conflicts.by_time`, AddEdge is the same as UpsertEdge.
 func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
 	return c.addEdge(ctx, e, false, opts)
 }
 
-// UpsertEdge adds an edge, or replaces its time and properties if it exists.
+// UpsertEdge adds an edge, or replaces its time, properties, labels and expiry if it exists.
 func (c *Client) UpsertEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
 	return c.addEdge(ctx, e, true, opts)
 }
 
 func (c *Client) addEdge(ctx context.Context, e Edge, upsert bool, opts []WriteOption) (EdgeResult, error) {
-	o, _ := applyOptions(opts) // All options are supported.
+	o, err := applyOptions(opts, optionDeleteAt)
+	if err != nil {
+		return edgeError(err)
+	}
 	req := &pb.AddEdgeRequest{
 		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(),
-		Upsert:    upsert,
-		Allow1970: o.allow1970,
+		Upsert: upsert, Allow1970: o.allow1970, Conditions: o.conditions, AllowOld: o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.AddEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(resp.Changed, resp.Created, resp.Count)
+	return edgeResult(resp.Changed, resp.Created, resp.Count, resp.PreviousLabel)
 }
 
-// ToggleEdge atomically deletes an edge if it exists, and adds it otherwise.
+// ToggleEdge atomically deletes an edge if it exists, and adds it otherwise. If e has a label,
+// ToggleEdge removes that label if it is present, and sets it otherwise.
 func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, _ := applyOptions(opts) // All options are supported.
+	o, err := applyOptions(opts, optionDeleteAt, optionAllowOld)
+	if err != nil {
+		return edgeError(err)
+	}
 	req := &pb.ToggleEdgeRequest{
 		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(),
-		Allow1970: o.allow1970,
+		Allow1970: o.allow1970, Conditions: o.conditions,
 	}
 	resp, err := write(ctx, c, c.graph.ToggleEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(true, resp.Exists, resp.Count)
+	return edgeResult(true, resp.Exists, resp.Count, resp.PreviousLabel)
 }
 
-// UpdateEdge replaces the time and properties of an edge, or fails with ErrNotFound.
+// UpdateEdge replaces the time, properties, labels and expiry of an edge, or fails with ErrNotFound.
+// For a type with `conflicts.by_time`, it is the same as UpsertEdge.
 func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := applyOptions(opts, optionQuota)
+	o, err := applyOptions(opts, optionQuota, optionDeleteAt)
 	if err != nil {
 		return edgeError(err)
 	}
 	req := &pb.UpdateEdgeRequest{
 		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Allow1970: o.allow1970,
+		Conditions: o.conditions, AllowOld: o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.UpdateEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(resp.Changed, false, resp.Count)
+	return edgeResult(resp.Changed, false, resp.Count, resp.PreviousLabel)
 }
 
-// DeleteEdge deletes an edge if it exists. It ignores the time and properties of e.
+// DeleteEdge deletes an edge if it exists. If e has labels, it removes only those, and deletes the edge
+// if no other label remains. It ignores the time, properties and expiry of e, so pass the time of a
+// late event with [DeleteAt].
 func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
 	o, err := applyOptions(opts, optionQuota)
 	if err != nil {
@@ -161,13 +212,14 @@ func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	}
 	req := &pb.DeleteEdgeRequest{
 		Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Wait: o.wait, RequestId: o.requestID,
-		ReturnCount: o.count,
+		ReturnCount: o.count, Labels: e.Labels, Time: toMicros(o.deleteAt), Allow1970: o.allow1970,
+		Conditions: o.conditions, AllowOld: o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.DeleteEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(resp.Changed, false, resp.Count)
+	return edgeResult(resp.Changed, false, resp.Count, resp.PreviousLabel)
 }
 
 // Op is the operation of a Mutation.
@@ -186,16 +238,27 @@ type Mutation struct {
 	Op    Op
 	Edge  Edge
 	Quota Quota
+	// If holds up to 4 conditions. See the option [If].
+	If []Condition
+	// DeleteAt is the time of a Delete, which ignores Edge.Time. See the option [DeleteAt].
+	DeleteAt time.Time
+}
+
+// MutationResult is the result of one write in a batch. See EdgeResult for the fields.
+type MutationResult struct {
+	Changed       bool
+	PreviousLabel string
 }
 
 func (m Mutation) proto() *pb.Mutation {
 	e := m.Edge
 	out := &pb.Mutation{
 		Op: pb.MutationOp(m.Op), Type: e.Type, SrcType: e.Src.Type, SrcId: e.Src.ID, DstType: e.Dst.Type,
-		DstId: e.Dst.ID, Quota: m.Quota.proto(),
+		DstId: e.Dst.ID, Quota: m.Quota.proto(), Labels: e.Labels, Conditions: convert(m.If, Condition.proto),
+		Time: toMicros(m.DeleteAt),
 	}
 	if m.Op != Delete {
-		out.Time, out.Properties = toMicros(e.Time), e.Properties
+		out.Time, out.Properties, out.ExpireAt = toMicros(e.Time), e.Properties, toMicros(e.ExpireAt)
 	}
 	return out
 }
@@ -232,20 +295,24 @@ func batchError(items []*Error) error {
 	return out
 }
 
-// Mutate applies up to 10,000 mutations and reports for each whether it changed its edge. The batch
-// is not atomic: if individual mutations fail, the error is a [*BatchError].
-func (c *Client) Mutate(ctx context.Context, mutations []Mutation, opts ...WriteOption) (changed []bool, err error) {
-	o, err := applyOptions(opts, optionQuota, optionCount)
+// Mutate applies up to 10,000 mutations and returns one result for each. The batch is not
+// atomic: if individual mutations fail, the error is a [*BatchError].
+func (c *Client) Mutate(ctx context.Context, mutations []Mutation, opts ...WriteOption) ([]MutationResult, error) {
+	o, err := applyOptions(opts, optionQuota, optionCount, optionIf, optionDeleteAt)
 	if err != nil || len(mutations) == 0 {
 		return nil, err
 	}
 	req := &pb.MutateEdgesRequest{
 		Mutations: convert(mutations, Mutation.proto), Wait: o.wait, RequestId: o.requestID, Allow1970: o.allow1970,
+		AllowOld: o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.MutateEdges, req, &req.Token)
 	if err != nil {
 		return nil, err
 	}
-	changed = convert(resp.Outcomes, func(o pb.Outcome) bool { return o == pb.Outcome_CHANGED })
-	return changed, batchError(mutationErrors(resp))
+	results := make([]MutationResult, len(resp.Outcomes))
+	for i, outcome := range resp.Outcomes {
+		results[i] = MutationResult{outcome == pb.Outcome_CHANGED, resp.PreviousLabels[uint32(i)]}
+	}
+	return results, batchError(mutationErrors(resp))
 }

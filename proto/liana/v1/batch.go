@@ -43,7 +43,11 @@ func (r *GetVerticesResponse) Answers(req *GetVerticesRequest) bool {
 	}
 	badValues := func(c *ValueColumn) bool { return len(c.Values) != n }
 	badEdges := func(c *ViewerEdgeColumn) bool { return len(c.Exists) != n || len(c.Details) != details }
+	badLabels := func(c *LabelsColumn) bool { return len(c.Values) != n }
+	badNeighbors := func(c *NeighborsColumn) bool { return len(c.Values) != n }
 	return len(r.Counts) == len(req.Counts) && !slices.ContainsFunc(r.Counts, badValues) &&
 		len(r.Metrics) == len(req.Metrics) && !slices.ContainsFunc(r.Metrics, badValues) &&
-		len(r.ViewerEdges) == len(req.ViewerEdges) && !slices.ContainsFunc(r.ViewerEdges, badEdges)
+		len(r.ViewerEdges) == len(req.ViewerEdges) && !slices.ContainsFunc(r.ViewerEdges, badEdges) &&
+		len(r.TopLabels) == len(req.TopLabels) && !slices.ContainsFunc(r.TopLabels, badLabels) &&
+		len(r.NewestNeighbors) == len(req.NewestNeighbors) && !slices.ContainsFunc(r.NewestNeighbors, badNeighbors)
 }

@@ -93,10 +93,8 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	if err != nil {
 		return nil, err
 	}
-	labels := req.GetEdge().GetLabels()
 	return &pb.ToggleEdgeResponse{
-		Exists: r.Created || len(labels) > 0 && labels[0] != r.PreviousLabel, Token: r.token, Count: r.Count,
-		Hint: r.hint, PreviousLabel: r.PreviousLabel,
+		Exists: r.Created, Token: r.token, Count: r.Count, Hint: r.hint, PreviousLabel: r.PreviousLabel,
 	}, nil
 }
 
@@ -213,6 +211,10 @@ func (s *graphService) mutateOne(
 	r, err := s.combiner.mutate(ctx, def, m, wait)
 	if err != nil {
 		return r, err
+	}
+	if m.Op == graph.OpToggle && def.Labels != graph.NoLabels { // A toggle also reports a new label as created.
+		a, _ := graph.DecodeAttributes(m.Props) // The handler encoded them.
+		r.Created = r.Created || len(a.Labels) > 0 && a.Labels[0] != r.PreviousLabel
 	}
 	s.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
 	switch r.Outcome {

@@ -44,15 +44,18 @@ func TestClientsNameOnlyKnownReasons(t *testing.T) {
 
 func TestGoClientErrorsMatchTheTable(t *testing.T) {
 	matches := map[error][]string{
-		client.ErrOutcomeUnknown: {"OUTCOME_UNKNOWN"},
-		client.ErrInversePending: {"INVERSE_PENDING"},
-		client.ErrInvalid:        {"INVALID_FIELD", "INVALID_SCHEMA", "COMMAND_TOO_LARGE", "INVALID_BODY"},
-		client.ErrNotFound:       {"EDGE_NOT_FOUND"},
-		client.ErrQuotaExceeded:  {"QUOTA_EXCEEDED"},
-		client.ErrListFull:       {"LIST_FULL", "DEGREE_LIMIT_EXCEEDED"},
-		client.ErrVertexInactive: {"VERTEX_HIDDEN", "VERTEX_DELETING"},
-		client.ErrOldTimeline:    {"OLD_TIMELINE"},
-		client.ErrChangesTrimmed: {"CHANGES_TRIMMED"},
+		client.ErrOutcomeUnknown:  {"OUTCOME_UNKNOWN"},
+		client.ErrInversePending:  {"INVERSE_PENDING"},
+		client.ErrInvalid:         {"INVALID_FIELD", "INVALID_SCHEMA", "COMMAND_TOO_LARGE", "INVALID_BODY"},
+		client.ErrNotFound:        {"EDGE_NOT_FOUND"},
+		client.ErrQuotaExceeded:   {"QUOTA_EXCEEDED"},
+		client.ErrListFull:        {"LIST_FULL", "DEGREE_LIMIT_EXCEEDED"},
+		client.ErrVertexInactive:  {"VERTEX_HIDDEN", "VERTEX_DELETING"},
+		client.ErrLabelLimit:      {"LABEL_LIMIT_EXCEEDED"},
+		client.ErrConditionFailed: {"CONDITION_FAILED"},
+		client.ErrWriteTooOld:     {"WRITE_TOO_OLD"},
+		client.ErrOldTimeline:     {"OLD_TIMELINE"},
+		client.ErrChangesTrimmed:  {"CHANGES_TRIMMED"},
 		client.ErrUnauthorized: {
 			"API_KEY_MISSING", "API_KEY_INVALID", "API_KEYS_NOT_CONFIGURED", "FORBIDDEN", "HOST_NOT_ALLOWED",
 			"ORIGIN_NOT_ALLOWED",
