@@ -58,9 +58,10 @@ var (
 	ErrDeleting = errors.New("the vertex is being deleted; nothing was changed")
 	// ErrHidden means that the source or destination vertex of a new edge is hidden.
 	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
-	// ErrTooManyJobs means that a shard is already deleting, hiding or unhiding the maximum number of
-	// vertices.
-	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden or unhidden")
+	// ErrVertexBusy means that a job cannot start, because the vertex has a different one.
+	ErrVertexBusy = errors.New("the vertex has another job; wait for it to finish and try again")
+	// ErrTooManyJobs means that a shard already runs the maximum number of vertex jobs.
+	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden, unhidden or cleared")
 	// ErrReplicaBehind means that a replica lags, or that it installed a snapshot during the read.
 	ErrReplicaBehind = errors.New("the replica is catching up; try again")
 	// ErrSplitRejected means that a shard cannot be split as requested.

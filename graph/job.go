@@ -37,14 +37,32 @@ const (
 	VertexDelete
 	VertexHide
 	VertexRestore
+	VertexClear
 )
+
+// Clear selects the edges of a vertex that a VertexClear job deletes, including hidden ones.
+type Clear struct {
+	Type EdgeType // any variant of the edge type; the job clears all of them
+	Dir  Direction
+	// Before selects the edges with an earlier time, in Unix microseconds. In a request, 0 selects the
+	// edges that exist now.
+	Before int64
+}
+
+// JobRequest is an operation on a vertex.
+type JobRequest struct {
+	Op     VertexOp
+	Vertex Vertex
+	Clear  Clear // only for VertexClear
+}
 
 // VertexJob is the state of a vertex and the progress of the job that is changing it.
 type VertexJob struct {
 	Vertex    Vertex
 	State     VertexState
+	Clearing  bool  // a VertexClear job is running, which does not change State
 	StartTime int64 // Unix microseconds
-	// Total is the number of edges that the vertex had when the job started, and Done is the number
+	// Total is the number of edges that the job had to process when it started, and Done is the number
 	// processed so far. Done can exceed Total, because edges can arrive while the job runs.
 	Total, Done uint64
 }
@@ -80,6 +98,7 @@ const (
 	JobDeleteVertex  JobKind = "delete vertex"
 	JobHideVertex    JobKind = "hide vertex"
 	JobRestoreVertex JobKind = "restore vertex"
+	JobClearEdges    JobKind = "clear edges"
 	JobBackfill      JobKind = "backfill counter"
 	JobPurge         JobKind = "delete dropped data"
 	JobMoveReplica   JobKind = "move replica"

@@ -307,13 +307,26 @@ func NormalizeListQuery(q *ListQuery) error {
 	return ValidateOrder(q.Order, q.Window)
 }
 
-// ValidateVertexOp validates the arguments of VertexJob.
-func ValidateVertexOp(s *Schema, op VertexOp, v Vertex) error {
-	if _, ok := s.vertexByID[v.Type]; !ok {
-		return Invalidf("vertex.type", "a vertex type declared in the schema", "unknown vertex type %d", v.Type)
+// ValidateJobRequest validates the argument of VertexJob.
+func (md *Metadata) ValidateJobRequest(req JobRequest) error {
+	s, c := md.Schema(), req.Clear
+	def, isEdgeType := s.EdgeTypeByID(c.Type)
+	switch {
+	case !s.HasVertexType(req.Vertex.Type):
+		return Invalidf("vertex.type", "a vertex type declared in the schema",
+			"unknown vertex type %d", req.Vertex.Type)
+	case req.Op > VertexClear:
+		return Invalidf("op", "get, delete, hide, restore or clear", "unknown operation %d", req.Op)
+	case req.Op != VertexClear:
+	case !isEdgeType || c.Dir > In || len(def.Select(req.Vertex.Type, c.Dir, 0)) == 0:
+		return Invalidf("type", "an edge type of the vertex", "it has no list of type %d in direction %d", c.Type, c.Dir)
+	case c.Before != 0 && c.Before < StartOf1971:
+		return Invalidf("before", "microseconds since 1970, in 1971 or later, or 0 for now",
+			"%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000", c.Before)
+	default:
+		if err := validateTime("before", c.Before, md.NowMicros()); err != nil {
+			return err
+		}
 	}
-	if op > VertexRestore {
-		return Invalidf("op", "get, delete, hide or restore", "unknown operation %d", op)
-	}
-	return ValidateID("vertex.id", v.ID)
+	return ValidateID("vertex.id", req.Vertex.ID)
 }

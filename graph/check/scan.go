@@ -288,12 +288,14 @@ func (s *scan) reportProgress(listsTotal uint64) {
 func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
 	cfg := codec.CounterConfig(v.Descriptor)
 	cfg.External = func(_ uint16, time int64, name []byte) error { return s.verifyEdgeExpiry(v, slot, time, name) }
+	checkRow := func(key, value []byte) error {
+		return counter.CheckRow(cfg, v.Snapshot, slot, key, value, s.reportFault)
+	}
 	return errors.Join(
 		counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault),
 		dedupe.CheckSlot(codec.DedupeConfig(v.Descriptor), v.Snapshot, slot, s.reportFault),
-		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotQuotaPrefix(slot)), func(key, value []byte) error {
-			return counter.CheckRow(cfg, v.Snapshot, slot, key, value, s.reportFault)
-		}))
+		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotQuotaPrefix(slot)), checkRow),
+		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotTombstonePrefix(slot)), checkRow))
 }
 
 // verifyEdgeExpiry verifies that an entry in a slot's expiry queue matches an edge, which may be hidden.

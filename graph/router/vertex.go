@@ -11,18 +11,18 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob starts a background job that deletes, hides or unhides a vertex, and returns the
-// vertex's state. If op is graph.VertexGet, it only reads the state.
-func (r *Router) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (job graph.VertexJob, err error) {
-	if err := graph.ValidateVertexOp(r.meta.Schema(), op, v); err != nil {
+// VertexJob starts a background job that deletes, hides, unhides or clears a vertex, and returns the
+// vertex's state. If req.Op is graph.VertexGet, it only reads the state.
+func (r *Router) VertexJob(ctx context.Context, req graph.JobRequest) (job graph.VertexJob, err error) {
+	if err := r.meta.ValidateJobRequest(req); err != nil {
 		return job, err
 	}
 	kind := kindWrite
-	if op == graph.VertexGet {
+	if req.Op == graph.VertexGet {
 		kind = kindLeaderRead
 	}
-	err = r.routeOne(ctx, graph.SlotOf(v), kind, func(ctx context.Context, s Service) error {
-		job, err = s.VertexJob(ctx, op, v)
+	err = r.routeOne(ctx, graph.SlotOf(req.Vertex), kind, func(ctx context.Context, s Service) error {
+		job, err = s.VertexJob(ctx, req)
 		return err
 	})
 	return job, err

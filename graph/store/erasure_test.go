@@ -122,7 +122,7 @@ func TestJobWaitsForInverseEdges(t *testing.T) {
 	}
 	startJob(node, graph.VertexHide, other)
 	waitForVertexState(t, node, other, graph.VertexHidden)
-	job, err := node.Store.VertexJob(t.Context(), graph.VertexGet, user)
+	job, err := node.Store.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: user})
 	if err != nil || job.State != graph.VertexRestoring {
 		t.Errorf("before the inverse edge is delivered: got %v, %v; want the state restoring", job.State, err)
 	}

@@ -57,7 +57,7 @@ type jobID struct {
 type jobWait struct {
 	since time.Time // when the worker first saw the job
 	pass  int       // the last pass in which it saw the job
-	// round is the drain round that a deletion waits for, or 0. It is valid while the job's
+	// round is the drain round that a deletion or clear waits for, or 0. It is valid while the job's
 	// codec.Mark.LastRequest equals lastRequest.
 	round       int
 	lastRequest graph.Position
@@ -227,15 +227,21 @@ func (w *jobWorker) endJobs(
 // that were added before all nodes knew of the job. The second delivers the records that those
 // caused. Afterward no outbox, and so no backup, has a record about the vertex. An edge that
 // arrives late causes another request, which starts the two rounds again.
+//
+// A clear rejects no writes, so it waits only for drain rounds. It needs a third one, which delivers
+// the updates of derived counters.
 func (w *jobWorker) canEnd(job *codec.RunningJob, wait *jobWait) bool {
-	if job.State != graph.VertexRestoring && w.hasPeers() && time.Since(wait.since) < w.markDelay {
+	rounds := 2
+	switch {
+	case job.Clearing():
+		rounds = 3
+	case job.State != graph.VertexRestoring && w.hasPeers() && time.Since(wait.since) < w.markDelay:
 		return false
-	}
-	if job.State != graph.VertexDeleting {
+	case job.State != graph.VertexDeleting:
 		return true // A late edge to a hidden vertex is hidden on arrival.
 	}
 	if wait.round == 0 || wait.lastRequest != job.LastRequest {
-		wait.round, wait.lastRequest = w.drainer.request(2), job.LastRequest
+		wait.round, wait.lastRequest = w.drainer.request(rounds), job.LastRequest
 	}
 	return w.drainer.finished >= wait.round
 }

@@ -110,12 +110,13 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 	}, "a request")
 	graphtest.Must(t, err)
 	hide := func(v graph.Vertex) {
-		_, err := node.Store.VertexJob(context.Background(), graph.VertexHide, v)
+		_, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: graph.VertexHide, Vertex: v})
 		graphtest.Must(t, err)
 	}
 	hide(graph.Vertex{Type: 1, ID: 9})
 	for j := (graph.VertexJob{}); j.State != graph.VertexHidden; time.Sleep(time.Millisecond) {
-		j, err = node.Store.VertexJob(context.Background(), graph.VertexGet, graph.Vertex{Type: 1, ID: 9})
+		j, err = node.Store.VertexJob(context.Background(),
+			graph.JobRequest{Op: graph.VertexGet, Vertex: graph.Vertex{Type: 1, ID: 9}})
 		graphtest.Must(t, err)
 	}
 	return node
@@ -170,7 +171,8 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 		t.Fatalf("likes_received = %d, want at least 1400", got)
 	}
 	// A job that was running during the backup resumes after the restore.
-	_, err = node.Store.VertexJob(context.Background(), graph.VertexHide, graph.Vertex{Type: 2, ID: 7})
+	_, err = node.Store.VertexJob(context.Background(),
+		graph.JobRequest{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: 7}})
 	graphtest.Must(t, err)
 	second := verifiedArchive(t, takeBackup(node, 2))
 	commitRestore(node, stageRestore(node, second, 1<<20))

@@ -11,29 +11,29 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob starts a background operation on a vertex and returns the vertex's state. If op is
-// graph.VertexGet, it only reads the state. The call is idempotent. Hiding or unhiding a vertex
-// that is being deleted fails with graph.ErrDeleting.
-func (s *Store) VertexJob(ctx context.Context, op graph.VertexOp, vertex graph.Vertex) (graph.VertexJob, error) {
-	if err := graph.ValidateVertexOp(s.meta.Schema(), op, vertex); err != nil {
+// VertexJob starts a background operation on a vertex and returns the vertex's state. If req.Op is
+// graph.VertexGet, it only reads the state. The call is idempotent. A deletion replaces any other job.
+// Other operations fail with graph.ErrDeleting or graph.ErrVertexBusy if they conflict with a running job.
+func (s *Store) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
+	if err := s.meta.ValidateJobRequest(req); err != nil {
 		return graph.VertexJob{}, err
 	}
-	if op == graph.VertexGet {
-		return s.Reader.getVertexJob(ctx, vertex)
+	if req.Op == graph.VertexGet {
+		return s.Reader.getVertexJob(ctx, req.Vertex)
 	}
-	return s.Writer.startVertexJob(ctx, op, vertex)
+	return s.Writer.startVertexJob(ctx, req)
 }
 
-func (w *Writer) startVertexJob(ctx context.Context, op graph.VertexOp, vertex graph.Vertex) (graph.VertexJob, error) {
-	if err := w.checkListsReadable(vertex); err != nil {
+func (w *Writer) startVertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
+	if err := w.checkListsReadable(req.Vertex); err != nil {
 		return graph.VertexJob{}, err
 	}
-	slot := graph.SlotOf(vertex)
-	if err := w.admit(ctx, op == graph.VertexDelete); err != nil {
+	slot := graph.SlotOf(req.Vertex)
+	if err := w.admit(ctx, req.Op == graph.VertexDelete || req.Op == graph.VertexClear); err != nil {
 		return graph.VertexJob{}, err
 	}
 	b := shardBatch{shard: w.meta.ShardOf(slot)}
-	b.propose(ctx, w.replicas, codec.MarkCommand{Op: op, Vertex: vertex}.Encode)
+	b.propose(ctx, w.replicas, codec.MarkCommand(req).Encode)
 	res, err := b.wait(ctx, w.replicas)
 	if err != nil {
 		return graph.VertexJob{}, err
@@ -75,8 +75,7 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.V
 }
 
 // VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does
-// not lead its shard. Of the shards that it read, it returns those with no hidden vertices and no
-// running vertex jobs.
+// not lead its shard. Of the shards that it read, it returns those in which all vertices are active.
 func (r *Reader) VertexStates(
 	ctx context.Context, vertices []graph.Vertex, states []graph.VertexState,
 ) (unmarked []uint32, err error) {
@@ -179,7 +178,7 @@ func (r *Reader) LocalVertexState(vertex graph.Vertex) graph.VertexState {
 	return graph.VertexActive
 }
 
-// HasVertexMarks reports whether a local replica has a vertex that is hidden or has a running job.
+// HasVertexMarks reports whether a local replica has a vertex that is not active.
 func (r *Reader) HasVertexMarks() bool {
 	for _, rep := range r.replicas.All() {
 		if v := rep.Views.Peek(); v != nil && v.MarkCount > 0 {

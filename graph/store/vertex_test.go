@@ -20,7 +20,7 @@ import (
 // startJob starts an operation on a vertex.
 func startJob(node *storetest.Node, op graph.VertexOp, v graph.Vertex) {
 	node.T.Helper()
-	if _, err := node.Store.VertexJob(context.Background(), op, v); err != nil {
+	if _, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: op, Vertex: v}); err != nil {
 		node.T.Fatalf("operation %d on %v: %v", op, v, err)
 	}
 }
@@ -29,7 +29,7 @@ func startJob(node *storetest.Node, op graph.VertexOp, v graph.Vertex) {
 func waitForVertexState(t *testing.T, node *storetest.Node, v graph.Vertex, want graph.VertexState) {
 	t.Helper()
 	storetest.Eventually(t, fmt.Sprintf("vertex %v is %v", v, want), func() bool {
-		job, err := node.Store.VertexJob(context.Background(), graph.VertexGet, v)
+		job, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: graph.VertexGet, Vertex: v})
 		return err == nil && job.State == want
 	})
 }
@@ -243,7 +243,8 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 		{graph.VertexHide, graph.Vertex{Type: 1, ID: graph.MaxID + 1}}, {9, note},
 	} {
 		var invalid *graph.InvalidError
-		if _, err := r.VertexJob(context.Background(), bad.op, bad.v); !errors.As(err, &invalid) {
+		_, err := r.VertexJob(context.Background(), graph.JobRequest{Op: bad.op, Vertex: bad.v})
+		if !errors.As(err, &invalid) {
 			t.Errorf("operation %d on %v: %v", bad.op, bad.v, err)
 		}
 	}
@@ -279,10 +280,10 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	}
 	change := func(op graph.VertexOp, to graph.VertexState) {
 		t.Helper()
-		_, err := r.VertexJob(ctx, op, note)
+		_, err := r.VertexJob(ctx, graph.JobRequest{Op: op, Vertex: note})
 		graphtest.Must(t, err)
 		storetest.Eventually(t, "the note is "+to.String(), func() bool {
-			job, err := r.VertexJob(ctx, graph.VertexGet, note)
+			job, err := r.VertexJob(ctx, graph.JobRequest{Op: graph.VertexGet, Vertex: note})
 			graphtest.Must(t, err)
 			return job.State == to
 		})
@@ -320,7 +321,7 @@ func TestDeleteHighDegreeVertex(t *testing.T) {
 	seen := []uint64{}
 	for n := uint64(1); ; n++ {
 		node.Add(2, n%500+1, n, 1)
-		job, err := node.Store.VertexJob(context.Background(), graph.VertexGet, note)
+		job, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: graph.VertexGet, Vertex: note})
 		graphtest.Must(t, err)
 		if job.State == graph.VertexActive {
 			break

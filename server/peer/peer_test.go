@@ -162,10 +162,10 @@ func (e *fakeNode) ReadFills(ctx context.Context, wants []graph.FillRequest, got
 	return e.record(ctx, []any{wants})
 }
 
-func (e *fakeNode) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
+func (e *fakeNode) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
 	return graph.VertexJob{
-		Vertex: v, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6,
-	}, e.record(ctx, []any{op, v})
+		Vertex: req.Vertex, State: graph.VertexHidden, Clearing: true, StartTime: 5, Total: 1 << 40, Done: 6,
+	}, e.record(ctx, []any{req.Op, req.Vertex, req.Clear})
 }
 
 func (e *fakeNode) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
@@ -413,10 +413,14 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{ro, uint32(3), []graph.Slot{0, 4095}},
 			[]any{graph.ShardHead{Timeline: 77, Position: 9}, []graph.Position{5, 1 << 60}}},
 		{"VertexJob", func() ([]any, error) {
-			job, err := c.VertexJob(ctx, graph.VertexHide, vertex)
+			job, err := c.VertexJob(ctx, graph.JobRequest{
+				Op: graph.VertexClear, Vertex: vertex, Clear: graph.Clear{Type: 3, Dir: graph.In, Before: 1 << 50},
+			})
 			return []any{job}, err
-		}, []any{graph.VertexHide, vertex},
-			[]any{graph.VertexJob{Vertex: vertex, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6}}},
+		}, []any{graph.VertexClear, vertex, graph.Clear{Type: 3, Dir: graph.In, Before: 1 << 50}},
+			[]any{graph.VertexJob{
+				Vertex: vertex, State: graph.VertexHidden, Clearing: true, StartTime: 5, Total: 1 << 40, Done: 6,
+			}}},
 		{"VertexStates", func() ([]any, error) {
 			states := make([]graph.VertexState, 2)
 			plain, err := c.VertexStates(ctx, []graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, states)

@@ -32,7 +32,10 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 	case *peerv1.Request_ChangeVertex:
 		r := body.ChangeVertex
 		v := graph.Vertex{Type: graph.VertexType(r.GetVertexType()), ID: r.GetVertexId()}
-		job, err := local.VertexJob(ctx, graph.VertexOp(r.GetOp()), v)
+		c := graph.Clear{
+			Type: graph.EdgeType(r.GetEdgeType()), Dir: graph.Direction(r.GetDirection()), Before: r.GetBefore(),
+		}
+		job, err := local.VertexJob(ctx, graph.JobRequest{Op: graph.VertexOp(r.GetOp()), Vertex: v, Clear: c})
 		return &peerv1.Response{Job: vertexJobToProto(job)}, err
 	}
 	return nil, errUnsupportedRequest
@@ -103,9 +106,12 @@ func (c *Client) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byt
 }
 
 // VertexJob implements router.Service.
-func (c *Client) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	req := &peerv1.ChangeVertexRequest{Op: uint32(op), VertexType: uint32(v.Type), VertexId: v.ID}
-	res, err := c.call(ctx, op != graph.VertexGet,
-		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: req}})
+func (c *Client) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
+	body := &peerv1.ChangeVertexRequest{
+		Op: uint32(req.Op), VertexType: uint32(req.Vertex.Type), VertexId: req.Vertex.ID,
+		EdgeType: uint32(req.Clear.Type), Direction: uint32(req.Clear.Dir), Before: req.Clear.Before,
+	}
+	res, err := c.call(ctx, req.Op != graph.VertexGet,
+		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: body}})
 	return vertexJobFromProto(res.GetJob()), err
 }

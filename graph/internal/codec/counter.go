@@ -2,6 +2,7 @@ package codec
 
 import (
 	"encoding/binary"
+	"math"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -49,7 +50,7 @@ const (
 	slotTombstone     = 5 // see TombstoneRef
 )
 
-// AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs and quota usage.
+// AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs, quotas and tombstones.
 func AppendSlotRowPrefix(b []byte, slot uint16) []byte {
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, slot), TypeDedupe)
 }
@@ -94,13 +95,21 @@ func QuotaKey(owner counter.Ref, q *graph.Quota) []byte {
 	return append(binary.BigEndian.AppendUint32(QuotaPrefix(owner), uint32(q.PeriodSeconds)), q.Name...)
 }
 
+// AllNeighbors selects the tombstone of a whole list. It is not a valid vertex ID.
+const AllNeighbors = math.MaxUint64
+
+// SlotTombstonePrefix returns the key prefix of all tombstones in a slot.
+func SlotTombstonePrefix(slot uint16) []byte {
+	return append(AppendSlotRowPrefix(make([]byte, 0, 32), slot), slotTombstone)
+}
+
 // TombstoneRef returns the counter that remembers the deletion of the edge to neighbor in l. Its value is
 // the time of the deletion.
 //
 //	slot [2] | TypeDedupe [2] | slotTombstone [1] | list head key | neighbor [8]
 func TombstoneRef(l graph.ListKey, neighbor uint64) counter.Ref {
 	slot := uint16(graph.SlotOf(l.Vertex))
-	row := AppendHeadKey(append(AppendSlotRowPrefix(make([]byte, 0, 32), slot), slotTombstone), l)
+	row := AppendHeadKey(SlotTombstonePrefix(slot), l)
 	return counter.Ref{Slot: slot, Row: binary.BigEndian.AppendUint64(row, neighbor)}
 }
 

@@ -6,7 +6,7 @@ import (
 )
 
 // Mark holds the state and job progress of a vertex that is hidden, or whose edges are being
-// deleted, hidden or unhidden. Its row is stored under the vertex's slot, so it moves with the
+// deleted, hidden, unhidden or cleared. Its row is stored under the vertex's slot, so it moves with the
 // vertex in a split.
 type Mark struct {
 	State   graph.VertexState
@@ -19,6 +19,7 @@ type Mark struct {
 	// queued for other shards.
 	LastRequest graph.Position
 	Cursor      JobCursor
+	Clear       graph.Clear // set while a clear job runs; State is then active or hidden
 }
 
 const markVersion = 1
@@ -29,7 +30,7 @@ func (m *Mark) Encode() []byte { return encode(markVersion, m) }
 // DecodeMark decodes a row written by Mark.Encode.
 func DecodeMark(row []byte) (Mark, error) {
 	m, err := decodeRow[Mark](markVersion, row)
-	if err == nil && (m.State == graph.VertexActive || m.State > graph.VertexRestoring ||
+	if err == nil && (m.State == graph.VertexActive && !m.Clearing() || m.State > graph.VertexRestoring ||
 		m.Cursor.Dir > graph.HiddenIn) {
 		err = kv.Corruptionf("vertex state row has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
 	}
@@ -38,11 +39,18 @@ func DecodeMark(row []byte) (Mark, error) {
 
 // Describe returns the job status that clients see.
 func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
-	return graph.VertexJob{Vertex: v, State: m.State, StartTime: m.StartTime, Total: m.Total, Done: m.Done}
+	return graph.VertexJob{
+		Vertex: v, State: m.State, Clearing: m.Clearing(), StartTime: m.StartTime, Total: m.Total, Done: m.Done,
+	}
 }
 
-// Running reports whether a job is still deleting, hiding or unhiding the vertex's edges.
-func (m *Mark) Running() bool { return m.State != graph.VertexHidden }
+// Running reports whether the vertex has an unfinished job.
+func (m *Mark) Running() bool {
+	return m.Clearing() || m.State != graph.VertexActive && m.State != graph.VertexHidden
+}
+
+// Clearing reports whether the vertex has an unfinished clear job.
+func (m *Mark) Clearing() bool { return m.Clear.Type != 0 }
 
 // HasNotReached reports whether the job has yet to process the edge to neighbor in list l.
 func (m *Mark) HasNotReached(l graph.ListKey, neighbor uint64) bool {
@@ -50,17 +58,18 @@ func (m *Mark) HasNotReached(l graph.ListKey, neighbor uint64) bool {
 	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Next <= neighbor)
 }
 
-// RunningJob pairs a vertex with the progress of its unfinished delete, hide or unhide job.
+// RunningJob pairs a vertex with the progress of its unfinished job.
 type RunningJob struct {
 	Vertex graph.Vertex
 	Mark
 }
 
-// JobCursor is the point in a vertex's edge lists at which a delete, hide or unhide job resumes.
+// JobCursor is the point in a vertex's edge lists at which its job resumes.
 type JobCursor struct {
 	Type graph.EdgeType
 	Dir  graph.Direction
 	Next uint64 // lowest neighbor ID that has not been processed
+	Time int64  // time of the last processed edge; only a clear job scans in order of time
 }
 
 // HasNotPassed reports whether the cursor is before or inside list l.
@@ -75,23 +84,20 @@ func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
 // type. Lists of hidden edges come first.
 func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
 
-// MarkCommand is the command that starts a job to delete, hide or unhide a vertex.
-type MarkCommand struct {
-	Op     graph.VertexOp
-	Vertex graph.Vertex
-}
+// MarkCommand is the command that starts a job to delete, hide, unhide or clear a vertex.
+type MarkCommand graph.JobRequest
 
 // Encode returns the command encoded for the Raft log.
 func (c MarkCommand) Encode() []byte { return encode(CmdMark, c) }
 
 func (c MarkCommand) validate() error {
-	if c.Op == graph.VertexGet || c.Op > graph.VertexRestore {
+	if c.Op == graph.VertexGet || c.Op > graph.VertexClear {
 		return kv.Corruptionf("command to start a vertex job has unknown operation %d", c.Op)
 	}
 	return nil
 }
 
-// JobStep is the command that continues deleting, hiding or unhiding a vertex's edges. From is the
+// JobStep is the command that continues a vertex's job. From is the
 // cursor to start at, and Edges is the maximum number of edges to process.
 type JobStep struct {
 	Vertex graph.Vertex

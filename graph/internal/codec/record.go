@@ -17,7 +17,7 @@ import (
 //	edge   = edge type | neighbor | ±time delta
 //	         | ±(old time - time)                  if RecUpdate
 //	         | "old properties"                    if RecUpdate, in a change log
-//	         | bits                                if RecHide or RecSync
+//	         | bits                                if RecHide, RecSync or RecRequestDelete
 //	         | "properties"                        if flagProps
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //	         | ±change of the value                if RecCounter
@@ -67,7 +67,7 @@ func (k RecordKind) isEdge() bool {
 	return k <= RecUpdate || k >= RecRequestDelete && k <= RecDeleteHidden || k == RecSync || k == RecRepaired
 }
 
-func (k RecordKind) hasBits() bool { return k == RecHide || k == RecSync }
+func (k RecordKind) hasBits() bool { return k == RecHide || k == RecSync || k == RecRequestDelete }
 
 const (
 	recKindMask = 0x0f
@@ -90,7 +90,7 @@ type Record struct {
 
 	List     graph.ListKey
 	Neighbor uint64
-	Time     int64  // the edge's new time, or its former time for a delete
+	Time     int64  // the edge's new time, its former time for RecDelete, or the time of a requested delete
 	OldTime  int64  // for RecUpdate
 	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
@@ -100,7 +100,7 @@ type Record struct {
 	Key      string // free-form counter
 	Value    int64  // the new value for RecCounter, or the delta for RecDerived
 	Delta    int64  // for RecCounter, the new value minus the old one
-	Bits     byte   // HiddenBy flags for RecHide, or a Sync constant for RecSync
+	Bits     byte   // HiddenBy flags for RecHide, a Sync constant for RecSync, or a Delete constant
 	Deleted  bool   // for RecCounter, the counter was removed
 	ExpireAt int64  // for RecCounter, in Unix microseconds; 0 if the counter does not expire
 }
@@ -117,6 +117,14 @@ const (
 	SyncAbsent byte = iota
 	SyncVisible
 	SyncHidden
+)
+
+// These are the values of Record.Bits in a RecRequestDelete record. They limit the request by the edge's
+// time, so that a late request does not delete an edge that was added again.
+const (
+	DeleteAnyTime  byte = iota
+	DeleteUpToTime      // the edge's time must not be after Record.Time
+	DeleteAtTime        // the edge's time must equal Record.Time
 )
 
 // RowWriter encodes records into a row. The zero value is ready to use.

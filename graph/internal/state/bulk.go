@@ -99,7 +99,7 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 		for v := range bl.marks.byVertex { // any order: one match is enough
 			if v.Type == def.From || v.Type == def.To {
 				return fmt.Sprintf(
-					"a vertex of a source or destination type of edge type %q is hidden or is being deleted", def.Name)
+					"a vertex of a source or destination type of edge type %q is hidden or has a running job", def.Name)
 			}
 		}
 	}

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"time"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv/counter"
@@ -12,6 +14,14 @@ import (
 //
 // A delete leaves a tombstone, which is an expiring counter that holds the delete's time. The tombstone
 // outlives the window, so every write that could lose against it is rejected as too old by then.
+//
+// A clear or a vertex deletion also leaves a tombstone for each whole list, which covers the edges that
+// have not arrived yet. The source's shard cannot read the tombstone of an inverse list. It accepts an
+// older add, and the destination's shard then requests that it delete the edge.
+
+// listTombstoneMargin extends the life of a list's tombstone. It covers the delivery of an add that another
+// shard accepted at the end of the window, and the difference between their clocks.
+const listTombstoneMargin = time.Hour
 
 // resolveConflict returns 0 if w wins and must be applied, and otherwise its outcome.
 func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, error) {
@@ -26,24 +36,43 @@ func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, e
 	case exists && graph.CompareAdds(w.edge, w.old) <= 0:
 		return graph.Unchanged, nil
 	}
-	deleted, err := ew.counters.state.Get(codec.TombstoneRef(w.list(), w.dst), now)
-	if err != nil || deleted.Value >= w.edge.Time {
-		return graph.Unchanged, err
+	for _, neighbor := range [...]uint64{w.dst, codec.AllNeighbors} {
+		deleted, err := ew.counters.state.Get(codec.TombstoneRef(w.list(), neighbor), now)
+		if err != nil || deleted.Value >= w.edge.Time {
+			return graph.Unchanged, err
+		}
 	}
 	w.op = graph.OpUpsert
 	return 0, nil
 }
 
-// rememberDelete leaves a tombstone if the edge's type needs one.
-func (ew *edgeWriter) rememberDelete(f forwardEdge, time int64) error {
-	if f.def.ConflictWindow == 0 {
+// resolveInverseConflict requests the deletion of a new inverse edge if it loses against the tombstone of its list.
+func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
+	if def, ok := ew.meta.schema.EdgeTypeByID(rec.List.Type); !ok || def.ConflictWindow == 0 {
 		return nil
 	}
-	ref, now := codec.TombstoneRef(f.list(), f.dst), ew.meta.clock.Now
+	deleted, err := ew.counters.state.Get(codec.TombstoneRef(rec.List, codec.AllNeighbors), ew.meta.clock.Now)
+	if err != nil || deleted.Value < rec.Time {
+		return err
+	}
+	return ew.request(deleteRequest(codec.DeleteUpToTime, deleted.Value), rec.List, rec.Neighbor)
+}
+
+// rememberDelete leaves a tombstone for the edge to neighbor in l, or for codec.AllNeighbors, if the
+// edge type needs one.
+func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, neighbor uint64, at int64) error {
+	period := def.ConflictWindow
+	if period == 0 {
+		return nil
+	}
+	if neighbor == codec.AllNeighbors {
+		period += listTombstoneMargin
+	}
+	ref, now := codec.TombstoneRef(l, neighbor), ew.meta.clock.Now
 	old, err := ew.counters.state.Get(ref, now)
-	if err == nil && old.Value < time {
-		expireAt := max(time, now) + f.def.ConflictWindow.Microseconds() + 1
-		_, err = ew.counters.state.Edit(counter.Edit{Ref: ref, Kind: counter.Put, Value: time, ExpireAt: expireAt}, now)
+	if err == nil && old.Value < at {
+		expireAt := max(at, now) + period.Microseconds() + 1
+		_, err = ew.counters.state.Edit(counter.Edit{Ref: ref, Kind: counter.Put, Value: at, ExpireAt: expireAt}, now)
 	}
 	return err
 }

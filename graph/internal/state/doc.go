@@ -18,11 +18,11 @@
 //	listSet          edge lists and edge totals
 //	markSet          vertices that are hidden or have a running job
 //	dictionary       internal IDs of string IDs
-//	counterSet       counters, quotas, request IDs and writers
+//	counterSet       counters, quotas, tombstones, request IDs and writers
 //	derivedCounters  updates and backfills of derived counters
 //	purger           deletion of the rows of dropped types
 //	edgeWriter       rules for forward, inverse, hidden and expiring edges
-//	jobRunner        rules for jobs that delete, hide or unhide a vertex
+//	jobRunner        rules for jobs that delete, hide, unhide or clear a vertex
 //	bulkLoader       progress of a bulk load, and ingestion of its rows
 //
 // restoreState and bulkLoader both embed an upload, which applies the protocol that they share.

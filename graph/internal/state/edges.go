@@ -100,7 +100,7 @@ func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 	}
 	if err == nil {
 		ew.moveExpiry(f, old.ExpireAt(), 0)
-		err = ew.rememberDelete(f, max(d.time, old.Time))
+		err = ew.rememberDelete(f.def, f.list(), f.dst, max(d.time, old.Time))
 	}
 	if !found {
 		return graph.Unchanged, err
@@ -175,7 +175,10 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 	if err != nil || rec.Kind != codec.RecAdd {
 		return err
 	}
-	return ew.enforceMark(rec)
+	if err := ew.enforceMark(rec); err != nil {
+		return err
+	}
+	return ew.resolveInverseConflict(rec)
 }
 
 // writeInverse adds, updates or deletes an inverse edge. It changes nothing and returns false if

@@ -240,7 +240,8 @@ func repairRecords() []codec.Record {
 func sampleMark() *codec.Mark {
 	return &codec.Mark{
 		State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80,
-		Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Next: 9}, Scanned: true,
+		Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Next: 9, Time: 11}, Scanned: true,
+		Clear: graph.Clear{Type: 3, Dir: graph.In, Before: 12},
 	}
 }
 
@@ -249,7 +250,7 @@ func hiddenRecords() []codec.Record {
 		Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In,
 	}, graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 1}
 	return []codec.Record{
-		{Position: 5, Kind: codec.RecRequestDelete, List: to, Neighbor: 7},
+		{Position: 5, Kind: codec.RecRequestDelete, List: to, Neighbor: 7, Time: 3, Bits: codec.DeleteUpToTime},
 		{Position: 6, Kind: codec.RecRequestHide, List: to, Neighbor: 7},
 		{Position: 7, Kind: codec.RecRequestShow, List: to, Neighbor: 7},
 		{

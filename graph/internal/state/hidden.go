@@ -97,7 +97,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	case state == graph.VertexDeleting:
 		// Delete the edge now instead of hiding it. The job that deletes the vertex scans hidden edges
 		// first, so it could miss an edge that is hidden after that scan.
-		_, err := ew.delete(f, deletion{time: ew.meta.clock.Now})
+		_, err := ew.delete(f, deletion{time: ew.marks.byVertex[f.list().Vertex].StartTime})
 		return err
 	case state.HidesEdges():
 		set, unset = set|codec.HiddenBySource, unset&^codec.HiddenBySource
@@ -217,23 +217,29 @@ func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
 	switch state := ew.marks.state(rec.List.Vertex); {
 	case state == graph.VertexDeleting:
-		return ew.request(codec.RecRequestDelete, rec.List, rec.Neighbor)
+		startTime := ew.marks.byVertex[rec.List.Vertex].StartTime
+		return ew.request(deleteRequest(codec.DeleteAnyTime, startTime), rec.List, rec.Neighbor)
 	case state.HidesEdges() && !hiddenByDst:
-		return ew.request(codec.RecRequestHide, rec.List, rec.Neighbor)
+		return ew.request(codec.Record{Kind: codec.RecRequestHide}, rec.List, rec.Neighbor)
 	case !state.HidesEdges() && (hiddenByDst || rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden):
 		// The destination vertex is visible, but the edge is hidden. The vertex may have been
 		// unhidden after this shard requested to hide the edge, so send a request that undoes the
 		// earlier one.
-		return ew.request(codec.RecRequestShow, rec.List, rec.Neighbor)
+		return ew.request(codec.Record{Kind: codec.RecRequestShow}, rec.List, rec.Neighbor)
 	}
 	return nil
 }
 
-// request sends the shard of src a request to delete, hide or unhide the edge from src to
+// deleteRequest returns the request for a delete that happens at the given time. scope is a codec.Delete constant.
+func deleteRequest(scope byte, time int64) codec.Record {
+	return codec.Record{Kind: codec.RecRequestDelete, Bits: scope, Time: time}
+}
+
+// request sends the shard of src the request rec to delete, hide or unhide the edge from src to
 // l.Vertex. The key l identifies the edge's inverse list.
-func (ew *edgeWriter) request(kind codec.RecordKind, l graph.ListKey, src uint64) error {
+func (ew *edgeWriter) request(rec codec.Record, l graph.ListKey, src uint64) error {
 	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
-	rec := codec.Record{Kind: kind, Position: ew.log.reserve(), List: def.ForwardList(src), Neighbor: l.Vertex.ID}
+	rec.Position, rec.List, rec.Neighbor = ew.log.reserve(), def.ForwardList(src), l.Vertex.ID
 	if mark, ok := ew.marks.byVertex[l.Vertex]; ok {
 		mark.LastRequest = rec.Position
 		ew.marks.set(l.Vertex, mark)
@@ -251,18 +257,25 @@ func (ew *edgeWriter) applyRequest(rec *codec.Record) error {
 	if !ok {
 		return kv.Corruptionf("record %d has unknown edge type %d", rec.Position, rec.List.Type)
 	}
-	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec.Kind, forwardEdge{def, rec.List.Vertex.ID, rec.Neighbor})
+	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec, forwardEdge{def, rec.List.Vertex.ID, rec.Neighbor})
 }
 
-// changeOnBehalfOf deletes, hides or unhides an edge because one of its two vertices is being
-// deleted, hidden or unhidden. bit identifies that vertex: HiddenBySource or HiddenByDestination.
-func (ew *edgeWriter) changeOnBehalfOf(bit byte, request codec.RecordKind, f forwardEdge) error {
-	switch request {
+// changeOnBehalfOf deletes, hides or unhides an edge for the job of one of its two vertices.
+// bit identifies that vertex: HiddenBySource or HiddenByDestination.
+func (ew *edgeWriter) changeOnBehalfOf(bit byte, request *codec.Record, f forwardEdge) error {
+	switch request.Kind {
 	case codec.RecRequestHide:
 		return ew.setHiddenBits(f, bit, 0)
 	case codec.RecRequestShow:
 		return ew.setHiddenBits(f, 0, bit)
 	}
-	_, err := ew.delete(f, deletion{time: ew.meta.clock.Now})
+	if request.Bits != codec.DeleteAnyTime {
+		w := write{forwardEdge: f}
+		err := ew.find(&w)
+		if err != nil || w.old.Time > request.Time || request.Bits == codec.DeleteAtTime && w.old.Time != request.Time {
+			return err
+		}
+	}
+	_, err := ew.delete(f, deletion{time: request.Time})
 	return err
 }

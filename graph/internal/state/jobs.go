@@ -1,7 +1,9 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -13,7 +15,8 @@ const (
 	maxRunningJobs = 1000 // per shard
 )
 
-// jobRunner applies the Raft commands of background jobs that delete, hide or unhide all edges of a vertex.
+// jobRunner applies the Raft commands of background jobs that delete, hide or unhide all edges of a vertex,
+// or that clear one of its lists.
 //
 // CmdMark starts a job. CmdJobStep commands then scan each of the vertex's edge lists once. A step
 // changes outgoing edges directly. For an incoming edge, it sends a request to the source vertex's
@@ -29,17 +32,28 @@ type jobRunner struct {
 	edges    *edgeWriter
 }
 
-// applyMark starts a job that deletes, hides or unhides the edges of a vertex. It does nothing if
-// the vertex is already in the requested state, or will be when its current job finishes.
+// applyMark starts a job that deletes, hides, unhides or clears the edges of a vertex. It does nothing
+// if the vertex is already in the requested state, or will be when its current job finishes.
 func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err error) {
 	v, schema := cmd.Vertex, jr.meta.schema
-	if !schema.HasVertexType(v.Type) || !jr.meta.serves(graph.SlotOf(v)) {
+	clearing := cmd.Op == graph.VertexClear
+	def, isEdgeType := schema.EdgeTypeByID(cmd.Clear.Type)
+	if !schema.HasVertexType(v.Type) || clearing && !isEdgeType || !jr.meta.serves(graph.SlotOf(v)) {
 		return codec.MarkResult{NotOwned: true}, nil
+	}
+	if clearing && def.Symmetric {
+		cmd.Clear.Dir = graph.Out
 	}
 	old := jr.marks.byVertex[v]
 	next, rejected := nextVertexState(old.State, cmd.Op)
-	if next == old.State {
+	switch {
+	case rejected != nil, next == old.State && !clearing:
 		return codec.MarkResult{Job: old.Describe(v), Rejected: rejected}, nil
+	case !old.Running(), next == graph.VertexDeleting, !clearing && !old.Clearing(): // The new job replaces any other.
+	case !clearing || !def.HasVariant(old.Clear.Type) || cmd.Clear.Dir != old.Clear.Dir:
+		return codec.MarkResult{Job: old.Describe(v), Rejected: graph.ErrVertexBusy}, nil
+	case cmd.Clear.Before != 0 && cmd.Clear.Before <= old.Clear.Before:
+		return codec.MarkResult{Job: old.Describe(v)}, nil
 	}
 	if jr.meta.loadConnects(v.Type) {
 		return codec.MarkResult{Rejected: graph.ErrLoading}, nil
@@ -52,18 +66,85 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 	mark := codec.Mark{
 		State: next, Job: uint64(jr.log.reserve()), StartTime: jr.meta.clock.Now, LastRequest: old.LastRequest,
 	}
-	for _, l := range listsToScan(schema, v, next) {
-		n, err := jr.lists.count(l)
-		if err != nil {
-			return res, err
-		}
-		mark.Total += n
+	switch {
+	case clearing:
+		err = jr.startClear(v, def, cmd.Clear, &old, &mark)
+	case next == graph.VertexDeleting:
+		err = cmp.Or(jr.counters.removeVertex(v), jr.rememberJob(v, &mark, mark.StartTime))
 	}
-	if next == graph.VertexDeleting {
-		err = jr.counters.removeVertex(v)
+	if err != nil {
+		return res, err
 	}
+	n, err := jr.countEdges(v, &mark)
+	mark.Total = mark.Done + n
 	jr.marks.set(v, mark)
 	return codec.MarkResult{Job: mark.Describe(v)}, err
+}
+
+// startClear completes the mark of a clear job. If the list is already being cleared, the new job
+// continues the old one with a later bound.
+func (jr *jobRunner) startClear(v graph.Vertex, def *graph.EdgeTypeDef, c graph.Clear, old, mark *codec.Mark) error {
+	mark.Clear = c
+	mark.Clear.Before = max(cmp.Or(c.Before, jr.meta.clock.Now+1), old.Clear.Before)
+	if old.Clearing() {
+		mark.StartTime, mark.Done = old.StartTime, old.Done
+	}
+	if c.Before == 0 && def.ConflictWindow == 0 { // Otherwise a newer edge wins against the clear.
+		return jr.clearFutureEdges(v, mark)
+	}
+	return jr.rememberJob(v, mark, mark.Clear.Before-1)
+}
+
+// clearFutureEdges deletes the existing edges whose time is beyond the bound of a new clear job. Raising
+// the bound would also delete edges that are added later, so it does that only if there are too many.
+func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
+	remaining := maxStepEdges
+	for _, l := range listsToScan(jr.meta.schema, v, mark) {
+		q := edgelist.Query{Order: edgelist.ByTime, Descending: true, Since: mark.Clear.Before, Until: math.MaxInt64}
+		edges, err := jr.readEdges(l, q, remaining+1)
+		if err != nil {
+			return err
+		}
+		for _, e := range edges {
+			if remaining == 0 {
+				mark.Clear.Before = e.Time + 1
+				break
+			}
+			if err := jr.processEdge(l, e.ID, deleteRequest(codec.DeleteAtTime, e.Time)); err != nil {
+				return err
+			}
+			remaining, mark.Done, mark.LastRequest = remaining-1, mark.Done+1, jr.log.pos
+		}
+	}
+	return nil
+}
+
+// rememberJob leaves a tombstone with the given time for each list that a job empties.
+func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) (err error) {
+	for _, l := range listsToScan(jr.meta.schema, v, mark) {
+		if def, _ := jr.meta.schema.EdgeTypeByID(l.Type); l.Dir <= graph.In && err == nil {
+			err = jr.edges.rememberDelete(def, l, codec.AllNeighbors, time)
+		}
+	}
+	return err
+}
+
+// countEdges returns the number of edges that a job would process if it scanned its lists now.
+func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64, _ error) {
+	for _, key := range listsToScan(jr.meta.schema, v, mark) {
+		l, err := jr.lists.open(key)
+		if err != nil {
+			return 0, err
+		}
+		n := l.w.Count()
+		if mark.Clearing() {
+			if n, err = l.w.CountWindow(0, mark.Clear.Before); err != nil {
+				return 0, l.wrap(err)
+			}
+		}
+		total += n
+	}
+	return total, nil
 }
 
 func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState, error) {
@@ -80,10 +161,10 @@ func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState,
 	return s, nil
 }
 
-// listsToScan returns the edge lists that a delete, hide or unhide job must scan, in order. For
+// listsToScan returns the edge lists that the job of a mark must scan, in order. For
 // each edge type, the lists of hidden edges come first. Hiding an edge moves it to one of those
 // lists, so scanning them later would visit the edge twice.
-func listsToScan(schema *graph.Schema, v graph.Vertex, state graph.VertexState) (lists []graph.ListKey) {
+func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists []graph.ListKey) {
 	for _, def := range schema.EdgeTypes() {
 		add := func(dir graph.Direction, include bool) {
 			if include {
@@ -91,9 +172,13 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, state graph.VertexState) 
 			}
 		}
 		isSrc, isDst := def.From == v.Type, def.To == v.Type
+		if c := mark.Clear; mark.Clearing() {
+			isSrc = isSrc && def.HasVariant(c.Type) && c.Dir == graph.Out
+			isDst = isDst && def.HasVariant(c.Type) && (c.Dir == graph.In || def.Symmetric)
+		}
 		add(graph.HiddenOut, isSrc)
 		add(graph.HiddenIn, isDst)
-		if state != graph.VertexRestoring {
+		if mark.State != graph.VertexRestoring {
 			add(graph.Out, isSrc)
 			add(graph.In, isDst && !def.Symmetric)
 		}
@@ -108,25 +193,25 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	}
 	remaining, start := int(min(step.Edges, maxStepEdges)), jr.log.pos
 	mark.Scanned = true
-	for _, l := range listsToScan(jr.meta.schema, step.Vertex, mark.State) {
+	for _, l := range listsToScan(jr.meta.schema, step.Vertex, &mark) {
 		if !mark.Cursor.HasNotPassed(l) {
 			continue
 		}
 		if mark.Cursor.Type != l.Type || mark.Cursor.Dir != l.Dir {
 			mark.Cursor = codec.JobCursor{Type: l.Type, Dir: l.Dir}
 		}
-		neighbors, err := jr.neighborsFrom(l, mark.Cursor.Next, remaining)
+		edges, err := jr.readEdges(l, jobQuery(&mark), remaining)
 		if err != nil {
 			return err
 		}
-		for _, neighbor := range neighbors {
-			if err := jr.processEdge(l, neighbor, mark.State); err != nil {
-				return fmt.Errorf("list %v, neighbor %d: %w", l, neighbor, err)
+		for _, e := range edges {
+			if err := jr.processEdge(l, e.ID, jobRequest(&mark)); err != nil {
+				return fmt.Errorf("list %v, neighbor %d: %w", l, e.ID, err)
 			}
-			mark.Cursor.Next = neighbor + 1
+			mark.Cursor.Next, mark.Cursor.Time = e.ID+1, e.Time
 			mark.Done++
 		}
-		if remaining -= len(neighbors); remaining == 0 {
+		if remaining -= len(edges); remaining == 0 {
 			mark.Scanned = false
 			break
 		}
@@ -141,38 +226,52 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	return nil
 }
 
-// neighborsFrom returns up to limit neighbor IDs from an edge list, in ascending order, starting with
-// the smallest ID >= first.
-func (jr *jobRunner) neighborsFrom(key graph.ListKey, first uint64, limit int) (neighbors []uint64, err error) {
+// jobQuery selects the edges after a job's cursor in the current list. A clear job scans in order of time,
+// so that it does not visit the edges that remain.
+func jobQuery(mark *codec.Mark) (q edgelist.Query) {
+	if mark.Clearing() {
+		q.Order, q.Until = edgelist.ByTime, mark.Clear.Before
+	}
+	if mark.Cursor.Next > 0 {
+		q.From = &edgelist.Key{Time: mark.Cursor.Time, ID: mark.Cursor.Next - 1}
+	}
+	return q
+}
+
+// readEdges returns the neighbors and times of the first limit edges that q selects.
+func (jr *jobRunner) readEdges(key graph.ListKey, q edgelist.Query, limit int) (edges []edgelist.Key, err error) {
 	l, err := jr.lists.open(key)
 	if err != nil {
 		return nil, err
 	}
-	q := edgelist.Query{Order: edgelist.ByID}
-	if first > 0 {
-		q.From = &edgelist.Key{ID: first - 1}
-	}
+	q.OmitProps = true
 	it := l.w.Iter(q)
-	for len(neighbors) < limit && it.Next() {
-		neighbors = append(neighbors, it.Edge().Neighbor)
+	for len(edges) < limit && it.Next() {
+		edges = append(edges, edgelist.Key{Time: it.Edge().Time, ID: it.Edge().Neighbor})
 	}
-	return neighbors, l.wrap(it.Err())
+	return edges, l.wrap(it.Err())
 }
 
-func (jr *jobRunner) processEdge(l graph.ListKey, neighbor uint64, state graph.VertexState) error {
-	request := codec.RecRequestShow
-	switch state {
-	case graph.VertexDeleting:
-		request = codec.RecRequestDelete
-	case graph.VertexHiding:
-		request = codec.RecRequestHide
+// jobRequest returns the change that a job makes to each edge.
+func jobRequest(mark *codec.Mark) codec.Record {
+	switch {
+	case mark.Clearing():
+		return deleteRequest(codec.DeleteUpToTime, mark.Clear.Before-1)
+	case mark.State == graph.VertexDeleting:
+		return deleteRequest(codec.DeleteAnyTime, mark.StartTime)
+	case mark.State == graph.VertexHiding:
+		return codec.Record{Kind: codec.RecRequestHide}
 	}
+	return codec.Record{Kind: codec.RecRequestShow}
+}
+
+func (jr *jobRunner) processEdge(l graph.ListKey, neighbor uint64, request codec.Record) error {
 	def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
 	// For a symmetric edge type, the vertex with the smaller ID stores the authoritative copy of the edge.
 	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= neighbor {
 		return jr.edges.request(request, l, neighbor)
 	}
-	return jr.edges.changeOnBehalfOf(codec.HiddenBySource, request, forwardEdge{def, l.Vertex.ID, neighbor})
+	return jr.edges.changeOnBehalfOf(codec.HiddenBySource, &request, forwardEdge{def, l.Vertex.ID, neighbor})
 }
 
 // applyEnd ends a vertex's job if the work is complete. A delete job is complete only if the vertex
@@ -182,7 +281,10 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) (err error) {
 	if !ok || mark.Job != cmd.Job || !mark.Running() || !mark.Scanned || !jr.streams.trimmedUpTo(mark.LastRequest) {
 		return nil
 	}
-	for _, l := range listsToScan(jr.meta.schema, cmd.Vertex, mark.State) {
+	if mark.Clearing() {
+		return jr.endClear(cmd.Vertex, mark)
+	}
+	for _, l := range listsToScan(jr.meta.schema, cmd.Vertex, &mark) {
 		if mark.State != graph.VertexDeleting && l.Dir > graph.In {
 			continue
 		}
@@ -204,4 +306,20 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) (err error) {
 		jr.log.reportFinished(finished, jr.meta.clock.Now)
 	}
 	return err
+}
+
+// endClear ends a clear job, unless edges that it covers have been added, hidden or unhidden behind its
+// cursor. It then scans the lists again. Writes therefore need not check for a clear job.
+func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
+	n, err := jr.countEdges(v, &mark)
+	if err != nil {
+		return err
+	}
+	if mark.Scanned = n == 0; mark.Scanned {
+		finished := graph.FinishedJob{Kind: graph.JobClearEdges, Vertex: v, StartTime: mark.StartTime, Edges: mark.Done}
+		jr.log.reportFinished(finished, jr.meta.clock.Now)
+		mark.Clear = graph.Clear{}
+	}
+	jr.marks.set(v, mark)
+	return nil
 }

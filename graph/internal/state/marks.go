@@ -14,8 +14,8 @@ import (
 )
 
 // markSet holds a mark (vertex state and job progress) for each vertex that is hidden or is being
-// deleted, hidden or unhidden. Marks are keyed by the vertex's slot, not by shard, so a shard split
-// does not have to move them.
+// deleted, hidden, unhidden or cleared. Marks are keyed by the vertex's slot, not by shard, so a shard
+// split does not have to move them.
 type markSet struct {
 	byVertex map[graph.Vertex]codec.Mark
 	running  map[graph.Vertex]struct{} // indexed separately, because hidden vertices can be numerous
@@ -37,13 +37,25 @@ func (ms *markSet) state(v graph.Vertex) graph.VertexState {
 func (ms *markSet) set(v graph.Vertex, mark codec.Mark) {
 	delete(ms.running, v)
 	ms.dirty[v] = struct{}{}
-	if mark.State == graph.VertexActive {
+	if mark.State == graph.VertexActive && !mark.Clearing() {
 		delete(ms.byVertex, v)
 		return
 	}
 	if ms.byVertex[v] = mark; mark.Running() {
 		ms.running[v] = struct{}{}
 	}
+}
+
+// countInactive returns the number of vertices that are not active. Writers look up the states of vertices
+// only if there are any, so an active vertex with a clear job does not slow them down.
+func (ms *markSet) countInactive() int {
+	n := len(ms.byVertex)
+	for v := range ms.running { // any order: the result is a sum
+		if ms.state(v) == graph.VertexActive {
+			n--
+		}
+	}
+	return n
 }
 
 // runningJobs returns the running jobs in key order.

@@ -90,6 +90,10 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if mu.Quota != nil {
 		p.quota(edgeQuotaOwner(rec.List.Vertex), mu.Quota)
 	}
+	if def.ConflictWindow > 0 && p.wants(prefetch.Counters, graph.SlotOf(rec.List.Vertex)) {
+		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, mu.Dst).Row)
+		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, codec.AllNeighbors).Row)
+	}
 	if needsStoredEdge(def, mu) || mu.Op != graph.OpAdd || p.lists.mayNeedRead(&rec) {
 		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}

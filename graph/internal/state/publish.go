@@ -135,7 +135,7 @@ func (m *Machine) newView() *view.View {
 		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
 		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills, Purge: m.purge.running,
-		MarkCount: len(m.marks.byVertex), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
+		MarkCount: m.marks.countInactive(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
 		NextExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}
 	if counters := m.counters.state; counters != nil {

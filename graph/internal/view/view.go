@@ -196,10 +196,10 @@ func (v *View) StringID(x graph.Vertex) (string, error) {
 	return text, err
 }
 
-// Mark returns a vertex's state and the progress of any job that is deleting, hiding or unhiding
-// it. It returns the zero Mark for a visible vertex with no such job.
+// Mark returns a vertex's state and the progress of its job. It returns the zero Mark for a visible
+// vertex without a job.
 func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
-	if v.MarkCount == 0 {
+	if v.MarkCount == 0 && len(v.Jobs) == 0 {
 		return codec.Mark{}, nil
 	}
 	row, err := v.Snapshot.Get(nil, codec.MarkKey(nil, x))

@@ -110,7 +110,8 @@ type GraphClient interface {
 	RestoreVertex(ctx context.Context, in *RestoreVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Deletes the edges in one list of a vertex, including hidden ones.
 	//
-	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress.
+	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
+	// vertex stays writable. The call fails with VERTEX_BUSY if the vertex has a different job.
 	ClearEdges(ctx context.Context, in *ClearEdgesRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Returns the state of a vertex and the progress of its job.
 	GetVertexJob(ctx context.Context, in *GetVertexJobRequest, opts ...grpc.CallOption) (*VertexJob, error)
@@ -443,7 +444,8 @@ type GraphServer interface {
 	RestoreVertex(context.Context, *RestoreVertexRequest) (*VertexJob, error)
 	// Deletes the edges in one list of a vertex, including hidden ones.
 	//
-	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress.
+	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
+	// vertex stays writable. The call fails with VERTEX_BUSY if the vertex has a different job.
 	ClearEdges(context.Context, *ClearEdgesRequest) (*VertexJob, error)
 	// Returns the state of a vertex and the progress of its job.
 	GetVertexJob(context.Context, *GetVertexJobRequest) (*VertexJob, error)

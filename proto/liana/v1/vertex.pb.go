@@ -25,7 +25,7 @@ type VertexState int32
 
 const (
 	VertexState_VERTEX_STATE_UNSPECIFIED VertexState = 0
-	// The vertex is visible and has no running job. A vertex also has this state after its deletion.
+	// The vertex is visible. A vertex also has this state after its deletion.
 	VertexState_VERTEX_ACTIVE   VertexState = 1
 	VertexState_VERTEX_DELETING VertexState = 2
 	VertexState_VERTEX_HIDING   VertexState = 3
@@ -81,14 +81,14 @@ func (VertexState) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{0}
 }
 
-// The state of a vertex and the progress of the job that deletes, hides or restores it.
+// The state of a vertex and the progress of the job that deletes, hides, restores or clears it.
 type VertexJob struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	State  VertexState            `protobuf:"varint,2,opt,name=state,proto3,enum=liana.v1.VertexState" json:"state,omitempty"`
 	// When the job started, in microseconds since the Unix epoch.
 	StartTime int64 `protobuf:"varint,3,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// The number of edges that the vertex had when the job started.
+	// The number of edges that the job had to process when it started.
 	Total uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	// The number of edges processed. It can exceed total if edges arrive while the job runs.
 	Done uint64 `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
@@ -305,11 +305,15 @@ func (x *RestoreVertexRequest) GetVertex() *Vertex {
 type ClearEdgesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	// The name of an edge type in the schema.
+	// The name of an edge type in the schema. An inverse name reverses the direction.
 	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	// Deletes only the edges whose time is before this one, in microseconds since the Unix epoch. The
-	// default is the time of the call, so edges that are added while the job runs remain.
+	// Deletes only the edges whose time is before this one, in microseconds since the Unix epoch. It
+	// must be after 1970 and at most 5 minutes in the future.
+	//
+	// By default, the job deletes the edges whose time is not after the call, so edges that are added
+	// later with the current time remain. It also deletes the edges with a future time that are already
+	// in the list, unless the type has `conflicts.by_time`.
 	Before        int64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -9,9 +9,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexJobRunner deletes, hides and unhides vertices in background jobs.
+// vertexJobRunner deletes, hides, unhides and clears vertices in background jobs.
 type vertexJobRunner interface {
-	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
+	VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error)
 	// Jobs returns the running jobs of each shard.
 	Jobs(ctx context.Context) ([]graph.ShardJobs, error)
 }
@@ -32,23 +32,55 @@ func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobReq
 	return s.vertexJob(ctx, graph.VertexGet, req.GetVertex())
 }
 
+func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest) (*pb.VertexJob, error) {
+	return s.startJob(ctx, req.GetVertex(), func(sc schemaCodec) (job graph.JobRequest, err error) {
+		var k listKind
+		if k.dir, err = decodeDirection("direction", req.GetDirection()); err != nil {
+			return job, err
+		}
+		if k.def, k.dir, err = sc.decodeDirectedType("type", req.GetType(), k.dir); err != nil {
+			return job, err
+		}
+		v, err := sc.creating(k.def.ConflictWindow > 0).decodeVertex("vertex", req.GetVertex())
+		if err == nil {
+			_, err = sc.selectList(v, k)
+		}
+		c := graph.Clear{Type: k.def.ID, Dir: k.dir, Before: req.GetBefore()}
+		return graph.JobRequest{Op: graph.VertexClear, Vertex: v, Clear: c}, err
+	})
+}
+
 func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.Vertex) (*pb.VertexJob, error) {
-	var x graph.Vertex
+	return s.startJob(ctx, v, func(sc schemaCodec) (graph.JobRequest, error) {
+		t, _ := sc.VertexType(v.GetType())
+		remembered := op == graph.VertexDelete && slices.ContainsFunc(sc.EdgeTypes(), func(d *graph.EdgeTypeDef) bool {
+			return d.ConflictWindow > 0 && (d.From == t || d.To == t)
+		})
+		x, err := sc.creating(op == graph.VertexHide || remembered).decodeVertex("vertex", v)
+		return graph.JobRequest{Op: op, Vertex: x}, err
+	})
+}
+
+// startJob runs the operation on v that decode returns, unless v has an unknown string ID. decode must
+// create the ID if the operation affects later writes. Even a vertex without data must be marked as
+// hidden, or get the tombstones that defeat late adds.
+func (s *graphService) startJob(
+	ctx context.Context, v *pb.Vertex, decode func(schemaCodec) (graph.JobRequest, error),
+) (*pb.VertexJob, error) {
+	var req graph.JobRequest
 	var unknown bool
 	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		// When hiding a vertex, assign it an internal ID if its string ID is unknown. Even a vertex
-		// without data must be marked as hidden, so that new edges are rejected.
-		x, err = sc.creating(op == graph.VertexHide).decodeVertex("vertex", v)
-		unknown = sc.StringIDs(x.Type) && x.IsPlaceholder()
+		req, err = decode(sc)
+		unknown = sc.StringIDs(req.Vertex.Type) && req.Vertex.IsPlaceholder()
 		return err
-	}, nil)
+	}, func(md *graph.Metadata) error { return md.ValidateJobRequest(req) })
 	if err != nil {
 		return nil, err
 	}
 	if unknown {
 		return encodeVertexJob(v, graph.VertexJob{}), nil
 	}
-	job, err := s.backend.VertexJob(ctx, op, x)
+	job, err := s.backend.VertexJob(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -88,6 +120,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 func encodeVertexJob(v *pb.Vertex, j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
 		Vertex: v, State: encodeVertexState(j.State), StartTime: j.StartTime, Total: j.Total, Done: j.Done,
+		Clearing: j.Clearing,
 	}
 }
 

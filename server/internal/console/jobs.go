@@ -108,8 +108,12 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 		pb.VertexState_VERTEX_RESTORING: graph.JobRestoreVertex,
 	}
 	for _, j := range jobs.GetVertices() {
+		kind := kinds[j.GetState()]
+		if j.GetClearing() {
+			kind = graph.JobClearEdges
+		}
 		out = append(out, runningJob{
-			Kind: kinds[j.GetState()], Target: vertexTarget(j.GetVertex()), Done: float64(j.GetDone()),
+			Kind: kind, Target: vertexTarget(j.GetVertex()), Done: float64(j.GetDone()),
 			Max:       float64(j.GetTotal()),
 			Progress:  formatCount(j.GetDone()) + " of " + formatCount(j.GetTotal()) + " edges",
 			StartTime: j.GetStartTime(),

@@ -49,6 +49,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrQuotaExceeded":       {graph.ErrQuotaExceeded, codes.FailedPrecondition, "QUOTA_EXCEEDED", false},
 	"graph.ErrDegreeLimit":         {graph.ErrDegreeLimit, codes.FailedPrecondition, "DEGREE_LIMIT_EXCEEDED", false},
 	"graph.ErrHidden":              {graph.ErrHidden, codes.FailedPrecondition, "VERTEX_HIDDEN", false},
+	"graph.ErrVertexBusy":          {graph.ErrVertexBusy, codes.FailedPrecondition, "VERTEX_BUSY", false},
 	"graph.ErrTooManyJobs":         {graph.ErrTooManyJobs, codes.ResourceExhausted, "TOO_MANY_JOBS", true},
 	"graph.ErrSnapshotUnavailable": {graph.ErrSnapshotUnavailable, codes.Unavailable, "BACKUP_UNAVAILABLE", true},
 	"graph.ErrSnapshotExpired": {

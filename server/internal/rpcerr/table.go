@@ -101,6 +101,7 @@ var rules = []rule{
 	{graph.ErrSplitRejected, "SPLIT_REJECTED", codes.FailedPrecondition, never, short},
 	{graph.ErrDeleting, "VERTEX_DELETING", codes.FailedPrecondition, never, short},
 	{graph.ErrHidden, "VERTEX_HIDDEN", codes.FailedPrecondition, never, short},
+	{graph.ErrVertexBusy, "VERTEX_BUSY", codes.FailedPrecondition, never, short},
 	{graph.ErrTooManyJobs, "TOO_MANY_JOBS", codes.ResourceExhausted, later, short},
 	{graph.ErrSnapshotUnavailable, "BACKUP_UNAVAILABLE", codes.Unavailable, later, short},
 	{graph.ErrRestore, "RESTORE_REJECTED", codes.FailedPrecondition, never, long},
