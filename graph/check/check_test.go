@@ -155,6 +155,9 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 		// The slot has no other data.
 		"counter row 0ffffffe04: .*too short": func(f *faultFixture) { f.corruptQuota(graph.NumSlots - 1) },
 		"counter row 0000fffe04: .*too short": func(f *faultFixture) { f.corruptQuota(0) },
+		"counter row 0000fffe05: .*too short": func(f *faultFixture) {
+			f.write(func(b kv.Batch) { graphtest.Must(f.t, b.Set(codec.SlotTombstonePrefix(0), []byte{7})) })
+		},
 		`page .* is missing`: func(f *faultFixture) {
 			rows := f.rows(f.store, f.like.InverseList(1))
 			if len(rows) < 4 {

@@ -110,6 +110,9 @@ func TestFormatsMatchGolden(t *testing.T) {
 		{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, UpTo: codec.PrefixOf(note)},
 		{DerivedName: codec.DerivedName{Vertex: 3, Metric: 4}, UpTo: codec.VertexPrefix{}},
 	}.Encode())
+	line("cmd clear", codec.MarkCommand{
+		Op: graph.VertexClear, Vertex: note, Clear: graph.Clear{Type: 1, Dir: graph.In, Before: 300},
+	}.Encode())
 	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
 	line("cmd step", codec.JobStep{
 		Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128,

@@ -17,12 +17,12 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// jobCluster extends testCluster with a model of the jobs that delete, hide and restore vertices.
+// jobCluster extends testCluster with a model of the jobs that delete, hide, restore and clear vertices.
 type jobCluster struct {
 	*testCluster
 	states map[graph.Vertex]graph.VertexState // last known state of each vertex
-	// uncertain holds edges that changed while an endpoint was being deleted. The model cannot
-	// predict whether they exist.
+	// uncertain holds edges that changed while an endpoint was being deleted or cleared. The model
+	// cannot predict whether they exist.
 	uncertain map[graphtest.EdgeKey]bool
 	delivered []sentDelivery
 }
@@ -91,7 +91,8 @@ func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 	s.expireInModel()
 	got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].([]codec.MutationEffect)[0].Outcome
 	_, exists := s.model[k]
-	uncertain := s.uncertain[k] || s.states[src] == graph.VertexDeleting || s.states[dst] == graph.VertexDeleting
+	uncertain := s.uncertain[k] || s.states[src] == graph.VertexDeleting || s.states[dst] == graph.VertexDeleting ||
+		s.isBeingCleared(k)
 	marked := s.states[src] != graph.VertexActive || s.states[dst] != graph.VertexActive
 	switch {
 	case got == graph.RejectedDeleting || got == graph.RejectedHidden:
@@ -255,7 +256,7 @@ func (s *jobCluster) finishAndVerify() {
 	}
 }
 
-// This test deletes, hides and restores random vertices during writes, expiries, splits and restarts.
+// This test deletes, hides, restores and clears random vertices during writes, expiries, splits and restarts.
 // Deliveries are delayed, duplicated and reordered across streams. At the end, every edge without a
 // hidden endpoint must be intact in both of its lists, and derived counters must match the model.
 func TestRandomJobsMatchModel(t *testing.T) {
@@ -296,8 +297,17 @@ func (s *jobCluster) randomMachine(rng *rand.Rand) *state.Machine {
 }
 
 // randomStep performs one random action, such as a write, delivery, job step, restart or split.
-func (s *jobCluster) randomStep(rng *rand.Rand) {
-	switch n := rng.Intn(25); {
+func (s *jobCluster) randomStep(rng *rand.Rand) { s.step(rng, rng.Intn(26)) }
+
+// randomBackgroundStep performs a random action that neither writes an edge nor starts a job.
+func (s *jobCluster) randomBackgroundStep(rng *rand.Rand) {
+	if n := 9 + rng.Intn(14); n != 20 {
+		s.step(rng, n)
+	}
+}
+
+func (s *jobCluster) step(rng *rand.Rand, n int) {
+	switch {
 	case n < 9:
 		mu := graphtest.RandomMutation(rng, []graph.EdgeType{1, 1, 2, 3, 4, graphtest.FriendType})
 		if mu.Type == graphtest.FriendType {
@@ -337,6 +347,12 @@ func (s *jobCluster) randomStep(rng *rand.Rand) {
 				graph.SlotOf(graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(6))})))
 			s.apply(m, false, codec.Split{Child: uint32(len(s.machines)), At: at}.Encode())
 		}
+	case n == 25:
+		v, c := randomClear(rng, 1, 1, 4, graphtest.FriendType)
+		if rng.Intn(3) == 0 {
+			c.Before = 0
+		}
+		s.clearEdges(v, c, rng.Intn(2) == 0)
 	case n == 23 && rng.Intn(20) == 0:
 		s.finishAndVerify()
 	case n == 24:

@@ -205,7 +205,8 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 			}.Encode()
 		}
 	case 8:
-		return codec.MarkCommand{Op: graph.VertexOp(1 + rng.Intn(3)), Vertex: vertex}.Encode()
+		_, c := randomClear(rng, 1)
+		return codec.MarkCommand{Op: graph.VertexOp(1 + rng.Intn(4)), Vertex: vertex, Clear: c}.Encode()
 	case 9, 10, 11:
 		if len(view.Jobs) > 0 {
 			j := view.Jobs[rng.Intn(len(view.Jobs))]
