@@ -332,7 +332,9 @@ func TestCheckDetectsCorruptLabelIndex(t *testing.T) {
 		{"does not match the labels", func(w *Writer) error { w.head.tree.labels = root{}; return nil }},
 		{"directory records", func(w *Writer) error { return editEntry(w, "a", func(e *labelEntry) { e.count++ }) }},
 		{"is repeated", func(w *Writer) error { return editEntry(w, "b", func(e *labelEntry) { e.key++ }) }},
-		{"wrong key", func(w *Writer) error { return editEntry(w, "b", func(e *labelEntry) { e.label = []byte("c") }) }},
+		{"wrong key", func(w *Writer) error {
+			return editEntry(w, "b", func(e *labelEntry) { e.label = []byte("c") })
+		}},
 		{"is missing", func(w *Writer) error {
 			a, err := w.WithLabel("a")
 			w.remove(a.pageID(ByTime, a.head.tree.roots[ByTime].num))
@@ -341,7 +343,8 @@ func TestCheckDetectsCorruptLabelIndex(t *testing.T) {
 	} {
 		w, err := new(Scratch).OpenWriter(mapSource{}, &opt)
 		for i := range 40 {
-			_, insertErr := w.Insert(Edge{Neighbor: uint64(i), Time: int64(i), Props: labeled([]string{"a", "b"}[i/38])})
+			props := labeled([]string{"a", "b"}[i/38])
+			_, insertErr := w.Insert(Edge{Neighbor: uint64(i), Time: int64(i), Props: props})
 			err = cmp.Or(err, insertErr)
 		}
 		_, checkErr := Check(w, nil)
@@ -388,7 +391,8 @@ func goldenDirectory(t *testing.T) []byte {
 	opt, m, pages := DefaultOptions(), model{}, builtPages{}
 	opt.SplitEntries = 8
 	for i := range uint64(20) {
-		m[i] = Edge{Neighbor: i, Time: int64(100 + i), Props: labeled([]string{"a", collidingA, collidingB}[max(i, 17)-17])}
+		label := []string{"a", collidingA, collidingB}[max(i, 17)-17]
+		m[i] = Edge{Neighbor: i, Time: int64(100 + i), Props: labeled(label)}
 	}
 	m.build(t, NewBuilder(opt, pages.put), 1)
 	return pages[PageID{Order: labelIndex, Num: pages[PageID{}].tree.labels.num}].buf
