@@ -19,6 +19,7 @@ type Schema struct {
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef
 	derived  []*Derived
+	rankings []*RankingDef
 	retired  []retiredName // oldest first
 	dropped  map[typeKey]bool
 	source   schemaDoc // the document as it was written, before IDs were assigned

@@ -29,7 +29,9 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 		now := next.edgeByID[e.ID]
 		return e.Inverse != "" && now != nil && now.Inverse != e.Inverse
 	}
-	if next.RenamesOrDrops(s) || slices.ContainsFunc(s.edges, inverseChanged) {
+	rankingChanged := func(d *RankingDef) bool { return !next.HasRanking(d) }
+	if next.RenamesOrDrops(s) || slices.ContainsFunc(s.edges, inverseChanged) ||
+		slices.ContainsFunc(s.rankings, rankingChanged) {
 		next.namesSince = next.Version
 	}
 	if saved := file.source.Version; saved != 0 && saved != s.Version && next.RenamesOrDrops(s) {
@@ -82,7 +84,7 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 			lines = append(lines, "- drop "+s.describe(r.declaration))
 		}
 	}
-	return lines
+	return append(lines, s.diffRankings(old)...)
 }
 
 // DiffByName is like Diff, but for schemas that need not be related, such as a cluster's and a
@@ -101,7 +103,7 @@ func (s *Schema) DiffByName(old *Schema) (lines []string) {
 			lines = append(lines, "- drop "+name)
 		}
 	}
-	return lines
+	return append(lines, s.diffRankings(old)...)
 }
 
 func (s *Schema) settingsByName() map[string][]setting {

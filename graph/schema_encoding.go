@@ -18,6 +18,7 @@ type schemaDoc struct {
 	Retired    []retiredName `yaml:"-" json:"retired,omitempty"`
 	Vertices   []vertexDoc   `yaml:"vertices" json:"vertices"`
 	Edges      []edgeDoc     `yaml:"edges" json:"edges"`
+	Rankings   []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
 }
 
 type vertexDoc struct {
@@ -150,6 +151,9 @@ func (s *Schema) doc() schemaDoc {
 			ed.Identity = e.identity
 		}
 		doc.Edges = append(doc.Edges, ed)
+	}
+	for _, d := range s.rankings {
+		doc.Rankings = append(doc.Rankings, d.doc)
 	}
 	return doc
 }

@@ -50,6 +50,11 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 			}
 		}
 	}
+	for _, r := range doc.Rankings {
+		if err := s.addRanking(r); err != nil {
+			return nil, err
+		}
+	}
 	s.setRetired(doc.Retired)
 	sort.Slice(s.vertices, func(i, j int) bool { return s.vertices[i].ID < s.vertices[j].ID })
 	sort.Slice(s.edges, func(i, j int) bool { return s.edges[i].ID < s.edges[j].ID })

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -153,6 +154,11 @@ func checkEdgeTypes(caller *auth.Caller, schema *graph.Schema, req any) error {
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {
 		types = appendEdgeTypes(m.ProtoReflect(), nil)
+	}
+	if m, ok := req.(*pb.GetRankingRequest); ok {
+		if def, ok := schema.Ranking(m.GetName()); ok && def.Metric == 0 {
+			types = append(types, def.Edges[0].Name)
+		}
 	}
 	for i, name := range types {
 		if def, ok := schema.EdgeTypeByInverse(name); ok {

@@ -120,8 +120,11 @@ var layers = []layer{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/view",
 		"graph/replica", "kv", "kv/backup", "kv/counter",
 	}},
+	{"graph/internal/ranking", []string{
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/view", "graph/replica", "kv", "kv/counter",
+	}},
 	{"graph/store", []string{
-		"graph/changelog",
+		"graph/changelog", "graph/internal/ranking",
 		"edgelist", "graph", "graph/consistency", "graph/calltrace", "graph/check", "graph/internal/codec",
 		"graph/internal/outbox",
 		"graph/internal/view", "graph/replica", "graph/snapshot", "kv", "kv/counter",

@@ -22,6 +22,7 @@ type Service interface {
 		ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
 		found []graph.FoundNeighbors,
 	) (*graph.Token, error)
+	ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 	VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)

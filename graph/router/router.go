@@ -61,6 +61,7 @@ type Router struct {
 	hub        *watch.Hub
 	dictionary *dictionary.Dictionary
 	noMarks    [graph.MaxShards]noMarksLease
+	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
 	started    time.Time // base of the monotonic times in noMarks
 
 	admission routerAdmission

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/ranking"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
@@ -23,6 +24,7 @@ type Reader struct {
 	meta             *graph.Metadata
 	replicas         *replica.Set
 	transport        *replica.Transport
+	rankings         *ranking.Service
 	tokenWaitTimeout time.Duration
 	maxStaleness     time.Duration
 	txns             sync.Pool // closed *readTxn values for reuse

@@ -54,3 +54,19 @@ func (r *Reader) ListShape(ctx context.Context, key graph.ListKey) (shape edgeli
 	})
 	return shape, err
 }
+
+// ShardRanking returns one shard's part of a ranking. The local replica must be the leader, or a follower
+// within the staleness limit.
+func (r *Reader) ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error) {
+	rep, err := r.replicas.Lookup(q.Shard.Shard)
+	if err != nil {
+		return graph.Ranking{}, err
+	}
+	if err := r.checkLevel(ctx, rep, graph.MinimizeLatency); err != nil {
+		return graph.Ranking{}, r.replicas.WithLeaderHint(rep.ID, err)
+	}
+	if v := rep.Views.Peek(); v != nil && !v.Serves(q.Shard.Last) {
+		return graph.Ranking{}, r.errNotServed(v, q.Shard.Last)
+	}
+	return r.rankings.Read(q)
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/graph/internal/ranking"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv"
@@ -153,6 +154,7 @@ func assemble(cfg *Config) *Store {
 	s.Reader = &Reader{
 		meta: meta, replicas: replicas, transport: transport,
 		tokenWaitTimeout: cfg.TokenWaitTimeout, maxStaleness: cfg.MaxStaleness,
+		rankings: ranking.NewService(replicas, meta, cfg.Store, cfg.Logger),
 	}
 	s.Writer = &Writer{
 		meta: meta, replicas: replicas, barrier: barrier, reader: s.Reader, checkDisk: cfg.Admit,
@@ -193,6 +195,7 @@ func (s *Store) start(cfg *Config) error {
 	jobs := newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
 	for _, run := range []func(context.Context){
 		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Uploader.run,
+		s.rankings.Run,
 	} {
 		s.wg.Go(func() { run(s.ctx) })
 	}

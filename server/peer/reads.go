@@ -41,6 +41,8 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		return serveLookupIDs(ctx, local, ro.Level, body.LookupIds)
 	case *peerv1.Request_LookupStrings:
 		return serveLookupStrings(ctx, local, ro.Level, body.LookupStrings)
+	case *peerv1.Request_ShardRanking:
+		return serveShardRanking(ctx, local, body.ShardRanking)
 	case *peerv1.Request_ReadFills:
 		fills := make([]graph.Fill, len(body.ReadFills.GetFills()))
 		err := local.ReadFills(ctx, mapSlice(body.ReadFills.GetFills(), fillRequestFromProto), fills)
@@ -167,4 +169,32 @@ func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 		}
 	}
 	return nil
+}
+
+func serveShardRanking(ctx context.Context, local Local, req *peerv1.ShardRankingRequest) (*peerv1.Response, error) {
+	part, err := local.ShardRanking(ctx, graph.RankingQuery{
+		Key: req.GetKey(), Shard: descriptorFromProto(req.GetShard()), Since: req.GetSince(), Limit: int(req.GetLimit()),
+	})
+	res := &peerv1.ShardRankingResponse{Since: part.Since}
+	for _, v := range part.Entries {
+		res.Ids, res.Counts = append(res.Ids, v.ID), append(res.Counts, v.Count)
+	}
+	return &peerv1.Response{ShardRanking: res}, err
+}
+
+// ShardRanking implements router.Service.
+func (c *Client) ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error) {
+	req := &peerv1.ShardRankingRequest{
+		Key: q.Key, Shard: descriptorToProto(q.Shard), Since: q.Since, Limit: uint32(q.Limit),
+	}
+	res, err := c.read(ctx, graph.ReadOptions{}, &peerv1.Request{Body: &peerv1.Request_ShardRanking{ShardRanking: req}})
+	if err != nil {
+		return graph.Ranking{}, err
+	}
+	ids, counts := res.GetShardRanking().GetIds(), res.GetShardRanking().GetCounts()
+	part := graph.Ranking{Since: res.GetShardRanking().GetSince()}
+	for i := range min(len(ids), len(counts)) {
+		part.Entries = append(part.Entries, graph.RankedVertex{ID: ids[i], Count: counts[i]})
+	}
+	return part, c.checkLen(len(counts), len(ids))
 }

@@ -128,6 +128,16 @@ func (v *View) PrefetchList(r kv.Reader, l graph.ListKey) *edgelist.List {
 	return list
 }
 
+// BackgroundPages returns the pages of a list for background work. They are cached but do not count as
+// read, so adds to the list still need not read it.
+func (v *View) BackgroundPages(l graph.ListKey) edgelist.Source {
+	p := v.publisher
+	return &pageSource{
+		view: v, key: l, cache: p.cache, read: v.Snapshot, cacheVersion: v.cacheVersion, latest: &p.cacheVersion,
+		forWrite: true,
+	}
+}
+
 // CacheVersion returns the number of the last batch that v.Snapshot contains.
 func (v *View) CacheVersion() pagecache.Version { return v.cacheVersion }
 

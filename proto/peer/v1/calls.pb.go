@@ -92,6 +92,7 @@ type Request struct {
 	//	*Request_ReadFills
 	//	*Request_LookupIds
 	//	*Request_LookupStrings
+	//	*Request_ShardRanking
 	//	*Request_Mutate
 	//	*Request_Deliver
 	//	*Request_EditCounters
@@ -235,6 +236,15 @@ func (x *Request) GetLookupStrings() *LookupStringsRequest {
 	return nil
 }
 
+func (x *Request) GetShardRanking() *ShardRankingRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_ShardRanking); ok {
+			return x.ShardRanking
+		}
+	}
+	return nil
+}
+
 func (x *Request) GetMutate() *MutateRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_Mutate); ok {
@@ -358,6 +368,10 @@ type Request_LookupStrings struct {
 	LookupStrings *LookupStringsRequest `protobuf:"bytes,41,opt,name=lookup_strings,json=lookupStrings,proto3,oneof"`
 }
 
+type Request_ShardRanking struct {
+	ShardRanking *ShardRankingRequest `protobuf:"bytes,80,opt,name=shard_ranking,json=shardRanking,proto3,oneof"`
+}
+
 type Request_Mutate struct {
 	// Class WRITE:
 	Mutate *MutateRequest `protobuf:"bytes,14,opt,name=mutate,proto3,oneof"`
@@ -414,6 +428,8 @@ func (*Request_LookupIds) isRequest_Body() {}
 
 func (*Request_LookupStrings) isRequest_Body() {}
 
+func (*Request_ShardRanking) isRequest_Body() {}
+
 func (*Request_Mutate) isRequest_Body() {}
 
 func (*Request_Deliver) isRequest_Body() {}
@@ -458,6 +474,7 @@ type Response struct {
 	VertexStates  *GetVertexStatesResponse `protobuf:"bytes,20,opt,name=vertex_states,json=vertexStates,proto3" json:"vertex_states,omitempty"`
 	ShardJobs     *GetShardJobsResponse    `protobuf:"bytes,21,opt,name=shard_jobs,json=shardJobs,proto3" json:"shard_jobs,omitempty"`
 	LosesNoData   bool                     `protobuf:"varint,70,opt,name=loses_no_data,json=losesNoData,proto3" json:"loses_no_data,omitempty"`
+	ShardRanking  *ShardRankingResponse    `protobuf:"bytes,80,opt,name=shard_ranking,json=shardRanking,proto3" json:"shard_ranking,omitempty"`
 	Dictionary    *DictionaryResponse      `protobuf:"bytes,40,opt,name=dictionary,proto3" json:"dictionary,omitempty"` // LookupIds, LookupStrings, InternIds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -610,6 +627,13 @@ func (x *Response) GetLosesNoData() bool {
 		return x.LosesNoData
 	}
 	return false
+}
+
+func (x *Response) GetShardRanking() *ShardRankingResponse {
+	if x != nil {
+		return x.ShardRanking
+	}
+	return nil
 }
 
 func (x *Response) GetDictionary() *DictionaryResponse {
@@ -3552,6 +3576,135 @@ func (x *GetVertexStatesResponse) GetAllActiveShards() []uint32 {
 	return nil
 }
 
+// See graph.RankingQuery.
+type ShardRankingRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Shard         *ShardDescriptor       `protobuf:"bytes,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	Since         int64                  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
+	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardRankingRequest) Reset() {
+	*x = ShardRankingRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardRankingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardRankingRequest) ProtoMessage() {}
+
+func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardRankingRequest.ProtoReflect.Descriptor instead.
+func (*ShardRankingRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ShardRankingRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ShardRankingRequest) GetShard() *ShardDescriptor {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *ShardRankingRequest) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *ShardRankingRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type ShardRankingResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []uint64               `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	Counts        []int64                `protobuf:"varint,2,rep,packed,name=counts,proto3" json:"counts,omitempty"`
+	Since         int64                  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardRankingResponse) Reset() {
+	*x = ShardRankingResponse{}
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardRankingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardRankingResponse) ProtoMessage() {}
+
+func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardRankingResponse.ProtoReflect.Descriptor instead.
+func (*ShardRankingResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *ShardRankingResponse) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *ShardRankingResponse) GetCounts() []int64 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *ShardRankingResponse) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 type GetShardJobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -3561,7 +3714,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3573,7 +3726,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3586,7 +3739,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3609,7 +3762,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3774,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3787,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3676,7 +3829,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3688,7 +3841,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3701,7 +3854,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -3729,7 +3882,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3741,7 +3894,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3754,7 +3907,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3789,7 +3942,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +3954,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +3967,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -3845,7 +3998,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +4010,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +4023,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -3910,7 +4063,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3922,7 +4075,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3935,7 +4088,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -3964,7 +4117,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3976,7 +4129,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3989,7 +4142,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4083,7 +4236,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4095,7 +4248,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4108,7 +4261,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4186,7 +4339,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4198,7 +4351,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4211,7 +4364,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4253,7 +4406,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4265,7 +4418,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4278,7 +4431,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4306,7 +4459,7 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xae\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xf3\n" +
 	"\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
@@ -4324,7 +4477,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"read_fills\x18\r \x01(\v2\x19.peer.v1.ReadFillsRequestH\x00R\treadFills\x12:\n" +
 	"\n" +
 	"lookup_ids\x18( \x01(\v2\x19.peer.v1.StringIDsRequestH\x00R\tlookupIds\x12F\n" +
-	"\x0elookup_strings\x18) \x01(\v2\x1d.peer.v1.LookupStringsRequestH\x00R\rlookupStrings\x120\n" +
+	"\x0elookup_strings\x18) \x01(\v2\x1d.peer.v1.LookupStringsRequestH\x00R\rlookupStrings\x12C\n" +
+	"\rshard_ranking\x18P \x01(\v2\x1c.peer.v1.ShardRankingRequestH\x00R\fshardRanking\x120\n" +
 	"\x06mutate\x18\x0e \x01(\v2\x16.peer.v1.MutateRequestH\x00R\x06mutate\x123\n" +
 	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x12C\n" +
 	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12C\n" +
@@ -4342,7 +4496,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xaf\x06\n" +
+	"\x04body\"\xf3\x06\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
@@ -4362,7 +4516,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\rvertex_states\x18\x14 \x01(\v2 .peer.v1.GetVertexStatesResponseR\fvertexStates\x12<\n" +
 	"\n" +
 	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\x12\"\n" +
-	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\x12;\n" +
+	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\x12B\n" +
+	"\rshard_ranking\x18P \x01(\v2\x1d.peer.v1.ShardRankingResponseR\fshardRanking\x12;\n" +
 	"\n" +
 	"dictionary\x18( \x01(\v2\x1b.peer.v1.DictionaryResponseR\n" +
 	"dictionary\"\xc9\x01\n" +
@@ -4621,7 +4776,16 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"vertex_ids\x18\x02 \x03(\x04R\tvertexIds\"]\n" +
 	"\x17GetVertexStatesResponse\x12\x16\n" +
 	"\x06states\x18\x01 \x01(\fR\x06states\x12*\n" +
-	"\x11all_active_shards\x18\x02 \x03(\rR\x0fallActiveShards\"+\n" +
+	"\x11all_active_shards\x18\x02 \x03(\rR\x0fallActiveShards\"\x83\x01\n" +
+	"\x13ShardRankingRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
+	"\x05shard\x18\x02 \x01(\v2\x18.peer.v1.ShardDescriptorR\x05shard\x12\x14\n" +
+	"\x05since\x18\x03 \x01(\x03R\x05since\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\rR\x05limit\"V\n" +
+	"\x14ShardRankingResponse\x12\x10\n" +
+	"\x03ids\x18\x01 \x03(\x04R\x03ids\x12\x16\n" +
+	"\x06counts\x18\x02 \x03(\x03R\x06counts\x12\x14\n" +
+	"\x05since\x18\x03 \x01(\x03R\x05since\"+\n" +
 	"\x13GetShardJobsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xbd\x01\n" +
 	"\x14GetShardJobsResponse\x12.\n" +
@@ -4698,7 +4862,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -4745,19 +4909,21 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*VertexJob)(nil),               // 42: peer.v1.VertexJob
 	(*GetVertexStatesRequest)(nil),  // 43: peer.v1.GetVertexStatesRequest
 	(*GetVertexStatesResponse)(nil), // 44: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 45: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 46: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 47: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 48: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 49: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 50: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 51: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 52: peer.v1.FillRequest
-	(*Fill)(nil),                    // 53: peer.v1.Fill
-	(*Metric)(nil),                  // 54: peer.v1.Metric
-	(*Length)(nil),                  // 55: peer.v1.Length
-	nil,                             // 56: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 57: peer.v1.LookupResponse.PropertiesEntry
+	(*ShardRankingRequest)(nil),     // 45: peer.v1.ShardRankingRequest
+	(*ShardRankingResponse)(nil),    // 46: peer.v1.ShardRankingResponse
+	(*GetShardJobsRequest)(nil),     // 47: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 48: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 49: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 50: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 51: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 52: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 53: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 54: peer.v1.FillRequest
+	(*Fill)(nil),                    // 55: peer.v1.Fill
+	(*Metric)(nil),                  // 56: peer.v1.Metric
+	(*Length)(nil),                  // 57: peer.v1.Length
+	nil,                             // 58: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 59: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -4766,74 +4932,77 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	24, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
 	28, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
 	30, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
-	51, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	53, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	11, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	12, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	17, // 9: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	40, // 10: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	37, // 11: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	41, // 12: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	11, // 13: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	32, // 14: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	49, // 15: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	43, // 16: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	45, // 17: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	47, // 18: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	3,  // 19: peer.v1.Response.error:type_name -> peer.v1.Error
-	23, // 20: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	25, // 21: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	29, // 22: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	31, // 23: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
-	53, // 24: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	18, // 25: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	39, // 26: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	42, // 27: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	33, // 28: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	50, // 29: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	44, // 30: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	46, // 31: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	13, // 32: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	4,  // 33: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
-	6,  // 34: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	5,  // 35: peer.v1.Error.moved:type_name -> peer.v1.Redirect
-	8,  // 36: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
-	9,  // 37: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	10, // 38: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	7,  // 39: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	16, // 40: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
-	15, // 41: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	3,  // 42: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	21, // 43: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	56, // 44: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	57, // 45: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	20, // 46: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	21, // 47: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	19, // 48: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	20, // 49: peer.v1.ListRead.list:type_name -> peer.v1.List
-	21, // 50: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	26, // 51: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	27, // 52: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	20, // 53: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
-	8,  // 54: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	34, // 55: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	38, // 56: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	35, // 57: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	7,  // 58: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
-	36, // 59: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 60: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	42, // 61: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	48, // 62: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	8,  // 63: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	52, // 64: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	54, // 65: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	55, // 66: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 67: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 68: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	68, // [68:69] is the sub-list for method output_type
-	67, // [67:68] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	45, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
+	17, // 10: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	40, // 11: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	37, // 12: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	41, // 13: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	11, // 14: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	32, // 15: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	51, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	43, // 17: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	47, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	49, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	3,  // 20: peer.v1.Response.error:type_name -> peer.v1.Error
+	23, // 21: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	25, // 22: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	29, // 23: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	31, // 24: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
+	55, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	18, // 26: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	39, // 27: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	42, // 28: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	33, // 29: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	52, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	44, // 31: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	48, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	46, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
+	13, // 34: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	4,  // 35: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
+	6,  // 36: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	5,  // 37: peer.v1.Error.moved:type_name -> peer.v1.Redirect
+	8,  // 38: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
+	9,  // 39: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	10, // 40: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	7,  // 41: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	16, // 42: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
+	15, // 43: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 44: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	21, // 45: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	58, // 46: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	59, // 47: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	20, // 48: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	21, // 49: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	19, // 50: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	20, // 51: peer.v1.ListRead.list:type_name -> peer.v1.List
+	21, // 52: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	26, // 53: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	27, // 54: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	20, // 55: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
+	8,  // 56: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	34, // 57: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	38, // 58: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	35, // 59: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	7,  // 60: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
+	36, // 61: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 62: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	8,  // 63: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
+	42, // 64: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	50, // 65: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	8,  // 66: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	54, // 67: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	56, // 68: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	57, // 69: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 70: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 71: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	71, // [71:72] is the sub-list for method output_type
+	70, // [70:71] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4849,6 +5018,7 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_ReadFills)(nil),
 		(*Request_LookupIds)(nil),
 		(*Request_LookupStrings)(nil),
+		(*Request_ShardRanking)(nil),
 		(*Request_Mutate)(nil),
 		(*Request_Deliver)(nil),
 		(*Request_EditCounters)(nil),
@@ -4868,7 +5038,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   57,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

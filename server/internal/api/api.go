@@ -44,6 +44,7 @@ type graphBackend interface {
 	lookupReader
 	setQuerier
 	traverser
+	ranker
 	vertexJobRunner
 }
 

@@ -107,6 +107,7 @@ var rules = []rule{
 	{graph.ErrRestore, "RESTORE_REJECTED", codes.FailedPrecondition, never, long},
 	{graph.ErrLoadRejected, "BULK_LOAD_REJECTED", codes.FailedPrecondition, never, short},
 	{graph.ErrLoading, "BULK_LOAD_IN_PROGRESS", codes.Unavailable, later, hidden},
+	{graph.ErrRankingNotReady, "RANKING_NOT_READY", codes.Unavailable, later, short},
 	{graph.ErrSnapshotExpired, "BACKUP_SNAPSHOT_EXPIRED", codes.FailedPrecondition, never, hidden},
 	{graph.ErrReplicaBehind, "REPLICA_BEHIND", codes.Unavailable, later, short},
 	{graph.ErrTrimmed, "CHANGES_TRIMMED", codes.OutOfRange, never, short},

@@ -1,0 +1,59 @@
+package codec
+
+import (
+	"encoding/binary"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+)
+
+const (
+	rankingPrefix  = "\xff\xf1"
+	rankingVersion = 1
+)
+
+// RankingPosition identifies the state of a shard and the window that the bounds of a ranking apply to.
+type RankingPosition struct {
+	Position graph.Position
+	Since    int64
+}
+
+// RankingCheckpoint lets a node continue a ranking after a restart. It is not part of the shard's
+// replicated state. See package ranking.
+type RankingCheckpoint struct {
+	RankingPosition
+	First graph.Slot
+	Slots []RankingSlot
+}
+
+// RankingSlot holds upper bounds on the counts in one slot.
+type RankingSlot struct {
+	Known   bool
+	Entries []graph.RankedVertex
+	Rest    graph.RankedVertex // no other vertex ranks ahead of it
+}
+
+// Encode returns the encoded row value.
+func (c RankingCheckpoint) Encode() []byte { return encode(rankingVersion, c) }
+
+// DecodeRankingCheckpoint decodes a row written by RankingCheckpoint.Encode.
+func DecodeRankingCheckpoint(row []byte) (RankingCheckpoint, error) {
+	return decodeRow[RankingCheckpoint](rankingVersion, row)
+}
+
+// RankingCheckpointKey returns the key of a shard's checkpoint for the ranking with the given graph.RankingDef.Key.
+func RankingCheckpointKey(shard uint32, ranking string) []byte {
+	return append(binary.BigEndian.AppendUint32([]byte(rankingPrefix), shard), ranking...)
+}
+
+// RankingCheckpointSpan returns the key range of all checkpoints.
+func RankingCheckpointSpan() kv.Span {
+	return kv.Span{Lower: RankingCheckpointKey(0, ""), Upper: RankingCheckpointKey(graph.MaxShards, "")}
+}
+
+// ParseRankingCheckpointKey is the inverse of RankingCheckpointKey. k must be in RankingCheckpointSpan.
+func ParseRankingCheckpointKey(k []byte) (shard uint32, ranking string) {
+	var id [4]byte
+	n := copy(id[:], k[len(rankingPrefix):])
+	return binary.BigEndian.Uint32(id[:]), string(k[len(rankingPrefix)+n:])
+}

@@ -1,0 +1,29 @@
+// Package ranking computes the top vertices of each shard for the rankings of the schema.
+//
+// Rankings have no replicated state, so the state machine does no work for them. Instead, every
+// replica keeps a small index in memory, which a background goroutine updates from the change log.
+// Followers do so too, so a failover loses nothing.
+//
+// # The index
+//
+// For each slot, the index tracks a few vertices with an upper bound on the count of each, and one
+// more bound for all the other vertices of the slot. Every operation preserves these bounds:
+//
+//   - A scan of the slot sets them to exact counts.
+//   - An added edge raises the bound of its vertex without reading the list. A vertex that was not
+//     tracked starts from the bound of the others, as in the Space-Saving algorithm.
+//   - A slot that tracks too many vertices evicts the lowest, and raises the bound of the others.
+//   - A deleted edge and the advance of a window only lower counts. A window never moves back.
+//
+// To rank, the index counts the tracked vertices in the order of their bounds, until enough exact
+// counts are ahead of all remaining bounds. The result is exact as far as it is also ahead of every
+// slot's bound for untracked vertices. A slot whose bound is too high is scanned again. The bounds
+// therefore affect only the amount of work, and never the result.
+//
+// # Avoiding scans
+//
+// All slots are scanned when a ranking is added, and after a restore or a bulk load. If the change log
+// has a gap, the slots that changed are scanned. A split hands the moved slots to the index of the new
+// shard. A restart continues from a checkpoint, which holds the last result and a bound for each slot.
+// Checkpoints belong to the node, so snapshots, backups and checksums do not include them.
+package ranking

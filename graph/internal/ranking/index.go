@@ -1,0 +1,237 @@
+package ranking
+
+import (
+	"container/heap"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+)
+
+const (
+	// spareEntries is how many vertices a slot keeps in addition to twice its share of the result.
+	spareEntries = 16
+	// rowsPerCount is about how many rows a scan visits in the time that it takes to count one vertex.
+	rowsPerCount = 8
+)
+
+// source reads the exact counts of one ranking from one view of a shard.
+type source interface {
+	// count returns the count of a vertex. hot says that it is likely to be needed again.
+	count(id uint64, hot bool) (int64, error)
+	// scan calls emit for each vertex of a slot that has a positive count. It returns the rows visited.
+	scan(ctx context.Context, s graph.Slot, emit func(graph.RankedVertex)) (rows int, err error)
+}
+
+// entry is a tracked vertex. Its Count is an upper bound.
+type entry struct {
+	graph.RankedVertex
+	slot  uint16 // index in index.slots; set only while ranking
+	exact bool
+}
+
+// slot holds the bounds of one slot. The zero value knows nothing about it.
+type slot struct {
+	known   bool
+	entries []entry
+	rest    graph.RankedVertex // no untracked vertex ranks ahead of it
+
+	inflated bool // rest comes from a bound instead of a count, so a scan may lower it
+	ranked   int  // vertices in the last result
+	// credit is the number of rows in the last scan, minus the cost of the counts that have kept rest
+	// low since then. Once it is used up, another scan is the cheaper choice.
+	credit int
+}
+
+// index holds the bounds of one ranking in one shard.
+type index struct {
+	first graph.Slot
+	slots []slot
+
+	top    []graph.RankedVertex // the best tracked vertices, with exact counts
+	cutoff graph.RankedVertex   // the last vertex of top if top is full, and otherwise zero
+	sorted bool                 // top is up to date
+}
+
+// keep returns the number of vertices that s keeps when it evicts some. It tracks up to twice as many.
+func (x *index) keep(s *slot) int {
+	return spareEntries + 2*max(s.ranked, graph.MaxRankingSize/len(x.slots))
+}
+
+// changed records that the count of a vertex has changed. newBound maps its old bound to the new one.
+// src is nil if the vertex cannot be counted.
+func (x *index) changed(src source, at graph.Slot, id uint64, newBound func(int64) int64) error {
+	if at < x.first || int(at-x.first) >= len(x.slots) || !x.slots[at-x.first].known {
+		return nil
+	}
+	s := &x.slots[at-x.first]
+	for i := range s.entries {
+		if e := &s.entries[i]; e.ID == id {
+			e.Count, e.exact, x.sorted = newBound(e.Count), false, false
+			return nil
+		}
+	}
+	v := graph.RankedVertex{ID: id, Count: newBound(s.rest.Count)}
+	if v.Count > s.rest.Count || v.Count > 0 && v.Compare(s.rest) < 0 {
+		s.entries, x.sorted = append(s.entries, entry{RankedVertex: v}), false
+	}
+	return x.evict(src, s)
+}
+
+// evict limits the number of vertices that s tracks.
+func (x *index) evict(src source, s *slot) error {
+	keep := x.keep(s)
+	if len(s.entries) < 2*keep {
+		return nil
+	}
+	slices.SortFunc(s.entries, func(a, b entry) int { return a.Compare(b.RankedVertex) })
+	for _, e := range s.entries[keep:] {
+		// Each eviction of a mere bound can raise s.rest by one. Stop that well before it forces a scan.
+		if !e.exact && e.Count > x.cutoff.Count/2 && e.Compare(s.rest) < 0 && src != nil {
+			n, err := src.count(e.ID, false)
+			if err != nil {
+				return err
+			}
+			e.Count, e.exact, s.credit = n, true, s.credit-rowsPerCount
+		}
+		if e.Compare(s.rest) < 0 {
+			s.rest, s.inflated = e.RankedVertex, !e.exact
+		}
+	}
+	if s.entries = s.entries[:keep]; cap(s.entries) > 4*keep {
+		s.entries = slices.Clone(s.entries)
+	}
+	return nil
+}
+
+// countsMayHaveFallen turns all exact counts into bounds.
+func (x *index) countsMayHaveFallen() {
+	for i := range x.slots {
+		for j := range x.slots[i].entries {
+			x.slots[i].entries[j].exact = false
+		}
+	}
+	x.sorted = false
+}
+
+// scan replaces the bounds of x.slots[i] with exact counts.
+func (x *index) scan(ctx context.Context, src source, i int) error {
+	s := slot{known: true, ranked: x.slots[i].ranked}
+	rows, err := src.scan(ctx, x.first+graph.Slot(i), func(v graph.RankedVertex) {
+		if v.Compare(s.rest) < 0 {
+			s.entries = append(s.entries, entry{RankedVertex: v, exact: true})
+			_ = x.evict(nil, &s) // It reads nothing, so it cannot fail.
+		}
+	})
+	if err == nil {
+		s.credit = rows
+		x.slots[i], x.sorted = s, false
+	}
+	return err
+}
+
+// sort updates x.top.
+func (x *index) sort(src source) error {
+	if x.sorted {
+		return nil
+	}
+	var queue entryHeap
+	for i := range x.slots {
+		s := &x.slots[i]
+		if err := x.evict(src, s); err != nil { // The slot's share of the result may have shrunk.
+			return err
+		}
+		for j := range s.entries {
+			s.entries[j].slot, queue = uint16(i), append(queue, &s.entries[j])
+		}
+	}
+	heap.Init(&queue)
+	var top []graph.RankedVertex
+	ranked := make([]int, len(x.slots))
+	for len(top) < graph.MaxRankingSize && len(queue) > 0 && queue[0].Count > 0 {
+		e := queue[0]
+		if e.exact {
+			top = append(top, e.RankedVertex)
+			ranked[e.slot]++
+			heap.Pop(&queue)
+			continue
+		}
+		n, err := src.count(e.ID, true)
+		if err != nil {
+			return err
+		}
+		e.Count, e.exact = n, true
+		heap.Fix(&queue, 0)
+	}
+	for i, n := range ranked {
+		x.slots[i].ranked = n
+	}
+	if x.top, x.cutoff, x.sorted = top, (graph.RankedVertex{}), true; len(top) == graph.MaxRankingSize {
+		x.cutoff = top[len(top)-1]
+	}
+	return nil
+}
+
+// mustScan reports whether an untracked vertex of s may belong in the result.
+func (x *index) mustScan(s *slot) bool { return !s.known || s.rest.Compare(x.cutoff) < 0 }
+
+// shouldScan reports whether a scan of s would save work or keep a later result from waiting for it.
+func (x *index) shouldScan(s *slot) bool {
+	return s.inflated && (s.credit < 0 || s.rest.Count > x.cutoff.Count-x.cutoff.Count/3)
+}
+
+// rank returns the start of the shard's ranking, as far as it is certain, and the number of slots that must
+// be scanned to complete it. It starts no scan after the deadline, except that it always makes some progress.
+func (x *index) rank(ctx context.Context, src source, deadline time.Time) (_ []graph.RankedVertex, left int, _ error) {
+	for scans := 0; ; {
+		if err := x.sort(src); err != nil {
+			return nil, 0, err
+		}
+		before, certain := scans, x.top
+		left = 0
+		for i := range x.slots {
+			switch s := &x.slots[i]; {
+			case !x.mustScan(s):
+			case scans == 0 || time.Now().Before(deadline):
+				if err := x.scan(ctx, src, i); err != nil {
+					return nil, 0, err
+				}
+				scans++
+			case s.known:
+				n, _ := slices.BinarySearchFunc(certain, s.rest, graph.RankedVertex.Compare)
+				certain, left = certain[:n], left+1
+			default:
+				certain, left = nil, left+1
+			}
+		}
+		if scans == before {
+			return certain, left, nil
+		}
+	}
+}
+
+// tighten makes the scans that are not needed yet, until the deadline.
+func (x *index) tighten(ctx context.Context, src source, deadline time.Time) error {
+	err := x.sort(src)
+	for i := 0; i < len(x.slots) && err == nil; i++ {
+		if x.shouldScan(&x.slots[i]) && time.Now().Before(deadline) {
+			err = x.scan(ctx, src, i)
+		}
+	}
+	return err
+}
+
+// entryHeap implements heap.Interface. Its first element ranks highest.
+type entryHeap []*entry
+
+func (h entryHeap) Len() int           { return len(h) }
+func (h entryHeap) Less(i, j int) bool { return h[i].Compare(h[j].RankedVertex) < 0 }
+func (h entryHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *entryHeap) Push(e any)        { *h = append(*h, e.(*entry)) }
+
+func (h *entryHeap) Pop() any {
+	e := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return e
+}

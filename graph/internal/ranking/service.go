@@ -1,0 +1,226 @@
+package ranking
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wait"
+)
+
+const (
+	// maxAge limits the staleness of a shard's result. The rest of the documented 10 s covers the
+	// router's cache and the time for which a partitioned leader keeps serving.
+	maxAge = 8 * time.Second
+
+	// The pause between updates is pauseFactor times as long as the last update took, within limits.
+	pauseFactor = 20
+	minPause    = 500 * time.Millisecond
+	maxPause    = 3 * time.Second
+
+	scanBudget         = 200 * time.Millisecond // time for scans in one update
+	checkpointInterval = time.Minute
+)
+
+type trackerID struct {
+	shard uint32
+	key   string // see graph.RankingDef.Key
+}
+
+// Service maintains the rankings of a node's replicas. It is safe for concurrent use.
+type Service struct {
+	replicas *replica.Set
+	meta     *graph.Metadata
+	store    kv.Store
+	log      *slog.Logger
+	wake     chan struct{}
+
+	mu       sync.RWMutex // guards trackers; Run is the only writer and reads without it
+	trackers map[trackerID]*tracker
+}
+
+// NewService returns a Service that keeps its checkpoints in store. It does nothing until Run is called.
+func NewService(replicas *replica.Set, meta *graph.Metadata, store kv.Store, log *slog.Logger) *Service {
+	return &Service{
+		replicas: replicas, meta: meta, store: store, log: log, wake: make(chan struct{}, 1),
+		trackers: map[trackerID]*tracker{},
+	}
+}
+
+// Read returns a local replica's part of a ranking. It does not wait for one that is being computed, so
+// that the caller can try another replica.
+func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
+	s.mu.RLock()
+	t := s.trackers[trackerID{q.Shard.Shard, q.Key}]
+	s.mu.RUnlock()
+	var res *result
+	if t != nil {
+		res = t.result.Load()
+	}
+	progress := ""
+	switch {
+	case res == nil || res.slots.First != q.Shard.First || res.slots.Last != q.Shard.Last:
+	case time.Since(res.asOf) > maxAge:
+		progress = fmt.Sprintf(" is more than %v behind", maxAge)
+	case res.Since < q.Since:
+		t.wantedSince.Store(q.Since)
+	case res.unranked > 0 && len(res.Entries) < q.Limit:
+		progress = fmt.Sprintf(" has %d of its %d slots left to scan", res.unranked, res.slots.Last-res.slots.First+1)
+	default:
+		return graph.Ranking{Entries: res.Entries[:min(q.Limit, len(res.Entries))], Since: res.Since}, nil
+	}
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+	return graph.Ranking{}, fmt.Errorf("shard %d%s: %w", q.Shard.Shard, progress, graph.ErrRankingNotReady)
+}
+
+// Run updates the rankings until ctx ends. It uses at most half a core.
+func (s *Service) Run(ctx context.Context) {
+	s.report(ctx, "failed to read the checkpoints of rankings", s.load())
+	for saved := time.Now(); ctx.Err() == nil; {
+		start, scanning := time.Now(), false
+		for _, r := range s.replicas.All() {
+			scanning = s.updateReplica(ctx, r, start.Add(scanBudget)) || scanning
+		}
+		if time.Since(saved) >= checkpointInterval {
+			saved = time.Now()
+			s.report(ctx, "failed to save the checkpoints of rankings", s.save())
+		}
+		worked := time.Since(start)
+		if wait.Sleep(ctx, min(worked, maxPause)) == nil && !scanning {
+			select {
+			case <-ctx.Done():
+			case <-s.wake:
+			case <-time.After(min(max(pauseFactor*worked, minPause), maxPause) - worked):
+			}
+		}
+	}
+	s.report(context.Background(), "failed to save the checkpoints of rankings", s.save())
+}
+
+func (s *Service) report(ctx context.Context, message string, err error) {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, graph.ErrReplicaBehind) {
+		s.log.Error(message, "error", err)
+	}
+}
+
+func (s *Service) put(id trackerID, t *tracker) *tracker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if old := s.trackers[id]; old != nil {
+		t.saved = old.saved
+	}
+	t.lastSeen, s.trackers[id] = time.Now(), t
+	return t
+}
+
+// updateReplica updates the rankings of one replica, and reports whether any of them waits for scans.
+func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadline time.Time) (scanning bool) {
+	peeked := r.Views.Peek()
+	if peeked == nil || peeked.Schema == nil || len(peeked.Schema.Rankings()) == 0 {
+		return false
+	}
+	for _, def := range peeked.Schema.Rankings() {
+		if t := s.trackers[trackerID{r.ID, def.Key}]; t != nil {
+			t.lastSeen = time.Now()
+		}
+	}
+	if !s.replicas.CanServeStale(r.ID) {
+		return false
+	}
+	now := time.Now()
+	_, age := r.Group().Leader()
+	v, err := r.AcquireForScan()
+	if err != nil {
+		return false // The replica has stopped or is being restored.
+	}
+	defer v.Release()
+	for _, def := range v.Schema.Rankings() {
+		t := s.trackers[trackerID{r.ID, def.Key}]
+		if t == nil {
+			t = s.put(trackerID{r.ID, def.Key}, new(tracker))
+		}
+		res, err := s.update(ctx, t, v, def, deadline)
+		if replaced := v.Validate(); replaced != nil {
+			t.index, err = index{}, replaced // The index may hold counts of incomplete data.
+		}
+		if s.report(ctx, fmt.Sprintf("failed to compute ranking %s in shard %d", def.Name, r.ID), err); err == nil {
+			res.asOf, scanning = now.Add(-age), scanning || res.unranked > 0
+			t.result.Store(res)
+		}
+	}
+	return scanning
+}
+
+func (s *Service) update(
+	ctx context.Context, t *tracker, v *view.View, def *graph.RankingDef, deadline time.Time,
+) (*result, error) {
+	src, err := t.advance(ctx, v, def, s.meta.NowMicros(), func(child uint32, moved *tracker) {
+		s.put(trackerID{child, def.Key}, moved)
+	})
+	if err == nil {
+		err = t.tighten(ctx, src, deadline)
+	}
+	if err != nil {
+		return nil, err
+	}
+	// Every index gets a share of the budget, so that a new ranking cannot starve the others.
+	if share := time.Now().Add(scanBudget / time.Duration(len(s.trackers))); share.After(deadline) {
+		deadline = share
+	}
+	res := &result{Ranking: graph.Ranking{Since: t.Since}, slots: *v.Descriptor}
+	res.Entries, res.unranked, err = t.rank(ctx, src, deadline)
+	return res, err
+}
+
+func (s *Service) load() error {
+	it, err := s.store.NewIter(codec.RankingCheckpointSpan())
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+	for ok := it.First(); ok; ok = it.Next() {
+		row, err := it.Value()
+		if err != nil {
+			return err
+		}
+		shard, key := codec.ParseRankingCheckpointKey(it.Key())
+		s.put(trackerID{shard, key}, restoreTracker(row))
+	}
+	return it.Error()
+}
+
+// save writes the checkpoints that have changed. It forgets the rankings and replicas that have been gone for
+// a while. It does not do so at once, because the replica of a new shard starts after its tracker.
+func (s *Service) save() (err error) {
+	b := s.store.NewBatch()
+	defer b.Close()
+	changed := false
+	for id, t := range s.trackers { // any order: the keys are distinct
+		key := codec.RankingCheckpointKey(id.shard, id.key)
+		if time.Since(t.lastSeen) > checkpointInterval/2 {
+			s.mu.Lock()
+			delete(s.trackers, id)
+			s.mu.Unlock()
+			err, changed = cmp.Or(err, b.Delete(key)), true
+		} else if row := t.checkpoint(); row != nil && !bytes.Equal(row, t.saved) {
+			err, changed, t.saved = cmp.Or(err, b.Set(key, row)), true, row
+		}
+	}
+	if err != nil || !changed {
+		return err
+	}
+	return b.Commit(kv.NoSync)
+}

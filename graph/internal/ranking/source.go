@@ -1,0 +1,108 @@
+package ranking
+
+import (
+	"cmp"
+	"context"
+	"math"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// viewSource is the source for a view that has no unwritten changes.
+type viewSource struct {
+	view  *view.View
+	def   *graph.RankingDef
+	since int64
+}
+
+func (s viewSource) count(id uint64, hot bool) (total int64, err error) {
+	vertex := graph.Vertex{Type: s.def.Vertex, ID: id}
+	if s.def.Metric != 0 {
+		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
+		return c.Value, err
+	}
+	for _, e := range s.def.Edges {
+		l := graph.ListKey{Vertex: vertex, Type: e.ID, Dir: s.def.Dir}
+		var pages edgelist.Source = &codec.UncachedSource{Key: l, Rows: s.view.Snapshot}
+		if hot {
+			pages = s.view.BackgroundPages(l)
+		}
+		n, err := s.countList(l, pages)
+		if err != nil {
+			return 0, err
+		}
+		total += n
+	}
+	return total, nil
+}
+
+func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (int64, error) {
+	if s.view.Load.Hides(l.Type) {
+		return 0, nil
+	}
+	list, err := edgelist.Open(pages)
+	if err != nil {
+		return 0, s.view.ListError(err, l)
+	}
+	n := list.Count()
+	if s.def.Window != 0 {
+		n, err = list.CountWindow(s.since, math.MaxInt64)
+	}
+	return int64(n), s.view.ListError(err, l)
+}
+
+func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.RankedVertex)) (rows int, err error) {
+	it, err := s.view.Snapshot.NewIter(codec.VertexTypeSpan(slot, s.def.Vertex))
+	if err != nil {
+		return 0, err
+	}
+	defer it.Close()
+	var current graph.RankedVertex
+	for ok := it.First(); ok; rows++ {
+		if v, _ := codec.VertexOfKey(it.Key()); v.ID != current.ID {
+			if current.Count > 0 {
+				emit(current)
+			}
+			current = graph.RankedVertex{ID: v.ID}
+		}
+		if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
+			ok = it.SeekGE(codec.ListSpan(l).Upper)
+			continue
+		}
+		n, err := s.countRow(it)
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return 0, err
+		}
+		current.Count, ok = current.Count+n, it.Next()
+	}
+	if current.Count > 0 {
+		emit(current)
+	}
+	return rows, it.Error()
+}
+
+// countRow returns what the iterator's row adds to the count of its vertex.
+func (s viewSource) countRow(it kv.Iterator) (int64, error) {
+	l, _, isList := codec.ParseListKey(it.Key())
+	if isList && !s.def.Counts(l) || !isList && (s.def.Metric == 0 || !codec.IsCounterKey(it.Key())) {
+		return 0, nil
+	}
+	value, err := it.Value()
+	if err != nil {
+		return 0, err
+	}
+	if !isList {
+		row, err := counter.ParseRow(value)
+		return row.Get(uint16(s.def.Metric)-1, s.view.Now).Value, err
+	}
+	head, err := edgelist.DecodePage(value)
+	if err != nil {
+		return 0, s.view.ListError(err, l)
+	}
+	return s.countList(l, &codec.UncachedSource{Key: l, Rows: s.view.Snapshot, Head: head})
+}

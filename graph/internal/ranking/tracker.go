@@ -1,0 +1,150 @@
+package ranking
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+)
+
+// maxClockSkew is how far another node may advance a window beyond this node's clock.
+const maxClockSkew = 10 * time.Minute
+
+// A tracker keeps the index of one ranking up to date with one shard. Readers use only its atomic fields.
+type tracker struct {
+	result      atomic.Pointer[result]
+	wantedSince atomic.Int64 // the window start that a reader waits for
+
+	index
+	codec.RankingPosition
+	now      int64     // view.View.Now of the last update
+	lastSeen time.Time // when the node last had the replica and the ranking
+	saved    []byte    // the stored checkpoint
+}
+
+// result is the outcome of one update.
+type result struct {
+	graph.Ranking
+	slots    graph.ShardDescriptor
+	unranked int       // number of slots that must be scanned before the ranking is complete
+	asOf     time.Time // the result includes all writes that were acknowledged before this time
+}
+
+// splitFunc receives the tracker for the slots that a split has moved to a new shard.
+type splitFunc func(child uint32, t *tracker)
+
+// advance makes the bounds valid for the view and the current window. now is the node's clock.
+func (t *tracker) advance(
+	ctx context.Context, v *view.View, def *graph.RankingDef, now int64, onSplit splitFunc,
+) (source, error) {
+	own, latest := v.Descriptor, def.Since(now+maxClockSkew.Microseconds())
+	size := int(own.Last-own.First) + 1
+	if t.first != own.First || len(t.slots) < size || t.Position > v.Position || t.Since > latest {
+		t.index = index{first: own.First, slots: make([]slot, size)}
+		t.RankingPosition = codec.RankingPosition{Position: v.Position}
+	}
+	// The change log does not record that a metric has expired.
+	since := max(t.Since, def.Since(now), min(t.wantedSince.Load(), latest))
+	if since != t.Since || def.Metric != 0 && v.Now != t.now {
+		t.countsMayHaveFallen()
+	}
+	t.Since, t.now = since, v.Now
+	src := viewSource{v, def, since}
+	if t.Position < v.ChangeFloor { // The log was trimmed, or a bulk load or a recovery has left a gap.
+		for i := range size {
+			if v.Publisher().LastChange(t.first+graph.Slot(i)) > t.Position {
+				t.slots[i] = slot{}
+			}
+		}
+		t.Position, t.slots, t.sorted = v.Position, t.slots[:size], false
+	}
+	for t.Position < v.Position {
+		rows, through, err := v.ChangeRows(ctx, t.Position)
+		for _, row := range rows {
+			decodeErr := codec.ForEachChange(row, t.Position, func(c *graph.Change) {
+				err = cmp.Or(err, t.apply(src, c, onSplit))
+			})
+			err = cmp.Or(err, decodeErr)
+		}
+		if err != nil {
+			return nil, err // Applying these changes again only loosens the bounds.
+		}
+		t.Position = through
+	}
+	return src, nil
+}
+
+func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) error {
+	var newBound func(int64) int64
+	switch def := src.def; {
+	case c.Kind == graph.SlotsMoved:
+		if n := int(c.Slot) - int(t.first); n < len(t.slots) {
+			child := &tracker{index: index{first: c.Slot, slots: slices.Clone(t.slots[n:])}}
+			child.RankingPosition, child.Position = t.RankingPosition, c.Position
+			t.slots, t.sorted = slices.Clone(t.slots[:n]), false
+			onSplit(c.Child, child)
+		}
+		return nil
+	case c.Kind == graph.CounterChanged:
+		if c.Counter.Key != "" || c.Counter.Vertex.Type != def.Vertex || c.Counter.Metric != def.Metric {
+			return nil
+		}
+		newBound = func(int64) int64 { return c.Value }
+	case !def.Counts(c.List):
+		return nil
+	case c.Kind == graph.EdgeDeleted || def.Window != 0 && c.Edge.Time < t.Since:
+		newBound = func(n int64) int64 { return n }
+	default:
+		newBound = func(n int64) int64 { return n + 1 }
+	}
+	if !src.view.Descriptor.Owns(c.Slot) { // A later split has moved the slot.
+		return t.changed(nil, c.Slot, c.List.Vertex.ID, newBound)
+	}
+	return t.changed(src, c.Slot, c.List.Vertex.ID, newBound)
+}
+
+// checkpoint returns the state to save, or nil if the index is not sorted. It names only the vertices of
+// the result, so the ID of a deleted vertex disappears from it.
+func (t *tracker) checkpoint() []byte {
+	if !t.sorted {
+		return nil
+	}
+	c := codec.RankingCheckpoint{RankingPosition: t.RankingPosition, First: t.first}
+	for _, s := range t.slots {
+		saved, rest := codec.RankingSlot{Known: s.known}, s.rest
+		for _, e := range s.entries {
+			if e.Count > 0 && e.Compare(t.cutoff) <= 0 {
+				saved.Entries = append(saved.Entries, e.RankedVertex)
+			} else if e.Compare(rest) < 0 {
+				rest = e.RankedVertex
+			}
+		}
+		if saved.Rest.Count = rest.Count; rest.Count == t.cutoff.Count && rest.ID >= t.cutoff.ID {
+			saved.Rest = t.cutoff
+		}
+		c.Slots = append(c.Slots, saved)
+	}
+	return c.Encode()
+}
+
+// restoreTracker returns the tracker that a checkpoint describes. It ignores a malformed checkpoint,
+// because the index can be computed again.
+func restoreTracker(row []byte) *tracker {
+	t := &tracker{saved: slices.Clone(row)}
+	if c, err := codec.DecodeRankingCheckpoint(row); err == nil {
+		t.RankingPosition, t.first = c.RankingPosition, c.First
+		for _, saved := range c.Slots {
+			s := slot{known: saved.Known, rest: saved.Rest, inflated: saved.Rest.Count > 0, ranked: len(saved.Entries)}
+			for _, v := range saved.Entries {
+				s.entries = append(s.entries, entry{RankedVertex: v})
+			}
+			t.slots = append(t.slots, s)
+		}
+	}
+	return t
+}

@@ -1,0 +1,197 @@
+package graph
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Limits of rankings.
+const (
+	MaxRankings    = 16   // per schema
+	MaxRankingSize = 1000 // vertices in one result
+
+	rankingWindowSteps = 24 // steps in which a window advances by its own length
+)
+
+// ErrRankingNotReady means that a shard cannot provide an exact and recent ranking yet.
+var ErrRankingNotReady = errors.New("the ranking is being computed; try again")
+
+// RankingDef defines a ranking of the vertices of one type, either by a number of edges or by a metric.
+type RankingDef struct {
+	Name   string
+	Index  int // position in Schema.Rankings
+	Vertex VertexType
+	// Edges and Dir select the lists whose lengths are added up. Edges is empty if Metric is set.
+	Edges  []*EdgeTypeDef
+	Dir    Direction
+	Metric Metric
+	Window time.Duration // 0 counts all edges
+	// Key identifies what the ranking counts. It does not depend on any name, so a rename keeps it.
+	Key string
+
+	doc rankingDoc
+}
+
+// Since returns the start of the ranking's window at the given time, or 0 if it has none. Times are
+// in Unix microseconds.
+func (d *RankingDef) Since(now int64) int64 {
+	if d.Window == 0 {
+		return 0
+	}
+	start := now - d.Window.Microseconds()
+	return start - start%(d.Window/rankingWindowSteps).Microseconds()
+}
+
+// Counts reports whether the ranking counts the edges of l.
+func (d *RankingDef) Counts(l ListKey) bool {
+	return l.Dir == d.Dir && slices.ContainsFunc(d.Edges, func(e *EdgeTypeDef) bool { return e.ID == l.Type })
+}
+
+// RankedVertex is the ID of a vertex and its count in a ranking.
+type RankedVertex struct {
+	ID    uint64
+	Count int64
+}
+
+// Compare returns a negative number if v ranks ahead of w.
+func (v RankedVertex) Compare(w RankedVertex) int {
+	return cmp.Or(cmp.Compare(w.Count, v.Count), cmp.Compare(v.ID, w.ID))
+}
+
+// Ranking holds the first vertices of a ranking. Callers share it and must not modify it.
+type Ranking struct {
+	Entries []RankedVertex // in rank order, with positive counts
+	Since   int64          // start of the window
+}
+
+// RankingQuery requests one shard's part of a ranking.
+type RankingQuery struct {
+	Key   string          // see RankingDef.Key
+	Shard ShardDescriptor // the result must cover exactly these slots
+	Since int64           // the window must not start earlier
+	Limit int
+}
+
+// Rankings returns all rankings in declared order. The caller must not modify them.
+func (s *Schema) Rankings() []*RankingDef { return s.rankings }
+
+// Ranking finds a ranking by name.
+func (s *Schema) Ranking(name string) (*RankingDef, bool) {
+	for _, d := range s.rankings {
+		if d.Name == name {
+			return d, true
+		}
+	}
+	return nil, false
+}
+
+// HasRanking reports whether s has a ranking with the name and key of d.
+func (s *Schema) HasRanking(d *RankingDef) bool {
+	own, ok := s.Ranking(d.Name)
+	return ok && own.Key == d.Key
+}
+
+type rankingDoc struct {
+	Name   string `yaml:"name" json:"name"`
+	Count  string `yaml:"count,omitempty" json:"count,omitempty"`
+	Metric string `yaml:"metric,omitempty" json:"metric,omitempty"`
+	Vertex string `yaml:"vertex,omitempty" json:"vertex,omitempty"`
+	Window string `yaml:"window,omitempty" json:"window,omitempty"`
+}
+
+func (s *Schema) addRanking(doc rankingDoc) (err error) {
+	path := fmt.Sprintf("rankings[%s]", doc.Name)
+	d := &RankingDef{Name: doc.Name, Index: len(s.rankings)}
+	_, duplicate := s.Ranking(doc.Name)
+	var known bool
+	switch d.Vertex, known = s.VertexType(doc.Vertex); {
+	case d.Index == MaxRankings:
+		return schemaErrorf("rankings: too many rankings (allowed: at most %d)", MaxRankings)
+	case duplicate:
+		return schemaErrorf("%s: the name is already in use by another ranking", path)
+	case doc.Vertex != "" && !known:
+		return schemaErrorf("%s.vertex: unknown vertex type %.64q; declare it under vertices", path, doc.Vertex)
+	case (doc.Count == "") == (doc.Metric == ""):
+		return schemaErrorf(`%s: set either "count" to an edge type or its inverse name, or "metric" to a metric`, path)
+	case doc.Count != "":
+		err = s.resolveRankedEdges(path, doc, d)
+	default:
+		err = s.resolveRankedMetric(path, doc, d)
+	}
+	if err := cmp.Or(validateName(path+".name", doc.Name), err); err != nil {
+		return err
+	}
+	d.doc = doc
+	d.doc.Vertex, d.doc.Window = s.VertexTypeName(d.Vertex), formatDuration(d.Window)
+	d.Key = fmt.Sprint(s.Restores, d.Vertex, d.Metric, uint8(d.Dir), int64(d.Window))
+	for _, e := range d.Edges {
+		d.Key += fmt.Sprint(" ", e.ID)
+	}
+	s.rankings = append(s.rankings, d)
+	return nil
+}
+
+func (s *Schema) resolveRankedEdges(path string, doc rankingDoc, d *RankingDef) (err error) {
+	def := cmp.Or(s.edgeByName[doc.Count], s.edgeByInverse[doc.Count])
+	if def == nil {
+		return schemaErrorf("%s.count: %.64q is not an edge type or an inverse name; "+
+			"if you renamed or dropped it, update or remove the ranking too", path, doc.Count)
+	}
+	d.Dir, d.Vertex = Out, cmp.Or(d.Vertex, def.From)
+	if doc.Count != def.Name && !def.Symmetric {
+		if d.Dir = In; doc.Vertex == "" {
+			d.Vertex = def.To
+		}
+	}
+	if d.Edges = def.Select(d.Vertex, d.Dir, 0); len(d.Edges) == 0 {
+		return schemaErrorf("%s.vertex: vertex type %q has no %q edges; the name of an edge type ranks its "+
+			"sources, and its inverse name ranks its destinations", path, doc.Vertex, doc.Count)
+	}
+	if doc.Window != "" {
+		d.Window, err = parseDuration(path+".window", doc.Window, time.Minute)
+	}
+	return err
+}
+
+func (s *Schema) resolveRankedMetric(path string, doc rankingDoc, d *RankingDef) error {
+	var owners []VertexType
+	for _, v := range s.vertices {
+		if m, ok := s.Metric(v.ID, doc.Metric); ok && (doc.Vertex == "" || doc.Vertex == v.Name) {
+			d.Vertex, d.Metric, owners = v.ID, m.ID, append(owners, v.ID)
+		}
+	}
+	switch {
+	case doc.Window != "":
+		return schemaErrorf("%s.window: a metric has no times, so it cannot have a window; count edges instead", path)
+	case len(owners) == 0:
+		return schemaErrorf("%s.metric: %.64q is not a metric of %s; if you renamed or dropped it, update or "+
+			"remove the ranking too", path, doc.Metric, cmp.Or(doc.Vertex, "any vertex type"))
+	case len(owners) > 1:
+		return schemaErrorf(`%s.vertex: several vertex types have the metric %q; set "vertex" to one of %s`,
+			path, doc.Metric, s.VertexTypeNames(owners))
+	}
+	return nil
+}
+
+// diffRankings is the part of Diff and DiffByName that describes rankings.
+func (s *Schema) diffRankings(old *Schema) (lines []string) {
+	settings := func(d rankingDoc) []setting {
+		return []setting{{"count", d.Count}, {"metric", d.Metric}, {"vertex", d.Vertex}, {"window", d.Window}}
+	}
+	for _, d := range s.rankings {
+		if before, ok := old.Ranking(d.Name); ok {
+			lines = appendChanges(lines, "ranking "+d.Name, settings(before.doc), settings(d.doc))
+		} else {
+			lines = append(lines, "+ add ranking "+d.Name+formatSettings(settings(d.doc)))
+		}
+	}
+	for _, d := range old.rankings {
+		if _, ok := s.Ranking(d.Name); !ok {
+			lines = append(lines, "- drop ranking "+d.Name)
+		}
+	}
+	return lines
+}

@@ -1,0 +1,227 @@
+package store_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+const rankedTypes = `
+vertices: [{name: user}, {name: note, metrics: [{name: views}]}, {name: comment}]
+edges:
+  - {name: like, from: user, to: [note, comment], inverse: liked_by}
+  - {name: friend, from: user, to: user, symmetric: true}
+`
+
+const rankedSchema = rankedTypes + `
+rankings:
+  - {name: hot_notes, count: liked_by, window: 24h}
+  - {name: comments, count: liked_by, vertex: comment}
+  - {name: likers, count: like}
+  - {name: friends, count: friend}
+  - {name: viewed, metric: views}
+`
+
+type modelEdge struct {
+	def      *graph.EdgeTypeDef
+	src, dst uint64
+}
+
+// rankingModel computes the rankings of rankedSchema from all edges.
+type rankingModel struct {
+	types  []*graph.EdgeTypeDef
+	times  map[modelEdge]int64
+	views  map[uint64]int64
+	hidden map[graph.Vertex]bool
+}
+
+func (m *rankingModel) ranking(name string, since int64) (all []graph.RankedVertex) {
+	counts := map[uint64]int64{}
+	for e, at := range m.times {
+		switch isLike := e.def.Name == "like"; {
+		case m.hidden[graph.Vertex{Type: e.def.From, ID: e.src}] || m.hidden[graph.Vertex{Type: e.def.To, ID: e.dst}]:
+		case name == "hot_notes" && e.def.To == 2 && at >= since, name == "comments" && e.def.To == 3:
+			counts[e.dst]++
+		case name == "likers" && isLike:
+			counts[e.src]++
+		case name == "friends" && !isLike:
+			counts[e.src]++
+			counts[e.dst]++
+		}
+	}
+	if name == "viewed" {
+		counts = m.views
+	}
+	for id, n := range counts {
+		if n > 0 {
+			all = append(all, graph.RankedVertex{ID: id, Count: n})
+		}
+	}
+	slices.SortFunc(all, func(a, b graph.RankedVertex) int { return cmp.Or(int(b.Count-a.Count), int(a.ID-b.ID)) })
+	return all[:min(len(all), graph.MaxRankingSize)]
+}
+
+// write applies random writes to the node and the model. Most notes are in one slot, so that it evicts some.
+func (m *rankingModel) write(n *storetest.Node, rng *rand.Rand, notes []uint64, now int64, count int) {
+	var ms []graph.Mutation
+	var edits []graph.CounterEdit
+	for range count {
+		e := modelEdge{m.types[max(0, rng.Intn(8)-5)], uint64(1 + rng.Intn(30)), notes[rng.Intn(1+rng.Intn(len(notes)))]}
+		if e.def.Symmetric {
+			e.dst = uint64(31 + rng.Intn(30))
+		}
+		if m.hidden[graph.Vertex{Type: 1, ID: e.src}] || m.hidden[graph.Vertex{Type: e.def.To, ID: e.dst}] {
+			continue
+		}
+		mut := graph.Mutation{Op: graph.OpDelete, Type: e.def.ID, Src: e.src, Dst: e.dst}
+		if delete(m.times, e); rng.Intn(5) > 0 {
+			mut.Op, mut.Time = graph.OpUpsert, now+time.Minute.Microseconds()-rng.Int63n((30*time.Hour).Microseconds())
+			m.times[e] = mut.Time
+		}
+		if ms = append(ms, mut); rng.Intn(4) == 0 {
+			id, delta := notes[rng.Intn(len(notes))], rng.Int63n(9)-3
+			m.views[id] += delta
+			edits = append(edits, graph.CounterEdit{
+				Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: id}, Metric: 1}, Kind: counter.Add, Value: delta,
+			})
+		}
+	}
+	n.MutateAll(ms)
+	_, err := n.Store.EditCounters(context.Background(), edits)
+	graphtest.Must(n.T, err)
+}
+
+func TestRankingsMatchModel(t *testing.T) {
+	t.Parallel()
+	seed := time.Now().UnixNano()
+	t.Log("seed", seed)
+	rng, ctx := rand.New(rand.NewSource(seed)), context.Background()
+	var offset atomic.Int64
+	now := func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
+	parse := func(text string) *graph.Schema {
+		s, err := graph.ParseSchema([]byte(text))
+		graphtest.Must(t, err)
+		return s
+	}
+	n := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Schema, c.Shards, c.Now, c.Retention = parse(rankedTypes), 1, now, graph.Retention{Entries: 3000}
+	})
+	var notes []uint64
+	for id := uint64(1); len(notes) < 1800; id++ {
+		if slot := graph.SlotOf(graph.Vertex{Type: 2, ID: id}); slot%1024 == 7 || id%400 == 0 {
+			notes = append(notes, id)
+		}
+	}
+	rng.Shuffle(len(notes), func(i, j int) { notes[i], notes[j] = notes[j], notes[i] })
+	m := &rankingModel{
+		n.Config.Schema.EdgeTypes(), map[modelEdge]int64{}, map[uint64]int64{}, map[graph.Vertex]bool{},
+	}
+	write := func(count int) { m.write(n, rng, notes, now().UnixMicro(), count) }
+	verify := func(step string) {
+		t.Helper()
+		for _, def := range n.Store.Meta().Schema().Rankings() {
+			storetest.Eventually(t, def.Name+" matches the model after "+step, func() bool {
+				start := now().Add(-def.Window)
+				got, err := n.Router().Ranking(ctx, def, graph.MaxRankingSize)
+				graphtest.Must(t, err)
+				if def.Window != 0 && got.Since <= start.Add(-time.Hour).UnixMicro() {
+					t.Fatalf("the window starts at %v, want at most an hour before %v", time.UnixMicro(got.Since), start)
+				}
+				same := slices.Equal(got.Entries, m.ranking(def.Name, got.Since))
+				if !same {
+					time.Sleep(100 * time.Millisecond)
+				}
+				return same
+			})
+		}
+	}
+	setHidden := func(v graph.Vertex, op graph.VertexOp, want graph.VertexState) {
+		storetest.Eventually(t, "the vertex job has ended", func() bool {
+			job, err := n.Store.VertexJob(ctx, graph.JobRequest{Op: op, Vertex: v})
+			graphtest.Must(t, err)
+			return job.State == want
+		})
+		m.hidden[v] = op == graph.VertexHide
+	}
+
+	write(5000)
+	next, err := n.Store.Meta().Schema().Successor(parse(rankedSchema))
+	graphtest.Must(t, err)
+	n.Store.Meta().ObserveSchema(next)
+	verify("adding the rankings")
+
+	write(600)
+	setHidden(graph.Vertex{Type: 1, ID: 3}, graph.VertexHide, graph.VertexHidden)
+	setHidden(graph.Vertex{Type: 2, ID: notes[0]}, graph.VertexHide, graph.VertexHidden)
+	verify("hiding")
+
+	write(300)
+	n.SplitRandomShard(rng, 1)
+	offset.Add(int64(5 * time.Hour))
+	verify("a split and a move of the window")
+
+	n.Close()
+	it, err := n.State.NewIter(codec.RankingCheckpointSpan())
+	graphtest.Must(t, err)
+	if found := it.First(); it.Close() != nil || !found {
+		t.Fatal("the node saved no checkpoint")
+	}
+	n.Open()
+	write(600)
+	setHidden(graph.Vertex{Type: 1, ID: 3}, graph.VertexRestore, graph.VertexActive)
+	verify("a restart")
+	n.Check()
+
+	offset.Add(int64(20 * time.Hour))
+	write(4000)
+	verify("more writes than the change log holds")
+}
+
+func TestRankingNeedsEveryShardAndOneWindow(t *testing.T) {
+	t.Parallel()
+	schema, err := graph.ParseSchema([]byte(rankedTypes + "rankings: [{name: hot, count: liked_by, window: 24m}]"))
+	graphtest.Must(t, err)
+	start, ctx := time.Now().Truncate(time.Minute), context.Background()
+	pair := storetest.NewPair(t, func(node int, c *store.Config) {
+		c.Schema, c.Now = schema, func() time.Time { return start.Add(time.Duration(node) * 3 * time.Minute) }
+	})
+	var ms []graph.Mutation
+	var want []graph.RankedVertex
+	since := start.Add(-21 * time.Minute).UnixMicro()
+	for id := uint64(1); id <= 20; id++ {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: id, Time: since},
+			graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 2, Dst: id, Time: since - 1})
+		want = append(want, graph.RankedVertex{ID: id, Count: 1})
+	}
+	_, _, err = pair.Routers[0].Mutate(ctx, ms, graph.WaitBoth)
+	graphtest.Must(t, err)
+	def := pair.Nodes[0].Store.Meta().Schema().Rankings()[0]
+	storetest.Eventually(t, "the node with the slower clock uses the later window", func() bool {
+		got, err := pair.Routers[0].Ranking(ctx, def, 100)
+		if graphtest.Must(t, err); got.Since != since || len(got.Entries) > 0 && got.Entries[0].Count != 1 {
+			t.Fatalf("got %+v, want the window that starts at %d", got, since)
+		}
+		return slices.Equal(got.Entries, want)
+	})
+
+	graphtest.Must(t, pair.Nodes[1].Store.Replicas.Get(3).Group().Close())
+	cfg := pair.Configs[0]
+	cfg.Timeout = 50 * time.Millisecond
+	got, err := router.New(cfg).Ranking(ctx, def, 100)
+	if !graph.CanRetryRead(err) && !errors.Is(err, graph.ErrRankingNotReady) {
+		t.Fatalf("with a stopped shard: got %+v and error %v, want a retryable error", got, err)
+	}
+}
