@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -178,6 +179,35 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	commitRestore(node, stageRestore(node, second, 1<<20))
 	waitForJobs(node)
 	node.Check()
+}
+
+// A backup keeps tombstones and running clears, even if it is restored to other shards.
+func TestRestoreKeepsTombstonesAndClears(t *testing.T) {
+	t.Parallel()
+	schema, err := graph.DecodeSchema([]byte(strings.Replace(string(graph.DefaultSchema().Encode()),
+		`"name":"like",`, `"name":"like","conflicts":{"by_time":"1d"},`, 1)))
+	graphtest.Must(t, err)
+	source := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.JobEdgesPerSecond = schema, 1 })
+	like, old := source.EdgeType("like"), time.Now().Add(-time.Hour).UnixMicro()
+	for note := range uint64(40) {
+		source.Add(like, 1, note, old)
+	}
+	source.Delete(like, 2, 7)
+	user := graph.Vertex{Type: 1, ID: 1}
+	_, err = source.Store.VertexJob(t.Context(),
+		graph.JobRequest{Op: graph.VertexClear, Vertex: user, Clear: graph.Clear{Type: like}})
+	graphtest.Must(t, err)
+	a := verifiedArchive(t, takeBackup(source, 1))
+
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 3 })
+	commitRestore(node, stageRestore(node, a, 1<<20))
+	waitForJobs(node)
+	if node.Add(like, 1, 99, old) || node.Add(like, 2, 7, old) {
+		t.Error("an old add succeeded after the restore, want it to lose against a tombstone")
+	}
+	if report := node.Check(); report.Edges != 0 {
+		t.Errorf("got %d edges after the clear, want 0", report.Edges)
+	}
 }
 
 func metricID(node *storetest.Node, v graph.VertexType, name string) graph.Metric {
