@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
@@ -24,6 +25,8 @@ func TestBackupHasNoTraceOfDeletedVertex(t *testing.T) {
 	const secret = "private property"
 	props, err := graph.EncodeProps(map[string]string{"k": secret})
 	graphtest.Must(t, err)
+	// The expiry queue has entries with the IDs of both vertices.
+	props = edgelist.Attributes{ExpireAt: time.Now().Add(time.Hour).UnixMicro(), Data: props}.Encode()
 	quota := &graph.Quota{Name: "daily", Limit: 1000, PeriodSeconds: 86400}
 	// The first user has only outgoing edges, so its deletion sends no requests to other shards.
 	for round, types := range [][]graph.EdgeType{{like, published}, {like, follow}} {

@@ -120,6 +120,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
 	line("cmd stream end", codec.EncodeStreamEnd(4095))
 	line("cmd drain", codec.EncodeDrain(300))
+	line("key edge expiry", codec.EdgeExpiry{Time: 300, List: graphtest.EdgeDef(1).ForwardList(42), Neighbor: 7}.Key())
 	line("key mark", codec.MarkKey(nil, note))
 	line("mark", sampleMark().Encode())
 	w := codec.RowWriter{}
