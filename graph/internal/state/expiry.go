@@ -78,25 +78,21 @@ func (ew *edgeWriter) expire(f forwardEdge) error {
 	return err
 }
 
-// expireSome deletes up to limit overdue edges of a forward list and returns their number. It starts with
-// the oldest edge, which is the first to expire under a ttl.
-func (ew *edgeWriter) expireSome(def *graph.EdgeTypeDef, key graph.ListKey, limit uint64) (uint64, error) {
-	l, err := ew.lists.open(key)
-	if err != nil {
-		return 0, err
-	}
+// expireSome deletes up to limit overdue edges of a forward list and returns the rest of the limit. It starts
+// with the oldest edge, which is the first to expire under a ttl.
+func (ew *edgeWriter) expireSome(def *graph.EdgeTypeDef, l *openList, limit uint64) (uint64, error) {
 	var overdue []uint64
 	it := l.w.Iter(edgelist.Query{Order: edgelist.ByTime})
 	for uint64(len(overdue)) < limit && it.Next() {
-		if x, _ := codec.ExpiryOf(def, key, it.Edge()); ew.isOverdue(x.Time) {
+		if x, _ := codec.ExpiryOf(def, l.key, it.Edge()); ew.isOverdue(x.Time) {
 			overdue = append(overdue, x.Neighbor)
 		}
 	}
-	err = l.wrap(it.Err())
+	err := l.wrap(it.Err())
 	for i := 0; i < len(overdue) && err == nil; i++ {
-		err = ew.expire(forwardEdge{def, key.Vertex.ID, overdue[i]})
+		err = ew.expire(forwardEdge{def, l.key.Vertex.ID, overdue[i]})
 	}
-	return uint64(len(overdue)), err
+	return limit - uint64(len(overdue)), err
 }
 
 // ReconcileExpiry removes the queue entries of the edges that ReplaceList has left out of a list. Call it

@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"iter"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -207,8 +206,12 @@ func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bo
 // returns a zero MutationEffect if the edge may be added. It must be the last check on a write, so
 // that a rejected write never consumes quota.
 func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
-	if limit := f.def.MaxOutDegree; limit > 0 {
-		if ok, err := ew.makeRoom(f, uint64(limit)); !ok || err != nil {
+	if limit := uint64(f.def.MaxOutDegree); limit > 0 {
+		degree, err := ew.outDegree(f, 0)
+		if degree >= limit && ew.mayBeOverdue(f) {
+			degree, err = ew.outDegree(f, degree-limit+1)
+		}
+		if degree >= limit || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, err
 		}
 	}
@@ -221,40 +224,24 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 	return codec.MutationEffect{}, nil
 }
 
-// makeRoom reports whether the source has fewer than limit edges of f's type, after deleting overdue ones if
-// necessary. It counts all destination types. It also counts hidden edges, so that unhiding them later cannot
-// exceed max_out_degree.
-func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (ok bool, err error) {
-	var degree uint64
-	for def, dir := range ew.outLists(f.def) {
-		n, err := ew.lists.count(def.ForwardList(f.src).WithDir(dir))
-		if err != nil {
-			return false, err
-		}
-		degree += n
-	}
-	for def, dir := range ew.outLists(f.def) {
-		if degree < limit || !ew.mayBeOverdue(f) {
-			break
-		}
-		n, err := ew.expireSome(def, def.ForwardList(f.src).WithDir(dir), degree-limit+1)
-		if err != nil {
-			return false, err
-		}
-		degree -= n
-	}
-	return degree < limit, nil
-}
-
-// outLists yields the variants and directions in which the shard may have forward edges of a type.
-func (ew *edgeWriter) outLists(of *graph.EdgeTypeDef) iter.Seq2[*graph.EdgeTypeDef, graph.Direction] {
-	return func(yield func(*graph.EdgeTypeDef, graph.Direction) bool) {
-		for _, def := range of.Variants() {
-			for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
-				if ew.lists.mayHave(def.ID, dir) && !yield(def, dir) {
-					return
-				}
+// outDegree counts the source vertex's outgoing edges of f's edge type, across all destination
+// vertex types. It includes hidden edges, so that unhiding them later cannot exceed max_out_degree.
+// It first deletes up to excess overdue edges.
+func (ew *edgeWriter) outDegree(f forwardEdge, excess uint64) (degree uint64, err error) {
+	for _, def := range f.def.Variants() {
+		for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
+			if !ew.lists.mayHave(def.ID, dir) {
+				continue
 			}
+			l, err := ew.lists.open(def.ForwardList(f.src).WithDir(dir))
+			if err == nil && excess > 0 {
+				excess, err = ew.expireSome(def, l, excess)
+			}
+			if err != nil {
+				return 0, err
+			}
+			degree += l.w.Count()
 		}
 	}
+	return degree, nil
 }
