@@ -128,7 +128,9 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 			"liana cluster status"
 	case reason == "OUTCOME_UNKNOWN":
 		return "the write may or may not have been applied; it is safe to retry, " +
-			"but an increment or toggle needs the same --request-id"
+			"but an increment, toggle or conditional write needs the same --request-id"
+	case reason == "WRITE_TOO_OLD":
+		return "to load history, use --allow-old; the write may then undo a delete that is no longer remembered"
 	case reason == "INVERSE_PENDING":
 		return "the edge is durable, and its inverse (the copy stored with the destination vertex) will be written " +
 			"automatically; nothing needs to be done"

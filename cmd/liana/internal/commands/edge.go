@@ -1,8 +1,11 @@
 package commands
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,7 +18,8 @@ import (
 func newEdgeCommand(env *cli.Env) *cobra.Command {
 	return newGroup("edge", "Read and write edges",
 		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeToggleCommand(env),
-		newEdgeHasCommand(env), newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env))
+		newEdgeHasCommand(env), newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env),
+		newEdgeClearCommand(env))
 }
 
 // parseEndpoints parses the vertices in the arguments SRC TYPE DST.
@@ -33,7 +37,7 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	cmd := &cobra.Command{
 		Use:     "get SRC TYPE DST",
-		Short:   "Show one edge with its time and properties",
+		Short:   "Show one edge with its time, labels, expiry and properties",
 		Example: `  liana edge get user:42 like note:7`,
 		Args:    cobra.ExactArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -46,9 +50,7 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "SRC\tTYPE\tDST\tTIME\tPROPERTIES\n%s\n", formatEdgeRow(resp.GetEdge()))
-			})
+			return env.Out.Message(resp, func(w io.Writer) { new(edgeTable).print(w, resp.GetEdge()) })
 		},
 	}
 	flags.register(cmd)
@@ -57,15 +59,18 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 
 func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
-	var in bool
+	var in, byLabel bool
 	var window cli.WindowFlags
-	var neighborType string
+	var neighborType, label string
+	var top uint32
 	cmd := &cobra.Command{
 		Use:   "count VERTEX TYPE",
-		Short: "Count the edges of a vertex, optionally within a time range",
+		Short: "Count the edges of a vertex, optionally by label or within a time range",
 		Example: `  liana edge count note:7 like --in
   liana edge count user:42 like --neighbor-type comment
-  liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01`,
+  liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01
+  liana edge count note:7 reaction --in --label heart
+  liana edge count note:7 reaction --in --by-label --top 3`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			vertex, err := cli.ParseVertex("VERTEX", args[0])
@@ -74,7 +79,13 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			}
 			request := &lianav1.CountEdgesRequest{
 				Vertex: vertex, Type: args[1], Direction: direction(in), NeighborType: neighborType,
-				Consistency: flags.consistency,
+				Label: label, Consistency: flags.consistency,
+			}
+			if top == 0 || cmd.Flags().Changed("top") && !byLabel {
+				return cli.Usagef("--top: want 1 to 100, together with --by-label")
+			}
+			if byLabel {
+				request.TopLabels = top
 			}
 			if request.Window, err = window.Window(time.Now()); err != nil {
 				return err
@@ -83,13 +94,83 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, resp.GetCount()) })
+			return env.Out.Message(resp, func(w io.Writer) {
+				if byLabel {
+					fmt.Fprintln(w, "LABEL\tCOUNT")
+					for _, row := range formatLabelCounts(resp.GetLabels(), "\t") {
+						fmt.Fprintln(w, row)
+					}
+				} else {
+					fmt.Fprintln(w, resp.GetCount())
+				}
+			})
 		},
 	}
 	flags.register(cmd)
 	addDirectionFlag(cmd, &in)
 	addNeighborTypeFlag(cmd, &neighborType)
 	addWindowFlags(cmd, &window)
+	addLabelFilterFlag(cmd, &label)
+	cmd.Flags().BoolVar(&byLabel, "by-label", false, "print the count of each label, most used first")
+	cmd.Flags().Uint32Var(&top, "top", 100, "with --by-label, the number of labels to print; the rest are summed")
+	cmd.MarkFlagsMutuallyExclusive("label", "by-label")
+	return cmd
+}
+
+// formatLabelCounts returns each label joined to its count by sep, followed by the remainder if there is one.
+func formatLabelCounts(counts *lianav1.LabelCounts, sep string) (out []string) {
+	for _, c := range counts.GetTop() {
+		out = append(out, fmt.Sprintf("%s%s%d", formatLabels(c.Label), sep, c.Count))
+	}
+	if counts.GetOther() > 0 {
+		out = append(out, fmt.Sprintf("(other)%s%d", sep, counts.Other))
+	}
+	return out
+}
+
+// formatLabels joins labels with commas, or returns "-" if there are none. Labels are untrusted, so it
+// quotes those that could be mistaken for a placeholder or for several labels.
+func formatLabels(labels ...string) string {
+	var out []string
+	for _, label := range labels {
+		if label == "-" || strings.ContainsAny(label, ",(") {
+			out = append(out, strconv.Quote(label))
+		} else {
+			out = append(out, cli.Escape(label))
+		}
+	}
+	return cmp.Or(strings.Join(out, ","), "-")
+}
+
+func newEdgeClearCommand(env *cli.Env) *cobra.Command {
+	var in, wait bool
+	var before string
+	cmd := &cobra.Command{
+		Use:   "clear VERTEX TYPE",
+		Short: "Delete the edges in one list of a vertex",
+		Long: `Start a background job that deletes the outgoing or incoming edges of one type, including hidden
+ones. The vertex still accepts new edges. "liana vertex show" prints the progress.`,
+		Example: `  liana edge clear user:90 like --wait
+  liana edge clear user:42 follow --in
+  liana edge clear user:42 viewed --before -30d`,
+		Args: cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			req := &lianav1.ClearEdgesRequest{Type: args[1], Direction: direction(in)}
+			if cmd.Flags().Changed("before") && before != "now" { // An empty value must not clear the whole list.
+				if req.Before, err = cli.ParseEdgeTime("--before", before, time.Now()); err != nil {
+					return err
+				}
+			}
+			return runVertexCall(cmd.Context(), env, args[0], wait, "cleared",
+				func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
+					req.Vertex = v
+					return g.ClearEdges(ctx, req)
+				})
+		},
+	}
+	addDirectionFlag(cmd, &in)
+	cmd.Flags().StringVar(&before, "before", "", "delete only edges with a timestamp before this time (default: now)")
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait for the job to finish")
 	return cmd
 }
 

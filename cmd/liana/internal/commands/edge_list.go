@@ -26,13 +26,14 @@ type listFlags struct {
 	limit                             int64
 	skip                              uint64
 	window                            cli.WindowFlags
-	pageToken, neighborType           string
+	pageToken, neighborType, label    string
 }
 
 func (f *listFlags) register(cmd *cobra.Command) {
 	f.readFlags.register(cmd)
 	addDirectionFlag(cmd, &f.in)
 	addNeighborTypeFlag(cmd, &f.neighborType)
+	addLabelFilterFlag(cmd, &f.label)
 	addWindowFlags(cmd, &f.window)
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
 	cmd.Flags().BoolVar(&f.byID, "by-id", false,
@@ -63,7 +64,7 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 	}
 	request := &lianav1.ListEdgesRequest{
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
-		Skip: f.skip, PageToken: f.pageToken, NeighborType: f.neighborType, Consistency: f.consistency,
+		Skip: f.skip, PageToken: f.pageToken, NeighborType: f.neighborType, Label: f.label, Consistency: f.consistency,
 	}
 	request.Window, err = f.window.Window(time.Now())
 	return request, err
@@ -90,6 +91,7 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana edge list note:7 like --in --limit 10
   liana edge list user:42 like --oldest --since -30d
   liana edge list user:42 like --neighbor-type comment
+  liana edge list user:1 bookmark --label travel
   liana edge list note:7 like --in --all -o json`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -139,18 +141,14 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 // a single table or, in JSON mode, a single ListEdgesResponse.
 type edgePagePrinter struct {
 	cli.Printer
+	table   edgeTable
 	printed int
 }
 
 func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
 	if !p.JSON {
 		return p.Table(func(w io.Writer) {
-			if p.printed == 0 {
-				fmt.Fprintln(w, "SRC\tTYPE\tDST\tTIME\tPROPERTIES")
-			}
-			for _, e := range edges {
-				fmt.Fprintln(w, formatEdgeRow(e))
-			}
+			p.table.print(w, edges...)
 			p.printed += len(edges)
 		})
 	}
@@ -192,7 +190,61 @@ func (p *edgePagePrinter) end(nextPageToken, token string) error {
 	return nil
 }
 
-func formatEdgeRow(e *lianav1.Edge) string {
-	return fmt.Sprintf("%s\t%s\t%s\t%s\t%s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()),
-		cli.FormatTime(e.GetTime()), cli.FormatProperties(e.GetProperties()))
+// edgeTable prints edges as the rows of a table.
+type edgeTable struct {
+	columns detailColumns
+	header  string // the last header that was printed
+}
+
+// print prints a header first if there is none yet, or if the edges need more columns than it has.
+func (t *edgeTable) print(w io.Writer, edges ...*lianav1.Edge) {
+	for _, e := range edges {
+		t.columns.include(e)
+	}
+	if header := t.columns.header(); header != t.header {
+		t.header = header
+		fmt.Fprintf(w, "SRC\tTYPE\tDST\t%s\n", header)
+	}
+	for _, e := range edges {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()),
+			t.columns.row(e))
+	}
+}
+
+// edgeDetails provides the fields that are common to lianav1.Edge and lianav1.EdgeDetails.
+type edgeDetails interface {
+	GetTime() int64
+	GetLabels() []string
+	GetExpireAt() int64
+	GetProperties() map[string]string
+}
+
+// detailColumns formats edgeDetails. It has columns for labels and expiry only if an edge needs them.
+type detailColumns struct{ labels, expiry bool }
+
+func (c *detailColumns) include(e edgeDetails) {
+	c.labels, c.expiry = c.labels || len(e.GetLabels()) > 0, c.expiry || e.GetExpireAt() != 0
+}
+
+func (c *detailColumns) header() string { return c.join("TIME", "LABELS", "EXPIRES", "PROPERTIES") }
+
+func (c *detailColumns) row(e edgeDetails) string {
+	expiry := "-"
+	if e.GetExpireAt() != 0 {
+		expiry = cli.FormatTime(e.GetExpireAt())
+	}
+	return c.join(cli.FormatTime(e.GetTime()), formatLabels(e.GetLabels()...), expiry,
+		cli.FormatProperties(e.GetProperties()))
+}
+
+// join returns the cells of the columns that c has, separated by tabs.
+func (c *detailColumns) join(edgeTime, labels, expiry, properties string) string {
+	text := edgeTime
+	if c.labels {
+		text += "\t" + labels
+	}
+	if c.expiry {
+		text += "\t" + expiry
+	}
+	return text + "\t" + properties
 }

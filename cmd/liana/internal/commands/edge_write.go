@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -16,11 +17,12 @@ import (
 // edgeWrite holds the arguments of a command that writes one edge.
 type edgeWrite struct {
 	writeFlags
-	waitFlag         waitFlag
-	count, allow1970 bool
-	time             string
-	properties       []string
-	quota            cli.QuotaFlag
+	waitFlag                   waitFlag
+	count, allow1970, allowOld bool
+	time, expireAt             string
+	properties, labels         []string
+	conditions                 []*lianav1.Condition
+	quota                      cli.QuotaFlag
 
 	// The parse method sets these fields.
 	edge *lianav1.Edge
@@ -33,12 +35,34 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 	w.waitFlag.register(cmd)
 	w.writeFlags.register(cmd)
 	cmd.Flags().BoolVar(&w.count, "count", false, "also print the number of edges of this type that point to DST")
+	cmd.Flags().StringVar(&w.time, "time", "", "timestamp of the write (default: the server's current time)")
+	addAllow1970Flag(&w.allow1970, cmd)
+	cmd.Flags().StringArrayVar(&w.labels, "label", nil, "label of the edge; may be repeated with \"labels: many\"")
+	const reversed = "; an inverse name or TYPE:in checks from DST to SRC; may be repeated"
+	cmd.Flags().Func("if-exists", "fail unless an edge of this `type` leads from SRC to DST"+reversed,
+		func(text string) error { return w.addCondition(text, false) })
+	cmd.Flags().Func("if-absent", "fail if an edge of this `type` leads from SRC to DST"+reversed,
+		func(text string) error { return w.addCondition(text, true) })
+	if cmd.Name() != "toggle" { // A type with conflicts.by_time rejects toggles.
+		cmd.Flags().BoolVar(&w.allowOld, "allow-old", false,
+			"accept a --time that is older than the type's conflicts.by_time period; use it only to load history")
+	}
+}
+
+func (w *edgeWrite) addCondition(text string, absent bool) error {
+	name, dir, rest := cutDirection(text)
+	if len(rest) > 0 {
+		return errors.New("want TYPE or TYPE:in, such as block:in")
+	}
+	w.conditions = append(w.conditions,
+		&lianav1.Condition{Type: name, Reverse: dir == lianav1.Direction_IN, Absent: absent})
+	return nil
 }
 
 func (w *edgeWrite) registerContent(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&w.time, "time", "", "timestamp to store with the edge (default: the server's current time)")
 	cmd.Flags().StringArrayVar(&w.properties, "prop", nil, "property as name=value; may be repeated")
-	addAllow1970Flag(&w.allow1970, cmd)
+	cmd.Flags().StringVar(&w.expireAt, "expire-at", "",
+		"time at which the edge is deleted, such as +1h or 2030-01-01 (default: after the type's ttl, or never)")
 }
 
 func (w *edgeWrite) registerQuota(cmd *cobra.Command) {
@@ -52,7 +76,10 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	w.edge = &lianav1.Edge{Src: src, Type: args[1], Dst: dst}
+	w.edge = &lianav1.Edge{Src: src, Type: args[1], Dst: dst, Labels: w.labels}
+	if w.edge.ExpireAt, err = parseExpiry(w.expireAt); err != nil {
+		return err
+	}
 	// The server resolves "now", so that a retry with the same request ID has the same arguments.
 	if w.time != "" && w.time != "now" {
 		if w.edge.Time, err = cli.ParseEdgeTime("--time", w.time, time.Now()); err != nil {
@@ -74,11 +101,17 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 type edgeWriteResponse interface {
 	proto.Message
 	GetToken() string
+	GetPreviousLabel() string
 }
 
 // print prints the result of a write. The table has the given header and row, followed by columns
-// for the edge count, if requested, and the consistency token.
+// for the previous label, if labels are involved, the edge count, if requested, and the consistency token.
 func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row string, count *uint64) error {
+	if label := resp.GetPreviousLabel(); label != "" {
+		header, row = header+"\tPREVIOUS", row+"\t"+formatLabels(label)
+	} else if len(w.labels) > 0 {
+		header, row = header+"\tPREVIOUS", row+"\t-"
+	}
 	if w.count {
 		text := "unavailable"
 		if count != nil {
@@ -97,14 +130,20 @@ func newEdgeAddCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add SRC TYPE DST",
 		Short: "Add an edge if it does not exist",
+		Long: `Add an edge if it does not exist. An existing edge changes only with --upsert, or if its type
+declares "conflicts". If the type declares "labels: many", an existing edge gains the given labels.`,
 		Example: `  liana edge add user:42 like note:7
   liana edge add user:42 like note:7 --time 2013-09-01T12:00:00Z --prop device=phone
   liana edge add user:42 like note:7 --count --quota likes=100/1d --request-id tap-1
-  liana edge add user:42 like note:7 --upsert --prop reaction=heart`,
+  liana edge add user:42 vote note:7 --upsert --label up
+  liana edge add user:42 reaction note:7 --label heart --label fire
+  liana edge add user:42 mute user:43 --expire-at +1h
+  liana edge add user:42 follow user:43 --if-absent block:in`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().AddEdge(cmd.Context(), &lianav1.AddEdgeRequest{
 				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
-				Quota: w.quota.Quota, Upsert: upsert, Allow1970: w.allow1970,
+				Quota: w.quota.Quota, Upsert: upsert, Allow1970: w.allow1970, Conditions: w.conditions,
+				AllowOld: w.allowOld,
 			})
 			if err != nil {
 				return err
@@ -118,7 +157,7 @@ func newEdgeAddCommand(env *cli.Env) *cobra.Command {
 	w.register(cmd)
 	w.registerContent(cmd)
 	w.registerQuota(cmd)
-	cmd.Flags().BoolVar(&upsert, "upsert", false, "if the edge exists, replace its time and properties")
+	cmd.Flags().BoolVar(&upsert, "upsert", false, "if the edge exists, replace its time, properties, labels and expiry")
 	return cmd
 }
 
@@ -126,14 +165,15 @@ func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 	w := new(edgeWrite)
 	cmd := &cobra.Command{
 		Use:   "update SRC TYPE DST",
-		Short: "Replace the time and properties of an existing edge",
-		Long: `Replace the time and properties of an existing edge. Both are always replaced: without
---time the time becomes the current time, and without --prop all properties are removed.`,
+		Short: "Replace the time, properties, labels and expiry of an existing edge",
+		Long: `Replace the time, properties, labels and expiry of an existing edge. All are always replaced:
+without --time the time becomes the current time, and without --prop or --label all properties or
+labels are removed.`,
 		Example: `  liana edge update user:42 like note:7 --time now --prop device=tablet`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().UpdateEdge(cmd.Context(), &lianav1.UpdateEdgeRequest{
 				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
-				Allow1970: w.allow1970,
+				Allow1970: w.allow1970, Conditions: w.conditions, AllowOld: w.allowOld,
 			})
 			if err != nil {
 				return err
@@ -149,12 +189,17 @@ func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 func newEdgeDeleteCommand(env *cli.Env) *cobra.Command {
 	w := new(edgeWrite)
 	cmd := &cobra.Command{
-		Use:     "delete SRC TYPE DST",
-		Short:   "Delete an edge if it exists",
-		Example: `  liana edge delete user:42 like note:7`,
+		Use:   "delete SRC TYPE DST",
+		Short: "Delete an edge if it exists",
+		Long: `Delete an edge if it exists. With --label, remove only those labels, and delete the edge if no
+other label remains. --time requires a type that declares conflicts.by_time.`,
+		Example: `  liana edge delete user:42 like note:7
+  liana edge delete user:42 reaction note:7 --label heart
+  liana edge delete user:42 follow user:43 --time -5m`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().DeleteEdge(cmd.Context(), &lianav1.DeleteEdgeRequest{
-				Src: w.edge.Src, Type: w.edge.Type, Dst: w.edge.Dst,
+				Src: w.edge.Src, Type: w.edge.Type, Dst: w.edge.Dst, Labels: w.labels, Time: w.edge.Time,
+				Allow1970: w.allow1970, Conditions: w.conditions, AllowOld: w.allowOld,
 				Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
 			})
 			if err != nil {
@@ -173,14 +218,17 @@ func newEdgeToggleCommand(env *cli.Env) *cobra.Command {
 		Use:   "toggle SRC TYPE DST",
 		Short: "Delete an edge if it exists, and add it otherwise",
 		Long: `Atomically delete an edge if it exists, and add it otherwise. The output says whether the edge
-exists afterward. --time, --prop and --quota apply only if the edge is added.`,
+exists afterward. --time, --prop, --expire-at and --quota apply only if the edge is added.
+
+With --label, remove that label if the edge has it, and set it otherwise. The output then says
+whether the edge has the label afterward.`,
 		Example: `  liana edge toggle user:42 favorite note:7
-  liana edge toggle user:42 like note:7 --count --request-id tap-2`,
+  liana edge toggle user:42 like note:7 --count --request-id tap-2
+  liana edge toggle user:42 reaction note:7 --label heart`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().ToggleEdge(cmd.Context(), &lianav1.ToggleEdgeRequest{
 				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
-				Quota:     w.quota.Quota,
-				Allow1970: w.allow1970,
+				Quota: w.quota.Quota, Allow1970: w.allow1970, Conditions: w.conditions,
 			})
 			if err != nil {
 				return err

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
@@ -65,5 +66,79 @@ edges:
 					step.line, ids, r.code, got, step.code, step.want)
 			}
 		}
+	}
+}
+
+func TestEdgeFeatures(t *testing.T) {
+	srv := lianatest.Start(t, lianatest.WithSchema(`
+vertices: [{name: user, ids: string}, {name: note}]
+edges:
+  - {name: reaction, from: user, to: note, inverse: reacted_by, labels: many}
+  - {name: vote, from: user, to: note, labels: one, conflicts: {by_time: 1h}}
+  - {name: follow, from: user, to: user}
+  - {name: block, from: user, to: user, inverse: blocked_by}
+`))
+	for _, step := range []struct {
+		line string
+		code int
+		want string
+	}{
+		{"edge add user:a reaction note:7 --label heart --label fire --time 2020", 0, "CHANGED PREVIOUS TOKEN yes - "},
+		{"edge toggle user:b reaction note:7 --label fire --time 2021 --expire-at 2100", 0, "TOKEN yes - "},
+		{"edge add user:c reaction note:7 --label a,b --label \x1b --expire-at +1h", 0, "TOKEN yes - "},
+		{"edge delete user:c reaction note:7 --label a,b", 0, `TOKEN yes "a,b" `},
+		{"edge get user:a reaction note:7", 0, "LABELS PROPERTIES user:a reaction note:7 2020-01-01T00:00:00Z fire,heart"},
+		{"edge list note:7 reacted_by --label fire", 0, "LABELS EXPIRES PROPERTIES " +
+			"user:b reaction note:7 2021-01-01T00:00:00Z fire 2100-01-01T00:00:00Z " +
+			"user:a reaction note:7 2020-01-01T00:00:00Z fire,heart -"},
+		{"edge count note:7 reaction --in --label fire", 0, "2"},
+		{"edge count note:7 reaction --in --by-label", 0, `LABEL COUNT fire 2 "\x1b" 1 heart 1`},
+		{"edge count note:7 reaction --in --by-label --top 1", 0, "LABEL COUNT fire 2 (other) 2"},
+		{"edge count note:7 reaction --in --by-label -o json", 0, `"label": "fire", "count": "2"`},
+		{"vertex get note:7 note:8 --count reacted_by=heart --top-labels reaction:in --newest reacted_by --limit 2 " +
+			"--viewer user:a --has reaction --details", 0,
+			`note:7 1 fire=2,"\x1b"=1,(other)=1 user:c,user:b yes 2020-01-01T00:00:00Z fire,heart note:8 0 - - no - - -`},
+
+		{"edge add user:a vote note:7 --label up --time -2h", 1, "--allow-old"},
+		{"edge add user:a vote note:7 --label up --time -2h --allow-old", 0, "TOKEN yes - "},
+		{"edge update user:a vote note:7 --label down --time -90m --allow-old", 0, "TOKEN yes up "},
+		{"edge delete user:a vote note:7 --time -2h --allow-old", 0, "TOKEN no down "},
+		{"edge delete user:a follow user:b --time -2h", 1, "conflicts.by_time"},
+
+		{"edge add user:b block user:a", 0, "CHANGED TOKEN yes "},
+		{"edge add user:a follow user:b --if-absent block --if-absent blocked_by", 1, "conditions[1]"},
+		{"edge toggle user:a follow user:b --if-absent block:in", 1, "CONDITION_FAILED"},
+		{"edge add user:a follow user:b --if-exists block:in", 0, "TOKEN yes "},
+		{"edge update user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
+		{"edge delete user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
+
+		{"edge clear note:7 reaction --in --before 2021 --wait", 0, "note:7 cleared"},
+		{"edge count note:7 reaction --in --linearizable", 0, "2"},
+
+		{"edge add user:a follow user:b --if-exists block:up", 2, "want TYPE or TYPE:in"},
+		{"edge add user:a follow user:b --expire-at soon", 2, "--expire-at: want"},
+		{"edge list user:a reaction --label a --label b", 2, "exactly one label"},
+		{"edge count user:a reaction --label=", 2, "exactly one label"},
+		{"edge count user:a reaction --top 3", 2, "--by-label"},
+		{"edge clear user:a reaction --before=", 2, "--before: want"},
+		{"vertex get note:7 --newest reacted_by=", 2, "--newest: want"},
+	} {
+		r := liana(strings.Fields("--addr " + srv.Addr + " " + step.line)...)
+		got := strings.Join(strings.Fields(r.stdout+r.stderr), " ")
+		if r.code != step.code || !strings.Contains(got, step.want) {
+			t.Errorf("%s: got exit code %d and %q, want %d and %q", step.line, r.code, got, step.code, step.want)
+		}
+	}
+}
+
+// A later page of a list can need columns that the first one lacks.
+func TestEdgeTableRepeatsHeaderForNewColumns(t *testing.T) {
+	var out strings.Builder
+	var table edgeTable
+	for _, labels := range [][]string{nil, nil, {"a"}, nil} {
+		table.print(&out, &lianav1.Edge{Labels: labels})
+	}
+	if text := out.String(); strings.Count(text, "SRC") != 2 || !strings.HasSuffix(text, "Z\t-\t\n") {
+		t.Errorf("got\n%s", text)
 	}
 }

@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"errors"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -69,6 +71,17 @@ func addDirectionFlag(cmd *cobra.Command, in *bool) {
 func addNeighborTypeFlag(cmd *cobra.Command, neighborType *string) {
 	cmd.Flags().StringVar(neighborType, "neighbor-type", "",
 		"include only edges that connect to a vertex of this type, such as comment (default: all types)")
+}
+
+// addLabelFilterFlag rejects an empty or repeated label, which would silently select other edges.
+func addLabelFilterFlag(cmd *cobra.Command, label *string) {
+	cmd.Flags().Func("label", "include only edges that have this `label`", func(text string) error {
+		if text == "" || *label != "" {
+			return errors.New("want exactly one label that is not empty")
+		}
+		*label = text
+		return nil
+	})
 }
 
 func addWindowFlags(cmd *cobra.Command, f *cli.WindowFlags) {

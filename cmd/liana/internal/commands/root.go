@@ -119,7 +119,8 @@ The check, verify and status commands list their own exit codes.`,
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
 	root.AddCommand(
-		newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env), newWatchCommand(env),
+		newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env), newRankingCommand(env),
+		newWatchCommand(env),
 		newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env), newUnionCommand(env),
 		newImportCommand(env), newVerifyCommand(env), newExportCommand(env), newBackupCommand(env),
 		newRestoreCommand(env),

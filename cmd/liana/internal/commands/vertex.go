@@ -14,7 +14,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexCall is an RPC that starts or polls the background job that hides, unhides or deletes a vertex.
+// vertexCall is an RPC that starts or polls the background job of a vertex.
 type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*lianav1.VertexJob, error)
 
 const jobPollInterval = 200 * time.Millisecond
@@ -37,7 +37,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		return cmd
 	}
 	show := &cobra.Command{
-		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of deleting, hiding or unhiding it",
+		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of its background job",
 		Example: "  liana vertex show user:42", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runVertexCall(cmd.Context(), env, args[0], false, "active", getVertexJob)
@@ -45,8 +45,8 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 	}
 	jobs := &cobra.Command{
 		Use: "jobs", Short: "List running background jobs",
-		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, and\n" +
-			"derived counters that are being backfilled.",
+		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, lists that\n" +
+			"are being cleared, and derived counters that are being backfilled.",
 		Example: "  liana vertex jobs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return printCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
@@ -91,7 +91,7 @@ func runVertexCall(
 		return err
 	}
 	job, err := startJob(ctx, env.Graph(), v)
-	for err == nil && await && isJobRunning(job.GetState()) {
+	for err == nil && await && isJobRunning(job) {
 		if err := wait.Sleep(ctx, jobPollInterval); err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func runVertexCall(
 	}
 	return env.Out.Message(job, func(w io.Writer) {
 		fmt.Fprintln(w, jobsHeader)
-		if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
+		if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE && !job.GetClearing() {
 			fmt.Fprintf(w, "%s\t%s\t-\t-\n", cli.FormatVertex(job.GetVertex()), finalState)
 			return
 		}
@@ -110,15 +110,19 @@ func runVertexCall(
 	})
 }
 
-func isJobRunning(s lianav1.VertexState) bool {
+func isJobRunning(j *lianav1.VertexJob) bool {
+	s := j.GetState()
 	return s == lianav1.VertexState_VERTEX_DELETING || s == lianav1.VertexState_VERTEX_HIDING ||
-		s == lianav1.VertexState_VERTEX_RESTORING
+		s == lianav1.VertexState_VERTEX_RESTORING || j.GetClearing()
 }
 
 const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE"
 
 func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 	state := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
+	if j.GetClearing() {
+		state = "clearing"
+	}
 	fmt.Fprintf(w, "%s\t%s\t%d\t%d\n", cli.FormatVertex(j.GetVertex()), state, j.GetTotal(), j.GetDone())
 }
 

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +19,8 @@ type vertexGetFlags struct {
 	readFlags
 	viewer               string
 	counts, metrics, has []string
+	topLabels, newest    []string
+	limit                uint32
 	details              bool
 }
 
@@ -32,7 +35,10 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in \
     --has like --metric views
   liana vertex get note:1 --viewer user:42 --has like --details -o json
-  liana vertex get user:7 --count follow:in --count like:out:note`,
+  liana vertex get user:7 --count follow:in --count like:out:note
+  liana vertex get note:7 --top-labels reaction:in --viewer user:42 --has reaction --details
+  liana vertex get note:7 --count like:in --newest like:in --limit 2
+  liana vertex get note:7 --count vote:in=up --count vote:in=down`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := f.request(args)
@@ -52,20 +58,26 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 	}
 	f.register(cmd)
 	cmd.Flags().StringSliceVar(&f.counts, "count", nil,
-		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:NEIGHBOR_TYPE]] (repeatable)")
+		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL] (repeatable)")
+	cmd.Flags().StringSliceVar(&f.topLabels, "top-labels", nil,
+		"edge `list` whose most used labels to print, such as reaction:in (repeatable)")
+	cmd.Flags().StringSliceVar(&f.newest, "newest", nil,
+		"edge `list` whose newest neighbors to print, such as like:in (repeatable)")
+	cmd.Flags().Uint32Var(&f.limit, "limit", 3, "number of labels (up to 100) or neighbors (up to 20) for each list")
 	cmd.Flags().StringSliceVar(&f.metrics, "metric", nil, "read the metric with this `name` (repeatable)")
 	cmd.Flags().StringVar(&f.viewer, "viewer", "", "source `vertex` of the edges that --has looks for, such as user:42")
 	cmd.Flags().StringSliceVar(&f.has, "has", nil,
 		"check for an edge of this `type` from --viewer to each VERTEX (repeatable)")
 	cmd.Flags().BoolVar(&f.details, "details", false,
-		"also print the time and properties of the edges that --has finds")
+		"also print the time, labels, expiry and properties of the edges that --has finds")
 	return cmd
 }
 
 func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest, err error) {
 	switch {
-	case len(f.counts)+len(f.metrics)+len(f.has) == 0:
-		return nil, cli.Usagef("select what to read with --count, --metric or --has, for example --count like:in")
+	case len(f.counts)+len(f.metrics)+len(f.has)+len(f.topLabels)+len(f.newest) == 0:
+		return nil, cli.Usagef("select what to read with --count, --metric, --has, --top-labels or --newest, " +
+			"for example --count like:in")
 	case len(f.has) > 0 && f.viewer == "":
 		return nil, cli.Usagef("--has requires --viewer, for example --viewer user:42")
 	case f.details && len(f.has) == 0:
@@ -79,26 +91,55 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 		Vertices: lianav1.NewVertexBatch(vertices...), Metrics: f.metrics, ViewerEdges: f.has, EdgeDetails: f.details,
 		Consistency: f.consistency,
 	}
-	for _, text := range f.counts {
-		name, dir, rest := cutDirection(text)
-		if dir == 0 && name != text {
-			return nil, cli.Usagef("--count: want TYPE[:in|out[:NEIGHBOR_TYPE]], such as like:in, got %q", text)
-		}
-		req.Counts = append(req.Counts,
-			&lianav1.ListKind{Type: name, Direction: dir, NeighborType: strings.Join(rest, ":")})
-	}
+	var errCounts, errLabels, errNewest error
+	req.Counts, errCounts = parseListKinds("--count", f.counts)
+	req.TopLabels, errLabels = f.parseListTops("--top-labels", f.topLabels)
+	req.NewestNeighbors, errNewest = f.parseListTops("--newest", f.newest)
 	if f.viewer != "" {
 		req.Viewer, err = cli.ParseVertex("--viewer", f.viewer)
 	}
-	return req, err
+	return req, cmp.Or(errCounts, errLabels, errNewest, err)
+}
+
+// parseListKinds parses the values of a flag that selects edge lists.
+func parseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ error) {
+	for _, text := range values {
+		kind, label, hasLabel := strings.Cut(text, "=")
+		name, dir, rest := cutDirection(kind)
+		if dir == 0 && name != kind || hasLabel && label == "" {
+			return nil,
+				cli.Usagef("%s: want TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL], such as like:in, got %q", flag, text)
+		}
+		lists = append(lists,
+			&lianav1.ListKind{Type: name, Direction: dir, NeighborType: strings.Join(rest, ":"), Label: label})
+	}
+	return lists, nil
+}
+
+func (f *vertexGetFlags) parseListTops(flag string, values []string) (tops []*lianav1.ListTop, _ error) {
+	lists, err := parseListKinds(flag, values)
+	for _, list := range lists {
+		tops = append(tops, &lianav1.ListTop{List: list, Limit: f.limit})
+	}
+	return tops, err
 }
 
 func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp *lianav1.GetVerticesResponse) {
 	header := slices.Concat([]string{"vertex"}, f.counts, f.metrics)
-	for _, name := range f.has {
+	for _, list := range f.topLabels {
+		header = append(header, "labels "+list)
+	}
+	for _, list := range f.newest {
+		header = append(header, "newest "+list)
+	}
+	details := make([]detailColumns, len(f.has))
+	for j, name := range f.has {
 		header = append(header, "has "+name)
+		for _, e := range resp.ViewerEdges[j].Details {
+			details[j].include(e)
+		}
 		if f.details {
-			header = append(header, "time", "properties")
+			header = append(header, details[j].header())
 		}
 	}
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(header, "\t")))
@@ -108,14 +149,23 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 		for _, c := range values {
 			fmt.Fprintf(w, "\t%d", c.Values[i])
 		}
-		for _, c := range resp.ViewerEdges {
+		for _, c := range resp.TopLabels {
+			fmt.Fprintf(w, "\t%s", cmp.Or(strings.Join(formatLabelCounts(c.Values[i], "="), ","), "-"))
+		}
+		for _, c := range resp.NewestNeighbors {
+			var names []string
+			for _, v := range c.Values[i].Vertices {
+				names = append(names, cli.FormatVertex(v))
+			}
+			fmt.Fprintf(w, "\t%s", cmp.Or(strings.Join(names, ","), "-"))
+		}
+		for j, c := range resp.ViewerEdges {
 			fmt.Fprintf(w, "\t%s", yesNo(c.Exists[i]))
 			switch {
 			case f.details && c.Exists[i]:
-				e := c.Details[i]
-				fmt.Fprintf(w, "\t%s\t%s", cli.FormatTime(e.Time), cli.FormatProperties(e.Properties))
+				fmt.Fprintf(w, "\t%s", details[j].row(c.Details[i]))
 			case f.details:
-				fmt.Fprint(w, "\t-\t-")
+				fmt.Fprintf(w, "\t%s", details[j].join("-", "-", "-", "-"))
 			}
 		}
 		fmt.Fprintln(w)

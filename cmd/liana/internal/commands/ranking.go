@@ -1,0 +1,43 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func newRankingCommand(env *cli.Env) *cobra.Command {
+	return newGroup("ranking", "Read the rankings that the schema declares", newRankingGetCommand(env))
+}
+
+func newRankingGetCommand(env *cli.Env) *cobra.Command {
+	var limit uint32
+	cmd := &cobra.Command{
+		Use:   "get NAME",
+		Short: "List the vertices with the highest counts",
+		Long: `List the vertices with the highest counts in a ranking. Vertices with the same count are ordered
+by ID. The result is exact, but up to 10 seconds old.`,
+		Example: "  liana ranking get hot_notes --limit 10",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if limit == 0 {
+				return cli.Usagef("--limit: want 1 to 1000, got 0")
+			}
+			req := &lianav1.GetRankingRequest{Name: args[0], Limit: limit}
+			return printCall(cmd.Context(), env, env.Graph().GetRanking, req, printRanking)
+		},
+	}
+	cmd.Flags().Uint32Var(&limit, "limit", 100, "maximum number of vertices to list, up to 1000")
+	return cmd
+}
+
+func printRanking(w io.Writer, resp *lianav1.GetRankingResponse) {
+	fmt.Fprintln(w, "RANK\tVERTEX\tCOUNT")
+	for i, e := range resp.GetEntries() {
+		fmt.Fprintf(w, "%d\t%s\t%d\n", i+1, cli.FormatVertex(e.GetVertex()), e.GetCount())
+	}
+}
