@@ -20,6 +20,8 @@ edges:
   - {name: block, from: user, to: user, inverse: blocked_by}`))
 	c := newClient(t, client.Config{Addrs: []string{srv.Addr}})
 	t.Run("label writes", func(t *testing.T) { testLabelWrites(t, c.Session("")) })
+	t.Run("label reads", func(t *testing.T) { testLabelReads(t, c.Session("")) })
+	t.Run("clear and expire", func(t *testing.T) { testClearAndExpire(t, c) })
 	t.Run("conditions", func(t *testing.T) { testConditions(t, c.Session("")) })
 	t.Run("late events", func(t *testing.T) { testLateEvents(t, c.Session("")) })
 	t.Run("unsupported", func(t *testing.T) { testUnsupportedArguments(t, c) })
@@ -39,6 +41,60 @@ func testLabelWrites(t *testing.T, s *client.Session) {
 	want(t, "[sad] "+e.ExpireAt.String(), got.Labels, got.ExpireAt)
 	full := e.WithLabels(client.Convert([]byte("abcdefghijklmnop"), func(b byte) string { return string(b) })...)
 	wantError(t, errorOf(s.AddEdge(ctx, full)), client.ErrLabelLimit)
+}
+
+func testLabelReads(t *testing.T, s *client.Session) {
+	ctx, note, expiry := t.Context(), client.V("note", "2"), time.Unix(4e9, 0).UTC()
+	for i, labels := range [][]string{{"fire", "heart"}, {"fire"}, {"wow"}} {
+		must(s.AddEdge(ctx, client.Edge{
+			Src: client.V("user", fmt.Sprint(i)), Type: "reaction", Dst: note, Time: time.Unix(1e9+int64(i), 0),
+			Labels: labels, ExpireAt: expiry,
+		}))
+	}
+	all := note.In("reaction")
+	fire := all.WithLabel("fire")
+	want(t, "2 [2] {[{fire 2}] 2}", must(s.Count(ctx, fire)), must(s.CountMany(ctx, fire, []client.Vertex{note})),
+		must(s.TopLabels(ctx, all, 1)))
+	want(t, "[[fire] [fire heart]]", client.Convert(collect(s.Edges(ctx, fire, client.NewestFirst)),
+		func(e client.Edge) []string { return e.Labels }))
+	page := must(s.GetVertices(ctx, []client.Vertex{client.V("note", "3"), note}, client.VertexQuery{
+		TopLabels: []client.ListTop{client.In("reaction").Top(2)},
+		NewestNeighbors: []client.ListTop{
+			client.In("reaction").Top(2), client.ListKind{Type: "reaction", Incoming: true, Label: "heart"}.Top(2),
+		},
+		Viewer: client.V("user", "0"), ViewerEdges: []string{"reaction"}, EdgeDetails: true,
+	}))
+	want(t, "[{[] 0}] [[] []]", page[0].TopLabels, page[0].NewestNeighbors)
+	want(t, "[{[{fire 2} {heart 1}] 1}] [[user:2 user:1] [user:0]] [fire heart] "+expiry.String(),
+		page[1].TopLabels, page[1].NewestNeighbors, page[1].ViewerEdges[0].Labels, page[1].ViewerEdges[0].ExpireAt)
+}
+
+func testClearAndExpire(t *testing.T, c *client.Client) {
+	ctx, user := t.Context(), client.V("user", "spammer")
+	edge := func(id string, seconds int64) client.Edge {
+		e := client.E(user, "reaction", client.V("note", id)).WithLabels("l" + id)
+		e.Time = time.Unix(seconds, 0)
+		return e
+	}
+	expired, old := edge("12", 1.3e9), user.Out("reaction")
+	expired.ExpireAt, old.Until = expired.Time.Add(time.Second), time.Unix(1.2e9, 0)
+	for _, e := range []client.Edge{edge("10", 1.1e9), edge("11", 1.2e9), expired} {
+		must(c.AddEdge(ctx, e))
+	}
+	must(c.ClearEdges(ctx, old))
+	want(t, "false", must(c.WaitJob(ctx, user)).Running())
+	want(t, "[false true]", must(c.Linearizable().HasEdges(ctx, []client.Edge{edge("10", 0), edge("11", 0)})))
+	deleted := map[string]bool{}
+	query := client.WatchQuery{FromOldest: true, Vertex: user, Kinds: []client.ChangeKind{client.EdgeDeleted}}
+	for batch, err := range c.Watch(ctx, query) {
+		for _, change := range must(batch, err).Changes {
+			deleted[fmt.Sprint(change.OldLabels)] = change.Expired
+		}
+		if len(deleted) == 2 || t.Failed() {
+			break
+		}
+	}
+	want(t, "map[[l10]:false [l12]:true]", deleted)
 }
 
 func testConditions(t *testing.T, s *client.Session) {
