@@ -36,6 +36,10 @@ var wantContent = map[string][]string{
 		"B-tree", "height 1", "user:1007", "device", "page=second",
 	},
 	"/console/explore?vertex=note:7&list=like:in&order=id&page=second": {"First page"},
+	"/console/explore?vertex=note:7&list=reaction:in&label=heart": {
+		"all edges (5,000)", `aria-current="true">heart (4,000)`, "other labels (321)", ">of heart<",
+		"2033-05-18 03:33:20", "label=heart&amp;list=reaction%3Ain&amp;page=second",
+	},
 	"/console/jobs": {
 		"user:42", "hide vertex", "45,000", "likes_received", "37.0%", "becomes shard 4", "user:77", "8,765",
 		"4.2 s", "0, 1, 2, 3",

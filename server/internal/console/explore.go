@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -36,6 +37,7 @@ type listRow struct {
 	Counts    []uint64
 	Link      string
 	Selected  bool
+	hasLabels bool
 }
 
 // listDetail holds one page of an edge list and the list's storage layout.
@@ -46,13 +48,17 @@ type listDetail struct {
 	Edges       []edgeRow
 	Orders      []option
 	First, Next string // pagination links; empty if not applicable
+	// Labels has a filter for all edges and one for each of the most used labels, if the type has labels.
+	Labels      []option
+	Label       string // the selected label, if any
+	OtherLabels uint64 // sum of the counts of the labels that have no filter
+	HasExpiry   bool   // an edge on this page expires
 }
 
 type edgeRow struct {
-	Neighbor   *pb.Vertex
-	Link       string
-	Time       int64
-	Properties map[string]string
+	*pb.Edge
+	Neighbor *pb.Vertex
+	Link     string
 }
 
 // option is one link in a set of alternatives, such as sort orders.
@@ -67,7 +73,10 @@ var windows = []struct {
 	length time.Duration
 }{{"24 h", 24 * time.Hour}, {"7 days", 7 * 24 * time.Hour}, {"30 days", 30 * 24 * time.Hour}}
 
-const edgesPerPage = 50
+const (
+	edgesPerPage  = 50
+	labelsPerList = 20
+)
 
 func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error) {
 	q := r.URL.Query()
@@ -124,7 +133,7 @@ func parseVertex(text string) (*pb.Vertex, error) {
 // addLists adds a row to p.Lists for each edge type and direction that the displayed vertex can have.
 func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 	add := func(def *graph.EdgeTypeDef, d pb.Direction) {
-		l := listRow{Type: def.Name, Direction: d}
+		l := listRow{Type: def.Name, Direction: d, hasLabels: def.Labels != graph.NoLabels}
 		name := def.Name + ":" + formatDirection(d)
 		l.Link, l.Selected = exploreLink(p.Vertex, "list", name), q.Get("list") == name
 		p.Lists = append(p.Lists, l)
@@ -195,17 +204,32 @@ var orders = []struct {
 }
 
 func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.Values) (*listDetail, error) {
-	out := &listDetail{Type: l.Type, Direction: l.Direction}
-	name := l.Type + ":" + formatDirection(l.Direction)
+	out := &listDetail{Type: l.Type, Direction: l.Direction, Label: q.Get("label")}
+	link := func(order, label, page string) string {
+		return exploreLink(v, "list", q.Get("list"), "order", order, "label", label, "page", page)
+	}
 	req := &pb.ListEdgesRequest{
 		Vertex: v, Type: l.Type, Direction: l.Direction, PageSize: edgesPerPage, PageToken: q.Get("page"),
+		Label: out.Label,
 	}
 	for _, o := range orders {
 		selected := q.Get("order") == o.name
 		if selected {
 			req.Order = o.order
 		}
-		out.Orders = append(out.Orders, option{o.text, exploreLink(v, "list", name, "order", o.name), selected})
+		out.Orders = append(out.Orders, option{o.text, link(o.name, out.Label, ""), selected})
+	}
+	if l.hasLabels {
+		got, err := c.graph.CountEdges(ctx,
+			&pb.CountEdgesRequest{Vertex: v, Type: l.Type, Direction: l.Direction, TopLabels: labelsPerList})
+		if err != nil {
+			return nil, err
+		}
+		for _, top := range append([]*pb.LabelCount{{Count: got.GetCount()}}, got.GetLabels().GetTop()...) {
+			text := cmp.Or(top.Label, "all edges") + " (" + formatCount(top.Count) + ")"
+			out.Labels = append(out.Labels, option{text, link(q.Get("order"), top.Label, ""), top.Label == out.Label})
+		}
+		out.OtherLabels = got.GetLabels().GetOther()
 	}
 	var err error
 	out.Shape, err = c.activity.GetListShape(ctx,
@@ -222,13 +246,14 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		if l.Direction == pb.Direction_IN {
 			neighbor = e.GetSrc()
 		}
-		out.Edges = append(out.Edges, edgeRow{neighbor, exploreLink(neighbor), e.GetTime(), e.GetProperties()})
+		out.Edges = append(out.Edges, edgeRow{e, neighbor, exploreLink(neighbor)})
+		out.HasExpiry = out.HasExpiry || e.GetExpireAt() != 0
 	}
 	if req.GetPageToken() != "" {
-		out.First = exploreLink(v, "list", name, "order", q.Get("order"))
+		out.First = link(q.Get("order"), out.Label, "")
 	}
 	if next := page.GetNextPageToken(); next != "" {
-		out.Next = exploreLink(v, "list", name, "order", q.Get("order"), "page", next)
+		out.Next = link(q.Get("order"), out.Label, next)
 	}
 	return out, nil
 }

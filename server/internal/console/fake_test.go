@@ -37,12 +37,16 @@ func (f *fakeConn) Invoke(_ context.Context, method string, req, reply any, _ ..
 // xssPayload is placed in fields that users control.
 const xssPayload = `</script><script>alert("x")</script><img src=x onerror=alert(1)>'"`
 
+// fakeSchemaTail continues the edge types of the default schema.
+const fakeSchemaTail = `    - {name: reaction, from: user, to: note, labels: many}
+`
+
 var nodeIDs = []string{"3f0c51d2a9", "91be7704cd", "d4e8a12f63"}
 
 func newFakeConn() *fakeConn {
 	f := &fakeConn{handlers: map[string]func(proto.Message) (proto.Message, error){}}
 	for method, m := range map[string]proto.Message{
-		pb.Admin_GetSchema_FullMethodName:      &pb.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML()},
+		pb.Admin_GetSchema_FullMethodName:      &pb.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML() + fakeSchemaTail},
 		pb.Cluster_GetCluster_FullMethodName:   fakeCluster(),
 		pb.Activity_GetActivity_FullMethodName: fakeActivity(),
 		pb.Graph_ListJobs_FullMethodName: &pb.ListJobsResponse{
@@ -78,6 +82,9 @@ func newFakeConn() *fakeConn {
 			},
 		},
 		pb.Activity_GetHeatMap_FullMethodName: fakeHeat(),
+		pb.Graph_CountEdges_FullMethodName: &pb.CountEdgesResponse{Count: 5000, Labels: &pb.LabelCounts{
+			Top: []*pb.LabelCount{{Label: "heart", Count: 4000}, {Label: xssPayload, Count: 900}}, Other: 321,
+		}},
 	} {
 		f.handlers[method] = func(proto.Message) (proto.Message, error) { return m, nil }
 	}
@@ -106,6 +113,9 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 		}
 		if i%7 == 0 {
 			e.Properties = map[string]string{"device": "phone", "note": xssPayload}
+		}
+		if req.GetType() == "reaction" {
+			e.Labels, e.ExpireAt = []string{"of " + req.GetLabel(), xssPayload}, int64(i%2)*2e15
 		}
 		out.Edges = append(out.Edges, e)
 	}
