@@ -28,6 +28,7 @@ var tours = []struct {
 	{"docs/clients.md", true, 4},
 	{"docs/resp.md", false, 4},
 	{"docs/schema.md", false, 8},
+	{"docs/labels.md", false, 15},
 	{"docs/recipes.md", false, 20},
 	{"docs/changes.md", false, 2},
 	{"docs/migration.md", false, 5},
