@@ -17,7 +17,7 @@ const (
 	LookupExists                          // whether List contains Neighbor
 	LookupEdge                            // like LookupExists, but also reads the time and properties
 	LookupNewest                          // the newest edges of List; see LookupResult.AppendNewest
-	LookupTopLabels                       // like LookupCount, but also reads the most used labels; see LookupResult.TopLabels
+	LookupTopLabels                       // the number of edges and the top labels; see LookupResult.TopLabels
 )
 
 // Lookup is a read of a single value. A batch may mix all kinds of lookup, so loading the data for

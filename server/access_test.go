@@ -11,8 +11,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -105,8 +107,40 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 			t.Errorf("isEdgeType(%s) = %v, want the opposite", name, edge)
 		}
 	}
+	for _, name := range []string{"Condition.type", "ListKind.type", "ClearEdgesRequest.type"} {
+		if !got[name] {
+			t.Errorf("%s is not recognized", name)
+		}
+	}
 	if len(got) < 12 {
 		t.Errorf("found %d fields, want at least 12", len(got))
+	}
+}
+
+// A condition reveals whether an edge exists, so the key must cover its type too.
+func TestRestrictedKeyCoversNestedEdgeTypes(t *testing.T) {
+	r := newTestEnv(t, nil)
+	ctx := withKey(testCtx(t), newKeyring(t, r.Server).likes)
+	for name, allowed := range map[string]bool{"like": true, "favorite": false} {
+		like, conditions := &pb.Edge{Src: user(1), Type: "like", Dst: note(2)}, []*pb.Condition{{Type: name}}
+		mutations := []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", Conditions: conditions}}
+		tops := []*pb.ListTop{{List: &pb.ListKind{Type: name}, Limit: 1}}
+		for req, method := range map[proto.Message]string{
+			&pb.AddEdgeRequest{Edge: like, Conditions: conditions}:                       "AddEdge",
+			&pb.UpdateEdgeRequest{Edge: like, Conditions: conditions}:                    "UpdateEdge",
+			&pb.ToggleEdgeRequest{Edge: like, Conditions: conditions}:                    "ToggleEdge",
+			&pb.DeleteEdgeRequest{Type: "like", Conditions: conditions}:                  "DeleteEdge",
+			&pb.MutateEdgesRequest{Mutations: mutations}:                                 "MutateEdges",
+			&pb.StreamMutationsRequest{Mutations: mutations}:                             "StreamMutations",
+			&pb.ClearEdgesRequest{Type: name}:                                            "ClearEdges",
+			&pb.GetVerticesRequest{ViewerEdges: []string{"like"}, TopLabels: tops}:       "GetVertices",
+			&pb.GetVerticesRequest{ViewerEdges: []string{"like"}, NewestNeighbors: tops}: "GetVertices",
+		} {
+			err := r.conn.Invoke(ctx, "/liana.v1.Graph/"+method, req, &emptypb.Empty{})
+			if denied := status.Code(err) == codes.PermissionDenied; denied == allowed {
+				t.Errorf("%s(%v): got %v, want allowed=%t", method, req, err, allowed)
+			}
+		}
 	}
 }
 

@@ -20,14 +20,15 @@ func TestMethodTable(t *testing.T) {
 	for policy, methods := range map[methodPolicy]string{
 		{auth.Read, pb.MethodPolicy_QUERY}: `Graph/GetEdge Graph/HasEdge Graph/HasEdges Graph/ListEdges
 			Graph/CountEdges Graph/CountEdgesBatch Graph/Traverse Graph/CombineLists
-			Graph/IntersectMany Graph/GetVertices Counters/Get Counters/BatchGet`,
+			Graph/IntersectMany Graph/GetVertices Graph/GetRanking Counters/Get Counters/BatchGet`,
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/GetHeatMap Activity/ListFinishedJobs Activity/ListLongest Activity/GetListShape`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
 			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/IncrByBatch`,
 		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
-		{auth.Write, pb.MethodPolicy_OTHER}:           `Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex`,
+		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex
+			Graph/ClearEdges`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance

@@ -39,20 +39,23 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 	for i := range 200 {
 		many[fmt.Sprintf("%c%c", 'a'+i/26, 'a'+i%26)] = ""
 	}
+	labels := strings.Split("abcdefghijklmnop", "")
+	large := map[string]string{"k": strings.Repeat("v", graph.MaxProps-8)}
 	for _, c := range []struct {
-		name  string
-		props map[string]string
-		edges uint64
+		name       string
+		attributes graph.Attributes
+		edges      uint64
 	}{
-		{"no properties", nil, graph.MaxPageSize + 10},
-		{"one large pair", map[string]string{"k": strings.Repeat("v", graph.MaxProps-8)}, 1300},
-		{"many pairs", many, 1300},
+		{"no properties", graph.Attributes{}, graph.MaxPageSize + 10},
+		{"one large pair", graph.Attributes{Properties: large}, 1300},
+		{"many pairs", graph.Attributes{Properties: many}, 1300},
+		{"many labels", graph.Attributes{Labels: labels, ExpireAt: 1 << 57}, graph.MaxPageSize},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fake := newFakeBackend()
 			fake.schema = longNameSchema(t)
 			r, ctx := serveBackend(t, fake, nil), testCtx(t)
-			encoded, err := graph.EncodeProps(c.props)
+			encoded, err := c.attributes.Encode()
 			if err != nil {
 				t.Fatal(err)
 			}

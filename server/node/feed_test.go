@@ -33,9 +33,9 @@ vertices:
   - {name: note, metrics: [{name: shares}, {name: views}]}
   - {name: comment, ids: string, metrics: [{name: views}]}
 edges:
-  - {name: like, from: user, to: [note, comment], inverse: liked_by}
+  - {name: like, from: user, to: [note, comment], inverse: liked_by, labels: many}
   - {name: favorite, from: user, to: note}
-  - {name: friend, from: user, to: user, symmetric: true}
+  - {name: friend, from: user, to: user, symmetric: true, labels: one}
 `
 
 // feedNode is a node with gRPC clients.
@@ -97,7 +97,7 @@ func (m *feedModel) pick(n int, types ...string) string {
 	return fmt.Sprint(types[m.rng.IntN(len(types))], ":", m.rng.IntN(n))
 }
 
-// write toggles a random edge and sets a random metric.
+// write adds, replaces or deletes a random edge, and sets a random metric.
 func (m *feedModel) write(t *testing.T, n feedNode) {
 	src := m.pick(4, "user")
 	keys := [][3]string{{src, "favorite", m.pick(3, "note")}}
@@ -110,20 +110,24 @@ func (m *feedModel) write(t *testing.T, n feedNode) {
 	if src == "user:2" { // The cache can serve the edge details of the other users.
 		e.Properties = map[string]string{"p": fmt.Sprint(e.Time)}
 	}
-	_, exists := m.edges[keys[0]]
+	if src != "user:1" && e.Type != "favorite" {
+		m.setAttributes(e)
+	}
+	remove := m.edges[keys[0]] != nil && m.rng.IntN(2) == 0
 	var resp interface{ GetToken() string }
 	untilSuccess(t, func() (err error) {
-		if exists {
+		if remove {
 			resp, err = n.DeleteEdge(t.Context(),
 				&pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Token: m.token})
 		} else {
-			resp, err = n.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: e, Token: m.token, Allow1970: true})
+			resp, err = n.AddEdge(t.Context(),
+				&pb.AddEdgeRequest{Edge: e, Upsert: true, Token: m.token, Allow1970: true})
 		}
 		return err
 	})
 	m.token = resp.GetToken()
 	for _, key := range keys {
-		if m.edges[key] = e; exists {
+		if m.edges[key] = e; remove {
 			delete(m.edges, key)
 		}
 	}
@@ -151,6 +155,7 @@ func (m *feedModel) request() *pb.GetVerticesRequest {
 		EdgeDetails: m.rng.IntN(2) == 0,
 		Consistency: &pb.Consistency{Level: pb.ReadLevel(m.rng.IntN(4)), Token: m.token},
 	}
+	m.addLabelReads(req)
 	if m.rng.IntN(4) == 0 {
 		req.Viewer, req.ViewerEdges = feedVertex(m.pick(4, "note", "comment")), []string{"liked_by"}
 	}
@@ -173,17 +178,11 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 	for _, kind := range req.Counts {
 		column := &pb.ValueColumn{Values: make([]int64, len(names))}
 		for i, name := range names {
-			for key := range m.edges {
-				if kind.Direction == pb.Direction_IN {
-					key[0], key[2] = key[2], key[0]
-				}
-				if key[0] == name && key[1] == kind.Type && strings.HasPrefix(key[2], kind.NeighborType) {
-					column.Values[i]++
-				}
-			}
+			column.Values[i] = int64(len(m.list(name, kind, nil)))
 		}
 		want.Counts = append(want.Counts, column)
 	}
+	m.addListTops(want, req, names)
 	for _, metric := range req.Metrics {
 		column := &pb.ValueColumn{}
 		for _, name := range names {
@@ -196,7 +195,9 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 		for _, name := range names {
 			e, exists := m.edges[[3]string{req.Viewer.Type + ":" + req.Viewer.Id, edgeType, name}]
 			if column.Exists = append(column.Exists, exists); req.EdgeDetails {
-				details := &pb.EdgeDetails{Time: e.GetTime(), Properties: e.GetProperties()}
+				details := &pb.EdgeDetails{
+					Time: e.GetTime(), Properties: e.GetProperties(), Labels: e.GetLabels(), ExpireAt: e.GetExpireAt(),
+				}
 				column.Details = append(column.Details, details)
 			}
 		}
@@ -224,10 +225,15 @@ func TestGetVerticesOnOneNode(t *testing.T) {
 	for range 60 {
 		m.write(t, n)
 		m.check(t, n, m.request())
+		m.checkList(t, n)
 	}
+	m.checkHidden(t, n)
+	checkLabelErrors(t, n)
+	checkLabelsOverJSON(t, n)
 	m.check(t, n, &pb.GetVerticesRequest{})
 	m.check(t, n, feedPage("note", 0))
 	m.check(t, n, feedPage("comment", 1000)) // The favorite columns apply to no vertex.
+	m.checkLongList(t, n)
 
 	type request = pb.GetVerticesRequest
 	for want, change := range map[string]func(*request){
@@ -246,7 +252,22 @@ func TestGetVerticesOnOneNode(t *testing.T) {
 		"viewer_edges[1]":         func(r *request) { r.ViewerEdges[1] = "x" },
 		"viewer.type: is":         func(r *request) { r.Viewer = nil },
 		"viewer.type: vertex":     func(r *request) { r.Viewer.Type = "note" },
-		"consistency.token":       func(r *request) { r.Vertices, r.Consistency = nil, &pb.Consistency{Token: "x"} },
+		"consistency.token": func(r *request) {
+			r.Vertices, r.Consistency = nil, &pb.Consistency{Token: "x"}
+		},
+		"counts[1].label: edge type":    func(r *request) { r.Counts[1].Label = "a" },
+		"counts[0].label: invalid":      func(r *request) { r.Counts[0].Label = strings.Repeat("a", 65) },
+		"top_labels[0].list.type: edge": func(r *request) { r.TopLabels = listTops(r.Counts[1], 1) },
+		"top_labels[0].list.type: is":   func(r *request) { r.TopLabels = listTops(nil, 1) },
+		"top_labels[0].limit: 101":      func(r *request) { r.TopLabels = listTops(r.Counts[0], 101) },
+		"newest_neighbors[0].limit: 0":  func(r *request) { r.NewestNeighbors = listTops(r.Counts[0], 0) },
+		"newest_neighbors[1].limit: 21": func(r *request) { r.NewestNeighbors = listTops(r.Counts[0], 1, 21) },
+		"top_labels[0].list.label": func(r *request) {
+			r.TopLabels = listTops(&pb.ListKind{Type: "liked_by", Label: "a"}, 1)
+		},
+		"at least 11000; request": func(r *request) {
+			r.TopLabels, r.NewestNeighbors = listTops(r.Counts[0], 6), listTops(r.Counts[0], 5)
+		},
 		"12000 values": func(r *request) {
 			r.Vertices, r.Counts = feedPage("user", 1000).Vertices, slices.Repeat([]*pb.ListKind{{Type: "like"}}, 6)
 		},
@@ -346,13 +367,26 @@ func TestGetVerticesInACluster(t *testing.T) {
 		for _, n := range nodes {
 			m.check(t, n, m.request())
 		}
+		m.checkList(t, cached)
 	}
 
 	onlyRedis := func(trips map[string]int) bool { return maps.Equal(trips, map[string]int{counter.redis: 1}) }
 	onePerNode := func(trips map[string]int) bool {
 		return len(trips) > 0 && trips[counter.redis] == 0 && slices.Max(slices.Collect(maps.Values(trips))) == 1
 	}
-	for _, req := range []*pb.GetVerticesRequest{feedPage("note", 20), feedPage("note", 1000), feedPage("comment", 3)} {
+	newest, labeled := feedPage("note", 20), feedPage("note", 20)
+	newest.NewestNeighbors = listTops(newest.Counts[0], 2)
+	m.addLabelReads(labeled)
+	for _, req := range []*pb.GetVerticesRequest{
+		feedPage("note", 20), feedPage("note", 1000), feedPage("comment", 3), newest, labeled,
+	} {
+		fromCache := onlyRedis
+		if req == labeled {
+			fromCache = func(trips map[string]int) bool {
+				counts := slices.Collect(maps.Values(trips))
+				return len(trips) > 1 && trips[counter.redis] == 1 && slices.Max(counts) == 1
+			}
+		}
 		for _, test := range []struct {
 			node    feedNode
 			level   pb.ReadLevel
@@ -362,8 +396,8 @@ func TestGetVerticesInACluster(t *testing.T) {
 			{uncached, pb.ReadLevel_MINIMIZE_LATENCY, false, onePerNode},
 			{uncached, pb.ReadLevel_AT_LEAST_AS_FRESH, true, onePerNode},
 			{cached, pb.ReadLevel_LINEARIZABLE, true, onePerNode},
-			{cached, pb.ReadLevel_MINIMIZE_LATENCY, false, onlyRedis},
-			{cached, pb.ReadLevel_AT_LEAST_AS_FRESH, true, onlyRedis},
+			{cached, pb.ReadLevel_MINIMIZE_LATENCY, false, fromCache},
+			{cached, pb.ReadLevel_AT_LEAST_AS_FRESH, true, fromCache},
 		} {
 			req.EdgeDetails, req.Consistency = test.details, &pb.Consistency{Level: test.level, Token: m.token}
 			untilSuccess(t, func() error { // The first calls find the leaders and fill the cache.

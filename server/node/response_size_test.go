@@ -3,6 +3,7 @@ package node_test
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -68,4 +69,16 @@ func TestResponsesFitWithLongestIDs(t *testing.T) {
 	if r := checked(g.IntersectMany(ctx, many))(t).Results[0]; !r.More || len(r.Members) == 0 || len(r.Members) == 100 {
 		t.Errorf("IntersectMany: got %d members and more=%t, want a shortened result", len(r.Members), r.More)
 	}
+
+	feed := &pb.GetVerticesRequest{
+		Vertices: pb.NewVertexBatch(slices.Repeat([]*pb.Vertex{owner}, 500)...), Viewer: owner,
+		ViewerEdges: []string{edgeType, edgeType}, NewestNeighbors: listTops(&pb.ListKind{Type: edgeType}, 20),
+	}
+	props := map[string]string{"k": strings.Repeat("v", graph.MaxProps-8)}
+	loop := &pb.Edge{Src: owner, Type: edgeType, Dst: owner, Properties: props}
+	feed.Consistency = &pb.Consistency{Token: checked(g.AddEdge(ctx, &pb.AddEdgeRequest{Edge: loop}))(t).Token}
+	checked(g.GetVertices(ctx, feed))(t)
+	feed.EdgeDetails = true
+	_, err := g.GetVertices(ctx, feed)
+	wantInvalid(t, err, "edge_details: the response is too large; request fewer vertices, labels or neighbors")
 }

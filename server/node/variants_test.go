@@ -185,6 +185,18 @@ func (m *variantModel) checkList(l *pb.EdgeList, order pb.Order, skip uint64, si
 	if err != nil || count.Count != uint64(len(want)) {
 		m.t.Fatalf("count of %v: got %v, %v; want %d", l, count, err, len(want))
 	}
+	if l.Window == nil { // Newest neighbors must break ties as ListEdges does.
+		kind := &pb.ListKind{Type: l.Type, NeighborType: l.NeighborType}
+		feed, err := m.GetVertices(m.t.Context(), &pb.GetVerticesRequest{
+			Vertices: pb.NewVertexBatch(l.Vertex), NewestNeighbors: listTops(kind, 5), Consistency: m.fresh,
+		})
+		m.must(err)
+		got, want = nil, m.peers(pb.Order_NEWEST_FIRST, l)
+		for _, v := range feed.NewestNeighbors[0].Values[0].Vertices {
+			got = append(got, v.Type+":"+v.Id)
+		}
+		m.equal(l, got, want[:min(5, len(want))])
+	}
 	return pages
 }
 

@@ -1,0 +1,18 @@
+package cache
+
+import "testing"
+
+func TestNewestNeedsEnoughCachedEdges(t *testing.T) {
+	edges := []Edge{{Time: 1, Neighbor: 9}, {Time: 2, Neighbor: 8}}
+	for _, c := range []struct {
+		total uint64
+		n     int
+		known bool
+	}{{2, 3, true}, {5, 2, true}, {5, 3, false}} {
+		result, known := (&Window{Edges: edges, Total: c.total, Floor: edges[0], HasProps: true}).newest(c.n)
+		keys, err := result.Newest()
+		if known != c.known || known && (err != nil || len(keys) != 2 || keys[0].ID != 8 || keys[1].Time != 1) {
+			t.Errorf("%+v: got %v, %t, %v", c, keys, known, err)
+		}
+	}
+}

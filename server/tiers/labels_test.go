@@ -1,0 +1,74 @@
+package tiers
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+)
+
+// recordingStorage records the kinds of the lookups in each call to storage.
+type recordingStorage struct {
+	*Storage
+	calls [][]graph.LookupKind
+}
+
+func (s *recordingStorage) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (*graph.Token, error) {
+	var kinds []graph.LookupKind
+	for _, q := range qs {
+		kinds = append(kinds, q.Kind)
+	}
+	s.calls = append(s.calls, kinds)
+	return s.Storage.Lookup(ctx, ro, qs, w, results)
+}
+
+func TestLabelReadsJoinTheOtherMisses(t *testing.T) {
+	schema, err := graph.ParseSchema(
+		[]byte("{vertices: [{name: user}], edges: [{name: rate, from: user, to: user, labels: one}]}"))
+	must(t, err)
+	router := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = schema }).Router()
+	storage, poller := &recordingStorage{Storage: NewStorage(router)}, cache.NewPoller(time.Hour)
+	r := NewReader(router, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+	def, _ := schema.EdgeType("rate")
+	out, in := def.ForwardList(1), def.InverseList(2)
+	qs := []graph.Lookup{
+		{Kind: graph.LookupCount, List: in}, {Kind: graph.LookupNewest, List: in, Limit: 3},
+		{Kind: graph.LookupCount, List: in, Key: "up"}, {Kind: graph.LookupNewest, List: in, Key: "up", Limit: 3},
+		{Kind: graph.LookupTopLabels, List: in, Limit: 1}, {Kind: graph.LookupEdge, List: out, Neighbor: 2},
+	}
+	wantMisses := []graph.LookupKind{graph.LookupCount, graph.LookupNewest, graph.LookupTopLabels, graph.LookupEdge}
+	// The edge starts without a label, so the cache can at first serve its details.
+	for _, labels := range [][]string{nil, {"up"}, {"down"}} {
+		props := edgelist.Attributes{Labels: labels}.Encode()
+		_, token, err := r.Mutate(t.Context(),
+			[]graph.Mutation{{Op: graph.OpUpsert, Type: def.ID, Src: 1, Dst: 2, Props: props}}, graph.WaitBoth)
+		must(t, err)
+		ro, got, want := graph.ReadOptions{Token: token}, make([]graph.LookupResult, 6), make([]graph.LookupResult, 6)
+		wantToken, err := router.Lookup(t.Context(), ro, qs, graph.AllTime(), want)
+		must(t, err)
+		for range 2 { // The first read makes the poller track the slots.
+			must(t, poller.PollOnce(t.Context(), storage))
+			storage.calls = nil
+			token, err = r.Lookup(t.Context(), ro, qs, graph.AllTime(), got)
+			must(t, err)
+			if !reflect.DeepEqual(got, want) || !slices.Equal(got[5].Props, props) {
+				t.Errorf("labels %q: got %v, want %v", labels, got, want)
+			}
+			if slot := graph.SlotOf(in.Vertex); token.Position(slot) < wantToken.Position(slot) {
+				t.Errorf("labels %q: the token %v does not cover %v", labels, token, wantToken)
+			}
+		}
+		if want := wantMisses[:3+len(labels)]; len(storage.calls) != 1 || !slices.Equal(storage.calls[0], want) {
+			t.Errorf("labels %q: got the storage calls %v, want only %v", labels, storage.calls, want)
+		}
+	}
+}
