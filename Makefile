@@ -16,6 +16,8 @@ LDFLAGS := -X main.version=$(VERSION)
 PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false)'
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
+# The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
+RACE_FLAGS := -race -gcflags=github.com/cockroachdb/...=-d=checkptr=0
 
 # Packages are tested from the lowest layer up. cmd/arch only reads the sources, so it does not need
 # the race detector.
@@ -28,11 +30,12 @@ RACE_PKGS  = $$(go list $(LAYERS:%=./%/...) | grep -v -e /cmd/arch$$ -e /cmd/lia
 CLI_SYSTEM_TESTS := ^Test(RatingsSurviveRestoreAndCrashes|MigrationGuideEndToEnd|FeedMixWithUUIDs|LianadConforms
 CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Overload|Size)Command|CacheRunsAllSteps)$$
 
-# These simulations use one goroutine, so the race detector only slows them down. `make test` runs
-# them in full, and test-long also runs them with the race detector.
+# These simulations use one goroutine or break the code on purpose, so the race detector only slows them
+# down. `make test` runs them in full, and test-long also runs them with the race detector.
 SIMULATIONS := ^Test(Random(Backfills|Jobs|Splits)MatchModel|ReopenedMachineMatchesRunningMachine
 SIMULATIONS := $(SIMULATIONS)|LostListsAreRebuiltFromInverseEdges|RandomClustersWithZonesConverge
-SIMULATIONS := $(SIMULATIONS)|ZonesHoldOneReplicaOfEachShard)$$
+SIMULATIONS := $(SIMULATIONS)|ZonesHoldOneReplicaOfEachShard|AHundredNodesStayWithinFivePercent
+SIMULATIONS := $(SIMULATIONS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter)$$
 
 # Platforms of `make dist`, as GOOS-GOARCH.
 PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
@@ -110,7 +113,7 @@ test-integration: ## Run all tests, adding the race detector, real servers and a
 
 .PHONY: test-race
 test-race:
-	$(RACE) $(GOTEST) -race -vet=off -p 2 -timeout 1h -skip '$(CLI_SYSTEM_TESTS)|$(SIMULATIONS)' $(TEST_FLAGS) $(RACE_PKGS)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h -skip '$(CLI_SYSTEM_TESTS)|$(SIMULATIONS)' $(TEST_FLAGS) $(RACE_PKGS)
 
 .PHONY: test-system
 test-system: ## Run the whole-system test and the other black-box tests (LIANA_SEED, LIANA_SOAK)
