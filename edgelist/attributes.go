@@ -7,7 +7,7 @@ import "encoding/binary"
 //
 //	props := 0x00 [1] | expiry uvarint | n [1] | n × (length [1] | label) | data
 //
-// Props that do not start with a complete header are all data.
+// Props that do not start with a complete, nonempty header are all data.
 type Attributes struct {
 	ExpireAt int64    // microseconds since the epoch, or 0 for never
 	Labels   []string // sorted and distinct; at most 255, of 1 to 255 bytes each
@@ -81,7 +81,7 @@ func splitProps(props []byte) (expireAt int64, labels labelSet, data []byte) {
 	}
 	at, size := binary.Uvarint(props[1:])
 	start := 2 + size
-	if size <= 0 || start > len(props) {
+	if size <= 0 || start > len(props) || at == 0 && props[start-1] == 0 {
 		return 0, nil, props
 	}
 	end := start
