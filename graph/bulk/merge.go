@@ -9,12 +9,12 @@ import (
 // outcome of that add. Both edges must include their default expiry. keepLast is Config.KeepLast, and
 // now is in Unix microseconds. The result may alias the Props of either edge.
 func Merge(o *graph.EdgeOptions, kept, next edgelist.Edge, keepLast bool, now int64) (edgelist.Edge, graph.Outcome) {
-	switch expireAt := kept.ExpireAt(); {
+	switch expired := kept.ExpireAt() != 0 && kept.ExpireAt() <= now; {
 	case o.ConflictWindow > 0:
-		if graph.CompareAdds(next, kept) > 0 {
+		if graph.CompareAdds(next, kept) > 0 && (!expired || next.Time > kept.Time) { // An expiry wins a tie.
 			return next, graph.Changed
 		}
-	case expireAt != 0 && expireAt <= now:
+	case expired:
 		return next, graph.Changed
 	case keepLast:
 		return next, graph.Unchanged // The add finds the edge, and an update replaces it.

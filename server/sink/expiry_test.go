@@ -1,6 +1,7 @@
 package sink_test
 
 import (
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,7 +13,8 @@ import (
 	"github.com/lianadb/liana/server/sink/sinktest"
 )
 
-// Expiration has no event, so a consumer must be able to derive it from the expiration times.
+// The expiration of a counter has no event, so a consumer must be able to derive it from the expiration
+// times. That of an edge has one.
 func TestReplayWithExpiringCounters(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b backend) {
 		const day, never = 24 * time.Hour, 0
@@ -40,6 +42,9 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 		matches := func(c *sinktest.Copy) error {
 			now, _ := m.Clock()
 			c.Expire(now.UnixMicro())
+			if c.Expired != 1 {
+				return fmt.Errorf("got %d expired edges, want 1", c.Expired)
+			}
 			return m.matches(c)
 		}
 		// Block the sink at the RESET event that starts its snapshot. At that point, the sink has
@@ -52,6 +57,8 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 			increment(key, 5, day, 5)
 		}
 		increment("expires during the snapshot", 5, 3*day, 5)
+		props, _ := graph.Attributes{Labels: []string{"heart"}, ExpireAt: start.Add(day).UnixMicro()}.Encode()
+		m.Mutate(graph.Mutation{Op: graph.OpAdd, Type: m.EdgeType("like"), Src: 1, Dst: 2, Props: props})
 		ahead.Store(int64(2 * day))
 		increment("expires again", 2, 5*day, 2)
 		increment("becomes permanent", 3, never, 3)

@@ -19,6 +19,8 @@ func TestFormats(t *testing.T) {
 	views, _ := schema.Metric(like.To, "views")
 	props, _ := graph.EncodeProps(map[string]string{"emoji": "heart"})
 	oldProps, _ := graph.EncodeProps(map[string]string{"emoji": "star"})
+	heart, _ := graph.Attributes{Labels: []string{"heart"}}.Encode()
+	both, _ := graph.Attributes{Labels: []string{"fire", "heart"}, ExpireAt: 1_700_000_000_000_000}.Encode()
 	changes := []graph.Change{
 		{Kind: graph.EdgeAdded, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 7, Time: 5, Props: oldProps}},
 		{
@@ -36,6 +38,12 @@ func TestFormats(t *testing.T) {
 			ExpireAt: 1_800_000_000_000_000,
 		},
 		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 8}, Repair: true},
+		{
+			Kind: graph.EdgeUpdated, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6, Props: both}, OldProps: heart,
+		},
+		{
+			Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6}, OldProps: heart, Expired: true,
+		},
 	}
 	s := sequencer{timeline: 0xabc, generation: 0x123}
 	events := s.control(Reset, 0, &graph.ShardDescriptor{Last: 2047})

@@ -181,7 +181,7 @@ vertices:
   - {name: user, metrics: [{name: likes_received, derived: {sum: like, over: published}}]}
   - {name: note, metrics: [{name: views}]}
 edges:
-  - {name: like, from: user, to: note}
+  - {name: like, from: user, to: note, labels: many}
   - {name: published, from: user, to: note}
   - {name: friend, from: user, to: user, symmetric: true}
   - {name: loaded, from: user, to: note}
@@ -228,9 +228,15 @@ func (m *model) mutation() graph.Mutation {
 	if m.rng.Intn(2) == 0 {
 		edge.Properties = map[string]string{"p": strconv.Itoa(m.rng.Int())}
 	}
+	if name == "like" {
+		edge.Labels = []string{`"fire"`, "heart"}[m.rng.Intn(3):]
+	}
+	if m.rng.Intn(2) == 0 {
+		edge.ExpireAt = graph.StartOf10000 - edge.Time
+	}
 	var err error
 	mu.Time = edge.Time
-	mu.Props, err = graph.EncodeProps(edge.Properties)
+	mu.Props, err = graph.Attributes{Properties: edge.Properties, Labels: edge.Labels, ExpireAt: edge.ExpireAt}.Encode()
 	must(m.t, err)
 	m.data.Edges[key] = edge
 	return mu

@@ -68,8 +68,9 @@ func (d Data) Equal(want Data) error {
 type Copy struct {
 	Data
 	// Kinds counts the applied events by kind, and Duplicates counts the dropped ones.
-	Kinds      map[string]int
-	Duplicates int
+	// Expired counts the edges that were deleted because they expired.
+	Kinds               map[string]int
+	Duplicates, Expired int
 
 	lastID        map[source]string
 	edgeSource    map[EdgeKey]source
@@ -194,6 +195,9 @@ func (c *Copy) applyEdge(from source, e *event) (consistent bool) {
 		return matches && old.Time == e.OldTime && maps.Equal(old.Properties, e.OldProperties)
 	}
 	delete(c.Edges, key)
+	if e.Expired {
+		c.Expired++
+	}
 	return matches && e.Kind == "EDGE_DELETED" && (!e.Expired || old.ExpireAt != 0 && old.ExpireAt <= e.CommitTime)
 }
 

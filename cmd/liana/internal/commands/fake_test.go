@@ -352,7 +352,7 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 			delete(f.edges, key)
 			continue
 		}
-		if m.Op == lianav1.MutationOp_UPDATE && f.edges[key] != nil {
+		if m.Op != lianav1.MutationOp_ADD && f.edges[key] != nil {
 			delete(f.edges, key) // The edge is added again below.
 		}
 		if f.put(m.Type, lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId), m.Time, m.Properties) {

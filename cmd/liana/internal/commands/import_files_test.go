@@ -128,8 +128,8 @@ vertices:
   - {name: note}
   - {name: comment, ids: string}
 edges:
-  - {name: like, from: user, to: [note, comment]}
-  - {name: wrote, from: user, to: note}
+  - {name: like, from: user, to: [note, comment], labels: many}
+  - {name: wrote, from: user, to: note, labels: one, conflicts: {by_time: 1h}}
   - {name: friend, from: user, to: user, symmetric: true}
 `)
 	start := func() (*schemaNode, func(...string) string) {
@@ -155,7 +155,10 @@ edges:
 		from("counter", "set", "--key", id, "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	}
 	from("import", "counters", writeTempFile(t, "binary_key,value\n/wAN,1\n/gAN,2\n"))
-	from("edge", "add", "user:a", "wrote", "note:0")
+	from("import", "edges", writeTempFile(t, `{"src":"a","dst":0,"time":"2013-09-01","label":"NULL"}`),
+		"--type", "wrote", "--from", "user", "--to", "note")
+	from("import", "edges", writeTempFile(t, `{"src":"a","dst":1,"labels":["<\"a\",\n>","🔥"],"expire_at":"2113-09-01"}`),
+		"--type", "like", "--from", "user", "--to", "note")
 	from("edge", "add", "user:a", "friend", "user:#a")
 	dump := func(run func(...string) string) []string {
 		text := run("export", "edges", "--format", "jsonl") + run("export", "counters", "--format", "jsonl")
@@ -172,7 +175,8 @@ edges:
 			to("import", "counters", export("counters", format))
 			mode = "auto"
 		}
-		if got, want := dump(to), dump(from); !slices.Equal(got, want) || len(want) != 24 {
+		if got, want := dump(to), dump(from); !slices.Equal(got, want) || len(want) != 25 ||
+			!strings.Contains(strings.Join(got, ""), `"🔥"],"expire_at":"4533667200000000"`) {
 			t.Errorf("%s: got\n%s\nwant\n%s", format, got, want)
 		}
 		n.await("counter get user:a liked", `\b5\b`)

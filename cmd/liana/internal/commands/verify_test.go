@@ -73,6 +73,7 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 				t.Errorf("got %+v", v)
 			}
 			liana(append(verify, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
+			verifyTableAttributes(t, s)
 		})
 	}
 }

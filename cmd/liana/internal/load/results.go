@@ -139,10 +139,17 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 		return err
 	}
 	var indexes []int
+	updated := make(map[uint64]bool)
 	for i, m := range existing {
-		if overwrite[i] {
-			m.Op, indexes = lianav1.MutationOp_UPDATE, append(indexes, t.existingIndexes[i])
+		if !overwrite[i] {
+			continue
 		}
+		m.Op, indexes = lianav1.MutationOp_UPDATE, append(indexes, t.existingIndexes[i])
+		edge := l.order.hash(m)
+		if updated[edge] { // The earlier update may make the edge expire at once.
+			m.Op = lianav1.MutationOp_UPSERT
+		}
+		updated[edge] = true
 	}
 	updates := &batchTally{batch: t.batch}
 	err = l.sendUnary(ctx, updates, indexes)

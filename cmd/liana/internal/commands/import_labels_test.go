@@ -1,0 +1,213 @@
+package commands
+
+import (
+	"encoding/csv"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/server/node"
+)
+
+func startLabelNode(t *testing.T) *schemaNode {
+	return startSchemaNode(t, func(c *node.Config) {
+		c.Schema = writeTempFile(t, `
+vertices: [{name: user}, {name: note}]
+edges:
+  - {name: first, from: user, to: note, labels: one}
+  - {name: last, from: user, to: note, labels: one}
+  - {name: react, from: user, to: note, labels: many}
+  - {name: rate, from: user, to: note, labels: one, conflicts: {by_time: 1h}}
+  - {name: view, from: user, to: note, labels: one, ttl: 1d}
+`)
+	})
+}
+
+// runOn runs a command that reads edges from user to note.
+func (n *schemaNode) runOn(edgeType, command string) result {
+	return liana(strings.Fields(command + " --from user --to note --addr " + n.Info().GRPCAddr + " --type " + edgeType)...)
+}
+
+// liveEdges returns "time labels expire_at" for each edge that has not expired, by "src dst".
+func (n *schemaNode) liveEdges(edgeType string) map[string]string {
+	rows, err := csv.NewReader(strings.NewReader(n.want("export edges --type "+edgeType, ""))).ReadAll()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	edges := map[string]string{}
+	for _, r := range rows[1:] {
+		if r[6] == "" || r[6] > fmt.Sprint(time.Now().UnixMicro()) { // All times have 16 digits.
+			edges[r[0]+" "+r[2]] = strings.TrimSpace(r[3] + " " + r[5] + " " + r[6])
+		}
+	}
+	return edges
+}
+
+// labeledRow is a row of an import. Its times are in seconds.
+type labeledRow struct {
+	time, expiry int64
+	labels       []string
+}
+
+const pastExpiry, farExpiry = 1_500_000_000, 4_000_000_000
+
+// importModel predicts the edges and the rejected lines of an import.
+func importModel(edgeType string, keys []string, rows []labeledRow) (want map[string]string, rejected []string) {
+	edges, want := map[string]labeledRow{}, map[string]string{}
+	for i, r := range rows {
+		old, exists := edges[keys[i]]
+		switch {
+		case edgeType == "rate" && exists: // The newest row wins, then the earliest expiry, then the last label.
+			rank := func(r labeledRow) string { return fmt.Sprint(r.time, 9e9-(r.expiry+5e9-1)%5e9, r.labels) }
+			if rank(r) < rank(old) {
+				r = old
+			}
+		case !exists || old.expiry == pastExpiry || edgeType == "last":
+		case edgeType == "first" || slices.Contains(old.labels, r.labels[0]):
+			r = old
+		case len(old.labels) == 16:
+			r, rejected = old, append(rejected, fmt.Sprint(i+1))
+		default:
+			r = labeledRow{old.time, old.expiry, slices.Sorted(slices.Values(slices.Concat(old.labels, r.labels)))}
+		}
+		edges[keys[i]] = r
+	}
+	for key, r := range edges {
+		want[key] = fmt.Sprintf(`%d ["%s"]`, r.time*1e6, strings.Join(r.labels, `","`))
+		if r.expiry == pastExpiry {
+			delete(want, key)
+		} else if r.expiry != 0 {
+			want[key] += fmt.Sprint(" ", r.expiry*1e6)
+		}
+	}
+	return want, rejected
+}
+
+func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
+	t.Parallel()
+	rng := rand.New(rand.NewPCG(7, 7))
+	var keys []string
+	var rows []labeledRow
+	var text string
+	for i := range 240 {
+		src, dst := rng.IntN(12)*(i%3), i%2*rng.IntN(3)
+		r := labeledRow{1e9 + rng.Int64N(3), []int64{0, pastExpiry, farExpiry}[rng.IntN(3)],
+			[]string{string(rune('a' + rng.IntN(26)))}}
+		keys, rows = append(keys, fmt.Sprintf("user:%d note:%d", src, dst)), append(rows, r)
+		text += fmt.Sprintf("%d::%d::%s::%d::%d\n", src, dst, r.labels[0], r.time, r.expiry)
+	}
+	command := "import edges " + writeTempFile(t, text) + " --columns src,dst,label,time_s,expire_at_s --batch 50"
+	summaries := map[string]string{}
+	for _, mode := range []string{"online", "bulk"} {
+		n, rejects := startLabelNode(t), filepath.Join(t.TempDir(), "rejects")
+		if mode == "bulk" {
+			n.runOn("react", command+" --mode bulk").expect(t, exitFailed, "imported nothing", "at most 16 labels")
+			n.runOn("react", command+" --duplicates last").expect(t, exitFailed, "would replace all labels")
+			n.runOn("react", command+" --dry-run --label x").expect(t, exitUsage, "only one of")
+			untimed := "import edges " + writeTempFile(t, "1,2\n") + " --label x --dry-run"
+			if r := n.runOn("rate", untimed); !strings.Contains(r.stdout, "rejected: the row has no time") {
+				t.Errorf("got %+v, want a rejected row", r)
+			}
+			if r := n.runOn("view", untimed+" --no-time 2013-01-01"); !strings.Contains(r.stdout, `["x"]`) {
+				t.Errorf("got %+v, want the label", r)
+			}
+		}
+		for edgeType, flags := range map[string]string{"first": "", "last": " --duplicates last", "react": "", "rate": ""} {
+			r := n.runOn(edgeType, command+flags+" --policy skip --rejects "+rejects+" --mode "+mode)
+			want, wantRejected := importModel(edgeType, keys, rows)
+			if got := n.liveEdges(edgeType); !maps.Equal(got, want) {
+				t.Errorf("%s, %s: got %v, want %v\n%s", mode, edgeType, got, want, r.stderr)
+			}
+			report, _ := os.ReadFile(rejects)
+			for _, line := range wantRejected {
+				if !strings.Contains(string(report), "\n"+line+`,"`) {
+					t.Errorf("%s: the rejects file lacks line %s:\n%s", mode, line, report)
+				}
+			}
+			if !strings.HasSuffix(r.stdout, fmt.Sprintf("rejected %d\n", len(wantRejected))) ||
+				!strings.Contains(r.stderr, "deleted at once") || edgeType == "react" && len(wantRejected) == 0 ||
+				mode == "bulk" && edgeType != "last" && r.stdout != summaries[edgeType] {
+				t.Errorf("%s, %s: got %+v; the online summary is %q", mode, edgeType, r, summaries[edgeType])
+			}
+			summaries[edgeType] = r.stdout
+		}
+		if mode == "online" {
+			n.await("watch --oldest --until-idle", `(?s)labels=\["."\] expire_at=2017.* old_labels=\["."\] expired`)
+		}
+	}
+}
+
+// verifyTableAttributes imports, changes and repairs edges that have labels and expiry times.
+func verifyTableAttributes(t *testing.T, s *databaseServer) {
+	now := time.Now().Unix()
+	s.exec("root", "shop", "CREATE TABLE marks (id INT PRIMARY KEY, u INT, n INT, l VARCHAR(9), at BIGINT, ends DATE)",
+		fmt.Sprintf(`INSERT INTO marks VALUES (1, 1, 1, 'a', %[1]d, NULL), (2, 1, 1, 'b', %[1]d + 5, NULL),
+			(3, 2, 1, 'a', %[1]d, '2037-01-01'), (4, 3, 1, 'a', 1000000000, '2017-01-01'), (5, 4, 1, NULL, %[1]d, NULL)`,
+			now-100))
+	n := startLabelNode(t)
+	args := func(command, edgeType, columns string, more ...string) []string {
+		return tableArgs(s, command, n.Info().GRPCAddr, append(more,
+			"--table", "marks", "--type", edgeType, "--columns", "src=u,dst=n,time_s=at"+columns)...)
+	}
+	repair := func(code int, edgeType, columns string) migrate.Report {
+		return verifyJSON(t, code, args("verify", edgeType, columns, "--full", "--repair", "--save-dir", t.TempDir())...)
+	}
+	overwrite := func(edgeType, rows string) {
+		n.runOn(edgeType, "import edges "+writeTempFile(t, rows)+" --delimiter ; --quoting none --duplicates last "+
+			"--columns src,dst,time_s,labels,expire_at_s").expect(t, 0)
+	}
+	const all = ",label=l,expire_at=ends"
+	want := map[string]map[string]string{}
+	for edgeType, columns := range map[string]string{"react": all, "rate": all, "view": ",label=l"} {
+		mustRun(t, args("import", edgeType, columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)
+		n.await("edge count note:1 "+edgeType+" --in --linearizable", `\b3\n`)
+		want[edgeType] = n.liveEdges(edgeType)
+		verifyJSON(t, 0, args("verify", edgeType, columns)...)
+		if v := verifyJSON(t, 0, args("verify", edgeType, columns, "--full")...); v.Resolved != 0 {
+			t.Errorf("%s: got %+v, want no suspects", edgeType, v)
+		}
+	}
+
+	overwrite("react", fmt.Sprintf("1;1;%[1]d;[\"b\",\"c\"];\n2;1;%[1]d;[\"a\"];\n", now-100))
+	if v := repair(0, "react", all); v.Repaired != 2 || !maps.Equal(n.liveEdges("react"), want["react"]) {
+		t.Errorf("got %+v and %v, want %v", v, n.liveEdges("react"), want["react"])
+	}
+
+	// A repair of the time keeps the labels and an explicit expiry, and moves a default expiry.
+	overwrite("view", fmt.Sprintf("1;1;%[1]d;[\"a\"];\n2;1;%[1]d;[\"z\"];%d\n", now, farExpiry))
+	want["view"]["user:2 note:1"] = fmt.Sprintf(`%d ["z"] %d`, (now-100)*1e6, int64(farExpiry*1e6))
+	if v := repair(0, "view", ""); v.Repaired != 2 || !maps.Equal(n.liveEdges("view"), want["view"]) {
+		t.Errorf("got %+v and %v, want %v", v, n.liveEdges("view"), want["view"])
+	}
+
+	// The repair deletes an old extra edge and applies a newer row, but loses against a newer write and a delete.
+	overwrite("rate", fmt.Sprintf("9;1;1000000000;;\n1;1;%d;;\n", now))
+	n.want("edge delete user:4 rate note:1", "")
+	s.exec("root", "shop", "UPDATE marks SET l = 'c', at = at + 50 WHERE id = 3")
+	if v := repair(exitFaults, "rate", all); v.Repaired != 2 || v.Lost != 2 || v.DifferenceCount != 2 {
+		t.Errorf("got %+v, want 2 repairs that take effect and 2 that lose", v)
+	}
+}
+
+func TestRedisPatternsWithLabels(t *testing.T) {
+	t.Parallel()
+	s, n := startRedis(t), startLabelNode(t)
+	s.run("SADD hearts:1 5 6", "SADD fires:1 5")
+	run := func(command string, more ...string) result {
+		return liana(redisArgs(t, command, s, n.Info().GRPCAddr, append(more, "--set",
+			"hearts:{note}=user:react:note:heart", "--set", "fires:{note}=user:react:note::fire:")...)...)
+	}
+	run("import").expect(t, 0)
+	want := map[string]string{"user:5 note:1": `86400000000 [":fire:","heart"]`, "user:6 note:1": `86400000000 ["heart"]`}
+	if got := n.liveEdges("react"); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	run("verify", "--full").expect(t, 0)
+}

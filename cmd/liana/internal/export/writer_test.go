@@ -1,0 +1,46 @@
+package export
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// An export never drops an expiry, wherever the first one appears.
+func TestEdgeWriterChoosesColumns(t *testing.T) {
+	for before, want := range map[int]error{0: nil, lookaheadEdges - 1: nil, lookaheadEdges: ErrNeedsAllColumns} {
+		var out strings.Builder
+		w := NewEdgeWriter("csv", &out, false)
+		for range before {
+			if err := w.Write(new(lianav1.Edge)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		err := errors.Join(w.Write(&lianav1.Edge{ExpireAt: 7}), w.Write(new(lianav1.Edge)), w.Flush())
+		if !errors.Is(err, want) {
+			t.Fatalf("after %d edges: got error %v, want %v", before, err, want)
+		}
+		text := "src,type,dst,time,properties,labels,expire_at\n" + strings.Repeat(":,,:,0,,,\n", before) +
+			":,,:,0,,,7\n:,,:,0,,,\n"
+		if want == nil && out.String() != text {
+			t.Errorf("after %d edges: got %.200q", before, out.String())
+		}
+	}
+}
+
+func TestJSONLineOmitsEmptyAttributes(t *testing.T) {
+	const start = `{"src":null,"type":"","dst":null,"time":"0","properties":{`
+	for rest, e := range map[string]*lianav1.Edge{
+		`}}`:                        {},
+		`},"labels":["a"]}`:         {Labels: []string{"a"}},
+		`},"expire_at":"7"}`:        {ExpireAt: 7},
+		`"a":"]","expire_at":"0"}}`: {Properties: map[string]string{"a": "]", "expire_at": "0"}},
+	} {
+		var out strings.Builder
+		if err := WriteJSONLine(&out, e); err != nil || out.String() != start+rest+"\n" {
+			t.Errorf("got %s, %v; want %s", &out, err, start+rest)
+		}
+	}
+}
