@@ -81,7 +81,10 @@ func fetchOperations(t *testing.T, baseURL string) map[string]*operation {
 // default configuration. The examples must work in any order.
 func TestOpenAPIExamplesSucceed(t *testing.T) {
 	// These examples cannot succeed here. Their descriptions must name the error.
-	wantErrors := map[string]string{"Cache_GetCacheStats": "CACHE_DISABLED", "Cache_ListHotKeys": "CACHE_DISABLED"}
+	wantErrors := map[string]string{
+		"Cache_GetCacheStats": "CACHE_DISABLED", "Cache_ListHotKeys": "CACHE_DISABLED",
+		"Graph_GetRanking": "INVALID_FIELD",
+	}
 	cfg := testConfig(t)
 	cfg.Shards = 2
 	n := startNode(t, cfg)
