@@ -30,5 +30,6 @@
 //	per-slot rows      slot [2] | 0xFFFE | kind [1] | expiry queue entry, request ID, quota usage or tombstone
 //	free-form counter  slot [2] | 0xFFFF | key
 //	shard-local row    0xFFF0 | shard [4] | family [1] | suffix (see LocalPrefix)
-//	ranking checkpoint 0xFFF1 | shard [4] | key of the ranking (not replicated)
+//	catalog row        0xFFF1 | see package catalog
+//	ranking checkpoint 0xFFF2 | shard [4] | key of the ranking (not replicated)
 package codec

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	rankingPrefix  = "\xff\xf1"
+	rankingPrefix  = "\xff\xf2" // The catalog, which shares the store, has the prefix 0xFFF1.
 	rankingVersion = 1
 )
 
