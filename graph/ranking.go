@@ -117,9 +117,9 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	case (doc.Count == "") == (doc.Metric == ""):
 		return schemaErrorf(`%s: set either "count" to an edge type or its inverse name, or "metric" to a metric`, path)
 	case doc.Count != "":
-		err = s.resolveRankedEdges(path, doc, d)
+		err = d.resolveEdges(s, path, doc)
 	default:
-		err = s.resolveRankedMetric(path, doc, d)
+		err = d.resolveMetric(s, path, doc)
 	}
 	if err := cmp.Or(validateName(path+".name", doc.Name), err); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	return nil
 }
 
-func (s *Schema) resolveRankedEdges(path string, doc rankingDoc, d *RankingDef) (err error) {
+func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err error) {
 	def := cmp.Or(s.edgeByName[doc.Count], s.edgeByInverse[doc.Count])
 	if def == nil {
 		return schemaErrorf("%s.count: %.64q is not an edge type or an inverse name; "+
@@ -156,7 +156,7 @@ func (s *Schema) resolveRankedEdges(path string, doc rankingDoc, d *RankingDef) 
 	return err
 }
 
-func (s *Schema) resolveRankedMetric(path string, doc rankingDoc, d *RankingDef) error {
+func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error {
 	var owners []VertexType
 	for _, v := range s.vertices {
 		if m, ok := s.Metric(v.ID, doc.Metric); ok && (doc.Vertex == "" || doc.Vertex == v.Name) {
@@ -177,7 +177,7 @@ func (s *Schema) resolveRankedMetric(path string, doc rankingDoc, d *RankingDef)
 }
 
 // diffRankings is the part of Diff and DiffByName that describes rankings.
-func (s *Schema) diffRankings(old *Schema) (lines []string) {
+func diffRankings(old, s *Schema) (lines []string) {
 	settings := func(d rankingDoc) []setting {
 		return []setting{{"count", d.Count}, {"metric", d.Metric}, {"vertex", d.Vertex}, {"window", d.Window}}
 	}

@@ -84,7 +84,7 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 			lines = append(lines, "- drop "+s.describe(r.declaration))
 		}
 	}
-	return append(lines, s.diffRankings(old)...)
+	return append(lines, diffRankings(old, s)...)
 }
 
 // DiffByName is like Diff, but for schemas that need not be related, such as a cluster's and a
@@ -103,7 +103,7 @@ func (s *Schema) DiffByName(old *Schema) (lines []string) {
 			lines = append(lines, "- drop "+name)
 		}
 	}
-	return append(lines, s.diffRankings(old)...)
+	return append(lines, diffRankings(old, s)...)
 }
 
 func (s *Schema) settingsByName() map[string][]setting {

@@ -287,3 +287,22 @@ func TestProxiedRequestsAreNotLocal(t *testing.T) {
 		}
 	}
 }
+
+func TestRestrictedKeyReadsOnlyRankingsOfItsEdgeTypes(t *testing.T) {
+	schema, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML() +
+		"rankings: [{name: liked, count: liked_by}, {name: followed, count: followed_by}, " +
+		"{name: seen, metric: views}]"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := newTestEnv(t, nil)
+	caller, err := r.Server.Authenticator().Authenticate(newKeyring(t, r.Server).likes, func() bool { return false })
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, allowed := range map[string]bool{"liked": true, "followed": false, "seen": false, "like": false} {
+		if err := checkEdgeTypes(caller, schema, &pb.GetRankingRequest{Name: name}); (err == nil) != allowed {
+			t.Errorf("ranking %s: got error %v, want allowed=%t", name, err, allowed)
+		}
+	}
+}

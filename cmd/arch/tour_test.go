@@ -30,6 +30,7 @@ var tours = []struct {
 	{"docs/schema.md", false, 8},
 	{"docs/labels.md", false, 15},
 	{"docs/recipes.md", false, 20},
+	{"docs/rankings.md", false, 5},
 	{"docs/changes.md", false, 2},
 	{"docs/migration.md", false, 5},
 }

@@ -74,12 +74,14 @@ func (m *rankingModel) ranking(name string, since int64) (all []graph.RankedVert
 	return all[:min(len(all), graph.MaxRankingSize)]
 }
 
-// write applies random writes to the node and the model. Most notes are in one slot, so that it evicts some.
+// write applies random writes to the node and the model. Most notes are in a few slots,
+// which must evict some.
 func (m *rankingModel) write(n *storetest.Node, rng *rand.Rand, notes []uint64, now int64, count int) {
 	var ms []graph.Mutation
 	var edits []graph.CounterEdit
 	for range count {
-		e := modelEdge{m.types[max(0, rng.Intn(8)-5)], uint64(1 + rng.Intn(30)), notes[rng.Intn(1+rng.Intn(len(notes)))]}
+		e := modelEdge{def: m.types[max(0, rng.Intn(8)-5)], src: uint64(1 + rng.Intn(30))}
+		e.dst = notes[rng.Intn(1+rng.Intn(len(notes)))]
 		if e.def.Symmetric {
 			e.dst = uint64(31 + rng.Intn(30))
 		}
@@ -95,7 +97,8 @@ func (m *rankingModel) write(n *storetest.Node, rng *rand.Rand, notes []uint64, 
 			id, delta := notes[rng.Intn(len(notes))], rng.Int63n(9)-3
 			m.views[id] += delta
 			edits = append(edits, graph.CounterEdit{
-				Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: id}, Metric: 1}, Kind: counter.Add, Value: delta,
+				Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: id}, Metric: 1},
+				Kind:    counter.Add, Value: delta,
 			})
 		}
 	}
@@ -138,7 +141,7 @@ func TestRankingsMatchModel(t *testing.T) {
 				got, err := n.Router().Ranking(ctx, def, graph.MaxRankingSize)
 				graphtest.Must(t, err)
 				if def.Window != 0 && got.Since <= start.Add(-time.Hour).UnixMicro() {
-					t.Fatalf("the window starts at %v, want at most an hour before %v", time.UnixMicro(got.Since), start)
+					t.Fatalf("the window starts at %v, over an hour before %v", time.UnixMicro(got.Since), start)
 				}
 				same := slices.Equal(got.Entries, m.ranking(def.Name, got.Since))
 				if !same {
@@ -173,6 +176,7 @@ func TestRankingsMatchModel(t *testing.T) {
 	offset.Add(int64(5 * time.Hour))
 	verify("a split and a move of the window")
 
+	n.Config.Owners, n.Config.Replicas = n.Store.Meta().Owners(), []uint32{0, 1}
 	n.Close()
 	it, err := n.State.NewIter(codec.RankingCheckpointSpan())
 	graphtest.Must(t, err)

@@ -173,7 +173,8 @@ func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 
 func serveShardRanking(ctx context.Context, local Local, req *peerv1.ShardRankingRequest) (*peerv1.Response, error) {
 	part, err := local.ShardRanking(ctx, graph.RankingQuery{
-		Key: req.GetKey(), Shard: descriptorFromProto(req.GetShard()), Since: req.GetSince(), Limit: int(req.GetLimit()),
+		Key: req.GetKey(), Shard: descriptorFromProto(req.GetShard()), Since: req.GetSince(),
+		Limit: int(req.GetLimit()),
 	})
 	res := &peerv1.ShardRankingResponse{Since: part.Since}
 	for _, v := range part.Entries {

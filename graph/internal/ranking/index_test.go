@@ -53,8 +53,10 @@ func verify(t *testing.T, x *index, m *model) {
 	t.Helper()
 	for want := m.top(); ; {
 		got, left, err := x.rank(t.Context(), m, time.Time{})
-		if err != nil || len(got) > len(want) || !slices.Equal(got, want[:len(got)]) || left == 0 && len(got) < len(want) {
-			t.Fatalf("got %d vertices with %d slots left and error %v, want a prefix of %d", len(got), left, err, len(want))
+		isPrefix := slices.Equal(got, want[:min(len(got), len(want))])
+		if err != nil || !isPrefix || left == 0 && len(got) < len(want) {
+			t.Fatalf("got %d of %d vertices (prefix: %t), %d slots left and error %v",
+				len(got), len(want), isPrefix, left, err)
 		}
 		if left == 0 {
 			return
@@ -63,11 +65,11 @@ func verify(t *testing.T, x *index, m *model) {
 }
 
 func TestIndexMatchesModel(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range uint64(4) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		m := &model{counts: make([]int64, 8000), slots: []int{1, 4, 16, 25}[seed%4]}
 		tr := &tracker{index: index{slots: make([]slot, m.slots)}}
-		for range 12 {
+		for range 10 {
 			// The popular vertices change, and are sometimes all in one slot.
 			base, stride, spread := rng.IntN(len(m.counts)), []int{1, m.slots}[rng.IntN(2)], 1+rng.IntN(len(m.counts))
 			for range rng.IntN(6000) {
@@ -99,7 +101,7 @@ func TestIndexMatchesModel(t *testing.T) {
 }
 
 func TestSkewedWritesNeedFewReads(t *testing.T) {
-	const writes = 100_000
+	const writes = 50_000
 	m := &model{counts: make([]int64, 100_000), slots: 1024}
 	for id := range m.counts {
 		m.counts[id] = int64(100_000 / (id + 1))

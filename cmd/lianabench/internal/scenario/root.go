@@ -35,12 +35,13 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench cluster
   lianabench overload
   lianabench cache
+  lianabench rankings
   lianabench counters`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
-		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand())
+		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand())
 	return root
 }
 

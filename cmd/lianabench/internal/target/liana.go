@@ -197,6 +197,9 @@ func (s *lianaServer) Session(context.Context) (Session, error) {
 	return newLianaSession(conn, &s.cookies, s.opts), nil
 }
 
+// LianaConn returns a connection to s, which must be a single Liana node.
+func LianaConn(s Server) *client.Conn { return s.(*lianaServer).conns[0].Conn() }
+
 // lineMatcher is an io.Writer that looks for the first line that matches pattern, and sends its
 // submatches on the found channel.
 type lineMatcher struct {
