@@ -28,7 +28,8 @@ var wantContent = map[string][]string{
 		"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 10.0.0.1:7400: ",
 		">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`,
 	},
-	"/console/explore": {"user:42"},
+	"/console/explore":                   {"user:42", "?ranking=hot_notes"},
+	"/console/explore?ranking=hot_notes": {`vertex=note%3A7">note:7<`, "9,876", "since 2033-05-18 03:33:20"},
 	"/console/explore?vertex=note:7": {
 		"note:7", "like in", "2,468", "30 days", "1,234,567",
 	},

@@ -17,7 +17,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// explorePage shows a vertex and, optionally, one of its edge lists.
+// explorePage shows a ranking, or a vertex and optionally one of its edge lists.
 type explorePage struct {
 	Query    string // the text in the search box
 	Example  string // placeholder for the search box
@@ -27,6 +27,21 @@ type explorePage struct {
 	Windows  []string
 	Lists    []listRow
 	Selected *listDetail
+	Rankings []option
+	Ranking  *rankingDetail
+}
+
+// rankingDetail holds the first vertices of a ranking.
+type rankingDetail struct {
+	Name  string
+	Since int64 // start of the window, or 0
+	Rows  []rankingRow
+}
+
+type rankingRow struct {
+	Rank   int
+	Target target
+	Count  int64
 }
 
 // listRow summarizes one edge list. Counts holds the total number of edges, followed by the number
@@ -90,8 +105,16 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		return p, err
 	}
 	p.Example = schema.VertexTypes()[0].Name + ":42"
-	if p.Query == "" {
-		return p, nil
+	ranking := q.Get("ranking")
+	for _, def := range schema.Rankings() {
+		link := "/console/explore?" + url.Values{"ranking": {def.Name}}.Encode()
+		p.Rankings = append(p.Rankings, option{def.Name, link, def.Name == ranking})
+	}
+	if ranking != "" {
+		p.Ranking, err = c.loadRanking(ctx, ranking)
+	}
+	if p.Query == "" || err != nil {
+		return p, err
 	}
 	if p.Vertex, err = parseVertex(p.Query); err != nil {
 		return p, err
@@ -120,6 +143,18 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		return p, err
 	}
 	return p, nil
+}
+
+func (c *Console) loadRanking(ctx context.Context, name string) (*rankingDetail, error) {
+	resp, err := c.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: name})
+	if err != nil {
+		return nil, err
+	}
+	out := &rankingDetail{Name: name, Since: resp.GetSince()}
+	for i, e := range resp.GetEntries() {
+		out.Rows = append(out.Rows, rankingRow{i + 1, vertexTarget(e.GetVertex()), e.GetCount()})
+	}
+	return out, nil
 }
 
 func parseVertex(text string) (*pb.Vertex, error) {

@@ -37,8 +37,9 @@ func (f *fakeConn) Invoke(_ context.Context, method string, req, reply any, _ ..
 // xssPayload is placed in fields that users control.
 const xssPayload = `</script><script>alert("x")</script><img src=x onerror=alert(1)>'"`
 
-// fakeSchemaTail continues the edge types of the default schema.
+// fakeSchemaTail adds an edge type and a ranking to the default schema.
 const fakeSchemaTail = `    - {name: reaction, from: user, to: note, labels: many}
+rankings: [{name: hot_notes, count: liked_by, window: 24h}]
 `
 
 var nodeIDs = []string{"3f0c51d2a9", "91be7704cd", "d4e8a12f63"}
@@ -82,6 +83,10 @@ func newFakeConn() *fakeConn {
 			},
 		},
 		pb.Activity_GetHeatMap_FullMethodName: fakeHeat(),
+		pb.Graph_GetRanking_FullMethodName: &pb.GetRankingResponse{Since: 2e15, Entries: []*pb.RankedVertex{
+			{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Count: 9876},
+			{Vertex: &pb.Vertex{Type: "note", Id: xssPayload}, Count: 5},
+		}},
 		pb.Graph_CountEdges_FullMethodName: &pb.CountEdgesResponse{Count: 5000, Labels: &pb.LabelCounts{
 			Top: []*pb.LabelCount{{Label: "heart", Count: 4000}, {Label: xssPayload, Count: 900}}, Other: 321,
 		}},
