@@ -77,6 +77,7 @@ edges:
   - {name: vote, from: user, to: note, labels: one, conflicts: {by_time: 1h}}
   - {name: follow, from: user, to: user}
   - {name: block, from: user, to: user, inverse: blocked_by}
+rankings: [{name: top_notes, count: reacted_by}]
 `))
 	for _, step := range []struct {
 		line string
@@ -98,6 +99,10 @@ edges:
 		{"vertex get note:7 note:8 --count reacted_by=heart --top-labels reaction:in --newest reacted_by --limit 2 " +
 			"--viewer user:a --has reaction --details", 0,
 			`note:7 1 fire=2,"\x1b"=1,(other)=1 user:c,user:b yes 2020-01-01T00:00:00Z fire,heart note:8 0 - - no - - -`},
+
+		{"ranking list", 0, "top_notes"},
+		{"ranking list -o json", 0, `{ "rankings": [ "top_notes" ] }`},
+		{"ranking get top_notes --limit 1001", 1, "field: limit"},
 
 		{"edge add user:a vote note:7 --label up --time -2h", 1, "--allow-old"},
 		{"edge add user:a vote note:7 --label up --time -2h --allow-old", 0, "TOKEN yes - "},
@@ -128,6 +133,16 @@ edges:
 		if r.code != step.code || !strings.Contains(got, step.want) {
 			t.Errorf("%s: got exit code %d and %q, want %d and %q", step.line, r.code, got, step.code, step.want)
 		}
+	}
+}
+
+func TestRankingTable(t *testing.T) {
+	var out strings.Builder
+	printRanking(&out, &lianav1.GetRankingResponse{Entries: []*lianav1.RankedVertex{
+		{Vertex: &lianav1.Vertex{Type: "note", Id: "7"}, Count: 3},
+	}})
+	if got, want := out.String(), "RANK\tVERTEX\tCOUNT\n1\tnote:7\t3\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

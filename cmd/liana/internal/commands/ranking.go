@@ -11,7 +11,33 @@ import (
 )
 
 func newRankingCommand(env *cli.Env) *cobra.Command {
-	return newGroup("ranking", "Read the rankings that the schema declares", newRankingGetCommand(env))
+	return newGroup("ranking", "Read the rankings that the schema declares", newRankingGetCommand(env),
+		newRankingListCommand(env))
+}
+
+func newRankingListCommand(env *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List the names of the rankings",
+		Long:    `List the names of the rankings. "liana schema show" prints their definitions.`,
+		Example: "  liana ranking list",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+			if err != nil {
+				return err
+			}
+			names := []string{}
+			for _, def := range schema.Rankings() {
+				names = append(names, def.Name)
+			}
+			return env.Out.Value(map[string]any{"rankings": names}, func(w io.Writer) {
+				for _, name := range names {
+					fmt.Fprintln(w, name)
+				}
+			})
+		},
+	}
 }
 
 func newRankingGetCommand(env *cli.Env) *cobra.Command {
