@@ -37,6 +37,8 @@ var (
 	ErrWriteTooOld = errors.New("the write is too old")
 	// ErrVertexInactive means that a vertex is hidden or is being deleted.
 	ErrVertexInactive = errors.New("the vertex is hidden or is being deleted")
+	// ErrVertexBusy means that a job cannot start, because the vertex has a different one. See WaitJob.
+	ErrVertexBusy = errors.New("the vertex has another job")
 	// ErrUnauthorized means that the API key is missing, is invalid or does not permit the call.
 	ErrUnauthorized = errors.New("unauthorized")
 	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended.
@@ -118,6 +120,8 @@ func (e *Error) Is(target error) bool {
 		return e.Reason == "WRITE_TOO_OLD"
 	case ErrVertexInactive:
 		return e.Reason == "VERTEX_HIDDEN" || e.Reason == "VERTEX_DELETING"
+	case ErrVertexBusy:
+		return e.Reason == "VERTEX_BUSY"
 	case ErrUnauthorized:
 		return e.Code == codes.Unauthenticated || e.Code == codes.PermissionDenied
 	case ErrUnavailable:

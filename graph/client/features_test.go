@@ -17,12 +17,14 @@ edges:
   - {name: reaction, from: user, to: note, labels: many}
   - {name: vote, from: user, to: note, labels: one, conflicts: {by_time: 1h}}
   - {name: follow, from: user, to: user}
-  - {name: block, from: user, to: user, inverse: blocked_by}`))
+  - {name: block, from: user, to: user, inverse: blocked_by}
+rankings: [{name: blocked, count: blocked_by, window: 24h}]`))
 	c := newClient(t, client.Config{Addrs: []string{srv.Addr}})
 	t.Run("label writes", func(t *testing.T) { testLabelWrites(t, c.Session("")) })
 	t.Run("label reads", func(t *testing.T) { testLabelReads(t, c.Session("")) })
 	t.Run("clear and expire", func(t *testing.T) { testClearAndExpire(t, c) })
 	t.Run("conditions", func(t *testing.T) { testConditions(t, c.Session("")) })
+	t.Run("ranking", func(t *testing.T) { testRanking(t, c) })
 	t.Run("late events", func(t *testing.T) { testLateEvents(t, c.Session("")) })
 	t.Run("unsupported", func(t *testing.T) { testUnsupportedArguments(t, c) })
 }
@@ -111,6 +113,17 @@ func testConditions(t *testing.T, s *client.Session) {
 	})
 	wantError(t, err, client.ErrConditionFailed)
 	want(t, "[{false } {true }]", results)
+}
+
+// The ranking must include the block that testConditions added.
+func testRanking(t *testing.T, c *client.Client) {
+	var ranking client.Ranking
+	for deadline := time.Now().Add(time.Minute); len(ranking.Entries) == 0 && time.Now().Before(deadline); {
+		time.Sleep(10 * time.Millisecond)
+		ranking = must(c.Ranking(t.Context(), "blocked", 10))
+	}
+	want(t, "[{user:ann 1}] true", ranking.Entries, (time.Since(ranking.Since)-24*time.Hour).Abs() < 2*time.Hour)
+	wantError(t, errorOf(c.Ranking(t.Context(), "blocked", -1)), client.ErrInvalid)
 }
 
 func testLateEvents(t *testing.T, s *client.Session) {

@@ -31,8 +31,8 @@ type Job struct {
 	Vertex Vertex
 	State  VertexState
 	Start  time.Time
-	// Done is the number of edges processed so far. Total is the number of edges that the vertex had
-	// when the job started.
+	// Done is the number of edges processed so far. Total is the number of edges that the job had
+	// to process when it started.
 	Done, Total int64
 	// Clearing is true while the job deletes the edges of one list, which does not change State.
 	Clearing bool
@@ -70,6 +70,7 @@ func (c *Client) RestoreVertex(ctx context.Context, v Vertex) (Job, error) {
 
 // ClearEdges starts a job that deletes the edges in a list, including hidden ones. It deletes only the
 // edges before list.Until, which defaults to the time of the call. The list must have no other filter.
+// It fails with ErrVertexBusy if the vertex has a different job.
 func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 	// The server would take the Unix epoch for the default, and delete the whole list.
 	isEpoch := !list.Until.IsZero() && list.Until.UnixMicro() == 0

@@ -54,6 +54,7 @@ func TestGoClientErrorsMatchTheTable(t *testing.T) {
 		client.ErrLabelLimit:      {"LABEL_LIMIT_EXCEEDED"},
 		client.ErrConditionFailed: {"CONDITION_FAILED"},
 		client.ErrWriteTooOld:     {"WRITE_TOO_OLD"},
+		client.ErrVertexBusy:      {"VERTEX_BUSY"},
 		client.ErrOldTimeline:     {"OLD_TIMELINE"},
 		client.ErrChangesTrimmed:  {"CHANGES_TRIMMED"},
 		client.ErrUnauthorized: {
