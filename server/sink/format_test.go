@@ -39,10 +39,12 @@ func TestFormats(t *testing.T) {
 		},
 		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 8}, Repair: true},
 		{
-			Kind: graph.EdgeUpdated, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6, Props: both}, OldProps: heart,
+			Kind: graph.EdgeUpdated, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6, Props: both},
+			OldProps: heart,
 		},
 		{
-			Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6}, OldProps: heart, Expired: true,
+			Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6},
+			OldProps: heart, Expired: true,
 		},
 	}
 	s := sequencer{timeline: 0xabc, generation: 0x123}

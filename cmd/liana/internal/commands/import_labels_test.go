@@ -32,7 +32,8 @@ edges:
 
 // runOn runs a command that reads edges from user to note.
 func (n *schemaNode) runOn(edgeType, command string) result {
-	return liana(strings.Fields(command + " --from user --to note --addr " + n.Info().GRPCAddr + " --type " + edgeType)...)
+	command += " --from user --to note --type " + edgeType
+	return liana(append(strings.Fields(command), "--addr", n.Info().GRPCAddr)...)
 }
 
 // liveEdges returns "time labels expire_at" for each edge that has not expired, by "src dst".
@@ -119,7 +120,8 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 				t.Errorf("got %+v, want the label", r)
 			}
 		}
-		for edgeType, flags := range map[string]string{"first": "", "last": " --duplicates last", "react": "", "rate": ""} {
+		for _, edgeType := range []string{"first", "last", "react", "rate"} {
+			flags := map[string]string{"last": " --duplicates last"}[edgeType]
 			r := n.runOn(edgeType, command+flags+" --policy skip --rejects "+rejects+" --mode "+mode)
 			want, wantRejected := importModel(edgeType, keys, rows)
 			if got := n.liveEdges(edgeType); !maps.Equal(got, want) {
@@ -157,7 +159,8 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 			"--table", "marks", "--type", edgeType, "--columns", "src=u,dst=n,time_s=at"+columns)...)
 	}
 	repair := func(code int, edgeType, columns string) migrate.Report {
-		return verifyJSON(t, code, args("verify", edgeType, columns, "--full", "--repair", "--save-dir", t.TempDir())...)
+		return verifyJSON(t, code,
+			args("verify", edgeType, columns, "--full", "--repair", "--save-dir", t.TempDir())...)
 	}
 	overwrite := func(edgeType, rows string) {
 		n.runOn(edgeType, "import edges "+writeTempFile(t, rows)+" --delimiter ; --quoting none --duplicates last "+

@@ -47,7 +47,8 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
 	addAllow1970Flag(&f.Allow1970, cmd)
 	flags.StringVar(&f.Expiring, "expiring", "keep",
-		"what to do with edges in keys that have a TTL: keep (the edges do not get it) or skip; counters keep their TTL")
+		"what to do with edges in keys that have a TTL: keep (the edges do not get it) or skip; "+
+			"counters keep their TTL")
 }
 
 func newImportRedisCommand(env *cli.Env) *cobra.Command {

@@ -189,18 +189,20 @@ func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.
 	}}
 }
 
-// emptyAttributes matches no text inside a JSON string or a map of properties, because each pattern has
-// an unescaped quote next to a bracket or a Boolean.
-var emptyAttributes = strings.NewReplacer(`,"labels":[],"expire_at":"0"`, "", `,"labels":[]`, "",
-	`],"expire_at":"0"`, "]", `,"old_labels":[]`, "", `,"expired":false`, "")
-
 // WriteJSONLine writes m as cli.MarshalJSON does, but omits the labels and expiry of an edge or a change if
 // they are empty. Most edge types have neither.
 func WriteJSONLine(w io.Writer, m proto.Message) error {
 	text, err := cli.MarshalJSON(m)
-	if err == nil {
-		_, err = io.WriteString(w, emptyAttributes.Replace(string(text))+"\n")
+	if err != nil {
+		return err
 	}
+	// No pattern can match inside a string or a map of properties, because each has an unescaped quote next
+	// to a bracket or a Boolean.
+	line := strings.Replace(string(text), `],"expire_at":"0"`, "]", 1)
+	for _, empty := range []string{`,"labels":[]`, `,"old_labels":[]`, `,"expired":false`} {
+		line = strings.Replace(line, empty, "", 1)
+	}
+	_, err = io.WriteString(w, line+"\n")
 	return err
 }
 
