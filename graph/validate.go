@@ -319,7 +319,8 @@ func (md *Metadata) ValidateJobRequest(req JobRequest) error {
 		return Invalidf("op", "get, delete, hide, restore or clear", "unknown operation %d", req.Op)
 	case req.Op != VertexClear:
 	case !isEdgeType || c.Dir > In || len(def.Select(req.Vertex.Type, c.Dir, 0)) == 0:
-		return Invalidf("type", "an edge type of the vertex", "it has no list of type %d in direction %d", c.Type, c.Dir)
+		return Invalidf("type", "an edge type of the vertex",
+			"the vertex has no list of type %d in direction %d", c.Type, c.Dir)
 	case c.Before != 0 && c.Before < StartOf1971:
 		return Invalidf("before", "microseconds since 1970, in 1971 or later, or 0 for now",
 			"%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000", c.Before)

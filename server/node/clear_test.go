@@ -30,7 +30,8 @@ func TestClearEdges(t *testing.T) {
 	}
 	count := func(v *pb.Vertex, edgeType string, dir pb.Direction) uint64 {
 		t.Helper()
-		return checked(n.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: v, Type: edgeType, Direction: dir}))(t).GetCount()
+		req := &pb.CountEdgesRequest{Vertex: v, Type: edgeType, Direction: dir}
+		return checked(n.CountEdges(ctx, req))(t).GetCount()
 	}
 	await := func(job *pb.VertexJob, err error) {
 		t.Helper()

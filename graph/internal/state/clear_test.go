@@ -86,6 +86,7 @@ func TestLateClearRequestSparesNewEdge(t *testing.T) {
 		s.mutateEdge(likeAt(graph.OpAdd, x, n, oldTime), true)
 		s.drain()
 		s.clearEdges(graph.Vertex{Type: 2, ID: n}, incomingLikes, true)
+		clear(s.uncertain) // The inverse edge has arrived.
 		s.finishScan(1)
 		if s.nextDelivery(1, 0, 100) == nil {
 			t.Fatal("the job sent no request")
@@ -206,7 +207,9 @@ func (s *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 	types := []graph.EdgeType{1, 1, 4, graphtest.FriendType}
 	deleted := map[graphtest.EdgeKey]int64{}
 	for range 80 {
-		k := graphtest.EdgeKey{Type: types[rng.Intn(len(types))], Src: uint64(rng.Intn(3)), Dst: uint64(3 + rng.Intn(3))}
+		k := graphtest.EdgeKey{
+			Type: types[rng.Intn(len(types))], Src: uint64(rng.Intn(3)), Dst: uint64(3 + rng.Intn(3)),
+		}
 		mu := graph.Mutation{Op: graph.OpAdd, Type: k.Type, Src: k.Src, Dst: k.Dst, Time: 1 + rng.Int63n(50)}
 		if rng.Intn(8) == 0 {
 			mu.Op, deleted[k] = graph.OpDelete, max(deleted[k], mu.Time)
