@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand"
 	"slices"
 	"sync/atomic"
@@ -90,7 +91,8 @@ func (m *rankingModel) write(n *storetest.Node, rng *rand.Rand, notes []uint64, 
 		}
 		mut := graph.Mutation{Op: graph.OpDelete, Type: e.def.ID, Src: e.src, Dst: e.dst}
 		if delete(m.times, e); rng.Intn(5) > 0 {
-			mut.Op, mut.Time = graph.OpUpsert, now+time.Minute.Microseconds()-rng.Int63n((30*time.Hour).Microseconds())
+			age := time.Duration(rng.Int63n(int64(30*time.Hour))) - time.Minute
+			mut.Op, mut.Time = graph.OpUpsert, now-age.Microseconds()
 			m.times[e] = mut.Time
 		}
 		if ms = append(ms, mut); rng.Intn(4) == 0 {
@@ -228,4 +230,47 @@ func TestRankingNeedsEveryShardAndOneWindow(t *testing.T) {
 	if !graph.CanRetryRead(err) && !errors.Is(err, graph.ErrRankingNotReady) {
 		t.Fatalf("with a stopped shard: got %+v and error %v, want a retryable error", got, err)
 	}
+}
+
+// Neither a bulk load, a restore nor the expiry of a metric is in the change log.
+func TestRankingsSeeUnloggedChanges(t *testing.T) {
+	t.Parallel()
+	schema, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML() +
+		"rankings: [{name: liked, count: liked_by}, {name: viewed, metric: views}]"))
+	graphtest.Must(t, err)
+	n := storetest.NewNode(t, true, func(c *store.Config) {
+		c.Schema, c.Shards, c.MaxStaleness = schema, 2, 10*time.Millisecond
+	})
+	await := func(name string, want ...graph.RankedVertex) {
+		t.Helper()
+		storetest.Eventually(t, fmt.Sprint(name, " starts with ", want), func() bool {
+			def, _ := n.Store.Meta().Schema().Ranking(name)
+			got, err := n.Router().Ranking(t.Context(), def, 1)
+			graphtest.Must(t, err)
+			return slices.Equal(got.Entries, want)
+		})
+	}
+	setViews := func(id uint64, value, expireAt int64) {
+		_, err := n.Store.EditCounters(t.Context(), []graph.CounterEdit{{
+			Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: id}, Metric: 1},
+			Kind:    counter.Add, Value: value, ExpireAt: expireAt,
+		}})
+		graphtest.Must(t, err)
+	}
+	setViews(1, 5, 0)
+	a := verifiedArchive(t, takeBackup(n, 1))
+	await("liked")
+
+	l := beginLoad(n)
+	l.ingest(l.parts)
+	graphtest.Must(t, l.commit())
+	l.wait()
+	await("liked", graph.RankedVertex{ID: 0, Count: int64(len(l.model.List(l.def.InverseList(0))))})
+
+	setViews(2, 9, time.Now().Add(1200*time.Millisecond).UnixMicro())
+	setViews(3, 7, 0)
+	await("viewed", graph.RankedVertex{ID: 3, Count: 7})
+	commitRestore(n, stageRestore(n, a, 1<<20))
+	await("liked")
+	await("viewed", graph.RankedVertex{ID: 1, Count: 5})
 }
