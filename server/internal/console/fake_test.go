@@ -46,8 +46,9 @@ var nodeIDs = []string{"3f0c51d2a9", "91be7704cd", "d4e8a12f63"}
 
 func newFakeConn() *fakeConn {
 	f := &fakeConn{handlers: map[string]func(proto.Message) (proto.Message, error){}}
+	schema := graph.DefaultSchema().YAML() + fakeSchemaTail
 	for method, m := range map[string]proto.Message{
-		pb.Admin_GetSchema_FullMethodName:      &pb.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML() + fakeSchemaTail},
+		pb.Admin_GetSchema_FullMethodName:      &pb.GetSchemaResponse{Yaml: schema},
 		pb.Cluster_GetCluster_FullMethodName:   fakeCluster(),
 		pb.Activity_GetActivity_FullMethodName: fakeActivity(),
 		pb.Graph_ListJobs_FullMethodName: &pb.ListJobsResponse{

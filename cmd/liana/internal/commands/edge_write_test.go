@@ -88,7 +88,8 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge toggle user:b reaction note:7 --label fire --time 2021 --expire-at 2100", 0, "TOKEN yes - "},
 		{"edge add user:c reaction note:7 --label a,b --label \x1b --expire-at +1h", 0, "TOKEN yes - "},
 		{"edge delete user:c reaction note:7 --label a,b", 0, `TOKEN yes "a,b" `},
-		{"edge get user:a reaction note:7", 0, "LABELS PROPERTIES user:a reaction note:7 2020-01-01T00:00:00Z fire,heart"},
+		{"edge get user:a reaction note:7", 0,
+			"LABELS PROPERTIES user:a reaction note:7 2020-01-01T00:00:00Z fire,heart"},
 		{"edge list note:7 reacted_by --label fire", 0, "LABELS EXPIRES PROPERTIES " +
 			"user:b reaction note:7 2021-01-01T00:00:00Z fire 2100-01-01T00:00:00Z " +
 			"user:a reaction note:7 2020-01-01T00:00:00Z fire,heart -"},
