@@ -22,7 +22,7 @@ func TestRankingThroughGateway(t *testing.T) {
 	cfg.Shards, cfg.Schema = 2, filepath.Join(t.TempDir(), "schema.yaml")
 	schema := strings.Replace(stringIDSchema, "comment]}", "comment], inverse: liked_by}", 1)
 	checked(0, os.WriteFile(cfg.Schema, []byte(schema), 0o600))(t)
-	storage := startNode(t, cfg)
+	storage, storageCfg := startNode(t, cfg), cfg
 	checked(0, storage.WaitReady(ctx))(t)
 	cfg = testConfig(t)
 	cfg.Cluster.Join, cfg.Cluster.Roles = storage.Info().PeerAddr, node.RoleGateway
@@ -63,4 +63,11 @@ func TestRankingThroughGateway(t *testing.T) {
 	await("note:d=4 note:c=3 note:b=2 ")
 	closeNode(t, storage)
 	await(codes.Unavailable.String())
+
+	// The checkpoints share the store with the catalog and the shards, which must not mistake them for their own.
+	restarted := startStringNode(t, storageCfg) // Reading IDs does not use its hash function.
+	resp := checked(restarted.GetRanking(ctx, &pb.GetRankingRequest{Name: "hot"}))(t)
+	if len(resp.GetEntries()) != 4 {
+		t.Errorf("after a restart: got %v, want four notes", resp)
+	}
 }
