@@ -60,7 +60,8 @@ func TestLabelModeOnlyWidens(t *testing.T) {
 	modes := []string{"inverse: back", "labels: one", "labels: many"}
 	for i, from := range modes {
 		for j, to := range modes {
-			if _, err := mustSchemaWithOptions(t, from).Successor(mustSchemaWithOptions(t, to)); err == nil != (j >= i) {
+			_, err := mustSchemaWithOptions(t, from).Successor(mustSchemaWithOptions(t, to))
+			if err == nil != (j >= i) {
 				t.Errorf("change from %q to %q: error = %v", from, to, err)
 			}
 		}
