@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/csv"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -50,10 +51,10 @@ func systemAdminOps() []adminOp {
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
 		{name: "raise the limits", run: (*s).raiseLimits},
 		{name: "restore into a new cluster", after: (*s).restoreIntoNewCluster},
-		{name: "import", run: (*s).importEdges},
+		{name: "import", run: forToolEdgeTypes((*s).importEdges)},
 		bulkLoadOp(),
 		{name: "idle", run: (*s).idle},
-		{name: "verify --repair", run: (*s).repairFromSource},
+		{name: "verify --repair", run: forToolEdgeTypes((*s).repairFromSource)},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
 		{
 			name: "cache warm and drop", rpcs: "Cache.WarmCache Cache.DropCached", needs: systemConfig{cache: true},
@@ -175,16 +176,32 @@ func (c *systemClient) recordToolWrites(ms []edgeMutation) {
 	c.token = ""
 }
 
-// drawToolEdgeType prefers likes of posts, which combine string IDs and several destination types.
-func (s *systemRun) drawToolEdgeType(rng *rand.Rand) modelEdgeType {
-	t := drawFrom(rng, s.schema.variants("like")[1], drawFrom(rng, s.schema.unlimitedEdgeTypes()...))
+// drawToolEdgeTypes returns a type with many labels, one that resolves conflicts by time, and another one. It
+// prefers likes of posts, which combine string IDs and several destination types.
+func (s *systemRun) drawToolEdgeTypes(rng *rand.Rand) []modelEdgeType {
+	others := slices.DeleteFunc(s.schema.unlimitedEdgeTypes(),
+		func(t modelEdgeType) bool { return t.name == "react" || t.name == "rate" })
+	t := drawFrom(rng, s.schema.variants("like")[1], drawFrom(rng, others...))
 	s.count(fmt.Sprintf("tool on %s:%s:%s", t.from, t.name, t.to))
-	return t
+	return []modelEdgeType{t, drawFrom(rng, s.schema.variants("react")...), drawFrom(rng, s.schema.variants("rate")...)}
 }
 
-func (s *systemRun) importEdges(rng *rand.Rand) error {
-	defer s.pauseClients()()
-	c, t := drawFrom(rng, s.clients...), s.drawToolEdgeType(rng)
+// forToolEdgeTypes returns an operation that pauses the clients and runs a tool on several edge types.
+func forToolEdgeTypes(tool func(*systemRun, *rand.Rand, modelEdgeType) error) func(*systemRun, *rand.Rand) error {
+	return func(s *systemRun, rng *rand.Rand) error {
+		defer s.pauseClients()()
+		defer s.measure("tools")()
+		for _, t := range s.drawToolEdgeTypes(rng) {
+			if err := tool(s, rng, t); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func (s *systemRun) importEdges(rng *rand.Rand, t modelEdgeType) error {
+	c := drawFrom(rng, s.clients...)
 	ms := c.drawImport(80, t)
 	args, err := s.writeImportFile(t, ms)
 	if err != nil || len(ms) == 0 {
@@ -199,25 +216,38 @@ func (s *systemRun) importEdges(rng *rand.Rand) error {
 func (c *systemClient) drawImport(n int, t modelEdgeType) []edgeMutation {
 	ms := c.drawMutations(n, c.model.schema.variants(t.name)...)
 	for i := range ms {
-		ms[i].value.tag = ""
+		ms[i].value.tag, ms[i].allowOld = "", true
 	}
-	return slices.DeleteFunc(ms, func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD })
+	return slices.DeleteFunc(ms,
+		func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD || len(c.model.rejections(m)) > 0 })
 }
 
 // writeImportFile writes edges to a file and returns the arguments of the command that imports it.
 func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []string, _ error) {
 	var rows [][]string
 	for _, m := range ms {
-		rows = append(rows, []string{m.src.Id, m.dst.Type, m.dst.Id, fmt.Sprint(m.value.time), "up"},
-			[]string{m.src.Id, m.dst.Type, "999999", fmt.Sprint(m.value.time), "down"})
+		labels, err := json.Marshal(append([]string{}, m.value.labels.list()...))
+		if err != nil {
+			return nil, err
+		}
+		time, expireAt := fmt.Sprint(m.value.time), ""
+		if m.value.expireAt != 0 {
+			expireAt = fmt.Sprint(m.value.expireAt)
+		}
+		rows = append(rows, []string{m.src.Id, m.dst.Type, m.dst.Id, time, "up", expireAt, string(labels)},
+			[]string{m.src.Id, m.dst.Type, "999999", time, "down", "", ""})
 	}
 	var file bytes.Buffer
 	if err := csv.NewWriter(&file).WriteAll(rows); err != nil {
 		return nil, err
 	}
+	columns := "src,dst_type,dst,time_us,-,expire_at_us,labels"
+	if t.labels == "" {
+		columns = strings.Replace(columns, "labels", "-", 1)
+	}
 	args = []string{
 		"import", "edges", "edges.csv", "--type", t.name, "--from", t.from,
-		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", "src,dst_type,dst,time_us,-",
+		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", columns,
 		"--where", "5=up", "--duplicates", "first",
 	}
 	return args, os.WriteFile(filepath.Join(s.dir, "edges.csv"), file.Bytes(), 0o600)
@@ -225,20 +255,25 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 
 // repairFromSource copies the edges of one type to Redis, including hidden ones, changes a few
 // there, and has `liana verify --repair` make the same changes in the cluster.
-func (s *systemRun) repairFromSource(rng *rand.Rand) error {
-	defer s.pauseClients()()
-	t, prefix := s.drawToolEdgeType(rng), fmt.Sprintf("source%d:", rng.Int63())
+func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
+	prefix := fmt.Sprintf("source%d:", rng.Int63())
 	source := s.source.client()
 	defer source.Close()
 	pipe, changes := source.Pipeline(), map[*systemClient][]edgeMutation{}
 	for _, c := range s.clients {
 		edges := maps.Clone(c.model.stored)
 		for _, m := range c.drawMutations(12, t) {
-			if old := edges[m.edge]; !c.model.isHidden(m.edge) && old.exists() != (m.op == pb.MutationOp_ADD) {
-				if m.op != pb.MutationOp_DELETE {
-					m.value.tag = old.tag // Keep the tag, because the copy in Redis has no edge properties.
-				}
-				edges[m.edge], changes[c] = m.value, append(changes[c], m)
+			// The copy in Redis has only times, so the repair must keep everything else.
+			old, time := edges[m.edge], m.value.time
+			if m.value = old; old.expireAt == old.time+t.ttl.Microseconds() {
+				m.value.expireAt = 0
+			}
+			if m.value.time = time; m.op == pb.MutationOp_DELETE {
+				m = c.deleteOf(m.edge)
+			}
+			if !c.model.isHidden(m.edge) && old.exists() != (m.op == pb.MutationOp_ADD) &&
+				m.applyTo(old, c.model.lastDelete(m.edge)) != old {
+				edges[m.edge], changes[c] = m.written(), append(changes[c], m)
 			}
 		}
 		for e, v := range edges {

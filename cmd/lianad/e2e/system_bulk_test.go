@@ -11,10 +11,10 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// bulkRound empties an edge type and fills it again with a bulk load. During the load, the clients write other
+// bulkRound empties some edge types and fills them again with bulk loads. During the loads, the clients write other
 // edge types and read all of them.
 type bulkRound struct {
-	kind        modelEdgeType
+	kinds       []modelEdgeType
 	edges       map[*systemClient][]edgeMutation
 	resumeToken string // a position in the change stream before the load
 }
@@ -28,9 +28,12 @@ func bulkLoadOp() adminOp {
 	}
 }
 
-// possibleEdges returns all edges of a type that the client could write.
-func (m *systemModel) possibleEdges(edgeType string) (edges []modelEdge) {
-	for _, t := range m.schema.variants(edgeType) {
+// possibleEdges returns all edges of some types, with any destination type, that the client could write.
+func (m *systemModel) possibleEdges(types ...modelEdgeType) (edges []modelEdge) {
+	for _, t := range m.schema.edgeTypes() {
+		if !slices.ContainsFunc(types, func(o modelEdgeType) bool { return o.name == t.name }) {
+			continue
+		}
 		for _, src := range m.ids[t.from] {
 			for _, dst := range m.ids[t.to] {
 				edges = append(edges, t.edge(src, dst))
@@ -40,9 +43,9 @@ func (m *systemModel) possibleEdges(edgeType string) (edges []modelEdge) {
 	return edges
 }
 
-// prepare meets the requirements of a bulk load: no vertex is hidden, and the edge type has no edges.
+// prepare meets the requirements of a bulk load: no vertex is hidden, and the edge types have no edges.
 func (b *bulkRound) prepare(s *systemRun, rng *rand.Rand) error {
-	b.kind, b.edges = s.drawToolEdgeType(rng), map[*systemClient][]edgeMutation{}
+	b.kinds, b.edges = s.drawToolEdgeTypes(rng), map[*systemClient][]edgeMutation{}
 	if err := b.useNewTypeAfterSplit(s, rng); err != nil {
 		return err
 	}
@@ -57,26 +60,31 @@ func (b *bulkRound) prepare(s *systemRun, rng *rand.Rand) error {
 			}
 		}
 		var deletes []edgeMutation
-		for _, e := range c.model.possibleEdges(b.kind.name) {
+		for _, e := range c.model.possibleEdges(b.kinds...) {
 			if c.model.stored[e].exists() && !slices.ContainsFunc(deletes,
 				func(m edgeMutation) bool { return m.edge == e }) {
-				deletes = append(deletes, c.drawMutationOf(e, pb.MutationOp_DELETE))
+				deletes = append(deletes, c.deleteOf(e))
 			}
 		}
 		if err := c.writeEdges(edgeWrite{mutations: deletes, requestID: c.newWriteID()}, c.sendBatch); err != nil {
 			return err
 		}
-		b.edges[c] = c.drawImport(300, b.kind)
+		for _, t := range b.kinds {
+			b.edges[c] = append(b.edges[c], c.drawImport(300, t)...)
+		}
+		b.edges[c] = slices.DeleteFunc(b.edges[c], // A bulk load does not look for earlier deletes.
+			func(m edgeMutation) bool { return m.value.time <= c.model.lastDelete(m.edge) })
 		for _, m := range b.edges[c] {
-			c.model.allowEdgeValues(m.edge, m.value)
+			c.model.allowEdgeValues(m.edge, m.written())
 		}
 		// Clients neither write an edge that is in doubt, nor hide or delete its vertices.
-		for _, e := range c.model.possibleEdges(b.kind.name) {
+		for _, e := range c.model.possibleEdges(b.kinds...) {
 			c.inDoubt[e] = true
 		}
 		c.token, c.replays = "", nil
 	}
-	if err := s.awaitBackgroundWork(rng); err != nil { // A split must not find inverse edges of the type.
+	// A split must not find inverse edges of the type.
+	if err := cmp.Or(s.awaitExpiredEdges(rng), s.awaitBackgroundWork(rng)); err != nil {
 		return err
 	}
 	s.watcher.stop()
@@ -102,7 +110,7 @@ func (b *bulkRound) useNewTypeAfterSplit(s *systemRun, rng *rand.Rand) error {
 	if err := s.extendSchema(rng); err != nil {
 		return err
 	}
-	b.kind = s.schema.edgeType(fmt.Sprint("link", s.schema.extensions-1))
+	b.kinds = s.schema.variants(fmt.Sprint("link", s.schema.extensions-1))
 	return s.awaitBackgroundWork(rng)
 }
 
@@ -116,16 +124,35 @@ func watchOnce(ctx context.Context, d *daemon, resumeToken string) (*pb.WatchRes
 }
 
 func (b *bulkRound) load(s *systemRun, rng *rand.Rand) error {
+	for _, t := range b.kinds {
+		if err := b.loadType(s, rng, t); err != nil {
+			return err
+		}
+	}
+	defer s.pauseClients()()
+	for _, c := range s.clients {
+		c.recordToolWrites(b.edges[c])
+		for _, e := range c.model.possibleEdges(b.kinds...) {
+			delete(c.inDoubt, e)
+		}
+	}
+	return nil
+}
+
+func (b *bulkRound) loadType(s *systemRun, rng *rand.Rand, t modelEdgeType) error {
+	defer s.measure("load " + t.name)()
 	var all []edgeMutation
 	for _, c := range s.clients {
 		all = append(all, b.edges[c]...)
 	}
-	args, err := s.writeImportFile(b.kind, all)
+	all = slices.DeleteFunc(all, func(m edgeMutation) bool { return m.edge.kind.name != t.name })
+	args, err := s.writeImportFile(t, all)
 	if err != nil || len(all) == 0 {
 		return cmp.Or(err, errors.New("no edges to load"))
 	}
+	s.count("bulk load of " + t.name)
 	failed := false
-	err = s.eventually(rng, func(ctx context.Context, d *daemon) error {
+	return s.eventually(rng, func(ctx context.Context, d *daemon) error {
 		if failed { // The command may have committed the load. It would then find that the edge type is not empty.
 			if got, err := d.latestEdge(ctx, all[0].edge); err != nil || got.exists() {
 				return cmp.Or(err, checkNoLoad(ctx, d))
@@ -134,14 +161,6 @@ func (b *bulkRound) load(s *systemRun, rng *rand.Rand) error {
 		failed = true
 		return s.runCLIOnce(d, append(args, "--mode", "bulk")...)
 	})
-	defer s.pauseClients()()
-	for _, c := range s.clients {
-		c.recordToolWrites(b.edges[c])
-		for _, e := range c.model.possibleEdges(b.kind.name) {
-			delete(c.inDoubt, e)
-		}
-	}
-	return err
 }
 
 func checkNoLoad(ctx context.Context, d *daemon) error {

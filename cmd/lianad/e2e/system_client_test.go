@@ -196,9 +196,9 @@ func (c *systemClient) drawList() modelList {
 	e := c.drawRecentEdge()
 	if c.rng.Intn(2) == 0 {
 		e.kind.to = drawFrom(c.rng, "", "", e.kind.to)
-		return modelList{e.kind, e.src, false}
+		return modelList{kind: e.kind, id: e.src}
 	}
-	return modelList{e.kind, e.dst, true}
+	return modelList{kind: e.kind, id: e.dst, in: true}
 }
 
 // drawEnds returns the ends of an edge, in either order if it is symmetric.
@@ -209,9 +209,10 @@ func (c *systemClient) drawEnds(e modelEdge) (src, dst *pb.Vertex) {
 	return e.source().ref(), e.destination().ref()
 }
 
-// drawTime returns one of only 20 timestamps, so that many edges have equal timestamps.
+// drawTime returns one of only 20 timestamps, so that many edges have equal timestamps. They are the full
+// hours around the start of the rankings' window, and in the past even for a node with a skewed clock.
 func (c *systemClient) drawTime() int64 {
-	return time.Date(2020, 1, 1, 0, c.rng.Intn(20), 0, 0, time.UTC).UnixMicro()
+	return c.s.started.Truncate(time.Hour).Add(-time.Duration(14+c.rng.Intn(20)) * time.Hour).UnixMicro()
 }
 
 func (c *systemClient) drawWindow() *pb.Window {
@@ -293,7 +294,7 @@ func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ..
 				query.Del(field)
 			}
 		}
-		if strings.Contains(path, "{") {
+		if strings.Contains(path, "{") || rule.GetBody() == "" && query.Has("conditions") {
 			continue
 		}
 		if rule.GetBody() == "" {

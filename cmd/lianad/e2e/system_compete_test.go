@@ -62,6 +62,8 @@ type contestOp struct {
 	apply func(c *systemClient) error
 	// allow, if non-nil, lets stale reads return what the operation has written.
 	allow func(m *systemModel)
+	// mutation is set if the operation has changed an edge.
+	mutation *edgeMutation
 }
 
 // compete has four rivals write to the same edges and counter. Their responses must be linearizable: the model
@@ -116,12 +118,29 @@ func (c *systemClient) compete() error {
 		}
 	}
 	for _, e := range k.edges {
+		c.model.allowEdgeValues(e, k.reachableValues(e, c.model.stored[e])...)
 		c.model.setEdge(e, final.stored[e], false)
+		c.model.rememberDelete(e, final.deletedAt[e])
 	}
 	c.model.setCounter(k.counters[0], final.counters[k.counters[0]].latest())
 	c.model.quotas, c.recent = final.quotas, k.edges
 	c.s.count("competing writers")
 	return nil
+}
+
+// reachableValues returns the values that an edge has after any sequence of the mutations that changed it.
+func (k *contest) reachableValues(e modelEdge, initial edgeValue) []edgeValue {
+	values := []edgeValue{initial}
+	for i := 0; i < len(values); i++ {
+		for _, op := range k.history {
+			if m := op.Input.(contestOp).mutation; m != nil && m.edge == e {
+				if v := m.applyTo(values[i], 0); !slices.Contains(values, v) {
+					values = append(values, v)
+				}
+			}
+		}
+	}
+	return values[1:]
 }
 
 // record runs an operation and adds it to the history.
@@ -139,12 +158,15 @@ func (k *contest) record(run func() (contestOp, error)) error {
 // fork copies the part of a model on which the operations depend.
 func (k *contest) fork(m *systemModel) *systemModel {
 	f := *m
-	f.stored, f.quotas = map[modelEdge]edgeValue{}, maps.Clone(m.quotas)
+	f.stored, f.deletedAt, f.quotas = map[modelEdge]edgeValue{}, map[modelEdge]int64{}, maps.Clone(m.quotas)
 	f.visible, f.counters = map[modelEdge]revisions[edgeValue]{}, map[counterName]revisions[counterValue]{}
 	for e, v := range m.stored {
 		if v.exists() && slices.ContainsFunc(k.edges, func(o modelEdge) bool { return o.source() == e.source() }) {
 			f.setEdge(e, v, true)
 		}
+	}
+	for _, e := range k.edges {
+		f.deletedAt[e] = m.deletedAt[e]
 	}
 	for _, n := range k.counters {
 		f.setCounter(n, m.counters[n].latest())
@@ -169,7 +191,7 @@ func (k *contest) linearize(initial *systemModel) (final *systemModel, _ error) 
 		},
 		Equal: func(x, y any) bool {
 			a, b, n := x.(*systemModel), y.(*systemModel), k.counters[0]
-			return maps.Equal(a.stored, b.stored) && maps.Equal(a.quotas, b.quotas) &&
+			return maps.Equal(a.stored, b.stored) && maps.Equal(a.quotas, b.quotas) && maps.Equal(a.deletedAt, b.deletedAt) &&
 				a.counters[n].latest() == b.counters[n].latest()
 		},
 	}
@@ -184,15 +206,6 @@ func (k *contest) linearize(initial *systemModel) (final *systemModel, _ error) 
 	}
 	return nil, fmt.Errorf("these operations are not linearizable from the edges %v and the counter %v:\n%s",
 		k.fork(initial).stored, initial.counters[k.counters[0]].latest(), strings.Join(lines, "\n"))
-}
-
-// drawMutationOf returns a mutation of a given edge.
-func (c *systemClient) drawMutationOf(e modelEdge, ops ...pb.MutationOp) edgeMutation {
-	m := edgeMutation{op: drawFrom(c.rng, ops...), edge: e}
-	if m.src, m.dst = c.drawEnds(e); m.op != pb.MutationOp_DELETE {
-		m.value.time = c.drawTime()
-	}
-	return m
 }
 
 // sendOnce sends a single mutation with a new write ID.
@@ -212,15 +225,14 @@ func (c *systemClient) contestEdge(e modelEdge) (contestOp, error) {
 	w := c.drawWrite([]edgeMutation{m})
 	w.wait, w.requestID = drawFrom(c.rng, pb.Wait_BOTH, pb.Wait_FORWARD), ""
 	resp, err := c.sendOnce(w)
-	return contestOp{
+	op := contestOp{
 		text:  fmt.Sprintf("%v: %+v", w.mutations[0], resp.results),
 		apply: func(c *systemClient) error { return c.applyMutation(w, resp, 0, false) },
-		allow: func(model *systemModel) {
-			if resp.results[0].changed {
-				model.allowEdgeValues(e, m.value, edgeValue{})
-			}
-		},
-	}, err
+	}
+	if err == nil && resp.results[0].changed {
+		op.mutation = &m
+	}
+	return op, err
 }
 
 func (c *systemClient) contestCounter(n counterName) (op contestOp, err error) {
@@ -364,6 +376,7 @@ func (c *systemClient) competeForVertex() error {
 }
 
 // drawMutationsAt returns up to n additions and deletions of different edges of v. Their other ends are visible.
+// Each changes whether its edge exists, or changes nothing.
 func (c *systemClient) drawMutationsAt(v vertexName, n int) (ms []edgeMutation) {
 	for i := 0; i < 10*n && len(ms) < n; i++ {
 		e := c.drawEdge(c.model.schema.unlimitedEdgeTypes()...)
@@ -375,9 +388,13 @@ func (c *systemClient) drawMutationsAt(v vertexName, n int) (ms []edgeMutation) 
 		} else {
 			continue
 		}
-		if other != v && !c.model.hidden[other] && c.mayWrite(e) && !slices.ContainsFunc(ms,
+		if other != v && !c.model.hidden[other] && c.mayWrite(e) && !e.kind.byTime && !slices.ContainsFunc(ms,
 			func(m edgeMutation) bool { return m.edge == e }) {
-			ms = append(ms, c.drawMutationOf(e, pb.MutationOp_ADD, pb.MutationOp_ADD, pb.MutationOp_DELETE))
+			m := c.drawMutationOf(e, pb.MutationOp_ADD)
+			if old := c.model.stored[e]; old.exists() {
+				m.value.labels &= old.labels
+			}
+			ms = append(ms, drawFrom(c.rng, m, m, c.deleteOf(e)))
 		}
 	}
 	return ms
@@ -414,7 +431,7 @@ func (c *systemClient) settleEdges(op vertexOp, v vertexName, ms []edgeMutation,
 	for i, m := range ms {
 		if changed[i] {
 			c.model.allowEdgeValues(m.edge, stored[m.edge])
-			stored[m.edge], added[m.edge] = m.value, m.mayCreate()
+			stored[m.edge], added[m.edge] = m.written(), m.mayCreate()
 		}
 	}
 	c.model.hidden[v] = op == vertexHide
@@ -440,7 +457,7 @@ func (c *systemClient) settleEdges(op vertexOp, v vertexName, ms []edgeMutation,
 			stored[e] = got
 		}
 		if op == vertexDelete && got.exists() && c.inDoubt[v] {
-			survivors, stored[e] = append(survivors, c.drawMutationOf(e, pb.MutationOp_DELETE)), edgeValue{}
+			survivors, stored[e] = append(survivors, c.deleteOf(e)), edgeValue{}
 		}
 	}
 	for _, m := range survivors { // A delayed attempt to delete the vertex might still remove them.

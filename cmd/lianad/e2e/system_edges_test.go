@@ -15,24 +15,26 @@ import (
 const mutationToggle pb.MutationOp = -1
 
 type edgeMutation struct {
-	op       pb.MutationOp
-	edge     modelEdge
-	value    edgeValue
-	src, dst *pb.Vertex // the ends in the order of the request
-	quota    *pb.Quota
+	op         pb.MutationOp
+	edge       modelEdge
+	value      edgeValue  // a delete may have a time or labels
+	src, dst   *pb.Vertex // the ends in the order of the request
+	quota      *pb.Quota
+	conditions []modelCondition
+	allowOld   bool // the same for all mutations of a request
 }
 
 func (m edgeMutation) String() string {
-	return fmt.Sprintf("%v %v %v %v", m.op, m.edge, m.value, m.quota)
+	return fmt.Sprintf("%v %v %v %v %v %t", m.op, m.edge, m.value, m.quota, m.encodeConditions(), m.allowOld)
 }
 
 func (m edgeMutation) mayCreate() bool {
-	return m.op != pb.MutationOp_DELETE && m.op != pb.MutationOp_UPDATE
+	return m.op != pb.MutationOp_DELETE && (m.op != pb.MutationOp_UPDATE || m.edge.kind.byTime)
 }
 
 // needsRequestID reports whether repeating the mutation could have a different effect.
 func (m edgeMutation) needsRequestID() bool {
-	return m.op == mutationToggle || m.quota != nil || m.edge.kind.maxOutDegree > 0
+	return m.op == mutationToggle || m.quota != nil || m.edge.kind.maxOutDegree > 0 || len(m.conditions) > 0
 }
 
 // edgeWrite holds the arguments that are the same in all attempts of a request.
@@ -45,8 +47,9 @@ type edgeWrite struct {
 
 // edgeResult is the result of one mutation. Only single writes report created and EDGE_NOT_FOUND.
 type edgeResult struct {
-	changed, created bool
+	changed, created bool   // for a toggle, created means that the edge or label now exists
 	rejection        string // an error reason
+	previousLabel    string
 }
 
 type edgeResponse struct {
@@ -63,38 +66,70 @@ func isLimitReason(reason string) bool {
 	return reason == "QUOTA_EXCEEDED" || reason == "DEGREE_LIMIT_EXCEEDED"
 }
 
+// isRejection reports whether an error reason of an edge write is one that the model predicts.
+func isRejection(reason string) bool {
+	return isLimitReason(reason) || reason == "CONDITION_FAILED" || reason == "LABEL_LIMIT_EXCEEDED" ||
+		reason == "WRITE_TOO_OLD"
+}
+
 func (c *systemClient) mayWrite(e modelEdge) bool {
-	return !c.inDoubt[e] && !c.inDoubt[e.source()] && !c.inDoubt[e.destination()]
+	return !c.inDoubt[e] && !c.inDoubt[e.source()] && !c.inDoubt[e.destination()] && !c.model.expiringEdges[e].exists()
 }
 
 // drawMutations returns up to n mutations. Their edges differ, which makes a batch idempotent.
 func (c *systemClient) drawMutations(n int, types ...modelEdgeType) (ms []edgeMutation) {
 	for range n {
-		m := edgeMutation{
-			op: drawFrom(c.rng, pb.MutationOp_ADD, pb.MutationOp_ADD, pb.MutationOp_DELETE,
-				drawFrom(c.rng, pb.MutationOp_UPDATE, pb.MutationOp_UPSERT)),
-			edge:  c.drawEdge(types...),
-			value: edgeValue{time: c.drawTime()},
-		}
+		e, op := c.drawEdge(types...), drawFrom(c.rng, pb.MutationOp_ADD, pb.MutationOp_ADD, pb.MutationOp_DELETE,
+			drawFrom(c.rng, pb.MutationOp_UPDATE, pb.MutationOp_UPSERT))
 		if n == 1 && c.rng.Intn(3) == 0 {
-			m.edge = c.drawRecentEdge()
+			e = c.drawRecentEdge()
 		}
 		if n == 1 && c.rng.Intn(5) == 0 {
-			m.op = mutationToggle
+			op = mutationToggle
 		}
-		if m.edge.dst%4 == 1 { // Only some edges get properties, because such lists bypass the cache.
-			m.value.tag = drawFrom(c.rng, "", "a", "b")
+		m := c.drawMutationOf(e, op)
+		// Only some edges get properties or an expiry, because such lists bypass the cache.
+		if e.dst%4 == 1 && m.op != pb.MutationOp_DELETE {
+			if m.value.expireAt = c.drawExpiry(); !e.kind.byTime {
+				m.value.tag = drawFrom(c.rng, "", "a", "b")
+			}
 		}
-		if m.op == pb.MutationOp_DELETE {
-			m.value = edgeValue{}
-		}
-		m.src, m.dst = c.drawEnds(m.edge)
 		duplicate := slices.ContainsFunc(ms, func(o edgeMutation) bool { return o.edge == m.edge })
 		if !duplicate && c.mayWrite(m.edge) && (!m.mayCreate() || !c.model.isHidden(m.edge)) {
 			ms = append(ms, m)
 		}
 	}
 	return ms
+}
+
+// drawMutationOf returns a mutation of a given edge.
+func (c *systemClient) drawMutationOf(e modelEdge, ops ...pb.MutationOp) edgeMutation {
+	m := edgeMutation{op: drawFrom(c.rng, ops...), edge: e}
+	if e.kind.byTime && m.op == mutationToggle {
+		m.op = pb.MutationOp_ADD
+	}
+	if m.src, m.dst = c.drawEnds(e); m.op != pb.MutationOp_DELETE || e.kind.byTime {
+		m.value.time = c.drawTime()
+	}
+	if old := c.model.stored[e]; e.kind.byTime && old.exists() && c.rng.Intn(3) == 0 {
+		m.value.time = old.time
+	} else if e.kind.byTime && c.rng.Intn(10) == 0 {
+		m.value.time -= conflictWindow.Microseconds()
+	}
+	if c.model.losesAtDestination(m) { // addExpiringEdges sends such adds.
+		m.op = pb.MutationOp_DELETE
+	}
+	m.value.labels = c.drawLabels(e.kind, m.op)
+	return m
+}
+
+// deleteOf returns a mutation that deletes an edge with all its labels.
+func (c *systemClient) deleteOf(e modelEdge) edgeMutation {
+	m := edgeMutation{op: pb.MutationOp_DELETE, edge: e, allowOld: true}
+	if m.src, m.dst = c.drawEnds(e); e.kind.byTime {
+		m.value.time = c.model.stored[e].time
+	}
+	return m
 }
 
 // drawQuota returns nil or a quota whose period does not end during the test.
@@ -112,11 +147,14 @@ func (c *systemClient) drawQuota(maxLimit int64) *pb.Quota {
 
 // drawWrite returns a write with a write ID and quotas in some cases.
 func (c *systemClient) drawWrite(ms []edgeMutation) edgeWrite {
-	w := edgeWrite{mutations: ms}
+	w, allowOld := edgeWrite{mutations: ms}, c.rng.Intn(3) == 0
+	for i := range ms {
+		ms[i].allowOld = allowOld
+	}
 	if c.rng.Intn(3) == 0 || slices.ContainsFunc(ms, edgeMutation.needsRequestID) {
 		w.requestID = c.newWriteID()
 		for i, m := range ms {
-			if m.mayCreate() && !m.edge.kind.symmetric {
+			if m.mayCreate() && !m.edge.kind.symmetric && !m.edge.kind.byTime {
 				ms[i].quota = c.drawQuota(8)
 			}
 		}
@@ -150,7 +188,7 @@ func (c *systemClient) writeEdges(w edgeWrite, send edgeSender) error {
 	}
 	if m := w.mutations[0]; resp.count != nil {
 		c.s.count("return_count")
-		l, v := modelList{m.edge.kind, vertexOf(m.dst).id, true}, c.view(pb.ReadLevel_MINIMIZE_LATENCY)
+		l, v := modelList{kind: m.edge.kind, id: vertexOf(m.dst).id, in: true}, c.view(pb.ReadLevel_MINIMIZE_LATENCY)
 		v.covered = map[any]bool{m.edge: true}
 		err = errors.Join(err, v.peers(l, nil).checkCount(l, *resp.count))
 	}
@@ -167,14 +205,18 @@ func (c *systemClient) writeEdges(w edgeWrite, send edgeSender) error {
 // applyMutation applies mutation i to the model and compares its result with the response.
 func (c *systemClient) applyMutation(w edgeWrite, resp edgeResponse, i int, repeated bool) error {
 	m, got := w.mutations[i], resp.results[i]
-	if reasons := c.model.exceededLimits(m); len(reasons) > 0 {
+	if reasons := c.model.rejections(m); len(reasons) > 0 {
 		c.s.count("edge " + got.rejection)
 		delete(c.covered, m.edge)
 		return checkOneOf(m, got.rejection, reasons...)
 	}
+	c.countCases(m)
 	want := c.model.mutate(m, w.wait != pb.Wait_FORWARD && c.token != "")
-	if !resp.single {
-		want = edgeResult{changed: want.changed}
+	again := edgeResult{rejection: want.rejection, previousLabel: m.previousLabel(c.model.stored[m.edge])}
+	if want.created = want.created && resp.single && m.op != pb.MutationOp_UPDATE; !resp.single {
+		want.rejection, again.rejection = "", ""
+	} else if want.rejection != "" {
+		want.previousLabel, again.previousLabel = "", ""
 	}
 	if want.changed && !c.model.isHidden(m.edge) {
 		// A read that sees this change also sees the earlier changes of both lists.
@@ -183,57 +225,80 @@ func (c *systemClient) applyMutation(w edgeWrite, resp edgeResponse, i int, repe
 		}
 	}
 	if repeated && w.requestID == "" {
-		return checkOneOf(m, got, want, edgeResult{rejection: want.rejection})
+		return checkOneOf(m, got, want, again)
 	}
 	return checkOneOf(m, got, want)
 }
 
+// countCases records the cases that a mutation reaches, before the model applies it.
+func (c *systemClient) countCases(m edgeMutation) {
+	old, isAdd := c.model.stored[m.edge], m.edge.kind.byTime && m.mayCreate()
+	for name, reached := range map[string]bool{
+		"condition holds":         len(m.conditions) > 0,
+		"previous label":          m.previousLabel(old) != "",
+		"tied adds":               isAdd && m.value.time == old.time && m.value != old,
+		"add older than a delete": isAdd && !old.exists() && m.value.time <= c.model.lastDelete(m.edge),
+	} {
+		if reached {
+			c.s.count(name)
+		}
+	}
+}
+
 func (c *systemClient) mutateEdge() error {
-	return c.writeEdges(c.drawWrite(c.drawMutations(1)), c.sendSingle)
+	return c.writeEdges(c.drawWrite(c.withConditions(c.drawMutations(1))), c.sendSingle)
 }
 
 func (c *systemClient) sendSingle(ctx context.Context, d *daemon, w edgeWrite) (_ edgeResponse, err error) {
 	m, resp := w.mutations[0], edgeResponse{results: make([]edgeResult, 1), single: true}
 	e, result := &pb.Edge{
 		Src: m.src, Type: m.edge.kind.name, Dst: m.dst, Time: m.value.time, Properties: m.value.properties(),
+		Labels: m.value.labels.list(), ExpireAt: m.value.expireAt,
 	}, &resp.results[0]
 	switch m.op {
 	case mutationToggle:
 		var r *pb.ToggleEdgeResponse
 		req := &pb.ToggleEdgeRequest{
 			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount, Quota: m.quota,
+			Conditions: m.encodeConditions(),
 		}
 		if r, err = d.graph.ToggleEdge(ctx, req); err == nil {
 			result.changed, result.created, resp.count, resp.token = true, r.Exists, r.Count, r.Token
+			result.previousLabel = r.PreviousLabel
 		}
 	case pb.MutationOp_DELETE:
 		var r *pb.DeleteEdgeResponse
 		req := &pb.DeleteEdgeRequest{
 			Src: e.Src, Type: e.Type, Dst: e.Dst, Wait: w.wait, Token: c.token, RequestId: w.requestID,
-			ReturnCount: w.returnCount,
+			ReturnCount: w.returnCount, Time: e.Time, Labels: e.Labels, Conditions: m.encodeConditions(),
+			AllowOld: m.allowOld,
 		}
 		if r, err = d.graph.DeleteEdge(ctx, req); err == nil {
 			result.changed, resp.count, resp.token = r.Changed, r.Count, r.Token
+			result.previousLabel = r.PreviousLabel
 		}
 	case pb.MutationOp_UPDATE:
 		var r *pb.UpdateEdgeResponse
 		req := &pb.UpdateEdgeRequest{
 			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount,
+			Conditions: m.encodeConditions(), AllowOld: m.allowOld,
 		}
 		if r, err = d.graph.UpdateEdge(ctx, req); err == nil {
 			result.changed, resp.count, resp.token = r.Changed, r.Count, r.Token
+			result.previousLabel = r.PreviousLabel
 		}
 	default:
 		var r *pb.AddEdgeResponse
 		req := &pb.AddEdgeRequest{
 			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount, Quota: m.quota,
-			Upsert: m.op == pb.MutationOp_UPSERT,
+			Upsert: m.op == pb.MutationOp_UPSERT, Conditions: m.encodeConditions(), AllowOld: m.allowOld,
 		}
 		if r, err = d.graph.AddEdge(ctx, req); err == nil {
 			result.changed, result.created, resp.count, resp.token = r.Changed, r.Created, r.Count, r.Token
+			result.previousLabel = r.PreviousLabel
 		}
 	}
-	if reason, _ := reasonOf(err); isLimitReason(reason) || reason == "EDGE_NOT_FOUND" {
+	if reason, _ := reasonOf(err); isRejection(reason) || reason == "EDGE_NOT_FOUND" {
 		result.rejection, err = reason, nil
 	}
 	return resp, err
@@ -243,7 +308,8 @@ func (c *systemClient) encodeMutations(ms []edgeMutation) (out []*pb.Mutation) {
 	for i, m := range ms {
 		out = append(out, &pb.Mutation{
 			Op: m.op, Type: m.edge.kind.name, SrcId: m.src.Id, DstId: m.dst.Id, Time: m.value.time,
-			Properties: m.value.properties(), Quota: m.quota,
+			Properties: m.value.properties(), Labels: m.value.labels.list(), ExpireAt: m.value.expireAt,
+			Quota: m.quota, Conditions: m.encodeConditions(),
 		})
 		if m.edge.kind != c.model.schema.edgeType(m.edge.kind.name) { // The first type is the default.
 			out[i].DstType = m.dst.Type
@@ -252,14 +318,22 @@ func (c *systemClient) encodeMutations(ms []edgeMutation) (out []*pb.Mutation) {
 	return out
 }
 
+// batchResponse is implemented by the responses of MutateEdges and StreamMutations.
+type batchResponse interface {
+	GetOutcomes() []pb.Outcome
+	GetErrors() []*pb.MutationError
+	GetPreviousLabels() map[uint32]string
+}
+
 // batchResults returns the results of a batch, or an error if any mutation did not complete.
-func batchResults(outcomes []pb.Outcome, failures []*pb.MutationError, err error) (results []edgeResult, _ error) {
-	for _, o := range outcomes {
-		results = append(results, edgeResult{changed: o == pb.Outcome_CHANGED})
+func batchResults(resp batchResponse, err error) (results []edgeResult, _ error) {
+	for i, o := range resp.GetOutcomes() {
+		results = append(results,
+			edgeResult{changed: o == pb.Outcome_CHANGED, previousLabel: resp.GetPreviousLabels()[uint32(i)]})
 	}
-	for _, f := range failures {
-		switch failed := outcomes[f.GetIndex()] == pb.Outcome_FAILED; {
-		case failed && isLimitReason(f.GetReason()):
+	for _, f := range resp.GetErrors() {
+		switch failed := resp.GetOutcomes()[f.GetIndex()] == pb.Outcome_FAILED; {
+		case failed && isRejection(f.GetReason()):
 			results[f.GetIndex()].rejection = f.GetReason()
 		case failed && !f.GetRetryable() && f.GetReason() != "DEADLINE_EXCEEDED" && f.GetReason() != "CANCELED":
 			return nil, fmt.Errorf("mutation failed: %v", f)
@@ -272,27 +346,36 @@ func batchResults(outcomes []pb.Outcome, failures []*pb.MutationError, err error
 
 func (c *systemClient) mutateEdges() error {
 	types := drawFrom(c.rng, nil, nil, c.model.schema.unlimitedEdgeTypes())
-	return c.writeEdges(c.drawWrite(c.drawMutations(drawFrom(c.rng, 3, 12, 120), types...)), c.sendBatch)
+	ms := c.drawMutations(drawFrom(c.rng, 3, 12, 120), types...)
+	if types == nil { // The other batches need no request ID.
+		ms = c.withConditions(ms)
+	}
+	return c.writeEdges(c.drawWrite(ms), c.sendBatch)
 }
 
 func (c *systemClient) sendBatch(ctx context.Context, d *daemon, w edgeWrite) (edgeResponse, error) {
 	resp, err := d.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{
 		Mutations: c.encodeMutations(w.mutations), Wait: w.wait, Token: c.token, RequestId: w.requestID,
+		AllowOld: w.mutations[0].allowOld,
 	})
-	results, err := batchResults(resp.GetOutcomes(), resp.GetErrors(), err)
+	results, err := batchResults(resp, err)
 	return edgeResponse{results: results, token: resp.GetToken()}, err
 }
 
 // readYourWrite follows a write at once with a batch read that carries its token. The read races
 // with replication and with the delivery of the inverse edges.
 func (c *systemClient) readYourWrite() error {
-	t := drawFrom(c.rng, c.model.schema.variants("like")...)
+	t := drawFrom(c.rng, c.model.schema.variants(drawFrom(c.rng, "like", "like", "react", "rate"))...)
 	if err := c.writeEdges(c.drawWrite(c.drawMutations(drawFrom(c.rng, 4, 10, 60), t)), c.sendBatch); err != nil {
 		return err
 	}
-	lists := shuffledCopy(c.rng, c.model.listsLike(modelList{kind: t, in: true}))
+	l := modelList{kind: t, in: true}
+	if t.labels != "" {
+		l.label = c.drawLabel(t)
+	}
+	lists := shuffledCopy(c.rng, c.model.listsLike(l))
 	v := c.view(pb.ReadLevel_AT_LEAST_AS_FRESH)
-	c.logf("  count all likes {%v}", v.consistency)
+	c.logf("  count all lists like %v {%v}", l, v.consistency)
 	return c.call(func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
 }
 
@@ -314,7 +397,7 @@ func (c *systemClient) streamMutations() error {
 			}
 			for i := range results {
 				resp, err := stream.Recv()
-				if results[i], err = batchResults(resp.GetOutcomes(), resp.GetErrors(), err); isTransient(err) {
+				if results[i], err = batchResults(resp, err); isTransient(err) {
 					// Drop the status: it describes one batch, and the other may have been applied.
 					return out, fmt.Errorf("%w: %s", errTransient, err.Error())
 				}
@@ -324,7 +407,7 @@ func (c *systemClient) streamMutations() error {
 				out = edgeResponse{results: results[0], token: resp.GetToken()}
 			}
 			return out, checkOneOf("repeated batch changed an edge",
-				slices.Contains(results[1], edgeResult{changed: true}), false)
+				slices.ContainsFunc(results[1], func(r edgeResult) bool { return r.changed }), false)
 		})
 }
 

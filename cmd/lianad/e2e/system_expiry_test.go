@@ -152,6 +152,79 @@ func (s *systemRun) checkExpiringCounters(rng *rand.Rand) (err error) {
 	return err
 }
 
+// addExpiringEdges writes edges that expire within a second, are overdue already, or lose against a delete at
+// their destination. It runs at the start of a round, so that they disappear during its admin operation and
+// fault, and the checks rarely have to wait.
+func (c *systemClient) addExpiringEdges() error {
+	var ms []edgeMutation
+	for _, m := range c.drawMutations(8, c.model.schema.unlimitedEdgeTypes()...) {
+		t, expireAt := m.edge.kind, time.Now().Add(time.Duration(c.rng.Intn(1000)-200)*time.Millisecond).UnixMicro()
+		switch {
+		case !isPermanent(t.name) || c.model.isHidden(m.edge):
+			continue
+		case c.model.losesAtDestination(m):
+			m.value.labels = c.drawLabel(t)
+		case !m.mayCreate():
+			continue
+		case t.ttl > 0 && c.rng.Intn(3) > 0:
+			m.value.time, m.value.expireAt = expireAt-t.ttl.Microseconds(), 0
+		default:
+			m.value.expireAt = expireAt
+		}
+		m.op = pb.MutationOp_UPSERT
+		if old := c.model.stored[m.edge]; !m.isTooOld() && m.applyTo(old, c.model.lastDelete(m.edge)) != old {
+			ms = append(ms, m)
+		}
+	}
+	if len(ms) == 0 {
+		return nil
+	}
+	w := edgeWrite{mutations: ms, requestID: c.newWriteID()}
+	c.logf("expiring edges %v", ms)
+	var resp edgeResponse
+	_, err := c.write(nil, func(ctx context.Context, d *daemon) (_ string, err error) {
+		resp, err = c.sendBatch(ctx, d, w)
+		return resp.token, err
+	})
+	for i := 0; i < len(ms) && err == nil; i++ {
+		e, v := ms[i].edge, ms[i].written()
+		err = checkOneOf(ms[i], resp.results[i].rejection, "")
+		c.model.rememberDelete(e, v.time)
+		c.model.setExpiringEdge(e, v)
+		delete(c.covered, e)
+	}
+	return err
+}
+
+// setExpiringEdge records that an edge has the value v or has expired.
+func (m *systemModel) setExpiringEdge(e modelEdge, v edgeValue) {
+	m.setEdge(e, edgeValue{}, true)
+	m.allowEdgeValues(e, v, edgeValue{})
+	m.expiringEdges[e] = v
+}
+
+// awaitExpiredEdges waits until the expiring edges are gone. The expiry of a hidden edge cannot be observed, so
+// the model expects it only after the edge's vertices have been restored.
+func (s *systemRun) awaitExpiredEdges(rng *rand.Rand) error {
+	defer s.measure("expired edges")()
+	for _, c := range s.clients {
+		for e := range c.model.expiringEdges {
+			if c.model.isHidden(e) {
+				continue
+			}
+			if err := s.eventually(rng, func(ctx context.Context, d *daemon) error {
+				got, err := d.latestEdge(ctx, e)
+				return cmp.Or(err, checkOneOf(e, got, edgeValue{}))
+			}); err != nil {
+				return err
+			}
+			c.model.setEdge(e, edgeValue{}, false)
+			delete(c.model.expiringEdges, e)
+		}
+	}
+	return nil
+}
+
 // idle stops all requests until Raft groups have quiesced and unwritten changes have been written. Counters must
 // expire although no write advances their shard's clock, and the first reads afterward must be correct.
 func (s *systemRun) idle(rng *rand.Rand) error {

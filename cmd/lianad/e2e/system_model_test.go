@@ -34,14 +34,15 @@ func (e modelEdge) destination() vertexName { return vertexName{e.kind.to, e.dst
 
 // lists returns the list that stores the edge and the list that stores its inverse.
 func (e modelEdge) lists() []modelList {
-	return []modelList{{e.kind, e.src, false}, {e.kind, e.dst, !e.kind.symmetric}}
+	return []modelList{{kind: e.kind, id: e.src}, {kind: e.kind, id: e.dst, in: !e.kind.symmetric}}
 }
 
 // modelList identifies an edge list. An outgoing list with an empty kind.to has all destination types.
 type modelList struct {
-	kind modelEdgeType
-	id   uint64
-	in   bool
+	kind  modelEdgeType
+	id    uint64
+	in    bool
+	label labelSet // if not empty, the list has only the edges with this label
 }
 
 func (l modelList) String() string {
@@ -57,13 +58,22 @@ func (l modelList) vertex() vertexName {
 
 // selector returns the request fields that select the list. Some lists use the inverse name.
 func (l modelList) selector() *pb.ListKind {
+	label := l.label.first()
 	switch {
 	case !l.in:
-		return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_OUT, NeighborType: l.kind.to}
+		return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_OUT, NeighborType: l.kind.to, Label: label}
 	case l.id%3 == 1 && !l.kind.symmetric:
-		return &pb.ListKind{Type: l.kind.inverse()}
+		return &pb.ListKind{Type: l.kind.inverse(), Label: label}
 	}
-	return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_IN}
+	return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_IN, Label: label}
+}
+
+// at returns the list of owner that corresponds to l, and false if the type of owner has no such list.
+func (l modelList) at(owner vertexName) (modelList, bool) {
+	if l.id = owner.id; l.in && !l.kind.symmetric {
+		l.kind.to = owner.kind
+	}
+	return l, l.vertex() == owner
 }
 
 func (l modelList) edge(peer vertexName) modelEdge {
@@ -74,13 +84,25 @@ func (l modelList) edge(peer vertexName) modelEdge {
 	return l.kind.edge(l.id, peer.id)
 }
 
-// edgeValue is the time and the only property of an edge. The zero value means "no edge".
+// edgeValue is what an edge stores. The zero value means "no edge".
 type edgeValue struct {
-	time int64
-	tag  string
+	time     int64
+	tag      string // the only property
+	labels   labelSet
+	expireAt int64
 }
 
-func edgeValueOf(e *pb.Edge) edgeValue { return edgeValue{e.GetTime(), e.GetProperties()["tag"]} }
+// edgeDetails is implemented by pb.Edge and pb.EdgeDetails.
+type edgeDetails interface {
+	GetTime() int64
+	GetProperties() map[string]string
+	GetLabels() []string
+	GetExpireAt() int64
+}
+
+func edgeValueOf(e edgeDetails) edgeValue {
+	return edgeValue{e.GetTime(), e.GetProperties()["tag"], labelSetOf(e.GetLabels()...), e.GetExpireAt()}
+}
 
 func (v edgeValue) exists() bool { return v.time != 0 }
 
@@ -143,6 +165,13 @@ type systemModel struct {
 	counters map[counterName]revisions[counterValue]
 	quotas   map[quotaName]int64             // the amounts used
 	expiring map[counterName]expiringCounter // lacks the counters whose state is unknown
+	// deletedAt holds the time of the latest delete of the edges whose type resolves conflicts by time.
+	// clearedAt holds the same for deletes of whole lists.
+	deletedAt map[modelEdge]int64
+	clearedAt map[modelList]int64
+	// expiringEdges holds the edges that the server deletes within seconds, until they are seen to be gone. They
+	// count as absent, but reads may still return them.
+	expiringEdges map[modelEdge]edgeValue
 }
 
 // quotaName identifies a quota. Its owner is a vertexName or a counterName.
@@ -159,6 +188,7 @@ func newSystemModel(base uint64) *systemModel {
 		ids: map[string][]uint64{}, stored: map[modelEdge]edgeValue{}, hidden: map[vertexName]bool{},
 		visible: map[modelEdge]revisions[edgeValue]{}, counters: map[counterName]revisions[counterValue]{},
 		quotas: map[quotaName]int64{}, expiring: map[counterName]expiringCounter{},
+		deletedAt: map[modelEdge]int64{}, clearedAt: map[modelList]int64{}, expiringEdges: map[modelEdge]edgeValue{},
 	}
 	// Use few vertices so that operations collide, but more than the 32 that fit in a consistency token.
 	for i := range uint64(40) {
@@ -196,9 +226,16 @@ func (m *systemModel) consumeQuota(owner any, q *pb.Quota, cost int64) {
 	}
 }
 
-// exceededLimits returns the error reasons of all limits that reject a mutation.
-func (m *systemModel) exceededLimits(mu edgeMutation) (reasons []string) {
-	if !mu.mayCreate() || m.stored[mu.edge].exists() {
+// rejections returns the error reasons of all rules and limits that reject a mutation.
+func (m *systemModel) rejections(mu edgeMutation) (reasons []string) {
+	switch old := m.stored[mu.edge]; {
+	case slices.ContainsFunc(mu.conditions, func(c modelCondition) bool { return m.stored[c.edge].exists() == c.Absent }):
+		return []string{"CONDITION_FAILED"}
+	case mu.isTooOld() && !mu.allowOld:
+		return []string{"WRITE_TOO_OLD"}
+	case mu.applyTo(old, 0).labels.len() > maxLabelsPerEdge:
+		return []string{"LABEL_LIMIT_EXCEEDED"}
+	case !mu.mayCreate() || old.exists():
 		return nil
 	}
 	if m.exceedsQuota(mu.edge.source(), mu.quota, 1) {
@@ -218,20 +255,22 @@ func (m *systemModel) exceededLimits(mu edgeMutation) (reasons []string) {
 	return reasons
 }
 
-// mutate applies a mutation that exceeds no limit.
+// mutate applies a mutation that is not rejected.
 func (m *systemModel) mutate(mu edgeMutation, both bool) (r edgeResult) {
-	old, v := m.stored[mu.edge], mu.value
-	switch {
-	case mu.op == pb.MutationOp_ADD && old.exists():
-		v = old
-	case mu.op == mutationToggle && old.exists():
-		v = edgeValue{}
-	case mu.op == pb.MutationOp_UPDATE && !m.visible[mu.edge].latest().exists():
+	old := m.stored[mu.edge]
+	v := mu.applyTo(old, m.lastDelete(mu.edge))
+	if mu.op == pb.MutationOp_DELETE {
+		m.rememberDelete(mu.edge, mu.value.time)
+	} else if !mu.mayCreate() && !m.visible[mu.edge].latest().exists() {
 		v, r.rejection = old, "EDGE_NOT_FOUND"
 	}
 	m.setEdge(mu.edge, v, both)
-	if r.changed, r.created = v != old, v.exists() && !old.exists(); r.created {
+	r.changed, r.created, r.previousLabel = v != old, v.exists() && !old.exists(), mu.previousLabel(old)
+	if r.created {
 		m.consumeQuota(mu.edge.source(), mu.quota, 1)
+	}
+	if mu.op == mutationToggle {
+		r.created = v.exists() && v.labels&mu.value.labels == mu.value.labels
 	}
 	return r
 }
@@ -267,6 +306,13 @@ func (m *systemModel) changeVertex(op vertexOp, v vertexName) (edges []modelEdge
 			edges = append(edges, e)
 		}
 	}
+	for _, t := range m.schema.edgeTypes() {
+		for _, in := range []bool{false, true} {
+			if l := (modelList{kind: t, id: v.id, in: in}); op == vertexDelete && l.vertex() == v {
+				m.rememberClear(l, time.Now().UnixMicro())
+			}
+		}
+	}
 	for n := range m.counters {
 		if op == vertexDelete && n.vertex == v {
 			m.setCounter(n, counterValue{})
@@ -294,11 +340,17 @@ func (m *systemModel) inversesDelivered() {
 func (m *systemModel) snapshot() (restore func()) {
 	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters),
 		maps.Clone(m.quotas)
+	deletedAt, clearedAt, expiringEdges := maps.Clone(m.deletedAt), maps.Clone(m.clearedAt), maps.Clone(m.expiringEdges)
 	return func() {
 		m.hidden, m.quotas = maps.Clone(hidden), maps.Clone(quotas)
+		m.deletedAt, m.clearedAt = maps.Clone(deletedAt), maps.Clone(clearedAt)
 		clear(m.expiring)
+		clear(m.expiringEdges)
 		for e := range m.stored {
 			m.setEdge(e, stored[e], true)
+		}
+		for e, v := range expiringEdges {
+			m.setExpiringEdge(e, v)
 		}
 		for n := range m.counters {
 			if h := counters[n]; h.uncertain() {
@@ -324,7 +376,8 @@ func (m *systemModel) vertices(types ...string) (all []vertexName) {
 // listsLike returns the lists of all vertices that have the edge type and the direction of l.
 func (m *systemModel) listsLike(l modelList) (lists []modelList) {
 	for _, id := range m.ids[l.vertex().kind] {
-		lists = append(lists, modelList{l.kind, id, l.in})
+		l.id = id
+		lists = append(lists, l)
 	}
 	return lists
 }
@@ -375,12 +428,13 @@ type modelView struct {
 // converged returns the view that every read must reach once writes have stopped.
 func (m *systemModel) converged() modelView { return modelView{systemModel: m, exact: true} }
 
-// edgeValues returns the values that the edge to peer may have in a list. An edge outside the
-// window counts as absent.
+// edgeValues returns the values that the edge to peer may have in a list. An edge counts as absent
+// if it is outside the window or lacks the list's label.
 func (v modelView) edgeValues(l modelList, peer vertexName, w *pb.Window) (values []edgeValue) {
 	l.in = l.in && !l.kind.symmetric
 	e := l.edge(peer)
-	l.kind = e.kind
+	label := l.label
+	l.kind, l.label = e.kind, 0
 	switch h, inverse := v.visible[e], l.in || l.id != e.src; {
 	case v.exact || v.covered[e]:
 		values = []edgeValue{h.latest()}
@@ -390,7 +444,7 @@ func (v modelView) edgeValues(l modelList, peer vertexName, w *pb.Window) (value
 		values = h.since(v.cutoff, inverse)
 	}
 	for i, value := range values {
-		if w != nil && (value.time < w.GetSince() || value.time >= w.GetUntil()) {
+		if value.labels&label != label || w != nil && (value.time < w.GetSince() || value.time >= w.GetUntil()) {
 			values[i] = edgeValue{}
 		}
 	}
@@ -423,13 +477,10 @@ func (v modelView) peers(l modelList, w *pb.Window) (b idBounds) {
 // neighborsAt returns the members of the list of owner that corresponds to l. The result is empty if the
 // type of owner has no such list.
 func (v modelView) neighborsAt(owner vertexName, l modelList, w *pb.Window) idBounds {
-	if l.id = owner.id; l.in && !l.kind.symmetric {
-		l.kind.to = owner.kind
+	if l, ok := l.at(owner); ok {
+		return v.peers(l, w)
 	}
-	if l.vertex() != owner {
-		return idBounds{}
-	}
-	return v.peers(l, w)
+	return idBounds{}
 }
 
 // stable reports whether the view allows only one state of each list. If it allows several, an edge

@@ -15,13 +15,14 @@ func systemReads() []clientOp {
 		{"Graph.GetEdge", 1, (*systemClient).getEdge},
 		{"Graph.HasEdge", 1, (*systemClient).hasEdge},
 		{"Graph.HasEdges", 2, (*systemClient).hasEdges},
-		{"Graph.CountEdges", 2, (*systemClient).countEdges},
+		{"Graph.CountEdges", 4, (*systemClient).countEdges},
 		{"Graph.CountEdgesBatch", 5, (*systemClient).countEdgesBatch},
 		{"Graph.GetVertices", 4, (*systemClient).getVertices},
 		{"Graph.ListEdges", 3, (*systemClient).listEdges},
 		{"Graph.CombineLists", 3, (*systemClient).combineLists},
 		{"Graph.IntersectMany", 2, (*systemClient).intersectMany},
 		{"Graph.Traverse", 2, (*systemClient).traverse},
+		{"Graph.GetRanking", 1, (*systemClient).getRanking},
 		{"Counters.Get", 1, (*systemClient).getCounter},
 		{"Counters.BatchGet", 2, (*systemClient).batchGetCounters},
 		{"RESP read", 1, (*systemClient).readRESP},
@@ -98,19 +99,25 @@ func (c *systemClient) hasEdges() error {
 }
 
 func (c *systemClient) countEdges() error {
-	l, w := c.drawList(), c.drawWindow()
+	l, w, top := c.drawLabeledList(), c.drawWindow(), uint32(0)
+	if l.kind.labels != "" && l.label == 0 {
+		top = drawFrom[uint32](c.rng, 1, 3, 100)
+	}
 	return c.read(l, func(ctx context.Context, d *daemon, v modelView) error {
 		k := l.selector()
 		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{
 			Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, NeighborType: k.NeighborType,
-			Window: w, Consistency: v.consistency,
+			Label: k.Label, TopLabels: top, Window: w, Consistency: v.consistency,
 		})
+		if err == nil && top > 0 {
+			err = v.checkTopLabels(l, w, top, resp.GetLabels())
+		}
 		return cmp.Or(err, v.peers(l, w).checkCount(l, resp.GetCount()))
 	})
 }
 
 func (c *systemClient) countEdgesBatch() error {
-	lists, w := shuffledCopy(c.rng, c.model.listsLike(c.drawList())), c.drawWindow()
+	lists, w := shuffledCopy(c.rng, c.model.listsLike(c.drawLabeledList())), c.drawWindow()
 	return c.read(lists[0],
 		func(ctx context.Context, d *daemon, v modelView) error { return v.checkCounts(ctx, d, lists, w) })
 }
@@ -132,7 +139,7 @@ func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList
 }
 
 func (c *systemClient) listEdges() error {
-	l, order, size := c.drawList(), pb.Order(c.rng.Intn(len(pb.Order_name))), drawFrom[int32](c.rng, 3, 10)
+	l, order, size := c.drawLabeledList(), pb.Order(c.rng.Intn(len(pb.Order_name))), drawFrom[int32](c.rng, 3, 10)
 	w := c.drawWindow()
 	if order == pb.Order_ID_ASCENDING || order == pb.Order_ID_DESCENDING {
 		w = nil
@@ -169,6 +176,7 @@ func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *p
 	req.Type = k.Type
 	req.Direction = k.Direction
 	req.NeighborType = k.NeighborType
+	req.Label = k.Label
 	req.Consistency = v.consistency
 	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
@@ -342,12 +350,19 @@ func (c *systemClient) traverse() error {
 
 // getVertices reads a feed page with vertices of all types.
 func (c *systemClient) getVertices() error {
-	e, n, lists := c.drawRecentEdge(), c.drawRecentCounter(), []modelList{c.drawList(), c.drawList()}
+	e, n, lists := c.drawRecentEdge(), c.drawRecentCounter(), []modelList{c.drawLabeledList(), c.drawLabeledList()}
 	vertices := shuffledCopy(c.rng, c.model.vertices("user", "note", "post"))[:c.rng.Intn(20)]
 	vertices = append(vertices, e.destination(), lists[0].vertex(), lists[1].vertex())
 	req := &pb.GetVerticesRequest{
 		Counts: []*pb.ListKind{lists[0].selector(), lists[1].selector()},
 		Viewer: e.source().ref(), ViewerEdges: []string{e.kind.name}, EdgeDetails: c.rng.Intn(2) == 0,
+	}
+	labeled := lists[0]
+	if labeled.label = 0; labeled.kind.labels != "" {
+		req.TopLabels = []*pb.ListTop{{List: labeled.selector(), Limit: drawFrom[uint32](c.rng, 1, 3, 100)}}
+	}
+	if c.rng.Intn(2) == 0 {
+		req.NewestNeighbors = []*pb.ListTop{{List: req.Counts[1], Limit: drawFrom[uint32](c.rng, 1, 3, 20)}}
 	}
 	if n.key == "" {
 		vertices, req.Metrics = append(vertices, n.vertex), []string{n.metric}
@@ -366,11 +381,27 @@ func (c *systemClient) getVertices() error {
 			own := e.lists()[0].edge(vertex)
 			if err = v.checkExists(own, resp.ViewerEdges[0].Exists[i]); req.EdgeDetails {
 				edge, allowed := resp.ViewerEdges[0].Details[i], v.edgeValues(own.lists()[0], own.destination(), nil)
-				err = errors.Join(err, checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
+				err = errors.Join(err, checkOneOf(own, edgeValueOf(edge), allowed...))
 			}
 			for j, l := range lists {
 				count := uint64(resp.Counts[j].Values[i])
 				err = errors.Join(err, v.neighborsAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, count))
+			}
+			for j, top := range req.TopLabels {
+				got := resp.TopLabels[j].Values[i]
+				if l, ok := labeled.at(vertex); ok {
+					err = errors.Join(err, v.checkTopLabels(l, nil, top.Limit, got))
+				} else {
+					err = errors.Join(err, checkOneOf([]any{vertex, top}, got.String(), ""))
+				}
+			}
+			for j, top := range req.NewestNeighbors {
+				got := resp.NewestNeighbors[j].Values[i]
+				if l, ok := lists[1].at(vertex); ok {
+					err = errors.Join(err, v.checkNewestNeighbors(l, top.Limit, got))
+				} else {
+					err = errors.Join(err, checkOneOf([]any{vertex, top}, got.String(), ""))
+				}
 			}
 			for j, metric := range req.Metrics {
 				name, values := counterName{vertex: vertex, metric: metric}, []int64{}

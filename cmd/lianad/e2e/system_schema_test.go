@@ -9,6 +9,7 @@ import (
 	"math/rand"
 	"slices"
 	"strings"
+	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -52,7 +53,16 @@ type modelEdgeType struct {
 	name, from, to string
 	symmetric      bool
 	maxOutDegree   int
+	labels         string // "", "one" or "many"
+	ttl            time.Duration
+	byTime         bool // the write with the newest time wins; the labels are ratingLabels
 }
+
+const (
+	conflictWindow = 7 * 24 * time.Hour
+	// modelTTL is so long that only edges with a time chosen for that purpose expire during the test.
+	modelTTL = 365 * 24 * time.Hour
+)
 
 func (t modelEdgeType) inverse() string { return t.name + "_by" }
 
@@ -96,19 +106,25 @@ func (s modelSchema) edgeTypes() []modelEdgeType {
 		{name: "like", from: "user", to: "note"}, {name: "like", from: "user", to: "post"},
 		{name: "published", from: "user", to: "note"}, {name: "published", from: "user", to: "user"},
 		{name: "friend", from: "user", to: "user", symmetric: true},
-		{name: "follow", from: "user", to: "user", maxOutDegree: 6},
-		{name: "follow", from: "user", to: "post", maxOutDegree: 6},
+		{name: "follow", from: "user", to: "user", maxOutDegree: 6, labels: "one"},
+		{name: "follow", from: "user", to: "post", maxOutDegree: 6, labels: "one"},
+		{name: "react", from: "user", to: "note", labels: "many", ttl: modelTTL},
+		{name: "react", from: "user", to: "post", labels: "many", ttl: modelTTL},
+		{name: "rate", from: "user", to: "post", labels: "one", byTime: true},
+		{name: "rate", from: "user", to: "user", labels: "one", byTime: true},
 	}
 	if !s.permanentOnly {
 		types = append(types, modelEdgeType{name: s.renamed(), from: "post", to: "user"},
-			modelEdgeType{name: s.dropped(), from: "post", to: "post"})
+			modelEdgeType{name: s.dropped(), from: "post", to: "post", labels: "many"})
 	}
 	if s.extensions > 0 {
 		types = append(types, modelEdgeType{name: "like", from: "user", to: "user"},
 			modelEdgeType{name: "published", from: "user", to: "post"})
 	}
 	for i := range s.extensions {
-		types = append(types, modelEdgeType{name: fmt.Sprint("link", i), from: "note", to: "note", symmetric: i%2 == 0})
+		types = append(types, modelEdgeType{
+			name: fmt.Sprint("link", i), from: "note", to: "note", symmetric: i%2 == 0, labels: "many",
+		})
 	}
 	return types
 }
@@ -196,8 +212,22 @@ func (s modelSchema) yaml() string {
 		case t.maxOutDegree > 0:
 			options += fmt.Sprint(", max_out_degree: ", t.maxOutDegree+s.slack)
 		}
+		if t.labels != "" {
+			options += ", labels: " + t.labels
+		}
+		if t.ttl > 0 {
+			options += fmt.Sprintf(", ttl: %.0fh", t.ttl.Hours())
+		}
+		if t.byTime {
+			options += fmt.Sprintf(", allowed_labels: ['%s'], conflicts: {by_time: %.0fh}",
+				strings.Join(ratingLabels.list(), "', '"), conflictWindow.Hours())
+		}
 		fmt.Fprintf(&b, "- {%s, from: %s, to: [%s], %s}\n",
 			nameFields(t.name), t.from, strings.Join(s.destinations(t.name), ", "), options)
+	}
+	b.WriteString("rankings:\n")
+	for _, r := range s.rankings() {
+		b.WriteString(r.yaml())
 	}
 	return b.String()
 }

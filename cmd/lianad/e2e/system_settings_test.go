@@ -44,7 +44,8 @@ func (s *systemRun) checkSchemaOf(ctx context.Context, d *daemon) error {
 // restoreIntoNewCluster restores a new backup into a node with the default schema and another number of
 // shards. The node must then have the model's schema and data, and enforce the schema's limits.
 func (s *systemRun) restoreIntoNewCluster(rng *rand.Rand) error {
-	if err := cmp.Or(s.awaitRecovery(rng), s.awaitBackgroundWork(rng), s.resolveCounters(rng)); err != nil {
+	err := cmp.Or(s.awaitRecovery(rng), s.awaitBackgroundWork(rng), s.resolveCounters(rng), s.awaitExpiredEdges(rng))
+	if err != nil {
 		return err
 	}
 	dir := s.t.TempDir()

@@ -108,7 +108,9 @@ func (s *systemRun) checkSinkCopy(c *sinktest.Copy) (err error) {
 	}
 	got := dataCopy{}
 	for key, edge := range c.Edges {
-		got[copiedName{vertex(key.Src), vertex(key.Dst), key.Type}] = edgeValue{edge.Time, edge.Properties["tag"]}
+		got[copiedName{vertex(key.Src), vertex(key.Dst), key.Type}] = edgeValue{
+			edge.Time, edge.Properties["tag"], labelSetOf(edge.Labels...), edge.ExpireAt,
+		}
 	}
 	for name, value := range c.Counters {
 		if i := strings.LastIndex(name, " "); i >= 0 { // The model's keys have no spaces.

@@ -59,7 +59,9 @@ func checkCasesReached(t *testing.T, seeds []map[string]int) {
 		"edge QUOTA_EXCEEDED", "edge DEGREE_LIMIT_EXCEEDED", "counter QUOTA_EXCEEDED", "replay", "return_count",
 		"restore of an older schema", "revoked grant", "tool on user:like:post",
 		"competing writers", "competing vertex job", "counter expired", "quota reset", "automatic split",
-		"writer ID", "replay of a superseded call",
+		"writer ID", "replay of a superseded call", "previous label", "edge LABEL_LIMIT_EXCEEDED", "condition holds",
+		"edge CONDITION_FAILED", "tied adds", "add older than a delete", "edge WRITE_TOO_OLD", "edge expired",
+		"cleared edges", "bulk load of react", "bulk load of rate",
 	} {
 		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
 			t.Errorf("no default seed reached the case %q", name)
@@ -84,7 +86,7 @@ func soakDuration(t *testing.T) time.Duration {
 const (
 	// systemTimeout limits the retries of a request and the wait for convergence. It is long
 	// enough that only a stuck cluster exceeds it, not a busy machine.
-	systemTimeout = 2 * time.Minute
+	systemTimeout = 50 * time.Second // TEMP
 	retryInterval = 20 * time.Millisecond
 	// roundSteps is the minimum number of steps of each client in a round.
 	roundSteps = 20
@@ -101,6 +103,7 @@ type systemRun struct {
 	started time.Time
 
 	isDefaultSeed bool // the run must be short
+	isLastRound   bool
 
 	countsMu sync.Mutex
 	counts   map[string]int // how often the run reached cases that depend on chance
@@ -180,6 +183,7 @@ func (s *systemRun) run() error {
 	for i, r := range append([]systemRound{first}, s.rounds...) {
 		s.t.Logf("%s round %d: %v", time.Now().Format(time.TimeOnly), i, r)
 		s.logf("round %d: %v", i, r)
+		s.isLastRound = i == len(s.rounds)
 		if err := s.runRound(r, forkRand(s.rng)); err != nil {
 			return err
 		}
@@ -203,6 +207,12 @@ func (s *systemRun) runRound(r systemRound, rng *rand.Rand) error {
 		s.logf("fault %q ends", r.fault.name)
 	}
 	admin(r.admin.before)
+	for _, c := range s.clients {
+		c.rng = forkRand(rng)
+		if err := c.addExpiringEdges(); err != nil {
+			return fmt.Errorf("%s: adding edges that expire: %w", c.name, err)
+		}
+	}
 	if r.sequential {
 		admin(r.admin.run)
 		s.runClients(clientRand, systemWrites()[:1], func(step int) bool { return step < 4 })
@@ -390,4 +400,13 @@ func (s *systemRun) report(seed int64) {
 		}
 	}
 	s.t.Logf("to repeat: LIANA_SEED=%d go test -tags invariants ./cmd/lianad/e2e -run TestWholeSystem -v", seed)
+}
+
+func (s *systemRun) measure(name string) func() { // TEMP
+	start := time.Now()
+	return func() {
+		s.countsMu.Lock()
+		defer s.countsMu.Unlock()
+		s.counts["MS "+name] += int(time.Since(start).Milliseconds())
+	}
 }

@@ -32,10 +32,12 @@ func systemChecks() []systemCheck {
 		{"Auth.CreateKey Auth.ListKeys Auth.RevokeKey", (*systemRun).checkKeys},
 		{"counters", (*systemRun).resolveCounters},
 		{"expiring counters", (*systemRun).checkExpiringCounters},
+		{"expired edges", (*systemRun).awaitExpiredEdges},
 		{"replicas", (*systemRun).checkReplicas},
 		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
 		{"Changes.Watch", (*systemRun).checkWatcher},
 		{"Sink.GetSinkStatus Sink.ResumeSink", (*systemRun).checkSink},
+		{"rankings", (*systemRun).checkRankings},
 		{"self-repair", (*systemRun).checkNoSelfRepair},
 	}
 }
@@ -121,6 +123,10 @@ func (s *systemRun) checkReplicas(rng *rand.Rand) error {
 				lists := v.listsLike(modelList{kind: kind, in: in})
 				checks = append(checks,
 					func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
+				if t.labels != "" {
+					checks = append(checks,
+						func(ctx context.Context, d *daemon) error { return v.checkLabelCounts(ctx, d, lists) })
+				}
 				for _, l := range lists {
 					if len(v.peers(l, nil).must) == 0 && (len(s.cache.servers) == 0 || rng.Intn(4) > 0) {
 						continue // Counts verify empty lists; list a sample only if counts may be cached.
@@ -143,6 +149,20 @@ func (s *systemRun) checkReplicas(rng *rand.Rand) error {
 		c.model.inversesDelivered()
 	}
 	return nil
+}
+
+// checkLabelCounts compares the counts of all labels in lists of one edge type and direction with the model.
+func (v modelView) checkLabelCounts(ctx context.Context, d *daemon, lists []modelList) error {
+	top := &pb.ListTop{List: lists[0].selector(), Limit: uint32(len(modelLabels))}
+	req := &pb.GetVerticesRequest{TopLabels: []*pb.ListTop{top}, Consistency: v.consistency}
+	for _, l := range lists {
+		req.Vertices = req.Vertices.Append(l.vertex().ref())
+	}
+	resp, err := d.graph.GetVertices(ctx, req)
+	for i := 0; i < len(lists) && err == nil; i++ {
+		err = v.checkTopLabels(lists[i], nil, top.Limit, resp.TopLabels[0].Values[i])
+	}
+	return err
 }
 
 func (v modelView) checkAllCounters(ctx context.Context, d *daemon) error {
@@ -287,7 +307,7 @@ func (s *systemRun) startWatcher(rng *rand.Rand) error {
 	done.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(retryInterval) {
 			if d := s.drawNode(rng); d != nil {
-				if err := w.follow(ctx, d, req); ctx.Err() == nil && !isTransient(err) {
+				if err := w.follow(ctx, s, d, req); ctx.Err() == nil && !isTransient(err) {
 					s.abort(fmt.Errorf("watching %s: %w", d.info["peer"], err))
 				}
 			}
@@ -297,7 +317,7 @@ func (s *systemRun) startWatcher(rng *rand.Rand) error {
 }
 
 // follow applies changes until the stream fails, and advances the resume token of req.
-func (w *systemWatcher) follow(ctx context.Context, d *daemon, req *pb.WatchRequest) error {
+func (w *systemWatcher) follow(ctx context.Context, s *systemRun, d *daemon, req *pb.WatchRequest) error {
 	stream, err := d.changes.Watch(ctx, req)
 	for err == nil {
 		var m *pb.WatchResponse
@@ -309,6 +329,9 @@ func (w *systemWatcher) follow(ctx context.Context, d *daemon, req *pb.WatchRequ
 				key, value = copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric()), change.GetValue()
 			}
 			key = key.renamedTo(w.renamed)
+			if old, ok := w.data[key].(edgeValue); ok {
+				err = cmp.Or(err, s.checkEdgeChange(old, change))
+			}
 			w.data[key] = value
 			if change.GetDeleted() || change.GetKind() == pb.ChangeKind_EDGE_DELETED {
 				delete(w.data, key)
@@ -318,6 +341,20 @@ func (w *systemWatcher) follow(ctx context.Context, d *daemon, req *pb.WatchRequ
 		req.ResumeToken = cmp.Or(m.GetResumeToken(), req.ResumeToken)
 	}
 	return err
+}
+
+// checkEdgeChange compares what a change says about the previous state of an edge with that state.
+func (s *systemRun) checkEdgeChange(old edgeValue, change *pb.Change) error {
+	if change.GetKind() == pb.ChangeKind_EDGE_ADDED {
+		return nil
+	}
+	if change.GetExpired() {
+		s.count("edge expired")
+		if old.expireAt == 0 || old.expireAt > change.GetCommitTime() {
+			return fmt.Errorf("the edge %+v expired too early: %v", old, change)
+		}
+	}
+	return checkOneOf(change, labelSetOf(change.GetOldLabels()...), old.labels)
 }
 
 func (s *systemRun) checkWatcher(rng *rand.Rand) error {

@@ -30,6 +30,7 @@ func systemWrites() []clientOp {
 		{"Graph.MutateEdges", 6, (*systemClient).mutateEdges},
 		{"Graph.StreamMutations", 2, (*systemClient).streamMutations},
 		{"Graph.HideVertex Graph.RestoreVertex Graph.DeleteVertex Graph.GetVertexJob", 2, (*systemClient).changeVertex},
+		{"Graph.ClearEdges", 1, (*systemClient).clearEdges},
 		{"add an edge to a hidden vertex", 1, (*systemClient).addToHiddenVertex},
 		{"Counters.IncrBy Counters.IncrByBatch", 5, (*systemClient).increment},
 		{"Counters.Set", 1, (*systemClient).setCounter},
@@ -107,8 +108,40 @@ func (c *systemClient) awaitVertexJob(op vertexOp, v vertexName) error {
 	}
 	return c.s.eventually(c.rng, func(ctx context.Context, d *daemon) error {
 		job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.ref()})
-		return errors.Join(err, checkOneOf(v, job.GetState(), want))
+		return errors.Join(err, checkOneOf(v, job.GetState(), want), checkOneOf(job, job.GetClearing(), false))
 	})
+}
+
+// clearEdges deletes all edges of a list, or those before a time.
+func (c *systemClient) clearEdges() error {
+	defer c.s.measure("clear")()
+	l := c.drawList()
+	if !l.in {
+		l.kind.to = ""
+	}
+	v, k := l.vertex(), l.selector()
+	if !c.mayChangeVertex(v) {
+		return nil
+	}
+	req := &pb.ClearEdgesRequest{
+		Vertex: v.ref(), Type: k.Type, Direction: k.Direction, Before: drawFrom(c.rng, 0, c.drawTime(), c.drawTime()),
+	}
+	c.logf("  %v", req)
+	if _, err := c.write([]any{v}, func(ctx context.Context, d *daemon) (string, error) {
+		_, err := d.graph.ClearEdges(ctx, req)
+		return "", err
+	}); err != nil {
+		return err
+	}
+	op := vertexRestore
+	if c.model.hidden[v] {
+		op = vertexHide
+	}
+	err := c.awaitVertexJob(op, v) // The state of the vertex must not change.
+	if c.recent = c.model.clearEdges(l, cmp.Or(req.Before, time.Now().UnixMicro())); len(c.recent) > 0 {
+		c.s.count("cleared edges")
+	}
+	return err
 }
 
 // addToHiddenVertex checks that adding an edge from a hidden source fails. It does not try a hidden destination,

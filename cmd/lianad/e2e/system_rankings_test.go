@@ -1,0 +1,162 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"math/rand"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// rankingStaleness is the documented limit on the age of a ranking.
+const rankingStaleness = 10 * time.Second
+
+// modelRanking ranks the vertices of one type by a metric, or else by the lengths of their lists like list.
+type modelRanking struct {
+	name, vertex, metric string
+	list                 modelList
+	window               time.Duration
+}
+
+func (s modelSchema) rankings() []modelRanking {
+	in := func(name string) modelList { return modelList{kind: s.edgeType(name), in: true} }
+	rankings := []modelRanking{
+		{name: "liked_notes", vertex: "note", list: in("like")},
+		{name: "hot_posts", vertex: "post", list: in("react"), window: 24 * time.Hour},
+		{name: "raters", vertex: "user", list: modelList{kind: s.edgeType("rate")}, window: 24 * time.Hour},
+		{name: "friends", vertex: "user", list: modelList{kind: s.edgeType("friend")}},
+		{name: "credit", vertex: "user", metric: "credit"},
+		{name: "popular", vertex: "user", metric: "likes_received"},
+	}
+	if s.extensions > 0 { // This ranking starts from existing edges.
+		rankings = append(rankings,
+			modelRanking{name: "hot_notes", vertex: "note", list: in("like"), window: 24 * time.Hour})
+	}
+	return rankings
+}
+
+func (r modelRanking) yaml() string {
+	options := "count: " + r.list.kind.name
+	if r.metric != "" {
+		options = "metric: " + r.metric
+	} else if r.list.in {
+		options = "count: " + r.list.kind.inverse()
+	}
+	if r.window > 0 {
+		options += fmt.Sprintf(", window: %.0fh", r.window.Hours())
+	}
+	return fmt.Sprintf("- {name: %s, vertex: %s, %s}\n", r.name, r.vertex, options)
+}
+
+// countBounds holds the least and the greatest count that a vertex may have in a ranking.
+type countBounds struct{ least, most int64 }
+
+// rankedCounts returns the possible counts of the client's vertices. A vertex that is not ranked has the count 0.
+func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]countBounds {
+	counts, window := map[vertexName]countBounds{}, &pb.Window{Since: &since, Until: proto.Int64(math.MaxInt64)}
+	var derived map[counterName]int64
+	if r.metric != "" {
+		derived = v.derivedCounters()
+	}
+	if !r.list.in {
+		r.list.kind.to = ""
+	}
+	for _, vertex := range v.vertices(r.vertex) {
+		n, b := counterName{vertex: vertex, metric: r.metric}, countBounds{math.MaxInt64, 0}
+		switch sum, isDerived := derived[n]; {
+		case r.metric == "":
+			peers := v.neighborsAt(vertex, r.list, window)
+			b = countBounds{int64(len(peers.must)), int64(len(peers.may))}
+		case isDerived && v.exact:
+			b = countBounds{sum, sum}
+		case isDerived: // The model has no history of derived counters.
+			b = countBounds{0, math.MaxInt64}
+		default:
+			for _, value := range v.counterValues(n) {
+				b = countBounds{max(0, min(b.least, value.value)), max(b.most, value.value)}
+			}
+		}
+		counts[vertex] = b
+	}
+	return counts
+}
+
+// checkRanking reads a ranking and compares it with the views of some clients. It ignores the counts of other
+// clients' vertices.
+func (d *daemon) checkRanking(ctx context.Context, r modelRanking, limit int, views ...modelView) error {
+	resp, err := d.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: r.name, Limit: uint32(limit)})
+	if err != nil {
+		return err
+	}
+	want, entries := map[vertexName]countBounds{}, resp.GetEntries()
+	for _, v := range views {
+		maps.Copy(want, v.rankedCounts(r, resp.GetSince()))
+	}
+	precedes := func(a, b *pb.RankedVertex) bool {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(vertexOf(a.Vertex).id, vertexOf(b.Vertex).id)) < 0
+	}
+	if r.vertex == stringVertexType { // The order of string IDs is arbitrary.
+		precedes = func(a, b *pb.RankedVertex) bool { return a.Count > b.Count }
+	}
+	seen := map[vertexName]bool{}
+	for i, entry := range entries {
+		vertex := vertexOf(entry.Vertex)
+		if b, ok := want[vertex]; ok && (entry.Count < b.least || entry.Count > b.most) {
+			err = errors.Join(err, fmt.Errorf("want %d to %d for %v", b.least, b.most, vertex))
+		}
+		if seen[vertex] || vertex.kind != r.vertex || vertex.id == math.MaxUint64 || entry.Count <= 0 || i >= limit ||
+			i > 0 && precedes(entry, entries[i-1]) {
+			err = errors.Join(err, fmt.Errorf("{%v} is unexpected or out of order", entry))
+		}
+		seen[vertex] = true
+	}
+	for vertex, b := range want {
+		omitted := &pb.RankedVertex{Vertex: vertex.ref(), Count: b.least}
+		if !seen[vertex] && b.least > 0 && (len(entries) < limit || precedes(omitted, entries[len(entries)-1])) {
+			err = errors.Join(err, fmt.Errorf("{%v} is missing", omitted))
+		}
+	}
+	// The tolerance allows for skewed clocks.
+	if err = errors.Join(err, checkWindowStart(resp.GetSince(), r.window, time.Hour+systemTimeout)); err != nil {
+		return fmt.Errorf("the top %d of %s are {%v}: %w", limit, r.name, resp, err)
+	}
+	return nil
+}
+
+func (c *systemClient) getRanking() error {
+	r, limit := drawFrom(c.rng, c.model.schema.rankings()...), drawFrom(c.rng, 3, onePage)
+	v := modelView{systemModel: c.model, cutoff: time.Now().Add(-2 * rankingStaleness)} // Allow for a busy machine.
+	c.logf("  the top %d of %s", limit, r.name)
+	return c.call(func(ctx context.Context, d *daemon) error { return d.checkRanking(ctx, r, limit, v) })
+}
+
+// checkRankings waits until every node returns exactly the model's rankings. That takes a while after the last
+// write, so it skips some rounds.
+func (s *systemRun) checkRankings(rng *rand.Rand) error {
+	if !s.isLastRound && rng.Intn(4) > 0 {
+		return nil
+	}
+	defer s.measure("rankings")()
+	var views []modelView
+	for _, c := range s.clients {
+		views = append(views, c.model.converged())
+	}
+	var group errgroup.Group
+	for _, r := range s.schema.rankings() {
+		rng := forkRand(rng)
+		group.Go(func() error {
+			return s.abortOn(s.onEveryNode(rng, func(ctx context.Context, d *daemon) error {
+				return cmp.Or(d.checkRanking(ctx, r, onePage, views...), d.checkRanking(ctx, r, 3, views...))
+			}))
+		})
+	}
+	return group.Wait()
+}

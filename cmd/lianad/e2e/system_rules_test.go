@@ -1,0 +1,169 @@
+package e2e
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// This file holds the model's rules for labels, conflicts by time, clearing and conditions.
+
+// written returns the value that the mutation gives to an edge that does not exist yet.
+func (m edgeMutation) written() edgeValue {
+	if m.op == pb.MutationOp_DELETE {
+		return edgeValue{}
+	}
+	v := m.value
+	if m.edge.kind.ttl > 0 && v.expireAt == 0 {
+		v.expireAt = v.time + m.edge.kind.ttl.Microseconds()
+	}
+	return v
+}
+
+// applyTo returns the value of an edge after the mutation. It may have too many labels. deletedAt is the time
+// of the edge's latest delete.
+func (m edgeMutation) applyTo(old edgeValue, deletedAt int64) edgeValue {
+	given, v := m.value.labels, m.written()
+	isToggle, many := m.op == mutationToggle, m.edge.kind.labels == "many"
+	switch {
+	case m.edge.kind.byTime:
+		if m.op == pb.MutationOp_DELETE && m.value.time >= old.time || v.time > deletedAt && v.supersedes(old) {
+			return v
+		}
+		return old
+	case !old.exists() && m.op == pb.MutationOp_UPDATE:
+		return old
+	case !old.exists():
+		return v
+	case m.op == pb.MutationOp_DELETE, isToggle && old.labels&given == given:
+		if given == 0 || old.labels != 0 && old.labels&^given == 0 {
+			return edgeValue{}
+		}
+		old.labels &^= given
+		return old
+	case many && (isToggle || m.op == pb.MutationOp_ADD):
+		old.labels |= given
+		return old
+	case m.op == pb.MutationOp_ADD:
+		return old
+	}
+	return v
+}
+
+// supersedes reports whether an add wins against another on a type that resolves conflicts by time. Such edges
+// have one label of one byte and no properties in this test.
+func (v edgeValue) supersedes(old edgeValue) bool {
+	return cmp.Or(cmp.Compare(v.time, old.time),
+		cmp.Compare(cmp.Or(old.expireAt, math.MaxInt64), cmp.Or(v.expireAt, math.MaxInt64)),
+		cmp.Compare(v.labels, old.labels)) > 0
+}
+
+// previousLabel returns the label that the mutation reports if the edge has the value old.
+func (m edgeMutation) previousLabel(old edgeValue) string {
+	if m.edge.kind.labels == "many" {
+		return (old.labels & m.value.labels).first()
+	}
+	return old.labels.first()
+}
+
+// isTooOld reports whether the mutation's time is before the conflict window of its type.
+func (m edgeMutation) isTooOld() bool {
+	return m.edge.kind.byTime && time.Since(time.UnixMicro(m.value.time)) > conflictWindow
+}
+
+func (m *systemModel) rememberDelete(e modelEdge, time int64) {
+	if e.kind.byTime {
+		m.deletedAt[e] = max(m.deletedAt[e], time)
+	}
+}
+
+func (m *systemModel) rememberClear(l modelList, time int64) {
+	if l.kind.byTime {
+		m.clearedAt[l] = max(m.clearedAt[l], time)
+	}
+}
+
+// lastDelete returns the time of the latest delete of an edge that its source knows of.
+func (m *systemModel) lastDelete(e modelEdge) int64 {
+	return max(m.deletedAt[e], m.clearedAt[e.lists()[0]])
+}
+
+// losesAtDestination reports whether a mutation is older than a delete of all incoming edges. The source may
+// accept such an add, and the edge then exists until the destination has seen it.
+func (m *systemModel) losesAtDestination(mu edgeMutation) bool {
+	return mu.edge.kind.byTime && mu.value.time <= m.clearedAt[mu.edge.lists()[1]]
+}
+
+// clearEdges deletes the edges of a list that are older than before, and returns them.
+func (m *systemModel) clearEdges(l modelList, before int64) (edges []modelEdge) {
+	for _, t := range m.schema.variants(l.kind.name) {
+		if !l.in || t == l.kind {
+			m.rememberClear(modelList{kind: t, id: l.id, in: l.in}, before-1)
+		}
+	}
+	for _, peer := range m.vertices(m.schema.neighborTypes(l)...) {
+		if e := l.edge(peer); m.stored[e].exists() && m.stored[e].time < before {
+			m.setEdge(e, edgeValue{}, false)
+			edges = append(edges, e)
+		}
+	}
+	return edges
+}
+
+// modelCondition is a condition of a write, with the edge that it refers to.
+type modelCondition struct {
+	edge modelEdge
+	*pb.Condition
+}
+
+func (m edgeMutation) encodeConditions() (out []*pb.Condition) {
+	for _, c := range m.conditions {
+		out = append(out, c.Condition)
+	}
+	return out
+}
+
+// withConditions adds conditions to some mutations. Most of them hold.
+func (c *systemClient) withConditions(ms []edgeMutation) []edgeMutation {
+	for i, m := range ms {
+		if m.edge.kind.byTime || c.rng.Intn(max(4, len(ms)/2)) > 0 {
+			continue
+		}
+		for _, cond := range shuffledCopy(c.rng, c.possibleConditions(m)) {
+			exists := c.model.stored[cond.edge].exists()
+			inBatch := slices.ContainsFunc(ms, func(o edgeMutation) bool { return o.edge == cond.edge })
+			if (exists || c.rng.Intn(3) == 0) && (!inBatch || cond.edge == m.edge) && len(ms[i].conditions) < 4 {
+				cond.Absent = exists == (c.rng.Intn(5) == 0)
+				ms[i].conditions = append(ms[i].conditions, cond)
+			}
+		}
+	}
+	return ms
+}
+
+// possibleConditions returns the conditions whose outcome the model can predict. If the edge of a condition is
+// stored at the other vertex, its inverse must be known to have arrived.
+func (c *systemClient) possibleConditions(m edgeMutation) (all []modelCondition) {
+	for _, t := range c.model.schema.edgeTypes() {
+		for _, reverse := range []bool{false, true} {
+			from, to := vertexOf(m.src), vertexOf(m.dst)
+			if reverse {
+				from, to = to, from
+			}
+			e := t.edge(from.id, to.id)
+			if h := c.model.visible[e]; t.from != from.kind || t.to != to.kind || !c.mayWrite(e) ||
+				e.source() != m.edge.source() && len(h) > 0 && h[len(h)-1].inverseAcked.IsZero() {
+				continue
+			}
+			cond := &pb.Condition{Type: t.name, Reverse: reverse}
+			if !t.symmetric && c.rng.Intn(3) == 0 {
+				cond = &pb.Condition{Type: t.inverse(), Reverse: !reverse}
+			}
+			all = append(all, modelCondition{e, cond})
+		}
+	}
+	return all
+}
