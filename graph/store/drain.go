@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-// After a drain step fails, the drainer pauses for drainBackoffFactor times as long as that step
+// After a shard fails to respond, the drainer pauses for drainBackoffFactor times as long as that step
 // took. This limits the time lost, because each step blocks all jobs on the node.
 const drainBackoffFactor = 9
 
@@ -41,12 +41,13 @@ func (d *drainer) advance(ctx context.Context) {
 	if d.finished == d.wanted || start.Before(d.pausedUntil) {
 		return
 	}
-	if (d.started > d.finished || d.startRound(ctx)) && d.poll(ctx) {
+	// A shard that responds causes no pause. Otherwise one slow response would delay every job's end.
+	if d.started == d.finished && !d.startRound(ctx) || d.poll(ctx) != nil {
+		now := d.now()
+		d.pausedUntil = now.Add(drainBackoffFactor * now.Sub(start))
+	} else if len(d.pending) == 0 {
 		d.finished++
-		return
 	}
-	now := d.now()
-	d.pausedUntil = now.Add(drainBackoffFactor * now.Sub(start))
 }
 
 // startRound reads the positions of all shards. It fails if a shard does not respond, or if a split
@@ -68,14 +69,14 @@ func (d *drainer) startRound(ctx context.Context) bool {
 	return true
 }
 
-// poll reports whether all shards have drained their outboxes up to the positions of the current round.
-func (d *drainer) poll(ctx context.Context) bool {
+// poll removes shards from d.pending, up to the first one that has not drained its outbox yet.
+func (d *drainer) poll(ctx context.Context) error {
 	for ; len(d.pending) > 0; d.pending = d.pending[1:] {
 		if res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Position); err != nil || res.Rejected != "" {
-			return false
+			return err
 		}
 	}
-	return true
+	return nil
 }
 
 func (d *drainer) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {

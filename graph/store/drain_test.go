@@ -52,6 +52,18 @@ func TestJobsBackOffFromUnreachableShard(t *testing.T) {
 	}
 }
 
+func TestSlowShardDoesNotPauseDrain(t *testing.T) {
+	f, w := newFakeOutboxes()
+	f.position[1] = 5
+	w.drainer.request(1)
+	for want := range 2 {
+		if w.drainer.advance(t.Context()); w.drainer.finished != want {
+			t.Errorf("step %d: got %d rounds, want %d", want, w.drainer.finished, want)
+		}
+		f.drained[1] = 5
+	}
+}
+
 // A deletion waits for the outbox of every shard, including one that the node did not know of. It
 // waits again after a late edge, but not for records that are queued after its last round started.
 func TestDeletionWaitsForAllOutboxes(t *testing.T) {

@@ -42,8 +42,8 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	goldentest.Check(t, "manifest.v6", file)
-	m, err := decodeManifest(golden(t, "manifest.v6"))
+	goldentest.Check(t, "manifest.v7", file)
+	m, err := decodeManifest(golden(t, "manifest.v7"))
 	if err != nil || m.Shards[0].Index[0].Digest != DigestOf(nil) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}
@@ -72,7 +72,7 @@ func TestGoldenIndexBlock(t *testing.T) {
 	must(t, errors.Join(w.Add(t.Context(), goldenIndex[0], nil), w.Flush(t.Context())))
 	content, err := d.Read(t.Context(), &s.Index[0])
 	must(t, err)
-	goldentest.Check(t, "index.v6", content)
+	goldentest.Check(t, "index.v7", content)
 }
 
 func FuzzBlock(f *testing.F) {
