@@ -136,6 +136,12 @@ func formatDuration(d time.Duration) string {
 	return ""
 }
 
+// TooOldError returns an ErrWriteTooOld that states the type's ConflictWindow.
+func (d *EdgeTypeDef) TooOldError() error {
+	return fmt.Errorf("edge type %q has a conflicts.by_time period of %s: %w",
+		d.Name, formatDuration(d.ConflictWindow), ErrWriteTooOld)
+}
+
 // ValidateAttributes checks the labels, expiry and properties of an add with the given time and Props.
 func (d *EdgeTypeDef) ValidateAttributes(edgeTime int64, props []byte) error {
 	return validateAttributes(func(name string) string { return name }, d, &Mutation{Time: edgeTime, Props: props})

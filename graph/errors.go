@@ -47,8 +47,8 @@ var (
 	ErrLabelLimit = fmt.Errorf("an edge can have at most %d labels, and %d bytes of labels and properties; "+
 		"remove a label first; nothing was changed", MaxLabels, MaxProps)
 	// ErrWriteTooOld means that a write is older than the ConflictWindow of its edge type.
-	ErrWriteTooOld = errors.New("the time of the write is before the conflicts.by_time period of the edge type, " +
-		"so a later delete may have been forgotten; set allow_old to load history; nothing was changed")
+	ErrWriteTooOld = errors.New("the write is too old, so a later delete may have been forgotten; " +
+		"set allow_old to load history; nothing was changed")
 	// ErrDiskFull means that free disk space is below the configured reserve.
 	ErrDiskFull = errors.New("free disk space is below the reserve; nothing was changed")
 	// ErrTrimmed means that the requested changes were deleted from the change log by its retention

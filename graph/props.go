@@ -34,7 +34,7 @@ func (a Attributes) Encode() ([]byte, error) {
 			return nil, err
 		}
 	}
-	if err := ValidateTimeUnit("expire_at", a.ExpireAt, false); err != nil {
+	if err := validateUnit("expire_at", a.ExpireAt, false, ""); err != nil {
 		return nil, err
 	}
 	return edgelist.Attributes{ExpireAt: a.ExpireAt, Labels: labels, Data: data}.Encode(), nil

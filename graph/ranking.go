@@ -137,8 +137,9 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err error) {
 	def := cmp.Or(s.edgeByName[doc.Count], s.edgeByInverse[doc.Count])
 	if def == nil {
-		return schemaErrorf("%s.count: %.64q is not an edge type or an inverse name; "+
-			"if you renamed or dropped it, update or remove the ranking too", path, doc.Count)
+		return schemaErrorf("%s.count: %.64q is not an edge type or an inverse name; to rank the destinations of an "+
+			"edge type, add `inverse: NAME` to that type; if you renamed or dropped it, update or remove the "+
+			"ranking too", path, doc.Count)
 	}
 	d.Dir, d.Vertex = Out, cmp.Or(d.Vertex, def.From)
 	if doc.Count != def.Name && !def.Symmetric {
@@ -147,6 +148,10 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 		}
 	}
 	if d.Edges = def.Select(d.Vertex, d.Dir, 0); len(d.Edges) == 0 {
+		if def.Inverse == "" && len(def.Select(d.Vertex, In, 0)) > 0 {
+			return schemaErrorf("%s.vertex: vertex type %q is a destination of %q; to rank it, add `inverse: NAME` "+
+				"to the edge type, and set count to that name", path, doc.Vertex, doc.Count)
+		}
 		return schemaErrorf("%s.vertex: vertex type %q has no %q edges; the name of an edge type ranks its "+
 			"sources, and its inverse name ranks its destinations", path, doc.Vertex, doc.Count)
 	}

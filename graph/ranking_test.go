@@ -36,12 +36,30 @@ func TestInvalidRankings(t *testing.T) {
 		"{name: a, metric: views, vertex: comment}":          "not a metric of comment",
 		"{name: a, metric: views, vertex: note, window: 1h}": "rankings[a].window",
 		"{name: a, count: like}, {name: a, count: liked_by}": "already in use",
-		many: "at most 16",
+		"{name: a, count: like, window: 1w}":                 "s, m, h or d",
+		many:                                                 "at most 16",
 	} {
 		if _, err := parseRankings(rankings); !errors.Is(err, graph.ErrSchema) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want one that contains %q", rankings, err, want)
 		}
 	}
+}
+
+func TestRankingWithoutInverse(t *testing.T) {
+	for _, ranking := range []string{"{name: a, count: liked_by}", "{name: a, count: like, vertex: note}"} {
+		_, err := parseRankings(ranking, ", inverse: liked_by", "")
+		if !strings.Contains(fmt.Sprint(err), "add `inverse: NAME`") {
+			t.Errorf("%s: got error %v", ranking, err)
+		}
+	}
+}
+
+// The guides add an edge type by appending a line to the output of "liana schema show".
+func TestAppendEdgeTypeToYAMLWithRankings(t *testing.T) {
+	s, err := parseRankings("{name: a, count: like}")
+	graphtest.Must(t, err)
+	_, err = graph.ParseSchema([]byte(s.YAML() + "    - {name: follow, from: user, to: user}\n"))
+	graphtest.Must(t, err)
 }
 
 func TestRankingChanges(t *testing.T) {

@@ -17,8 +17,8 @@ type schemaDoc struct {
 	Cluster    string        `yaml:"-" json:"cluster,omitempty"`
 	Retired    []retiredName `yaml:"-" json:"retired,omitempty"`
 	Vertices   []vertexDoc   `yaml:"vertices" json:"vertices"`
-	Edges      []edgeDoc     `yaml:"edges" json:"edges"`
 	Rankings   []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
+	Edges      []edgeDoc     `yaml:"edges" json:"edges"` // last, so that a script can append an edge type
 }
 
 type vertexDoc struct {

@@ -40,6 +40,11 @@ const (
 // ValidateTimeUnit rejects a nonzero time t that is probably not in Unix microseconds. allow1970 accepts
 // times before 1971.
 func ValidateTimeUnit(field string, t int64, allow1970 bool) error {
+	return validateUnit(field, t, allow1970, ", or set allow1970 if the time is correct")
+}
+
+// validateUnit is ValidateTimeUnit with a custom end for the error about a time before 1971.
+func validateUnit(field string, t int64, allow1970 bool, remedy string) error {
 	const limit = "microseconds since 1970, in the years 1971 to 9999"
 	switch {
 	case t >= StartOf10000:
@@ -47,8 +52,7 @@ func ValidateTimeUnit(field string, t int64, allow1970 bool) error {
 			"%d microseconds is after the year 9999; if it is in nanoseconds, divide it by 1000", t)
 	case t < StartOf1971 && t != 0 && !allow1970:
 		return Invalidf(field, limit,
-			"%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000, "+
-				"or set allow1970 if the time is correct", t)
+			"%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000%s", t, remedy)
 	}
 	return nil
 }

@@ -221,7 +221,7 @@ func (k ListKind) proto() *pb.ListKind {
 // ListTop selects the first few labels or neighbors of an edge list.
 type ListTop struct {
 	List  ListKind
-	Limit int
+	Limit int // required: 1 to 100 labels, or 1 to 20 neighbors
 }
 
 // Top selects the first n labels or neighbors of the list, for use in a VertexQuery.

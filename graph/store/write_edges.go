@@ -246,11 +246,12 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 		def, _ := p.schema.EdgeTypeByID(m.Type)
 		return &graph.LimitError{Name: def.Name, Limit: effect.Detail}
 	case graph.RejectedCondition:
-		return fmt.Errorf("conditions[%d]: %w", effect.Detail, graph.ErrConditionFailed)
+		return conditionError(p.schema, m, effect.Detail)
 	case graph.RejectedLabels:
 		return graph.ErrLabelLimit
 	case graph.RejectedTooOld:
-		return graph.ErrWriteTooOld
+		def, _ := p.schema.EdgeTypeByID(m.Type)
+		return def.TooOldError()
 	case graph.RejectedPastExpiry:
 		return graph.Invalidf("expire_at", "a future time in microseconds", "the time is in the past")
 	case graph.Failed:
@@ -258,6 +259,27 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 		return p.writer.errNotOwned(shard, src)
 	}
 	return nil
+}
+
+// conditionError returns an ErrConditionFailed that describes condition i of m.
+func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
+	if i >= int64(len(m.Conditions)) { // The shard may have returned the result of an earlier write with m's ID.
+		return graph.ErrConditionFailed
+	}
+	c := m.Conditions[i]
+	written, _ := schema.EdgeTypeByID(m.Type)
+	def, _ := schema.EdgeTypeByID(c.Type)
+	article, direction := "an", " from the source to the destination"
+	if c.Absent {
+		article = "no"
+	}
+	if written.Symmetric || def.Symmetric { // The endpoints of a symmetric write may have been swapped.
+		direction = ""
+	} else if c.Reverse {
+		direction = " from the destination to the source"
+	}
+	return fmt.Errorf("conditions[%d] requires %s edge of type %q%s: %w",
+		i, article, def.Name, direction, graph.ErrConditionFailed)
 }
 
 // token returns a consistency token that covers both directions of the mutations from start to end. If this

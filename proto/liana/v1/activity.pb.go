@@ -1159,7 +1159,7 @@ func (x *GetListShapeRequest) GetNeighborType() string {
 type GetListShapeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	// The total size of the properties of all edges.
+	// The total size of the properties, labels and expiry times of all edges.
 	PropertyBytes uint64 `protobuf:"varint,2,opt,name=property_bytes,json=propertyBytes,proto3" json:"property_bytes,omitempty"`
 	// The number of pages, including the head page.
 	Pages uint64 `protobuf:"varint,3,opt,name=pages,proto3" json:"pages,omitempty"`

@@ -2826,9 +2826,10 @@ func (x *GetVerticesRequest) GetNewestNeighbors() []*ListTop {
 
 // Selects the first few labels or neighbors of an edge list.
 type ListTop struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	List          *ListKind              `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
-	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	List  *ListKind              `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	// Required: 1 to 100 labels, or 1 to 20 neighbors.
+	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -118,6 +118,10 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
 		return "to continue the watch, use the same --resume-file, or --token " + info.Metadata["resume_token"]
+	case reason == "INVALID_FIELD" && strings.Contains(message, "use the opposite direction"):
+		return "add or remove --in; if the command has no such flag, add or remove the suffix in TYPE:in"
+	case reason == "INVALID_FIELD" && strings.Contains(message, "check the field reverse"):
+		return "to reverse a condition, add or remove the suffix in TYPE:in"
 	case reason == "REQUEST_ID_REUSED":
 		return "use a new --request-id for each write; to retry one, use absolute times, " +
 			"because a time such as -1h changes with each run"

@@ -149,7 +149,10 @@ func newEdgeClearCommand(env *cli.Env) *cobra.Command {
 		Use:   "clear VERTEX TYPE",
 		Short: "Delete the edges in one list of a vertex",
 		Long: `Start a background job that deletes the outgoing or incoming edges of one type, including hidden
-ones. The vertex still accepts new edges. "liana vertex show" prints the progress.`,
+ones. The vertex still accepts new edges. "liana vertex show" prints the progress.
+
+A vertex runs one job at a time. While another of its lists is being cleared, or while it is being
+deleted, hidden or unhidden, the command fails. Use --wait to clear several lists in a row.`,
 		Example: `  liana edge clear user:90 like --wait
   liana edge clear user:42 follow --in
   liana edge clear user:42 viewed --before -30d`,
@@ -170,7 +173,7 @@ ones. The vertex still accepts new edges. "liana vertex show" prints the progres
 	}
 	addDirectionFlag(cmd, &in)
 	cmd.Flags().StringVar(&before, "before", "", "delete only edges with a timestamp before this time (default: now)")
-	cmd.Flags().BoolVar(&wait, "wait", false, "wait for the job to finish")
+	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
 	return cmd
 }
 

@@ -37,7 +37,8 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.count, "count", false, "also print the number of edges of this type that point to DST")
 	cmd.Flags().StringVar(&w.time, "time", "", "timestamp of the write (default: the server's current time)")
 	addAllow1970Flag(&w.allow1970, cmd)
-	cmd.Flags().StringArrayVar(&w.labels, "label", nil, "label of the edge; may be repeated with \"labels: many\"")
+	cmd.Flags().StringArrayVar(&w.labels, "label", nil,
+		`label of the edge; a comma is part of the label, so repeat the flag to give several ("labels: many" only)`)
 	const reversed = "; an inverse name or TYPE:in checks from DST to SRC; may be repeated"
 	cmd.Flags().Func("if-exists", "fail unless an edge of this `type` leads from SRC to DST"+reversed,
 		func(text string) error { return w.addCondition(text, false) })

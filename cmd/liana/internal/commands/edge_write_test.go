@@ -106,19 +106,25 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"ranking get top_notes --limit 1001", 1, "field: limit"},
 
 		{"edge add user:a vote note:7 --label up --time -2h", 1, "--allow-old"},
+		{"edge delete user:a vote note:7 --time -2h", 1, "period of 1h"},
 		{"edge add user:a vote note:7 --label up --time -2h --allow-old", 0, "TOKEN yes - "},
 		{"edge update user:a vote note:7 --label down --time -90m --allow-old", 0, "TOKEN yes up "},
 		{"edge delete user:a vote note:7 --time -2h --allow-old", 0, "TOKEN no down "},
 		{"edge delete user:a follow user:b --time -2h", 1, "conflicts.by_time"},
 
 		{"edge add user:b block user:a", 0, "CHANGED TOKEN yes "},
-		{"edge add user:a follow user:b --if-absent block --if-absent blocked_by", 1, "conditions[1]"},
+		{"edge add user:a follow user:b --if-absent block --if-absent blocked_by", 1,
+			`conditions[1] requires no edge of type "block" from the destination to the source`},
+		{"edge add user:a follow user:b --if-exists block", 1, `an edge of type "block" from the source to`},
+		{"edge add user:a reaction note:7 --if-exists vote:in", 1, "hint: to reverse a condition"},
+		{"edge count note:7 reaction", 1, "hint: add or remove --in"},
+		{"edge add user:a follow user:b --expire-at 1900000000ms", 1, "seconds by 1000000 (allowed"},
 		{"edge toggle user:a follow user:b --if-absent block:in", 1, "CONDITION_FAILED"},
 		{"edge add user:a follow user:b --if-exists block:in", 0, "TOKEN yes "},
 		{"edge update user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
 		{"edge delete user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
 
-		{"edge clear note:7 reaction --in --before 2021 --wait", 0, "note:7 cleared"},
+		{"edge clear note:7 reaction --in --before 2021 --wait", 0, "note:7 cleared 1 -"},
 		{"edge count note:7 reaction --in --linearizable", 0, "2"},
 
 		{"edge add user:a follow user:b --if-exists block:up", 2, "want TYPE or TYPE:in"},

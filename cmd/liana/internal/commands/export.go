@@ -1,11 +1,14 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -20,15 +23,23 @@ type exportFlags struct {
 }
 
 func (f *exportFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.format, "format", "csv", "file format: csv, jsonl or parquet")
+	cmd.Flags().StringVar(&f.format, "format", "",
+		"file format: csv, jsonl or parquet (default: the extension of --output, or csv if there is none)")
 	cmd.Flags().StringVar(&f.file, "output", "", "write to this file (default: standard output)")
 }
 
-func (f *exportFlags) check() error {
-	if !slices.Contains([]string{"csv", "jsonl", "parquet"}, f.format) {
-		return cli.Usagef("--format: want csv, jsonl or parquet, got %q", f.format)
+// resolveFormat applies the default of --format and checks the result.
+func (f *exportFlags) resolveFormat() error {
+	extension := strings.ToLower(strings.TrimPrefix(filepath.Ext(f.file), "."))
+	switch format := cmp.Or(f.format, extension, "csv"); {
+	case slices.Contains([]string{"csv", "jsonl", "parquet"}, format):
+		f.format = format
+		return nil
+	case f.format == "":
+		return cli.Usagef("--output: the extension %q is not csv, jsonl or parquet; change it, or choose one of "+
+			"these formats with --format (to compress an export, pipe it to gzip)", extension)
 	}
-	return nil
+	return cli.Usagef("--format: want csv, jsonl or parquet, got %q", f.format)
 }
 
 const exportHelp = `
@@ -54,7 +65,8 @@ func newExportEdgesCommand(env *cli.Env) *cobra.Command {
   parquet  src_type, src_id, type, dst_type, dst_id, time, properties. IDs are strings.
 
 If the schema uses labels or a ttl, or if an edge has an expiry, the columns labels (a JSON array)
-and expire_at follow. See --all-columns.
+and expire_at follow. Without --all-columns, an export to standard output fails if the first edge
+that needs these columns comes after the first 10,000.
 
 An edge of a symmetric type appears once, with the smaller ID as its source if IDs are integers.
 The edges of hidden vertices are not exported; only a backup keeps them.
@@ -64,7 +76,7 @@ The edges of hidden vertices are not exported; only a backup keeps them.
 symmetric edges. It reads only the lists of that vertex and needs only the read role, but it is
 not a snapshot. It fails if the vertex is hidden, and omits edges to or from other hidden vertices.`,
 		Example: `  liana export edges --output edges.csv
-  liana export edges --type like --format parquet --output likes.parquet
+  liana export edges --type like --output likes.parquet
   liana export edges --type like --format jsonl | gzip > likes.jsonl.gz
   liana export edges --vertex user:42 --output user-42.csv`,
 		Args: cobra.NoArgs,
@@ -125,7 +137,7 @@ Derived counters, which Liana computes from edges, are included.
 They can lag behind their edges by up to a second.
 ` + exportHelp,
 		Example: `  liana export counters --output counters.csv
-  liana export counters --format parquet --output counters.parquet`,
+  liana export counters --output counters.parquet`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runExport(env, flags, "counter", func(w io.Writer) (uint64, error) {
@@ -148,7 +160,7 @@ func exportReader(env *cli.Env) export.Reader {
 
 // runExport calls write with the output file or stdout, and prints the number of rows written.
 func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Writer) (uint64, error)) error {
-	if err := flags.check(); err != nil {
+	if err := flags.resolveFormat(); err != nil {
 		return err
 	}
 	if flags.file == "" {

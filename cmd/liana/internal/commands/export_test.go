@@ -25,7 +25,7 @@ func TestExportParquet(t *testing.T) {
 	mustRun(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time",
 		"2013-09-01T12:00:00.5Z", "--prop", "device=phone")
 	name := filepath.Join(t.TempDir(), "likes.parquet")
-	mustRun(t, "--addr", addr, "export", "edges", "--format", "parquet", "--output", name)
+	mustRun(t, "--addr", addr, "export", "edges", "--output", name)
 	rows, err := parquet.ReadFile[export.ParquetEdge](name)
 	want := export.ParquetEdge{
 		SrcType: "user", SrcID: "18446744073709551614", Type: "like", DstType: "note", DstID: "7",

@@ -11,6 +11,24 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// rejectRepeatedFlags returns an error if args give a single-valued flag two different values, because pflag
+// would silently keep the last. The error omits the values, which may contain passwords.
+func rejectRepeatedFlags(cmd *cobra.Command, args []string) (err error) {
+	flags, seen := pflag.NewFlagSet("", pflag.ContinueOnError), map[string]string{}
+	flags.AddFlagSet(cmd.Flags())
+	// Cobra has already reported any syntax error, except during shell completion, which must ignore it.
+	_ = flags.ParseAll(args, func(f *pflag.Flag, value string) error {
+		_, isList := f.Value.(pflag.SliceValue)
+		// A function flag sees every value and decides for itself.
+		if old, ok := seen[f.Name]; ok && old != value && !isList && f.Value.Type() != "func" {
+			err = cli.Usagef("--%s takes one value, but is repeated with different values", f.Name)
+		}
+		seen[f.Name] = value
+		return err
+	})
+	return err
+}
+
 // readFlags select the consistency level of a read.
 type readFlags struct {
 	// consistency is set before the command runs. It is nil if neither flag is given.
@@ -75,7 +93,8 @@ func addNeighborTypeFlag(cmd *cobra.Command, neighborType *string) {
 
 // addLabelFilterFlag rejects an empty or repeated label, which would silently select other edges.
 func addLabelFilterFlag(cmd *cobra.Command, label *string) {
-	cmd.Flags().Func("label", "include only edges that have this `label`", func(text string) error {
+	const usage = "include only edges that have this `label`; a comma is part of the label"
+	cmd.Flags().Func("label", usage, func(text string) error {
 		if text == "" || *label != "" {
 			return errors.New("want exactly one label that is not empty")
 		}

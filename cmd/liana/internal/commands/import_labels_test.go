@@ -214,3 +214,12 @@ func TestRedisPatternsWithLabels(t *testing.T) {
 	}
 	run("verify", "--full").expect(t, 0)
 }
+
+func TestIgnoredColumnSuggestsLabel(t *testing.T) {
+	t.Parallel()
+	n, file := startLabelNode(t), writeTempFile(t, "src,dst,stars\n1,2,5\n")
+	n.runOn("first", "import edges "+file).expect(t, exitFailed, "append ,label=stars to --columns")
+	if r := n.runOn("first", "import edges --label a "+file); r.code == 0 || strings.Contains(r.stderr, "label=") {
+		t.Errorf("with --label: exit code %d\n%s", r.code, r.stderr)
+	}
+}

@@ -23,7 +23,8 @@ func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 		"destination vertex types, such as note,comment; if the dst_type column holds codes, "+
 			"map them as note=1,comment=2")
 	cmd.Flags().StringVar(&m.To, "dst-type", "", "same as --to")
-	cmd.Flags().StringVar(&m.Label, "label", "", "label of every edge, if no column has the role label")
+	cmd.Flags().StringVar(&m.Label, "label", "",
+		"label of every edge, if no column has the role label; a comma is part of the label")
 	cmd.MarkFlagsMutuallyExclusive("to", "dst-type")
 }
 

@@ -5,12 +5,15 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
 	"go.uber.org/goleak"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
@@ -41,7 +44,30 @@ func liana(args ...string) result {
 	return lianaWith(Config{Version: "test"}, args...)
 }
 
+// lianaWith runs a command line in which a flag replaces an earlier one of the same name, so that a test
+// can vary a shared command line.
 func lianaWith(s Config, args ...string) result {
+	cmd, _, _ := newRootCommand(new(cli.Env), s, nil).Find(args)
+	var groups [][]string // A flag and its value form one group.
+	for len(args) > 0 {
+		n := 1
+		if wantsValue(cmd, args[0]) && len(args) > 1 {
+			n = 2
+		}
+		name, _, _ := strings.Cut(args[0], "=")
+		f := cmd.Flag(strings.TrimPrefix(name, "--"))
+		if f != nil && name != f.Name && scalarFlagType.MatchString(f.Value.Type()) {
+			groups = slices.DeleteFunc(groups,
+				func(g []string) bool { return g[0] == name || strings.HasPrefix(g[0], name+"=") })
+		}
+		groups, args = append(groups, args[:n]), args[n:]
+	}
+	return lianaVerbatim(s, slices.Concat(groups...)...)
+}
+
+var scalarFlagType = regexp.MustCompile(`^(string|bool|duration|(u?int|float)\d*)$`)
+
+func lianaVerbatim(s Config, args ...string) result {
 	var stdout, stderr bytes.Buffer
 	if s.Stdin == nil {
 		s.Stdin = strings.NewReader("")

@@ -50,8 +50,12 @@ func Run(ctx context.Context, args []string, cfg Config) int {
 	defer env.Conn.Close()
 	// Any error before the command starts is a usage error.
 	started := false
-	root := newRootCommand(env, cfg, func() { started = true })
-	root.SetArgs(escapeNegativeArgs(root, args))
+	root := newRootCommand(env, cfg, func(cmd *cobra.Command) error {
+		started = true
+		return rejectRepeatedFlags(cmd, args)
+	})
+	args = escapeNegativeArgs(root, args)
+	root.SetArgs(args)
 	root.SetIn(cfg.Stdin)
 	root.SetOut(cfg.Stdout)
 	root.SetErr(cfg.Stderr)
@@ -62,8 +66,8 @@ func Run(ctx context.Context, args []string, cfg Config) int {
 	return exitCode(env, cmd, err)
 }
 
-// newRootCommand builds the command tree. It calls onStart once the command line has been accepted.
-func newRootCommand(env *cli.Env, cfg Config, onStart func()) *cobra.Command {
+// newRootCommand builds the command tree. It calls onStart once the flags have been parsed and checked.
+func newRootCommand(env *cli.Env, cfg Config, onStart func(*cobra.Command) error) *cobra.Command {
 	var format string
 	root := &cobra.Command{
 		Use:     "liana",
@@ -96,8 +100,7 @@ The check, verify and status commands list their own exit codes.`,
 			if cmd.Flags().Changed("timeout") {
 				env.StallTimeout = env.Conn.Timeout
 			}
-			onStart()
-			return nil
+			return onStart(cmd)
 		},
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {

@@ -30,7 +30,7 @@ func leafCommands(cmd *cobra.Command) []*cobra.Command {
 }
 
 func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
-	root := newRootCommand((&cli.Env{}), Config{}, func() {})
+	root := newRootCommand((&cli.Env{}), Config{}, nil)
 	commands := leafCommands(root)
 	if len(commands) < 18 {
 		t.Errorf("only %d commands", len(commands))
@@ -92,10 +92,16 @@ func TestUsageErrors(t *testing.T) {
 		"--addr nowhere status":                                "--addr: want host:port",
 		"check --data-dir d --addr 127.0.0.1:1":                "cannot be used together",
 		"export edges --format xml":                            "--format: want csv, jsonl or parquet",
+		"export edges --output x.csv.gz":                       `the extension "gz"`,
+		"export edges --type a --type b":                       "--type takes one value",
+		"-o json version --output-format=table":                "--output-format takes one value",
+		"edge list user:1 like --in --in=false":                "--in takes one value",
+		"counter incr note:1 views -3 --max 1 --max 2":         "--max takes one value",
+		"edge list user:1 like --limit 0 --limit 0":            "--limit: want 1 or more",
 		"demo --likes 0":                                       "--likes: want",
 		"import edges f --time-zone Mars":                      "--time-zone: want",
 	} {
-		r := liana(strings.Fields(line)...)
+		r := lianaVerbatim(Config{}, strings.Fields(line)...)
 		if r.code != exitUsage || !strings.Contains(r.stderr, text) ||
 			!strings.Contains(r.stderr, "--help' for usage") {
 			t.Errorf("liana %s: exit code %d, want 2 and %q\n%s", line, r.code, text, r.stderr)
@@ -128,7 +134,7 @@ func TestEmptyDataDirIsAUsageError(t *testing.T) {
 }
 
 func TestNegativeNumbersAreNotFlags(t *testing.T) {
-	root := newRootCommand((&cli.Env{}), Config{}, func() {})
+	root := newRootCommand((&cli.Env{}), Config{}, nil)
 	for line, want := range map[string]string{
 		"counter incr note:7 views -3":               "counter incr note:7 views -- -3",
 		"counter incr note:7 views -- -3":            "counter incr note:7 views -- -3",

@@ -17,6 +17,8 @@ import (
 // vertexCall is an RPC that starts or polls the background job of a vertex.
 type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*lianav1.VertexJob, error)
 
+const jobWaitHelp = "wait for the job to finish; TOTAL EDGES is the number of edges that it found when it started"
+
 const jobPollInterval = 200 * time.Millisecond
 
 func newVertexCommand(env *cli.Env) *cobra.Command {
@@ -33,7 +35,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 				return runVertexCall(cmd.Context(), env, args[0], wait, finalState, call)
 			},
 		}
-		cmd.Flags().BoolVar(&wait, "wait", false, "wait for the job to finish")
+		cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
 		return cmd
 	}
 	show := &cobra.Command{
@@ -91,6 +93,7 @@ func runVertexCall(
 		return err
 	}
 	job, err := startJob(ctx, env.Graph(), v)
+	total, totalText := job.GetTotal(), "-"
 	for err == nil && await && isJobRunning(job) {
 		if err := wait.Sleep(ctx, jobPollInterval); err != nil {
 			return err
@@ -100,10 +103,13 @@ func runVertexCall(
 	if err != nil {
 		return err
 	}
+	if await && job.GetState() == lianav1.VertexState_VERTEX_ACTIVE { // The server has forgotten the job.
+		job.Total, totalText = total, fmt.Sprint(total)
+	}
 	return env.Out.Message(job, func(w io.Writer) {
 		fmt.Fprintln(w, jobsHeader)
 		if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE && !job.GetClearing() {
-			fmt.Fprintf(w, "%s\t%s\t-\t-\n", cli.FormatVertex(job.GetVertex()), finalState)
+			fmt.Fprintf(w, "%s\t%s\t%s\t-\n", cli.FormatVertex(job.GetVertex()), finalState, totalText)
 			return
 		}
 		printVertexJob(w, job)

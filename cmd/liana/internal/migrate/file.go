@@ -116,8 +116,9 @@ func (f *dataFile) rowNoun() string {
 	return "line"
 }
 
-// columnDoubts returns the doubts about the header and the ignored columns.
-func (f *dataFile) columnDoubts() []string {
+// columnDoubts returns the doubts about the header and the ignored columns. needsLabel is true if the
+// edge type has labels, but the import provides none.
+func (f *dataFile) columnDoubts(needsLabel bool) []string {
 	c := f.columns
 	if c.mayBeHeader {
 		return []string{
@@ -142,6 +143,10 @@ func (f *dataFile) columnDoubts() []string {
 		if len(ignored) > 1 {
 			doubt += ", and add --where COLUMN=VALUE if another column decides which rows count"
 		}
+	}
+	if i := slices.IndexFunc(ignored, func(name string) bool { return !f.holdsDates(name) }); i >= 0 && needsLabel {
+		doubt += fmt.Sprintf("; the edge type has labels, so append ,label=%s to --columns if that column holds them",
+			cli.Escape(ignored[i]))
 	}
 	return []string{doubt}
 }

@@ -92,7 +92,7 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 func (s *counterFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
 	info.bind = func(schema *graph.Schema) { s.schema = schema }
-	info.doubts = func(context.Context, []*lianav1.Mutation) []string { return s.columnDoubts() }
+	info.doubts = func(context.Context, []*lianav1.Mutation) []string { return s.columnDoubts(false) }
 	info.duplicates = []string{"first", "last", "sum"}
 	info.resolveDuplicates = s.resolveDuplicates
 	info.staticCounters = true

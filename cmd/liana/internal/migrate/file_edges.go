@@ -122,7 +122,8 @@ func (s *edgeFile) hasLocalTimes() bool {
 
 // doubts implements sourceInfo.doubts.
 func (s *edgeFile) doubts(_ context.Context, edges []*lianav1.Mutation) []string {
-	doubts := s.columnDoubts()
+	doubts := s.columnDoubts(s.mapping.needsLabel() ||
+		slices.ContainsFunc(edges, func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }))
 	unpadded := func(m *lianav1.Mutation) bool { return m.SrcId[0] != ' ' && m.DstId[0] != ' ' }
 	if s.Format == datafile.Delimited && s.opts.Delimiter == "" && !s.columns.isExport && len(edges) > 0 &&
 		!slices.ContainsFunc(edges, unpadded) {

@@ -31,6 +31,11 @@ func (m *Mapping) compileAttributes(roles []string) error {
 	return nil
 }
 
+// needsLabel reports whether the edge type has labels that the mapping does not provide. m may be nil.
+func (m *Mapping) needsLabel() bool {
+	return m != nil && m.def.Labels != graph.NoLabels && !m.hasLabels
+}
+
 // labelColumn parses one label. An empty field sets none.
 func labelColumn(m *lianav1.Mutation, field []byte) error {
 	if len(field) > 0 {
