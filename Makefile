@@ -17,7 +17,7 @@ PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -build
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 # The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
-RACE_FLAGS := -race -gcflags=github.com/cockroachdb/...=-d=checkptr=0
+RACE_FLAGS := -race -gcflags=all=-d=checkptr=0
 
 # Packages are tested from the lowest layer up. cmd/arch only reads the sources, so it does not need
 # the race detector.

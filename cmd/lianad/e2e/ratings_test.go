@@ -113,7 +113,8 @@ func loadRatings(t *testing.T, rng *rand.Rand) (events []ratingEvent) {
 		t.Log("LIANA_RATINGS names no file; using generated data")
 		movies := rand.NewZipf(rng, 1.2, 8, 5000)
 		for i := range uint64(50_000) {
-			events = append(events, ratingEvent{ratingKey{i / 6, movies.Uint64()}, rng.Int63n(1e7), rng.Intn(maxStars + 1)})
+			key := ratingKey{i / 6, movies.Uint64()}
+			events = append(events, ratingEvent{key, rng.Int63n(1e7), rng.Intn(maxStars + 1)})
 		}
 		return events
 	}
@@ -324,7 +325,9 @@ func (r *ratingsRun) verify(after string) {
 
 func (r *ratingsRun) checkHistograms(ctx context.Context, d *daemon, movies []uint64) error {
 	list := &pb.ListKind{Type: "rated_by"}
-	req := &pb.GetVerticesRequest{Counts: []*pb.ListKind{list}, TopLabels: []*pb.ListTop{{List: list, Limit: maxStars + 1}}}
+	req := &pb.GetVerticesRequest{
+		Counts: []*pb.ListKind{list}, TopLabels: []*pb.ListTop{{List: list, Limit: maxStars + 1}},
+	}
 	for _, movie := range movies {
 		req.Vertices = req.Vertices.Append(vertexName{"movie", movie}.ref())
 	}
@@ -337,7 +340,8 @@ func (r *ratingsRun) checkHistograms(ctx context.Context, d *daemon, movies []ui
 		for _, e := range r.want[movies[i]] {
 			want[fmt.Sprint(e.stars)]++
 		}
-		if n := resp.Counts[0].Values[i]; !maps.Equal(got, want) || labels.GetOther() != 0 || int(n) != len(r.want[movies[i]]) {
+		n := resp.Counts[0].Values[i]
+		if !maps.Equal(got, want) || labels.GetOther() != 0 || int(n) != len(r.want[movies[i]]) {
 			err = fmt.Errorf("movie %d has %d ratings with the histogram {%v}, want %v", movies[i], n, labels, want)
 		}
 	}

@@ -191,7 +191,8 @@ func (k *contest) linearize(initial *systemModel) (final *systemModel, _ error) 
 		},
 		Equal: func(x, y any) bool {
 			a, b, n := x.(*systemModel), y.(*systemModel), k.counters[0]
-			return maps.Equal(a.stored, b.stored) && maps.Equal(a.quotas, b.quotas) && maps.Equal(a.deletedAt, b.deletedAt) &&
+			return maps.Equal(a.stored, b.stored) && maps.Equal(a.quotas, b.quotas) &&
+				maps.Equal(a.deletedAt, b.deletedAt) &&
 				a.counters[n].latest() == b.counters[n].latest()
 		},
 	}

@@ -110,7 +110,8 @@ func (v modelView) checkTopLabels(l modelList, w *pb.Window, limit uint32, got *
 	top := got.GetTop()
 	for i, entry := range top {
 		if entry.Count < max(1, least[entry.Label]) || entry.Count > most[entry.Label] {
-			err = errors.Join(err, fmt.Errorf("want %d to %d of %q", least[entry.Label], most[entry.Label], entry.Label))
+			err = errors.Join(err,
+				fmt.Errorf("want %d to %d of %q", least[entry.Label], most[entry.Label], entry.Label))
 		}
 		if i >= int(limit) || i > 0 && !precedes(top[i-1], entry) {
 			err = errors.Join(err, fmt.Errorf("%q is out of order or beyond the limit", entry.Label))

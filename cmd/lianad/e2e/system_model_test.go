@@ -229,7 +229,8 @@ func (m *systemModel) consumeQuota(owner any, q *pb.Quota, cost int64) {
 // rejections returns the error reasons of all rules and limits that reject a mutation.
 func (m *systemModel) rejections(mu edgeMutation) (reasons []string) {
 	switch old := m.stored[mu.edge]; {
-	case slices.ContainsFunc(mu.conditions, func(c modelCondition) bool { return m.stored[c.edge].exists() == c.Absent }):
+	case slices.ContainsFunc(mu.conditions,
+		func(c modelCondition) bool { return m.stored[c.edge].exists() == c.Absent }):
 		return []string{"CONDITION_FAILED"}
 	case mu.isTooOld() && !mu.allowOld:
 		return []string{"WRITE_TOO_OLD"}
