@@ -53,7 +53,7 @@ type Clear struct {
 type JobRequest struct {
 	Op     VertexOp
 	Vertex Vertex
-	Clear  Clear // only for VertexClear
+	Clear  Clear // for VertexClear; with VertexGet, a Type limits the result to a clear of that type
 }
 
 // VertexJob is the state of a vertex and the progress of the job that is changing it.

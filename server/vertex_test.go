@@ -63,3 +63,37 @@ func TestVertexJobs(t *testing.T) {
 		}
 	}
 }
+
+func TestRestrictedKeyFollowsItsClear(t *testing.T) {
+	r := serveBackend(t, openGraph(t), nil)
+	addSocialGraph(t, r)
+	keys := newKeyring(t, r.Server)
+	ctx := withKey(testCtx(t), keys.likes)
+	job, err := r.graph.ClearEdges(ctx,
+		&pb.ClearEdgesRequest{Vertex: note(5), Type: "like", Direction: pb.Direction_IN})
+	for err == nil && job.Clearing {
+		time.Sleep(5 * time.Millisecond)
+		job, err = r.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: note(5), Type: "like"})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := r.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: note(5), Type: "like", Direction: pb.Direction_IN})
+	if err != nil || c.Count != 0 {
+		t.Errorf("got %v, %v after the clear; want no likes", c, err)
+	}
+	_, err = r.graph.HideVertex(withKey(testCtx(t), keys.write), &pb.HideVertexRequest{Vertex: user(2)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	job, err = r.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: user(2), Type: "like"})
+	if err != nil || job.State != 0 || job.StartTime != 0 || job.Total != 0 {
+		t.Errorf("got %v, %v for a hidden vertex; want no state and no job", job, err)
+	}
+	for _, name := range []string{"", "follow"} {
+		_, err := r.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: user(2), Type: name})
+		if status.Code(err) != codes.PermissionDenied {
+			t.Errorf("type %q: got %v, want PermissionDenied", name, err)
+		}
+	}
+}

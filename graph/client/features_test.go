@@ -84,6 +84,8 @@ func testClearAndExpire(t *testing.T, c *client.Client) {
 		must(c.AddEdge(ctx, e))
 	}
 	must(c.ClearEdges(ctx, old))
+	want(t, "<nil> false", c.WaitClear(ctx, old), must(c.GetJob(ctx, user)).Running())
+	must(c.ClearEdges(ctx, old))
 	want(t, "false", must(c.WaitJob(ctx, user)).Running())
 	want(t, "[false true]", must(c.Linearizable().HasEdges(ctx, []client.Edge{edge("10", 0), edge("11", 0)})))
 	deleted := map[string]bool{}

@@ -70,7 +70,7 @@ func (c *Client) RestoreVertex(ctx context.Context, v Vertex) (Job, error) {
 
 // ClearEdges starts a job that deletes the edges in a list, including hidden ones. It deletes only the
 // edges before list.Until, which defaults to the time of the call. The list must have no other filter.
-// It fails with ErrVertexBusy if the vertex has a different job.
+// It fails with ErrVertexBusy if the vertex has a different job. See WaitClear.
 func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 	// The server would take the Unix epoch for the default, and delete the whole list.
 	isEpoch := !list.Until.IsZero() && list.Until.UnixMicro() == 0
@@ -86,9 +86,19 @@ func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 
 // WaitJob polls until the vertex has no running job, and returns its state. If ctx ends first, the job
 // continues.
-func (c *Client) WaitJob(ctx context.Context, v Vertex) (Job, error) {
+func (c *Client) WaitJob(ctx context.Context, v Vertex) (Job, error) { return c.waitJob(ctx, v, "") }
+
+// WaitClear polls until no job clears the edges of list.Type at list.Vertex. Unlike WaitJob, it works with
+// an API key that is restricted to that edge type. If ctx ends first, the job continues.
+func (c *Client) WaitClear(ctx context.Context, list List) error {
+	_, err := c.waitJob(ctx, list.Vertex, list.Type)
+	return err
+}
+
+func (c *Client) waitJob(ctx context.Context, v Vertex, edgeType string) (Job, error) {
 	for delay := minBackoff; ; delay = min(2*delay, time.Second) {
-		job, err := c.GetJob(ctx, v)
+		resp, err := c.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.proto(), Type: edgeType})
+		job := fromJob(resp)
 		if err != nil || !job.Running() {
 			return job, err
 		}

@@ -19,7 +19,7 @@ func (s *Store) VertexJob(ctx context.Context, req graph.JobRequest) (graph.Vert
 		return graph.VertexJob{}, err
 	}
 	if req.Op == graph.VertexGet {
-		return s.Reader.getVertexJob(ctx, req.Vertex)
+		return s.Reader.getVertexJob(ctx, req.Vertex, req.Clear.Type)
 	}
 	return s.Writer.startVertexJob(ctx, req)
 }
@@ -60,7 +60,7 @@ func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
 	return nil
 }
 
-func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.VertexJob, error) {
+func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex, t graph.EdgeType) (graph.VertexJob, error) {
 	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	if err != nil {
 		return graph.VertexJob{}, err
@@ -71,7 +71,14 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.V
 		return graph.VertexJob{}, err
 	}
 	mark, err := v.Mark(vertex)
-	return mark.Describe(vertex), err
+	if t == 0 {
+		return mark.Describe(vertex), err
+	}
+	def, ok := r.meta.Schema().EdgeTypeByID(t)
+	if !ok {
+		return graph.VertexJob{}, graph.ErrSchemaChanged
+	}
+	return mark.DescribeClear(vertex, def), err
 }
 
 // VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does

@@ -44,6 +44,15 @@ func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 	}
 }
 
+// DescribeClear is like Describe, but reveals only whether the vertex's edges of type def are being cleared.
+// A deletion replaces a clear, so it counts as one. Its progress includes other types and is omitted.
+func (m *Mark) DescribeClear(v graph.Vertex, def *graph.EdgeTypeDef) graph.VertexJob {
+	if m.Clearing() && def.HasVariant(m.Clear.Type) {
+		return graph.VertexJob{Vertex: v, Clearing: true, StartTime: m.StartTime, Total: m.Total, Done: m.Done}
+	}
+	return graph.VertexJob{Vertex: v, Clearing: m.State == graph.VertexDeleting}
+}
+
 // Running reports whether the vertex has an unfinished job.
 func (m *Mark) Running() bool {
 	return m.Clearing() || m.State != graph.VertexActive && m.State != graph.VertexHidden

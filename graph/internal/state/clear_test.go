@@ -280,3 +280,22 @@ func (s *testCluster) countTombstones() (n int) {
 	}))
 	return n
 }
+
+func TestDescribeClearRevealsNoOtherJob(t *testing.T) {
+	like, v := graphtest.EdgeDef(1), graph.Vertex{Type: 1, ID: 1}
+	for _, c := range []struct {
+		state   graph.VertexState
+		cleared graph.EdgeType
+		want    graph.VertexJob
+	}{
+		{graph.VertexHidden, like.Variants()[1].ID, graph.VertexJob{Clearing: true, StartTime: 1, Total: 3, Done: 2}},
+		{graph.VertexActive, 2, graph.VertexJob{}},
+		{graph.VertexHiding, 0, graph.VertexJob{}},
+		{graph.VertexDeleting, 0, graph.VertexJob{Clearing: true}},
+	} {
+		mark := codec.Mark{State: c.state, StartTime: 1, Total: 3, Done: 2, Clear: graph.Clear{Type: c.cleared}}
+		if c.want.Vertex = v; mark.DescribeClear(v, like) != c.want {
+			t.Errorf("%+v: got %+v, want %+v", mark, mark.DescribeClear(v, like), c.want)
+		}
+	}
+}

@@ -378,8 +378,13 @@ func (x *ClearEdgesRequest) GetBefore() int64 {
 }
 
 type GetVertexJobRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The name or inverse name of an edge type. If it is set, the response describes only a job that
+	// clears a list of this type, and has no state. A deletion of the vertex replaces such a job, so it
+	// also sets `clearing`, but reports no progress. An API key that is restricted to edge types must set
+	// this field.
+	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -419,6 +424,13 @@ func (x *GetVertexJobRequest) GetVertex() *Vertex {
 		return x.Vertex
 	}
 	return nil
+}
+
+func (x *GetVertexJobRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 type ListJobsRequest struct {
@@ -598,9 +610,10 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x16\n" +
-	"\x06before\x18\x04 \x01(\x03R\x06before\"?\n" +
+	"\x06before\x18\x04 \x01(\x03R\x06before\"S\n" +
 	"\x13GetVertexJobRequest\x12(\n" +
-	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x11\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\tR\x04type\"\x11\n" +
 	"\x0fListJobsRequest\"\x9c\x01\n" +
 	"\x10ListJobsResponse\x12/\n" +
 	"\bvertices\x18\x01 \x03(\v2\x13.liana.v1.VertexJobR\bvertices\x120\n" +

@@ -29,7 +29,21 @@ func (s *graphService) RestoreVertex(ctx context.Context, req *pb.RestoreVertexR
 }
 
 func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexGet, req.GetVertex())
+	if req.GetType() == "" {
+		return s.vertexJob(ctx, graph.VertexGet, req.GetVertex())
+	}
+	job, err := s.startJob(ctx, req.GetVertex(), func(sc schemaCodec) (graph.JobRequest, error) {
+		def, _, err := sc.decodeDirectedType("type", req.GetType(), graph.Out)
+		if err != nil {
+			return graph.JobRequest{}, err
+		}
+		v, err := sc.creating(false).decodeVertex("vertex", req.GetVertex())
+		return graph.JobRequest{Op: graph.VertexGet, Vertex: v, Clear: graph.Clear{Type: def.ID}}, err
+	})
+	if err == nil {
+		job.State = pb.VertexState_VERTEX_STATE_UNSPECIFIED // The caller may have access only to the edge type.
+	}
+	return job, err
 }
 
 func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest) (*pb.VertexJob, error) {

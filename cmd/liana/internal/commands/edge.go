@@ -164,7 +164,7 @@ deleted, hidden or unhidden, the command fails. Use --wait to clear several list
 					return err
 				}
 			}
-			return runVertexCall(cmd.Context(), env, args[0], wait, "cleared",
+			return runVertexCall(cmd.Context(), env, args[0], args[1], wait, "cleared",
 				func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 					req.Vertex = v
 					return g.ClearEdges(ctx, req)

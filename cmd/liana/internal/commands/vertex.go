@@ -32,7 +32,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			Example: fmt.Sprintf("  liana vertex %s user:42\n  liana vertex %s user:42 --wait", name, name),
 			Args:    cobra.ExactArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runVertexCall(cmd.Context(), env, args[0], wait, finalState, call)
+				return runVertexCall(cmd.Context(), env, args[0], "", wait, finalState, call)
 			},
 		}
 		cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
@@ -42,7 +42,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of its background job",
 		Example: "  liana vertex show user:42", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runVertexCall(cmd.Context(), env, args[0], false, "active", getVertexJob)
+			return runVertexCall(cmd.Context(), env, args[0], "", false, "active", getVertexJob)
 		},
 	}
 	jobs := &cobra.Command{
@@ -85,8 +85,9 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 
 // runVertexCall calls startJob and prints the resulting state of the vertex. It prints finalState in place
 // of VERTEX_ACTIVE, because the server reports VERTEX_ACTIVE even for a vertex whose deletion has finished.
+// clearedType is the edge type of a clear job, or empty.
 func runVertexCall(
-	ctx context.Context, env *cli.Env, name string, await bool, finalState string, startJob vertexCall,
+	ctx context.Context, env *cli.Env, name, clearedType string, await bool, finalState string, startJob vertexCall,
 ) error {
 	v, err := cli.ParseVertex("VERTEX", name)
 	if err != nil {
@@ -98,17 +99,18 @@ func runVertexCall(
 		if err := wait.Sleep(ctx, jobPollInterval); err != nil {
 			return err
 		}
-		job, err = getVertexJob(ctx, env.Graph(), v)
+		job, err = env.Graph().GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v, Type: clearedType})
 	}
 	if err != nil {
 		return err
 	}
-	if await && job.GetState() == lianav1.VertexState_VERTEX_ACTIVE { // The server has forgotten the job.
+	idle := !job.GetClearing() && (clearedType != "" || job.GetState() == lianav1.VertexState_VERTEX_ACTIVE)
+	if await && idle { // The server has forgotten the job.
 		job.Total, totalText = total, fmt.Sprint(total)
 	}
 	return env.Out.Message(job, func(w io.Writer) {
 		fmt.Fprintln(w, jobsHeader)
-		if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE && !job.GetClearing() {
+		if idle {
 			fmt.Fprintf(w, "%s\t%s\t%s\t-\n", cli.FormatVertex(job.GetVertex()), finalState, totalText)
 			return
 		}

@@ -77,3 +77,18 @@ func TestVertexCommands(t *testing.T) {
 	}
 	liana("vertex", "delete", "nobody", "--addr", addr).expect(t, exitUsage, "VERTEX")
 }
+
+func (f *fakeServer) ClearEdges(_ context.Context, r *lianav1.ClearEdgesRequest) (*lianav1.VertexJob, error) {
+	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_ACTIVE, Clearing: true}, nil
+}
+
+// A key that is restricted to edge types may poll only with a type.
+func TestClearWaitsForItsEdgeType(t *testing.T) {
+	f, addr := startFake(t)
+	mustRun(t, "edge", "clear", "user:42", "like", "--wait", "--addr", addr)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if req := f.last["vertex job"].(*lianav1.GetVertexJobRequest); req.GetType() != "like" {
+		t.Errorf("polled with %v, want the type like", req)
+	}
+}
