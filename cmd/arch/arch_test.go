@@ -90,7 +90,7 @@ var layers = []layer{
 		"graph/internal/edgefilter", "graph/internal/prefetch",
 		"graph/internal/rowcache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/wire",
-		"kv/dedupe",
+		"kv/dedupe", "kv/expiry",
 	}},
 	{"graph/router", []string{
 		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/query",

@@ -203,9 +203,7 @@ func (c *Comparison) reportEdge(e suspect) {
 	c.Report.Faultf("%s edge %s -> %s: %s (source in shard %d, destination in shard %d)",
 		kind, c.Schema.DescribeVertex(src.list.Vertex), c.Schema.DescribeVertex(dst.list.Vertex), problem,
 		c.shardAt(src), c.shardAt(dst))
-	if repairs := &c.Report.Repairs; len(repairs.Edges) < maxEdgeRepairs {
-		repairs.Edges = append(repairs.Edges, e.name)
-	}
+	c.Report.Repairs.addEdge(e.name)
 }
 
 // WaitForDeliveries waits until every outbox record that the shards had queued for each other

@@ -25,7 +25,7 @@ type Repairs struct {
 	// Lists holds the corrupt lists of inverse edges. Repair empties these lists, which is
 	// appropriate only if the shard cannot be rebuilt from another replica.
 	Lists []graph.ListKey
-	// Edges are the edges whose inverse must be rewritten from the forward edge.
+	// Edges are the edges whose inverse or expiry queue entry must be rewritten from the forward edge.
 	Edges   []graph.EdgeName
 	Derived []DerivedFault
 	Totals  []TotalsFault
@@ -46,6 +46,12 @@ func (r *Repairs) Add(other *Repairs) {
 	r.Edges = append(r.Edges, other.Edges...)
 	r.Derived = append(r.Derived, other.Derived...)
 	r.Totals = append(r.Totals, other.Totals...)
+}
+
+func (r *Repairs) addEdge(e graph.EdgeName) {
+	if len(r.Edges) < maxEdgeRepairs {
+		r.Edges = append(r.Edges, e)
+	}
 }
 
 // Repair applies one stage of the repairs in report and returns the number of repairs applied. The

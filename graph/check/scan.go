@@ -176,6 +176,7 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 			}
 			s.report.Faultf("%s: the edge to ID %d expires at %d, but is not in the expiry queue",
 				listName(v.Schema, l), e.Neighbor, x.Time)
+			s.report.Repairs.addEdge(graph.EdgeName{Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor})
 		}
 		return nil
 	})
@@ -287,11 +288,12 @@ func (s *scan) reportProgress(listsTotal uint64) {
 
 func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
 	cfg := codec.CounterConfig(v.Descriptor)
-	cfg.External = func(_ uint16, time int64, name []byte) error { return s.verifyEdgeExpiry(v, slot, time, name) }
+	checkEdge := func(_ uint16, time int64, name []byte) error { return s.verifyEdgeExpiry(v, slot, time, name) }
 	checkRow := func(key, value []byte) error {
 		return counter.CheckRow(cfg, v.Snapshot, slot, key, value, s.reportFault)
 	}
 	return errors.Join(
+		codec.EdgeExpiryKeys(v.Descriptor).CheckEntries(v.Snapshot, slot, s.reportFault, checkEdge),
 		counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault),
 		dedupe.CheckSlot(codec.DedupeConfig(v.Descriptor), v.Snapshot, slot, s.reportFault),
 		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotQuotaPrefix(slot)), checkRow),

@@ -125,8 +125,8 @@ func (r *Replica) ExpiryLag() time.Duration { return time.Duration(r.expiryLag.L
 // edge can be overdue by years when it arrives.
 func (r *Replica) RecordSweep(behind bool, round time.Duration, now int64) {
 	var lag time.Duration
-	if v := r.Views.Peek(); behind && v != nil && v.NextExpiry < now {
-		lag = min(time.Duration(now-v.NextExpiry)*time.Microsecond, r.ExpiryLag()+round)
+	if v := r.Views.Peek(); behind && v != nil && v.NextEdgeExpiry < now {
+		lag = min(time.Duration(now-v.NextEdgeExpiry)*time.Microsecond, r.ExpiryLag()+round)
 	}
 	r.expiryLag.Store(int64(lag))
 }

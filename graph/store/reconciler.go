@@ -159,7 +159,7 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 			return bytes > maxJobBacklogBytes
 		})
 		if backlogged {
-			cmd = append(cmd, codec.ExpireRequestsOnly)
+			cmd = append(cmd, codec.ExpireSkipEdges)
 		}
 		proposal, err := r.Propose(cmd)
 		if err != nil {
@@ -172,10 +172,10 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 		}
 		result, _ := proposal.Result() // After an error, the next round tries again.
 		switch res, _ := result.(codec.ExpireResult); {
-		case res.More && res.Edges:
+		case res.Edges:
 			behind, pause = true, time.Since(start)
 		case res.More:
-			pause = 0
+			behind, pause = backlogged, 0
 		case backlogged:
 			behind, pause = true, expiryRetryInterval
 		default:

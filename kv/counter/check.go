@@ -11,7 +11,7 @@ import (
 // inconsistencies to report and returns only read errors. A complete check also calls CheckRow for
 // every counter row.
 func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) error {
-	return cfg.Expiry.CheckEntries(view, slot, report, cfg.withExternal(func(_ uint16, time int64, name []byte) error {
+	return cfg.Expiry.CheckEntries(view, slot, report, func(_ uint16, time int64, name []byte) error {
 		field, key, err := parseExpiryName(name)
 		if err != nil {
 			report(err)
@@ -29,7 +29,7 @@ func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) erro
 			report(errExpiryMismatch(key, field, at, time))
 		}
 		return nil
-	}))
+	})
 }
 
 // CheckRow verifies that a counter row is well formed and that each counter with an expiry time has

@@ -28,7 +28,4 @@
 //
 // Each counter with an expiry time has an entry in its slot's expiry queue (see package expiry). The
 // name of the entry is: field [1] | row key.
-//
-// The caller can keep entries of its own in the same queue, under names that start with
-// [ExternalTag]. Only [State.Sweep] removes them, so an edit never causes work outside this package.
 package counter

@@ -22,24 +22,6 @@ type Config struct {
 	// OnWrite, if non-nil, is called for each counter row that WriteBatch adds to a batch. A deleted
 	// row is empty. OnWrite must not retain its arguments.
 	OnWrite func(key, row []byte)
-	// External, if non-nil, receives the external entries that Sweep removes or CheckSlot finds. It must not
-	// modify the State or retain the name.
-	External expiry.EntryFunc
-}
-
-// ExternalTag is the first byte in the name of a queue entry that does not belong to a counter.
-const ExternalTag = 0xff
-
-func isExternal(name []byte) bool { return len(name) > 0 && name[0] == ExternalTag }
-
-// withExternal returns a function that passes the entries of counters to fn, and the others to c.External.
-func (c Config) withExternal(fn expiry.EntryFunc) expiry.EntryFunc {
-	return func(slot uint16, time int64, name []byte) error {
-		if c.External != nil && isExternal(name) {
-			return c.External(slot, time, name)
-		}
-		return fn(slot, time, name)
-	}
 }
 
 // State holds a shard's counters as buffered changes on top of the stored data. A State that is reopened
@@ -59,14 +41,9 @@ func Open(cfg Config, view kv.Reader) (s *State, err error) {
 		cfg.OnWrite = func(_, _ []byte) {}
 	}
 	s = &State{keys: cfg.Expiry, rows: newRowCache(view, max(1, cmp.Or(cfg.CacheRows, 1<<15)/2), cfg.OnWrite)}
-	if s.expiry, err = expiry.Open(cfg.Expiry, view, cfg.withExternal(s.expire)); err == nil {
-		s.expiry.SweepOnly = isExternal
-	}
+	s.expiry, err = expiry.Open(cfg.Expiry, view, s.expire)
 	return s, err
 }
-
-// Queue returns the expiry queue, in which the caller may add and remove external entries.
-func (s *State) Queue() *expiry.Queue { return s.expiry }
 
 // DeleteRows removes the first field of each row of slot whose key has the given prefix.
 func (s *State) DeleteRows(slot uint16, prefix []byte) error {
@@ -80,6 +57,18 @@ func (s *State) DeleteRows(slot uint16, prefix []byte) error {
 		s.remove(row, ref)
 	}
 	return err
+}
+
+// HasRows reports whether the key of any row has the given prefix. An expired counter counts until it
+// is removed.
+func (s *State) HasRows(prefix []byte) (bool, error) {
+	keys, err := s.rows.keysWithPrefix(prefix)
+	for _, key := range keys {
+		if row, err := s.rows.load([]byte(key)); err != nil || row.present != 0 {
+			return err == nil, err
+		}
+	}
+	return false, err
 }
 
 // Get reads a counter. now is the leader-assigned time that determines whether the
@@ -125,11 +114,11 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	return sum, nil
 }
 
-// Sweep removes up to limit due entries, oldest first, and returns their number. For a counter, that only
-// frees space, because reads already ignore it. The leader proposes a sweep when NextExpiry is reached.
+// Sweep removes up to limit expired counters, oldest first, and returns their number. That only
+// frees space, because reads already ignore them. The leader proposes a sweep when NextExpiry is reached.
 func (s *State) Sweep(now int64, limit int) (int, error) { return s.expiry.Sweep(now, limit) }
 
-// NextExpiry returns a time, in Unix microseconds, before which no entry is due. The result may
+// NextExpiry returns a time, in Unix microseconds, before which no counter expires. The result may
 // be Never.
 func (s *State) NextExpiry() int64 { return s.expiry.Next() }
 

@@ -31,8 +31,6 @@ type EntryFunc func(slot uint16, time int64, name []byte) error
 // storage read when no entry is due, and lets scans skip the tombstones of removed entries. A Queue
 // is not safe for concurrent use.
 type Queue struct {
-	// SweepOnly, if non-nil, selects the entries that only Sweep may remove. CleanUp stops at the first one.
-	SweepOnly func(name []byte) bool
 	// Hidden, if non-nil, selects stored entries that CleanUp and Sweep treat as absent. The bounds ignore
 	// such entries, so the Queue must be reopened when one stops being hidden.
 	Hidden func(name []byte) bool
@@ -121,7 +119,7 @@ func (q *Queue) Remove(slot uint16, time int64, name ...[]byte) {
 // CleanUp removes up to limit entries of slot whose time is at most until. It does nothing unless
 // the oldest one is overdue by Grace. Writes call it, so that the queue shrinks if Sweep falls behind.
 func (q *Queue) CleanUp(slot uint16, until int64, limit int) error {
-	_, err := q.pop(slot, until-Grace, until, limit, q.SweepOnly)
+	_, err := q.pop(slot, until-Grace, until, limit)
 	return err
 }
 
@@ -136,7 +134,7 @@ func (q *Queue) Sweep(until int64, limit int) (removed int, err error) {
 		// All replicas must choose the same slot, but their cached bounds differ. If the bound is too
 		// low, this trigger makes pop only correct it and remove nothing.
 		var n int
-		n, err = q.pop(q.keys.FirstSlot+uint16(q.lowest), bound, until, limit-removed, nil)
+		n, err = q.pop(q.keys.FirstSlot+uint16(q.lowest), bound, until, limit-removed)
 		removed += n
 	}
 	return removed, err
@@ -155,9 +153,8 @@ func (q *Queue) Next() int64 {
 func (q *Queue) MayBeDue(slot uint16, until int64) bool { return *q.bound(slot) <= until }
 
 // pop removes up to limit entries of slot with time <= until, oldest first, and returns their
-// number. It does nothing unless the oldest entry has time <= trigger. It stops at the first entry that
-// keep selects, unless keep is nil.
-func (q *Queue) pop(slot uint16, trigger, until int64, limit int, keep func(name []byte) bool) (int, error) {
+// number. It does nothing unless the oldest entry has time <= trigger.
+func (q *Queue) pop(slot uint16, trigger, until int64, limit int) (int, error) {
 	b := q.bound(slot)
 	if *b > trigger || *b == Never {
 		return 0, nil
@@ -169,12 +166,11 @@ func (q *Queue) pop(slot uint16, trigger, until int64, limit int, keep func(name
 	}
 	for i, key := range keys {
 		// The first entry that stays is now the slot's oldest, so its time becomes the bound.
-		name := key[len(q.lower):]
-		if *b = q.scannedTime(key); *b > until || i == limit || (i == 0 && *b > trigger) || keep != nil && keep(name) {
+		if *b = q.scannedTime(key); *b > until || i == limit || (i == 0 && *b > trigger) {
 			return i, nil
 		}
 		q.pending.ReplaceOrInsert(write{key, true})
-		if err := q.expired(slot, *b, name); err != nil {
+		if err := q.expired(slot, *b, key[len(q.lower):]); err != nil {
 			return i, err
 		}
 	}

@@ -22,7 +22,7 @@ const (
 	CmdDeliver       byte = 0x03
 	CmdTrim          byte = 0x04 // Trim
 	CmdEdit          byte = 0x05 // n | n × (write ID | edit); see EncodeEdits
-	CmdExpire        byte = 0x08 // empty, or ExpireRequestsOnly [1]
+	CmdExpire        byte = 0x08 // empty, or ExpireSkipEdges [1]
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // Split
 	CmdRecover       byte = 0x20 // empty, or RecoverLogIntact [1]
@@ -49,9 +49,9 @@ const (
 // the log. The shard replays its unapplied entries at the next start.
 const RecoverLogIntact byte = 1
 
-// ExpireRequestsOnly is a CmdExpire body that postpones the queue of edges and counters. A leader uses it
-// while its outbox is backlogged.
-const ExpireRequestsOnly byte = 1
+// ExpireSkipEdges is a CmdExpire body that postpones the expiry of edges. A leader uses it while
+// its outbox is backlogged.
+const ExpireSkipEdges byte = 1
 
 // ErrUnknownCommand returns the corruption error for an unknown command kind.
 func ErrUnknownCommand(kind byte) error {

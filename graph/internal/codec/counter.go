@@ -43,7 +43,8 @@ func ParseMetricsKey(key []byte) (graph.Vertex, bool) {
 // These are the kinds of rows that each slot has under the reserved type TypeDedupe. The kind is the
 // byte that follows the type.
 const (
-	slotCounterExpiry = 1 // see package counter and EdgeExpiry
+	slotEdgeExpiry    = 0 // see EdgeExpiry
+	slotCounterExpiry = 1 // see package counter
 	slotRequestExpiry = 2 // see package dedupe
 	slotRequest       = 3 // see package dedupe
 	slotQuota         = 4 // see QuotaKey
@@ -103,13 +104,18 @@ func SlotTombstonePrefix(slot uint16) []byte {
 	return append(AppendSlotRowPrefix(make([]byte, 0, 32), slot), slotTombstone)
 }
 
+// TombstonePrefix returns the key prefix of a slot's tombstones of one edge type.
+func TombstonePrefix(slot uint16, t graph.EdgeType) []byte {
+	return binary.BigEndian.AppendUint16(SlotTombstonePrefix(slot), uint16(t))
+}
+
 // TombstoneRef returns the counter that remembers the deletion of the edge to neighbor in l. Its value is
 // the time of the deletion.
 //
-//	slot [2] | TypeDedupe [2] | slotTombstone [1] | list head key | neighbor [8]
+//	slot [2] | TypeDedupe [2] | slotTombstone [1] | edge type [2] | direction [1] | vertex | neighbor [8]
 func TombstoneRef(l graph.ListKey, neighbor uint64) counter.Ref {
 	slot := uint16(graph.SlotOf(l.Vertex))
-	row := AppendHeadKey(SlotTombstonePrefix(slot), l)
+	row := AppendVertexKey(append(TombstonePrefix(slot, l.Type), byte(l.Dir)), l.Vertex)
 	return counter.Ref{Slot: slot, Row: binary.BigEndian.AppendUint64(row, neighbor)}
 }
 

@@ -10,8 +10,8 @@ import (
 
 // ExpireResult is the result of CmdExpire.
 type ExpireResult struct {
-	More  bool // the command reached its work limit
-	Edges bool // some of the due entries belonged to edges
+	More  bool // the command reached one of its work limits
+	Edges bool // it reached the limit for edges
 }
 
 // StreamPosition is a position in the stream of outbox records that is sent to or received

@@ -22,11 +22,12 @@ const abortStepSlots = 4
 // counters treat the edge type as empty and do not read its lists.
 type bulkLoader struct {
 	upload
-	meta    *metadata
-	log     *changeLog
-	lists   *listSet
-	marks   *markSet
-	derived *derivedCounters
+	meta     *metadata
+	log      *changeLog
+	lists    *listSet
+	marks    *markSet
+	derived  *derivedCounters
+	counters *counterSet
 
 	// These fields describe the current entry.
 	newTrees   []graph.ListKey // ingested inverse lists that have several pages
@@ -74,8 +75,21 @@ func (bl *bulkLoader) abortIfPartsMayBeLost() {
 	}
 }
 
-func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string) {
-	return bl.checkTypes(cmd.Types)
+// check also rejects a type that has tombstones, because the loaded edges are not compared with them.
+// The fence keeps new ones from being written during the load.
+func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string, err error) {
+	if rejected = bl.checkTypes(cmd.Types); rejected != "" {
+		return rejected, nil
+	}
+	for _, t := range cmd.Types {
+		def, _ := bl.meta.schema.EdgeTypeByID(t)
+		for slot := bl.meta.own.First; def.ConflictWindow > 0 && slot <= bl.meta.own.Last; slot++ {
+			if found, err := bl.counters.state.HasRows(codec.TombstonePrefix(uint16(slot), t)); found || err != nil {
+				return fmt.Sprintf("edge type %q remembers deletes, which a bulk load could undo", def.Name), err
+			}
+		}
+	}
+	return "", nil
 }
 
 // checkTypes returns the reason why the edge types cannot be loaded in bulk, or "" if they can. A
@@ -118,12 +132,12 @@ func (bl *bulkLoader) begin(cmd *codec.UploadCommand) (rejected string) {
 }
 
 // start ends the draining phase, unless an update that has arrived meanwhile prevents the load.
-func (bl *bulkLoader) start() (rejected string) {
-	if rejected = bl.checkTypes(bl.Types); rejected == "" {
+func (bl *bulkLoader) start() (rejected string, err error) {
+	if rejected, err = bl.check(&codec.UploadCommand{Types: bl.Types}); rejected == "" {
 		bl.derived.restartBackfills(bl.Types)
 		bl.setPhase(graph.UploadStaging)
 	}
-	return rejected
+	return rejected, err
 }
 
 func (bl *bulkLoader) stage(content []byte) (rejected string, err error) {

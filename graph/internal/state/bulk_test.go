@@ -1,7 +1,9 @@
 package state_test
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -80,5 +82,36 @@ func TestLoadIsReplayedAfterRecoveryOfLists(t *testing.T) {
 	s.loadStep(codec.UploadOpCommit, graph.UploadPart{})
 	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 1 || err != nil {
 		t.Errorf("got %d likes and error %v after the commit, want 1", n, err)
+	}
+}
+
+// A bulk load does not read tombstones, so it could bring back deleted edges.
+func TestLoadIsRejectedWhileDeletesAreRemembered(t *testing.T) {
+	note := graph.Vertex{Type: 2, ID: 2}
+	for name, remove := range map[string]func(s *jobCluster){
+		"unwritten delete": func(s *jobCluster) { s.write(likeAt(graph.OpDelete, 1, 2, 1), false) },
+		"stored delete":    func(s *jobCluster) { s.write(likeAt(graph.OpDelete, 1, 2, 1), true) },
+		"clear": func(s *jobCluster) {
+			s.startJob(graph.JobRequest{Op: graph.VertexClear, Vertex: note, Clear: incomingLikes}, true)
+			s.finishJobs()
+		},
+		"vertex deletion": func(s *jobCluster) {
+			s.startJob(graph.JobRequest{Op: graph.VertexDelete, Vertex: note}, true)
+			s.finishJobs()
+		},
+	} {
+		s := newByTimeCluster(t, 1)
+		remove(s)
+		if got := s.loadStep(codec.UploadOpBegin, graph.UploadPart{}); !strings.Contains(got, "remembers deletes") {
+			t.Errorf("%s: got the rejection %q, want one that names the deletes", name, got)
+			continue
+		}
+		// The expired tombstones are still in the store, and another type gets a new one.
+		s.clockOffset += 3 * time.Hour.Microseconds()
+		s.apply(s.machines[0], false, []byte{codec.CmdExpire})
+		s.write(graph.Mutation{Op: graph.OpDelete, Type: s.edgeType("published"), Src: 1, Dst: 2}, false)
+		if got := s.loadStep(codec.UploadOpBegin, graph.UploadPart{}); got != "" {
+			t.Errorf("%s: the load was rejected after the window: %s", name, got)
+		}
 	}
 }

@@ -70,7 +70,7 @@ var commands = [256]command{
 		flags: deferrable,
 	},
 	codec.CmdExpire: {
-		apply: func(m *Machine, b []byte) (any, error) { return m.edges.applyExpire(b) },
+		apply: func(m *Machine, b []byte) (any, error) { return m.applyExpire(b) },
 		flags: deferrable | droppedInRestore,
 	},
 	codec.CmdDeliver: {

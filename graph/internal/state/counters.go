@@ -10,14 +10,15 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/dedupe"
+	"github.com/lianadb/liana/kv/expiry"
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// maxExpiredRows limits the work of one expire command.
+// maxExpiredRows limits the entries that one expire command removes from each queue.
 const maxExpiredRows = 256
 
 // counterSet applies counter commands and logs their changes. It also holds the request IDs, writers
-// and quota usage of all writes.
+// and quota usage of all writes, and the expiry queue of edges.
 type counterSet struct {
 	store       kv.Reader
 	requestRows kv.Reader // like store, but for request IDs
@@ -26,11 +27,12 @@ type counterSet struct {
 	meta        *metadata
 	log         *changeLog
 
-	state     *counter.State     // nil until the shard owns slots
-	requests  *dedupe.Table      // nil if state is nil
-	changed   []changedCounter   // counters that the current entry has changed; may contain duplicates
-	entries   uint64             // number of entries applied; lets finishEntry skip duplicates in changed
-	dueEdges  []codec.EdgeExpiry // entries that the current sweep has removed
+	state     *counter.State   // nil until the shard owns slots
+	requests  *dedupe.Table    // nil if state is nil
+	edgeQueue *expiry.Queue    // nil if state is nil
+	changed   []changedCounter // counters that the current entry has changed; may contain duplicates
+	entries   uint64           // number of entries applied; lets finishEntry skip duplicates in changed
+	dueEdges  [][]byte         // names of the entries that the current sweep has removed
 	keyBuf    []byte
 	dedupeBuf []byte
 }
@@ -44,11 +46,14 @@ type changedCounter struct {
 // open opens the counters of the shard's slots. There must be no unwritten changes.
 func (cs *counterSet) open() (err error) {
 	cfg := codec.CounterConfig(cs.meta.own)
-	cfg.CacheRows, cfg.OnWrite, cfg.External = cs.cacheRows, cs.views.CounterRowWritten, cs.collectDue
+	cfg.CacheRows, cfg.OnWrite = cs.cacheRows, cs.views.CounterRowWritten
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}
-	cs.state.Queue().Hidden = cs.isLoading
+	if cs.edgeQueue, err = expiry.Open(codec.EdgeExpiryKeys(cs.meta.own), cs.store, cs.collectDue); err != nil {
+		return fmt.Errorf("open expiring edges: %w", err)
+	}
+	cs.edgeQueue.Hidden = cs.isLoading
 	if cs.requests, err = dedupe.Open(codec.DedupeConfig(cs.meta.own), cs.requestRows); err != nil {
 		return fmt.Errorf("open request IDs and writers: %w", err)
 	}
@@ -59,7 +64,7 @@ func (cs *counterSet) write(b kv.Batch) error {
 	if cs.state == nil {
 		return nil
 	}
-	return errors.Join(cs.state.WriteBatch(b), cs.requests.WriteBatch(b))
+	return errors.Join(cs.state.WriteBatch(b), cs.requests.WriteBatch(b), cs.edgeQueue.WriteBatch(b))
 }
 
 // pendingRows returns the number of rows that the next batch will write.
@@ -67,12 +72,13 @@ func (cs *counterSet) pendingRows() int {
 	if cs.state == nil {
 		return 0
 	}
-	return cs.state.PendingRows() + cs.requests.PendingRows()
+	return cs.state.PendingRows() + cs.requests.PendingRows() + cs.edgeQueue.PendingRows()
 }
 
 func (cs *counterSet) committed() {
 	if cs.state != nil {
 		cs.state.BatchCommitted(cs.store)
+		cs.edgeQueue.BatchCommitted(cs.store)
 		cs.requests.BatchCommitted(cs.requestRows)
 	}
 }
@@ -212,13 +218,16 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 	return effect, err
 }
 
-func (cs *counterSet) applyExpire(requestsOnly bool) (_ codec.ExpireResult, err error) {
-	var counters int
-	if !requestsOnly {
-		counters, err = cs.state.Sweep(cs.meta.clock.Now, maxExpiredRows)
+// sweep removes due entries from each queue. The caller must delete the edges in cs.dueEdges.
+func (cs *counterSet) sweep(skipEdges bool) (res codec.ExpireResult, err error) {
+	if !skipEdges {
+		_, err = cs.edgeQueue.Sweep(cs.meta.clock.Now, maxExpiredRows)
 	}
+	counters, countersErr := cs.state.Sweep(cs.meta.clock.Now, maxExpiredRows)
 	requests, requestsErr := cs.requests.Sweep(cs.meta.clock, maxExpiredRows)
-	return codec.ExpireResult{More: counters+requests >= maxExpiredRows}, errors.Join(err, requestsErr)
+	res.Edges = len(cs.dueEdges) == maxExpiredRows
+	res.More = res.Edges || counters+requests >= maxExpiredRows
+	return res, errors.Join(err, countersErr, requestsErr)
 }
 
 // addDerived adds to a derived counter of this shard.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 
 	"github.com/lianadb/liana/edgelist"
@@ -9,9 +10,12 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Every forward edge with an expiry time, visible or hidden, has one codec.EdgeExpiry entry in the queue of
-// the counters. CmdExpire deletes the edges that are due, and a write first deletes the overdue edges that
+// Every forward edge with an expiry time, visible or hidden, has one codec.EdgeExpiry entry in an expiry
+// queue. CmdExpire deletes the edges that are due, and a write first deletes the overdue edges that
 // could affect it. Both are ordinary deletes, so inverse edges, counters, caches and sinks need no clock.
+//
+// An edge is visible until it is deleted, whereas removing an expired counter only frees space. CmdExpire
+// therefore sweeps a separate queue for each, so that a burst of counters or tombstones cannot delay edges.
 //
 // A write looks for overdue edges only if the queue says that an entry in the slot may be due. Replicas can
 // disagree about that, but only if no edge is overdue, so their results are the same.
@@ -21,7 +25,7 @@ func (ew *edgeWriter) moveExpiry(f forwardEdge, from, to int64) {
 	if from == to {
 		return
 	}
-	queue, x := ew.counters.state.Queue(), codec.EdgeExpiry{List: f.list(), Neighbor: f.dst}
+	queue, x := ew.counters.edgeQueue, codec.EdgeExpiry{List: f.list(), Neighbor: f.dst}
 	if from != 0 {
 		queue.Remove(x.Slot(), from, x.Name())
 	}
@@ -33,11 +37,10 @@ func (ew *edgeWriter) moveExpiry(f forwardEdge, from, to int64) {
 // collectDue receives the edges' entries during a sweep. Deleting an edge modifies the queue, so that has
 // to wait until the sweep has returned.
 func (cs *counterSet) collectDue(_ uint16, time int64, name []byte) error {
-	x, ok := codec.ParseEdgeExpiry(time, name)
-	if !ok {
+	if _, ok := codec.ParseEdgeExpiry(time, name); !ok {
 		return kv.Corruptionf("invalid edge expiry entry %x", name)
 	}
-	cs.dueEdges = append(cs.dueEdges, x)
+	cs.dueEdges = append(cs.dueEdges, bytes.Clone(name))
 	return nil
 }
 
@@ -48,20 +51,22 @@ func (cs *counterSet) isLoading(name []byte) bool {
 	return ok && cs.meta.bulk.Fences(x.List.Type)
 }
 
-func (ew *edgeWriter) applyExpire(body []byte) (codec.ExpireResult, error) {
-	defer reset(&ew.counters.dueEdges)
-	res, err := ew.counters.applyExpire(len(body) > 0 && body[0] == codec.ExpireRequestsOnly)
-	for _, x := range ew.counters.dueEdges {
+func (m *Machine) applyExpire(body []byte) (codec.ExpireResult, error) {
+	defer reset(&m.counters.dueEdges)
+	res, err := m.counters.sweep(len(body) > 0 && body[0] == codec.ExpireSkipEdges)
+	m.prefetchDue(m.counters.dueEdges)
+	for _, name := range m.counters.dueEdges {
+		x, _ := codec.ParseEdgeExpiry(0, name)
 		// The type is unknown if it has been dropped.
-		if f, ok := ew.resolve(x.List.Type, x.List.Vertex.ID, x.Neighbor); ok && err == nil {
-			res.Edges, err = true, ew.expire(f)
+		if f, ok := m.edges.resolve(x.List.Type, x.List.Vertex.ID, x.Neighbor); ok && err == nil {
+			err = m.edges.expire(f)
 		}
 	}
 	return res, err
 }
 
 func (ew *edgeWriter) mayBeOverdue(f forwardEdge) bool {
-	return ew.counters.state.Queue().MayBeDue(uint16(graph.SlotOf(f.list().Vertex)), ew.meta.clock.Now)
+	return ew.counters.edgeQueue.MayBeDue(uint16(graph.SlotOf(f.list().Vertex)), ew.meta.clock.Now)
 }
 
 func (ew *edgeWriter) isOverdue(expireAt int64) bool {
@@ -99,7 +104,7 @@ func (ew *edgeWriter) expireSome(def *graph.EdgeTypeDef, l *openList, limit uint
 // after all lists have been replaced. A hidden edge is rebuilt without its properties, so it takes its
 // expiry time from its entry.
 func (m *Machine) ReconcileExpiry(key graph.ListKey) error {
-	slot, keys := uint16(graph.SlotOf(key.Vertex)), codec.CounterConfig(m.meta.own).Expiry
+	slot, keys := uint16(graph.SlotOf(key.Vertex)), codec.EdgeExpiryKeys(m.meta.own)
 	return keys.CheckEntries(m.cfg.Store, slot, func(error) {}, func(_ uint16, time int64, name []byte) error {
 		x, ok := codec.ParseEdgeExpiry(time, name)
 		if !ok || x.List != key.WithDir(graph.Out) {

@@ -114,7 +114,7 @@ func TestOverdueEdgesDoNotCountTowardMaxOutDegree(t *testing.T) {
 	s.wantEdgesAndEntries(3, 0)
 }
 
-// A tombstone is a counter, and a counter edit cleans up the queue that also holds the overdue edges.
+// A tombstone is a counter, and a counter edit removes expired counters. It must leave overdue edges alone.
 func TestCounterEditsLeaveOverdueEdgesInQueue(t *testing.T) {
 	s := newTestCluster(t, 1)
 	s.setLikeOptions(`"ttl":"1s","conflicts":{"by_time":"1h"}`)
@@ -126,7 +126,7 @@ func TestCounterEditsLeaveOverdueEdgesInQueue(t *testing.T) {
 	s.apply(s.machines[0], true, graphtest.MutateCommand(ms...))
 	s.clockOffset = 60 * expiryStep
 	s.wantOutcome(graph.Unchanged, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: 1, Dst: likes, Time: 1})
-	s.apply(s.machines[0], true, []byte{codec.CmdExpire, codec.ExpireRequestsOnly})
+	s.apply(s.machines[0], true, []byte{codec.CmdExpire, codec.ExpireSkipEdges})
 	s.wantEdgesAndEntries(likes, likes)
 	s.wantOutcome(graph.Unchanged, ms[7]) // The write expires the edge and then loses to its tombstone.
 	s.wantEdgesAndEntries(likes-1, likes-1)
@@ -240,4 +240,51 @@ func TestCheckAndRecoveryReconcileQueueWithEdges(t *testing.T) {
 	lost := check.LostList{Key: entry.List, Edges: []edgelist.Edge{{Neighbor: 2, Time: 1, Props: expiring(expiryStep)}}}
 	graphtest.Must(t, check.RecoverLists(s.store, new(laggingShard), []check.LostList{lost}))
 	s.wantEdgesAndEntries(1, 1)
+}
+
+func TestBurstOfTombstonesDoesNotDelayEdges(t *testing.T) {
+	s := newTestCluster(t, 1)
+	s.setLikeOptions(`"conflicts":{"by_time":"1h"}`)
+	var ms []graph.Mutation
+	for note := range uint64(600) { // more than two commands delete
+		ms = append(ms, likeAt(graph.OpDelete, 1, note, 1))
+	}
+	s.apply(s.machines[0], true, graphtest.MutateCommand(ms...))
+	s.wantOutcome(graph.Changed, expiringLike(1, 600, 4000*expiryStep))
+	s.clockOffset = 4000 * expiryStep
+	res := s.apply(s.machines[0], true, []byte{codec.CmdExpire})[0]
+	if want := (codec.ExpireResult{More: true}); res != want {
+		t.Errorf("the sweep returned %+v, want %+v", res, want)
+	}
+	s.wantEdgesAndEntries(0, 0)
+}
+
+func TestRepairRestoresQueueEntries(t *testing.T) {
+	s := newJobCluster(t, 1)
+	s.setLikeOptions(`"ttl":"1h"`)
+	friend := expiringLike(3, 4, expiryStep)
+	def, _ := graphtest.WithFriends().EdgeType("friend")
+	friend.Type = def.ID
+	for _, mu := range []graph.Mutation{expiringLike(1, 1, expiryStep), expiringLike(1, 2, expiryStep), friend} {
+		s.wantOutcome(graph.Changed, mu)
+	}
+	s.markVertex(graph.VertexHide, graph.Vertex{Type: 2, ID: 2}, true)
+	s.finishJobs()
+	want, b := s.queuedEdges(), s.store.NewBatch()
+	for _, x := range want {
+		graphtest.Must(t, b.Delete(x.Key()))
+	}
+	graphtest.Must(t, errors.Join(b.Commit(kv.NoSync), b.Close()))
+	s.restart(0)
+	r, err := check.Offline(t.Context(), s.store, nil)
+	graphtest.Must(t, err)
+	for range 2 { // A repair may be repeated.
+		s.apply(s.machines[0], true, codec.EncodeRepairInverse(r.Repairs.Edges))
+	}
+	if got := s.queuedEdges(); r.Faults != 3 || !slices.Equal(got, want) {
+		t.Fatalf("repairing %q left the entries %v, want %v", r.Findings, got, want)
+	}
+	s.clockOffset = expiryStep
+	s.sweep()
+	s.wantEdgesAndEntries(0, 0)
 }

@@ -157,6 +157,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
 	m.bulk = &bulkLoader{
 		upload: upload{rows: rows}, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, derived: m.derived,
+		counters: m.counters,
 	}
 	if found, err := m.log.load(); err != nil || !found {
 		return err

@@ -22,6 +22,20 @@ func (m *Machine) Prefetch(commands [][]byte) (wait func()) {
 	})
 }
 
+// prefetchDue reads in parallel what is needed to delete the edges with the given expiry entries. Only a
+// sweep finds those edges, so Prefetch cannot do this in advance.
+func (m *Machine) prefetchDue(names [][]byte) {
+	wait := m.prefetcher.Start(names, func(job *prefetch.Job, name []byte) {
+		if x, _ := codec.ParseEdgeExpiry(0, name); job.View.Schema != nil {
+			mu := graph.Mutation{Op: graph.OpDelete, Type: x.List.Type, Src: x.List.Vertex.ID, Dst: x.Neighbor}
+			planner{job, m.loadedLists.Load()}.mutation(&mu, &mu.ID)
+		}
+	})
+	if wait != nil {
+		wait()
+	}
+}
+
 // planner predicts the reads of commands. It runs concurrently with Apply, so it uses only the job's
 // view and listSet.mayNeedRead. A wrong prediction only costs time. Apply reports malformed commands.
 type planner struct {

@@ -130,3 +130,22 @@ func TestPrefetchStopsWhenDataIsCached(t *testing.T) {
 	}
 	t.Error("entries are still being inspected although they cause no reads")
 }
+
+func TestExpirePrefetchesDueEdges(t *testing.T) {
+	store := kvtest.NewMem(graph.Merger())
+	m := openWithSmallPages(t, store)
+	for i := range uint64(50) {
+		graphtest.MustApply(t, m, 1, graphtest.MutateCommand(expiringLike(i, i, expiryStep)))
+	}
+	m.Close()
+	m = openWithSmallPages(t, store)
+	graphtest.MustApply(t, m, 1, graphtest.MutateCommand(likeAt(graph.OpDelete, 99, 99, 0))) // This turns it on.
+	before := m.Views().ApplyReads.Load()
+	graphtest.MustApply(t, m, expiryStep, []byte{codec.CmdExpire})
+	if reads := m.Views().ApplyReads.Load() - before; reads > 0 {
+		t.Errorf("Apply read %d rows, want none", reads)
+	}
+	if n, err := m.CountList(graphtest.LikesOfNote(7)); n != 0 || err != nil {
+		t.Errorf("got %d likes and error %v, want none", n, err)
+	}
+}

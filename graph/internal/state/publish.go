@@ -136,10 +136,11 @@ func (m *Machine) newView() *view.View {
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
 		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills, Purge: m.purge.running,
 		MarkCount: m.marks.countInactive(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
-		NextExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
+		NextExpiry: counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}
 	if counters := m.counters.state; counters != nil {
-		v.NextExpiry, v.NextRequestIDExpiry = counters.NextExpiry(), m.counters.requests.NextExpiry()
+		v.NextEdgeExpiry, v.NextRequestIDExpiry = m.counters.edgeQueue.Next(), m.counters.requests.NextExpiry()
+		v.NextExpiry = min(counters.NextExpiry(), v.NextEdgeExpiry)
 	}
 	return v
 }

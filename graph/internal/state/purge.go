@@ -70,7 +70,7 @@ func (p *purger) applyStep(step codec.PurgeStep) error {
 				return err
 			}
 		} else if x, ok := codec.ParseEdgeExpiryKey(key); ok && p.meta.serves(graph.Slot(x.Slot())) {
-			p.counters.state.Queue().Remove(x.Slot(), x.Time, x.Name())
+			p.counters.edgeQueue.Remove(x.Slot(), x.Time, x.Name())
 		}
 	}
 	if bytes.Compare(step.To, codec.DataSpan(p.meta.own).Upper) >= 0 {

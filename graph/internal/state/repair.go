@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -12,6 +13,7 @@ import (
 //
 //   - To repair an inverse edge, the shard of the forward edge sends that edge's current state on the
 //     ordinary stream. The record is ordered with all other changes of the edge, so it is always safe.
+//   - The same command adds the edge to the expiry queue, which changes nothing if it is already there.
 //   - Writes do not change the error of a derived counter or an edge total. The difference that a check
 //     has measured can therefore be added later, but only once.
 //   - A corrupt inverse list is cleared. The next check finds its edges missing and repairs them.
@@ -76,8 +78,18 @@ func (ew *edgeWriter) applyClearList(key graph.ListKey) error {
 func (ew *edgeWriter) applyRepairInverse(edges []graph.EdgeName) (err error) {
 	for i := 0; i < len(edges) && err == nil; i++ {
 		if f, ok := ew.resolve(edges[i].Type, edges[i].Src, edges[i].Dst); ok && !ew.meta.bulk.Fences(f.def.ID) {
-			err = ew.sendSync(f)
+			err = cmp.Or(ew.requeue(f), ew.sendSync(f))
 		}
+	}
+	return err
+}
+
+// requeue adds the entry that an edge needs in the expiry queue, if it needs one.
+func (ew *edgeWriter) requeue(f forwardEdge) error {
+	w := write{forwardEdge: f}
+	err := ew.find(&w)
+	if x, ok := codec.ExpiryOf(f.def, f.list(), w.old); ok && err == nil {
+		ew.moveExpiry(f, 0, x.Time)
 	}
 	return err
 }

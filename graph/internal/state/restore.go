@@ -21,17 +21,17 @@ const maxSwitchBytes = 4 << 20
 // restorer is the uploadTarget of restores. See graph.UploadRestore.
 type restorer struct{ *Machine }
 
-func (m restorer) check(cmd *codec.UploadCommand) (rejected string) {
+func (m restorer) check(cmd *codec.UploadCommand) (rejected string, _ error) {
 	schema, err := graph.DecodeSchema(cmd.Schema)
 	switch {
 	case m.restore.Active && !m.restore.staging():
-		return "another restore is being completed"
+		return "another restore is being completed", nil
 	case err != nil:
-		return err.Error()
+		return err.Error(), nil
 	case !replaces(schema, m.meta.schema):
-		return "the schema has changed since the restore was planned"
+		return "the schema has changed since the restore was planned", nil
 	}
-	return ""
+	return "", nil
 }
 
 func (m restorer) begin(cmd *codec.UploadCommand) (rejected string) {

@@ -22,7 +22,7 @@ type upload struct {
 // in which they apply. A method that returns a reason for rejecting a command changes nothing.
 type uploadTarget interface {
 	// check reports whether the shard's data and schema allow the upload.
-	check(cmd *codec.UploadCommand) (rejected string)
+	check(cmd *codec.UploadCommand) (rejected string, err error)
 	// begin calls upload.reset, unless the current upload cannot be replaced.
 	begin(cmd *codec.UploadCommand) (rejected string)
 	// stage validates the rows of the next part and stores them where readers do not see them.
@@ -63,7 +63,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 	case cmd.Op != codec.UploadOpStatus && m.restore.closed():
 		res.Rejected = "a backup is being restored"
 	case cmd.Op == codec.UploadOpStart && cmd.ID == u.ID && u.Phase == graph.UploadDraining:
-		res.Rejected = m.bulk.start()
+		res.Rejected, err = m.bulk.start()
 	default:
 		res.Rejected, err = u.step(&cmd, m.bulk)
 	}
@@ -80,9 +80,9 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 func (u *upload) step(cmd *codec.UploadCommand, target uploadTarget) (rejected string, err error) {
 	switch op := cmd.Op; {
 	case op == codec.UploadOpCheck:
-		return target.check(cmd), nil
+		return target.check(cmd)
 	case op == codec.UploadOpBegin:
-		return u.beginOnce(cmd, target), nil
+		return u.beginOnce(cmd, target)
 	case op == codec.UploadOpStage:
 		return u.stageOnce(cmd.ID, &cmd.Part, target)
 	case op == codec.UploadOpAbort && cmd.ID > u.ID && !u.Active:
@@ -107,17 +107,17 @@ func (u *upload) step(cmd *codec.UploadCommand, target uploadTarget) (rejected s
 	return "", err
 }
 
-func (u *upload) beginOnce(cmd *codec.UploadCommand, target uploadTarget) (rejected string) {
+func (u *upload) beginOnce(cmd *codec.UploadCommand, target uploadTarget) (rejected string, err error) {
 	switch {
 	case u.Active && u.ID == cmd.ID && u.Source == cmd.Source && slices.Equal(u.Types, cmd.Types):
-		return ""
+		return "", nil
 	case cmd.ID <= u.ID:
-		return "it has already ended, or another one began at the same time"
+		return "it has already ended, or another one began at the same time", nil
 	}
-	if rejected = target.check(cmd); rejected != "" {
-		return rejected
+	if rejected, err = target.check(cmd); rejected != "" || err != nil {
+		return rejected, err
 	}
-	return target.begin(cmd)
+	return target.begin(cmd), nil
 }
 
 func (u *upload) stageOnce(id uint64, part *graph.UploadPart, target uploadTarget) (rejected string, err error) {

@@ -70,8 +70,9 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 			ok = it.SeekGE(codec.ListSpan(l).Upper)
 			continue
 		}
-		if binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe && !codec.IsExpiryKey(key) {
-			// The rest of the slot has no types.
+		_, isExpiry := codec.ParseEdgeExpiryKey(key)
+		if !isExpiry && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
+			// The expiry entries of edges sort first among these rows. The rest of the slot has no types.
 			ok = it.SeekGE(binary.BigEndian.AppendUint16(nil, binary.BigEndian.Uint16(key)+1))
 			continue
 		}
@@ -100,9 +101,8 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 	if l, _, isList := codec.ParseListKey(it.Key()); isList {
 		return d.edgeType(l.Type), nil
 	}
-	if codec.IsExpiryKey(it.Key()) {
-		x, isEdge := codec.ParseEdgeExpiryKey(it.Key())
-		return isEdge && d.edgeType(x.List.Type), nil
+	if x, isExpiry := codec.ParseEdgeExpiryKey(it.Key()); isExpiry {
+		return d.edgeType(x.List.Type), nil
 	}
 	owner, ok := codec.VertexOfKey(it.Key())
 	if !ok || !codec.IsCounterKey(it.Key()) {

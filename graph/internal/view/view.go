@@ -34,9 +34,9 @@ type View struct {
 	Totals      codec.Totals
 	Now         int64 // timestamp of the last log entry, in Unix microseconds
 	Elapsed     int64 // clock for request ID expiry, in microseconds
-	// NextExpiry is the earliest value of Now at which a counter or an edge can expire. NextRequestIDExpiry
-	// is the earliest value of Elapsed at which a request ID can expire.
-	NextExpiry, NextRequestIDExpiry int64
+	// NextExpiry is the earliest value of Now at which a counter or an edge can expire. NextEdgeExpiry
+	// covers only edges. NextRequestIDExpiry is the earliest value of Elapsed at which a request ID can expire.
+	NextExpiry, NextEdgeExpiry, NextRequestIDExpiry int64
 
 	Owners     graph.Owners
 	Descriptor *graph.ShardDescriptor // the shard's own slots, or nil
