@@ -150,6 +150,7 @@ var layers = []layer{
 	{"server/internal/connlimit", nil},
 	{"server/internal/inproc", nil},
 	{"server/testenv", nil},
+	{"server/testenv/kafkatest", []string{"server/freeport", "server/testenv"}},
 	{"server/testenv/s3test", []string{"server/freeport", "server/testenv"}},
 	{"server/internal/activity", []string{"proto/liana/v1"}},
 	{"server/internal/reclaim", []string{"kv"}},
@@ -249,7 +250,8 @@ var owners = []owner{
 		}, []string{"server/sink"},
 	},
 	{
-		"github.com/twmb/franz-go", []string{"server/sink/kafkasink", "server/sink/sinktest"},
+		"github.com/twmb/franz-go",
+		[]string{"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest"},
 		[]string{"server/sink", "cmd/..."},
 	},
 	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"}, []string{"server/sink", "cmd/..."}},
