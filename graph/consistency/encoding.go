@@ -1,18 +1,26 @@
 package consistency
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"strings"
 
 	"github.com/lianadb/liana/kv/wire"
 )
 
 const (
 	tokenVersion = 2
+
+	// Neither of these characters occurs in base64url, and both are safe in URLs and cookies.
+	separator     = "."
+	omittedTokens = "~"
+	// maxJoinedTimelines bounds the time to parse a list, because comparing unrelated timelines is slow.
+	maxJoinedTimelines = 4
 
 	// Flag bits.
 	tokenOverflow    = 1
@@ -103,11 +111,49 @@ func DecodeText(text string, version byte, maxLen int) ([]byte, error) {
 	return body[1:], nil
 }
 
-// Parse decodes a token. It returns nil for "".
+// IsJoined reports whether text is a list of tokens instead of the result of Token.Encode.
+func IsJoined(text string) bool { return strings.Contains(text, separator) }
+
+// Parse decodes a token, or merges a list of them that is joined as the package comment describes. It
+// returns nil for "".
 func Parse(text string) (*Token, error) {
-	if text == "" {
+	switch {
+	case text == "":
 		return nil, nil
+	case !IsJoined(text):
+		return parseOne(text)
+	case len(text) > MaxJoinedBytes:
+		return nil, fmt.Errorf("the joined tokens are too long: %d bytes, limit is %d", len(text), MaxJoinedBytes)
 	}
+	var merged *Token
+	omitted, timelines := false, 1
+	for part := range strings.SplitSeq(text, separator) {
+		if omitted = omitted || part == omittedTokens; part == "" || part == omittedTokens {
+			continue
+		}
+		t, err := parseOne(part)
+		if err != nil {
+			return nil, err
+		}
+		merged = cmp.Or(merged, &Token{Timeline: t.Timeline})
+		before := merged.Timeline
+		if merged.Merge(t); merged.Timeline != before {
+			timelines++
+		}
+		if timelines > maxJoinedTimelines {
+			return nil, fmt.Errorf("the joined tokens are from more than %d clusters or restores", maxJoinedTimelines)
+		}
+	}
+	if omitted {
+		if merged == nil { // Without a token, the timeline is unknown.
+			return nil, fmt.Errorf("%q must be joined with at least one token", omittedTokens)
+		}
+		merged.Overflow, merged.Undelivered = true, true
+	}
+	return cmp.Or(merged, new(Token)), nil
+}
+
+func parseOne(text string) (*Token, error) {
 	body, err := DecodeText(text, tokenVersion, MaxTextBytes)
 	if err != nil {
 		return nil, err

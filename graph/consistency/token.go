@@ -7,6 +7,9 @@
 //	           | n | n × (source shard, position, destination slot)
 //	           | n | n × (first slot minus that of the previous floor, position)
 //	           | schema revision, if a flag says so | CRC-32C [4] )
+//
+// A client that cannot merge tokens may send several, joined with ".". The list "." is the empty token. If
+// the list contains "~", the client has omitted some tokens, and the result has the strictest requirements.
 package consistency
 
 import (
@@ -18,6 +21,8 @@ const (
 	MaxSlots = 32
 	// MaxTextBytes limits an encoded token, so that it fits in a cookie.
 	MaxTextBytes = 1000
+	// MaxJoinedBytes limits a list of joined tokens.
+	MaxJoinedBytes = 4096
 
 	// numSlots duplicates kv.NumSlots, because the client library uses this package and must not
 	// depend on package kv.

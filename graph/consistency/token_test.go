@@ -4,6 +4,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/kv"
@@ -135,5 +136,42 @@ func TestTracker(t *testing.T) {
 	update("response without a token", 0, "", "")
 	if err := tracker.Update(0, "bad"); err == nil {
 		t.Error("a malformed token was accepted")
+	}
+}
+
+func TestParseJoinedTokens(t *testing.T) {
+	seen := func(timeline Timeline, slots ...Slot) *Token {
+		token := &Token{Timeline: timeline}
+		for _, s := range slots {
+			token.Observe(s, 9)
+		}
+		return token
+	}
+	a, b := seen(7, 1).Encode(), seen(7, 2).Encode()
+	var unrelated string
+	for i := range Timeline(maxJoinedTimelines + 1) {
+		unrelated += seen(i+1, 1).Encode() + "."
+	}
+	restored := seen(NextTimeline(7), 3)
+	strictest := seen(7, 1)
+	strictest.Overflow, strictest.Undelivered = true, true
+	for text, want := range map[string]*Token{
+		".":                                     {},
+		a + "." + b:                             seen(7, 1, 2),
+		"." + a + "..":                          seen(7, 1),
+		a + "." + new(Token).Encode():           seen(7, 1),
+		a + ".~":                                strictest,
+		"~." + a:                                strictest,
+		a + "." + restored.Encode() + "." + b:   restored,
+		unrelated:                               nil,
+		"~":                                     nil,
+		".~":                                    nil,
+		a + "." + b[1:]:                         nil,
+		a + strings.Repeat(".", MaxJoinedBytes): nil,
+	} {
+		got, err := Parse(text)
+		if (err != nil) != (want == nil) || got.Encode() != want.Encode() {
+			t.Errorf("Parse(%.80q) = %+v, %v; want %+v", text, got, err, want)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -65,7 +66,7 @@ func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	switch {
 	case s.Token != nil:
 		revision := s.Token.SchemaRevision
-		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write)
+		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write) || consistency.IsJoined(s.text)
 		if s.owner.ids.schema().StampToken(s.Token); !modified && !s.write && s.Token.SchemaRevision == revision {
 			return s.text
 		}
