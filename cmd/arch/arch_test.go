@@ -145,6 +145,7 @@ var layers = []layer{
 	{"graph/protocodec", nil},
 	{"graph/callmux", []string{"graph/protocodec", "proto/liana/v1"}},
 	{"graph/client", []string{"graph/callmux", "graph/consistency", "graph/protocodec", "proto/liana/v1"}},
+	{"graph/client/e2e", nil},
 	{"server/auth", nil},
 	{"server/freeport", nil},
 	{"server/internal/connlimit", nil},
@@ -274,7 +275,7 @@ var owners = []owner{
 	{
 		"google.golang.org/grpc",
 		[]string{"graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...", "docs/..."},
-		nil,
+		[]string{"graph/client/e2e"},
 	},
 	{
 		"google.golang.org/protobuf",

@@ -46,7 +46,7 @@ func TestLinksResolve(t *testing.T) {
 
 func TestEveryPackageHasAComment(t *testing.T) {
 	for name, p := range listModule(t) {
-		if p.Doc == "" && !within(name, "proto") {
+		if p.Doc == "" && len(p.GoFiles) > 0 && !within(name, "proto") {
 			t.Errorf("%s has no package comment", name)
 		}
 	}

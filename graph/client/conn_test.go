@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -63,13 +62,6 @@ func scripted(letter byte) *client.Error {
 		'M': client.ItemError("LABEL_LIMIT_EXCEEDED", "", false),
 		'X': {Code: codes.ResourceExhausted},
 	}[letter]
-}
-
-func reasonOf(err error) string {
-	if e, ok := errors.AsType[*client.Error](err); ok {
-		return e.Reason
-	}
-	return "OK"
 }
 
 func TestWriteRetries(t *testing.T) {
@@ -144,7 +136,7 @@ func TestBatchRetries(t *testing.T) {
 			n := serve(t, func(req *pb.MutateEdgesRequest, s grpc.ServerStream) error {
 				sources, results, _ := strings.Cut(attempts[0], ":")
 				attempts = attempts[1:]
-				want(t, sources, strings.Join(client.Convert(req.Mutations, (*pb.Mutation).GetSrcId), ""))
+				want(t, sources, strings.Join(convert(req.Mutations, (*pb.Mutation).GetSrcId), ""))
 				if results[0] == '!' {
 					return scripted(results[1])
 				}
@@ -159,7 +151,7 @@ func TestBatchRetries(t *testing.T) {
 				return s.SendMsg(resp)
 			})
 			sources, _, _ := strings.Cut(tc.attempts, ":")
-			req := &pb.MutateEdgesRequest{Mutations: client.Convert(strings.Split(sources, ""),
+			req := &pb.MutateEdgesRequest{Mutations: convert(strings.Split(sources, ""),
 				func(id string) *pb.Mutation { return &pb.Mutation{SrcId: id} })}
 			resp := must(newClient(t, client.Config{
 				Addrs: []string{n.addr}, DisableWriterIDs: tc.noIDs,
@@ -199,7 +191,7 @@ func TestPreviousLabelsSurviveRetries(t *testing.T) {
 		return s.SendMsg(resp)
 	})
 	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
-	batch := client.Convert([]string{"a", "b", "c"}, func(id string) client.Mutation {
+	batch := convert([]string{"a", "b", "c"}, func(id string) client.Mutation {
 		return client.Mutation{Edge: client.Edge{Src: client.V("user", id)}}
 	})
 	want(t, "[{true a} {true b} {true c}]", must(c.Mutate(t.Context(), batch)))
@@ -225,7 +217,7 @@ func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {
 	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
 	results, err := c.IncrBatch(t.Context(), []client.Increment{{Delta: 1}, {Delta: 2},
 		{Delta: 3, Counter: client.Counter{Key: "other"}}})
-	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, client.Convert(err.(*client.BatchError).Items, reasonOf))
+	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, convert(err.(*client.BatchError).Items, reasonOf))
 }
 
 func TestCanceledAndUnsentWrites(t *testing.T) {

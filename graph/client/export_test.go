@@ -7,7 +7,5 @@ const UnresponsiveAfter = closeAfterTicks * monitorTick
 
 var ItemError = itemError
 
-func Convert[In, Out any](in []In, f func(In) Out) []Out { return convert(in, f) }
-
 // Stub returns the generated stub on the client's connection.
 func (c *Client) Stub() pb.GraphClient { return c.graph }

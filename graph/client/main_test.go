@@ -1,34 +1,21 @@
 package client_test
 
 import (
-	"context"
-	"errors"
+	"flag"
 	"log"
-	"os"
+	"strings"
 	"testing"
 
 	"go.uber.org/goleak"
-
-	"github.com/lianadb/liana/server/node"
 )
 
-// TestMain starts a node for the examples, which cannot use lianatest because they have no testing.T.
+// TestMain leaves the examples to the directory e2e, which runs them against a node. The tests in this
+// directory must not import server code.
 func TestMain(m *testing.M) {
-	check := func(err error) {
-		if err != nil {
-			log.Fatal(err)
-		}
+	flag.Parse()
+	skip := flag.Lookup("test.skip").Value
+	if err := skip.Set(strings.TrimSuffix("^Example|"+skip.String(), "|")); err != nil {
+		log.Fatal(err)
 	}
-	dir, err := os.MkdirTemp("", "liana-client")
-	check(err)
-	const anyPort = "127.0.0.1:0"
-	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Shards, cfg.LogLevel = dir, 2, "error"
-	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
-	cfg.Host.Logger = node.NewLogger(cfg, os.Stderr)
-	n, err := node.Start(context.Background(), cfg)
-	check(err)
-	check(errors.Join(n.WaitReady(context.Background()), os.Setenv("LIANA_ADDR", n.Info().GRPCAddr)))
-	m.Run()
-	check(errors.Join(n.Close(), os.RemoveAll(dir), goleak.Find()))
+	goleak.VerifyTestMain(m)
 }

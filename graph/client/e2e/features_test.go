@@ -41,7 +41,7 @@ func testLabelWrites(t *testing.T, s *client.Session) {
 	})))
 	got := must(s.GetEdge(ctx, e))
 	want(t, "[sad] "+e.ExpireAt.String(), got.Labels, got.ExpireAt)
-	full := e.WithLabels(client.Convert([]byte("abcdefghijklmnop"), func(b byte) string { return string(b) })...)
+	full := e.WithLabels(convert([]byte("abcdefghijklmnop"), func(b byte) string { return string(b) })...)
 	wantError(t, errorOf(s.AddEdge(ctx, full)), client.ErrLabelLimit)
 }
 
@@ -57,7 +57,7 @@ func testLabelReads(t *testing.T, s *client.Session) {
 	fire := all.WithLabel("fire")
 	want(t, "2 [2] {[{fire 2}] 2}", must(s.Count(ctx, fire)), must(s.CountMany(ctx, fire, []client.Vertex{note})),
 		must(s.TopLabels(ctx, all, 1)))
-	want(t, "[[fire] [fire heart]]", client.Convert(collect(s.Edges(ctx, fire, client.NewestFirst)),
+	want(t, "[[fire] [fire heart]]", convert(collect(s.Edges(ctx, fire, client.NewestFirst)),
 		func(e client.Edge) []string { return e.Labels }))
 	page := must(s.GetVertices(ctx, []client.Vertex{client.V("note", "3"), note}, client.VertexQuery{
 		TopLabels: []client.ListTop{client.In("reaction").Top(2)},

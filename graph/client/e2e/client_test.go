@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"errors"
 	"fmt"
 	"iter"
 	"net/http"
@@ -15,35 +14,6 @@ import (
 	"github.com/lianadb/liana/graph/client"
 	"github.com/lianadb/liana/server/lianatest"
 )
-
-func newClient(t *testing.T, cfg client.Config) *client.Client {
-	c := must(client.New(cfg))
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-func want(t *testing.T, text string, values ...any) {
-	t.Helper()
-	if got := fmt.Sprintln(values...); got != text+"\n" {
-		t.Errorf("got %swant %s", got, text)
-	}
-}
-
-func wantError(t *testing.T, err, target error) {
-	t.Helper()
-	if !errors.Is(err, target) {
-		t.Errorf("got error %v, want %v", err, target)
-	}
-}
-
-func errorOf[T any](_ T, err error) error { return err }
 
 func collect[T any](seq iter.Seq2[T, error]) (all []T) {
 	for v, err := range seq {
