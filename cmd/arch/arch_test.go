@@ -217,6 +217,14 @@ var layers = []layer{
 		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",
 		"server/internal/tracing", "server/internal/web", "graph/callmux", "graph/protocodec",
 	}},
+	{"proto/clients/conformance/protocol", nil},
+	{"proto/clients/conformance/drivertest", []string{"proto/clients/conformance/protocol"}},
+	{"proto/clients/conformance/godriver", []string{
+		"graph/client", "proto/clients/conformance/protocol", "proto/liana/v1",
+	}},
+	{"proto/clients/conformance/clustertest", []string{
+		"graph/client", "proto/liana/v1", "server/freeport", "server/testenv",
+	}},
 	{"docs/examples/likes", []string{"graph/client"}},
 	{"cmd/arch", nil},
 	{"server/node/...", []string{"..."}},

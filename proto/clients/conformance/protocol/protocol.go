@@ -1,0 +1,100 @@
+// Package protocol defines the JSON messages that the conformance suite exchanges with a driver.
+// proto/clients/README.md describes the operations and their fields.
+package protocol
+
+import "fmt"
+
+// Request is one line of a driver's standard input. Vertices have the form "type:id".
+type Request struct {
+	ID            int64  `json:"id"`
+	Op            string `json:"op"`
+	Client        string `json:"client"`
+	Session       string `json:"session,omitempty"`
+	Linearizable  bool   `json:"linearizable,omitempty"`
+	TimeoutMillis int64  `json:"timeout_ms,omitempty"`
+
+	Addrs  []string `json:"addrs,omitempty"`
+	CAFile string   `json:"ca_file,omitempty"`
+	APIKey string   `json:"api_key,omitempty"`
+	Token  string   `json:"token,omitempty"`
+
+	Src         string     `json:"src,omitempty"`
+	Type        string     `json:"type,omitempty"`
+	Dst         string     `json:"dst,omitempty"`
+	Labels      []string   `json:"labels,omitempty"`
+	ReturnCount bool       `json:"return_count,omitempty"`
+	Quota       *Quota     `json:"quota,omitempty"`
+	Mutations   []Mutation `json:"mutations,omitempty"`
+
+	Vertex     string   `json:"vertex,omitempty"`
+	In         bool     `json:"in,omitempty"`
+	PageSize   int      `json:"page_size,omitempty"`
+	Viewer     string   `json:"viewer,omitempty"`
+	VertexType string   `json:"vertex_type,omitempty"`
+	IDs        []string `json:"ids,omitempty"`
+	Metric     string   `json:"metric,omitempty"`
+	Delta      string   `json:"delta,omitempty"`
+	FromOldest bool     `json:"from_oldest,omitempty"`
+
+	Stubs   bool `json:"stubs,omitempty"`
+	Callers int  `json:"callers,omitempty"`
+	Millis  int  `json:"millis,omitempty"`
+	Users   int  `json:"users,omitempty"`
+	Notes   int  `json:"notes,omitempty"`
+	Page    int  `json:"page,omitempty"`
+}
+
+// Quota is the quota of an "add" request.
+type Quota struct {
+	Name          string `json:"name"`
+	Limit         int64  `json:"limit"`
+	PeriodSeconds int64  `json:"period_seconds"`
+}
+
+// Mutation is an item of a "mutate" request. Op is "add", "delete" or "update".
+type Mutation struct {
+	Op   string `json:"op"`
+	Type string `json:"type"`
+	Src  string `json:"src"`
+	Dst  string `json:"dst"`
+}
+
+// Response is one line of a driver's standard output.
+type Response struct {
+	ID    int64  `json:"id"`
+	Error *Error `json:"error,omitempty"`
+
+	Token   string `json:"token,omitempty"`
+	Changed bool   `json:"changed,omitempty"`
+	// Exists is a bool, or a list of them in the response to "feed".
+	Exists  any      `json:"exists,omitempty"`
+	Count   string   `json:"count,omitempty"`
+	IDs     []string `json:"ids,omitempty"`
+	Counts  []string `json:"counts,omitempty"`
+	Metrics []string `json:"metrics,omitempty"`
+	Results []string `json:"results,omitempty"`
+	Value   string   `json:"value,omitempty"`
+	Started bool     `json:"started,omitempty"`
+	Change  *Change  `json:"change,omitempty"`
+	Calls   int64    `json:"calls,omitempty"`
+	Millis  float64  `json:"millis,omitempty"`
+}
+
+// Change is a change that a "watch" request reports.
+type Change struct {
+	Kind string `json:"kind"`
+	Src  string `json:"src"`
+	Dst  string `json:"dst"`
+}
+
+// Error describes a failed request. Kind is derived from the type of the client's error.
+type Error struct {
+	Kind     string            `json:"kind"`
+	Reason   string            `json:"reason,omitempty"`
+	Message  string            `json:"message"`
+	Metadata map[string]string `json:"metadata,omitempty"`
+}
+
+func (e *Error) Error() string {
+	return fmt.Sprintf("%s (kind %s, reason %q, metadata %v)", e.Message, e.Kind, e.Reason, e.Metadata)
+}
