@@ -1,0 +1,22 @@
+version: v2
+clean: true
+inputs:
+  - directory: ../..
+    paths:
+      - ../../liana/v1/changes.proto
+      - ../../liana/v1/counters.proto
+      - ../../liana/v1/graph.proto
+      - ../../liana/v1/multiplexer.proto
+plugins:
+  - local: protoc-gen-ts_proto
+    out: src/gen
+    strategy: all
+    opt:
+      - forceLong=bigint
+      - stringEnums=true
+      - enumsAsLiterals=true
+      - outputServices=generic-definitions
+      - outputServices=grpc-js
+      - outputJsonMethods=false
+      - useExactTypes=false
+      - exportCommonSymbols=false

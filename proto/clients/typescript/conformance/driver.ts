@@ -1,0 +1,225 @@
+// The driver of the conformance suite in proto/clients/conformance. It reads one JSON request per line, handles the
+// requests concurrently, and writes one JSON response per line.
+
+import { readFileSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { credentials } from "@grpc/grpc-js";
+import * as liana from "../src";
+import { GetVerticesRequest, type GetVerticesResponse, GraphClient } from "../src/gen/liana/v1/graph";
+
+interface Request {
+  id: number;
+  op: string;
+  client: string;
+  session?: string;
+  linearizable?: boolean;
+  timeout_ms?: number;
+  addrs: string[];
+  ca_file?: string;
+  api_key?: string;
+  token?: string;
+  src: string;
+  type: string;
+  dst: string;
+  labels?: string[];
+  return_count?: boolean;
+  quota?: { name: string; limit: number; period_seconds: number };
+  vertex: string;
+  in?: boolean;
+  page_size?: number;
+  viewer: string;
+  vertex_type: string;
+  ids?: string[];
+  metric: string;
+  mutations?: { op: string; type: string; src: string; dst: string }[];
+  delta?: string;
+  from_oldest?: boolean;
+  stubs?: boolean;
+  callers: number;
+  millis: number;
+  users: number;
+  notes: number;
+  page: number;
+}
+
+const errorKinds = Object.entries({
+  invalid: liana.InvalidArgumentError,
+  not_found: liana.NotFoundError,
+  quota_exceeded: liana.QuotaExceededError,
+  unauthorized: liana.UnauthorizedError,
+  unavailable: liana.UnavailableError,
+  outcome_unknown: liana.OutcomeUnknownError,
+  inverse_pending: liana.InversePendingError,
+  old_timeline: liana.OldTimelineError,
+});
+
+const clients = new Map<string, liana.Client>();
+const sessions = new Map<string, liana.Session>();
+
+function find<T>(values: Map<string, T>, name: string): T {
+  const value = values.get(name);
+  if (!value) throw new Error(`unknown client or session ${name}`);
+  return value;
+}
+
+function parseVertex(text = ""): liana.Vertex {
+  const [type = "", ...id] = text.split(":");
+  return liana.vertex(type, id.join(":"));
+}
+
+function parseEdge({ src, type, dst }: Pick<Request, "src" | "type" | "dst">): liana.EdgeKey {
+  return { src: parseVertex(src), type, dst: parseVertex(dst) };
+}
+
+function respond(id: number, fields: object): void {
+  console.log(JSON.stringify({ id, ...fields }, (_, value) => (typeof value === "bigint" ? String(value) : value)));
+}
+
+async function handle(r: Request): Promise<object> {
+  if (r.op === "connect") {
+    const tls = r.ca_file ? { ca: readFileSync(r.ca_file) } : false;
+    clients.set(r.client, new liana.Client({ addresses: r.addrs, tls, apiKey: r.api_key }));
+    return {};
+  }
+  if (r.op === "bench") return bench(r);
+  const client = find(clients, r.client);
+  const sessionName = `${r.client}/${r.session}`;
+  if (r.op === "close") {
+    client.close();
+    return {};
+  }
+  if (r.op === "session") {
+    sessions.set(sessionName, client.session(r.token));
+    return {};
+  }
+  if (r.op === "token") return { token: find(sessions, sessionName).token };
+  return call(r.session ? find(sessions, sessionName) : client, r);
+}
+
+async function call(api: liana.Api, r: Request): Promise<object> {
+  const timeoutMs = r.timeout_ms || 5000;
+  const read = { timeoutMs, linearizable: r.linearizable };
+  const write = { timeoutMs, returnCount: r.return_count };
+  const edge = { ...parseEdge(r), labels: r.labels };
+  const list = { vertex: parseVertex(r.vertex), type: r.type, direction: r.in ? "IN" : "OUT", ...read } as const;
+  const counter = { vertex: list.vertex, metric: r.metric };
+  switch (r.op) {
+    case "add": {
+      const quota = r.quota && { name: r.quota.name, limit: r.quota.limit, periodSeconds: r.quota.period_seconds };
+      const { changed, count } = await api.addEdge(edge, { ...write, quota });
+      return { changed, count };
+    }
+    case "delete": {
+      const { changed, count } = await api.deleteEdge(edge, write);
+      return { changed, count };
+    }
+    case "toggle": {
+      const { exists, count } = await api.toggleEdge(edge, write);
+      return { exists, count };
+    }
+    case "has":
+      return { exists: await api.hasEdge(edge, read) };
+    case "count":
+      return { count: await api.countEdges(list) };
+    case "list": {
+      const ids = [];
+      for await (const { src, dst } of api.edges({ ...list, pageSize: r.page_size })) ids.push((r.in ? src : dst).id);
+      return { ids };
+    }
+    case "feed": {
+      const vertices = (r.ids ?? []).map((id) => liana.vertex(r.vertex_type, id));
+      const rows = await api.getVertices(vertices, { ...feedQuery(parseVertex(r.viewer), r.type, r.metric), ...read });
+      return {
+        counts: rows.flatMap((row) => row.counts),
+        exists: rows.flatMap((row) => row.viewerEdges),
+        metrics: rows.flatMap((row) => row.metrics),
+      };
+    }
+    case "mutate": {
+      const batch = (r.mutations ?? []).map((m) => ({
+        ...parseEdge(m),
+        op: m.op.toUpperCase() as liana.Mutation["op"],
+      }));
+      const results = await api.mutateEdges(batch, { timeoutMs }).catch((error: unknown) => {
+        if (error instanceof liana.BatchError) return (error as liana.BatchError<liana.MutationResult>).results;
+        throw error;
+      });
+      const describe = (result: liana.MutationResult | liana.LianaError) =>
+        result instanceof liana.LianaError ? result.reason : result.changed ? "CHANGED" : "UNCHANGED";
+      return { results: results.map(describe) };
+    }
+    case "incr":
+      return { value: (await api.increment(counter, BigInt(r.delta ?? 0), { timeoutMs })).value };
+    case "get":
+      return { value: await api.getCounter(counter, read) };
+    case "watch": {
+      let started = false;
+      const query = { edgeTypes: r.type ? [r.type] : [], start: r.from_oldest ? "OLDEST" : "NOW" } as const;
+      for await (const { changes } of api.watch(query)) {
+        if (!started) respond(r.id, { started: (started = true) });
+        for (const { kind, edge } of changes) {
+          const [src, dst] = [edge?.src, edge?.dst].map((v) => v && `${v.type}:${v.id}`);
+          respond(r.id, { change: { kind, src, dst } });
+        }
+      }
+      throw new Error("the watch ended");
+    }
+  }
+  throw new Error(`unknown op ${r.op}`);
+}
+
+function feedQuery(viewer: liana.Vertex, type: string, metric: string) {
+  return { counts: [{ type, direction: "IN" as const }], metrics: metric ? [metric] : [], viewer, viewerEdges: [type] };
+}
+
+async function bench(r: Request): Promise<object> {
+  const randomId = (max: number) => String(1 + Math.floor(Math.random() * max));
+  const stub = r.stubs ? new GraphClient(r.addrs[0]!, credentials.createInsecure()) : undefined;
+  // It returns the number of values that are not zero, so that both variants read every value.
+  async function readPage(): Promise<number> {
+    const query = feedQuery({ type: "user", id: randomId(r.users) }, "like", "views");
+    const ids: string[] = [];
+    while (ids.length < r.page) ids.push(randomId(r.notes));
+    if (!stub) {
+      const notes = ids.map((id) => ({ type: "note", id }));
+      const rows = await find(clients, r.client).getVertices(notes, query);
+      return rows.reduce((n, row) => n + +!!row.counts[0] + +!!row.metrics[0] + +!!row.viewerEdges[0], 0);
+    }
+    const request = GetVerticesRequest.fromPartial({ vertices: { types: ["note"], ids }, ...query });
+    const { counts, metrics, viewerEdges } = await new Promise<GetVerticesResponse>((resolve, reject) =>
+      stub.getVertices(request, (error, response) => (error ? reject(error) : resolve(response))),
+    );
+    return ids.reduce(
+      (n, _, i) => n + +!!counts[0]!.values[i] + +!!metrics[0]!.values[i] + +!!viewerEdges[0]!.exists[i],
+      0,
+    );
+  }
+  const start = performance.now();
+  let calls = 0;
+  const loop = async () => {
+    for (; performance.now() - start < r.millis; calls++) await readPage();
+  };
+  await Promise.all(Array.from({ length: r.callers }, loop)).finally(() => stub?.close());
+  return { calls, millis: Math.round(performance.now() - start) };
+}
+
+function describeError(error: Error): object {
+  const kind = errorKinds.find(([, errorClass]) => error instanceof errorClass)?.[0] ?? "other";
+  const { reason, metadata } = error instanceof liana.LianaError ? error : { reason: "", metadata: {} };
+  return { kind, reason, message: error.message, metadata };
+}
+
+const inFlight = new Set<Promise<unknown>>();
+createInterface(process.stdin)
+  .on("line", (line) => {
+    const request: Request = JSON.parse(line);
+    const done = handle(request)
+      .catch((error: Error) => ({ error: describeError(error) }))
+      .then((response) => respond(request.id, response))
+      .finally(() => inFlight.delete(done));
+    if (request.op !== "watch") inFlight.add(done);
+  })
+  .on("close", async () => {
+    await Promise.all(inFlight);
+    for (const client of clients.values()) client.close();
+  });

@@ -1,0 +1,407 @@
+import type { CallOptions } from "./call";
+import type { Batch, Connection, Method, ReadOptions } from "./connection";
+import { BatchError, invalid, itemError, LianaError, malformed } from "./errors";
+import { ChangesDefinition, type WatchRequest, type WatchResponse } from "./gen/liana/v1/changes";
+import * as counters from "./gen/liana/v1/counters";
+import * as graph from "./gen/liana/v1/graph";
+import type * as sets from "./gen/liana/v1/sets";
+import type { ReachedVertex, TraverseEnd, TraverseRequest, TraverseResponse } from "./gen/liana/v1/traverse";
+import type { Edge, LabelCounts, Vertex } from "./gen/liana/v1/types";
+import type * as jobs from "./gen/liana/v1/vertex";
+import type { Id, Input } from "./input";
+import type { Tracker } from "./tracker";
+
+/** A vertex as an argument. */
+export type VertexInput = { readonly type: string; readonly id: Id };
+/** Identifies an edge. */
+export type EdgeKey = { readonly src: VertexInput; readonly type: string; readonly dst: VertexInput };
+/** An edge to write. It may also have `time`, `properties`, `labels` and `expireAt`. */
+export type EdgeInput = EdgeKey & Input<Omit<Edge, keyof EdgeKey>>;
+/** A stored edge. Its times are microseconds since the Unix epoch. */
+export type StoredEdge = Edge & { src: Vertex; dst: Vertex };
+/** Selects the edges of one type at a vertex. They are the outgoing ones, unless `direction` is "IN". */
+export type List = { readonly vertex: VertexInput; readonly type: string };
+/** Identifies a counter. */
+export type CounterKey =
+  | { readonly vertex: VertexInput; readonly metric: string }
+  | { readonly key: string }
+  | { readonly binaryKey: Uint8Array };
+/** One item of `mutateEdges`. */
+export type Mutation = EdgeInput & { readonly op: "ADD" | "DELETE" | "UPDATE" | "UPSERT" } & Input<
+    Pick<graph.Mutation, "quota" | "conditions">
+  >;
+/** One item of `incrementBatch`. */
+export type Increment = { readonly counter: CounterKey; readonly delta: bigint | number } & Input<
+  Omit<counters.Increment, "counter" | "delta">
+>;
+
+/** The result of one mutation. `changed` is false if the edge was already in the requested state. */
+export type MutationResult = { changed: boolean; previousLabel: string };
+/** The result of an increment. `changed` is false if the sum would have crossed a bound. */
+export type IncrementResult = { value: bigint; changed: boolean };
+
+/** One row of a feed page. Each array is parallel to the field of the query that requested it. */
+export interface VertexData {
+  counts: bigint[];
+  metrics: bigint[];
+  /** Whether the viewer has an edge of each type to the vertex. */
+  viewerEdges: boolean[];
+  /** Parallel to `viewerEdges` if the query sets `edgeDetails`, and otherwise empty. */
+  edgeDetails: graph.EdgeDetails[];
+  topLabels: LabelCounts[];
+  newestNeighbors: Vertex[][];
+}
+
+/** The fields of a generated request, without those that the client or another argument sets, and the call options. */
+export type Query<Request, Without extends string = never> = Input<Omit<Request, Without | "consistency">> &
+  ReadOptions;
+/** See {@link Query}. */
+export type Options<Request, Without extends string = never> = Input<Omit<Request, Without | "token" | "writer">> &
+  CallOptions;
+
+function methodsOf<Methods extends Record<string, { name: string }>>(service: { fullName: string; methods: Methods }) {
+  const entries = Object.entries(service.methods).map(([key, method]) => {
+    const text = `/${service.fullName}/${method.name}`;
+    return [key, { ...method, path: { text, bytes: Buffer.from(text) } }];
+  });
+  return Object.fromEntries(entries) as { [Name in keyof Methods]: Methods[Name] & Pick<Method<never, never>, "path"> };
+}
+
+const graphRpc = methodsOf(graph.GraphDefinition);
+const counterRpc = methodsOf(counters.CountersDefinition);
+const changesRpc = methodsOf(ChangesDefinition);
+
+const mutationBatch: Batch<graph.MutateEdgesRequest, graph.MutateEdgesResponse, MutationResult> = {
+  keys: ({ mutations }) => mutations.map(({ srcId }) => srcId),
+  results({ outcomes, errors, previousLabels }) {
+    const errorByIndex = new Map(errors.map((error) => [error.index, error]));
+    return outcomes.map((outcome, i) => {
+      if (outcome === "CHANGED" || outcome === "UNCHANGED") {
+        return { changed: outcome === "CHANGED", previousLabel: previousLabels[i] ?? "" };
+      }
+      const error = errorByIndex.get(i);
+      if (outcome === "FAILED") return itemError(error?.reason || "UNREACHABLE", error?.message ?? outcome, error);
+      return itemError(outcome === "INVERSE_PENDING" ? outcome : "OUTCOME_UNKNOWN", error?.message ?? outcome);
+    });
+  },
+};
+
+const incrementBatch: Batch<counters.IncrByBatchRequest, counters.IncrByBatchResponse, IncrementResult> = {
+  keys: ({ increments }) =>
+    increments.map(({ counter: c }) => [c?.vertex?.type, c?.vertex?.id, c?.metric, c?.key].join()),
+  results: ({ results }) =>
+    results.map((r) =>
+      r.errorReason ? itemError(r.errorReason, r.errorMessage, r) : { value: r.value, changed: r.changed },
+    ),
+};
+
+/** Returns element `i` of a response's array, which must have one element per item of the request. */
+function at<T>(values: readonly T[], i: number): T {
+  const value = values[i];
+  if (value === undefined) throw malformed();
+  return value;
+}
+
+function resultsOrThrow<Result>(results: (Result | LianaError)[]): Result[] {
+  if (results.some((result) => result instanceof LianaError)) throw new BatchError(results);
+  return results as Result[];
+}
+
+/**
+ * The calls that a Client and a Session share. They fail with a LianaError. The .proto files document the fields of
+ * the requests and responses, and docs/api.md has the limits.
+ */
+export class Api {
+  readonly #connection: Connection;
+  readonly #tracker: Tracker | undefined;
+
+  protected constructor(connection: Connection, tracker?: Tracker) {
+    this.#connection = connection;
+    this.#tracker = tracker;
+  }
+
+  #read<Request extends object, Response extends object>(method: Method<Request, Response>, input: Query<Request>) {
+    return this.#connection.read(method, input, this.#tracker);
+  }
+
+  async #write<Request extends object, Response extends object>(
+    method: Method<Request, Response>,
+    input: Options<Request>,
+  ): Promise<Response> {
+    const single = { keys: () => [""], results: (response: Response) => [response] };
+    const [response] = await this.#connection.write(method, input, this.#tracker, single);
+    return response as Response; // The error of a single item is that of the whole call, which is thrown.
+  }
+
+  /** Adds an edge. An existing edge keeps its time and properties, unless `upsert` is set. */
+  addEdge(edge: EdgeInput, options?: Options<graph.AddEdgeRequest, "edge">): Promise<graph.AddEdgeResponse> {
+    return this.#write(graphRpc.addEdge, { edge, ...options });
+  }
+
+  /** Replaces the time, properties, labels and expiry of an edge, or fails with a NotFoundError. */
+  updateEdge(edge: EdgeInput, options?: Options<graph.UpdateEdgeRequest, "edge">): Promise<graph.UpdateEdgeResponse> {
+    return this.#write(graphRpc.updateEdge, { edge, ...options });
+  }
+
+  /** Atomically deletes an edge if it exists, and adds it otherwise. If `edge` has a label, it toggles that label. */
+  toggleEdge(edge: EdgeInput, options?: Options<graph.ToggleEdgeRequest, "edge">): Promise<graph.ToggleEdgeResponse> {
+    return this.#write(graphRpc.toggleEdge, { edge, ...options });
+  }
+
+  /**
+   * Deletes an edge if it exists. If `edge` has labels, it removes only those, and deletes the edge if no label remains.
+   * It ignores `edge.time`, so pass the time of a late event in `options.time`.
+   */
+  deleteEdge(
+    { src, type, dst, labels }: EdgeInput,
+    options?: Options<graph.DeleteEdgeRequest, keyof EdgeKey | "labels">,
+  ): Promise<graph.DeleteEdgeResponse> {
+    return this.#write(graphRpc.deleteEdge, { src, type, dst, labels, ...options });
+  }
+
+  /** Applies up to 10,000 mutations. The batch is not atomic: if some items fail, it throws a BatchError. */
+  async mutateEdges(
+    batch: readonly Mutation[],
+    options?: Options<graph.MutateEdgesRequest, "mutations">,
+  ): Promise<MutationResult[]> {
+    const mutations = batch.map(({ src, dst, ...rest }) => {
+      return { srcType: src?.type, srcId: src?.id, dstType: dst?.type, dstId: dst?.id, ...rest };
+    });
+    const input = { mutations, ...options };
+    return resultsOrThrow(await this.#connection.write(graphRpc.mutateEdges, input, this.#tracker, mutationBatch));
+  }
+
+  /** Returns an edge with its time, properties, labels and expiry, or fails with a NotFoundError. */
+  async getEdge({ src, type, dst }: EdgeKey, options?: ReadOptions): Promise<StoredEdge> {
+    return (await this.#read(graphRpc.getEdge, { src, type, dst, ...options })).edge as StoredEdge;
+  }
+
+  /** Reports whether an edge exists. */
+  async hasEdge({ src, type, dst }: EdgeKey, options?: ReadOptions): Promise<boolean> {
+    return (await this.#read(graphRpc.hasEdge, { src, type, dst, ...options })).exists;
+  }
+
+  /** Reports for each of up to 10,000 edges whether it exists. They must have the same edge type and vertex types. */
+  async hasEdges(edges: readonly EdgeKey[], options?: ReadOptions): Promise<boolean[]> {
+    if (!edges[0]) return [];
+    const { src, type, dst } = edges[0];
+    const other = edges.findIndex((e) => e.type !== type || e.src.type !== src.type || e.dst.type !== dst.type);
+    if (other >= 0) throw invalid(`edges[${other}]`, "must have the types of edges[0]; use getVertices to mix types");
+    const ids = { srcIds: edges.map((e) => e.src.id), dstIds: edges.map((e) => e.dst.id) };
+    const input = { type, srcType: src.type, dstType: dst.type, ...ids, ...options };
+    return (await this.#read(graphRpc.hasEdges, input)).exists;
+  }
+
+  /** Returns the exact number of edges in a list. */
+  async countEdges(query: List & Query<graph.CountEdgesRequest, keyof List | "topLabels">): Promise<bigint> {
+    return (await this.#read(graphRpc.countEdges, query)).count;
+  }
+
+  /** Returns the exact counts of the `limit` most used labels in a list. `limit` is 1 to 100. */
+  async topLabels(
+    query: List & Query<graph.CountEdgesRequest, keyof List | "topLabels" | "label">,
+    limit: number,
+  ): Promise<LabelCounts> {
+    if (!(limit >= 1)) throw invalid("limit", `must be 1 to 100, got ${limit}`);
+    return (await this.#read(graphRpc.countEdges, { ...query, topLabels: limit })).labels ?? { top: [], other: 0n };
+  }
+
+  /** Returns one row per vertex, with one count for each of `query.lists`. */
+  async countEdgesBatch(
+    vertices: readonly VertexInput[],
+    query: Query<graph.CountEdgesBatchRequest, "vertices">,
+  ): Promise<bigint[][]> {
+    if (vertices.length === 0) return [];
+    const { counts } = await this.#read(graphRpc.countEdgesBatch, { vertices: vertexBatch(vertices), ...query });
+    const width = counts.length / vertices.length;
+    return vertices.map((_, i) => counts.slice(i * width, (i + 1) * width));
+  }
+
+  /** Returns one page of a list. `nextPageToken` is empty after the last page. */
+  async listEdges(
+    query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked">,
+  ): Promise<{ edges: StoredEdge[]; nextPageToken: string }> {
+    const { edges, nextPageToken } = await this.#read(graphRpc.listEdges, query);
+    return { edges: edges as StoredEdge[], nextPageToken };
+  }
+
+  /** Iterates over a list, by default from the newest edge. The time limit applies to each page. */
+  async *edges(
+    query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked">,
+  ): AsyncGenerator<StoredEdge, void> {
+    for (;;) {
+      const { edges, nextPageToken } = await this.listEdges(query);
+      yield* edges;
+      if (!nextPageToken) return;
+      // Only the first page is small, because callers often stop early.
+      query = { ...query, pageToken: nextPageToken, skip: 0, pageSize: query.pageSize || 1000 };
+    }
+  }
+
+  /** Returns a feed page: one row for each of up to 1,000 vertices, in the same order. */
+  async getVertices(
+    vertices: readonly VertexInput[],
+    query: Query<graph.GetVerticesRequest, "vertices">,
+  ): Promise<VertexData[]> {
+    const batch = vertexBatch(vertices);
+    const page = await this.#read(graphRpc.getVertices, { vertices: batch, ...query });
+    return batch.ids.map((_, i) => ({
+      counts: page.counts.map(({ values }) => at(values, i)),
+      metrics: page.metrics.map(({ values }) => at(values, i)),
+      viewerEdges: page.viewerEdges.map(({ exists }) => at(exists, i)),
+      edgeDetails: query.edgeDetails ? page.viewerEdges.map(({ details }) => at(details, i)) : [],
+      topLabels: page.topLabels.map(({ values }) => at(values, i)),
+      newestNeighbors: page.newestNeighbors.map(({ values }) => at(values, i).vertices),
+    }));
+  }
+
+  /** Returns the top of a ranking in the schema. It is up to 10 seconds old, even in a session. */
+  getRanking(name: string, options?: Options<graph.GetRankingRequest, "name">): Promise<graph.GetRankingResponse> {
+    return this.#read(graphRpc.getRanking, { name, ...options });
+  }
+
+  /** Searches breadth first. The result is complete only if `truncations` is empty. */
+  async traverse(query: Query<TraverseRequest>): Promise<TraverseEnd & { vertices: ReachedVertex[] }> {
+    const merge = (responses: TraverseResponse[]) => {
+      const end = responses.at(-1)?.end;
+      if (!end) throw malformed();
+      return { vertices: responses.flatMap(({ vertices }) => vertices), end, token: end.token };
+    };
+    const { vertices, end } = await this.#connection.read(graphRpc.traverse, query, this.#tracker, merge);
+    return { vertices, ...end! };
+  }
+
+  /** Returns one page of the intersection, difference or union of two lists. */
+  combineLists(query: Query<sets.CombineListsRequest>): Promise<sets.CombineListsResponse> {
+    return this.#read(graphRpc.combineLists, query);
+  }
+
+  /** Iterates over all pages of `combineLists`. The time limit applies to each page. */
+  async *members(query: Query<sets.CombineListsRequest>): AsyncGenerator<sets.SetMember, void> {
+    do {
+      const { members, nextPageToken } = await this.combineLists(query);
+      yield* members;
+      query = { ...query, pageToken: nextPageToken };
+    } while (query.pageToken);
+  }
+
+  /** Intersects the list `query.a` with one list of each of up to 1,000 vertices. */
+  async intersectMany(
+    vertices: readonly VertexInput[],
+    query: Query<sets.IntersectManyRequest, "vertices">,
+  ): Promise<sets.IntersectManyResult[]> {
+    if (vertices.length === 0) return [];
+    return (await this.#read(graphRpc.intersectMany, { vertices: vertexBatch(vertices), ...query })).results;
+  }
+
+  /** Starts a job that deletes the counters of a vertex and its edges in both directions. See `waitForJob`. */
+  deleteVertex(vertex: VertexInput, options?: CallOptions): Promise<jobs.VertexJob> {
+    return this.#write(graphRpc.deleteVertex, { vertex, ...options });
+  }
+
+  /** Starts a job that hides the edges of a vertex from all lists and counts. */
+  hideVertex(vertex: VertexInput, options?: CallOptions): Promise<jobs.VertexJob> {
+    return this.#write(graphRpc.hideVertex, { vertex, ...options });
+  }
+
+  /** Starts a job that makes the edges of a hidden vertex visible again. */
+  restoreVertex(vertex: VertexInput, options?: CallOptions): Promise<jobs.VertexJob> {
+    return this.#write(graphRpc.restoreVertex, { vertex, ...options });
+  }
+
+  /** Starts a job that deletes the edges in one list. */
+  clearEdges(list: List & Options<jobs.ClearEdgesRequest, keyof List>): Promise<jobs.VertexJob> {
+    return this.#write(graphRpc.clearEdges, list);
+  }
+
+  /** Returns the state of a vertex and the progress of its job. */
+  getVertexJob(vertex: VertexInput, options?: Options<jobs.GetVertexJobRequest, "vertex">): Promise<jobs.VertexJob> {
+    return this.#read(graphRpc.getVertexJob, { vertex, ...options });
+  }
+
+  /** Polls until the vertex has no running job. The time limit applies to each poll, so use `signal` to give up. */
+  async waitForJob(
+    vertex: VertexInput,
+    options?: Options<jobs.GetVertexJobRequest, "vertex">,
+  ): Promise<jobs.VertexJob> {
+    for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, 1000)) {
+      const job = await this.getVertexJob(vertex, options);
+      if (!job.clearing && !["VERTEX_DELETING", "VERTEX_HIDING", "VERTEX_RESTORING"].includes(job.state)) return job;
+      await this.#connection.sleep(delayMs, options?.signal);
+    }
+  }
+
+  /** Returns the running background jobs. */
+  listJobs(options?: CallOptions): Promise<jobs.ListJobsResponse> {
+    return this.#read(graphRpc.listJobs, { ...options });
+  }
+
+  /** Adds `delta` to a counter. */
+  async increment(
+    counter: CounterKey,
+    delta: bigint | number = 1n,
+    options: Options<counters.Increment & counters.IncrByRequest, "counter" | "delta" | "increment"> = {},
+  ): Promise<IncrementResult> {
+    const { min, max, expireAt, quota, ...rest } = options;
+    const increment = { counter, delta, min, max, expireAt, quota };
+    const { value, changed } = await this.#write(counterRpc.incrBy, { increment, ...rest });
+    return { value, changed };
+  }
+
+  /** Applies up to 10,000 increments. The batch is not atomic: if some items fail, it throws a BatchError. */
+  async incrementBatch(
+    increments: readonly Increment[],
+    options?: Options<counters.IncrByBatchRequest, "increments">,
+  ): Promise<IncrementResult[]> {
+    const input = { increments, ...options };
+    return resultsOrThrow(await this.#connection.write(counterRpc.incrByBatch, input, this.#tracker, incrementBatch));
+  }
+
+  /** Returns the value of a counter, which is 0 if it does not exist. */
+  async getCounter(counter: CounterKey, options?: ReadOptions): Promise<bigint> {
+    return at(await this.getCounters([counter], options), 0).value;
+  }
+
+  /** Returns the states of up to 10,000 counters, in the same order. */
+  async getCounters(keys: readonly CounterKey[], options?: ReadOptions): Promise<counters.Counter[]> {
+    return keys.length === 0 ? [] : (await this.#read(counterRpc.batchGet, { counters: keys, ...options })).counters;
+  }
+
+  /** Returns all metrics of a vertex by name. */
+  async getMetrics(vertex: VertexInput, options?: ReadOptions): Promise<Record<string, bigint>> {
+    const response = await this.#read(counterRpc.get, { counter: { vertex }, ...options });
+    return Object.fromEntries(response.counters.map(({ counter, value }) => [counter?.metric, value]));
+  }
+
+  /** Sets the value of a counter. Without `expireAt`, the counter no longer expires. */
+  async setCounter(
+    counter: CounterKey,
+    value: bigint | number,
+    options?: Options<counters.SetCounterRequest, "counter" | "value">,
+  ): Promise<void> {
+    await this.#write(counterRpc.set, { counter, value, ...options });
+  }
+
+  /** Deletes a counter and reports whether it existed. */
+  async deleteCounter(
+    counter: CounterKey,
+    options?: Options<counters.DeleteCounterRequest, "counter">,
+  ): Promise<boolean> {
+    return (await this.#write(counterRpc.delete, { counter, ...options })).changed;
+  }
+
+  /**
+   * Iterates over batches of committed changes. Delivery is at least once. The first batch and the heartbeats are empty.
+   * Store a batch's `resumeToken` after you have processed its changes. The time limit applies only until the first
+   * batch. From then on, the watch resumes after failures until you leave the loop or abort the signal.
+   */
+  watch(query: Options<WatchRequest> = {}): AsyncGenerator<WatchResponse, void> {
+    return this.#connection.watch(changesRpc.watch, query);
+  }
+}
+
+function vertexBatch(vertices: readonly VertexInput[]): { types: string[]; ids: Id[] } {
+  const first = vertices[0]?.type;
+  const oneType = first !== undefined && vertices.every(({ type }) => type === first);
+  return { types: oneType ? [first] : vertices.map(({ type }) => type), ids: vertices.map(({ id }) => id) };
+}

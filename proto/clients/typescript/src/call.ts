@@ -1,0 +1,107 @@
+import { status } from "@grpc/grpc-js";
+import { AbortError, invalid, type LianaError, TimeoutError } from "./errors";
+import type { Node } from "./node";
+
+/** The options of every call. */
+export interface CallOptions {
+  /** Ends the call with an AbortError, or with an OutcomeUnknownError if it is a write that may have been applied. */
+  readonly signal?: AbortSignal | undefined;
+  /** The time limit for all attempts together, up to 300,000. The default is that of the client. */
+  readonly timeoutMs?: number | undefined;
+}
+
+/** The age after which the server no longer applies a writer's call. */
+const maxTimeoutMs = 300_000;
+const minBackoffMs = 10;
+/** Keeps the retry delay below half a second, so that a call completes soon after a leader election. */
+const maxBackoffDoublings = 5;
+/** After these errors another node can serve the call at once, so the suggested delay does not apply. */
+const nodeReasons = ["STOPPING", "REPLICA_BEHIND", "SHARD_FAILED"];
+
+export function checkTimeout(timeoutMs: number): number {
+  if (timeoutMs > 0 && timeoutMs <= maxTimeoutMs) return timeoutMs;
+  throw invalid("timeoutMs", `must be greater than 0 and at most ${maxTimeoutMs}, got ${timeoutMs}`);
+}
+
+/** The calls of each signal. They share one listener, because Node.js warns about more than ten. */
+const callsBySignal = new WeakMap<AbortSignal, Set<Call>>();
+
+function abortCalls(this: AbortSignal): void {
+  for (const call of callsBySignal.get(this) ?? []) call.end(abortError(this));
+}
+
+function abortError(signal: AbortSignal): LianaError {
+  return new AbortError("the call was aborted", status.CANCELLED, "", {}, { cause: signal.reason });
+}
+
+function expire(call: Call): void {
+  call.end(new TimeoutError("the deadline passed", status.DEADLINE_EXCEEDED));
+}
+
+/** The state of one call across its attempts. */
+export class Call {
+  readonly start = performance.now();
+  deadline: number;
+  retries = 0;
+  /** The node to which the latest attempt was sent, or undefined if it was not sent. */
+  node: Node | undefined;
+  /** Fails the attempt or the delay that is in progress. */
+  interrupt: ((error: LianaError) => void) | undefined;
+  /** Why the call must not continue. */
+  ended: LianaError | undefined;
+  readonly #signal: AbortSignal | undefined;
+  readonly #timer: NodeJS.Timeout;
+
+  constructor(timeoutMs: number, signal: AbortSignal | undefined) {
+    if (signal?.aborted) throw abortError(signal);
+    if ((this.#signal = signal)) {
+      signal.addEventListener("abort", abortCalls);
+      callsBySignal.set(signal, (callsBySignal.get(signal) ?? new Set<Call>()).add(this));
+    }
+    this.deadline = this.start + timeoutMs;
+    this.#timer = setTimeout(expire, timeoutMs, this);
+  }
+
+  get remainingMs(): number {
+    return this.deadline - performance.now();
+  }
+
+  removeDeadline(): void {
+    clearTimeout(this.#timer);
+    this.deadline = Infinity;
+  }
+
+  end(error: LianaError): void {
+    this.ended ??= error;
+    this.interrupt?.(error);
+  }
+
+  /** Waits for the retry delay that follows `error`. It returns false if the call cannot be retried. */
+  async backOff(error: LianaError): Promise<boolean> {
+    let delay = minBackoffMs << Math.min(this.retries++, maxBackoffDoublings);
+    if (!nodeReasons.includes(error.reason)) delay = Math.max(delay, error.retryAfterMs);
+    delay *= 1 + Math.random() / 2;
+    return delay < this.remainingMs && this.sleep(delay);
+  }
+
+  /** Waits, and returns false as soon as the call ends. */
+  async sleep(ms: number): Promise<boolean> {
+    this.node = undefined;
+    if (this.ended) return false;
+    let timer: NodeJS.Timeout | undefined;
+    await new Promise((resolve) => (timer = setTimeout((this.interrupt = resolve), ms)));
+    clearTimeout(timer);
+    return !this.ended;
+  }
+
+  /** Returns the error to report if the last attempt failed with `error`. It explains a timeout better. */
+  failure(error: LianaError): LianaError {
+    return this.ended instanceof AbortError ? this.ended : error;
+  }
+
+  release(): void {
+    clearTimeout(this.#timer);
+    const calls = this.#signal && callsBySignal.get(this.#signal);
+    if (calls?.delete(this) && calls.size === 0) this.#signal?.removeEventListener("abort", abortCalls);
+  }
+}

@@ -1,0 +1,230 @@
+import { randomBytes } from "node:crypto";
+import type { Call, CallOptions } from "./call";
+import {
+  InvalidArgumentError,
+  InversePendingError,
+  LianaError,
+  malformed,
+  OldTimelineError,
+  unavailable,
+  UnavailableError,
+} from "./errors";
+import type { WatchRequest, WatchResponse } from "./gen/liana/v1/changes";
+import type { Consistency, WriteHint, WriterCall } from "./gen/liana/v1/types";
+import { type Codec, encode, toMessage } from "./input";
+import type { Path } from "./multiplexer";
+import type { Node } from "./node";
+import { Pool } from "./pool";
+import type { Tracker } from "./tracker";
+import { canRetry, findRetry, WriteState } from "./write-state";
+
+/** The options of every read. */
+export interface ReadOptions extends CallOptions {
+  /** Makes the result include every write that was acknowledged before the read started. It bypasses the cache. */
+  readonly linearizable?: boolean | undefined;
+}
+
+export interface Method<Request, Response> {
+  readonly path: Path;
+  readonly requestType: Codec<Request>;
+  readonly responseType: Codec<Response>;
+}
+
+/** Tells `write` how a request consists of items. */
+export interface Batch<Request, Response, Result> {
+  /** Returns one key per item. Items with the same key must be applied in order. */
+  keys(request: Request): string[];
+  results(response: Response): (Result | LianaError)[];
+}
+
+interface ReadFields {
+  consistency?: Consistency | undefined;
+}
+
+interface WriteFields {
+  token?: string;
+  requestId?: string;
+  writer?: WriterCall | undefined;
+}
+
+/** Adds retries, writer IDs and sessions to the calls on a pool of nodes. */
+export class Connection extends Pool {
+  /** The writers that have no call. It is a stack, so that few are in use and the servers can forget the others. */
+  readonly #writers: WriterCall[] = [];
+
+  /** Sends a read until it succeeds. If the response is a stream, `merge` combines its messages. */
+  async read<Request extends object, Response extends object>(
+    method: Method<Request, Response>,
+    input: ReadOptions,
+    tracker: Tracker | undefined,
+    merge?: (responses: Response[]) => Response & { token: string },
+  ): Promise<Response> {
+    const request: Request & ReadFields = toMessage(method.requestType, input);
+    if (!("consistency" in request)) tracker = undefined;
+    const level = input.linearizable ? "LINEARIZABLE" : "READ_LEVEL_UNSPECIFIED";
+    const call = this.begin(input);
+    try {
+      for (let discarded = false; ;) {
+        const version = tracker?.version ?? 0;
+        const token = tracker?.token ?? "";
+        if (tracker || input.linearizable) request.consistency = { level, token };
+        const encoded = encode(method.requestType, request);
+        try {
+          const response: Response & { token?: string } = merge
+            ? merge(await this.#collect(call, method, encoded))
+            : decode(method, await this.#send(call, method.path, encoded));
+          tracker?.update(version, response.token);
+          return response;
+        } catch (error) {
+          if (!(error instanceof LianaError)) throw error;
+          if (token && !discarded && (error instanceof OldTimelineError || isBadToken(error))) {
+            tracker?.discard(version);
+            discarded = true;
+          } else if (!(error instanceof UnavailableError) || !(await call.backOff(error))) {
+            throw call.failure(error);
+          }
+        }
+      }
+    } finally {
+      this.finish(call);
+    }
+  }
+
+  /**
+   * Sends a write until all its items have succeeded or cannot be retried, and returns their results. It throws only
+   * if every attempt failed as a whole. Every write is safe to repeat: it either gets an ID, or starts a vertex job.
+   */
+  async write<Request extends object, Response extends object, Result>(
+    method: Method<Request, Response>,
+    input: CallOptions,
+    tracker: Tracker | undefined,
+    batch: Batch<Request, Response, Result>,
+  ): Promise<(Result | LianaError)[]> {
+    const request: Request & WriteFields = toMessage(method.requestType, input);
+    if (!("token" in request)) tracker = undefined;
+    const keys = batch.keys(request);
+    if (keys.length === 0) return [];
+    const whole = new WriteState<Response>();
+    const items = keys.map(() => new WriteState<Result>());
+    const call = this.begin(input);
+    const writer = request.requestId === "" ? (request.writer = this.#takeWriter()) : undefined;
+    try {
+      for (let discarded = false; ;) {
+        const version = tracker?.version ?? 0;
+        if (tracker) request.token = tracker.token || "."; // The server compacts its token only if the request has one.
+        if (writer) writer.ageMillis = call.retries > 0 ? Math.ceil(performance.now() - call.start) : 0;
+        const encoded = encode(method.requestType, request);
+        let token: string | undefined;
+        try {
+          const response: Response & { token?: string; hint?: WriteHint } = decode(
+            method,
+            await this.#send(call, method.path, encoded, this.leader),
+          );
+          const results = batch.results(response);
+          if (results.length !== items.length) throw malformed();
+          whole.record(response, true);
+          results.forEach((result, i) => items[i]!.record(result, true));
+          token = response.token;
+          const { hint } = response;
+          if ("hint" in response) this.leader = hint?.firstSlot === 0 && hint.lastSlot === 4095 ? call.node : undefined;
+        } catch (error) {
+          if (!(error instanceof LianaError)) throw error;
+          if (tracker && !discarded && isBadToken(error)) {
+            tracker.discard(version);
+            discarded = true;
+            // If an earlier attempt may have been applied, only the same sequence number can detect that.
+            if (writer && whole.unapplied) writer.sequence++;
+            continue;
+          }
+          for (const state of [whole, ...items]) state.record(error, call.node !== undefined);
+          if (error instanceof InversePendingError) token = error.metadata.token;
+          if (canRetry(error)) this.leader = undefined;
+        }
+        if (tracker && token) {
+          tracker.update(version, token);
+          tracker.onWrite?.(tracker.token);
+        }
+        const cause = findRetry(items, keys);
+        if (!cause || !(await call.backOff(cause))) break;
+      }
+    } finally {
+      if (writer) this.#writers.push(writer);
+      this.finish(call);
+    }
+    const outcome = whole.result(call);
+    if (outcome instanceof LianaError) throw outcome;
+    return items.map((item) => item.result(call));
+  }
+
+  /** Streams changes. Once it has started, it resumes after failures without a time limit. */
+  async *watch(method: Method<WatchRequest, WatchResponse>, input: CallOptions): AsyncGenerator<WatchResponse, void> {
+    const request = toMessage(method.requestType, input);
+    const call = this.begin(input);
+    try {
+      for (;;) {
+        if (request.resumeToken) request.start = "WATCH_START_UNSPECIFIED";
+        const encoded = encode(method.requestType, request);
+        try {
+          for await (const message of this.pick(call).stream(call, method.path, encoded)) {
+            const { changes, resumeToken } = decode(method, message);
+            call.removeDeadline();
+            if (resumeToken && resumeToken !== request.resumeToken) call.retries = 0;
+            request.resumeToken = resumeToken || request.resumeToken;
+            yield { changes, resumeToken: request.resumeToken };
+          }
+          if (request.untilCaughtUp) return;
+          throw unavailable("the server ended the watch");
+        } catch (error) {
+          if (!(error instanceof LianaError)) throw error;
+          const resumable = error instanceof UnavailableError || error.reason === "SLOW_WATCHER";
+          if (!resumable || !(await call.backOff(error))) throw call.failure(error);
+        }
+      }
+    } finally {
+      this.finish(call);
+    }
+  }
+
+  /** Waits between two polls. It throws if the signal is aborted or the client is closed. */
+  async sleep(ms: number, signal: AbortSignal | undefined): Promise<void> {
+    const call = this.begin({ signal });
+    call.removeDeadline();
+    await call.sleep(ms);
+    this.finish(call);
+    if (call.ended) throw call.ended;
+  }
+
+  #send(call: Call, path: Path, request: Uint8Array, preferred?: Node): Promise<Uint8Array> {
+    return new Promise((resolve, reject) => this.pick(call, preferred).send({ call, path, request, resolve, reject }));
+  }
+
+  async #collect<Response>(call: Call, method: Method<unknown, Response>, request: Uint8Array): Promise<Response[]> {
+    const responses = [];
+    for await (const message of this.pick(call).stream(call, method.path, request)) {
+      responses.push(decode(method, message));
+    }
+    return responses;
+  }
+
+  #takeWriter(): WriterCall {
+    let writer = this.#writers.pop();
+    if (!writer) {
+      const id = randomBytes(16);
+      writer = { idHigh: id.readBigUInt64LE(0), idLow: id.readBigUInt64LE(8), sequence: 0n, ageMillis: 0 };
+    }
+    writer.sequence++;
+    return writer;
+  }
+}
+
+function decode<Response>(method: Method<unknown, Response>, encoded: Uint8Array): Response {
+  try {
+    return method.responseType.decode(encoded);
+  } catch {
+    throw malformed();
+  }
+}
+
+function isBadToken(error: LianaError): boolean {
+  return error instanceof InvalidArgumentError && ["token", "consistency.token"].includes(error.metadata.field ?? "");
+}

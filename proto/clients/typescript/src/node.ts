@@ -1,0 +1,177 @@
+import { isIP } from "node:net";
+import { type ChannelCredentials, Client, connectivityState, Metadata, type ServiceError, status } from "@grpc/grpc-js";
+import type { Call } from "./call";
+import { Fields, fromGrpc, type LianaError } from "./errors";
+import { type Attempt, MultiplexedStream, type Path } from "./multiplexer";
+
+/** What all nodes of a client share. */
+export interface NodeOptions {
+  readonly credentials: ChannelCredentials;
+  readonly metadata: Metadata;
+  readonly multiplexing: boolean;
+}
+
+/** The result of the latest health check. Calls go to the connected nodes that have the highest value. */
+export const enum Health {
+  Down,
+  NotServing,
+  Serving,
+}
+
+const probeTimeoutMs = 1250;
+/** With fewer calls per interval than this, a multiplexed stream would cost more than it saves. */
+const minCallsPerStream = 8;
+
+const serialize = (bytes: Uint8Array) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+const deserialize = (bytes: Buffer): Uint8Array => bytes;
+
+/** The channel to one IP address and port. */
+export class Node {
+  health = Health.Down;
+  /** The number of monitor ticks for which the node has not responded, or has not been serving. */
+  silentTicks = 0;
+  unhealthyTicks = 0;
+  /** Whether the node has responded since the last tick. */
+  responded = false;
+  probing = false;
+  /** Why the node is down. */
+  problem = "connecting";
+  readonly #options: NodeOptions;
+  readonly #client: Client;
+  #stream: MultiplexedStream | undefined;
+  #recentCalls = 0;
+  #recentlyOpened = false;
+
+  /** `host` is the name that the user gave, against which TLS verifies the certificate. */
+  constructor(
+    readonly host: string,
+    readonly ip: string,
+    readonly port: string,
+    options: NodeOptions,
+  ) {
+    const withPort = (name: string) => (isIP(name) === 6 ? `[${name}]:${port}` : `${name}:${port}`);
+    this.#options = options;
+    this.#client = new Client(`ipv${isIP(ip)}:${withPort(ip)}`, options.credentials, {
+      ...(host === ip ? {} : { "grpc.ssl_target_name_override": host }),
+      "grpc.default_authority": withPort(host),
+      "grpc.use_local_subchannel_pool": 1,
+      "grpc.enable_channelz": 0,
+      "grpc.enable_retries": 0,
+      "grpc.enable_http_proxy": 0,
+      "grpc.initial_reconnect_backoff_ms": 50,
+      "grpc.max_reconnect_backoff_ms": 1000,
+      // The server disconnects clients that ping more often than every 10 seconds.
+      "grpc.keepalive_time_ms": 15_000,
+      "grpc.keepalive_timeout_ms": 10_000,
+      "grpc.max_receive_message_length": 64 << 20, // A frame can hold several responses.
+      "grpc-node.flow_control_window": 1 << 20,
+    });
+  }
+
+  get connected(): boolean {
+    return this.#client.getChannel().getConnectivityState(false) === connectivityState.READY;
+  }
+
+  received(): void {
+    this.responded = true;
+  }
+
+  /** Starts a health check, unless one is in progress. It also makes the channel connect. */
+  probe(): void {
+    if (this.probing) return;
+    this.probing = true;
+    const options = { deadline: Date.now() + probeTimeoutMs };
+    const isServing = (response: Buffer) => new Fields(response).number(1) === 1;
+    const done = (error: ServiceError | null, serving?: boolean) => {
+      this.probing = false;
+      if (error?.code === status.DEADLINE_EXCEEDED) {
+        this.problem = "no response"; // This process may have been paused, so the monitor decides.
+      } else if (error && !this.connected) {
+        this.health = Health.Down;
+        this.problem = error.details;
+      } else {
+        // A proxy may not forward health checks.
+        this.health = serving || error?.code === status.UNIMPLEMENTED ? Health.Serving : Health.NotServing;
+        this.received();
+      }
+    };
+    const path = "/grpc.health.v1.Health/Check";
+    this.#client.makeUnaryRequest(path, serialize, isServing, new Uint8Array(), new Metadata(), options, done);
+  }
+
+  send(attempt: Attempt): void {
+    const hasStream = this.#stream?.draining === false;
+    if (++this.#recentCalls >= minCallsPerStream && !hasStream && !this.#recentlyOpened && this.#options.multiplexing) {
+      this.#recentlyOpened = true;
+      this.#stream = new MultiplexedStream(this, this.#client, this.#options.metadata);
+    }
+    if (!this.#stream?.send(attempt)) this.sendUnary(attempt);
+  }
+
+  sendUnary({ call, path, request, resolve, reject }: Attempt): void {
+    const done = (error: ServiceError | null, response?: Uint8Array) => {
+      if (error) return reject(this.#failed(error));
+      this.received();
+      resolve(response!);
+    };
+    const { metadata } = this.#options;
+    const options = { deadline: Date.now() + call.remainingMs };
+    const rpc = this.#client.makeUnaryRequest(path.text, serialize, deserialize, request, metadata, options, done);
+    call.interrupt = (error) => {
+      reject(error);
+      rpc.cancel();
+    };
+  }
+
+  /** Makes one attempt of a call that has a stream of responses. */
+  async *stream(call: Call, path: Path, request: Uint8Array): AsyncGenerator<Uint8Array, void> {
+    const rpc = this.#client.makeServerStreamRequest(
+      path.text,
+      serialize,
+      deserialize,
+      request,
+      this.#options.metadata,
+    );
+    let interruption: LianaError | undefined;
+    call.interrupt = (error) => {
+      interruption ??= error;
+      rpc.cancel();
+    };
+    rpc.on("error", () => {}); // The error that follows a cancellation can arrive after the loop has ended.
+    try {
+      for await (const response of rpc) {
+        if (interruption) break;
+        this.received();
+        yield response;
+      }
+    } catch (error) {
+      throw interruption ?? this.#failed(error as ServiceError);
+    } finally {
+      rpc.cancel();
+    }
+    if (interruption) throw interruption;
+  }
+
+  #failed(grpcError: ServiceError): LianaError {
+    const error = fromGrpc(grpcError);
+    if (error.reason) this.received();
+    return error;
+  }
+
+  /** Starts a new interval. It ends a stream that was not used in the last one, so that the process can exit. */
+  startInterval(): void {
+    if (this.#recentCalls === 0) this.endStream();
+    this.#recentCalls = 0;
+    this.#recentlyOpened = false;
+  }
+
+  endStream(): void {
+    this.#stream?.drain();
+    this.#stream = undefined;
+  }
+
+  close(): void {
+    this.endStream();
+    this.#client.close();
+  }
+}

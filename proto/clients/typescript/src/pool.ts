@@ -1,0 +1,233 @@
+import dns from "node:dns";
+import { isIP } from "node:net";
+import { credentials, Metadata, status } from "@grpc/grpc-js";
+import { Call, type CallOptions, checkTimeout } from "./call";
+import { AbortError, invalid, type LianaError, unavailable } from "./errors";
+import { Health, Node, type NodeOptions } from "./node";
+
+/** Configures a client. Only `addresses` is required. */
+export interface ClientOptions {
+  /** The gRPC addresses of 1 to 1,024 nodes, as host:port. A DNS name stands for all of its IP addresses. */
+  readonly addresses: readonly string[];
+  /** Enables TLS. `true` trusts the default certificate authorities. */
+  readonly tls?: boolean | TlsOptions | undefined;
+  /** Sent with every call. It requires TLS, unless all addresses are loopback addresses. */
+  readonly apiKey?: string | undefined;
+  /** Allows sending `apiKey` in clear text to any address. */
+  readonly allowInsecureApiKey?: boolean | undefined;
+  /** The default time limit of a call with its retries, up to 300,000. The default is 30,000. */
+  readonly timeoutMs?: number | undefined;
+  /** Set it to false if a proxy must see each call. By default, a busy client sends calls on one stream per node. */
+  readonly multiplexing?: boolean | undefined;
+}
+
+/** Each field holds the contents of a PEM file. */
+export interface TlsOptions {
+  /** The certificate authorities to trust instead of the default ones. */
+  readonly ca?: string | Uint8Array | undefined;
+  /** The client's certificate and private key, if the server requires them. */
+  readonly cert?: string | Uint8Array | undefined;
+  readonly key?: string | Uint8Array | undefined;
+}
+
+const maxAddresses = 1024;
+// The monitor counts ticks instead of measuring time, so that a pause of this process is not mistaken for a
+// failure of a node.
+const tickMs = 125;
+const probeAfterTicks = 3;
+const downAfterTicks = 10;
+/** The interval at which all nodes are probed, which finds those that respond but are not serving. */
+const healthTicks = 8;
+const streamIntervalTicks = 2;
+const resolveIntervalMs = 30_000;
+const resolveAfterFailureMs = 1000;
+
+interface Target {
+  readonly host: string;
+  readonly port: string;
+  nodes: Node[];
+  resolving: boolean;
+  resolvedAt: number;
+  problem: string;
+}
+
+function isLoopback(ip: string): boolean {
+  return ip === "::1" || (isIP(ip) === 4 && ip.startsWith("127."));
+}
+
+const insecureKey = "the API key would be sent in clear text to another machine; set tls or allowInsecureApiKey";
+
+/**
+ * Balances calls over the nodes, and moves them away from nodes that fail.
+ *
+ * A paused or unplugged node leaves its socket open, and a timeout cannot distinguish it from a slow call. A monitor
+ * therefore probes the nodes while one of them is silent. If that node stays silent while another responds, its calls
+ * are interrupted, and it gets no new ones until it responds. The monitor runs only while there are calls.
+ */
+export class Pool {
+  /** The node that leads all shards according to the latest write hint. */
+  leader: Node | undefined;
+  readonly #targets: Target[];
+  readonly #nodeOptions: NodeOptions;
+  readonly #loopbackOnly: boolean;
+  readonly #timeoutMs: number;
+  readonly #calls = new Set<Call>();
+  #nodes: Node[] = [];
+  #next = 0;
+  #monitor: NodeJS.Timeout | undefined;
+  #ticks = 0;
+  #idleTicks = 0;
+  #closed = false;
+
+  constructor({ addresses, tls, apiKey, allowInsecureApiKey, timeoutMs, multiplexing }: ClientOptions) {
+    if (!Array.isArray(addresses) || addresses.length === 0 || addresses.length > maxAddresses) {
+      throw invalid("addresses", `must be an array of 1 to ${maxAddresses} host:port addresses`);
+    }
+    if (apiKey && /[^!-~]/.test(apiKey))
+      throw invalid("apiKey", "must be printable ASCII without spaces or line breaks");
+    this.#loopbackOnly = Boolean(apiKey) && !tls && !allowInsecureApiKey;
+    this.#timeoutMs = checkTimeout(timeoutMs ?? 30_000);
+    this.#targets = addresses.map((address: string, i) => {
+      const [, ipv6, name, port] = /^(?:\[([\w:.]+)\]|([\w.-]+)):(\d{1,5})$/.exec(address) ?? [];
+      const host = ipv6 ?? name;
+      // The error omits the address, because it may be a URL that contains a password.
+      if (!host || !port || +port > 65535) throw invalid(`addresses[${i}]`, "must have the form host:port");
+      if (this.#loopbackOnly && host !== "localhost" && !isLoopback(host))
+        throw invalid(`addresses[${i}]`, insecureKey);
+      return { host, port, nodes: [], resolving: false, resolvedAt: -Infinity, problem: "resolving the name" };
+    });
+    const metadata = new Metadata();
+    if (apiKey) metadata.set("authorization", `Bearer ${apiKey}`);
+    const { ca, key, cert }: TlsOptions = typeof tls === "object" ? tls : {};
+    const pem = (contents?: string | Uint8Array) => (contents === undefined ? null : Buffer.from(contents));
+    this.#nodeOptions = {
+      credentials: tls ? credentials.createSsl(pem(ca), pem(key), pem(cert)) : credentials.createInsecure(),
+      metadata,
+      multiplexing: multiplexing ?? true,
+    };
+  }
+
+  /** Starts a call, which must be passed to `finish`. */
+  begin({ timeoutMs, signal }: CallOptions): Call {
+    if (this.#closed) throw closedError();
+    const call = new Call(checkTimeout(timeoutMs ?? this.#timeoutMs), signal);
+    this.#calls.add(call);
+    this.#idleTicks = 0;
+    if (!this.#monitor) {
+      this.#monitor = setInterval(() => this.#tick(), tickMs).unref();
+      this.#resolve();
+      for (const node of this.#nodes) node.probe();
+    }
+    return call;
+  }
+
+  finish(call: Call): void {
+    call.release();
+    this.#calls.delete(call);
+  }
+
+  /** Selects the node for an attempt. It takes only a connected one, so a write that fails here has no effect. */
+  pick(call: Call, preferred?: Node): Node {
+    call.node = undefined;
+    if (call.ended) throw call.ended;
+    if (preferred?.health === Health.Serving && preferred.connected) return (call.node = preferred);
+    const nodes = this.#nodes;
+    for (let health = Health.Serving; health >= Health.Down; health--) {
+      for (let i = 0; i < nodes.length; i++) {
+        const node = nodes[(this.#next = (this.#next + 1) % nodes.length)]!;
+        if (node.health === health && node.connected) return (call.node = node);
+      }
+    }
+    const problems = this.#targets
+      .slice(0, 3)
+      .map(({ host, port, nodes, problem }) => `${host}:${port}: ${nodes[0]?.problem ?? problem}`);
+    throw unavailable(`no node is reachable (${problems.join("; ")})`);
+  }
+
+  close(): void {
+    this.#closed = true;
+    clearInterval(this.#monitor);
+    for (const call of this.#calls) call.end(closedError());
+    for (const node of this.#nodes.splice(0)) node.close();
+  }
+
+  #tick(): void {
+    const nodes = this.#nodes;
+    if (this.#calls.size === 0 && ++this.#idleTicks > streamIntervalTicks) {
+      clearInterval(this.#monitor);
+      this.#monitor = undefined;
+      for (const node of nodes) node.endStream();
+      return;
+    }
+    this.#ticks++;
+    const busy = new Set<Node | undefined>();
+    for (const call of this.#calls) busy.add(call.node);
+    const anyResponded = nodes.some((node) => node.responded);
+    const anyServing = nodes.some((node) => node.health === Health.Serving && node.connected);
+    let probeAll = this.#ticks % healthTicks === 0;
+    for (const node of nodes) {
+      if (!node.connected) node.health = Health.Down;
+      const awaited = node.silentTicks > 0 || node.probing || busy.has(node);
+      if (node.responded || !awaited) node.silentTicks = 0;
+      // If no node responds, the local network may be down. All nodes then need time to respond when it recovers.
+      else if (anyResponded || node.silentTicks < downAfterTicks - probeAfterTicks) node.silentTicks++;
+      node.responded = false;
+      node.unhealthyTicks = node.health !== Health.Serving && anyServing ? node.unhealthyTicks + 1 : 0;
+      if (node.silentTicks >= downAfterTicks) {
+        node.health = Health.Down;
+        this.#evict(node, "does not respond");
+      } else if (node.unhealthyTicks >= downAfterTicks) {
+        this.#evict(node, "is not serving");
+      }
+      probeAll ||= node.silentTicks >= probeAfterTicks && (node.health !== Health.Down || busy.has(node));
+      if (this.#ticks % streamIntervalTicks === 0) node.startInterval();
+    }
+    for (const node of nodes) if (probeAll || node.health !== Health.Serving) node.probe();
+    this.#resolve();
+  }
+
+  /** Interrupts the attempts on a node, so that they are retried on another. */
+  #evict(node: Node, problem: string): void {
+    node.endStream();
+    for (const call of this.#calls) {
+      if (call.node === node) call.interrupt?.(unavailable(`the node ${node.ip}:${node.port} ${problem}`));
+    }
+  }
+
+  /** Resolves the names that are due. If a lookup fails, the name keeps its addresses. */
+  #resolve(): void {
+    const now = performance.now();
+    for (const target of this.#targets) {
+      const healthy = target.nodes.length > 0 && target.nodes.every((node) => node.health === Health.Serving);
+      if (target.resolving || now - target.resolvedAt < (healthy ? resolveIntervalMs : resolveAfterFailureMs)) continue;
+      target.resolving = true;
+      target.resolvedAt = now;
+      dns.lookup(target.host, { all: true }, (error, found) => {
+        target.resolving = false;
+        target.problem = error?.message ?? insecureKey;
+        if (error || this.#closed) return;
+        // Even "localhost" can resolve to another machine.
+        const ips = found.map(({ address }) => address).filter((ip) => !this.#loopbackOnly || isLoopback(ip));
+        this.#update(target, [...new Set(ips)]);
+      });
+    }
+  }
+
+  #update(target: Target, ips: string[]): void {
+    const old = target.nodes;
+    target.nodes = ips.map(
+      (ip) => old.find((node) => node.ip === ip) ?? new Node(target.host, ip, target.port, this.#nodeOptions),
+    );
+    this.#nodes = this.#targets.flatMap(({ nodes }) => nodes);
+    for (const node of target.nodes) if (!old.includes(node)) node.probe();
+    for (const node of old.filter(({ ip }) => !ips.includes(ip))) {
+      this.#evict(node, `is no longer an address of ${target.host}`);
+      node.health = Health.Down;
+      node.close();
+    }
+  }
+}
+
+function closedError(): LianaError {
+  return new AbortError("the client is closed", status.CANCELLED);
+}

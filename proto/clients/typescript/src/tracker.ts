@@ -1,0 +1,38 @@
+/** Keeps the token within the size limit of a cookie. */
+const maxTokenBytes = 3000;
+
+/**
+ * Holds the consistency tokens of a session whose calls may run concurrently. It never parses them. The server accepts
+ * several tokens joined with "." and returns their union, so a response's token replaces those that its request sent.
+ */
+export class Tracker {
+  /** The joined tokens. */
+  token = "";
+  /** Identifies the current tokens. A call passes the version that it sent to `update` or `discard`. */
+  version = 0;
+  #entries: { version: number; token: string }[] = [];
+
+  /** Text that cannot be a token starts an empty session, so that a damaged cookie cannot lock a user out. */
+  constructor(
+    token: string,
+    readonly onWrite?: (token: string) => void,
+  ) {
+    if (token.length <= maxTokenBytes && /^[\w.~-]+$/.test(token)) this.update(0, token);
+  }
+
+  update(sent: number, received: string | undefined): void {
+    if (!received || received === this.token) return;
+    this.#entries.push({ version: ++this.version, token: received });
+    this.discard(sent);
+    if (this.token.length > maxTokenBytes && this.#entries.length > 1) {
+      this.token = `${received}.~`; // "~" makes the server assume the strictest requirement.
+      this.#entries = [{ version: this.version, token: this.token }];
+    }
+  }
+
+  /** Forgets the tokens that a call sent, and keeps those that were received since. */
+  discard(sent: number): void {
+    this.#entries = this.#entries.filter(({ version }) => version > sent);
+    this.token = this.#entries.map(({ token }) => token).join(".");
+  }
+}

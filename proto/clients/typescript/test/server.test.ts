@@ -1,0 +1,186 @@
+import assert from "node:assert/strict";
+import dns from "node:dns";
+import { getEventListeners } from "node:events";
+import { IncomingMessage, ServerResponse } from "node:http";
+import { Socket } from "node:net";
+import { after, before, test } from "node:test";
+import { Client as GrpcClient } from "@grpc/grpc-js";
+import * as liana from "../src";
+import { startServer, type TestServer } from "../src/testing";
+
+const schema = `
+vertices: [{name: user}, {name: note, metrics: [{name: views}]}, {name: tag, ids: string}]
+edges:
+  - {name: like, from: user, to: note}
+  - {name: follow, from: user, to: user}
+  - {name: react, from: user, to: note, labels: one}
+  - {name: tagged, from: note, to: tag}
+rankings: [{name: top, count: like}]`;
+
+const user = (id: liana.Id) => liana.vertex("user", id);
+const note = (id: liana.Id) => liana.vertex("note", id);
+const like = (src: liana.Id, dst: liana.Id) => ({ src: user(src), type: "like", dst: note(dst) });
+
+async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const all = [];
+  for await (const item of items) all.push(item);
+  return all;
+}
+
+let server: TestServer;
+before(async () => (server = await startServer({ schema })));
+after(() => server.stop());
+
+test("edges keep their IDs, times, labels and properties", async () => {
+  const session = server.client.session();
+  const edge = { src: { type: "user", id: 2n ** 64n - 2n }, type: "react", dst: { type: "note", id: 1 } };
+  const time = new Date("2024-01-02T03:04:05.678Z");
+  await session.addEdge({ ...edge, time, labels: ["😀"], properties: { id: "x" } });
+  const stored = await session.getEdge(edge);
+  assert.deepEqual(
+    [stored.src.id, liana.toDate(stored.time), stored.labels, stored.properties],
+    ["18446744073709551614", time, ["😀"], { id: "x" }],
+  );
+  assert.equal((await session.updateEdge({ ...stored, labels: ["wow"] })).previousLabel, "😀");
+  const reactions = { type: "react", direction: "IN" } as const;
+  const labels = { top: [{ label: "wow", count: 1n }], other: 0n };
+  assert.deepEqual(await session.topLabels({ vertex: note(1), ...reactions }, 3), labels);
+  const top = [{ list: reactions, limit: 1 }];
+  const query = { viewer: edge.src, viewerEdges: ["react"], edgeDetails: true, topLabels: top, newestNeighbors: top };
+  const [, row] = await session.getVertices([user(1), note(1)], query);
+  assert.deepEqual(
+    [row?.edgeDetails[0]?.labels, row?.topLabels, row?.newestNeighbors],
+    [["wow"], [labels], [[stored.src]]],
+  );
+  const conditions = [{ type: "like" }];
+  await assert.rejects(session.deleteEdge(stored, { conditions }), liana.ConditionFailedError);
+  assert.equal((await session.deleteEdge(edge, { requestId: "delete" })).changed, true);
+  assert.equal((await session.deleteEdge(edge, { requestId: "delete" })).changed, true);
+  await assert.rejects(session.getEdge(edge), liana.NotFoundError);
+  const lowercase = { vertex: note(1), type: "like", direction: "in" as never };
+  await assert.rejects(session.countEdges(lowercase), liana.InvalidArgumentError);
+});
+
+test("queries and jobs", async () => {
+  const session = server.client.session();
+  const follow = { src: user(10), type: "follow", dst: user(11) };
+  await session.mutateEdges([follow, like(11, 10), like(11, 11), like(12, 10)].map((e) => ({ op: "ADD", ...e })));
+  const [follows, likes] = [
+    { vertex: user(10), type: "follow" },
+    { type: "like", direction: "IN" },
+  ] as const;
+  assert.deepEqual(await session.hasEdges([like(12, 10), like(12, 11)]), [true, false]);
+  assert.deepEqual(await session.countEdgesBatch([note(10), note(11)], { lists: [likes] }), [[2n], [1n]]);
+  const union = session.members({ op: "UNION", a: follows, b: { vertex: note(10), ...likes }, pageSize: 1 });
+  assert.equal((await collect(union)).map(({ id }) => id).join(), "11,12");
+  assert.equal((await session.intersectMany([note(10)], { a: follows, ...likes }))[0]?.members[0]?.id, "11");
+  assert.equal((await collect(session.edges({ vertex: user(11), type: "like", skip: 1, pageSize: 1 }))).length, 1);
+  const reached = await session.traverse({ start: user(10), steps: [{ type: "follow" }, { type: "like" }] });
+  assert.deepEqual([reached.vertices.map(({ depth }) => depth), reached.truncations], [[1, 2, 2], []]);
+  assert.equal((await session.getRanking("top", { limit: 1 })).since, 0n);
+
+  await session.hideVertex(user(12));
+  assert.equal((await session.waitForJob(user(12))).state, "VERTEX_HIDDEN");
+  await session.restoreVertex(user(12));
+  await session.deleteVertex(user(10));
+  await session.clearEdges({ vertex: user(11), type: "like" });
+  for (const id of [10, 11, 12]) await session.waitForJob(user(id));
+  assert.deepEqual((await session.listJobs()).vertices, []);
+  assert.deepEqual(await session.hasEdges([like(11, 10), like(12, 10)], { linearizable: true }), [false, true]);
+});
+
+test("counters have 64 bits, and a batch reports each item", async () => {
+  const session = server.client.session();
+  const views = { vertex: note(20), metric: "views" };
+  const max = 2n ** 63n - 1n;
+  await session.setCounter(views, max - 1n);
+  assert.deepEqual(await session.increment(views), { value: max, changed: true });
+  assert.deepEqual(await session.increment(views, -5, { min: max }), { value: max, changed: false });
+  assert.deepEqual(await session.getMetrics(note(20)), { views: max });
+  const key = { binaryKey: Uint8Array.of(0xff) };
+  const item = { counter: key, delta: 1, quota: { name: "q", limit: 1, periodSeconds: 366 * 86400 } };
+  await assert.rejects(session.incrementBatch([item, { ...item, delta: 2 }]), (error) => {
+    assert.ok(error instanceof liana.BatchError && error.results[1] instanceof liana.QuotaExceededError);
+    assert.deepEqual([error.results[0], error.results[1].metadata.limit], [{ value: 1n, changed: true }, "1"]);
+    return true;
+  });
+  assert.equal(await session.deleteCounter(key), true);
+  assert.equal(await session.getCounter(key), 0n);
+});
+
+test("a busy client multiplexes small calls and sends large ones separately", async (t) => {
+  const unary = t.mock.method(GrpcClient.prototype, "makeUnaryRequest");
+  const unaryWrites = () => unary.mock.calls.filter((call) => call.arguments[0].endsWith("/IncrBy")).length;
+  const session = server.client.session();
+  const { signal } = new AbortController();
+  const increment = () => session.increment({ key: "busy" }, 1, { signal });
+  const notFound = () => assert.rejects(session.getEdge(like(30, 30)), liana.NotFoundError);
+  const large = () => session.getCounters(Array(100).fill({ key: "k".repeat(500) }));
+  let calls = 0;
+  do {
+    // The calls need several frames, and exceed the capacity of a stream.
+    await Promise.all([notFound(), large(), ...Array.from({ length: 600 }, increment)]);
+    calls += 600;
+    assert.ok(calls < 20_000, "no call was multiplexed");
+  } while (unaryWrites() === calls);
+  assert.equal(await session.getCounter({ key: "busy" }), BigInt(calls));
+  assert.deepEqual(getEventListeners(signal, "abort"), []);
+  const oversized = Array(10_000).fill({ counter: { key: "k".repeat(500) }, delta: 1 });
+  await assert.rejects(session.incrementBatch(oversized), liana.InvalidArgumentError);
+});
+
+test("a signal, a deadline and close end the calls to a paused node", async (t) => {
+  const client = new liana.Client({ addresses: [server.address] });
+  const controller = new AbortController();
+  const { signal } = controller;
+  const watch = client.watch({ signal });
+  await watch.next();
+  process.kill(server.pid, "SIGSTOP");
+  t.after(() => process.kill(server.pid, "SIGCONT"));
+  const ended = Promise.all([
+    assert.rejects(client.hasEdge(like(40, 40), { signal }), { name: "AbortError", cause: "reason" }),
+    assert.rejects(client.toggleEdge(like(40, 40), { signal }), liana.OutcomeUnknownError),
+    assert.rejects(collect(watch), liana.AbortError),
+  ]);
+  controller.abort("reason");
+  await ended;
+  await assert.rejects(client.toggleEdge(like(40, 40), { signal }), liana.AbortError);
+
+  await assert.rejects(client.hasEdge(like(40, 40), { timeoutMs: 20 }), liana.TimeoutError);
+  const pending = client.hasEdge(like(40, 40));
+  client.close();
+  await assert.rejects(pending, { name: "AbortError", message: "the client is closed" });
+});
+
+test("an HTTP session keeps its token in a cookie and replaces a damaged one", async () => {
+  const request = new IncomingMessage(new Socket());
+  request.headers.cookie = "theme=dark; liana_session=damaged";
+  const response = new ServerResponse(request).setHeader("set-cookie", "theme=light");
+  const session = server.client.httpSession(request, response, { secure: true });
+  assert.equal(session.token, "damaged");
+  for (const id of [50, 51]) await session.addEdge(like(50, id));
+  const cookie = `liana_session=${session.token}; Path=/; HttpOnly; SameSite=Lax; Secure`;
+  assert.deepEqual(response.getHeader("set-cookie"), ["theme=light", cookie]);
+  assert.equal(await server.client.session("damaged").hasEdge(like(50, 52)), false);
+});
+
+test("a name is resolved again after a failure, and an API key stays on this machine", async (t) => {
+  let address = "192.0.2.1";
+  t.mock.method(dns, "lookup", (_host: string, _options: object, done: (error: null, found: object[]) => void) => {
+    done(null, [{ address, family: 4 }]);
+  });
+  const addresses = [server.address.replace("127.0.0.1", "localhost")];
+  const withKey = new liana.Client({ addresses, apiKey: "key", timeoutMs: 200 });
+  const client = new liana.Client({ addresses });
+  t.after(() => [withKey, client].forEach((c) => c.close()));
+  await assert.rejects(withKey.hasEdge(like(60, 60)), /clear text/);
+  address = "127.0.0.2"; // No node listens here.
+  await assert.rejects(client.hasEdge(like(60, 60), { timeoutMs: 100 }), liana.UnavailableError);
+  address = "127.0.0.1";
+  assert.equal(await client.hasEdge(like(60, 60)), false);
+});
+
+test("startServer explains why a node cannot start", async () => {
+  await assert.rejects(startServer({ lianad: "/missing/lianad" }), /ENOENT.*LIANAD/);
+  await assert.rejects(startServer({ schema: "vertexes: []" }), /vertexes/);
+});
