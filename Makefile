@@ -122,6 +122,13 @@ test-system: ## Run the whole-system test and the other black-box tests (LIANA_S
 	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -run '$(CLI_SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/liana/internal/commands \
 	  ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target
 
+.PHONY: test-clients
+test-clients: export LIANAD = $(CURDIR)/bin/lianad
+test-clients: build ## Check all clients and run their conformance suite (TEST_FLAGS)
+	@.ci/deps
+	@.ci/check-clients
+	LIANA_CLIENTS=1 $(PLAIN) $(GOTEST) -vet=off -p 1 -count 1 $(TEST_FLAGS) ./proto/clients/...
+
 .PHONY: test-long
 test-long: ## Run the long tests, then each fuzz target for FUZZTIME
 	@.ci/deps

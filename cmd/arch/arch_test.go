@@ -217,6 +217,7 @@ var layers = []layer{
 		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",
 		"server/internal/tracing", "server/internal/web", "graph/callmux", "graph/protocodec",
 	}},
+	{"proto/clients/conformance", nil},
 	{"proto/clients/conformance/protocol", nil},
 	{"proto/clients/conformance/drivertest", []string{"proto/clients/conformance/protocol"}},
 	{"proto/clients/conformance/godriver", []string{

@@ -1,0 +1,135 @@
+package conformance
+
+import (
+	"bytes"
+	"net"
+	"sync"
+	"sync/atomic"
+)
+
+// A proxy forwards TCP connections to nodes, and can lose the response to a chosen request.
+type proxy struct {
+	addrs []string // one per node
+	trap  atomic.Pointer[trap]
+
+	mu        sync.Mutex
+	closed    bool
+	listeners []net.Listener
+	links     []*link
+}
+
+// A trap waits for requests that contain a marker, such as a vertex ID. The connection of such a request
+// still delivers it, but returns no more data. Choosing the request by its content works for unary and
+// multiplexed calls, and leaves handshakes alone.
+type trap struct {
+	marker []byte
+	drops  atomic.Int64 // how many more connections lose their responses
+	sprung atomic.Bool  // a request has contained the marker
+}
+
+// A link is a forwarded connection.
+type link struct {
+	client, node net.Conn
+	dropping     atomic.Bool
+}
+
+func (l *link) close() {
+	_ = l.client.Close()
+	_ = l.node.Close()
+}
+
+// startProxy starts a proxy that runs until the scenario ends.
+func startProxy(a actor, nodes []string) *proxy {
+	p := &proxy{}
+	a.t.Cleanup(p.close)
+	for _, node := range nodes {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		a.check(err)
+		p.addrs, p.listeners = append(p.addrs, l.Addr().String()), append(p.listeners, l)
+		go func() {
+			for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+				go p.forward(conn, node)
+			}
+		}()
+	}
+	return p
+}
+
+func (p *proxy) forward(client net.Conn, addr string) {
+	defer client.Close()
+	node, err := net.Dial("tcp", addr)
+	if err != nil {
+		return
+	}
+	defer node.Close()
+	l := &link{client: client, node: node}
+	p.mu.Lock()
+	p.links = append(p.links, l)
+	closed := p.closed
+	p.mu.Unlock()
+	if closed {
+		return
+	}
+	go func() {
+		defer l.close()
+		pipe(node, client, func([]byte) bool { return !l.dropping.Load() })
+	}()
+	var recent []byte // It starts with the end of the previous read, because a marker may span two.
+	pipe(client, node, func(data []byte) bool {
+		if t := p.trap.Load(); t != nil {
+			recent = append(recent[max(0, len(recent)-len(t.marker)+1):], data...)
+			if bytes.Contains(recent, t.marker) {
+				if t.drops.Add(-1) >= 0 {
+					l.dropping.Store(true)
+				}
+				t.sprung.Store(true)
+			}
+		}
+		return true
+	})
+}
+
+// pipe copies the data for which keep returns true, until a connection fails.
+func pipe(from, to net.Conn, keep func([]byte) bool) {
+	for buf := make([]byte, 16<<10); ; {
+		n, err := from.Read(buf)
+		if err == nil && keep(buf[:n]) {
+			_, err = to.Write(buf[:n])
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// setTrap replaces the proxy's trap with one that loses the responses to the given number of requests.
+func (p *proxy) setTrap(marker string, drops int64) *trap {
+	t := &trap{marker: []byte(marker)}
+	t.drops.Store(drops)
+	p.trap.Store(t)
+	return t
+}
+
+// cut closes the connections that have lost a response.
+func (p *proxy) cut() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.links {
+		if l.dropping.Load() {
+			l.close()
+		}
+	}
+}
+
+// close closes all connections and refuses new ones.
+func (p *proxy) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	for _, l := range p.listeners {
+		_ = l.Close()
+	}
+	for _, l := range p.links {
+		l.close()
+	}
+}
