@@ -1,0 +1,235 @@
+"""The driver of the conformance suite in proto/clients/conformance. It uses only the client's public API.
+
+Both modes share the coroutines below. In the mode sync, each runs on a thread of its own and never suspends.
+"""
+
+import asyncio
+import contextlib
+import inspect
+import json
+import random
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, TypeVar
+
+import grpc
+
+import liana
+from liana import pb
+from liana.v1.graph_pb2_grpc import GraphStub
+
+T = TypeVar("T")
+Json = dict[str, Any]
+AnyClient = liana.Client | liana.AsyncClient
+
+KINDS: dict[type[Exception], str] = {
+    liana.InvalidError: "invalid",
+    liana.NotFoundError: "not_found",
+    liana.QuotaExceededError: "quota_exceeded",
+    liana.UnauthorizedError: "unauthorized",
+    liana.UnavailableError: "unavailable",
+    liana.OutcomeUnknownError: "outcome_unknown",
+    liana.InversePendingError: "inverse_pending",
+    liana.OldTimelineError: "old_timeline",
+}
+
+
+async def value(result: Awaitable[T] | T) -> T:
+    return await result if inspect.isawaitable(result) else result
+
+
+async def each(items: Iterator[T] | AsyncIterator[T]) -> AsyncIterator[T]:
+    if isinstance(items, Iterator):
+        for item in items:
+            yield item
+    else:
+        async for item in items:
+            yield item
+
+
+def run_blocking(coroutine: Coroutine[Any, Any, None]) -> None:
+    with contextlib.suppress(StopIteration):
+        coroutine.send(None)
+        raise RuntimeError("a blocking call has suspended")
+
+
+def with_count(response: Json, count: int | None) -> Json:
+    return response if count is None else {**response, "count": str(count)}
+
+
+class Driver:
+    def __init__(self, blocking: bool) -> None:
+        self.blocking = blocking
+        self.clients: dict[str, AnyClient] = {}
+        self.sessions: dict[tuple[str, str], AnyClient] = {}
+        self.output = threading.Lock()
+
+    def reply(self, request: Json, response: Json) -> None:
+        with self.output:
+            print(json.dumps({"id": request["id"], **response}), flush=True)
+
+    async def handle(self, request: Json) -> None:
+        try:
+            response = await self.execute(request)
+        except liana.LianaError as e:
+            kind = next((name for cls, name in KINDS.items() if isinstance(e, cls)), "other")
+            response = {"error": {"kind": kind, "reason": e.reason, "message": e.message, "metadata": e.metadata}}
+        except Exception as e:
+            response = {"error": {"kind": "other", "message": repr(e)}}
+        self.reply(request, response)
+
+    async def execute(self, r: Json) -> Json:
+        name, session = r.get("client", ""), r.get("session", "")
+        match r["op"]:
+            case "connect":
+                tls = liana.TLS(ca=Path(r["ca_file"]).read_bytes()) if r.get("ca_file") else None  # noqa: ASYNC240
+                cls = liana.Client if self.blocking else liana.AsyncClient
+                self.clients[name] = cls(r.get("addrs") or [], tls=tls, api_key=r.get("api_key"))
+                return {}
+            case "close":
+                await value(self.clients[name].close())
+                return {}
+            case "session":
+                self.sessions[name, session] = self.clients[name].session(r.get("token"))
+                return {}
+            case "bench":
+                return await self.bench(r)
+        client = self.sessions[name, session] if session else self.clients[name]
+        client = client.with_timeout((r.get("timeout_ms") or 5000) / 1000)
+        return await self.call(client.linearizable() if r.get("linearizable") else client, r)
+
+    async def call(self, c: Any, r: Json) -> Json:
+        src, edge_type, dst, vertex, metric = (r.get(key, "") for key in ("src", "type", "dst", "vertex", "metric"))
+        labels, counted, incoming = r.get("labels") or [], r.get("return_count", False), r.get("in", False)
+        result: Any
+        match r["op"]:
+            case "token":
+                return {"token": c.token}
+            case "add":
+                quota = pb.Quota(**r["quota"]) if r.get("quota") else None
+                result = await value(c.add_edge(src, edge_type, dst, labels=labels, quota=quota, return_count=counted))
+                return with_count({"changed": result.changed}, result.count)
+            case "delete":
+                result = await value(c.delete_edge(src, edge_type, dst, labels=labels, return_count=counted))
+                return with_count({"changed": result.changed}, result.count)
+            case "toggle":
+                result = await value(c.toggle_edge(src, edge_type, dst, return_count=counted))
+                return with_count({"exists": result.exists}, result.count)
+            case "has":
+                return {"exists": await value(c.has_edge(src, edge_type, dst))}
+            case "count":
+                return {"count": str(await value(c.count_edges(vertex, edge_type, incoming=incoming)))}
+            case "list":
+                edges = c.edges(vertex, edge_type, incoming=incoming, page_size=r.get("page_size") or 100)
+                return {"ids": [(edge.src if incoming else edge.dst).id async for edge in each(edges)]}
+            case "feed":
+                result = await value(c.feed(
+                    r["vertex_type"], r.get("ids") or [], incoming=[edge_type], metrics=[metric], viewer=r["viewer"],
+                    viewer_edges=[edge_type],
+                ))
+                return {
+                    "counts": [str(n) for n in result.incoming[edge_type]],
+                    "exists": result.viewer_edges[edge_type],
+                    "metrics": [str(n) for n in result.metrics[metric]],
+                }
+            case "mutate":
+                return {"results": await self.mutate(c, r.get("mutations") or [])}
+            case "incr":
+                return {"value": str((await value(c.incr(vertex, metric, int(r.get("delta") or 0)))).value)}
+            case "get":
+                return {"value": str(await value(c.get_counter(vertex, metric)))}
+            case "watch":
+                await self.watch(c, r)
+        raise ValueError(f"unknown op {r['op']}")
+
+    async def mutate(self, c: Any, items: list[Json]) -> list[str]:
+        try:
+            changed = await value(c.mutate(liana.mutation(m["op"], m["src"], m["type"], m["dst"]) for m in items))
+        except liana.BatchError as e:
+            outcomes = enumerate(e.response.outcomes)
+            return [e.errors[i].reason if i in e.errors else pb.Outcome.Name(outcome) for i, outcome in outcomes]
+        return ["CHANGED" if item else "UNCHANGED" for item in changed]
+
+    async def watch(self, c: Any, r: Json) -> None:
+        started = False
+        batches = c.watch(edge_types=[r["type"]] if r.get("type") else [], from_oldest=r.get("from_oldest", False))
+        async for batch in each(batches):
+            if not started:
+                started = True
+                self.reply(r, {"started": True})
+            for change in batch.changes:
+                src, dst = (f"{v.type}:{v.id}" for v in (change.edge.src, change.edge.dst))
+                self.reply(r, {"change": {"kind": pb.ChangeKind.Name(change.kind), "src": src, "dst": dst}})
+
+    async def bench(self, r: Json) -> Json:
+        if not r.get("stubs"):
+            client = self.clients[r["client"]]
+            return await self.measure(r, lambda viewer, ids: self.read_feed(client, viewer, ids))
+        channel = (grpc.insecure_channel if self.blocking else grpc.aio.insecure_channel)(r["addrs"][0])
+        try:
+            stub = GraphStub(channel)
+            return await self.measure(r, lambda viewer, ids: self.read_feed_with_stub(stub, viewer, ids))
+        finally:
+            await value(channel.close())
+
+    async def read_feed(self, client: Any, viewer: int, ids: list[int]) -> int:
+        page = client.feed(
+            "note", ids, incoming=["like"], metrics=["views"], viewer=("user", viewer), viewer_edges=["like"]
+        )
+        feed: liana.Feed = page if self.blocking else await page
+        return sum(feed.incoming["like"]) + sum(feed.metrics["views"]) + sum(feed.viewer_edges["like"])
+
+    async def read_feed_with_stub(self, stub: Any, viewer: int, ids: list[int]) -> int:
+        request = pb.GetVerticesRequest(
+            vertices=pb.VertexBatch(types=["note"], packed_ids=ids), counts=[pb.ListKind(type="like", direction=pb.IN)],
+            metrics=["views"], viewer=pb.Vertex(type="user", id=str(viewer)), viewer_edges=["like"],
+        )
+        call = stub.GetVertices(request, timeout=30)
+        page: pb.GetVerticesResponse = call if self.blocking else await call
+        return sum(page.counts[0].values[:]) + sum(page.metrics[0].values[:]) + sum(page.viewer_edges[0].exists[:])
+
+    async def measure(self, r: Json, read: Callable[[int, list[int]], Awaitable[int]]) -> Json:
+        start, calls = time.monotonic(), [0] * r["callers"]
+        end, notes = start + r["millis"] / 1000, range(1, r["notes"] + 1)
+
+        async def caller(index: int) -> None:
+            while time.monotonic() < end:
+                await read(random.randint(1, r["users"]), random.choices(notes, k=r["page"]))
+                calls[index] += 1
+
+        callers = [caller(i) for i in range(len(calls))]
+        if self.blocking:
+            with ThreadPoolExecutor(len(callers)) as threads:
+                list(threads.map(run_blocking, callers))
+        else:
+            await asyncio.gather(*callers)
+        return {"calls": sum(calls), "millis": round((time.monotonic() - start) * 1000)}
+
+    async def serve(self) -> None:
+        """Handles requests until the end of input, and then waits for all of them except watches."""
+        loop, tasks = asyncio.get_running_loop(), set[asyncio.Future[None]]()
+        watches = set[asyncio.Future[None]]()
+        with ThreadPoolExecutor(512) as threads:
+            while line := await asyncio.to_thread(sys.stdin.readline):
+                request = json.loads(line)
+                handler = self.handle(request)
+                task = asyncio.ensure_future(
+                    loop.run_in_executor(threads, run_blocking, handler) if self.blocking else handler
+                )
+                running = watches if request["op"] == "watch" else tasks
+                running.add(task)
+                task.add_done_callback(running.discard)
+            await asyncio.gather(*tasks)
+            for client in self.clients.values():
+                await value(client.close())
+            await asyncio.gather(*watches)
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] not in (["sync"], ["asyncio"]):
+        sys.exit("usage: driver.py sync|asyncio")
+    asyncio.run(Driver(sys.argv[1] == "sync").serve())

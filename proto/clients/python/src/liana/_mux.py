@@ -1,0 +1,169 @@
+"""Carries the concurrent calls of an event loop on one gRPC stream. See graph/callmux/doc.go for the protocol."""
+
+import asyncio
+import contextlib
+import math
+import queue
+import struct
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from liana._errors import Code, LianaError, from_call, from_status, unavailable
+from liana._pool import Node
+from liana.v1.multiplexer_pb2 import CallFrame
+
+MAX_REQUEST_BYTES = 32 << 10
+FULL_FRAME_BYTES = 24 << 10  # One more request keeps a frame below the server's limit of 60 KiB.
+MAX_CALLS = 512
+IDLE_SECONDS = 1
+
+_HEADER = struct.Struct("<BIIBI")  # kind, call ID, timeout in microseconds, method size, payload size
+_CALL, _CANCEL, _READY, _RESPONSE, _ERROR, _DECLINED, _END = range(1, 8)
+
+# The result of an attempt is an encoded response, an error, or None if the call was declined.
+Result = bytes | LianaError | None
+
+
+def post(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *args: Any) -> None:
+    """Runs a callback on a loop from another thread, unless the loop is closed."""
+    with contextlib.suppress(RuntimeError):
+        loop.call_soon_threadsafe(callback, *args)
+
+
+def resolve(future: asyncio.Future[Result], result: Result) -> None:
+    if not future.done():
+        future.set_result(result)
+
+
+class Multiplexer:
+    """A stream to one node. Only its loop uses it, except that two threads read and write the frames.
+
+    A call costs one future. The calls of one loop iteration share a frame, and all calls share one timer.
+    """
+
+    def __init__(self, node: Node, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self.ready = False
+        self.unsent: list[bytes] = []  # the parts of the next frame
+        self._unsent_bytes = 0
+        self._node = node
+        self._frames: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+        self._pending: dict[int, tuple[asyncio.Future[Result], float]] = {}
+        self._last_id = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_deadline = math.inf
+        node.multiplexer = self
+        threading.Thread(target=self._read_frames, name="liana-multiplexer", daemon=True).start()
+
+    def send(self, path: bytes, request: bytes, deadline: float) -> asyncio.Future[Result] | None:
+        """Queues a call. It returns None if the call needs a gRPC call of its own."""
+        micros = int((deadline - time.monotonic()) * 1e6)
+        size = len(request)
+        if not self.ready or size > MAX_REQUEST_BYTES or len(self._pending) >= MAX_CALLS or not 0 < micros < 1 << 32:
+            return None
+        if not self.unsent:
+            self.loop.call_soon(self._flush)
+        self._last_id = call_id = self._last_id + 1  # The server ends a stream long before this overflows.
+        self.unsent += (_HEADER.pack(_CALL, call_id, micros, len(path), size), path, request)
+        self._unsent_bytes += _HEADER.size + len(path) + size
+        if self._unsent_bytes >= FULL_FRAME_BYTES:
+            self._flush()
+        future = self.loop.create_future()
+        self._pending[call_id] = (future, deadline)
+        if deadline < self._timer_deadline:
+            self._set_timer(deadline)
+        return future
+
+    def _flush(self) -> None:
+        if self.unsent:
+            self._frames.put(CallFrame(records=b"".join(self.unsent)).SerializeToString())
+            self.unsent, self._unsent_bytes = [], 0
+
+    def _set_timer(self, deadline: float) -> None:
+        if self._timer:
+            self._timer.cancel()
+        self._timer_deadline = deadline
+        self._timer = self.loop.call_later(deadline - time.monotonic(), self._expire) if deadline < math.inf else None
+
+    def _expire(self) -> None:
+        now = time.monotonic()
+        for call_id, (future, deadline) in list(self._pending.items()):
+            if deadline <= now:
+                del self._pending[call_id]
+                resolve(future, unavailable("the deadline passed", Code.DEADLINE_EXCEEDED))
+                self._drain()  # If the node is stuck, further frames would accumulate without a limit.
+        self._set_timer(min((deadline for _, deadline in self._pending.values()), default=math.inf))
+
+    def _detach(self) -> None:
+        self.ready = False
+        if self._node.multiplexer is self:
+            self._node.multiplexer = None
+
+    def _drain(self) -> None:
+        """Stops accepting calls. The server then answers the remaining ones and ends the stream."""
+        self._detach()
+        self._flush()
+        self._frames.put(None)
+
+    def _finish(self, failure: str | None) -> None:
+        """Fails the remaining calls, or declines them if there is no failure."""
+        self._drain()
+        self._set_timer(math.inf)
+        pending, self._pending = self._pending, {}
+        for future, _ in pending.values():
+            # The stream's own status could wrongly suggest that the calls had no effect.
+            resolve(future, None if failure is None else unavailable(f"the call stream broke: {failure}"))
+
+    def _dispatch(self, frame: bytes) -> None:
+        try:
+            records, end = CallFrame.FromString(frame).records, 0
+            while end < len(records):
+                kind, call_id, _, path_size, size = _HEADER.unpack_from(records, end)
+                start = end + _HEADER.size + path_size
+                end = start + size
+                if end > len(records) or not _READY <= kind <= _END:
+                    raise DecodeError("a record is truncated or has an unknown kind")
+                if kind == _READY:
+                    self.ready = self._node.multiplexer is self
+                elif kind == _END:
+                    self._finish(None)
+                elif call := self._pending.pop(call_id, None):
+                    if kind == _RESPONSE:
+                        resolve(call[0], records[start:end])
+                    elif kind == _ERROR:
+                        resolve(call[0], self._node.failed(from_status(records[start:end])))
+                    else:
+                        resolve(call[0], None)
+                        self._drain()  # The server would probably decline the next call too.
+        except (DecodeError, struct.error) as error:
+            self._finish(str(error))
+
+    def _write_frames(self) -> Iterator[bytes]:
+        """Runs on a thread of gRPC. It closes an idle stream, even if the loop has stopped."""
+        with contextlib.suppress(queue.Empty):
+            while (frame := self._frames.get(timeout=IDLE_SECONDS)) is not None:
+                yield frame
+        self._detach()
+
+    def _read_frames(self) -> None:
+        node, failure = self._node, "the connection was closed"
+        node.calls.add(self)
+        try:
+            multiplex: Any = node.channel.stream_stream("/liana.v1.Multiplexer/Multiplex")
+            for frame in multiplex(self._write_frames(), metadata=node.metadata):
+                node.heard = True
+                post(self.loop, self._dispatch, frame)
+        except grpc.RpcError as error:
+            failure = node.failed(from_call(error)).message
+        except ValueError:
+            pass  # The channel is closed.
+        finally:
+            node.calls.discard(self)
+            self._detach()
+            self._frames.put(None)
+            post(self.loop, self._finish, failure)

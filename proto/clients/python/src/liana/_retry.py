@@ -1,0 +1,288 @@
+"""The retry rules, which follow those of the Go client. See liana._transport for how these generators wait."""
+
+import enum
+import random
+import secrets
+import time
+from collections.abc import Iterable
+from typing import Any, Generic, TypeVar
+
+from google.protobuf.message import DecodeError
+
+from liana import pb, rpc
+from liana._errors import (
+    BatchError, Code, LianaError, OutcomeUnknownError, ambiguous, item_error, temporary, unavailable,
+)
+from liana._transport import Steps, Transport
+
+T = TypeVar("T")
+
+MIN_BACKOFF = 0.01
+MAX_BACKOFF_DOUBLINGS = 5  # The delay stays below 0.5 s, so a call completes soon after a leader election.
+MAX_RETRY_SECONDS = 300  # The server does not apply a writer's call after this time.
+MAX_TRAVERSAL_BYTES = 128 << 20  # This exceeds the size of 100,000 vertices with the longest IDs.
+
+# The server remembers these errors for the ID of a write, and returns them for every attempt.
+_STORED_REASONS = frozenset(
+    ("QUOTA_EXCEEDED", "DEGREE_LIMIT_EXCEEDED", "EDGE_NOT_FOUND", "LABEL_LIMIT_EXCEEDED", "CONDITION_FAILED",
+     "WRITE_TOO_OLD")
+)
+
+
+class Emit(Generic[T]):
+    """A step that passes items to the consumer of an iterator."""
+
+    def __init__(self, items: Iterable[T]) -> None:
+        self.items = items
+
+
+def backoff(error: LianaError, retries: int, deadline: float) -> float | None:
+    """Returns the seconds to wait before the next attempt, or None if the deadline allows no attempt."""
+    delay = MIN_BACKOFF * (1 << min(retries, MAX_BACKOFF_DOUBLINGS))
+    if error.reason not in ("STOPPING", "REPLICA_BEHIND", "SHARD_FAILED"):  # Another node can serve these now.
+        delay = max(delay, error.retry_after)
+    delay *= random.uniform(1, 1.5)
+    return delay if time.monotonic() + delay < deadline else None
+
+
+def _decode(response_type: Any, result: bytes | LianaError) -> Any:
+    if isinstance(result, LianaError):
+        return result
+    try:
+        return response_type.FromString(result)
+    except DecodeError as error:
+        return LianaError(f"cannot decode the response: {error}", code=Code.INTERNAL)
+
+
+def _attempt(transport: Transport, method: rpc.Method[Any, Any], request: bytes, deadline: float) -> Steps[Any]:
+    """Sends a request once, and returns the response or an error."""
+    if method is rpc.Traverse:
+        result = yield from _read_all(transport, method.path, request, deadline)
+    elif (result := (yield transport.send(method, request, deadline))) is None:
+        result = yield transport.send(method, request, deadline, multiplex=False)
+    return _decode(method.response, result)
+
+
+def _read_all(transport: Transport, path: str, request: bytes, deadline: float) -> Steps[bytes | LianaError]:
+    """Concatenates the messages of a stream. Decoding the result merges them."""
+    stream = transport.open(path, request, deadline - time.monotonic())
+    if isinstance(stream, LianaError):
+        return stream
+    try:
+        merged = bytearray()
+        while isinstance(message := (yield transport.read(stream)), bytes):
+            merged += message
+            if len(merged) > MAX_TRAVERSAL_BYTES:
+                return LianaError(f"the result exceeds {MAX_TRAVERSAL_BYTES} bytes; lower the limit of the request")
+        return message or bytes(merged)
+    finally:
+        stream.close()
+
+
+def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
+    encoded, retries = request.SerializeToString(), 0
+    while isinstance(result := (yield from _attempt(transport, method, encoded, deadline)), LianaError):
+        if not temporary(result) or (delay := backoff(result, retries, deadline)) is None:
+            raise result
+        yield transport.sleep(delay)
+        retries += 1
+    return result
+
+
+class _Progress(enum.IntEnum):
+    NOT_APPLIED = 0
+    MAYBE_APPLIED = 1
+    INVERSE_PENDING = 2
+    APPLIED = 3
+
+
+class _WriteState:
+    """Accumulates the results of all attempts to send a write or a batch item."""
+
+    progress = _Progress.NOT_APPLIED
+    last: LianaError | None = None
+    pending: LianaError | None = None
+
+    def record(self, error: LianaError | None) -> None:
+        if error and self.last and self.last.reason in _STORED_REASONS:
+            return  # The batch was repeated for other items. No attempt can change this item's result.
+        self.last = error
+        if error is None:
+            self.progress = _Progress.APPLIED
+        elif error.reason == "INVERSE_PENDING":
+            self.progress, self.pending = max(self.progress, _Progress.INVERSE_PENDING), error
+        elif self.progress is _Progress.MAYBE_APPLIED and error.reason in _STORED_REASONS:
+            self.progress = _Progress.NOT_APPLIED
+        elif ambiguous(error):
+            self.progress = max(self.progress, _Progress.MAYBE_APPLIED)
+
+    def retry_cause(self) -> LianaError | None:
+        """Returns the last error if another attempt could help."""
+        error = self.last
+        if error is None or self.progress is _Progress.APPLIED or error.metadata.get("cause") == "call_expired":
+            return None
+        return error if temporary(error) or error.reason in ("OUTCOME_UNKNOWN", "INVERSE_PENDING") else None
+
+    def error(self) -> LianaError | None:
+        """Returns the error to report, or None if the write was applied."""
+        if self.progress is _Progress.APPLIED:
+            return None
+        if self.progress is _Progress.INVERSE_PENDING:
+            return self.pending
+        if self.progress is _Progress.MAYBE_APPLIED and self.last and self.last.reason != "OUTCOME_UNKNOWN":
+            message = f"the write may or may not have been applied; last error: {self.last}"
+            return OutcomeUnknownError(message, "OUTCOME_UNKNOWN")
+        return self.last
+
+
+class _Batch:
+    """Merges the results of the attempts to send a batch.
+
+    The server deduplicates items by their index, so a batch is resent whole or not at all.
+    """
+
+    def __init__(self, request: Any) -> None:
+        self._edges = isinstance(request, pb.MutateEdgesRequest)
+        self._request = request
+        self._items = request.mutations if self._edges else request.increments
+        self._states = [_WriteState() for _ in self._items]
+        self._response: Any = None
+
+    def record(self, result: Any) -> LianaError | None:
+        """Records a response or an error. It returns an error if the attempt failed as a whole."""
+        if not isinstance(result, LianaError):
+            if len(result.outcomes if self._edges else result.results) == len(self._states):
+                self._merge(result)
+                return None
+            result = LianaError("the response has the wrong number of results", code=Code.INTERNAL)
+        for state in self._states:
+            state.record(result)
+        error: LianaError = result
+        return error
+
+    def _merge(self, response: Any) -> None:
+        earlier, self._response = self._response, response
+        response.token = self._request.token = response.token or self._request.token
+        errors = self._errors(response)
+        for i, state in enumerate(self._states):
+            if state.progress is not _Progress.APPLIED:
+                state.record(errors.get(i))
+            elif self._edges:
+                response.outcomes[i] = earlier.outcomes[i]
+                if i in earlier.previous_labels:
+                    response.previous_labels[i] = earlier.previous_labels[i]
+            else:
+                response.results[i].CopyFrom(earlier.results[i])
+
+    def _errors(self, response: Any) -> dict[int, LianaError]:
+        if not self._edges:
+            return {
+                i: item_error(r.error_reason, r.error_message, r.retryable, r.limit, r.reset_at)
+                for i, r in enumerate(response.results)
+                if r.error_reason
+            }
+        details, errors = {e.index: e for e in response.errors}, {}
+        for i, outcome in enumerate(response.outcomes):
+            if outcome not in (pb.CHANGED, pb.UNCHANGED):
+                e = details.get(i, pb.MutationError())
+                reasons = {pb.FAILED: e.reason or "UNREACHABLE", pb.INVERSE_PENDING: "INVERSE_PENDING"}
+                reason = reasons.get(outcome, "OUTCOME_UNKNOWN")
+                errors[i] = item_error(reason, e.message, e.retryable, e.limit, e.reset_at)
+        del response.errors[:]  # The merged errors are reported in a BatchError.
+        return errors
+
+    def retry_cause(self) -> LianaError | None:
+        """Returns the error of the first item to retry, unless a retry could apply items out of order."""
+        if not any(state.retry_cause() for state in self._states):
+            return None
+        cause = None
+        later: dict[object, _Progress] = {}
+        for item, state in zip(reversed(self._items), reversed(self._states), strict=True):
+            key = item.src_id if self._edges else item.counter.SerializeToString()
+            progress = later.get(key, _Progress.NOT_APPLIED)
+            if error := state.retry_cause():
+                if state.progress < min(progress, _Progress.INVERSE_PENDING):
+                    return None
+                cause = error
+            later[key] = max(progress, state.progress)
+        return cause
+
+    def result(self) -> Any:
+        errors = {i: error for i, state in enumerate(self._states) if (error := state.error())}
+        if not errors:
+            return self._response
+        index, first = next(iter(errors.items()))
+        failure = BatchError(f"{len(errors)} of {len(self._states)} items failed, first item {index}: {first}")
+        failure.errors, failure.response = errors, self._response
+        raise failure
+
+
+def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
+    """Sends a write until it succeeds or cannot be retried. It modifies the request."""
+    if not method.has_writer or request.request_id or request.HasField("writer"):
+        return (yield from _write(transport, method, request, deadline))
+    idle = transport.pool.writers()
+    try:
+        writer = idle.pop()
+    except IndexError:
+        writer = pb.WriterCall(id_high=secrets.randbits(64), id_low=secrets.randbits(64))
+    writer.sequence += 1
+    request.writer.CopyFrom(writer)
+    try:
+        return (yield from _write(transport, method, request, deadline))
+    finally:
+        request.ClearField("writer")
+        idle.append(writer)
+
+
+def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
+    start, retries, state = time.monotonic(), 0, _WriteState()
+    writer = request.writer if method.has_writer and request.HasField("writer") else None
+    initial_age = writer.age_millis if writer else 0
+    batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.IncrByBatch else None
+    while True:
+        result = yield from _attempt(transport, method, request.SerializeToString(), deadline)
+        if batch:
+            state.record(batch.record(result))
+        else:
+            state.record(result if isinstance(result, LianaError) else None)
+        cause = batch.retry_cause() if batch else state.retry_cause()
+        if cause is None or (delay := backoff(cause, retries, min(deadline, start + MAX_RETRY_SECONDS))) is None:
+            break
+        yield transport.sleep(delay)
+        if time.monotonic() >= deadline:
+            break  # An attempt without any time left would turn a clean failure into an unknown outcome.
+        retries += 1
+        if writer:
+            writer.age_millis = min(initial_age + int((time.monotonic() - start) * 1000), (1 << 32) - 1)
+    if error := state.error():
+        raise error
+    return batch.result() if batch else result
+
+
+def watch(transport: Transport, request: pb.WatchRequest, timeout: float) -> Steps[None]:
+    """Emits the messages of a watch. The timeout limits only the retries before the first message."""
+    deadline, retries, started = time.monotonic() + timeout, 0, False
+    while True:
+        result = stream = transport.open("/liana.v1.Changes/Watch", request.SerializeToString(), None)
+        if not isinstance(stream, LianaError):
+            try:
+                while (result := (yield transport.read(stream))) is not None:
+                    if isinstance(result := _decode(pb.WatchResponse, result), LianaError):
+                        break
+                    if result.resume_token and result.resume_token != request.resume_token:
+                        request.resume_token, retries = result.resume_token, 0
+                        request.ClearField("start")
+                    result.resume_token, started, deadline = request.resume_token, True, float("inf")
+                    yield Emit((result,))
+            finally:
+                stream.close()
+        if result is None and request.until_caught_up:
+            return
+        error = result if isinstance(result, LianaError) else unavailable("the server ended the watch")
+        # If a proxy resets a long-lived stream, the error has the code INTERNAL and no reason.
+        interrupted = error.reason == "SLOW_WATCHER" or (not error.reason and error.code is Code.INTERNAL)
+        if not (temporary(error) or (started and interrupted)) or (delay := backoff(error, retries, deadline)) is None:
+            raise error
+        yield transport.sleep(delay)
+        retries += 1

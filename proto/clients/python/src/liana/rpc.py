@@ -1,0 +1,57 @@
+"""The methods of the application API, for use with `Client.call` and `AsyncClient.call`."""
+
+from typing import Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from liana import pb
+
+Request = TypeVar("Request", bound=Message)
+Response = TypeVar("Response", bound=Message)
+
+
+class Method(Generic[Request, Response]):
+    """Describes an RPC and how the client retries it."""
+
+    def __init__(self, name: str, request: type[Request], response: type[Response], *, write: bool = False) -> None:
+        self.path = "/liana.v1." + name
+        self.encoded_path = self.path.encode()
+        self.request = request
+        self.response = response
+        self.write = write
+        fields = request.DESCRIPTOR.fields_by_name
+        # The writes without a writer field start vertex jobs, which are idempotent.
+        self.has_writer = "writer" in fields
+        self.has_token = ("token" if write else "consistency") in fields
+
+
+AddEdge = Method("Graph/AddEdge", pb.AddEdgeRequest, pb.AddEdgeResponse, write=True)
+DeleteEdge = Method("Graph/DeleteEdge", pb.DeleteEdgeRequest, pb.DeleteEdgeResponse, write=True)
+UpdateEdge = Method("Graph/UpdateEdge", pb.UpdateEdgeRequest, pb.UpdateEdgeResponse, write=True)
+ToggleEdge = Method("Graph/ToggleEdge", pb.ToggleEdgeRequest, pb.ToggleEdgeResponse, write=True)
+MutateEdges = Method("Graph/MutateEdges", pb.MutateEdgesRequest, pb.MutateEdgesResponse, write=True)
+GetEdge = Method("Graph/GetEdge", pb.GetEdgeRequest, pb.GetEdgeResponse)
+HasEdge = Method("Graph/HasEdge", pb.HasEdgeRequest, pb.HasEdgeResponse)
+HasEdges = Method("Graph/HasEdges", pb.HasEdgesRequest, pb.HasEdgesResponse)
+ListEdges = Method("Graph/ListEdges", pb.ListEdgesRequest, pb.ListEdgesResponse)
+CountEdges = Method("Graph/CountEdges", pb.CountEdgesRequest, pb.CountEdgesResponse)
+CountEdgesBatch = Method("Graph/CountEdgesBatch", pb.CountEdgesBatchRequest, pb.CountEdgesBatchResponse)
+GetVertices = Method("Graph/GetVertices", pb.GetVerticesRequest, pb.GetVerticesResponse)
+GetRanking = Method("Graph/GetRanking", pb.GetRankingRequest, pb.GetRankingResponse)
+DeleteVertex = Method("Graph/DeleteVertex", pb.DeleteVertexRequest, pb.VertexJob, write=True)
+HideVertex = Method("Graph/HideVertex", pb.HideVertexRequest, pb.VertexJob, write=True)
+RestoreVertex = Method("Graph/RestoreVertex", pb.RestoreVertexRequest, pb.VertexJob, write=True)
+ClearEdges = Method("Graph/ClearEdges", pb.ClearEdgesRequest, pb.VertexJob, write=True)
+GetVertexJob = Method("Graph/GetVertexJob", pb.GetVertexJobRequest, pb.VertexJob)
+ListJobs = Method("Graph/ListJobs", pb.ListJobsRequest, pb.ListJobsResponse)
+# The client merges the messages of this stream into one response.
+Traverse = Method("Graph/Traverse", pb.TraverseRequest, pb.TraverseResponse)
+CombineLists = Method("Graph/CombineLists", pb.CombineListsRequest, pb.CombineListsResponse)
+IntersectMany = Method("Graph/IntersectMany", pb.IntersectManyRequest, pb.IntersectManyResponse)
+
+IncrBy = Method("Counters/IncrBy", pb.IncrByRequest, pb.IncrByResponse, write=True)
+IncrByBatch = Method("Counters/IncrByBatch", pb.IncrByBatchRequest, pb.IncrByBatchResponse, write=True)
+GetCounter = Method("Counters/Get", pb.GetCounterRequest, pb.GetCounterResponse)
+BatchGetCounters = Method("Counters/BatchGet", pb.BatchGetCountersRequest, pb.BatchGetCountersResponse)
+SetCounter = Method("Counters/Set", pb.SetCounterRequest, pb.SetCounterResponse, write=True)
+DeleteCounter = Method("Counters/Delete", pb.DeleteCounterRequest, pb.DeleteCounterResponse, write=True)

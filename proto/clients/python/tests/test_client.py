@@ -1,0 +1,233 @@
+"""Tests what the conformance suite cannot see, against a real server."""
+
+import asyncio
+import os
+import pickle
+import signal
+import socket
+import time
+from collections.abc import AsyncGenerator, Callable, Generator
+from datetime import datetime, timezone
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+import liana
+from liana import pb, rpc
+from liana._mux import Multiplexer
+from liana._transport import AsyncTransport
+from liana.testing import Server
+from liana.v1 import counters_pb2, graph_pb2
+
+if TYPE_CHECKING:
+    from typing_extensions import assert_type
+
+    async def check_types(client: liana.Client, async_client: liana.AsyncClient) -> None:
+        assert_type(client.session().has_edge("user:1", "like", "note:1"), bool)
+        assert_type(await async_client.session().toggle_edge("user:1", "like", "note:1"), liana.ToggleResult)
+        assert_type(client.edges("user:1", "like"), Generator[pb.Edge, None, None])
+        assert_type(async_client.watch(), AsyncGenerator[pb.WatchResponse, None])
+        assert_type(await async_client.call(rpc.HideVertex, pb.HideVertexRequest()), pb.VertexJob)
+        client.add_edge("user:1", "like", 7)  # type: ignore[arg-type]
+        async_client.has_edge("user:1", "like", "note:1")  # type: ignore[unused-coroutine]
+
+
+def test_every_application_method_is_listed() -> None:
+    services = [*graph_pb2.DESCRIPTOR.services_by_name.values(), *counters_pb2.DESCRIPTOR.services_by_name.values()]
+    declared = {
+        (f"/{service.full_name}/{m.name}", m.input_type.name, m.output_type.name)
+        for service in services
+        for m in service.methods
+        if not m.client_streaming
+    }
+    methods = [m for m in vars(rpc).values() if isinstance(m, rpc.Method)]
+    assert {(m.path, m.request.__name__, m.response.__name__) for m in methods} == declared
+    assert all(m.write for m in methods if m.has_writer)
+
+
+@pytest.mark.parametrize(
+    ("field", "action"),
+    [
+        ("addrs", lambda c: liana.Client([])),
+        ("addrs[1]", lambda c: liana.Client(["a:1", "https://user:secret@a:1"])),
+        ("api_key", lambda c: liana.Client("192.0.2.1:7400", api_key="secret")),
+        ("api_key", lambda c: liana.Client("127.0.0.1:1", api_key="secret\n")),
+        ("tls", lambda c: liana.Client("127.0.0.1:1", tls=liana.TLS(key=b"secret"))),
+        ("timeout", lambda c: c.with_timeout(0)),
+        ("token", lambda c: c.token),
+        ("src", lambda c: c.has_edge("42", "like", "note:1")),
+        ("dst", lambda c: c.has_edge("user:1", "like", ("note", 2.0**60))),
+        ("ids", lambda c: c.feed("note", [1, True])),
+        ("ids", lambda c: c.feed("note", "123")),
+        ("labels", lambda c: c.add_edge("user:1", "like", "note:1", labels="heart")),
+        ("time", lambda c: c.add_edge("user:1", "like", "note:1", time=datetime(2024, 1, 1))),
+        ("counter", lambda c: c.get_counter("note:1")),
+        ("request", lambda c: c.call(rpc.AddEdge, pb.ToggleEdgeRequest())),
+    ],
+)
+def test_invalid_arguments(field: str, action: Callable[[Any], object]) -> None:
+    with pytest.raises(liana.InvalidError) as caught:
+        action(liana.Client("127.0.0.1:1", timeout=0.1))
+    assert caught.value.metadata["field"] == field
+    assert "secret" not in repr(caught.value)
+
+
+SCHEMA = """
+vertices: [{name: user}, {name: post, metrics: [{name: claps}]}]
+edges: [{name: react, from: user, to: post, labels: one}, {name: save, from: user, to: post}]
+"""
+
+
+@pytest.mark.parametrize("liana_schema", [SCHEMA], ids=["reactions"])
+def test_options(liana_client: liana.Client) -> None:
+    session, big, when = liana_client.session(), 2**64 - 2, datetime(2024, 1, 1, 0, 0, 0, 1, timezone.utc)
+    post = ("post", big)
+    added = session.add_edge("user:1", "react", post, labels=["heart"], properties={"via": "web"}, time=when)
+    assert added == liana.WriteResult(changed=True, count=None, previous_label="")
+    edge = session.get_edge("user:1", "react", post)
+    assert (edge.dst.id, edge.time, dict(edge.properties)) == (str(big), 1704067200000001, {"via": "web"})
+    assert session.count_edges(edge.dst, "react", incoming=True, label="heart", since=when) == 1
+    assert session.count_edges(edge.dst, "react", incoming=True, until=when) == 0
+    assert session.toggle_edge("user:1", "react", post, label="laugh") == liana.ToggleResult(True, None, "heart")
+    with pytest.raises(liana.ConditionFailedError):
+        session.add_edge("user:1", "save", post, conditions=[pb.Condition(type="react", absent=True)])
+    with pytest.raises(liana.NotFoundError):
+        session.get_edge("user:1", "save", post)
+
+    assert session.incr(post, "claps", 5, max=5) == liana.IncrResult(5, True)
+    assert session.incr(post, "claps", max=5) == liana.IncrResult(5, False)
+    assert [session.incr(key="k", request_id="once").value for _ in range(2)] == [1, 1]
+    limited = liana.increment(key="limited", delta=2)
+    limited.quota.CopyFrom(pb.Quota(name="q", limit=1, period_seconds=60))
+    with pytest.raises(liana.BatchError) as caught:
+        session.incr_batch([liana.increment(key="k"), limited])
+    batch = pickle.loads(pickle.dumps(caught.value.errors))
+    assert (list(batch), type(batch[1]), batch[1].metadata["limit"]) == ([1], liana.QuotaExceededError, "1")
+    assert caught.value.response.results[0].value == session.get_counter(key="k") == 2
+
+    for first in (big, str(big)):
+        assert session.feed("post", [first, 1], incoming=["react"], metrics=["claps"]) == liana.Feed(
+            incoming={"react": [1, 0]}, outgoing={}, metrics={"claps": [5, 0]}, viewer_edges={}
+        )
+    assert session.feed("user", [1], outgoing=["react", "save"]).outgoing == {"react": [1], "save": [0]}
+
+    assert session.mutate(liana.mutation("add", "user:1", "save", ("post", n)) for n in (1, 2, 1)) == [1, 1, 0]
+    saved, reacted = (pb.EdgeList(vertex=edge.src, type=name) for name in ("save", "react"))
+    request = pb.CombineListsRequest(op=pb.UNION, a=saved, b=reacted, page_size=1)
+    assert [member.id for member in session.combine_lists(request)] == ["1", "2", str(big)]
+    assert request == pb.CombineListsRequest(op=pb.UNION, a=saved, b=reacted, page_size=1)
+
+    session.call(rpc.HideVertex, pb.HideVertexRequest(vertex=edge.src))
+    assert session.wait_job("user:1").state == pb.VERTEX_HIDDEN
+    with pytest.raises(liana.InvalidError, match="send fewer items"):
+        session.incr(key="k" * (5 << 20))
+
+    session.close()
+    assert session.get_counter(key="k") == 2
+    liana_client.close()
+    with pytest.raises(liana.ClosedError):
+        session.incr(key="k")
+
+
+def test_write_to_unreachable_cluster_is_not_unknown() -> None:
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        client = liana.Client(f"127.0.0.1:{reserved.getsockname()[1]}")
+        error = client._transport.send(rpc.IncrBy, b"", time.monotonic() + 30)
+        client.close()
+    assert isinstance(error, liana.UnavailableError)
+    assert not liana._errors.ambiguous(error)
+
+
+def test_name_is_resolved_again(liana_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    port = int(liana_server.addr.rpartition(":")[2])
+    answers = ["::1", "127.0.0.1"]  # The server does not listen on the first address.
+
+    def lookup(*_: object, **__: object) -> list[Any]:
+        return [(0, 0, 0, "", (answers.pop(0) if len(answers) > 1 else answers[0], port))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", lookup)
+    with liana.Client(f"liana.test:{port}") as client:
+        assert client.incr(key="k").value == 1
+
+
+def test_key_is_not_sent_to_remote_localhost(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: [(0, 0, 0, "", ("192.0.2.1", 1))])
+    with liana.Client("localhost:1", api_key="secret") as client:
+        pool = client._transport.pool
+        pool._resolve()
+        assert not any(pool._resolved.values())
+        assert "requires TLS" in str(pool.pick())
+
+
+def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    client, unary_calls = liana.AsyncClient(liana_server.addr), list[object]()
+    send_unary = AsyncTransport._send_unary
+
+    def spy(*args: Any) -> object:
+        unary_calls.append(args)
+        return send_unary(*args)
+
+    monkeypatch.setattr(AsyncTransport, "_send_unary", spy)
+
+    async def until_multiplexed() -> Multiplexer:
+        while True:
+            unary_calls.clear()
+            await asyncio.gather(*(client.get_counter(key="k") for _ in range(8)))
+            if not unary_calls and (multiplexer := client._transport.pool._nodes[0].multiplexer):
+                return multiplexer
+
+    async def use_stream() -> None:
+        await until_multiplexed()
+        with pytest.raises(liana.NotFoundError, match="EDGE_NOT_FOUND"):
+            await client.get_edge("user:1", "like", "note:1")
+        # These calls exceed the limits of a frame, of the calls on a stream, and of a request.
+        results = await asyncio.gather(*(client.incr(key=f"{n:200}", delta=n) for n in range(1, 531)))
+        assert [result.value for result in results] == list(range(1, 531))
+        assert len(await client.incr_batch([liana.increment(key="b" * 500)] * 130)) == 130
+
+    async def survive_pause() -> None:
+        await until_multiplexed()
+        os.kill(liana_server.pid, signal.SIGSTOP)
+        os.waitpid(liana_server.pid, os.WUNTRACED)  # noqa: ASYNC222
+        try:
+            patient, canceled = (asyncio.ensure_future(client.incr(key=key)) for key in ("patient", "canceled"))
+            await asyncio.sleep(0)
+            canceled.cancel()
+            with pytest.raises(liana.OutcomeUnknownError):
+                await client.with_timeout(0.05).incr(key="hasty")
+            assert not patient.done()
+        finally:
+            os.kill(liana_server.pid, signal.SIGCONT)
+        assert (await patient).value == 1
+
+    async def close_when_idle() -> None:
+        multiplexer = await until_multiplexed()
+        while multiplexer in multiplexer._node.calls:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+    monkeypatch.setattr("liana._mux.IDLE_SECONDS", 0.3)
+    for scenario in (use_stream, survive_pause, close_when_idle):  # Each has an event loop of its own.
+        asyncio.run(asyncio.wait_for(scenario(), 60))
+    asyncio.run(client.close())
+
+    async def disable() -> None:
+        async with liana.AsyncClient(liana_server.addr, multiplex=False) as plain:
+            await asyncio.gather(*(plain.get_counter(key="k") for _ in range(16)))
+            assert plain._transport.pool._nodes[0].multiplexer is None
+
+    asyncio.run(disable())
+
+
+def test_server_reports_failures_and_cleans_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    with pytest.raises(FileNotFoundError, match="LIANAD"):
+        Server(lianad=tmp_path / "missing")
+    with pytest.raises(RuntimeError, match="vertexes"):
+        Server("vertexes: []")
+    with Server() as server:
+        assert list(tmp_path.iterdir())
+    assert not list(tmp_path.iterdir())
+    with pytest.raises(ProcessLookupError):
+        os.kill(server.pid, 0)

@@ -1,0 +1,59 @@
+"""Runs whole programs: the documentation's examples, and those that fork or exit."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from liana.testing import Server
+
+ROOT = Path(__file__).parent.parent
+
+
+def run(*args: str | Path) -> str:
+    result = subprocess.run([sys.executable, *args], capture_output=True, text=True, timeout=120)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def test_quick_start(liana_server: Server) -> None:
+    assert run(ROOT / "../../../docs/examples/python/likes.py", liana_server.addr).splitlines() == [
+        "likes of note 21: 1",
+        "likes of note 22: 1",
+        "likes of note 23: 1",
+        "note 21: liked=True likes=1 views=1",
+        "note 22: liked=True likes=1 views=0",
+        "note 23: liked=True likes=1 views=0",
+        "note 24: liked=False likes=0 views=0",
+        "my likes: 23 22 21",
+        "rejected: INVALID_FIELD edge.type",
+    ]
+
+
+def test_readme(liana_server: Server) -> None:
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    output = run("-c", "\n".join([*blocks, "test_like(client)"]).replace("127.0.0.1:7400", liana_server.addr))
+    for line in ("new like: True likes: 1", "[1, 0] [True, False]", "1 complete: True", "EDGE_ADDED 42 7"):
+        assert line in output.splitlines()
+    assert "QUOTA_EXCEEDED until" in output
+
+
+def test_forked_workers_take_new_writer_ids(liana_server: Server) -> None:
+    run(ROOT / "tests/forking_app.py", liana_server.addr)
+
+
+def test_open_streams_do_not_prevent_exit(liana_server: Server) -> None:
+    program = """
+import asyncio, sys, liana
+blocking = liana.Client(sys.argv[1]).watch()
+next(blocking)
+async def main():
+    client = liana.AsyncClient(sys.argv[1])
+    watch = client.watch()
+    await anext(watch)
+    waiting = asyncio.ensure_future(anext(watch))
+    for _ in range(5):
+        await asyncio.gather(*(client.get_counter(key="k") for _ in range(8)))
+asyncio.run(main())
+"""
+    run("-c", program, liana_server.addr)

@@ -1,0 +1,102 @@
+"""Tests sequences of failures that a real cluster cannot produce on demand."""
+
+from typing import Any
+
+import pytest
+from google.protobuf.message import Message
+
+import liana
+from liana import pb, rpc
+from liana._errors import Code, invalid, new_error, unavailable
+from liana._session import MAX_TOKEN_BYTES, Tracker
+from liana._transport import Transport
+
+
+class Script(Transport):
+    """Returns the given results in order, and records the requests."""
+
+    def __init__(self, *results: Message | liana.LianaError | None) -> None:
+        self.client = liana.Client("127.0.0.1:1")
+        super().__init__(self.client._transport.pool)
+        self.client._transport = self
+        self.results = list(results)
+        self.requests: list[Any] = []
+
+    def send(self, method: rpc.Method[Any, Any], request: bytes, deadline: float, multiplex: bool = True) -> object:
+        self.requests.append(method.request.FromString(request))
+        result = self.results.pop(0)
+        return result.SerializeToString() if isinstance(result, Message) else result
+
+
+def rejection(reason: str, **metadata: str) -> liana.LianaError:
+    return new_error("rejected", reason, Code.FAILED_PRECONDITION, metadata)
+
+
+def outcomes(*values: pb.Outcome) -> pb.MutateEdgesResponse:
+    failed = [i for i, value in enumerate(values) if value == pb.FAILED]
+    errors = [pb.MutationError(index=i, reason="NO_LEADER", retryable=True) for i in failed]
+    return pb.MutateEdgesResponse(outcomes=values, errors=errors)
+
+
+def likes(*users: int) -> list[pb.Mutation]:
+    return [liana.mutation("add", ("user", user), "like", "note:1") for user in users]
+
+
+def test_retry_keeps_the_sequence_and_reports_its_age() -> None:
+    script = Script(unavailable("lost"), None, pb.IncrByResponse(), pb.IncrByResponse())
+    script.client.incr(key="k")
+    script.client.incr(key="k")
+    writers = [request.writer for request in script.requests]
+    assert [(w.sequence, w.age_millis > 0) for w in writers] == [(1, False), (1, True), (1, True), (2, False)]
+    assert len({(w.id_high, w.id_low) for w in writers}) == 1
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        (unavailable("lost"), rejection("VERTEX_HIDDEN"), liana.OutcomeUnknownError),
+        (unavailable("lost"), rejection("QUOTA_EXCEEDED"), liana.QuotaExceededError),
+        (unavailable("refused", sent=False), rejection("VERTEX_HIDDEN"), liana.VertexInactiveError),
+        (rejection("INVERSE_PENDING"), rejection("VERTEX_HIDDEN"), liana.InversePendingError),
+        (unavailable("lost"), invalid("token", "damaged"), liana.OutcomeUnknownError),
+    ],
+)
+def test_error_covers_all_attempts(first: liana.LianaError, second: liana.LianaError, expected: Any) -> None:
+    with pytest.raises(expected):
+        Script(first, second).client.session("cookie").add_edge("user:1", "like", "note:1")
+
+
+def test_batch_keeps_earlier_results() -> None:
+    script = Script(outcomes(pb.CHANGED, pb.FAILED), outcomes(pb.FAILED, pb.UNCHANGED))
+    assert script.client.mutate(likes(1, 2)) == [True, False]
+    assert script.requests[0].mutations == script.requests[1].mutations
+
+
+def test_batch_is_not_reordered() -> None:
+    with pytest.raises(liana.BatchError) as caught:
+        Script(outcomes(pb.FAILED, pb.CHANGED)).client.mutate(likes(1, 1))
+    assert {i: type(error) for i, error in caught.value.errors.items()} == {0: liana.UnavailableError}
+
+
+def test_session_replaces_a_damaged_token() -> None:
+    pending = rejection("INVERSE_PENDING", token="pending")
+    script = Script(invalid("token", "damaged"), pending, rejection("VERTEX_HIDDEN"))
+    session = script.client.session("cookie")
+    with pytest.raises(liana.InversePendingError):
+        session.add_edge("user:1", "like", "note:1")
+    assert [(r.token, r.writer.sequence) for r in script.requests] == [("cookie", 1), (".", 2), (".", 2)]
+    assert session.token == "pending"
+
+
+def test_tracker() -> None:
+    assert Tracker("a;b").state[0] == Tracker("a" * (MAX_TOKEN_BYTES + 1)).state[0] == ""
+    tracker = Tracker("a")
+    sent = tracker.state[1]
+    tracker.update(sent, "b")
+    tracker.update(sent, "c")
+    assert tracker.state[0] == "b.c"
+    for letter in "def":
+        tracker.update(sent, letter * 1000)
+    assert tracker.state[0] == "f" * 1000 + ".~"
+    tracker.update(tracker.state[1], "g")
+    assert tracker.state[0] == "g"
