@@ -538,7 +538,7 @@ func TestTopLevelIsFixed(t *testing.T) {
 // sourceFiles calls f with each hand-written file. Paths are relative to the repository root.
 func sourceFiles(t *testing.T, f func(path string, content []byte)) {
 	t.Helper()
-	skipped := []string{".git", "bin", "bench-out", "liana-data", "testdata", "node_modules"}
+	skipped := []string{".git", "bin", "bench-out", "liana-data", "testdata", "node_modules", ".venv"}
 	err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
 		if err != nil {
 			return err
