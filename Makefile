@@ -144,7 +144,7 @@ tour: build ## Run the commands in the README and the guides
 
 BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
 BENCH_RUNS = replicated six-nodes app write batch large cache cache-cold
-BENCH_ROWS ?= $(BENCH_RUNS) trickle
+BENCH_ROWS ?= $(BENCH_RUNS) trickle clients
 
 .PHONY: bench bench-trickle $(BENCH_RUNS:%=bench-%)
 bench: ## Run all bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
@@ -165,6 +165,13 @@ $(BENCH_RUNS:%=bench-%): build
 
 bench-trickle: build
 	bin/lianabench trickle --store-dir $(BENCH_STORES)
+
+.PHONY: bench-clients
+bench-clients: build ## Compare the clients of all languages with their stubs and with JDBC (BENCH_FLAGS)
+	@.ci/deps
+	$(PLAIN) go build -o bin/ ./proto/clients/conformance/godriver
+	for client in java python typescript; do LIANAD=$(CURDIR)/bin/lianad proto/clients/$$client/scripts/check; done
+	bin/lianabench clients $(BENCH_FLAGS)
 
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)

@@ -172,8 +172,12 @@ func (c *Pool) Close() error {
 	return errors.Join(errs...)
 }
 
-// positiveShare returns the fraction of lookups and writes that found or changed an edge.
+// positiveShare returns the fraction of lookups and writes that found or changed an edge. It
+// returns 0 if c is nil.
 func (c *Pool) positiveShare() float64 {
+	if c == nil {
+		return 0
+	}
 	positive, total := int64(0), int64(0)
 	for _, caller := range c.callers {
 		positive += caller.positive

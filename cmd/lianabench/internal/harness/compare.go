@@ -30,6 +30,16 @@ type Comparison struct {
 	// systems until they hold as many as the fastest. It also makes the calls that choose a pool size
 	// count toward Load.Count.
 	Equalize bool
+	// Pairs selects the ratios to report, by the labels of two entries. If it is nil, each entry is
+	// compared with every later one.
+	Pairs [][2]string
+}
+
+// A Driver is another process that applies a load.
+type Driver interface {
+	PID() int
+	// Run applies the load for the given time. Its result has no latencies.
+	Run(context.Context, time.Duration) (*measure.Result, error)
 }
 
 // Entry is one system and its workload in a Comparison.
@@ -41,6 +51,7 @@ type Entry struct {
 	BatchSize int    // likes per call; 0 or 1 disables batching
 	Salt      uint64 // varies the operations of entries that write to the same system
 	Cold      bool   // drop the system's files from the file cache once per second during its rounds
+	Driver    Driver // if non-nil, it replaces Mix and Pool
 
 	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
@@ -74,7 +85,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	}()
 	for _, e := range c.Entries {
 		var err error
-		if e.Pool != nil {
+		if e.Pool != nil || e.Driver != nil {
 			continue
 		}
 		if e.Pool, err = NewPool(ctx, e.System, e.Mix, e.Callers, e.BatchSize, e.Salt); err != nil {
@@ -210,6 +221,21 @@ func (h *Harness) recordTiers(c *Comparison) {
 	}
 }
 
+// run applies the load, and also returns the client's CPU time.
+func (e *Entry) run(ctx context.Context, load measure.Load) (*measure.Result, time.Duration, error) {
+	if e.Driver == nil {
+		before := measure.SelfCPU()
+		r, err := measure.Run(ctx, load, e.Pool.Workers)
+		return r, measure.SelfCPU() - before, err
+	}
+	pids := []int{e.Driver.PID()}
+	before := measure.UsageOf(pids...).CPU
+	r, err := e.Driver.Run(ctx, load.Duration)
+	// A JIT compiler or a garbage collector can still be busy after the last call.
+	measure.WaitIdle(pids, IdleTimeout)
+	return r, measure.UsageOf(pids...).CPU - before, err
+}
+
 // runRound runs one benchmark round against the system of e and accumulates the results.
 func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round int) error {
 	if err := e.System.prepare(ctx); err != nil {
@@ -227,9 +253,8 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 		stopEvicting = keepCold(e.System.Dir)
 	}
 	stop := h.Progress.Track(label, &live, 0)
-	before, client := e.System.cpuTimes(), measure.SelfCPU()
-	r, err := measure.Run(ctx, load, e.Pool.Workers)
-	client = measure.SelfCPU() - client
+	before := e.System.cpuTimes()
+	r, client, err := e.run(ctx, load)
 	stop()
 	if err := errors.Join(err, stopEvicting()); err != nil {
 		return err
@@ -257,15 +282,35 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	return nil
 }
 
+// pairs returns the entries to compare. It omits the pairs that name an absent entry.
+func (c *Comparison) pairs() (pairs [][2]*Entry) {
+	byLabel := map[string]*Entry{}
+	for i, e := range c.Entries {
+		byLabel[e.Label] = e
+		if c.Pairs == nil {
+			for _, other := range c.Entries[i+1:] {
+				pairs = append(pairs, [2]*Entry{e, other})
+			}
+		}
+	}
+	for _, labels := range c.Pairs {
+		if a, b := byLabel[labels[0]], byLabel[labels[1]]; a != nil && b != nil {
+			pairs = append(pairs, [2]*Entry{a, b})
+		}
+	}
+	return pairs
+}
+
 func (c *Comparison) result() report.Comparison {
 	out := report.Comparison{Name: c.Name, Description: c.Description, Unit: c.Unit, Rounds: c.Rounds}
-	for i, e := range c.Entries {
-		for _, other := range c.Entries[i+1:] {
-			out.Ratios = append(out.Ratios, report.Ratio{
-				Name: e.Label + " / " + other.Label, Rate: measure.RatioOf(e.rates, other.rates),
-				ServerCPU: measure.RatioOf(e.serverCPU, other.serverCPU),
-			})
-		}
+	for _, pair := range c.pairs() {
+		a, b := pair[0], pair[1]
+		out.Ratios = append(out.Ratios, report.Ratio{
+			Name: a.Label + " / " + b.Label, Rate: measure.RatioOf(a.rates, b.rates),
+			ServerCPU: measure.RatioOf(a.serverCPU, b.serverCPU),
+		})
+	}
+	for _, e := range c.Entries {
 		cell := report.Cell{
 			Label: e.Label, Target: e.System.Name(), PerRound: e.rates, Rate: measure.SpreadOf(e.rates),
 			CallRate:  measure.SpreadOf(e.callRates).Median,

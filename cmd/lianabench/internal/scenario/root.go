@@ -36,12 +36,14 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench overload
   lianabench cache
   lianabench rankings
+  lianabench clients
   lianabench counters`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
-		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand())
+		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
+		newClientsCommand())
 	return root
 }
 

@@ -155,7 +155,7 @@ func (s *lianaServer) Settings() []string {
 	if s.opts.Addr != "" {
 		topology = "external server at " + s.opts.Addr
 	}
-	settings := []string{topology, fmt.Sprintf("--memory %dMiB", s.opts.MemoryMiB), "the defaults of the Go client"}
+	settings := []string{topology, fmt.Sprintf("--memory %dMiB", s.opts.MemoryMiB), "the client's default settings"}
 	if s.opts.Unary {
 		settings = append(settings, "except plain unary gRPC on four connections")
 	}

@@ -26,16 +26,23 @@ type process struct {
 // startProcess starts a command and keeps the end of its output for error messages. If stdout is
 // non-nil, the command's standard output is also copied there.
 func startProcess(path string, args []string, account *syscall.Credential, stdout io.Writer) (*process, error) {
-	p := &process{cmd: exec.Command(path, args...), exited: make(chan struct{}), out: &tailBuffer{}}
+	return startCommand(exec.Command(path, args...), account, stdout)
+}
+
+// startCommand is like startProcess, for a command that needs more settings, such as its input.
+func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) (*process, error) {
+	p := &process{cmd: cmd, exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
 	p.cmd.Dir = "/"
 	p.cmd.Stderr = p.out
-	p.cmd.Stdout = p.out
+	if p.cmd.Stdout == nil {
+		p.cmd.Stdout = p.out
+	}
 	if stdout != nil {
 		p.cmd.Stdout = io.MultiWriter(p.out, stdout)
 	}
 	if err := p.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("run %s: %w", path, err)
+		return nil, fmt.Errorf("run %s: %w", cmd.Path, err)
 	}
 	go func() {
 		_ = p.cmd.Wait()
