@@ -219,7 +219,8 @@ func testBench(sc *scenario) {
 	sc.each(func(a actor) {
 		for _, stubs := range []bool{false, true} {
 			req := request{
-				Op: "bench", Addrs: sc.cluster.Addrs(), Stubs: stubs, Callers: 2, Millis: 50, Users: 10, Notes: 10, Page: 3,
+				Op: "bench", Addrs: sc.cluster.Addrs(), Stubs: stubs, Callers: 2, Millis: 50,
+				Users: 10, Notes: 10, Page: 3,
 			}
 			a.eventually("the benchmark makes a call", func() bool { return a.call(req).Calls > 0 })
 		}
