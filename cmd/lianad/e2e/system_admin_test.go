@@ -190,7 +190,6 @@ func (s *systemRun) drawToolEdgeTypes(rng *rand.Rand) []modelEdgeType {
 func forToolEdgeTypes(tool func(*systemRun, *rand.Rand, modelEdgeType) error) func(*systemRun, *rand.Rand) error {
 	return func(s *systemRun, rng *rand.Rand) error {
 		defer s.pauseClients()()
-		defer s.measure("tools")()
 		for _, t := range s.drawToolEdgeTypes(rng) {
 			if err := tool(s, rng, t); err != nil {
 				return err

@@ -140,7 +140,6 @@ func (b *bulkRound) load(s *systemRun, rng *rand.Rand) error {
 }
 
 func (b *bulkRound) loadType(s *systemRun, rng *rand.Rand, t modelEdgeType) error {
-	defer s.measure("load " + t.name)()
 	var all []edgeMutation
 	for _, c := range s.clients {
 		all = append(all, b.edges[c]...)

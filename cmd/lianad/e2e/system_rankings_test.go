@@ -144,7 +144,6 @@ func (s *systemRun) checkRankings(rng *rand.Rand) error {
 	if !s.isLastRound && rng.Intn(4) > 0 {
 		return nil
 	}
-	defer s.measure("rankings")()
 	var views []modelView
 	for _, c := range s.clients {
 		views = append(views, c.model.converged())

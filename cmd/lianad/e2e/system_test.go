@@ -86,7 +86,7 @@ func soakDuration(t *testing.T) time.Duration {
 const (
 	// systemTimeout limits the retries of a request and the wait for convergence. It is long
 	// enough that only a stuck cluster exceeds it, not a busy machine.
-	systemTimeout = 50 * time.Second // TEMP
+	systemTimeout = 2 * time.Minute
 	retryInterval = 20 * time.Millisecond
 	// roundSteps is the minimum number of steps of each client in a round.
 	roundSteps = 20
@@ -400,13 +400,4 @@ func (s *systemRun) report(seed int64) {
 		}
 	}
 	s.t.Logf("to repeat: LIANA_SEED=%d go test -tags invariants ./cmd/lianad/e2e -run TestWholeSystem -v", seed)
-}
-
-func (s *systemRun) measure(name string) func() { // TEMP
-	start := time.Now()
-	return func() {
-		s.countsMu.Lock()
-		defer s.countsMu.Unlock()
-		s.counts["MS "+name] += int(time.Since(start).Milliseconds())
-	}
 }

@@ -114,7 +114,6 @@ func (c *systemClient) awaitVertexJob(op vertexOp, v vertexName) error {
 
 // clearEdges deletes all edges of a list, or those before a time.
 func (c *systemClient) clearEdges() error {
-	defer c.s.measure("clear")()
 	l := c.drawList()
 	if !l.in {
 		l.kind.to = ""
