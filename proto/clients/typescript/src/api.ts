@@ -149,8 +149,8 @@ export class Api {
   }
 
   /**
-   * Deletes an edge if it exists. If `edge` has labels, it removes only those, and deletes the edge if no label remains.
-   * It ignores `edge.time`, so pass the time of a late event in `options.time`.
+   * Deletes an edge if it exists. If `edge` has labels, it removes only those, and deletes the edge if no label
+   * remains. It ignores `edge.time`, so pass the time of a late event in `options.time`.
    */
   deleteEdge(
     { src, type, dst, labels }: EdgeInput,
@@ -391,9 +391,9 @@ export class Api {
   }
 
   /**
-   * Iterates over batches of committed changes. Delivery is at least once. The first batch and the heartbeats are empty.
-   * Store a batch's `resumeToken` after you have processed its changes. The time limit applies only until the first
-   * batch. From then on, the watch resumes after failures until you leave the loop or abort the signal.
+   * Iterates over batches of committed changes. Delivery is at least once. The first batch and the heartbeats are
+   * empty. Store a batch's `resumeToken` after you have processed its changes. The time limit applies only until the
+   * first batch. From then on, the watch resumes after failures until you leave the loop or abort the signal.
    */
   watch(query: Options<WatchRequest> = {}): AsyncGenerator<WatchResponse, void> {
     return this.#connection.watch(changesRpc.watch, query);

@@ -55,7 +55,7 @@ function isLoopback(ip: string): boolean {
   return ip === "::1" || (isIP(ip) === 4 && ip.startsWith("127."));
 }
 
-const insecureKey = "the API key would be sent in clear text to another machine; set tls or allowInsecureApiKey";
+const insecureKey = "without TLS, the API key is sent only to loopback addresses; set tls or allowInsecureApiKey";
 
 /**
  * Balances calls over the nodes, and moves them away from nodes that fail.

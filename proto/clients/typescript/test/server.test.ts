@@ -129,6 +129,14 @@ test("a busy client multiplexes small calls and sends large ones separately", as
   await assert.rejects(session.incrementBatch(oversized), liana.InvalidArgumentError);
 });
 
+test("multiplexing can be turned off", async (t) => {
+  const streams = t.mock.method(GrpcClient.prototype, "makeBidiStreamRequest");
+  const client = new liana.Client({ addresses: [server.address], multiplexing: false });
+  t.after(() => client.close());
+  await Promise.all(Array.from({ length: 50 }, () => client.hasEdge(like(30, 30))));
+  assert.equal(streams.mock.callCount(), 0);
+});
+
 test("a signal, a deadline and close end the calls to a paused node", async (t) => {
   const client = new liana.Client({ addresses: [server.address] });
   const controller = new AbortController();
@@ -173,7 +181,7 @@ test("a name is resolved again after a failure, and an API key stays on this mac
   const withKey = new liana.Client({ addresses, apiKey: "key", timeoutMs: 200 });
   const client = new liana.Client({ addresses });
   t.after(() => [withKey, client].forEach((c) => c.close()));
-  await assert.rejects(withKey.hasEdge(like(60, 60)), /clear text/);
+  await assert.rejects(withKey.hasEdge(like(60, 60)), /without TLS/);
   address = "127.0.0.2"; // No node listens here.
   await assert.rejects(client.hasEdge(like(60, 60), { timeoutMs: 100 }), liana.UnavailableError);
   address = "127.0.0.1";
