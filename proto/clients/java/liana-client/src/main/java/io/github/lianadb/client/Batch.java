@@ -1,0 +1,153 @@
+package io.github.lianadb.client;
+
+import com.google.protobuf.Message;
+import io.github.lianadb.client.Progress.Stage;
+import io.github.lianadb.liana.v1.*;
+import io.grpc.Status.Code;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * Tracks the items of a batch across its attempts. The server deduplicates items by the ID of the call and their
+ * index, so a batch is resent whole or not at all.
+ */
+final class Batch {
+    private final Message request;
+    private final List<Progress> items;
+    private Message merged; // It holds the first successful result of each item, and is null until a response arrives.
+
+    private Batch(Message request, int size) {
+        this.request = request;
+        items = Protos.list(size, i -> new Progress());
+    }
+
+    /** Returns null if the request is not a batch. */
+    static Batch of(Message request) {
+        return request instanceof MutateEdgesRequest r ? new Batch(r, r.getMutationsCount())
+                : request instanceof IncrByBatchRequest r ? new Batch(r, r.getIncrementsCount()) : null;
+    }
+
+    void record(LianaException e, boolean sent) {
+        items.forEach(item -> item.record(e, sent));
+    }
+
+    /** Adds a response, and reports whether it has one result per item. */
+    boolean record(Message response) {
+        List<ItemResult> results =
+                response instanceof MutateEdgesResponse r ? results(r) : results((IncrByBatchResponse) response);
+        if (results.size() != items.size()) {
+            return false;
+        }
+        Message.Builder next = response.toBuilder();
+        for (int i = 0; i < items.size(); i++) {
+            if (items.get(i).stage != Stage.APPLIED) {
+                items.get(i).record(results.get(i).error(), true);
+            } else if (merged instanceof MutateEdgesResponse old) {
+                ((MutateEdgesResponse.Builder) next).setOutcomes(i, old.getOutcomes(i));
+            } else {
+                ((IncrByBatchResponse.Builder) next).setResults(i, ((IncrByBatchResponse) merged).getResults(i));
+            }
+        }
+        if (merged instanceof MutateEdgesResponse old) {
+            ((MutateEdgesResponse.Builder) next).putAllPreviousLabels(old.getPreviousLabelsMap());
+        }
+        merged = next.build();
+        return true;
+    }
+
+    /** Returns the error of an item to retry. It is null if there is none, or if a retry could reorder items. */
+    LianaException retryCause() {
+        if (items.stream().noneMatch(Progress::canRetry)) {
+            return null;
+        }
+        LianaException cause = null;
+        var later = new HashMap<Object, Stage>();
+        for (int i = items.size() - 1; i >= 0; i--) {
+            Progress item = items.get(i);
+            Stage furthest = later.merge(orderKey(i), item.stage, (a, b) -> a.compareTo(b) > 0 ? a : b);
+            if (item.canRetry()) {
+                if (item.stage.compareTo(Stage.INVERSE_PENDING) < 0 && item.stage != furthest) {
+                    return null;
+                }
+                cause = item.last;
+            }
+        }
+        return cause;
+    }
+
+    /** Items with equal keys must be applied in order. A mutation need not name its source's type. */
+    private Object orderKey(int i) {
+        return request instanceof MutateEdgesRequest r ? r.getMutations(i).getSrcId()
+                : ((IncrByBatchRequest) request).getIncrements(i).getCounter();
+    }
+
+    /** Returns a response that summarizes all attempts, or null if each of them failed as a whole. */
+    Message response() {
+        if (merged == null) {
+            return null;
+        }
+        Message.Builder response = merged instanceof MutateEdgesResponse r ? r.toBuilder().clearErrors()
+                : merged.toBuilder();
+        for (int i = 0; i < items.size(); i++) {
+            Stage stage = items.get(i).stage;
+            if (stage == Stage.APPLIED) {
+                continue;
+            }
+            LianaException e = items.get(i).error();
+            String reason = !e.reason().isEmpty() ? e.reason() : e.code() == Code.CANCELLED ? "CANCELED"
+                    : e.code() == Code.DEADLINE_EXCEEDED ? "DEADLINE_EXCEEDED" : "UNREACHABLE";
+            long limit = e instanceof LianaException.Invalid ? 0 : e.number("limit");
+            if (response instanceof MutateEdgesResponse.Builder r) {
+                r.setOutcomes(i, stage == Stage.NOT_APPLIED ? Outcome.FAILED
+                        : stage == Stage.MAYBE_APPLIED ? Outcome.OUTCOME_UNKNOWN : Outcome.INVERSE_PENDING);
+                r.addErrors(MutationError.newBuilder().setIndex(i).setReason(reason).setMessage(e.text())
+                        .setRetryable(e.temporary()).setLimit(limit).setResetAt(e.number("reset_at")));
+            } else {
+                ((IncrByBatchResponse.Builder) response).getResultsBuilder(i).setErrorReason(reason)
+                        .setErrorMessage(e.text()).setRetryable(e.temporary()).setLimit(limit)
+                        .setResetAt(e.number("reset_at"));
+            }
+        }
+        return response.build();
+    }
+
+    static List<ItemResult> results(MutateEdgesResponse response) {
+        var errors = new HashMap<Integer, MutationError>();
+        response.getErrorsList().forEach(e -> errors.put(e.getIndex(), e));
+        return Protos.list(response.getOutcomesCount(), i -> {
+            MutationError e = errors.getOrDefault(i, MutationError.getDefaultInstance());
+            String reason = switch (response.getOutcomes(i)) {
+                case CHANGED, UNCHANGED -> "";
+                case FAILED -> e.getReason().isEmpty() ? "UNREACHABLE" : e.getReason();
+                case INVERSE_PENDING -> LianaException.INVERSE_PENDING;
+                default -> LianaException.OUTCOME_UNKNOWN;
+            };
+            return new ItemResult(response.getOutcomes(i) == Outcome.CHANGED, 0,
+                    error(reason, e.getMessage(), e.getRetryable(), e.getLimit(), e.getResetAt()));
+        });
+    }
+
+    static List<ItemResult> results(IncrByBatchResponse response) {
+        return Protos.map(response.getResultsList(), r -> new ItemResult(r.getChanged(), r.getValue(),
+                error(r.getErrorReason(), r.getErrorMessage(), r.getRetryable(), r.getLimit(), r.getResetAt())));
+    }
+
+    private static LianaException error(String reason, String text, boolean retryable, long limit, long resetAt) {
+        if (reason.isEmpty()) {
+            return null;
+        }
+        var metadata = new HashMap<String, String>();
+        if (retryable && !reason.equals(LianaException.OUTCOME_UNKNOWN)
+                && !reason.equals(LianaException.INVERSE_PENDING)) {
+            metadata.put("retryable", "true");
+        }
+        if (limit != 0) {
+            metadata.put("limit", Long.toString(limit));
+        }
+        if (resetAt != 0) {
+            metadata.put("reset_at", Long.toString(resetAt));
+        }
+        return LianaException.of(Code.UNKNOWN, reason, text, Map.copyOf(metadata));
+    }
+}

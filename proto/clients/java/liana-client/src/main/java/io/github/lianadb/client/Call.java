@@ -1,0 +1,286 @@
+package io.github.lianadb.client;
+
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import com.google.protobuf.Message;
+import io.github.lianadb.liana.v1.Consistency;
+import io.github.lianadb.liana.v1.ReadLevel;
+import io.github.lianadb.liana.v1.TraverseResponse;
+import io.github.lianadb.liana.v1.WriteHint;
+import io.github.lianadb.liana.v1.WriterCall;
+import io.grpc.Status.Code;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.function.Function;
+
+/**
+ * One call with all of its attempts. Its state belongs to the I/O thread until it has finished. The result is then
+ * converted on the waiting thread or on the callback executor, so that no user code runs on the I/O thread.
+ */
+final class Call<R, T> extends CompletableFuture<T> implements Task {
+    final Rpc rpc;
+    private final Scope scope;
+    private final Cluster cluster;
+    private final Message original;
+    private final Function<R, T> convert;
+    private final CompletableFuture<Void> handoff; // It wakes a blocking caller, and is otherwise null.
+    private final long start = System.nanoTime();
+    private final Progress progress;
+    private final Batch batch;
+
+    Message request;
+    /** Stops the attempt in flight without reporting its result. */
+    Runnable cancelAttempt;
+    private Node node; // It is the node of the attempt in flight, or null.
+    private Node failedNode;
+    private Future<?> deadlineTimer;
+    private Future<?> retryTimer;
+    private int retries;
+    private Tokens.Token sentToken; // It is null if the session does not apply to this call.
+    private boolean sessionChanged;
+    private WriterCall writer;
+    private boolean pooledWriter;
+    private boolean finished;
+    private Message response;
+    private LianaException error;
+
+    Call(Scope scope, Rpc rpc, Message request, Function<R, T> convert, boolean blocking) {
+        this.scope = scope;
+        this.cluster = scope.cluster();
+        this.rpc = rpc;
+        this.original = request;
+        this.convert = convert;
+        handoff = blocking ? new CompletableFuture<>() : null;
+        progress = rpc.write() ? new Progress() : null;
+        batch = Batch.of(request);
+        if (scope.tokens() != null && (rpc.token() != null || rpc.consistency() != null)) {
+            sentToken = scope.tokens().current();
+        }
+        this.request = withToken(sentToken == null ? "" : sentToken.text());
+    }
+
+    /** Returns the original request with the consistency level, and with a token in addition to its own. */
+    private Message withToken(String token) {
+        if (rpc.token() != null && (sentToken != null || !token.isEmpty())) {
+            // An empty session sends "." in a write, which asks the server for a token.
+            String joined = join(ownToken(), token);
+            return original.toBuilder().setField(rpc.token(), joined.isEmpty() ? "." : joined).build();
+        } else if (rpc.consistency() != null && (scope.linearizable() || !token.isEmpty())) {
+            var c = ((Consistency) original.getField(rpc.consistency())).toBuilder().setToken(join(ownToken(), token));
+            if (scope.linearizable()) {
+                c.setLevel(ReadLevel.LINEARIZABLE);
+            }
+            return original.toBuilder().setField(rpc.consistency(), c.build()).build();
+        }
+        return original;
+    }
+
+    private String ownToken() {
+        return rpc.token() != null ? (String) original.getField(rpc.token())
+                : ((Consistency) original.getField(rpc.consistency())).getToken();
+    }
+
+    private static String join(String a, String b) {
+        return a.isEmpty() ? b : b.isEmpty() ? a : a + "." + b;
+    }
+
+    long remainingNanos() {
+        return start + scope.timeoutNanos() - System.nanoTime();
+    }
+
+    @Override
+    public void start() {
+        if (rpc.writer() != null && original.hasField(rpc.writer())) {
+            writer = (WriterCall) original.getField(rpc.writer());
+        } else if (rpc.writer() != null && original.getField(rpc.requestId()).equals("")) {
+            writer = cluster.takeWriter();
+            pooledWriter = true;
+        }
+        deadlineTimer = cluster.loop.schedule(this::expire, remainingNanos(), NANOSECONDS);
+        attempt();
+    }
+
+    private void expire() {
+        abort(cluster.timeoutError(this, scope.timeoutNanos(), error));
+    }
+
+    @Override
+    public void attempt() {
+        if (remainingNanos() <= 0) {
+            expire();
+            return;
+        }
+        node = cluster.pick(this, rpc.hint() != null, failedNode);
+        if (node == null) {
+            return;
+        }
+        if (writer != null) {
+            long age = Integer.toUnsignedLong(writer.getAgeMillis()) + (System.nanoTime() - start) / 1_000_000;
+            var aged = writer.toBuilder().setAgeMillis((int) Math.min(age, 0xffffffffL)).build();
+            request = request.toBuilder().setField(rpc.writer(), aged).build();
+        }
+        node.calls++;
+        node.send(this);
+    }
+
+    private Node endAttempt() {
+        Node used = node;
+        used.calls--;
+        node = null;
+        cancelAttempt = null;
+        return used;
+    }
+
+    void onResponse(Message received) {
+        if (batch != null && !batch.record(received)) {
+            onFailure(LianaException.of(Code.INTERNAL, "the response has the wrong number of results"));
+            return;
+        }
+        Node used = endAttempt();
+        if (rpc.hint() != null) {
+            cluster.followHint(used, (WriteHint) received.getField(rpc.hint()));
+        }
+        if (sentToken != null) {
+            recordToken(received instanceof TraverseResponse r ? r.getEnd().getToken()
+                    : (String) received.getField(rpc.responseToken()));
+        }
+        LianaException cause = batch == null ? null : batch.retryCause();
+        if (cause == null) {
+            response = received;
+            finish();
+            return;
+        }
+        if (received.getField(rpc.responseToken()) instanceof String token && !token.isEmpty()) {
+            request = withToken(token); // The next token then also covers this attempt.
+        }
+        retry(cause);
+    }
+
+    void onFailure(LianaException e) {
+        failedNode = endAttempt();
+        boolean retryable = record(e, true);
+        if (retryable) {
+            cluster.suspect(failedNode);
+        }
+        if (sentToken != null && e instanceof LianaException.InversePending) {
+            recordToken(e.metadata().getOrDefault("token", ""));
+        }
+        if (rejectsSession(e)) {
+            scope.tokens().discard(sentToken.version());
+            sentToken = new Tokens.Token(0, "");
+            request = withToken("");
+            // If an earlier attempt may have been applied, only the same sequence number prevents a duplicate.
+            if (pooledWriter && progress.stage == Progress.Stage.NOT_APPLIED && !hasBatchResponse()) {
+                writer = writer.toBuilder().setSequence(writer.getSequence() + 1).build();
+            }
+            attempt();
+        } else if (retryable) {
+            retry(e);
+        } else {
+            finish();
+        }
+    }
+
+    private boolean hasBatchResponse() {
+        return batch != null && batch.response() != null;
+    }
+
+    /** Records a failure, and reports whether a retry is safe and could help. */
+    private boolean record(LianaException e, boolean sent) {
+        error = e;
+        if (progress == null) {
+            return e.temporary();
+        }
+        progress.record(e, sent);
+        if (batch == null) {
+            return progress.canRetry();
+        }
+        batch.record(e, sent);
+        return batch.retryCause() != null;
+    }
+
+    private boolean rejectsSession(LianaException e) {
+        if (sentToken == null || sentToken.text().isEmpty() || !ownToken().isEmpty()) {
+            return false;
+        }
+        String field = e instanceof LianaException.Invalid ? e.metadata().get("field") : null;
+        return "token".equals(field) || "consistency.token".equals(field)
+                || !rpc.write() && e instanceof LianaException.OldTimeline;
+    }
+
+    private void recordToken(String token) {
+        sessionChanged |= scope.tokens().update(sentToken.version(), token);
+    }
+
+    private void retry(LianaException cause) {
+        long delay = Task.backoffNanos(retries++, cause);
+        if (delay >= remainingNanos()) {
+            finish();
+        } else {
+            retryTimer = cluster.loop.schedule(this::attempt, delay, NANOSECONDS);
+        }
+    }
+
+    @Override
+    public void abort(LianaException cause) {
+        if (finished) {
+            return;
+        }
+        boolean inFlight = node != null;
+        if (inFlight) {
+            cancelAttempt.run();
+            endAttempt();
+        }
+        record(cause, inFlight);
+        finish();
+    }
+
+    private void finish() {
+        finished = true;
+        if (deadlineTimer != null) {
+            deadlineTimer.cancel(false);
+            cluster.remove(this, pooledWriter ? writer : null);
+        }
+        if (retryTimer != null) {
+            retryTimer.cancel(false);
+        }
+        if (handoff != null) {
+            handoff.complete(null);
+            return;
+        }
+        cluster.callback(() -> {
+            try {
+                complete(result());
+            } catch (RuntimeException | Error e) {
+                completeExceptionally(e);
+            }
+        });
+    }
+
+    @SuppressWarnings("unchecked") // The response has the type of the method that the call was created for.
+    private T result() {
+        if (sessionChanged && rpc.write() && scope.tokens().onWrite != null) {
+            scope.tokens().onWrite.accept(scope.tokens().current().text());
+        }
+        Message message = batch == null ? response : batch.response();
+        if (message == null) {
+            LianaException e = progress == null ? error : progress.error();
+            e.fillInStackTrace(); // The stack of the I/O thread would not show who made the call.
+            throw e;
+        }
+        return convert.apply((R) message);
+    }
+
+    /** Waits for the result of a blocking call. */
+    T await() {
+        Cluster.await(handoff, () -> cluster.cancel(this));
+        return result();
+    }
+
+    @Override
+    public boolean cancel(boolean mayInterrupt) {
+        boolean canceled = super.cancel(mayInterrupt);
+        cluster.cancel(this);
+        return canceled;
+    }
+}

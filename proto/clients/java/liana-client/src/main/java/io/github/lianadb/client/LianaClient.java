@@ -1,0 +1,156 @@
+package io.github.lianadb.client;
+
+import io.grpc.ChannelCredentials;
+import io.grpc.ClientInterceptor;
+import io.grpc.TlsChannelCredentials;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.Executor;
+import java.util.function.Consumer;
+
+/**
+ * A connection to a Liana cluster, with load balancing, failover and safe retries. Share one in a process.
+ *
+ * <pre>{@code
+ * try (LianaClient liana = LianaClient.builder("10.0.0.1:7400", "10.0.0.2:7400").build()) {
+ *     liana.addEdge(Edge.of(Vertex.of("user", 42), "like", Vertex.of("note", 7)));
+ * }
+ * }</pre>
+ */
+public class LianaClient extends Liana implements AutoCloseable {
+    private LianaClient(Scope scope) {
+        super(scope);
+    }
+
+    /** Takes the gRPC addresses of the nodes as host:port. A DNS name stands for all of its IP addresses. */
+    public static Builder builder(String... addresses) {
+        return builder(List.of(addresses));
+    }
+
+    /** See {@link #builder(String...)}. */
+    public static Builder builder(List<String> addresses) {
+        return new Builder(addresses);
+    }
+
+    /** Starts an empty session. */
+    public Session session() {
+        return session("");
+    }
+
+    /** Resumes a session from its {@link Session#token}. A null, empty or damaged token starts an empty session. */
+    public Session session(String token) {
+        return session(token, null);
+    }
+
+    /**
+     * Resumes a session, and passes its new token to {@code onWrite} after each write that changes it. The listener
+     * runs before the call returns: on the calling thread for a blocking call, and otherwise on the callback executor.
+     * It may be null, and must not throw.
+     */
+    public Session session(String token, Consumer<String> onWrite) {
+        return new Session(scope.withTokens(new Tokens(token, onWrite)));
+    }
+
+    /** Checks all nodes now. It waits for at most {@code timeout}, and reports slower nodes as unreachable. */
+    public List<NodeHealth> health(Duration timeout) {
+        return scope.cluster().health(Scope.nanos(timeout));
+    }
+
+    /** Closes the connections. Calls in flight fail, and watches end. */
+    @Override
+    public void close() {
+        scope.cluster().close();
+    }
+
+    /** Configures a client. An invalid setting throws {@link IllegalArgumentException}. */
+    public static final class Builder {
+        final List<String> addresses;
+        final List<ClientInterceptor> interceptors = new ArrayList<>();
+        ChannelCredentials tls;
+        String apiKey = "";
+        boolean allowInsecureApiKey;
+        boolean multiplexing = true;
+        Executor callbackExecutor;
+        private long timeoutNanos = Duration.ofSeconds(30).toNanos();
+
+        private Builder(List<String> addresses) {
+            this.addresses = List.copyOf(addresses);
+        }
+
+        /** Enables TLS with the JVM's certificate authorities. */
+        public Builder tls() {
+            return tls(TlsChannelCredentials.create());
+        }
+
+        /** Enables TLS with the certificate authorities in a PEM file. */
+        public Builder tls(Path caFile) {
+            try {
+                return tls(TlsChannelCredentials.newBuilder().trustManager(caFile.toFile()).build());
+            } catch (IOException e) {
+                throw new UncheckedIOException("cannot read the CA file " + caFile, e);
+            }
+        }
+
+        /** Enables TLS with the result of {@link TlsChannelCredentials#newBuilder}, as for a client certificate. */
+        public Builder tls(ChannelCredentials credentials) {
+            if (!(credentials instanceof TlsChannelCredentials)) {
+                throw new IllegalArgumentException("tls: the credentials must be TlsChannelCredentials");
+            }
+            tls = credentials;
+            return this;
+        }
+
+        /** Sends an API key with every call, unless it is empty. It requires TLS or loopback addresses. */
+        public Builder apiKey(String key) {
+            if (!key.matches("[!-~]{0,4096}")) {
+                throw new IllegalArgumentException(
+                        "apiKey: must be at most 4096 printable ASCII characters, without spaces or line breaks");
+            }
+            apiKey = key;
+            return this;
+        }
+
+        /** Allows sending the API key in clear text to any address. */
+        public Builder allowInsecureApiKey(boolean allow) {
+            allowInsecureApiKey = allow;
+            return this;
+        }
+
+        /** Sets the default of {@link Liana#withTimeout}, which is otherwise 30 seconds. */
+        public Builder timeout(Duration timeout) {
+            timeoutNanos = Scope.nanos(timeout);
+            return this;
+        }
+
+        /** By default, a busy client sends calls together on one stream. Disable it if a proxy must see each call. */
+        public Builder multiplexing(boolean enabled) {
+            multiplexing = enabled;
+            return this;
+        }
+
+        /** Adds an interceptor and disables multiplexing. It runs on the client's I/O thread and must not block. */
+        public Builder interceptor(ClientInterceptor interceptor) {
+            interceptors.add(Objects.requireNonNull(interceptor, "interceptor"));
+            return this;
+        }
+
+        /**
+         * Sets the executor that completes futures and runs watch handlers. The default is a pool of one thread per
+         * core, and at least four. The executor must not run tasks on the submitting thread.
+         */
+        public Builder callbackExecutor(Executor executor) {
+            callbackExecutor = Objects.requireNonNull(executor, "executor");
+            return this;
+        }
+
+        /** Returns a client that connects in the background, so the cluster need not be up yet. */
+        public LianaClient build() {
+            return new LianaClient(new Scope(new Cluster(this), timeoutNanos, false, null));
+        }
+    }
+}

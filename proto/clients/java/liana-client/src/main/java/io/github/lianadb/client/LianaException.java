@@ -1,0 +1,218 @@
+package io.github.lianadb.client;
+
+import com.google.protobuf.Any;
+import com.google.protobuf.InvalidProtocolBufferException;
+import com.google.rpc.ErrorInfo;
+import com.google.rpc.RetryInfo;
+import io.grpc.Metadata;
+import io.grpc.Status;
+import io.grpc.Status.Code;
+import io.grpc.protobuf.StatusProto;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Map;
+
+/**
+ * A call or a batch item failed, and retries did not help. A write that fails with anything other than
+ * {@link OutcomeUnknown} or {@link InversePending} has changed nothing. For an error without a subclass, such as
+ * VERTEX_HIDDEN, match on {@link #reason}.
+ */
+public class LianaException extends RuntimeException {
+    static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
+    static final String INVERSE_PENDING = "INVERSE_PENDING";
+
+    private record Details(Code code, String reason, String text, Map<String, String> metadata, Duration retryAfter)
+            implements java.io.Serializable {}
+
+    private final Details details;
+
+    private LianaException(Details details) {
+        super(details.reason.isEmpty() ? details.text : details.text + " (" + details.reason + ")");
+        this.details = details;
+    }
+
+    /** Returns the gRPC status code. It is UNKNOWN for a batch item. */
+    public Code code() {
+        return details.code;
+    }
+
+    /** Returns one of the stable reasons in docs/api.md, or "" if no server responded. */
+    public String reason() {
+        return details.reason;
+    }
+
+    /** Returns details, such as the "field" and "limit" of an invalid argument. */
+    public Map<String, String> metadata() {
+        return details.metadata;
+    }
+
+    /** Returns the delay that the server suggested before a retry, or zero. */
+    public Duration retryAfter() {
+        return details.retryAfter;
+    }
+
+    /** An argument is invalid. The metadata names the "field". */
+    public static final class Invalid extends LianaException {
+        private Invalid(Details details) {
+            super(details);
+        }
+    }
+
+    /** The edge to get or update does not exist. */
+    public static final class NotFound extends LianaException {
+        private NotFound(Details details) {
+            super(details);
+        }
+    }
+
+    /** The {@link Quota} of a write is used up. */
+    public static final class QuotaExceeded extends LianaException {
+        private QuotaExceeded(Details details) {
+            super(details);
+        }
+
+        /** Returns when the quota's next period starts. */
+        public Instant resetAt() {
+            return Protos.instant(number("reset_at"));
+        }
+    }
+
+    /** A condition of a write does not hold. */
+    public static final class ConditionFailed extends LianaException {
+        private ConditionFailed(Details details) {
+            super(details);
+        }
+    }
+
+    /** The API key is missing, is invalid or does not permit the call. */
+    public static final class Unauthorized extends LianaException {
+        private Unauthorized(Details details) {
+            super(details);
+        }
+    }
+
+    /** The cluster was unreachable, overloaded or too slow until the timeout. The call changed nothing. */
+    public static final class Unavailable extends LianaException {
+        private Unavailable(Details details) {
+            super(details);
+        }
+    }
+
+    /** A write may have been applied, or may still be applied. Repeating a toggle or an increment is not safe. */
+    public static final class OutcomeUnknown extends LianaException {
+        private OutcomeUnknown(Details details) {
+            super(details);
+        }
+    }
+
+    /** An edge write is durable, but the destination's edges and count do not reflect it yet. Do not repeat it. */
+    public static final class InversePending extends LianaException {
+        private InversePending(Details details) {
+            super(details);
+        }
+    }
+
+    /** A page token or resume token is from before a restore or from another cluster. */
+    public static final class OldTimeline extends LianaException {
+        private OldTimeline(Details details) {
+            super(details);
+        }
+    }
+
+    /** A watch cannot resume, because the change log no longer has its changes. */
+    public static final class ChangesTrimmed extends LianaException {
+        private ChangesTrimmed(Details details) {
+            super(details);
+        }
+    }
+
+    private static LianaException of(Details d) {
+        return switch (d.reason) {
+            case OUTCOME_UNKNOWN -> new OutcomeUnknown(d);
+            case INVERSE_PENDING -> new InversePending(d);
+            case "INVALID_FIELD" -> new Invalid(d);
+            case "EDGE_NOT_FOUND" -> new NotFound(d);
+            case "QUOTA_EXCEEDED" -> new QuotaExceeded(d);
+            case "CONDITION_FAILED" -> new ConditionFailed(d);
+            case "OLD_TIMELINE" -> new OldTimeline(d);
+            case "CHANGES_TRIMMED" -> new ChangesTrimmed(d);
+            case "DEADLINE_EXCEEDED" -> new Unavailable(d);
+            default -> switch (d.code) {
+                case INVALID_ARGUMENT -> new Invalid(d);
+                case UNAUTHENTICATED, PERMISSION_DENIED -> new Unauthorized(d);
+                case UNAVAILABLE, DEADLINE_EXCEEDED -> new Unavailable(d);
+                default -> "true".equals(d.metadata.get("retryable")) ? new Unavailable(d) : new LianaException(d);
+            };
+        };
+    }
+
+    static LianaException of(Code code, String reason, String text, Map<String, String> metadata) {
+        return of(new Details(code, reason, text, metadata, Duration.ZERO));
+    }
+
+    static LianaException of(Code code, String text) {
+        return of(code, "", text, Map.of());
+    }
+
+    static LianaException invalid(String field, String text) {
+        return of(Code.INVALID_ARGUMENT, "INVALID_FIELD", field + ": " + text, Map.of("field", field));
+    }
+
+    /** Converts the status of a gRPC call. */
+    static LianaException of(Status status, Metadata trailers) {
+        com.google.rpc.Status proto;
+        try {
+            proto = StatusProto.fromStatusAndTrailers(status, trailers);
+        } catch (IllegalArgumentException malformed) {
+            proto = StatusProto.fromStatusAndTrailers(status, null);
+        }
+        if (proto.getDetailsCount() > 0) {
+            return of(proto);
+        }
+        String text = status.getDescription() == null ? status.getCode().toString() : status.getDescription();
+        if (text.startsWith("grpc: received message larger than max")) {
+            return invalid("request", "is too large; send fewer items or shorter values: " + text);
+        }
+        // gRPC reports a broken connection or a reset stream with any of these codes.
+        Code code = switch (status.getCode()) {
+            case UNKNOWN, INTERNAL, CANCELLED -> Code.UNAVAILABLE;
+            default -> status.getCode();
+        };
+        LianaException e = of(code, status.getCause() == null ? text : text + ": " + status.getCause());
+        e.initCause(status.getCause());
+        return e;
+    }
+
+    static LianaException of(com.google.rpc.Status status) {
+        ErrorInfo info = ErrorInfo.getDefaultInstance();
+        Duration retryAfter = Duration.ZERO;
+        try {
+            for (Any detail : status.getDetailsList()) {
+                if (detail.is(ErrorInfo.class)) {
+                    info = detail.unpack(ErrorInfo.class);
+                } else if (detail.is(RetryInfo.class)) {
+                    var delay = detail.unpack(RetryInfo.class).getRetryDelay();
+                    retryAfter = Duration.ofSeconds(delay.getSeconds(), delay.getNanos());
+                }
+            }
+        } catch (InvalidProtocolBufferException e) {
+            return of(Code.INTERNAL, "cannot decode the details of the error: " + status.getMessage());
+        }
+        return of(new Details(Status.fromCodeValue(status.getCode()).getCode(), info.getReason(), status.getMessage(),
+                Map.copyOf(info.getMetadataMap()), retryAfter));
+    }
+
+    /** Returns the message without the reason. */
+    String text() {
+        return details.text;
+    }
+
+    long number(String key) {
+        return Long.parseLong(metadata().getOrDefault(key, "0"));
+    }
+
+    /** Reports whether the same request may succeed soon. */
+    boolean temporary() {
+        return code() == Code.UNAVAILABLE || "true".equals(metadata().get("retryable"));
+    }
+}

@@ -1,0 +1,164 @@
+package io.github.lianadb.client;
+
+import com.google.protobuf.CodedOutputStream;
+import com.google.protobuf.Message;
+import com.google.protobuf.UnsafeByteOperations;
+import io.github.lianadb.liana.v1.CallFrame;
+import io.github.lianadb.liana.v1.MultiplexerGrpc;
+import io.grpc.CallOptions;
+import io.grpc.ClientCall;
+import io.grpc.Metadata;
+import io.grpc.Status;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.Executor;
+
+/**
+ * One stream that carries concurrent calls to a node, in the format that the Go package graph/callmux documents. A
+ * frame is sent when the I/O thread has run the tasks that were already queued, so calls that are ready together
+ * share a frame and none waits for a timer. Its state belongs to the I/O thread.
+ */
+final class Mux extends ClientCall.Listener<CallFrame> {
+    private static final byte CALL = 1, CANCEL = 2, READY = 3, RESPONSE = 4, ERROR = 5, DECLINED = 6, END = 7;
+    private static final int HEADER_BYTES = 14;
+    private static final int MAX_REQUEST_BYTES = 32 << 10;
+    /** A frame is sent at this size, so that it stays below the server's limit of 60 KiB. */
+    private static final int FULL_FRAME_BYTES = 24 << 10;
+    private static final int MAX_CALLS = 512;
+
+    private final Node node;
+    private final Executor loop;
+    private final ClientCall<CallFrame, CallFrame> stream;
+    private final Map<Integer, Call<?, ?>> inFlight = new HashMap<>();
+    private final ByteBuffer frame = ByteBuffer.allocate(60 << 10).order(ByteOrder.LITTLE_ENDIAN);
+    private int lastId;
+    private boolean ready;
+    private boolean draining;
+    private boolean closed; // Nothing more may be sent.
+
+    Mux(Node node, Executor loop) {
+        this.node = node;
+        this.loop = loop;
+        stream = node.open(MultiplexerGrpc.getMultiplexMethod(), CallOptions.DEFAULT, this, null, Integer.MAX_VALUE);
+    }
+
+    boolean draining() {
+        return draining;
+    }
+
+    /** Queues a call, or returns false if it needs a gRPC call of its own. */
+    boolean offer(Call<?, ?> call) {
+        int size = call.request.getSerializedSize();
+        if (!ready || draining || size > MAX_REQUEST_BYTES || inFlight.size() >= MAX_CALLS || !stream.isReady()) {
+            return false;
+        }
+        Integer id = ++lastId;
+        header(CALL, id, (int) Math.max(1, call.remainingNanos() / 1000), call.rpc.path().length, size);
+        frame.put(call.rpc.path());
+        try {
+            call.request.writeTo(CodedOutputStream.newInstance(frame.array(), frame.position(), size));
+        } catch (IOException e) {
+            throw new AssertionError("a message exceeded its serialized size", e);
+        }
+        frame.position(frame.position() + size);
+        inFlight.put(id, call);
+        call.cancelAttempt = () -> {
+            inFlight.remove(id);
+            header(CANCEL, id, 0, 0, 0);
+        };
+        return true;
+    }
+
+    private void header(byte kind, int id, int timeoutMicros, int methodSize, int payloadSize) {
+        if (frame.position() >= FULL_FRAME_BYTES) {
+            flush();
+        } else if (frame.position() == 0) {
+            loop.execute(this::flush);
+        }
+        frame.put(kind).putInt(id).putInt(timeoutMicros).put((byte) methodSize).putInt(payloadSize);
+    }
+
+    private void flush() {
+        if (!closed && frame.position() > 0) {
+            var records = UnsafeByteOperations.unsafeWrap(Arrays.copyOf(frame.array(), frame.position()));
+            stream.sendMessage(CallFrame.newBuilder().setRecords(records).build());
+        }
+        frame.clear();
+        if (draining && !closed && inFlight.isEmpty()) {
+            closed = true;
+            stream.halfClose();
+        }
+    }
+
+    /** Declines new calls, and closes the stream once the remaining ones have completed. */
+    void drain() {
+        draining = true;
+        flush();
+    }
+
+    @Override
+    public void onMessage(CallFrame message) {
+        node.received = true;
+        var records = ByteBuffer.wrap(message.getRecords().toByteArray()).order(ByteOrder.LITTLE_ENDIAN);
+        // If this method throws because a record is malformed, gRPC cancels the stream and calls onClose.
+        for (int at = 0; at < records.limit(); ) {
+            int start = at + HEADER_BYTES + Byte.toUnsignedInt(records.get(at + 9));
+            int size = Objects.checkIndex(records.getInt(at + 10), records.limit() - start + 1);
+            byte kind = records.get(at);
+            switch (kind) {
+                case READY -> ready = true;
+                case RESPONSE, ERROR, DECLINED -> complete(kind, records.getInt(at + 1), records.array(), start, size);
+                case END -> takeAll().forEach(node::sendUnary);
+                default -> throw new IllegalStateException("a multiplexed record has the unknown kind " + kind);
+            }
+            at = start + size;
+        }
+        if (draining) {
+            flush();
+        }
+    }
+
+    private void complete(byte kind, int id, byte[] records, int start, int size) {
+        draining |= kind == DECLINED; // The server would probably decline the next call too.
+        Call<?, ?> call = inFlight.remove(id);
+        if (call == null) {
+            return;
+        }
+        try {
+            if (kind == DECLINED) {
+                node.sendUnary(call);
+            } else if (kind == ERROR) {
+                call.onFailure(LianaException.of(com.google.rpc.Status.parser().parseFrom(records, start, size)));
+            } else {
+                Message response = call.rpc.responseType().getParserForType().parseFrom(records, start, size);
+                call.onResponse(response);
+            }
+        } catch (IOException e) {
+            call.onFailure(LianaException.of(Status.Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
+        }
+    }
+
+    private List<Call<?, ?>> takeAll() {
+        draining = true;
+        List<Call<?, ?>> calls = List.copyOf(inFlight.values());
+        inFlight.clear();
+        frame.clear(); // A call that is sent again in another way must not also be sent on this stream.
+        return calls;
+    }
+
+    @Override
+    public void onClose(Status status, Metadata trailers) {
+        closed = true;
+        // The stream's own code could wrongly suggest that the calls were rejected and had no effect.
+        for (Call<?, ?> call : takeAll()) {
+            String cause = LianaException.of(status, trailers).text();
+            call.onFailure(LianaException.of(Status.Code.UNAVAILABLE, "the call stream broke: " + cause));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+package io.github.lianadb.client;
+
+import io.github.lianadb.liana.v1.ListEdgesResponse;
+import io.github.lianadb.liana.v1.PackedEdges;
+import io.github.lianadb.liana.v1.VertexBatch;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+import java.util.function.IntFunction;
+
+/** Conversions to and from generated messages. */
+final class Protos {
+    private Protos() {}
+
+    static Instant instant(long micros) {
+        return micros == 0 ? null : Instant.EPOCH.plus(micros, ChronoUnit.MICROS);
+    }
+
+    /** Converts a time. One that does not fit becomes the smallest or largest value. */
+    static long micros(Instant time) {
+        if (Math.abs(time.getEpochSecond()) >= Long.MAX_VALUE / 1_000_000) {
+            return time.getEpochSecond() < 0 ? Long.MIN_VALUE : Long.MAX_VALUE;
+        }
+        return time.getEpochSecond() * 1_000_000 + time.getNano() / 1000;
+    }
+
+    /** Converts the time for a field in which 0 selects the default. */
+    static long micros(String field, Instant time) {
+        if (time != null && micros(time) == 0) {
+            throw LianaException.invalid(field, "must not be the Unix epoch; pass null for the default");
+        }
+        return time == null ? 0 : micros(time);
+    }
+
+    static <T> List<T> list(int size, IntFunction<T> element) {
+        var list = new ArrayList<T>(size);
+        for (int i = 0; i < size; i++) {
+            list.add(element.apply(i));
+        }
+        return Collections.unmodifiableList(list);
+    }
+
+    static <A, B> List<B> map(List<A> list, Function<A, B> convert) {
+        return list.stream().map(convert).toList();
+    }
+
+    /** Packs the IDs of the vertices if it can. */
+    static VertexBatch.Builder batch(List<Vertex> vertices) {
+        var batch = VertexBatch.newBuilder();
+        for (Vertex vertex : vertices) {
+            long id = packedId(vertex.id());
+            if (id < 0 || !vertex.type().equals(vertices.get(0).type())) {
+                return batch.clear().addAllTypes(map(vertices, Vertex::type)).addAllIds(map(vertices, Vertex::id));
+            }
+            batch.addPackedIds(id);
+        }
+        return vertices.isEmpty() ? batch : batch.addTypes(vertices.get(0).type());
+    }
+
+    /** Returns the number whose decimal form is exactly {@code id}, or a negative number. "07" may be a string ID. */
+    private static long packedId(String id) {
+        if (id.isEmpty() || id.length() > 19 || id.length() > 1 && id.charAt(0) == '0') {
+            return -1;
+        }
+        long n = 0; // With at most 19 digits, an overflow gives a negative number.
+        for (int i = 0; i < id.length(); i++) {
+            char c = id.charAt(i);
+            if (c < '0' || c > '9') {
+                return -1;
+            }
+            n = n * 10 + c - '0';
+        }
+        return n;
+    }
+
+    static List<Edge> edges(Vertex owner, ListEdgesResponse page) {
+        if (!page.hasPacked()) {
+            return map(page.getEdgesList(), Edge::fromProto);
+        }
+        PackedEdges packed = page.getPacked();
+        boolean in = packed.getIncoming();
+        return list(packed.getNeighborIdsCount(), i -> {
+            var other = new Vertex(packed.getNeighborType(), Long.toUnsignedString(packed.getNeighborIds(i)));
+            return new Edge(in ? other : owner, packed.getType(), in ? owner : other, instant(packed.getTimes(i)),
+                    List.of(), Map.of(), null);
+        });
+    }
+}

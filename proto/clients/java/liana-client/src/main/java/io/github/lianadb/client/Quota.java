@@ -1,0 +1,38 @@
+package io.github.lianadb.client;
+
+import java.time.Duration;
+import java.time.ZoneOffset;
+
+/**
+ * Limits how often a write may take effect. A quota of an edge write belongs to the source vertex, and each new edge
+ * costs 1. A quota of an increment belongs to the counter, and the increment costs its delta.
+ *
+ * @param name distinguishes the quotas of one source vertex or counter, in 1 to 320 bytes
+ * @param period whole seconds, from 1 second to 366 days
+ * @param offset the time zone to whose midnight the periods are aligned
+ */
+public record Quota(String name, long limit, Duration period, ZoneOffset offset) {
+    public Quota {
+        if (period.getNano() != 0) {
+            throw LianaException.invalid("quota.period", "must be a whole number of seconds, but is " + period);
+        }
+    }
+
+    public static Quota of(String name, long limit, Duration period) {
+        return new Quota(name, limit, period, ZoneOffset.UTC);
+    }
+
+    /** Returns a quota that resets at midnight UTC. */
+    public static Quota perDay(String name, long limit) {
+        return of(name, limit, Duration.ofDays(1));
+    }
+
+    public Quota withOffset(ZoneOffset offset) {
+        return new Quota(name, limit, period, offset);
+    }
+
+    public io.github.lianadb.liana.v1.Quota toProto() {
+        return io.github.lianadb.liana.v1.Quota.newBuilder().setName(name).setLimit(limit)
+                .setPeriodSeconds(period.getSeconds()).setUtcOffsetSeconds(offset.getTotalSeconds()).build();
+    }
+}

@@ -1,0 +1,26 @@
+package io.github.lianadb.client;
+
+import java.time.Duration;
+
+/** The settings that a view of a client applies to its calls. Without a session, {@code tokens} is null. */
+record Scope(Cluster cluster, long timeoutNanos, boolean linearizable, Tokens tokens) {
+    Scope withTimeout(Duration timeout) {
+        return new Scope(cluster, nanos(timeout), linearizable, tokens);
+    }
+
+    Scope withLinearizable() {
+        return new Scope(cluster, timeoutNanos, true, tokens);
+    }
+
+    Scope withTokens(Tokens tokens) {
+        return new Scope(cluster, timeoutNanos, linearizable, tokens);
+    }
+
+    /** Converts a timeout. The limit is the age after which the server no longer applies a retry of a write. */
+    static long nanos(Duration timeout) {
+        if (timeout.isNegative() || timeout.isZero() || timeout.compareTo(Duration.ofMinutes(5)) > 0) {
+            throw new IllegalArgumentException("timeout: must be positive and at most 5 minutes, but is " + timeout);
+        }
+        return timeout.toNanos();
+    }
+}

@@ -1,0 +1,63 @@
+package io.github.lianadb.client;
+
+import java.util.ArrayDeque;
+import java.util.function.Consumer;
+import java.util.stream.Collectors;
+
+/**
+ * The consistency tokens of a session. The token in a response covers those that its request sent, so it replaces
+ * them. Tokens of concurrent calls are joined with ".", and the server merges them in the next call.
+ */
+final class Tokens {
+    /** It keeps the joined tokens well below the 4 KiB that a browser stores in a cookie. */
+    private static final int MAX_LENGTH = 3000;
+
+    record Token(long version, String text) {}
+
+    final Consumer<String> onWrite;
+    private final ArrayDeque<Token> parts = new ArrayDeque<>(2);
+    private volatile Token current = new Token(0, "");
+
+    Tokens(String initial, Consumer<String> onWrite) {
+        this.onWrite = onWrite;
+        if (initial != null && initial.length() <= 4096 && initial.chars().allMatch(Tokens::safeInCookie)) {
+            update(0, initial);
+        }
+    }
+
+    /** Returns the joined tokens, and the version to pass to {@link #update} after the call. */
+    Token current() {
+        return current;
+    }
+
+    /** Records the token of a response, and reports whether that changed the session. */
+    synchronized boolean update(long sentVersion, String received) {
+        if (received.isEmpty() || received.equals(current.text)) {
+            return false;
+        }
+        long version = current.version + 1;
+        parts.removeIf(part -> part.version <= sentVersion);
+        parts.add(new Token(version, received));
+        if (parts.size() > 1 && join().length() > MAX_LENGTH) {
+            // "~" stands for the omitted tokens. It makes the server assume the strictest requirement once.
+            parts.clear();
+            parts.add(new Token(version, received + ".~"));
+        }
+        current = new Token(version, join());
+        return true;
+    }
+
+    /** Forgets the tokens that a call sent, and keeps those that were received since. */
+    synchronized void discard(long sentVersion) {
+        parts.removeIf(part -> part.version <= sentVersion);
+        current = new Token(current.version, join());
+    }
+
+    private String join() {
+        return parts.size() == 1 ? parts.peek().text : parts.stream().map(Token::text).collect(Collectors.joining("."));
+    }
+
+    private static boolean safeInCookie(int c) {
+        return c > ' ' && c <= '~' && c != '"' && c != ',' && c != ';' && c != '\\';
+    }
+}

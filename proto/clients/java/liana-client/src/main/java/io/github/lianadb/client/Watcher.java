@@ -1,0 +1,162 @@
+package io.github.lianadb.client;
+
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import io.github.lianadb.liana.v1.ChangesGrpc;
+import io.github.lianadb.liana.v1.WatchRequest;
+import io.github.lianadb.liana.v1.WatchResponse;
+import io.grpc.CallOptions;
+import io.grpc.ClientCall;
+import io.grpc.Metadata;
+import io.grpc.Status;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.Future;
+import java.util.function.Consumer;
+
+/**
+ * Reads a change stream, and reopens it with the latest resume token after a failure. It requests a batch only when
+ * its consumer asks for one, so a slow consumer causes no buffering. Its state belongs to the I/O thread.
+ */
+final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
+    final Cluster cluster;
+    /** The result of the first request for a batch, which the constructor makes. */
+    final CompletableFuture<WatchResponse> first = new CompletableFuture<>();
+    private final long timeoutNanos;
+    private WatchRequest request;
+    private CompletableFuture<WatchResponse> waiter = first;
+    private ClientCall<WatchRequest, WatchResponse> stream;
+    private Node node;
+    private Future<?> startTimer;
+    private int retries;
+    private LianaException lastError;
+    private volatile LianaException failure;
+    private volatile boolean ended;
+
+    Watcher(Scope scope, WatchRequest request) {
+        this.cluster = scope.cluster();
+        this.timeoutNanos = scope.timeoutNanos();
+        this.request = request;
+        cluster.submit(this);
+    }
+
+    /** Requests the next batch, which is null at the end. The previous request must have completed. */
+    CompletableFuture<WatchResponse> next() {
+        var batch = new CompletableFuture<WatchResponse>();
+        Runnable take = () -> {
+            waiter = batch;
+            if (ended) {
+                end(failure);
+            } else if (stream == null) {
+                attempt();
+            } else {
+                stream.request(1);
+            }
+        };
+        if (!cluster.execute(take)) {
+            take.run(); // The cluster has ended every task before it stops its thread.
+        }
+        return batch;
+    }
+
+    CompletableFuture<Void> forEach(Consumer<WatchResponse> handler) {
+        var done = new CompletableFuture<Void>();
+        done.whenComplete((ignored, e) -> cluster.cancel(this));
+        consume(first, handler, done);
+        return done;
+    }
+
+    private void consume(CompletableFuture<WatchResponse> next, Consumer<WatchResponse> handler,
+            CompletableFuture<Void> done) {
+        next.whenComplete((batch, error) -> cluster.callback(() -> {
+            try {
+                if (error != null) {
+                    done.completeExceptionally(error);
+                } else if (batch == null || done.isDone()) {
+                    done.complete(null);
+                } else {
+                    handler.accept(batch);
+                    consume(next(), handler, done);
+                }
+            } catch (RuntimeException | Error e) {
+                done.completeExceptionally(new CompletionException(e));
+            }
+        }));
+    }
+
+    @Override
+    public void start() {
+        startTimer = cluster.loop.schedule(
+                () -> abort(cluster.timeoutError(this, timeoutNanos, lastError)), timeoutNanos, NANOSECONDS);
+        attempt();
+    }
+
+    @Override
+    public void attempt() {
+        Node next = ended ? null : cluster.pick(this, false, node);
+        if (next != null) {
+            node = next;
+            node.calls++;
+            stream = node.open(ChangesGrpc.getWatchMethod(), CallOptions.DEFAULT, this, request, 1);
+        }
+    }
+
+    @Override
+    public void onMessage(WatchResponse batch) {
+        if (ended) {
+            return;
+        }
+        node.received = true;
+        startTimer.cancel(false);
+        if (!batch.getResumeToken().isEmpty() && !batch.getResumeToken().equals(request.getResumeToken())) {
+            request = request.toBuilder().setResumeToken(batch.getResumeToken()).clearStart().build();
+            retries = 0;
+        }
+        var taker = waiter;
+        waiter = null;
+        taker.complete(batch);
+    }
+
+    @Override
+    public void onClose(Status status, Metadata trailers) {
+        stream = null;
+        node.calls--;
+        if (ended) {
+            return;
+        }
+        LianaException e = status.isOk() ? null : LianaException.of(status, trailers);
+        if (e == null || !e.temporary() && !e.reason().equals("SLOW_WATCHER")) {
+            end(e);
+            return;
+        }
+        lastError = e;
+        cluster.suspect(node);
+        if (waiter != null) {
+            cluster.loop.schedule(this::attempt, Task.backoffNanos(retries++, e), NANOSECONDS);
+        }
+    }
+
+    @Override
+    public void abort(LianaException cause) {
+        if (!ended) {
+            end(cause);
+        }
+    }
+
+    private void end(LianaException cause) {
+        failure = cause;
+        if (!ended && startTimer != null) {
+            startTimer.cancel(false);
+            cluster.remove(this, null);
+            if (stream != null) {
+                stream.cancel("the watch has ended", null);
+            }
+        }
+        ended = true;
+        if (waiter != null && cause != null) {
+            waiter.completeExceptionally(cause);
+        } else if (waiter != null) {
+            waiter.complete(null);
+        }
+    }
+}

@@ -1,0 +1,244 @@
+package io.github.lianadb.conformance;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.FieldNamingPolicy;
+import com.google.gson.Gson;
+import com.google.gson.GsonBuilder;
+import io.github.lianadb.client.*;
+import io.github.lianadb.liana.v1.WatchRequest;
+import io.github.lianadb.liana.v1.WatchResponse;
+import io.github.lianadb.liana.v1.WatchStart;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.OptionalLong;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Phaser;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
+import java.util.function.Function;
+
+/** Executes the requests of the suite in proto/clients/conformance through the client's public API. */
+public final class Driver {
+    private final Gson gson =
+            new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES).create();
+    private final PrintStream out = new PrintStream(System.out, true, UTF_8);
+    private final Map<String, LianaClient> clients = new ConcurrentHashMap<>();
+    private final Map<List<String>, Session> sessions = new ConcurrentHashMap<>();
+    private final boolean async;
+
+    private Driver(boolean async) {
+        this.async = async;
+    }
+
+    public static void main(String[] args) throws IOException {
+        String mode = args.length == 0 ? "blocking" : String.join(" ", args);
+        if (!mode.equals("blocking") && !mode.equals("async")) {
+            System.err.println("usage: driver [blocking|async]");
+            System.exit(2);
+        }
+        new Driver(mode.equals("async")).run();
+    }
+
+    private void run() throws IOException {
+        var threads = Executors.newCachedThreadPool();
+        var pending = new Phaser(1);
+        var in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+        try {
+            for (String line; (line = in.readLine()) != null; ) {
+                Request r = gson.fromJson(line, Request.class);
+                if (r.op.equals("watch")) { // A watch ends only with its client, so nothing waits for it.
+                    threads.execute(() -> respond(r));
+                } else {
+                    pending.register();
+                    CompletableFuture.runAsync(() -> respond(r), threads).thenRun(pending::arriveAndDeregister);
+                }
+            }
+            pending.arriveAndAwaitAdvance();
+        } finally {
+            clients.values().forEach(LianaClient::close);
+            threads.shutdown();
+        }
+    }
+
+    private void respond(Request r) {
+        try {
+            write(r, handle(r));
+        } catch (RuntimeException | Error thrown) {
+            Throwable cause = thrown instanceof CompletionException ? thrown.getCause() : thrown;
+            if (r.op.equals("watch") && !clients.containsKey(r.client)) {
+                return;
+            }
+            write(r, Map.of("error", cause instanceof LianaException e
+                    ? Map.of("kind", kind(e), "reason", e.reason(), "message", e.getMessage(), "metadata", e.metadata())
+                    : Map.of("kind", cause instanceof IllegalArgumentException ? "invalid" : "other",
+                            "message", cause.toString())));
+        }
+    }
+
+    private void write(Request r, Map<String, ?> fields) {
+        var response = new HashMap<String, Object>(fields);
+        response.put("id", r.id);
+        out.println(gson.toJson(response));
+    }
+
+    private static String kind(LianaException e) {
+        return e instanceof LianaException.Invalid ? "invalid"
+                : e instanceof LianaException.NotFound ? "not_found"
+                : e instanceof LianaException.QuotaExceeded ? "quota_exceeded"
+                : e instanceof LianaException.Unauthorized ? "unauthorized"
+                : e instanceof LianaException.Unavailable ? "unavailable"
+                : e instanceof LianaException.OutcomeUnknown ? "outcome_unknown"
+                : e instanceof LianaException.InversePending ? "inverse_pending"
+                : e instanceof LianaException.OldTimeline ? "old_timeline" : "other";
+    }
+
+    private Map<String, ?> handle(Request r) {
+        switch (r.op) {
+            case "connect" -> {
+                var builder = LianaClient.builder(r.addrs).apiKey(r.apiKey);
+                clients.put(r.client, (r.caFile.isEmpty() ? builder : builder.tls(Path.of(r.caFile))).build());
+            }
+            case "close" -> {
+                LianaClient client = client(r);
+                clients.remove(r.client);
+                sessions.keySet().removeIf(key -> key.get(0).equals(r.client));
+                client.close();
+            }
+            case "session" -> sessions.put(List.of(r.client, r.session), client(r).session(r.token));
+            case "watch" -> watch(r);
+            default -> {
+                return call(r);
+            }
+        }
+        return Map.of();
+    }
+
+    private Map<String, ?> call(Request r) {
+        return switch (r.op) {
+            case "token" -> Map.of("token", session(r).token());
+            case "add", "delete" -> {
+                WriteResult result = r.op.equals("add")
+                        ? call(r, l -> l.addEdge(r.edge(), r.options()), l -> l.addEdge(r.edge(), r.options()))
+                        : call(r, l -> l.deleteEdge(r.edge(), r.options()), l -> l.deleteEdge(r.edge(), r.options()));
+                yield withCount("changed", result.changed(), result.count());
+            }
+            case "toggle" -> {
+                Edge edge = r.edge();
+                var result = call(r, l -> l.toggleEdge(edge, r.options()), l -> l.toggleEdge(edge, r.options()));
+                yield withCount("exists", result.exists(), result.count());
+            }
+            case "has" -> Map.of("exists", call(r, l -> l.hasEdge(r.edge()), l -> l.hasEdge(r.edge())));
+            case "count" -> Map.of("count", call(r, l -> l.count(r.list()), l -> l.count(r.list())).toString());
+            case "list" -> Map.of("ids", map(list(r), e -> (r.in ? e.src() : e.dst()).id()));
+            case "feed" -> feed(r);
+            case "mutate" -> {
+                List<Mutation> batch = map(r.mutations, Driver::mutation);
+                yield Map.of("results", map(call(r, l -> l.mutateEdges(batch), l -> l.mutateEdges(batch)),
+                        i -> !i.succeeded() ? i.error().reason() : i.changed() ? "CHANGED" : "UNCHANGED"));
+            }
+            case "incr" -> {
+                Counter c = Request.vertex(r.vertex).metric(r.metric);
+                var result = call(r, l -> l.incrBy(c, r.delta, r.options()), l -> l.incrBy(c, r.delta, r.options()));
+                yield Map.of("value", Long.toString(result.value()));
+            }
+            case "get" -> {
+                Counter c = Request.vertex(r.vertex).metric(r.metric);
+                yield Map.of("value", call(r, l -> l.getCounter(c), l -> l.getCounter(c)).toString());
+            }
+            case "bench" -> new Bench(r, async).run(r.stubs ? null : client(r));
+            default -> throw new UnsupportedOperationException("unknown op " + r.op);
+        };
+    }
+
+    private <T> T call(Request r, Function<Liana, T> blocking, Function<AsyncLiana, CompletableFuture<T>> future) {
+        return async ? future.apply(view(r).async()).join() : blocking.apply(view(r));
+    }
+
+    private LianaClient client(Request r) {
+        return Objects.requireNonNull(clients.get(r.client), () -> "unknown client " + r.client);
+    }
+
+    private Session session(Request r) {
+        return sessions.computeIfAbsent(List.of(r.client, r.session), key -> client(r).session());
+    }
+
+    private Liana view(Request r) {
+        Liana view = (r.session.isEmpty() ? client(r) : session(r))
+                .withTimeout(Duration.ofMillis(r.timeoutMs == 0 ? 5000 : r.timeoutMs));
+        return r.linearizable ? view.linearizable() : view;
+    }
+
+    private static Map<String, ?> withCount(String name, boolean value, OptionalLong count) {
+        return count.isEmpty() ? Map.of(name, value) : Map.of(name, value, "count", Long.toString(count.getAsLong()));
+    }
+
+    private static <A, B> List<B> map(List<A> list, Function<A, B> convert) {
+        return list == null ? List.of() : list.stream().map(convert).toList();
+    }
+
+    private static Mutation mutation(Request m) {
+        return switch (m.op) {
+            case "add" -> Mutation.add(m.edge());
+            case "delete" -> Mutation.delete(m.edge());
+            case "update" -> Mutation.update(m.edge());
+            default -> throw new UnsupportedOperationException("unknown mutation " + m.op);
+        };
+    }
+
+    private List<Edge> list(Request r) {
+        if (!async) {
+            return view(r).edges(r.list(), r.pageSize).stream().toList();
+        }
+        var edges = new ArrayList<Edge>();
+        view(r).async().forEachEdge(r.list(), r.pageSize, edges::add).join();
+        return edges;
+    }
+
+    private Map<String, ?> feed(Request r) {
+        ListKind incoming = ListKind.in(r.type);
+        var builder = FeedQuery.builder().count(incoming).viewerEdge(r.type);
+        FeedQuery query = (r.metric.isEmpty() ? builder : builder.metric(r.metric)).build();
+        Vertex viewer = r.viewer.isEmpty() ? null : Request.vertex(r.viewer);
+        List<Vertex> vertices = map(r.ids, id -> Vertex.of(r.vertexType, id));
+        List<FeedItem> items = call(r, l -> l.feed(viewer, vertices, query), l -> l.feed(viewer, vertices, query));
+        return Map.of("counts", map(items, i -> Long.toString(i.count(incoming))),
+                "exists", map(items, i -> i.viewerHas(r.type)),
+                "metrics", r.metric.isEmpty() ? List.of() : map(items, i -> Long.toString(i.metric(r.metric))));
+    }
+
+    private void watch(Request r) {
+        var request = WatchRequest.newBuilder().setStart(r.fromOldest ? WatchStart.OLDEST : WatchStart.NOW)
+                .addAllEdgeTypes(r.type.isEmpty() ? List.of() : List.of(r.type)).build();
+        var started = new AtomicBoolean();
+        Consumer<WatchResponse> handler = batch -> {
+            if (!started.getAndSet(true)) {
+                write(r, Map.of("started", true));
+            }
+            for (var change : batch.getChangesList()) {
+                Edge edge = Edge.fromProto(change.getEdge());
+                write(r, Map.of("change", Map.of(
+                        "kind", change.getKind().name(), "src", edge.src().toString(), "dst", edge.dst().toString())));
+            }
+        };
+        if (async) {
+            client(r).async().watch(request, handler).join();
+            return;
+        }
+        try (Watch watch = client(r).watch(request)) {
+            watch.forEach(handler);
+        }
+    }
+}

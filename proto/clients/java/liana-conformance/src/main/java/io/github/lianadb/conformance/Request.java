@@ -1,0 +1,73 @@
+package io.github.lianadb.conformance;
+
+import io.github.lianadb.client.Edge;
+import io.github.lianadb.client.EdgeList;
+import io.github.lianadb.client.Quota;
+import io.github.lianadb.client.Vertex;
+import io.github.lianadb.client.WriteOption;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+
+/** One line of input. Gson fills in the fields, and those that are absent keep these defaults. */
+final class Request {
+    long id;
+    String op = "";
+    String client = "";
+    String session = "";
+    boolean linearizable;
+    long timeoutMs;
+    List<String> addrs = List.of();
+    String caFile = "";
+    String apiKey = "";
+    String token = "";
+    String src = "";
+    String type = "";
+    String dst = "";
+    List<String> labels = List.of();
+    boolean returnCount;
+    QuotaFields quota;
+    String vertex = "";
+    boolean in;
+    int pageSize;
+    String viewer = "";
+    String vertexType = "";
+    List<String> ids = List.of();
+    String metric = "";
+    List<Request> mutations = List.of();
+    long delta;
+    boolean fromOldest;
+    boolean stubs;
+    int callers;
+    long millis;
+    long users;
+    long notes;
+    int page;
+
+    record QuotaFields(String name, long limit, long periodSeconds) {}
+
+    static Vertex vertex(String text) {
+        String[] parts = text.split(":", 2);
+        return Vertex.of(parts[0], parts.length == 2 ? parts[1] : "");
+    }
+
+    Edge edge() {
+        Edge edge = Edge.of(vertex(src), type, vertex(dst));
+        return labels == null ? edge : edge.withLabels(labels.toArray(String[]::new));
+    }
+
+    EdgeList list() {
+        return in ? vertex(vertex).in(type) : vertex(vertex).out(type);
+    }
+
+    WriteOption[] options() {
+        var options = new ArrayList<WriteOption>();
+        if (returnCount) {
+            options.add(WriteOption.returnCount());
+        }
+        if (quota != null) {
+            options.add(WriteOption.quota(Quota.of(quota.name, quota.limit, Duration.ofSeconds(quota.periodSeconds))));
+        }
+        return options.toArray(WriteOption[]::new);
+    }
+}
