@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,11 +33,8 @@ func describeTopic(ctx context.Context, client *kgo.Client, name string) (topicI
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 	resp, err := req.RequestWith(ctx, client)
 	switch {
-	case errors.Is(err, io.EOF):
-		return topicInfo{}, errors.New("connect to Kafka: the broker closed the connection; " +
-			"check the sink.kafka.tls and sink.kafka.sasl settings")
 	case err != nil:
-		return topicInfo{}, fmt.Errorf("connect to Kafka: %w", err)
+		return topicInfo{}, fmt.Errorf("connect to Kafka: %w", explainConnectError(err))
 	case len(resp.Topics) != 1:
 		return topicInfo{}, fmt.Errorf("describe Kafka topic %s: the response has %d topics", name, len(resp.Topics))
 	}
@@ -46,6 +46,22 @@ func describeTopic(ctx context.Context, client *kgo.Client, name string) (topicI
 		return topicInfo{}, fmt.Errorf("describe Kafka topic %s: %w", name, err)
 	}
 	return topicInfo{name, t.TopicID, len(t.Partitions)}, nil
+}
+
+// explainConnectError names the settings that can cause err. A broker often just closes the connection
+// if a client uses the wrong protocol.
+func explainConnectError(err error) error {
+	const security = "check the sink.kafka.tls and sink.kafka.sasl settings"
+	switch op, _ := errors.AsType[*net.OpError](err); {
+	case errors.Is(err, io.EOF):
+		return errors.New("the broker closed the connection; " + security)
+	case op != nil && op.Op == "dial", errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+		return fmt.Errorf("%w; check that the brokers are running, and that this node can reach "+
+			"sink.kafka.brokers and the brokers' advertised.listeners", err)
+	case errors.Is(err, kerr.SaslAuthenticationFailed):
+		return fmt.Errorf("%w; check the sink.kafka.sasl settings and the password", err)
+	}
+	return fmt.Errorf("%w; %s", err, security)
 }
 
 // ensureCheckpointTopic returns the named topic, and creates it first if it does not exist.
@@ -79,6 +95,7 @@ type checkpointLog struct {
 	client              *kgo.Client
 	events, checkpoints topicInfo
 	keyPrefix           string
+	policyTopics        []string // the topics whose settings the broker has not refused to describe
 
 	next           int64                 // the first offset that has not been read
 	latest         map[uint32]checkpoint // by shard
@@ -107,7 +124,7 @@ func openCheckpointLog(ctx context.Context, client *kgo.Client, topic string) (*
 	}
 	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{checkpoints.name: {0: kgo.NewOffset().AtStart()}})
 	return &checkpointLog{
-		client: client, events: events, checkpoints: checkpoints,
+		client: client, events: events, checkpoints: checkpoints, policyTopics: []string{topic, checkpoints.name},
 		keyPrefix: fmt.Sprintf("%x/%d/", events.id, events.partitions), latest: map[uint32]checkpoint{},
 	}, nil
 }
@@ -125,6 +142,43 @@ func (l *checkpointLog) refresh(ctx context.Context) error {
 	}
 	if err := l.readToEnd(ctx); err != nil {
 		return fmt.Errorf("read Kafka topic %s: %w", l.checkpoints.name, err)
+	}
+	return l.checkPolicies(ctx)
+}
+
+// checkPolicies returns an error if the cleanup.policy of a topic lets Kafka remove records unnoticed.
+// The permission to read that setting is optional, so a failed request is not an error.
+func (l *checkpointLog) checkPolicies(ctx context.Context) error {
+	const setting = "cleanup.policy"
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, name := range l.policyTopics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: []string{setting},
+		})
+	}
+	if len(req.Resources) == 0 {
+		return nil
+	}
+	resp, err := req.RequestWith(ctx, l.client)
+	if err != nil {
+		return nil
+	}
+	for _, r := range resp.Resources {
+		name := r.ResourceName
+		if r.ErrorCode == kerr.TopicAuthorizationFailed.Code { // The broker logs each denial, so do not ask again.
+			l.policyTopics = slices.DeleteFunc(l.policyTopics, func(topic string) bool { return topic == name })
+		}
+		for _, c := range r.Configs {
+			switch {
+			case c.Name != setting || c.Value == nil:
+			case name == l.events.name && strings.Contains(*c.Value, "compact"):
+				return fmt.Errorf("the Kafka topic %s is compacted, so it keeps only the last event of each vertex; "+
+					"set cleanup.policy=delete, and then run `liana sink resume --all`", name)
+			case name == l.checkpoints.name && strings.Contains(*c.Value, "delete"):
+				return fmt.Errorf("the Kafka topic %s has cleanup.policy=%s, so it loses the checkpoints of idle "+
+					"shards; set cleanup.policy=compact", name, *c.Value)
+			}
+		}
 	}
 	return nil
 }

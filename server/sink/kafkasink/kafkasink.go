@@ -6,8 +6,8 @@
 //
 // A consumer drops an event unless its ID is higher than the last one that it received for the same
 // partition and slot. That is correct only if no producer ever skips an event, so each Writer has
-// its own idempotent producer, starts at a checkpoint and ends at its first error. A deposed leader
-// that is still producing then only sends duplicates.
+// its own idempotent producer, starts at a checkpoint, sends one batch per partition at a time and
+// ends at its first error. A deposed leader that is still producing then only sends duplicates.
 //
 // Checkpoints are stored in partition 0 of the compacted topic "<topic>-checkpoints", after the
 // brokers have acknowledged the events that they cover. A checkpoint's key is
@@ -168,16 +168,17 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 	if err != nil {
 		return err
 	}
-	// Until the client has the topic's metadata, it assigns records to batches in the background. It
-	// could then send a record after an earlier one has failed. Send the first record alone.
-	if !w.produced && len(records) > 0 {
-		if err := produce(ctx, w.client, records[:1]); err != nil {
+	for len(records) > 0 {
+		// Until the client has the topic's metadata, it assigns records to batches in the background. It
+		// could then send a record after an earlier one has failed. Send the first record alone.
+		n := 1
+		if w.produced {
+			n = oneBatchPerPartition(records)
+		}
+		if err := produce(ctx, w.client, records[:n]); err != nil {
 			return err
 		}
-		w.produced, records = true, records[1:]
-	}
-	if err := produce(ctx, w.client, records); err != nil {
-		return err
+		w.produced, records = true, records[n:]
 	}
 	if next.Generation == w.saved.Generation && next.Pending == w.saved.Pending &&
 		time.Since(w.checkedAt) < checkpointInterval {
@@ -216,13 +217,24 @@ func (w *writer) records(events []sink.Event) ([]*kgo.Record, error) {
 	return records, nil
 }
 
-// produce sends records of one topic and waits until all in-sync replicas have them. It buffers all
-// records before it sends any. If a broker rejects a batch, the client then fails all later records
-// of that partition, so there is no gap.
-func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) error {
-	if len(records) == 0 {
-		return nil
+// oneBatchPerPartition returns how many of the first records fit into one batch for each partition.
+// The client would send a second batch without waiting for the first. Sequence numbers do not make
+// that safe, because a broker forgets an idle producer and then accepts any sequence number from it.
+func oneBatchPerPartition(records []*kgo.Record) int {
+	const batchOverhead, recordOverhead = 1024, 64 // upper bounds, in bytes
+	sizes := map[int32]int{}
+	for i, r := range records {
+		sizes[r.Partition] += len(r.Key) + len(r.Value) + recordOverhead
+		if i > 0 && sizes[r.Partition] > maxBatchBytes-batchOverhead {
+			return i
+		}
 	}
+	return len(records)
+}
+
+// produce sends records of one topic and waits until all in-sync replicas have them. It buffers all
+// records before it sends any, so that those of a partition are stored or rejected as one batch.
+func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) error {
 	topic := records[0].Topic
 	results := make(chan error, len(records))
 	onResult := func(_ *kgo.Record, err error) { results <- err }
