@@ -167,7 +167,7 @@ var layers = []layer{
 	{"server/sink", []string{"edgelist", "graph", "graph/changelog", "graph/snapshot", "graph/watch", "server/health"}},
 	{"server/sink/kafkasink", []string{"graph", "server/sink"}},
 	{"server/sink/redissink", []string{"graph", "server/sink"}},
-	{"server/sink/sinktest", nil},
+	{"server/sink/sinktest", []string{"server/testenv/kafkatest"}},
 	{"server/internal/backend", []string{
 		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
 	}},
@@ -264,7 +264,7 @@ var owners = []owner{
 		[]string{"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest"},
 		[]string{"server/sink", "cmd/..."},
 	},
-	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"}, []string{"server/sink", "cmd/..."}},
+	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"}, []string{"server/sink"}},
 	{
 		"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"},
 		[]string{"cmd/liana/..."},

@@ -1,8 +1,10 @@
 package sink_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -73,20 +75,50 @@ func TestKafkaOutage(t *testing.T) {
 
 func TestKafkaRecreatedTopicIsFilledAgain(t *testing.T) {
 	t.Parallel()
-	m, broker := newModel(t, 1, 1), sinktest.StartFake(t)
+	m, broker := newModel(t, 1, 1), sinktest.StartBroker(t)
 	m.write(20)
 	m.leaveGap()
 	s, _ := run(t, m.Store, sink.Config{Destination: kafkaBackend(broker)})
 	broker.Replay(t, m.matches)
-	must(t, broker.Fake.DeleteTopic(broker.Topic))
+	broker.DeleteTopic(t, broker.Topic)
+	m.write(5) // Kafka must not create the topic automatically for these events.
 	waitForError(t, s, "does not exist; create it")
-	must(t, broker.Fake.CreateTopic(broker.Topic, sinktest.Partitions, nil))
+	broker.CreateTopic(t, broker.Topic, sinktest.Partitions)
 	broker.Replay(t, m.matches)
+
+	// The sink may not see that the topic is missing before it is back.
+	broker.DeleteTopic(t, broker.Topic)
+	broker.CreateTopic(t, broker.Topic, sinktest.Partitions-1)
+	m.write(5)
+	broker.Replay(t, m.matches)
+}
+
+func TestKafkaDeletedCheckpointsAreReplaced(t *testing.T) {
+	t.Parallel()
+	m, broker := newModel(t, 2, 1), sinktest.StartBroker(t)
+	var resets [2]atomic.Int32 // by shard
+	d := hooked{kafkaBackend(broker), func(_ context.Context, shard uint32, events []sink.Event) error {
+		if events[0].Kind == sink.Reset {
+			resets[shard].Add(1)
+		}
+		return nil
+	}}
+	s, _ := run(t, m.Store, sink.Config{Destination: d})
+	m.write(10)
+	waitForStates(t, s, publishing, publishing)
+	resets[0].Store(0)
+	resets[1].Store(0)
+	broker.DeleteTopic(t, broker.Topic+kafkasink.CheckpointSuffix)
+	m.write(10)
+	eventually(t, "both shards start again", func() bool { return resets[0].Load() > 0 && resets[1].Load() > 0 })
+	m.write(10)
+	broker.Replay(t, m.matches)
+	waitForStates(t, s, publishing, publishing)
 }
 
 func TestKafkaCheckpointSurvivesLateWriteAndCompaction(t *testing.T) {
 	t.Parallel()
-	broker := sinktest.StartFake(t)
+	broker := sinktest.StartBroker(t)
 	open := func() sink.Writer {
 		w, err := kafkaBackend(broker).Open(t.Context(), 0)
 		must(t, err)
@@ -103,10 +135,10 @@ func TestKafkaCheckpointSurvivesLateWriteAndCompaction(t *testing.T) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(broker.Addrs...))
 	must(t, err)
 	defer client.Close()
-	key := fmt.Appendf(nil, "%x/%d/0/1", broker.Fake.TopicInfo(broker.Topic).TopicID, sinktest.Partitions)
+	key := fmt.Appendf(nil, "%x/%d/0/1", broker.TopicID(t), sinktest.Partitions)
 	late := &kgo.Record{Topic: broker.Topic + kafkasink.CheckpointSuffix, Key: key, Value: old.Encode()}
 	must(t, client.ProduceSync(t.Context(), late).FirstErr())
-	broker.Fake.Compact()
+	broker.CompactCheckpoints(t)
 	if got, err := open().Checkpoint(t.Context(), 0); err != nil || got == nil || *got != current {
 		t.Errorf("got checkpoint %v and error %v, want %v", got, err, current)
 	}

@@ -2,12 +2,9 @@ package e2e
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand"
-	"net"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -16,13 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
-
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
 
 const kafkaSchema = `
@@ -130,11 +124,11 @@ func (r *kafkaRun) waitForStates(state string, minShards int) {
 
 func (r *kafkaRun) matches(c *sinktest.Copy) error { return c.Equal(r.want) }
 
-// Replaying the topic rebuilds all data across a crash, a split, a broker outage and a restore.
+// Replaying the topic rebuilds all data across a crash, a split, a crash of the broker and a restore.
 func TestKafkaSinkInCluster(t *testing.T) {
 	testenv.Integration(t)
 	cli := testenv.Binary(t, "liana")
-	broker := sinktest.StartBroker(t)
+	broker := sinktest.StartReal(t)
 	tc := startCluster(t, 3, "--config", testenv.WriteFile(t, "sink.yaml", broker.Config()), "--schema",
 		testenv.WriteFile(t, "schema.yaml", kafkaSchema))
 	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
@@ -147,11 +141,11 @@ func TestKafkaSinkInCluster(t *testing.T) {
 	r.write()
 	tc.restart(victim)
 
-	broker.SetDown(true)
+	broker.Server.Kill()
 	r.write()
 	tc.split(0, 0)
 	r.write()
-	broker.SetDown(false)
+	broker.Server.Restart(t)
 
 	r.mustRun("vertex", "delete", "note:1")
 	for key := range r.want.Edges {
@@ -234,22 +228,20 @@ func wantLikes(c *sinktest.Copy, n int) error {
 }
 
 func TestKafkaSinkWithTLSAndSASL(t *testing.T) {
-	const password, wrong = "opensesame", "s3cret-but-wrong"
-	ca := newTestCA(t)
-	ca.issue("broker", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
-	ca.issue("client", &x509.Certificate{})
-	serverTLS := ca.clientConfig("broker")
-	serverTLS.ClientCAs, serverTLS.ClientAuth = serverTLS.RootCAs, tls.RequireAndVerifyClientCert
+	testenv.Integration(t)
+	const password, wrong = kafkatest.Password, "s3cret-but-wrong"
 	start := func(t *testing.T, mechanism, secret string) (*sinktest.Broker, *daemon) {
-		broker := sinktest.StartFake(t, kfake.TLS(serverTLS), kfake.EnableSASL(),
-			kfake.Superuser(mechanism, "liana", password), kfake.Superuser("PLAIN", "reader", password))
-		broker.ClientOptions = []kgo.Opt{
-			kgo.DialTLSConfig(ca.clientConfig("client")),
-			kgo.SASL(plain.Auth{User: "reader", Pass: password}.AsMechanism()),
-		}
-		config := broker.Config() + fmt.Sprintf(
-			"    tls: {enabled: true, ca: %q, cert: %q, key: %q}\n    sasl: {mechanism: %s, username: liana}\n",
-			ca.file("ca.pem"), ca.file("client.pem"), ca.file("client.key"), mechanism)
+		broker := sinktest.StartReal(t)
+		broker.GrantSink(t)
+		server := broker.Server
+		config := fmt.Sprintf(`
+sink:
+  kafka:
+    brokers: %s
+    topic: %s
+    tls: {enabled: true, ca: %q, cert: %q, key: %q}
+    sasl: {mechanism: %s, username: %s}
+`, server.SecureAddr, broker.Topic, server.CAFile, server.CertFile, server.KeyFile, mechanism, kafkatest.User)
 		args := startArgs(t.TempDir(), "--shards", "1", "--config", testenv.WriteFile(t, "sink.yaml", config))
 		d := launchWith(t, []string{"LIANA_KAFKA_PASSWORD=" + secret}, args...).daemon()
 		d.addLike(1, 7)
@@ -271,6 +263,9 @@ func TestKafkaSinkWithTLSAndSASL(t *testing.T) {
 			return slices.ContainsFunc(status.GetShards(),
 				func(s *pb.SinkShardStatus) bool { return s.GetState() == "retrying" })
 		})
+		if !strings.Contains(status.String(), "SASL_AUTHENTICATION_FAILED") {
+			t.Errorf("the status does not give the reason: %v", status)
+		}
 		if text := status.String() + d.stderr.String(); strings.Contains(text, wrong) {
 			t.Errorf("the password is visible: %s", text)
 		}

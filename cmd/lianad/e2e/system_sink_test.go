@@ -33,7 +33,7 @@ func (s *systemRun) startSink(seed int64) (config string) {
 		s.sink.redis = startRedis(s.t)
 		config = "sink: {redis: {addrs: '" + s.sink.redis.addr + "'}}\n"
 	} else {
-		s.sink.broker = sinktest.StartFake(s.t)
+		s.sink.broker = sinktest.StartBroker(s.t)
 		config = s.sink.broker.Config()
 	}
 	s.sink.first = s.newSinkConsumer()

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
 
 // Partitions is the number of partitions of a Broker's topic.
@@ -25,49 +25,51 @@ const Partitions = 3
 type Broker struct {
 	Addrs []string
 	Topic string
+	// Server is nil unless the broker comes from kafkatest.
+	Server *kafkatest.Broker
 	// Fake is nil for a real cluster.
 	Fake *kfake.Cluster
-	// ClientOptions are added to the options of a consumer's client, for example for TLS.
-	ClientOptions []kgo.Opt
 
 	down atomic.Bool
 }
 
-// StartBroker returns the real cluster whose comma-separated addresses are in $LIANA_KAFKA, or
-// otherwise the result of StartFake. It deletes the test's topics when the test ends.
+// StartBroker returns a new topic on the cluster whose comma-separated addresses are in $LIANA_KAFKA.
+// Without that variable, it calls StartFake under "go test -short", and StartReal otherwise.
 func StartBroker(t testing.TB) *Broker {
 	t.Helper()
-	addrs := os.Getenv("LIANA_KAFKA")
-	if addrs == "" {
+	if addrs := os.Getenv("LIANA_KAFKA"); addrs != "" {
+		return withTopic(t, &Broker{Addrs: strings.Split(addrs, ",")})
+	}
+	if testing.Short() {
 		return StartFake(t)
 	}
-	b := &Broker{Addrs: strings.Split(addrs, ","), Topic: "liana-test-" + rand.Text()}
-	client := b.client(t)
+	return StartReal(t)
+}
+
+// StartReal returns a new topic on the broker of kafkatest.Shared.
+func StartReal(t testing.TB) *Broker {
+	t.Helper()
+	server := kafkatest.Shared(t)
+	return withTopic(t, &Broker{Addrs: []string{server.Addr}, Server: server})
+}
+
+// withTopic creates a topic with a unique name for b. It deletes the test's topics when the test ends.
+func withTopic(t testing.TB, b *Broker) *Broker {
+	t.Helper()
+	b.Topic = "liana-test-" + rand.Text()
 	t.Cleanup(func() {
-		defer client.Close()
-		remove := kmsg.NewPtrDeleteTopicsRequest()
-		for _, name := range []string{b.Topic, b.Topic + "-checkpoints"} {
-			remove.TopicNames = append(remove.TopicNames, name)
-			remove.Topics = append(remove.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
+		if b.Server != nil {
+			b.Server.Restart(t) // The test may have failed during an outage.
 		}
-		if _, err := remove.RequestWith(context.Background(), client); err != nil {
-			t.Errorf("delete the Kafka topics: %v", err)
-		}
+		b.DeleteTopic(t, b.Topic)
+		b.DeleteTopic(t, b.Topic+checkpointSuffix)
 	})
-	create := kmsg.NewPtrCreateTopicsRequest()
-	create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: b.Topic, NumPartitions: Partitions, ReplicationFactor: -1}}
-	resp, err := create.RequestWith(t.Context(), client)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
-	}
-	if err != nil {
-		t.Fatalf("create a topic on %s: %v", addrs, err)
-	}
+	b.CreateTopic(t, b.Topic, Partitions)
 	return b
 }
 
 // StartFake starts two in-process brokers on loopback ports and stops them when the test ends.
-func StartFake(t testing.TB, opts ...kfake.Opt) *Broker {
+func StartFake(t testing.TB) *Broker {
 	t.Helper()
 	b := &Broker{Topic: "changes"}
 	listen := func(network, addr string) (net.Listener, error) {
@@ -75,8 +77,7 @@ func StartFake(t testing.TB, opts ...kfake.Opt) *Broker {
 		return faultyListener{l, &b.down}, err
 	}
 	var err error
-	b.Fake, err = kfake.NewCluster(append(opts, kfake.NumBrokers(2), kfake.SeedTopics(Partitions, b.Topic),
-		kfake.ListenFn(listen))...)
+	b.Fake, err = kfake.NewCluster(kfake.NumBrokers(2), kfake.SeedTopics(Partitions, b.Topic), kfake.ListenFn(listen))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,8 +120,8 @@ func (b *Broker) Config() string {
 
 func (b *Broker) client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append(append(opts, kgo.SeedBrokers(b.Addrs...), kgo.DisableClientMetrics()),
-		b.ClientOptions...)...)
+	client, err := kgo.NewClient(append(opts,
+		kgo.SeedBrokers(b.Addrs...), kgo.DisableClientMetrics(), kgo.MetadataMinAge(pollWait))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,9 +137,7 @@ type TopicConsumer struct {
 // NewConsumer returns a consumer that starts at the oldest records. The caller must close it.
 func (b *Broker) NewConsumer(t testing.TB) *TopicConsumer {
 	t.Helper()
-	return &TopicConsumer{
-		NewCopy(), b.client(t, kgo.ConsumeTopics(b.Topic), kgo.FetchMaxWait(pollWait), kgo.MetadataMinAge(pollWait)),
-	}
+	return &TopicConsumer{NewCopy(), b.client(t, kgo.ConsumeTopics(b.Topic), kgo.FetchMaxWait(pollWait))}
 }
 
 const pollWait = 100 * time.Millisecond
@@ -181,20 +180,5 @@ func (c *Copy) PollUntil(t testing.TB, poll func(context.Context) error, check f
 		if time.Now().After(end) {
 			t.Fatalf("after replaying %v: %v", c.Kinds, err)
 		}
-	}
-}
-
-// Trim deletes all records of the topic, as Kafka's retention limits eventually do.
-func (b *Broker) Trim(t testing.TB) {
-	t.Helper()
-	client, topic := b.client(t), kmsg.DeleteRecordsRequestTopic{Topic: b.Topic}
-	defer client.Close()
-	for p := range int32(Partitions) {
-		topic.Partitions = append(topic.Partitions, kmsg.DeleteRecordsRequestTopicPartition{Partition: p, Offset: -1})
-	}
-	req := kmsg.NewPtrDeleteRecordsRequest()
-	req.Topics = append(req.Topics, topic)
-	if _, err := req.RequestWith(t.Context(), client); err != nil {
-		t.Fatal(err)
 	}
 }
