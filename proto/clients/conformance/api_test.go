@@ -238,7 +238,7 @@ func testKeyWithoutTLS(sc *scenario) {
 			_, err = a.within(time.Second).try(a.views(1))
 		}
 		e, ok := errors.AsType[*protocol.Error](err)
-		if !ok || e.Reason == "API_KEY_INVALID" || !strings.Contains(e.Message, "TLS") {
+		if !ok || e.Reason == "API_KEY_INVALID" || !strings.Contains(strings.ToUpper(e.Message), "TLS") {
 			a.fatalf("got the error %v, want one from the client that recommends TLS", err)
 		}
 		if strings.Contains(e.Error(), key) {
