@@ -170,7 +170,8 @@ bench-trickle: build
 bench-clients: build ## Compare the clients of all languages with their stubs and with JDBC (BENCH_FLAGS)
 	@.ci/deps
 	$(PLAIN) go build -o bin/ ./proto/clients/conformance/godriver
-	for client in java python typescript; do LIANAD=$(CURDIR)/bin/lianad proto/clients/$$client/scripts/check; done
+	proto/clients/java/scripts/check -DskipTests -pl liana-conformance -am
+	for client in python typescript; do LIANAD=$(CURDIR)/bin/lianad proto/clients/$$client/scripts/check; done
 	bin/lianabench clients $(BENCH_FLAGS)
 
 .PHONY: bench-go

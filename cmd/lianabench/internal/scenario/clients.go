@@ -34,7 +34,7 @@ var clientRows = []clientRow{
 	{"go", "go", nil, ""},
 	{"java-blocking", "java", []string{"blocking"}, "java-stubs"},
 	{"java-async", "java", []string{"async"}, "java-stubs"},
-	{"java-stubs", "java", []string{"async"}, ""},
+	{"java-stubs", "java", []string{"blocking"}, ""},
 	{jdbcRow, "java", []string{"jdbc"}, ""},
 	{"typescript", "typescript", nil, "typescript-stubs"},
 	{"typescript-stubs", "typescript", nil, ""},

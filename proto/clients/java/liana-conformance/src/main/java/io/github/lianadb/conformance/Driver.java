@@ -45,8 +45,12 @@ public final class Driver {
 
     public static void main(String[] args) throws IOException {
         String mode = args.length == 0 ? "blocking" : String.join(" ", args);
+        if (mode.equals("jdbc")) {
+            JdbcDriver.run();
+            return;
+        }
         if (!mode.equals("blocking") && !mode.equals("async")) {
-            System.err.println("usage: driver [blocking|async]");
+            System.err.println("usage: driver [blocking|async|jdbc]");
             System.exit(2);
         }
         new Driver(mode.equals("async")).run();
