@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from liana.testing import Server
 
 ROOT = Path(__file__).parent.parent
@@ -38,8 +40,32 @@ def test_readme(liana_server: Server) -> None:
     assert "QUOTA_EXCEEDED until" in output
 
 
-def test_forked_workers_take_new_writer_ids(liana_server: Server) -> None:
+@pytest.mark.parametrize("grpc_hooks", [False, True])
+def test_forked_workers_take_new_writer_ids(
+    liana_server: Server, monkeypatch: pytest.MonkeyPatch, grpc_hooks: bool
+) -> None:
+    monkeypatch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
+    if grpc_hooks:
+        monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "1")
     run(ROOT / "tests/forking_app.py", liana_server.addr)
+
+
+def test_fork_without_grpc_support_is_an_error(liana_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")
+    program = """
+import os, signal, sys, liana
+client = liana.Client(sys.argv[1])
+client.incr(key="k")
+if os.fork() == 0:
+    signal.alarm(30)
+    try:
+        client.incr(key="k")
+    except liana.LianaError as error:
+        print(error, flush=True)
+    os._exit(0)
+os.wait()
+"""
+    assert "unset GRPC_ENABLE_FORK_SUPPORT" in run("-c", program, liana_server.addr)
 
 
 def test_open_streams_do_not_prevent_exit(liana_server: Server) -> None:

@@ -38,6 +38,7 @@ IDLE_AFTER_TICKS = 20
 # These are the seconds between DNS lookups if all nodes are up, and otherwise.
 RESOLVE_INTERVAL = 30
 RESOLVE_INTERVAL_AFTER_FAILURE = 1
+DISCONNECT_SECONDS = 5
 
 _SERVING = b"\x08\x01"  # an encoded grpc.health.v1.HealthCheckResponse
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([\w.-]{1,253})):(\d{1,5})", re.ASCII)
@@ -98,6 +99,7 @@ class Node:
     def __init__(self, address: Address, tls: TLS | None, metadata: tuple[tuple[str, str], ...]) -> None:
         target = ("ipv6:" if ":" in address.ip else "ipv4:") + _join(address.ip, address.port)
         options = (*_OPTIONS, ("grpc.default_authority", _join(address.host, address.port)))
+        _registry.prepare()
         if tls is None:
             self.channel = grpc.insecure_channel(target, options)
         else:
@@ -191,7 +193,7 @@ class Pool:
             raise invalid("tls", "set both cert and key, or neither")
         self._loopback_only = bool(api_key) and tls is None and not allow_insecure
         if self._loopback_only and not all(s.host == "localhost" or _is_loopback(s.ip) for s in self._seeds):
-            raise invalid("api_key", "refusing to send the key in clear text; set tls or allow_insecure_api_key")
+            raise invalid("api_key", "refusing to send the key without TLS; set tls or allow_insecure_api_key")
         self._tls = tls
         self._metadata = (("authorization", "Bearer " + api_key),) if api_key else ()
         self._resolved = {seed: [seed] if seed.ip else [] for seed in self._seeds}
@@ -229,9 +231,10 @@ class Pool:
         if not nodes or not self._monitoring:
             with self._lock:
                 if self.closed:
-                    error = ClosedError("the client is closed", code=Code.CANCELLED)
-                    error._sent = False
-                    return error
+                    return ClosedError("the client is closed", code=Code.FAILED_PRECONDITION)
+                if _registry.grpc_broken:  # Using gRPC would crash or hang this process.
+                    message = "this process was forked without gRPC's fork support; unset GRPC_ENABLE_FORK_SUPPORT"
+                    return LianaError(message, code=Code.FAILED_PRECONDITION)
                 self._connect()
                 if not self._monitoring:
                     threading.Thread(target=self._monitor, name="liana-monitor", daemon=True).start()
@@ -250,6 +253,13 @@ class Pool:
         nodes, self._nodes = self._nodes, []
         for node in nodes:
             node.channel.close()
+        # Blocking calls leave gRPC shortly after their channel has closed. A stream stays listed until its
+        # consumer reads again, but it no longer uses gRPC.
+        deadline = time.monotonic() + DISCONNECT_SECONDS
+        while any(not isinstance(call, Stream) for node in nodes for call in node.calls.copy()):
+            if time.monotonic() > deadline:
+                break  # A signal handler may have interrupted a call of this thread.
+            time.sleep(0.001)
 
     def _connect(self) -> None:
         """Makes the nodes match the addresses, and starts a DNS lookup if one is due."""
@@ -330,6 +340,20 @@ class _Registry:
         self.pools: weakref.WeakSet[Pool] = weakref.WeakSet()
         self.inherited: list[Node] = []
         self._locked: list[Pool] = []
+        self._idle_channels: list[grpc.Channel] = []
+        self.grpc_broken = False
+
+    def prepare(self) -> None:
+        """Installs the fork hooks before the first connection. Installing them twice does no harm."""
+        if self._idle_channels:
+            return
+        # gRPC shuts down on a background thread when its last channel closes. A fork at that time would leave
+        # the child with a lock that nobody releases. This channel prevents the shutdown, and never connects.
+        self._idle_channels.append(grpc.insecure_channel("ipv4:127.0.0.1:1"))
+        # The hook that is registered last runs first. This one must precede the hook that gRPC may just have
+        # registered, which pauses the threads that closing a channel waits for.
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(before=self.suspend, after_in_parent=self.resume, after_in_child=self.reset)
 
     def suspend(self) -> None:
         self.lock.acquire()
@@ -345,6 +369,7 @@ class _Registry:
 
     def reset(self) -> None:
         self.lock, self._locked = threading.RLock(), []
+        self.grpc_broken = os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "").lower() in ("0", "false", "no")
         for pool in self.pools:
             pool._reset()
 
@@ -355,5 +380,3 @@ class _Registry:
 
 _registry = _Registry()
 atexit.register(_registry.disconnect)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_registry.suspend, after_in_parent=_registry.resume, after_in_child=_registry.reset)
