@@ -51,6 +51,16 @@
     </extensions>
     <plugins>
       <plugin>
+        <artifactId>maven-surefire-plugin</artifactId>
+        <configuration>
+          <!-- The tests change this file to simulate DNS. -->
+          <systemPropertyVariables>
+            <jdk.net.hosts.file>${project.build.directory}/hosts</jdk.net.hosts.file>
+            <sun.net.inetaddr.ttl>0</sun.net.inetaddr.ttl>
+          </systemPropertyVariables>
+        </configuration>
+      </plugin>
+      <plugin>
         <groupId>org.xolstice.maven.plugins</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
         <version>0.6.1</version>

@@ -97,7 +97,7 @@ final class Batch {
             LianaException e = items.get(i).error();
             String reason = !e.reason().isEmpty() ? e.reason() : e.code() == Code.CANCELLED ? "CANCELED"
                     : e.code() == Code.DEADLINE_EXCEEDED ? "DEADLINE_EXCEEDED" : "UNREACHABLE";
-            long limit = e instanceof LianaException.Invalid ? 0 : e.number("limit");
+            long limit = e.number("limit");
             if (response instanceof MutateEdgesResponse.Builder r) {
                 r.setOutcomes(i, stage == Stage.NOT_APPLIED ? Outcome.FAILED
                         : stage == Stage.MAYBE_APPLIED ? Outcome.OUTCOME_UNKNOWN : Outcome.INVERSE_PENDING);

@@ -37,7 +37,6 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     private Future<?> retryTimer;
     private int retries;
     private Tokens.Token sentToken; // It is null if the session does not apply to this call.
-    private boolean sessionChanged;
     private WriterCall writer;
     private boolean pooledWriter;
     private boolean finished;
@@ -209,7 +208,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private void recordToken(String token) {
-        sessionChanged |= scope.tokens().update(sentToken.version(), token);
+        scope.tokens().update(sentToken.version(), token);
     }
 
     private void retry(LianaException cause) {
@@ -259,8 +258,8 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
 
     @SuppressWarnings("unchecked") // The response has the type of the method that the call was created for.
     private T result() {
-        if (sessionChanged && rpc.write() && scope.tokens().onWrite != null) {
-            scope.tokens().onWrite.accept(scope.tokens().current().text());
+        if (sentToken != null && rpc.write()) {
+            scope.tokens().publish();
         }
         Message message = batch == null ? response : batch.response();
         if (message == null) {

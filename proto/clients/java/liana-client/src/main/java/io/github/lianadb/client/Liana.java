@@ -42,7 +42,10 @@ public class Liana {
         return new Liana(scope.withLinearizable());
     }
 
-    /** Adds an edge. An existing edge keeps its details unless you pass {@link WriteOption#upsert}. */
+    /**
+     * Adds an edge. An existing edge is not changed unless you pass {@link WriteOption#upsert}. If the type has
+     * {@code labels: many}, an existing edge gains the labels.
+     */
     public WriteResult addEdge(Edge edge, WriteOption... options) {
         return await(calls.addEdge(edge, options));
     }

@@ -48,9 +48,9 @@ public class LianaClient extends Liana implements AutoCloseable {
     }
 
     /**
-     * Resumes a session, and passes its new token to {@code onWrite} after each write that changes it. The listener
-     * runs before the call returns: on the calling thread for a blocking call, and otherwise on the callback executor.
-     * It may be null, and must not throw.
+     * Resumes a session, and passes its token to {@code onWrite} after each write, if it has changed. The listener runs
+     * before the call returns: on the calling thread for a blocking call, and otherwise on the callback executor. Its
+     * calls do not overlap. It may be null, and must not throw or wait for another write of the session.
      */
     public Session session(String token, Consumer<String> onWrite) {
         return new Session(scope.withTokens(new Tokens(token, onWrite)));

@@ -207,8 +207,10 @@ public class LianaException extends RuntimeException {
         return details.text;
     }
 
+    /** Returns a numeric metadata value, or 0 if there is none. */
     long number(String key) {
-        return Long.parseLong(metadata().getOrDefault(key, "0"));
+        String value = metadata().getOrDefault(key, "");
+        return value.matches("\\d{1,19}") ? Long.parseUnsignedLong(value) : 0;
     }
 
     /** Reports whether the same request may succeed soon. */

@@ -35,7 +35,8 @@ final class Node {
     boolean received; // A response to a call, or a health check that reported SERVING, arrived in this tick.
     boolean responded; // Any response to a health check arrived in this tick.
     int silentTicks;
-    long checkedAt = System.nanoTime(); // when the last health check ended
+    /** When the last health check ended. It starts out earlier than the start of any wait for a check. */
+    long checkedAt = System.nanoTime() - TimeUnit.HOURS.toNanos(1);
 
     private final Cluster cluster;
     private final String authority;

@@ -14,7 +14,10 @@ final class Tokens {
 
     record Token(long version, String text) {}
 
-    final Consumer<String> onWrite;
+    private final Consumer<String> onWrite;
+    /** It orders the listener's calls. The I/O thread never takes it, so a slow listener cannot stall that thread. */
+    private final Object listenerLock = new Object();
+    private String published;
     private final ArrayDeque<Token> parts = new ArrayDeque<>(2);
     private volatile Token current = new Token(0, "");
 
@@ -23,6 +26,19 @@ final class Tokens {
         if (initial != null && initial.length() <= 4096 && initial.chars().allMatch(Tokens::safeInCookie)) {
             update(0, initial);
         }
+        published = current.text;
+    }
+
+    /** Passes the session's token to the listener, unless the application already has that token. */
+    void publish() {
+        if (onWrite != null) {
+            synchronized (listenerLock) {
+                if (!current.text.equals(published)) {
+                    published = current.text;
+                    onWrite.accept(published);
+                }
+            }
+        }
     }
 
     /** Returns the joined tokens, and the version to pass to {@link #update} after the call. */
@@ -30,10 +46,10 @@ final class Tokens {
         return current;
     }
 
-    /** Records the token of a response, and reports whether that changed the session. */
-    synchronized boolean update(long sentVersion, String received) {
+    /** Records the token of a response. */
+    synchronized void update(long sentVersion, String received) {
         if (received.isEmpty() || received.equals(current.text)) {
-            return false;
+            return;
         }
         long version = current.version + 1;
         parts.removeIf(part -> part.version <= sentVersion);
@@ -44,7 +60,6 @@ final class Tokens {
             parts.add(new Token(version, received + ".~"));
         }
         current = new Token(version, join());
-        return true;
     }
 
     /** Forgets the tokens that a call sent, and keeps those that were received since. */

@@ -1,0 +1,222 @@
+package io.github.lianadb.junit;
+
+import static io.github.lianadb.client.WriteOption.quota;
+import static io.github.lianadb.client.WriteOption.returnCount;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.lianadb.client.*;
+import io.github.lianadb.liana.v1.CombineListsRequest;
+import io.github.lianadb.liana.v1.GraphGrpc;
+import io.github.lianadb.liana.v1.HideVertexRequest;
+import io.github.lianadb.liana.v1.Order;
+import io.github.lianadb.liana.v1.SetOp;
+import io.github.lianadb.liana.v1.TraverseRequest;
+import io.github.lianadb.liana.v1.WatchRequest;
+import io.github.lianadb.liana.v1.WatchStart;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.OptionalLong;
+import java.util.concurrent.CompletionException;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
+
+/** Tests the parts of the client's API that the conformance suite does not use. */
+@Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class ClientTest {
+    @RegisterExtension
+    static final LianaExtension LIANA = new LianaExtension(LianaServer.builder().schema("""
+            vertices:
+              - name: user
+              - {name: note, metrics: [{name: views}, {name: shares}]}
+              - {name: tag, ids: string}
+            edges:
+              - {name: like, from: user, to: note}
+              - {name: reaction, from: user, to: note, labels: one}
+              - {name: follow, from: user, to: user}
+              - {name: subscribe, from: user, to: tag}
+            rankings:
+              - {name: most_shared, metric: shares}
+            """));
+    private static final Instant TIME = Instant.parse("2024-01-02T03:04:05.000006Z");
+
+    private final Session session = LIANA.client().session();
+
+    private static Vertex user(long id) {
+        return Vertex.of("user", id);
+    }
+
+    private static Vertex note(long id) {
+        return Vertex.of("note", id);
+    }
+
+    @Test
+    void writesKeepTheDetailsOfAnEdge() {
+        Edge key = Edge.of(user(1), "reaction", note(1));
+        Edge edge = key.withLabels("fire").withTime(TIME).withProperties(Map.of("from", "feed"))
+                .withExpireAt(Instant.parse("2200-01-01T00:00:00Z"));
+        assertThrows(LianaException.NotFound.class, () -> session.updateEdge(edge));
+        assertEquals(new WriteResult(true, true, OptionalLong.of(1), ""), session.addEdge(edge, returnCount()));
+        assertEquals(edge, session.getEdge(key));
+        assertEquals(List.of(edge), session.listEdges(note(1).in("reaction").withLabel("fire"), 9, null).items());
+        assertEquals(new WriteResult(true, false, OptionalLong.empty(), "fire"),
+                session.addEdge(key.withLabels("wow"), WriteOption.upsert()));
+        assertFalse(session.deleteEdge(edge).changed());
+        assertFalse(session.toggleEdge(key.withLabels("wow")).exists());
+        assertThrows(LianaException.NotFound.class, () -> session.getEdge(key));
+    }
+
+    @Test
+    void optionsApplyOrFail() {
+        Edge like = Edge.of(user(2), "like", note(2));
+        assertThrows(LianaException.ConditionFailed.class,
+                () -> session.addEdge(like, WriteOption.ifExists("reaction")));
+        assertEquals("upsert", assertThrows(LianaException.Invalid.class,
+                () -> session.deleteEdge(like, WriteOption.upsert())).metadata().get("field"));
+        assertTrue(session.toggleEdge(like, WriteOption.requestId("once"), WriteOption.forwardOnly()).exists());
+        assertTrue(session.toggleEdge(like, WriteOption.requestId("once"), WriteOption.forwardOnly()).exists());
+        session.addEdge(Edge.of(user(2), "follow", user(20)));
+        assertThrows(LianaException.ConditionFailed.class,
+                () -> session.addEdge(Edge.of(user(20), "follow", user(2)), WriteOption.unlessReverseExists("follow")));
+    }
+
+    @Test
+    void countersHaveBoundsAndQuotas() {
+        Counter views = note(3).metric("views");
+        WriteOption five = quota(Quota.perDay("user:3", 5));
+        assertEquals(new IncrResult(4, true), session.incrBy(views, 4, five, WriteOption.requestId("views")));
+        assertEquals(new IncrResult(4, false), session.incrBy(views, 2, WriteOption.max(5)));
+        List<ItemResult> results = session.incrByBatch(
+                List.of(Increment.of(Counter.of("visits"), 7), Increment.of(views, 6, five)));
+        assertEquals(new ItemResult(true, 7, null), results.get(0));
+        var error = assertInstanceOf(LianaException.QuotaExceeded.class, results.get(1).error());
+        assertEquals(0, error.resetAt().getEpochSecond() % 86400);
+        assertEquals(List.of(4L, 7L), session.getCounters(List.of(views, Counter.of("visits"))));
+    }
+
+    @Test
+    void aFeedPageHasEachSelectedValue() {
+        Edge reaction = Edge.of(user(4), "reaction", note(4)).withLabels("wow").withTime(TIME);
+        session.addEdge(reaction);
+        session.addEdge(Edge.of(user(40), "reaction", note(4)).withLabels("fire"));
+        ListKind reactions = ListKind.in("reaction");
+        FeedQuery query = FeedQuery.builder().count(reactions).count(reactions.withLabel("wow")).viewerEdge("reaction")
+                .edgeDetails().topLabels(reactions, 1).newestNeighbors(reactions, 1).build();
+        List<FeedItem> page = session.feed(user(4), List.of(note(44), note(4)), query);
+        FeedItem item = page.get(1);
+        assertEquals(List.of(2L, 1L), List.of(item.count(reactions), item.count(reactions.withLabel("wow"))));
+        assertEquals(Optional.of(reaction), item.viewerEdge("reaction"));
+        assertEquals(Optional.empty(), page.get(0).viewerEdge("reaction"));
+        assertEquals(new LabelCounts(Map.of("fire", 1L), 1), item.topLabels(reactions));
+        assertEquals(item.topLabels(reactions), session.topLabels(reactions.of(note(4)), 1));
+        assertEquals(List.of(user(40)), item.newestNeighbors(reactions));
+        assertThrows(IllegalArgumentException.class, () -> item.metric("views"));
+        assertFalse(session.feed(null, List.of(note(4)), query).get(0).viewerHas("reaction"));
+        assertEquals(List.of(), session.feed(user(4), List.of(), query));
+    }
+
+    @Test
+    void aFeedPageDistinguishesStringIdsThatLookLikeNumbers() {
+        session.addEdge(Edge.of(user(5), "subscribe", Vertex.of("tag", "7")));
+        FeedQuery query = FeedQuery.builder().viewerEdge("subscribe").build();
+        for (String id : List.of("7", "07", "+7", "18446744073709551623")) {
+            assertEquals(id.equals("7"),
+                    session.feed(user(5), List.of(Vertex.of("tag", id)), query).get(0).viewerHas("subscribe"), id);
+        }
+    }
+
+    @Test
+    void listsHavePagesOrdersAndWindows() {
+        List<Edge> edges = IntStream.range(0, 5)
+                .mapToObj(i -> Edge.of(user(6), "like", note(60 + i)).withTime(TIME.plusSeconds(i))).toList();
+        assertTrue(session.mutateEdges(edges.stream().map(Mutation::add).toList()).stream()
+                .allMatch(ItemResult::changed));
+        EdgeList likes = user(6).out("like").withOrder(Order.OLDEST_FIRST);
+        Page<Edge> first = session.listEdges(likes, 3, null);
+        assertEquals(new Page<>(edges.subList(3, 5), ""), session.listEdges(likes, 3, first.nextPageToken()));
+        assertEquals(edges, session.edges(likes).stream().toList());
+        assertEquals(2, session.count(likes.between(TIME.plusSeconds(1), TIME.plusSeconds(3))));
+        assertEquals(5, session.count(likes.between(Instant.EPOCH, Instant.MAX)));
+    }
+
+    @Test
+    void generatedRequestsUseTheSession() {
+        session.mutateEdges(IntStream.range(0, 3000)
+                .mapToObj(i -> Mutation.add(Edge.of(user(7), "follow", user(7000 + i)))).toList());
+        var traversal = TraverseRequest.newBuilder().setStart(user(7).toProto());
+        traversal.addStepsBuilder().setType("follow").setLimit(5000);
+        var reached = session.traverse(traversal.build());
+        assertEquals(3000, reached.getVerticesCount());
+        assertEquals(reached.getEnd().getToken(), session.token());
+
+        var union = CombineListsRequest.newBuilder().setOp(SetOp.UNION).setPageSize(2);
+        union.getABuilder().setVertex(user(7).toProto()).setType("follow");
+        union.getBBuilder().setVertex(user(70).toProto()).setType("follow");
+        assertEquals(2, session.call(GraphGrpc.getCombineListsMethod(), union.build()).getMembersCount());
+
+        var hide = HideVertexRequest.newBuilder().setVertex(user(70).toProto()).build();
+        session.call(GraphGrpc.getHideVertexMethod(), hide);
+        assertEquals("VERTEX_HIDDEN",
+                assertThrows(LianaException.class, () -> session.addEdge(Edge.of(user(70), "like", note(7)))).reason());
+    }
+
+    @Test
+    void theListenerRunsOnTheCallingThreadAfterWrites(LianaClient client) {
+        var seen = new ArrayList<Object>();
+        Session user = client.session(null, token -> seen.addAll(List.of(token, Thread.currentThread())));
+        Edge like = Edge.of(user(8), "like", note(8));
+        assertFalse(user.hasEdge(like));
+        user.addEdge(like);
+        assertEquals(List.of(user.token(), Thread.currentThread()), seen);
+    }
+
+    @Test
+    void aWatchEndsWhenItHasCaughtUpOrIsClosed() {
+        Edge like = Edge.of(user(9), "like", note(9)).withTime(TIME);
+        session.addEdge(like);
+        var request = WatchRequest.newBuilder().setVertex(user(9).toProto()).setStart(WatchStart.OLDEST);
+        var edges = new ArrayList<Edge>();
+        try (Watch watch = session.watch(request.setUntilCaughtUp(true).build())) {
+            watch.forEach(batch -> batch.getChangesList().forEach(c -> edges.add(Edge.fromProto(c.getEdge()))));
+        }
+        assertEquals(List.of(like), edges);
+
+        Watch endless = session.watch(request.setUntilCaughtUp(false).build());
+        endless.forEach(batch -> endless.close());
+        var failing = session.async().watch(request.build(), batch -> {
+            throw new ArithmeticException();
+        });
+        assertInstanceOf(ArithmeticException.class, assertThrows(CompletionException.class, failing::join).getCause());
+        assertThrows(LianaException.Invalid.class, () -> session.watch(request.addEdgeTypes("unknown").build()));
+    }
+
+    @Test
+    void aRankingListsTheLargestCounts() {
+        session.incrBy(note(10).metric("shares"), 3);
+        // A ranking may be old, so this test is the only one that reads it.
+        assertEquals(List.of(new RankedVertex(note(10), 3)), session.ranking("most_shared", 5));
+    }
+
+    @Test
+    void anOversizedRequestIsInvalid() {
+        Counter huge = Counter.of("k".repeat(20 << 20));
+        assertThrows(LianaException.Invalid.class, () -> session.incrBy(huge, 1));
+    }
+
+    @Test
+    void healthReportsEachNode(LianaServer server) {
+        try (var client = LianaClient.builder(server.address(), "127.0.0.1:1").build()) {
+            assertEquals(List.of(NodeHealth.State.SERVING, NodeHealth.State.UNREACHABLE),
+                    client.health(Duration.ofMinutes(1)).stream().map(NodeHealth::state).toList());
+        }
+    }
+}
