@@ -544,7 +544,7 @@ func sourceFiles(t *testing.T, f func(path string, content []byte)) {
 			return err
 		}
 		if d.IsDir() {
-			if slices.Contains(skipped, d.Name()) {
+			if slices.Contains(skipped, d.Name()) || isMavenOutput(path) {
 				return filepath.SkipDir
 			}
 			return nil
@@ -566,6 +566,15 @@ func sourceFiles(t *testing.T, f func(path string, content []byte)) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// isMavenOutput looks for a pom.xml, because a Go package is also named "target".
+func isMavenOutput(dir string) bool {
+	if filepath.Base(dir) != "target" {
+		return false
+	}
+	_, err := os.Stat(filepath.Join(filepath.Dir(dir), "pom.xml"))
+	return err == nil
 }
 
 func isSource(path string) bool {
