@@ -28,7 +28,7 @@ RACE_PKGS  = $$(go list $(LAYERS:%=./%/...) | grep -v -e /cmd/arch$$ -e /cmd/lia
 # The black-box tests take many minutes with the race detector, so only test-long enables it for them.
 # They are the tests in cmd/lianad/e2e and these tests of liana and lianabench.
 CLI_SYSTEM_TESTS := ^Test(RatingsSurviveRestoreAndCrashes|MigrationGuideEndToEnd|FeedMixWithUUIDs|LianadConforms
-CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Overload|Size)Command|CacheRunsAllSteps)$$
+CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Overload|Size|Clients)Command|CacheRunsAllSteps)$$
 
 # These simulations use one goroutine or break the code on purpose, so the race detector only slows them
 # down. `make test` runs them in full, and test-long also runs them with the race detector.
