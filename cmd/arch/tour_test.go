@@ -25,7 +25,7 @@ var tours = []struct {
 }{
 	{"README.md", false, 10},
 	{"docs/api.md", false, 20},
-	{"docs/clients.md", true, 4},
+	{"docs/clients.md", true, 3}, // `make test-clients` runs the examples of the clients.
 	{"docs/resp.md", false, 4},
 	{"docs/schema.md", false, 8},
 	{"docs/labels.md", false, 15},
