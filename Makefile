@@ -35,6 +35,9 @@ CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Overload|Size|Clients)Command|CacheRuns
 SIMULATIONS := ^Test(Random(Backfills|Jobs|Splits)MatchModel|ReopenedMachineMatchesRunningMachine
 SIMULATIONS := $(SIMULATIONS)|LostListsAreRebuiltFromInverseEdges|RandomClustersWithZonesConverge
 SIMULATIONS := $(SIMULATIONS)|ZonesHoldOneReplicaOfEachShard|AHundredNodesStayWithinFivePercent
+SIMULATIONS := $(SIMULATIONS)|ChangeLogIsNumberedAndTrimmed|CountersInViewAreImmutable|ReplicasAgree
+SIMULATIONS := $(SIMULATIONS)|ClearsByTimeIgnoreOrder|ValidateKeyRejectsUnknownRows|PurgeLeavesOnlyRemainingTypes
+SIMULATIONS := $(SIMULATIONS)|WriterTogglesAcrossSplitsAndRestarts|DamagedMessagesDecodeLikePackageProto
 SIMULATIONS := $(SIMULATIONS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter)$$
 
 # Platforms of `make dist`, as GOOS-GOARCH.
@@ -128,6 +131,8 @@ test-clients: build ## Check all clients and run their conformance suite (TEST_F
 	@.ci/deps
 	@.ci/check-clients
 	LIANA_CLIENTS=1 $(PLAIN) $(GOTEST) -vet=off -p 1 -count 1 $(TEST_FLAGS) ./proto/clients/...
+	bin/lianabench clients -q --clients jdbc --likes 2400 --notes 500 --rounds 1 --duration 200ms --jvm-warmup 0s \
+	  --pool 2 >/dev/null
 
 .PHONY: test-long
 test-long: ## Run the long tests, then each fuzz target for FUZZTIME

@@ -151,11 +151,9 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 	}
 }
 
-// hasPython reports whether the system packages for the Python examples are installed.
+// hasPython reports whether the system package for the Python example is installed.
 func hasPython(ctx context.Context) bool {
-	_, err := exec.LookPath("/usr/bin/grpc_python_plugin")
-	return err == nil &&
-		exec.CommandContext(ctx, "/usr/bin/python3", "-c", "import grpc, google.protobuf, redis").Run() == nil
+	return exec.CommandContext(ctx, "/usr/bin/python3", "-c", "import redis").Run() == nil
 }
 
 // runStep runs one command in a shell and checks its output.
