@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"context"
 	"errors"
 	"math"
 	"slices"
@@ -10,8 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/proto/clients/conformance/clustertest"
 	"github.com/lianadb/liana/proto/clients/conformance/protocol"
+	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // An unrepeatable is a write that gives a different result if it is applied twice.
@@ -108,27 +112,73 @@ func testUnknownOutcome(sc *scenario) {
 	})
 }
 
-// Calls that a node rejects because of overload are retried until they succeed.
-func testOverload(sc *scenario) {
-	sc.inTurn(func(a actor) {
-		rejected := func() float64 {
-			return a.metric(sc.cluster.Nodes, "liana_grpc_calls_total", `code="ResourceExhausted"`)
-		}
-		const callers = 30
-		before, rounds := rejected(), 0
-		a.eventually("a node rejects a call", func() bool {
-			rounds++
-			concurrently(callers, func(i int) {
-				if i%3 == 0 {
-					a.want(mutate(a.mutation("add", i, "like", rounds)), response{Results: []string{"CHANGED"}})
-				} else {
-					a.call(a.incr(1))
+// maxCalls is the limit on the calls in flight on each node of the secure cluster.
+const maxCalls = 8
+
+// overload makes a node reject calls until stop is called. It fills the node with reads that wait for a
+// position that no shard reaches. That needs no CPU, and does not depend on the speed of a driver.
+func overload(sc *scenario, addr string) (stop func()) {
+	ctx, cancel := context.WithCancel(sc.t.Context())
+	sc.t.Cleanup(cancel)
+	counter := &pb.CounterRef{Key: "blocked"}
+	written, err := pb.NewCountersClient(sc.cluster.Client.Conn()).IncrBy(ctx,
+		&pb.IncrByRequest{Increment: &pb.Increment{Counter: counter, Delta: 1}})
+	token, _ := consistency.Parse(written.GetToken())
+	if token == nil || len(token.Seen) == 0 {
+		sc.t.Fatalf("the write returned the token %v (error: %v), want one with a position", token, err)
+	}
+	token.Seen[0].Position = 1 << 40
+	req := &pb.GetCounterRequest{Counter: counter, Consistency: &pb.Consistency{Token: token.Encode()}}
+
+	c := sc.cluster.Connect(sc.t, client.Config{Addrs: []string{addr}, DisableRetries: true})
+	var reads sync.WaitGroup
+	full := make(chan struct{})
+	setFull := sync.OnceFunc(func() { close(full) })
+	for range maxCalls + 1 { // The additional read shows when the node is full.
+		reads.Go(func() {
+			for ctx.Err() == nil {
+				_, err := pb.NewCountersClient(c.Conn()).Get(ctx, req)
+				if e, ok := errors.AsType[*client.Error](err); ok && e.Reason == "OVERLOADED" {
+					setFull()
+					time.Sleep(50 * time.Millisecond)
 				}
-			})
-			return rejected() > before
+			}
 		})
-		a.linearizable().want(a.views(1), response{Value: strconv.Itoa(rounds * callers * 2 / 3)})
+	}
+	select {
+	case <-full:
+	case <-time.After(patience):
+		sc.t.Fatalf("node %s rejected no call", addr)
+	}
+	return func() { cancel(); reads.Wait() }
+}
+
+// Calls that are rejected because of overload are retried until they succeed or their deadline passes.
+func testOverload(sc *scenario) {
+	addr := sc.cluster.Nodes[0].Addr
+	sc.each(func(a actor) {
+		a = a.connect(request{Addrs: []string{addr}, CAFile: sc.cluster.CAFile, APIKey: sc.cluster.AdminKey})
+		a.call(a.views(0))
+		sc.actors[a.index] = a
 	})
+	stop := overload(sc, addr)
+	var writes sync.WaitGroup
+	sc.each(func(a actor) {
+		for _, u := range a.unrepeatables(1) {
+			writes.Go(func() {
+				a.want(u.write, u.result)
+				a.linearizable().want(u.read, u.effect)
+			})
+		}
+		// When this read has used up its deadline, the writes have been rejected too.
+		a.eventually("a read fails with the kind unavailable and the reason OVERLOADED", func() bool {
+			_, err := a.within(500 * time.Millisecond).try(a.views(0))
+			e, ok := errors.AsType[*protocol.Error](err)
+			return ok && e.Kind == "unavailable" && e.Reason == "OVERLOADED"
+		})
+	})
+	stop()
+	writes.Wait()
 }
 
 const (

@@ -68,6 +68,10 @@ func TestClients(t *testing.T) {
 		})
 		s.run(t, "Calls", testCalls)
 		s.run(t, "Errors", testErrors)
+		// These three scenarios read the whole change log, so they run while it is short.
+		s.run(t, "DamagedToken", testDamagedToken)
+		s.run(t, "SessionAcrossNodes", testSessionAcrossNodes)
+		s.run(t, "ConcurrentSessionWrites", testConcurrentSessionWrites)
 		s.run(t, "Batches", testBatches)
 		s.run(t, "Pages", testPages)
 		s.run(t, "LargeNumbers", testLargeNumbers)
@@ -76,9 +80,6 @@ func TestClients(t *testing.T) {
 		s.run(t, "KeyWithoutTLS", testKeyWithoutTLS)
 		s.run(t, "Watch", testWatch)
 		s.run(t, "Bench", testBench)
-		s.run(t, "SessionAcrossNodes", testSessionAcrossNodes)
-		s.run(t, "ConcurrentSessionWrites", testConcurrentSessionWrites)
-		s.run(t, "DamagedToken", testDamagedToken)
 		s.run(t, "LostResponse", testLostResponse)
 		s.run(t, "UnknownOutcome", testUnknownOutcome)
 		s.run(t, "KilledNode", testKilledNode)
@@ -87,7 +88,7 @@ func TestClients(t *testing.T) {
 	})
 	t.Run("Secure", func(t *testing.T) {
 		s.cluster = clustertest.Start(t, clustertest.Options{
-			Schema: schema(), Secure: true, Config: "limits: {max_calls: 4}",
+			Schema: schema(), Secure: true, Config: fmt.Sprintf("limits: {max_calls: %d}", maxCalls),
 		})
 		s.run(t, "TLSAndKeys", testTLSAndKeys)
 		s.run(t, "Overload", testOverload)

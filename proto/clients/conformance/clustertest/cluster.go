@@ -8,6 +8,7 @@ package clustertest
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -47,7 +48,7 @@ type Cluster struct {
 	// Client is connected to all nodes.
 	Client *client.Client
 
-	config client.Config // without addresses
+	tls *tls.Config // of clients; nil unless the cluster is secure
 }
 
 // Start starts a cluster on free loopback ports and waits until it is ready. When the test ends, the
@@ -87,7 +88,7 @@ func Start(t testing.TB, opts Options) *Cluster {
 	for _, n := range c.Nodes {
 		n.waitReady(t)
 	}
-	c.Client = c.Connect(t, c.Addrs()...)
+	c.Client = c.Connect(t, client.Config{Addrs: c.Addrs()})
 	c.WaitStable(t)
 	return c
 }
@@ -101,11 +102,11 @@ func (c *Cluster) Addrs() []string {
 	return addrs
 }
 
-// Connect returns a client of the given nodes, which is closed when the test ends.
-func (c *Cluster) Connect(t testing.TB, addrs ...string) *client.Client {
+// Connect returns a client that is closed when the test ends. It sets the TLS configuration and the API
+// key of cfg.
+func (c *Cluster) Connect(t testing.TB, cfg client.Config) *client.Client {
 	t.Helper()
-	cfg := c.config
-	cfg.Addrs = addrs
+	cfg.TLS, cfg.APIKey = c.tls, c.AdminKey
 	cl, err := client.New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -115,7 +115,7 @@ func (n *Node) Resume(t testing.TB) {
 // Metric returns the sum of the node's Prometheus series that have the given name and whose labels
 // contain each of the given texts, such as `code="OK"`.
 func (n *Node) Metric(name string, labels ...string) (float64, error) {
-	transport, scheme := &http.Transport{TLSClientConfig: n.cluster.config.TLS.Clone()}, "http://"
+	transport, scheme := &http.Transport{TLSClientConfig: n.cluster.tls.Clone()}, "http://"
 	defer transport.CloseIdleConnections()
 	if transport.TLSClientConfig != nil {
 		scheme = "https://"

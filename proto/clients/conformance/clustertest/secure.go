@@ -29,8 +29,8 @@ func (c *Cluster) secure(t testing.TB) string {
 		t.Fatal(err)
 	}
 	c.CAFile, c.AdminKey = caFile, rand.Text()+rand.Text()
-	c.config.TLS, c.config.APIKey = &tls.Config{RootCAs: x509.NewCertPool()}, c.AdminKey
-	c.config.TLS.RootCAs.AddCert(ca)
+	c.tls = &tls.Config{RootCAs: x509.NewCertPool()}
+	c.tls.RootCAs.AddCert(ca)
 	return fmt.Sprintf("tls: {cert: %q, key: %q}\nauth: {admin_key_file: %q}\n",
 		certFile, writePEM(t, "PRIVATE KEY", der), testenv.WriteFile(t, "admin.key", c.AdminKey))
 }
