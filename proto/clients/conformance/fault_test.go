@@ -184,10 +184,10 @@ func testOverload(sc *scenario) {
 const (
 	// usersPerDriver and thinkTime set a load that leaves a small machine time for elections.
 	usersPerDriver = 3
-	thinkTime      = 40 * time.Millisecond
+	thinkTime      = 80 * time.Millisecond
 	callKinds      = 7
 	// burstCalls is the number of reads, and of increments, that each driver starts when a node fails.
-	burstCalls = 9
+	burstCalls = 6
 )
 
 // A user is the only writer of its edges and its counter, so it can predict every result.

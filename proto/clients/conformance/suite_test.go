@@ -59,7 +59,9 @@ func TestClients(t *testing.T) {
 	}
 	s := &suite{}
 	for _, name := range drivertest.Selected(t) {
-		s.drivers = append(s.drivers, drivertest.Start(t, name))
+		// The optimizing compiler of a JVM would use more CPU than all of its calls.
+		d := drivertest.Start(t, name, "JAVA_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
+		s.drivers = append(s.drivers, d)
 	}
 	t.Run("Plain", func(t *testing.T) {
 		// With several shards and leaders, every node leads a shard, and tokens have several parts.
