@@ -66,12 +66,14 @@ workers = [fork_worker() for _ in range(WORKERS // 2)]
 with ThreadPoolExecutor() as threads:
     background, watcher = threads.submit(work_until_stopped), threads.submit(watch)
     watching.wait()
-    for _ in range(WORKERS // 2):
-        work()
-        workers.append(fork_worker())
-    statuses = [os.waitpid(pid, 0)[1] for pid in workers]
-    stop.set()
-    client.add_edge("user:1", "like", "note:1")
+    try:
+        for _ in range(WORKERS // 2):
+            work()
+            workers.append(fork_worker())
+        statuses = [os.waitpid(pid, 0)[1] for pid in workers]
+    finally:
+        stop.set()
+        client.add_edge("user:1", "like", "note:1", request_id="stop")
     watcher.result()  # The watch has survived the forks.
 
 assert statuses == [0] * WORKERS, statuses

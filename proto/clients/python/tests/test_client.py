@@ -110,6 +110,8 @@ def test_options(liana_client: liana.Client) -> None:
         assert session.feed("post", [first, 1], incoming=["react"], metrics=["claps"]) == liana.Feed(
             incoming={"react": [1, 0]}, outgoing={}, metrics={"claps": [5, 0]}, viewer_edges={}
         )
+    with pytest.raises(liana.InvalidError, match="ids"):
+        session.feed("post", [1, 2**64], metrics=["claps"])
     assert session.feed("user", [1], outgoing=["react", "save"]).outgoing == {"react": [1], "save": [0]}
 
     assert session.mutate(liana.mutation("add", "user:1", "save", ("post", n)) for n in (1, 2, 1)) == [1, 1, 0]

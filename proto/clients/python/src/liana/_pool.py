@@ -168,7 +168,8 @@ class Stream:
         try:
             message: bytes | None = next(self._call, None)
         except grpc.RpcError as error:
-            return self._node.failed(from_call(error))
+            # Closing a stream interrupts its read, which says nothing about the node.
+            return self._node.failed(from_call(error)) if self in self._node.calls else None
         except ValueError:
             return unavailable("the connection was closed")
         self._node.heard = True

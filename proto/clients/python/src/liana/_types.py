@@ -58,17 +58,21 @@ class Feed:
 
 def id_text(value: int | str, field: str) -> str:
     # A float may already have been rounded, so it is rejected.
-    if isinstance(value, bool) or not isinstance(value, int | str):
+    if isinstance(value, bool) or not isinstance(value, (int, str)):
         raise invalid(field, f"an ID must be an int or a str, not {type(value).__name__}")
     return value if isinstance(value, str) else str(int(value))
 
 
 def set_ids(batch: pb.VertexBatch, ids: Any) -> None:
     """Stores IDs in a batch. It packs integers, which is much faster than formatting them."""
-    if set(map(type, to_list(ids, "ids"))) == {int} and min(ids) >= 0 and max(ids) < 1 << 64:
-        batch.packed_ids.extend(ids)
-    else:
-        batch.ids.extend([id_text(value, "ids") for value in ids])
+    ids = tuple(to_list(ids, "ids"))
+    if set(map(type, ids)) == {int}:
+        try:
+            batch.packed_ids.extend(ids)
+            return
+        except ValueError:  # An ID is out of range, which is valid only for a type with string IDs.
+            batch.ClearField("packed_ids")
+    batch.ids.extend([id_text(value, "ids") for value in ids])
 
 
 def to_vertex(value: VertexLike, field: str) -> pb.Vertex:
@@ -95,7 +99,7 @@ def to_micros(value: TimeLike | None, field: str) -> int | None:
 
 def to_list(values: Any, field: str) -> Any:
     """Rejects a string where a sequence is required, because it would be split into characters."""
-    if isinstance(values, str | bytes):
+    if isinstance(values, (str, bytes)):
         raise invalid(field, "must be a list or a tuple, not a single string")
     return values
 
