@@ -219,6 +219,7 @@ var layers = []layer{
 	}},
 	{"proto/clients/conformance", nil},
 	{"proto/clients/conformance/protocol", nil},
+	{"proto/clients/conformance/spring", nil},
 	{"proto/clients/conformance/drivertest", []string{"proto/clients/conformance/protocol"}},
 	{"proto/clients/conformance/godriver", []string{
 		"graph/client", "proto/clients/conformance/protocol", "proto/liana/v1",

@@ -12,6 +12,7 @@
   <modules>
     <module>liana-client</module>
     <module>liana-junit</module>
+    <module>liana-spring-boot-starter</module>
     <module>liana-conformance</module>
   </modules>
 

@@ -161,7 +161,8 @@ public class Liana {
 
     /**
      * Calls any method of the Graph or Counters service except StreamMutations, with retries and the session. For
-     * example, {@code call(GraphGrpc.getCombineListsMethod(), request)} intersects two lists.
+     * example, {@code call(GraphGrpc.getCombineListsMethod(), request)} intersects two lists. It also accepts
+     * GetStatus of the Admin service, which reports the health of the cluster.
      */
     public <Q extends Message, R extends Message> R call(MethodDescriptor<Q, R> method, Q request) {
         return await(calls.call(method, request));

@@ -2,6 +2,7 @@ package io.github.lianadb.client;
 
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
+import io.github.lianadb.liana.v1.AdminGrpc;
 import io.github.lianadb.liana.v1.CountersGrpc;
 import io.github.lianadb.liana.v1.GraphGrpc;
 import io.github.lianadb.liana.v1.MethodPolicy;
@@ -28,8 +29,9 @@ record Rpc(MethodDescriptor<Message, Message> method, byte[] path, Message respo
     private static Rpc describe(MethodDescriptor<? extends Message, ? extends Message> method) {
         // The retry rules rely on this check: every write of these services has a writer field or is idempotent.
         String service = method.getServiceName();
-        if (!GraphGrpc.SERVICE_NAME.equals(service) && !CountersGrpc.SERVICE_NAME.equals(service)
-                || !method.getType().clientSendsOneMessage()) {
+        boolean supported = GraphGrpc.SERVICE_NAME.equals(service) || CountersGrpc.SERVICE_NAME.equals(service)
+                || AdminGrpc.getGetStatusMethod().getFullMethodName().equals(method.getFullMethodName());
+        if (!supported || !method.getType().clientSendsOneMessage()) {
             throw LianaException.invalid("method", "must belong to the Graph or Counters service and take one request,"
                     + " but is " + method.getFullMethodName());
         }

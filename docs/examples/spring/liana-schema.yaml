@@ -1,0 +1,12 @@
+vertices:
+  - name: user
+    metrics: [{name: likes_received, derived: {sum: like, over: published}}]
+  - name: note
+    metrics: [{name: views}, {name: claps}]
+edges:
+  - {name: published, from: user, to: note}
+  - {name: like, from: user, to: note, inverse: liked_by}
+  - {name: favorite, from: user, to: note}
+  - {name: reaction, from: user, to: note, labels: many, allowed_labels: [heart, fire, laugh, wow, sad]}
+rankings:
+  - {name: hot_notes, count: liked_by, window: 24h}

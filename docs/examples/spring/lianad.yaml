@@ -1,0 +1,4 @@
+sink:
+  kafka:
+    brokers: 127.0.0.1:9092
+    topic: liana.changes

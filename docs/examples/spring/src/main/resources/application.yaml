@@ -1,0 +1,29 @@
+liana:
+  addresses: 127.0.0.1:7400
+  timeout: 10s
+
+likes:
+  topic: liana.changes
+
+server:
+  address: 127.0.0.1 # The service trusts the X-User header, so it must not be reachable from outside.
+
+spring:
+  datasource:
+    # By default, H2 delays its writes, so a crash could lose a row whose Kafka offset is committed.
+    url: jdbc:h2:file:./notifications;WRITE_DELAY=0
+  sql.init.mode: always
+  mvc.problemdetails.enabled: true
+  kafka:
+    bootstrap-servers: 127.0.0.1:9092
+    consumer:
+      group-id: like-notifications
+      auto-offset-reset: earliest
+
+management:
+  endpoint.health:
+    show-components: always
+    # By default, Spring reports UP and 200 even if a component is UNKNOWN.
+    status:
+      order: down, out-of-service, unknown, up
+      http-mapping: {down: 503, out-of-service: 503, unknown: 503}

@@ -1,0 +1,10 @@
+package io.github.lianadb.spring;
+
+import io.github.lianadb.client.LianaClient;
+
+/** Declare a bean of this type to set what {@link LianaProperties} cannot, such as an interceptor. */
+@FunctionalInterface
+public interface LianaClientCustomizer {
+    /** Runs after the properties have been applied to the builder. */
+    void customize(LianaClient.Builder builder);
+}
