@@ -119,7 +119,11 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             request = request.toBuilder().setField(rpc.writer(), aged).build();
         }
         node.calls++;
-        node.send(this);
+        try {
+            node.send(this);
+        } catch (RuntimeException e) {
+            abort(LianaException.internal(e));
+        }
     }
 
     private Node endAttempt() {
@@ -226,8 +230,10 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             return;
         }
         boolean inFlight = node != null;
-        if (inFlight) {
+        if (cancelAttempt != null) {
             cancelAttempt.run();
+        }
+        if (inFlight) {
             endAttempt();
         }
         record(cause, inFlight);

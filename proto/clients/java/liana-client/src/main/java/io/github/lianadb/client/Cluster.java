@@ -63,9 +63,9 @@ final class Cluster {
 
     final EventLoop loop;
     final boolean multiplexing;
+    final List<ClientInterceptor> interceptors;
     private final ChannelCredentials credentials;
     private final String apiKey;
-    private final List<ClientInterceptor> interceptors;
     private final List<Endpoint> endpoints;
     private final ExecutorService resolver = Executors.newCachedThreadPool(new DefaultThreadFactory("liana-dns", true));
     private final ForkJoinPool ownPool = newCallbackPool();
@@ -331,7 +331,7 @@ final class Cluster {
     /** TLS verifies the authority, which is the address that the user gave. */
     ManagedChannel newChannel(InetSocketAddress address, String authority) {
         ManagedChannel channel = NettyChannelBuilder.forAddress(address, credentials).overrideAuthority(authority)
-                .eventLoopGroup(loop).channelType(NioSocketChannel.class).executor(loop).intercept(interceptors)
+                .eventLoopGroup(loop).channelType(NioSocketChannel.class).executor(loop)
                 .disableRetry().maxInboundMessageSize(64 << 20)
                 // A fixed window disables gRPC's bandwidth estimation, which sends a ping for almost every response.
                 .flowControlWindow(4 << 20)

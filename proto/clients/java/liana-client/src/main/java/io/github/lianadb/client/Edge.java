@@ -21,6 +21,8 @@ public record Edge(Vertex src, String type, Vertex dst, Instant time, List<Strin
         Objects.requireNonNull(dst, "dst");
         labels = List.copyOf(labels);
         properties = Map.copyOf(properties);
+        labels.forEach(label -> Protos.checkText("labels", label));
+        properties.forEach((key, value) -> Protos.checkText("properties", key + "=" + value));
     }
 
     public static Edge of(Vertex src, String type, Vertex dst) {

@@ -158,6 +158,13 @@ public class LianaException extends RuntimeException {
         return of(Code.INVALID_ARGUMENT, "INVALID_FIELD", field + ": " + text, Map.of("field", field));
     }
 
+    /** Converts an exception from starting a gRPC call, which usually comes from an interceptor. */
+    static LianaException internal(RuntimeException cause) {
+        LianaException e = of(Code.INTERNAL, "cannot send the call: " + cause);
+        e.initCause(cause);
+        return e;
+    }
+
     /** Converts the status of a gRPC call. */
     static LianaException of(Status status, Metadata trailers) {
         com.google.rpc.Status proto;

@@ -5,7 +5,9 @@ import com.google.protobuf.Int32Value;
 import com.google.protobuf.Message;
 import io.github.lianadb.client.NodeHealth.State;
 import io.grpc.CallOptions;
+import io.grpc.Channel;
 import io.grpc.ClientCall;
+import io.grpc.ClientInterceptors;
 import io.grpc.ConnectivityState;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
@@ -70,7 +72,9 @@ final class Node {
     /** Starts a gRPC call. If the request is null, the stream stays open for sending. */
     <Q, R> ClientCall<Q, R> open(MethodDescriptor<Q, R> method, CallOptions options, ClientCall.Listener<R> listener,
             Q request, int responses) {
-        ClientCall<Q, R> call = channel.newCall(method, options);
+        // Health checks bypass the interceptors, which would otherwise trace several of them per second.
+        Channel via = listener instanceof Probe ? channel : ClientInterceptors.intercept(channel, cluster.interceptors);
+        ClientCall<Q, R> call = via.newCall(method, options);
         call.start(listener, cluster.headers());
         call.request(responses);
         if (request != null) {

@@ -9,12 +9,23 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.function.Function;
 import java.util.function.IntFunction;
 
 /** Conversions to and from generated messages. */
 final class Protos {
     private Protos() {}
+
+    /** Rejects half of a surrogate pair. It would be encoded as "?", so different strings would become equal. */
+    static void checkText(String field, String text) {
+        Objects.requireNonNull(text, field);
+        for (int i = 0; i < text.length(); i++) {
+            if (Character.isSurrogate(text.charAt(i)) && Character.isBmpCodePoint(text.codePointAt(i++))) {
+                throw LianaException.invalid(field, "must be valid Unicode, but has half of a surrogate pair");
+            }
+        }
+    }
 
     static Instant instant(long micros) {
         return micros == 0 ? null : Instant.EPOCH.plus(micros, ChronoUnit.MICROS);

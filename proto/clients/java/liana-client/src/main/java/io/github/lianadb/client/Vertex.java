@@ -11,7 +11,7 @@ import java.util.Objects;
 public record Vertex(String type, String id) {
     public Vertex {
         Objects.requireNonNull(type, "type");
-        Objects.requireNonNull(id, "id");
+        Protos.checkText("id", id);
     }
 
     public static Vertex of(String type, String id) {

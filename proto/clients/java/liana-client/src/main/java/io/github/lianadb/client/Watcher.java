@@ -94,10 +94,15 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
     @Override
     public void attempt() {
         Node next = ended ? null : cluster.pick(this, false, node);
-        if (next != null) {
-            node = next;
-            node.calls++;
+        if (next == null) {
+            return;
+        }
+        node = next;
+        try {
             stream = node.open(ChangesGrpc.getWatchMethod(), CallOptions.DEFAULT, this, request, 1);
+            node.calls++;
+        } catch (RuntimeException e) {
+            abort(LianaException.internal(e));
         }
     }
 

@@ -14,7 +14,12 @@ import io.github.lianadb.liana.v1.IncrByRequest;
 import io.github.lianadb.liana.v1.IncrByResponse;
 import io.github.lianadb.liana.v1.MultiplexerGrpc;
 import io.github.lianadb.liana.v1.WriterCall;
+import io.grpc.CallOptions;
+import io.grpc.Channel;
+import io.grpc.ClientCall;
+import io.grpc.ClientInterceptor;
 import io.grpc.Context;
+import io.grpc.MethodDescriptor;
 import io.grpc.Server;
 import io.grpc.Status;
 import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
@@ -193,6 +198,28 @@ class TransportTest {
             Throwable cause = assertThrows(CompletionException.class, call::join).getCause();
             assertInstanceOf(IllegalStateException.class, cause);
         }
+    }
+
+    @Test
+    void anInterceptorThatThrowsFailsTheCall() {
+        var interceptor = new ClientInterceptor() {
+            @Override
+            public <Q, R> ClientCall<Q, R> interceptCall(MethodDescriptor<Q, R> m, CallOptions options, Channel next) {
+                throw new ArithmeticException();
+            }
+        };
+        try (var traced = builder().interceptor(interceptor).build()) {
+            Throwable cause = assertThrows(LianaException.class, () -> traced.getCounter(COUNTER)).getCause();
+            assertInstanceOf(ArithmeticException.class, cause);
+        }
+    }
+
+    @Test
+    void rejectsTextThatCannotBeEncoded() {
+        String emoji = Character.toString(0x1f525);
+        assertEquals(emoji, Vertex.of("tag", emoji).toProto().getIdBytes().toStringUtf8());
+        assertThrows(LianaException.Invalid.class, () -> Vertex.of("tag", emoji.substring(0, 1)));
+        assertThrows(LianaException.Invalid.class, () -> Counter.of(emoji.substring(1) + "a"));
     }
 
     @Test

@@ -200,9 +200,11 @@ class ClientTest {
     }
 
     @Test
-    void aRankingListsTheLargestCounts() {
+    void aRankingListsTheLargestCounts() throws InterruptedException {
         session.incrBy(note(10).metric("shares"), 3);
-        // A ranking may be old, so this test is the only one that reads it.
+        while (session.ranking("most_shared", 5).isEmpty()) { // A ranking does not follow the session.
+            Thread.sleep(20);
+        }
         assertEquals(List.of(new RankedVertex(note(10), 3)), session.ranking("most_shared", 5));
     }
 
