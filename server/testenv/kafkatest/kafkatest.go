@@ -30,7 +30,10 @@ const (
 	Password = "opensesame"
 )
 
-const startTimeout = 3 * time.Minute
+const (
+	startTimeout = 3 * time.Minute
+	idleTimeout  = 15 * time.Second
+)
 
 //go:embed server.properties
 var serverProperties string
@@ -71,20 +74,59 @@ func Start(t testing.TB) *Broker {
 	return b
 }
 
-// Shared is like Start, but returns the same broker to all tests of the process, because a start
-// takes seconds. Tests must use unique topic names. A test that kills or reconfigures the broker must
-// not be parallel, and must restore the broker when it ends.
+// Shared is like Start, but tests that run together or in succession get the same broker, because a
+// start takes seconds. Tests must use unique topic names. A test that kills or reconfigures the broker
+// must not be parallel, and must restore the broker when it ends.
 func Shared(t testing.TB) *Broker {
 	t.Helper()
 	requirePrograms(t)
-	b, err := shared()
+	b, err := shared().acquire()
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(shared().release)
 	return b
 }
 
-var shared = sync.OnceValues(start)
+var shared = sync.OnceValue(func() *sharedBroker { return &sharedBroker{} })
+
+// sharedBroker keeps a broker running until no test has used it for idleTimeout. Even an idle broker
+// uses CPU time, and the remaining tests of a package can take minutes.
+type sharedBroker struct {
+	mu        sync.Mutex
+	broker    *Broker // nil if none is running
+	err       error   // of a failed start, which is not repeated
+	users     int
+	idleSince time.Time
+}
+
+func (s *sharedBroker) acquire() (*Broker, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.broker == nil && s.err == nil {
+		s.broker, s.err = start()
+	}
+	s.users++
+	return s.broker, s.err
+}
+
+func (s *sharedBroker) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.users--; s.users == 0 {
+		s.idleSince = time.Now()
+		time.AfterFunc(idleTimeout, s.stopIfIdle)
+	}
+}
+
+func (s *sharedBroker) stopIfIdle() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.broker != nil && s.users == 0 && time.Since(s.idleSince) >= idleTimeout {
+		_ = s.broker.lifeline.Close() // The watchdog finishes the cleanup even if this process exits.
+		s.broker = nil
+	}
+}
 
 func requirePrograms(t testing.TB) {
 	t.Helper()
