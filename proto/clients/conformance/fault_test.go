@@ -196,9 +196,10 @@ type user struct {
 	n     int // the number of the user and of its note
 	calls atomic.Int64
 
-	liked bool
-	views int
-	added []protocol.Change
+	slowest time.Duration
+	liked   bool
+	views   int
+	added   []protocol.Change
 }
 
 func (u *user) step(kind int) {
@@ -282,7 +283,9 @@ func failover(sc *scenario, fail func(*clustertest.Node), repair func(*clusterte
 			users[a.index] = append(users[a.index], u)
 			load.Go(func() {
 				for kind := 2 * n; !stopped.Load() && !a.failed.Load(); kind++ {
+					start := time.Now()
 					u.step(kind)
+					u.slowest = max(u.slowest, time.Since(start))
 					time.Sleep(thinkTime)
 				}
 			})
@@ -331,9 +334,12 @@ func failover(sc *scenario, fail func(*clustertest.Node), repair func(*clusterte
 	sc.cluster.WaitStable(sc.t)
 	sc.inTurn(useVictim)
 	sc.each(func(a actor) {
+		var slowest time.Duration
 		for _, u := range users[a.index] {
 			u.verify(a.linearizable())
+			slowest = max(slowest, u.slowest)
 		}
+		a.t.Logf("%s: the slowest call took %v", a.driver.Name, slowest.Round(time.Millisecond))
 		concurrently(burstCalls, func(i int) { a.linearizable().want(a.views(100+i), response{Value: "1"}) })
 		verifyWatches(a)
 	})
