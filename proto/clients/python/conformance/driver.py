@@ -193,12 +193,16 @@ class Driver:
         return sum(page.counts[0].values[:]) + sum(page.metrics[0].values[:]) + sum(page.viewer_edges[0].exists[:])
 
     async def measure(self, r: Json, read: Callable[[int, list[int]], Awaitable[int]]) -> Json:
+        # Python needs about as long to draw a page's notes as to encode its request, so draw them in advance.
+        page, pages, users = r["page"], min(100_000, 10 * r["notes"]), r["users"]
+        notes = random.choices(range(1, r["notes"] + 1), k=pages + page)
         start, calls = time.monotonic(), [0] * r["callers"]
-        end, notes = start + r["millis"] / 1000, range(1, r["notes"] + 1)
+        end = start + r["millis"] / 1000
 
         async def caller(index: int) -> None:
             while time.monotonic() < end:
-                await read(random.randint(1, r["users"]), random.choices(notes, k=r["page"]))
+                first = int(random.random() * pages)
+                await read(int(random.random() * users) + 1, notes[first : first + page])
                 calls[index] += 1
 
         callers = [caller(i) for i in range(len(calls))]

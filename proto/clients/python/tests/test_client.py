@@ -188,6 +188,12 @@ def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPa
         results = await asyncio.gather(*(client.incr(key=f"{n:200}", delta=n) for n in range(1, 531)))
         assert [result.value for result in results] == list(range(1, 531))
         assert len(await client.incr_batch([liana.increment(key="b" * 500)] * 130)) == 130
+        # A call waits only briefly for slow calls.
+        multiplexer = await until_multiplexed()
+        slow = {-n: (multiplexer.loop.create_future(), float("inf")) for n in range(1, 9)}
+        multiplexer._pending.update(slow)
+        assert await client.get_counter(key="k") == 0
+        assert not any(future.done() for future, _ in slow.values())
 
     async def survive_pause() -> None:
         await until_multiplexed()

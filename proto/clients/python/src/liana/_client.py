@@ -15,8 +15,8 @@ from liana._retry import Emit
 from liana._session import Tracker
 from liana._transport import AsyncTransport, Steps, Transport
 from liana._types import (
-    Feed, IncrResult, TimeLike, ToggleResult, VertexLike, WriteResult, count_of, set_ids, to_counter, to_edge, to_list,
-    to_micros, to_vertex,
+    Feed, IncrResult, TimeLike, ToggleResult, VertexLike, WriteResult, count_of, set_ids, split_vertex, to_counter,
+    to_edge, to_list, to_micros, to_vertex,
 )
 from liana.rpc import Request, Response
 
@@ -292,7 +292,8 @@ class _BaseClient:
         request = pb.GetVerticesRequest.FromString(template)
         set_ids(request.vertices, ids)
         if viewer is not None:
-            request.viewer.CopyFrom(to_vertex(viewer, "viewer"))
+            target = request.viewer
+            target.type, target.id = split_vertex(viewer, "viewer")
         page = yield from self._call(rpc.GetVertices, request)
         # A slice is the fastest way to copy a repeated field to a list.
         feed = Feed({}, {}, {}, {})

@@ -21,6 +21,10 @@ MAX_REQUEST_BYTES = 32 << 10
 FULL_FRAME_BYTES = 24 << 10  # One more request keeps a frame below the server's limit of 60 KiB.
 MAX_CALLS = 512
 IDLE_SECONDS = 1
+# A frame costs as much CPU as several calls. While most calls are in flight, a frame therefore waits this long
+# for their callers to return and join it.
+LINGER_SECONDS = 0.002
+MAX_CALLS_WITHOUT_LINGER = 4
 
 _HEADER = struct.Struct("<BIIBI")  # kind, call ID, timeout in microseconds, method size, payload size
 _CALL, _CANCEL, _READY, _RESPONSE, _ERROR, _DECLINED, _END = range(1, 8)
@@ -51,6 +55,8 @@ class Multiplexer:
         self.ready = False
         self.unsent: list[bytes] = []  # the parts of the next frame
         self._unsent_bytes = 0
+        self._unsent_calls = 0
+        self._linger: asyncio.TimerHandle | None = None
         self._node = node
         self._frames: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
         self._pending: dict[int, tuple[asyncio.Future[Result], float]] = {}
@@ -67,10 +73,11 @@ class Multiplexer:
         if not self.ready or size > MAX_REQUEST_BYTES or len(self._pending) >= MAX_CALLS or not 0 < micros < 1 << 32:
             return None
         if not self.unsent:
-            self.loop.call_soon(self._flush)
+            self.loop.call_soon(self._flush_or_linger)
         self._last_id = call_id = self._last_id + 1  # The server ends a stream long before this overflows.
         self.unsent += (_HEADER.pack(_CALL, call_id, micros, len(path), size), path, request)
         self._unsent_bytes += _HEADER.size + len(path) + size
+        self._unsent_calls += 1
         if self._unsent_bytes >= FULL_FRAME_BYTES:
             self._flush()
         future = self.loop.create_future()
@@ -79,10 +86,20 @@ class Multiplexer:
             self._set_timer(deadline)
         return future
 
+    def _flush_or_linger(self) -> None:
+        in_flight = len(self._pending) - self._unsent_calls
+        if in_flight <= max(self._unsent_calls, MAX_CALLS_WITHOUT_LINGER):
+            self._flush()
+        elif self.unsent and not self._linger:
+            self._linger = self.loop.call_later(LINGER_SECONDS, self._flush)
+
     def _flush(self) -> None:
+        if self._linger:
+            self._linger.cancel()
+            self._linger = None
         if self.unsent:
             self._frames.put(CallFrame(records=b"".join(self.unsent)).SerializeToString())
-            self.unsent, self._unsent_bytes = [], 0
+            self.unsent, self._unsent_bytes, self._unsent_calls = [], 0, 0
 
     def _set_timer(self, deadline: float) -> None:
         if self._timer:
@@ -142,6 +159,8 @@ class Multiplexer:
                         self._drain()  # The server would probably decline the next call too.
         except (DecodeError, struct.error) as error:
             self._finish(str(error))
+        if self._linger:
+            self.loop.call_soon(self._flush_or_linger)  # This runs after the callers that were just woken.
 
     def _write_frames(self) -> Iterator[bytes]:
         """Runs on a thread of gRPC. It closes an idle stream, even if the loop has stopped."""

@@ -75,16 +75,22 @@ def set_ids(batch: pb.VertexBatch, ids: Any) -> None:
     batch.ids.extend([id_text(value, "ids") for value in ids])
 
 
-def to_vertex(value: VertexLike, field: str) -> pb.Vertex:
+def split_vertex(value: VertexLike, field: str) -> tuple[str, str]:
+    """Returns the type and the ID of a vertex."""
+    if isinstance(value, tuple) and len(value) == 2:
+        return value[0], id_text(value[1], field)
     if isinstance(value, str):
         vertex_type, colon, vertex_id = value.partition(":")
         if colon:
-            return pb.Vertex(type=vertex_type, id=vertex_id)
-    elif isinstance(value, tuple) and len(value) == 2:
-        return pb.Vertex(type=value[0], id=id_text(value[1], field))
+            return vertex_type, vertex_id
     elif isinstance(value, pb.Vertex):
-        return value
+        return value.type, value.id
     raise invalid(field, 'must be a vertex such as "user:42" or ("user", 42)')
+
+
+def to_vertex(value: VertexLike, field: str) -> pb.Vertex:
+    vertex_type, vertex_id = split_vertex(value, field)
+    return pb.Vertex(type=vertex_type, id=vertex_id)
 
 
 def to_micros(value: TimeLike | None, field: str) -> int | None:
