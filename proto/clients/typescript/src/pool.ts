@@ -79,7 +79,11 @@ export class Pool {
   #idleTicks = 0;
   #closed = false;
 
-  constructor({ addresses, tls, apiKey, allowInsecureApiKey, timeoutMs, multiplexing }: ClientOptions) {
+  constructor({ addresses, tls, apiKey, allowInsecureApiKey, timeoutMs, multiplexing, ...unknown }: ClientOptions) {
+    // A misspelled option could otherwise turn off TLS.
+    for (const name of Object.keys(unknown)) {
+      throw invalid(name, "is not one of addresses, tls, apiKey, allowInsecureApiKey, timeoutMs and multiplexing");
+    }
     if (!Array.isArray(addresses) || addresses.length === 0 || addresses.length > maxAddresses) {
       throw invalid("addresses", `must be an array of 1 to ${maxAddresses} host:port addresses`);
     }

@@ -41,6 +41,11 @@ test("input that would be rounded, dropped or altered is rejected", async () => 
   client.close();
 });
 
+test("an unknown option is rejected", () => {
+  const options = { addresses: ["127.0.0.1:7400"], TLS: true };
+  assert.throws(() => new Client(options), invalid("TLS"));
+});
+
 test("the API key is not exposed", () => {
   const apiKey = "secret-key";
   assert.throws(() => new Client({ addresses: ["192.0.2.1:7400"], apiKey }), invalid("addresses[0]"));

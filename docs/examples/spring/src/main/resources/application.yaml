@@ -22,7 +22,7 @@ spring:
 
 management:
   endpoint.health:
-    show-components: always
+    show-details: always
     # By default, Spring reports UP and 200 even if a component is UNKNOWN.
     status:
       order: down, out-of-service, unknown, up

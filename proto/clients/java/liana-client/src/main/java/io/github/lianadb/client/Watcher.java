@@ -130,6 +130,9 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
             return;
         }
         LianaException e = status.isOk() ? null : LianaException.of(status, trailers);
+        if (e == null && !request.getUntilCaughtUp()) { // A proxy can end a stream without an error.
+            e = LianaException.of(Status.Code.UNAVAILABLE, "the server ended the watch");
+        }
         if (e == null || !e.temporary() && !e.reason().equals("SLOW_WATCHER")) {
             end(e);
             return;
