@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand"
 	"slices"
+	"strings"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -72,8 +73,6 @@ func (b *bulkRound) prepare(s *systemRun, rng *rand.Rand) error {
 		for _, t := range b.kinds {
 			b.edges[c] = append(b.edges[c], c.drawImport(300, t)...)
 		}
-		b.edges[c] = slices.DeleteFunc(b.edges[c], // A bulk load does not look for earlier deletes.
-			func(m edgeMutation) bool { return m.value.time <= c.model.lastDelete(m.edge) })
 		for _, m := range b.edges[c] {
 			c.model.allowEdgeValues(m.edge, m.written())
 		}
@@ -149,17 +148,26 @@ func (b *bulkRound) loadType(s *systemRun, rng *rand.Rand, t modelEdgeType) erro
 	if err != nil || len(all) == 0 {
 		return cmp.Or(err, errors.New("no edges to load"))
 	}
-	s.count("bulk load of " + t.name)
-	failed := false
-	return s.eventually(rng, func(ctx context.Context, d *daemon) error {
+	failed, rejected := false, false
+	err = s.eventually(rng, func(ctx context.Context, d *daemon) error {
 		if failed { // The command may have committed the load. It would then find that the edge type is not empty.
 			if got, err := d.latestEdge(ctx, all[0].edge); err != nil || got.exists() {
 				return cmp.Or(err, checkNoLoad(ctx, d))
 			}
 		}
 		failed = true
-		return s.runCLIOnce(d, append(args, "--mode", "bulk")...)
+		err := s.runCLIOnce(d, append(args, "--mode", "bulk")...)
+		if rejected = t.byTime && err != nil && strings.Contains(err.Error(), "remembers deletes"); rejected {
+			return nil
+		}
+		return err
 	})
+	if rejected { // The rows include edges that earlier deletes must defeat, so only ordinary writes can add them.
+		s.count("bulk load rejected because of deletes")
+		return s.runCLI(rng, args...)
+	}
+	s.count("bulk load of " + t.name)
+	return err
 }
 
 func checkNoLoad(ctx context.Context, d *daemon) error {
