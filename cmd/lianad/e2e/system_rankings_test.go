@@ -19,7 +19,8 @@ import (
 // rankingStaleness is the documented limit on the age of a ranking.
 const rankingStaleness = 10 * time.Second
 
-// modelRanking ranks the vertices of one type by a metric, or else by the lengths of their lists like list.
+// modelRanking ranks the vertices of one type by metric. Without a metric, it counts their edges of the same type
+// and direction as list.
 type modelRanking struct {
 	name, vertex, metric string
 	list                 modelList

@@ -147,7 +147,7 @@ func overload(sc *scenario, addr string) (stop func()) {
 	}
 	select {
 	case <-full:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		sc.t.Fatalf("node %s rejected no call", addr)
 	}
 	return func() { cancel(); reads.Wait() }

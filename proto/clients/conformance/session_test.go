@@ -40,7 +40,7 @@ func (sc *scenario) wantCovered(a actor, text, v string, n int) {
 			token.Merge(parsed)
 		}
 	}
-	ctx, cancel := context.WithTimeout(sc.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(sc.t.Context(), waitTimeout)
 	defer cancel()
 	found, query := 0, client.WatchQuery{Vertex: vertex(v), FromOldest: true, UntilCaughtUp: true}
 	for batch, err := range sc.cluster.Client.Watch(ctx, query) {

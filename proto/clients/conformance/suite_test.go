@@ -28,8 +28,8 @@ type (
 const (
 	// faultTimeout is the deadline within which a call must succeed while one node is down.
 	faultTimeout = 5 * time.Second
-	// patience is the deadline of all other calls and waits. It is long, because tests run on busy machines.
-	patience = 30 * time.Second
+	// waitTimeout limits all other calls and waits. It is long, because tests run on busy machines.
+	waitTimeout = 30 * time.Second
 )
 
 // schema extends the default schema. Each driver has a "watched" type, so that it receives only its own
@@ -116,7 +116,7 @@ func (s *suite) run(t *testing.T, name string, test func(*scenario)) {
 		sc := &scenario{t: t, cluster: s.cluster}
 		for i, d := range s.drivers {
 			sc.actors = append(sc.actors, actor{
-				t: t, driver: d, index: i, timeout: patience, failed: new(atomic.Bool), names: new(atomic.Int64),
+				t: t, driver: d, index: i, timeout: waitTimeout, failed: new(atomic.Bool), names: new(atomic.Int64),
 				firstID: (100*s.scenarios + i) * idsPerActor,
 			})
 		}
@@ -346,7 +346,7 @@ func (a actor) wantError(req request, kind, reason string) *protocol.Error {
 // eventually waits until done returns true.
 func (a actor) eventually(what string, done func() bool) {
 	a.t.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); !done(); time.Sleep(20 * time.Millisecond) {
 		if a.failed.Load() || time.Now().After(deadline) {
 			a.fatalf("timed out waiting until %s", what)
 		}
