@@ -1,6 +1,7 @@
 package counter
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -106,6 +107,35 @@ func (c *rowCache) keysWithPrefix(prefix []byte) (keys []string, err error) {
 	})
 	slices.Sort(keys)
 	return slices.Compact(keys), err
+}
+
+func (c *rowCache) hasRows(prefixes [][]byte) (bool, error) {
+	for _, r := range c.dirty {
+		key := []byte(r.key)
+		if r.present != 0 && slices.ContainsFunc(prefixes, func(p []byte) bool { return bytes.HasPrefix(key, p) }) {
+			return true, nil
+		}
+	}
+	if len(prefixes) == 0 {
+		return false, nil
+	}
+	it, err := c.view.NewIter(kv.Span{Lower: prefixes[0], Upper: kv.PrefixSpan(prefixes[len(prefixes)-1]).Upper})
+	if err != nil {
+		return false, err
+	}
+	defer it.Close()
+	ok := it.First()
+	for _, prefix := range prefixes {
+		if ok && bytes.Compare(it.Key(), prefix) < 0 {
+			ok = it.SeekGE(prefix)
+		}
+		for ; ok && bytes.HasPrefix(it.Key(), prefix); ok = it.Next() {
+			if row, err := c.load(it.Key()); err != nil || row.present != 0 {
+				return err == nil, err
+			}
+		}
+	}
+	return false, it.Error()
 }
 
 func (c *rowCache) markDirty(r *cachedRow) {

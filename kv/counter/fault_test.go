@@ -213,3 +213,38 @@ func TestOpenUsesOneIterator(t *testing.T) {
 		t.Errorf("NextExpiry = %d, want Never", s.NextExpiry())
 	}
 }
+
+func TestHasRowsUsesOneIterator(t *testing.T) {
+	r := newHarness(t, testConfig())
+	r.incr(Edit{Ref: ref(3, 0), Value: 1}, 1)
+	r.incr(Edit{Ref: ref(6, 0), Value: 1}, 1)
+	r.commit()
+	o := &iterCountingReader{Reader: r.store}
+	s, err := Open(r.cfg, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := func(want bool, slots ...int) {
+		t.Helper()
+		var prefixes [][]byte
+		for _, slot := range slots {
+			prefixes = append(prefixes, ref(slot, 0).Row[:4])
+		}
+		o.n = 0
+		if got, err := s.HasRows(prefixes); got != want || err != nil || o.n > 1 {
+			t.Errorf("HasRows of slots %v = %t, %v with %d iterators; want %t with one", slots, got, err, o.n, want)
+		}
+	}
+	check(false)
+	check(false, 0, 1, 2, 4, 5, 7)
+	check(true, 0, 2, 4, 6)
+
+	// Changes count before they are written.
+	_, removeErr := remove(s, ref(3, 0), 1)
+	if _, err := add(s, Edit{Ref: ref(5, 0), Value: 1}, 1); err != nil || removeErr != nil {
+		t.Fatal(err, removeErr)
+	}
+	check(false, 2, 3, 4)
+	check(true, 3, 6)
+	check(true, 4, 5)
+}

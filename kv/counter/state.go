@@ -59,17 +59,9 @@ func (s *State) DeleteRows(slot uint16, prefix []byte) error {
 	return err
 }
 
-// HasRows reports whether the key of any row has the given prefix. An expired counter counts until it
-// is removed.
-func (s *State) HasRows(prefix []byte) (bool, error) {
-	keys, err := s.rows.keysWithPrefix(prefix)
-	for _, key := range keys {
-		if row, err := s.rows.load([]byte(key)); err != nil || row.present != 0 {
-			return err == nil, err
-		}
-	}
-	return false, err
-}
+// HasRows reports whether the key of any row has one of the prefixes, which must be in ascending order.
+// An expired counter counts until it is removed. HasRows uses one iterator for all prefixes.
+func (s *State) HasRows(prefixes [][]byte) (bool, error) { return s.rows.hasRows(prefixes) }
 
 // Get reads a counter. now is the leader-assigned time that determines whether the
 // counter has expired.

@@ -83,10 +83,12 @@ func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string, err erro
 	}
 	for _, t := range cmd.Types {
 		def, _ := bl.meta.schema.EdgeTypeByID(t)
+		var prefixes [][]byte
 		for slot := bl.meta.own.First; def.ConflictWindow > 0 && slot <= bl.meta.own.Last; slot++ {
-			if found, err := bl.counters.state.HasRows(codec.TombstonePrefix(uint16(slot), t)); found || err != nil {
-				return fmt.Sprintf("edge type %q remembers deletes, which a bulk load could undo", def.Name), err
-			}
+			prefixes = append(prefixes, codec.TombstonePrefix(uint16(slot), t))
+		}
+		if found, err := bl.counters.state.HasRows(prefixes); found || err != nil {
+			return fmt.Sprintf("edge type %q remembers deletes, which a bulk load could undo", def.Name), err
 		}
 	}
 	return "", nil
