@@ -15,7 +15,7 @@ func TestMemSize(t *testing.T) {
 			rows.append(&row{id: scatteredID(1) + uint64(i)<<40, time: arrivalTime(i)})
 		}
 		value := appendPage(nil, 0, 1, &rows)
-		const pages = 2000
+		pages := max(2000, 20_000/n) // The pages must outweigh other changes of the heap.
 		kept := make([]*Page, pages)
 		reported := 0
 		before := heapBytes()
@@ -84,6 +84,7 @@ func TestPageReleasesReplacedProperties(t *testing.T) {
 
 func heapBytes() uint64 {
 	runtime.GC()
+	runtime.GC() // The objects in a sync.Pool survive one collection.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
