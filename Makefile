@@ -23,22 +23,32 @@ RACE_FLAGS := -race -gcflags=all=-d=checkptr=0
 # the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs .ci -name node_modules -prune -o -name '*.go' -print)
-RACE_PKGS  = $$(go list $(LAYERS:%=./%/...) | grep -v -e /cmd/arch$$ -e /cmd/lianad/e2e$$)
+ALL_PKGS   = $$(go list $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 
-# The black-box tests take many minutes with the race detector, so only test-long enables it for them.
-# They are the tests in cmd/lianad/e2e and these tests of liana and lianabench.
-CLI_SYSTEM_TESTS := ^Test(RatingsSurviveRestoreAndCrashes|MigrationGuideEndToEnd|FeedMixWithUUIDs|LianadConforms
-CLI_SYSTEM_TESTS := $(CLI_SYSTEM_TESTS)|(Overload|Size|Clients)Command|CacheRunsAllSteps)$$
+# The tests of these packages use whole nodes from the outside, which takes many minutes with the race
+# detector. test-integration enables it only for CLI_RACE_TESTS, which cover the goroutines of the liana
+# command. test-long enables it for all tests.
+E2E_PKG        := ./cmd/lianad/e2e
+CLI_PKG        := ./cmd/liana/internal/commands
+BENCH_PKGS     := ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target
+RACE_PKGS       = $$(grep -v $(patsubst .%,-e %$$,$(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS)) <<<"$(ALL_PKGS)")
+CLI_RACE_TESTS := ^Test(ImportedLabelsAndExpiryMatchModel|ImportStopsAtDoubtsUntilFlagsSettleThem|VerifyRedis
+CLI_RACE_TESTS := $(CLI_RACE_TESTS)|BackupAndRestoreWithS3|EverythingTheAPIAcceptsSurvivesExportAndImport)$$
 
-# These simulations use one goroutine or break the code on purpose, so the race detector only slows them
-# down. `make test` runs them in full, and test-long also runs them with the race detector.
+# These tests use one goroutine, break the code on purpose or check the limits of sizes, so the race
+# detector only slows them down. `make test` runs them in full, and test-long adds the race detector.
 SIMULATIONS := ^Test(Random(Backfills|Jobs|Splits)MatchModel|ReopenedMachineMatchesRunningMachine
 SIMULATIONS := $(SIMULATIONS)|LostListsAreRebuiltFromInverseEdges|RandomClustersWithZonesConverge
-SIMULATIONS := $(SIMULATIONS)|ZonesHoldOneReplicaOfEachShard|AHundredNodesStayWithinFivePercent
+SIMULATIONS := $(SIMULATIONS)|ZonesHoldOneReplicaOfEachShard|A(Hundred|Thousand)NodesStay.*
 SIMULATIONS := $(SIMULATIONS)|ChangeLogIsNumberedAndTrimmed|CountersInViewAreImmutable|ReplicasAgree
 SIMULATIONS := $(SIMULATIONS)|ClearsByTimeIgnoreOrder|ValidateKeyRejectsUnknownRows|PurgeLeavesOnlyRemainingTypes
 SIMULATIONS := $(SIMULATIONS)|WriterTogglesAcrossSplitsAndRestarts|DamagedMessagesDecodeLikePackageProto
-SIMULATIONS := $(SIMULATIONS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter)$$
+SIMULATIONS := $(SIMULATIONS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter
+SIMULATIONS := $(SIMULATIONS)|DeferredWritesMatchModel|PaginationDuringWritesReturnsEachEdgeOnce|MergeHeatMap
+SIMULATIONS := $(SIMULATIONS)|Counterexamples|WritersAgainstModel|BusySlotKeepsEveryRequestID
+SIMULATIONS := $(SIMULATIONS)|Largest.*DefaultClientLimit|ResponsesFitWithLongestIDs|EncodedSizeOfLargeCluster
+SIMULATIONS := $(SIMULATIONS)|LargeRestoreIngestsRows|DeleteHighDegreeVertex|FilterGrowsWithinItsShare
+SIMULATIONS := $(SIMULATIONS)|HopOverShortListsTakesOneRound|TraversalIsBounded)$$
 
 # Platforms of `make dist`, as GOOS-GOARCH.
 PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
@@ -112,18 +122,27 @@ test: ## Run the tests that need only Go (TEST_FLAGS)
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
 	@.ci/deps
-	@$(MAKE) --no-print-directory -k -j 2 test-race test-system
+	@$(MAKE) --no-print-directory -k -j 3 test-race test-system
 
 .PHONY: test-race
 test-race:
-	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h -skip '$(CLI_SYSTEM_TESTS)|$(SIMULATIONS)' $(TEST_FLAGS) $(RACE_PKGS)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h -skip '$(SIMULATIONS)' $(TEST_FLAGS) $(RACE_PKGS)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -run '$(CLI_RACE_TESTS)' $(TEST_FLAGS) $(CLI_PKG)
 
-.PHONY: test-system
-test-system: ## Run the whole-system test and the other black-box tests (LIANA_SEED, LIANA_SOAK)
-	$(PLAIN) $(GOTEST) -vet=off -tags invariants -count 1 -timeout 3h -run '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad/e2e
-	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -skip '^TestWholeSystem$$' $(TEST_FLAGS) ./cmd/lianad/e2e
-	$(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h -run '$(CLI_SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/liana/internal/commands \
-	  ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target
+# The black-box tests mostly wait for elections and timers. They are divided into jobs that make can run
+# at the same time. Each job is a process, because some tests set environment variables.
+SYSTEM_TEST = $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
+
+.PHONY: test-system test-whole-system test-e2e-1 test-e2e-2 test-tools
+test-system: test-e2e-1 test-e2e-2 test-whole-system test-tools ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
+test-whole-system:
+	$(SYSTEM_TEST) -tags invariants -run '^TestWholeSystem$$' $(E2E_PKG)
+test-e2e-1:
+	$(SYSTEM_TEST) -run '^Test[A-Q]' $(E2E_PKG)
+test-e2e-2:
+	$(SYSTEM_TEST) -skip '^Test([A-Q]|WholeSystem$$)' $(E2E_PKG)
+test-tools:
+	$(SYSTEM_TEST) -p 1 $(CLI_PKG) $(BENCH_PKGS)
 
 .PHONY: test-clients
 test-clients: export LIANAD = $(CURDIR)/bin/lianad
@@ -137,7 +156,7 @@ test-clients: build ## Check all clients and run their conformance suite (TEST_F
 .PHONY: test-long
 test-long: ## Run the long tests, then each fuzz target for FUZZTIME
 	@.ci/deps
-	LIANA_LONG=1 $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(RACE_PKGS) ./cmd/lianad/e2e
+	LIANA_LONG=1 $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(ALL_PKGS)
 	.ci/fuzz $(FUZZTIME)
 
 .PHONY: tour
