@@ -364,6 +364,7 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 	wantError(add(userOf(""), noteOf("7"), 0), "edge.src.id: is missing")
 	wantError(add(userOf("7"), noteOf(strings.Repeat("x", 257)), 0), "edge.dst.id: has 257 bytes")
 	wantError(add(userOf("7"), &pb.Vertex{Type: "comment", Id: "-1"}, 0), "`ids: string`")
+	wantError(add(userOf("7"), &pb.Vertex{Type: "comment", Id: "comment:1"}, 0), "only the part after the colon")
 	_, err := n.HasEdges(ctx,
 		&pb.HasEdgesRequest{Type: "like", SrcIds: []string{"7"}, DstIds: []string{"7"}, PackedDstIds: []uint64{7}})
 	wantError(err, "packed_dst_ids")

@@ -120,6 +120,10 @@ func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (u
 	if text == "" {
 		return 0, graph.Invalidf(field, limit, "is missing")
 	}
+	if strings.HasPrefix(text, sc.VertexTypeName(t)+":") {
+		return 0, graph.Invalidf(field, limit, "%q includes the vertex type; pass only the part after the colon",
+			rpcerr.Truncate(text, 64))
+	}
 	return 0, graph.Invalidf(field, limit,
 		"%q is not an unsigned 64-bit integer; for other IDs, declare vertex type %q with `ids: string` "+
 			"and run `liana schema put`, which drops the type's existing data",
