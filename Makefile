@@ -19,8 +19,7 @@ RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 # The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
 RACE_FLAGS := -race -gcflags=all=-d=checkptr=0
 
-# Packages are tested from the lowest layer up. cmd/arch only reads the sources, so it does not need
-# the race detector.
+# cmd/arch only reads the sources, so it does not need the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs .ci -name node_modules -prune -o -name '*.go' -print)
 ALL_PKGS   = $$(go list $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
@@ -31,24 +30,34 @@ ALL_PKGS   = $$(go list $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 E2E_PKG        := ./cmd/lianad/e2e
 CLI_PKG        := ./cmd/liana/internal/commands
 BENCH_PKGS     := ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target
-RACE_PKGS       = $$(grep -v $(patsubst .%,-e %$$,$(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS)) <<<"$(ALL_PKGS)")
 CLI_RACE_TESTS := ^Test(ImportedLabelsAndExpiryMatchModel|ImportStopsAtDoubtsUntilFlagsSettleThem|VerifyRedis
 CLI_RACE_TESTS := $(CLI_RACE_TESTS)|BackupAndRestoreWithS3|EverythingTheAPIAcceptsSurvivesExportAndImport)$$
 
-# These tests use one goroutine, break the code on purpose or check the limits of sizes, so the race
-# detector only slows them down. `make test` runs them in full, and test-long adds the race detector.
-SIMULATIONS := ^Test(Random(Backfills|Jobs|Splits)MatchModel|ReopenedMachineMatchesRunningMachine
-SIMULATIONS := $(SIMULATIONS)|LostListsAreRebuiltFromInverseEdges|RandomClustersWithZonesConverge
-SIMULATIONS := $(SIMULATIONS)|ZonesHoldOneReplicaOfEachShard|A(Hundred|Thousand)NodesStay.*
-SIMULATIONS := $(SIMULATIONS)|ChangeLogIsNumberedAndTrimmed|CountersInViewAreImmutable|ReplicasAgree
-SIMULATIONS := $(SIMULATIONS)|ClearsByTimeIgnoreOrder|ValidateKeyRejectsUnknownRows|PurgeLeavesOnlyRemainingTypes
-SIMULATIONS := $(SIMULATIONS)|WriterTogglesAcrossSplitsAndRestarts|DamagedMessagesDecodeLikePackageProto
-SIMULATIONS := $(SIMULATIONS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter
-SIMULATIONS := $(SIMULATIONS)|DeferredWritesMatchModel|PaginationDuringWritesReturnsEachEdgeOnce|MergeHeatMap
-SIMULATIONS := $(SIMULATIONS)|Counterexamples|WritersAgainstModel|BusySlotKeepsEveryRequestID
-SIMULATIONS := $(SIMULATIONS)|Largest.*DefaultClientLimit|ResponsesFitWithLongestIDs|EncodedSizeOfLargeCluster
-SIMULATIONS := $(SIMULATIONS)|LargeRestoreIngestsRows|DeleteHighDegreeVertex|FilterGrowsWithinItsShare
-SIMULATIONS := $(SIMULATIONS)|HopOverShortListsTakesOneRound|TraversalIsBounded)$$
+# test-integration uses the race detector for the other packages whose code or tests start goroutines.
+RACE_PKGS = $(filter-out $(addsuffix /,$(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS)) ./cmd/arch/%,$(sort $(dir $(shell \
+  grep -rlE --include='*.go' '^[[:space:]]*go |\.Go\b' $(LAYERS:%=./%)))))
+
+# These tests use one goroutine, break the code on purpose, or need much data to reach code that other
+# tests run concurrently. `make test` runs them in full, and only test-long adds the race detector.
+NO_RACE_TESTS := ^Test(Random(Backfills|Jobs|Splits)MatchModel|ReopenedMachineMatchesRunningMachine
+NO_RACE_TESTS := $(NO_RACE_TESTS)|LostListsAreRebuiltFromInverseEdges|RandomClustersWithZonesConverge
+NO_RACE_TESTS := $(NO_RACE_TESTS)|ZonesHoldOneReplicaOfEachShard|A(Hundred|Thousand)NodesStay.*
+NO_RACE_TESTS := $(NO_RACE_TESTS)|ChangeLogIsNumberedAndTrimmed|CountersInViewAreImmutable|ReplicasAgree
+NO_RACE_TESTS := $(NO_RACE_TESTS)|ClearsByTimeIgnoreOrder|ValidateKeyRejectsUnknownRows|PurgeLeavesOnlyRemainingTypes
+NO_RACE_TESTS := $(NO_RACE_TESTS)|WriterTogglesAcrossSplitsAndRestarts|DamagedMessagesDecodeLikePackageProto
+NO_RACE_TESTS := $(NO_RACE_TESTS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter
+NO_RACE_TESTS := $(NO_RACE_TESTS)|DeferredWritesMatchModel|PaginationDuringWritesReturnsEachEdgeOnce
+NO_RACE_TESTS := $(NO_RACE_TESTS)|Counterexamples|ProtocolHolds
+NO_RACE_TESTS := $(NO_RACE_TESTS)|Largest.*DefaultClientLimit|ResponsesFitWithLongestIDs|EncodedSizeOfLargeCluster
+NO_RACE_TESTS := $(NO_RACE_TESTS)|LargeRestoreIngestsRows|DeleteHighDegreeVertex|FilterGrowsWithinItsShare
+NO_RACE_TESTS := $(NO_RACE_TESTS)|Conformance(OfModel)?|BalancingTakesTheFewestMoves|RandomEditsKeepMapValid.*
+NO_RACE_TESTS := $(NO_RACE_TESTS)|RandomHistoriesAgreeWithTheModel|MergeMatchesModel|GrowthAndShrinking
+NO_RACE_TESTS := $(NO_RACE_TESTS)|LabelWritesMatchModel|PagesAndCountsShareTheMemoryLimit|CheckCountsAllMismatches
+NO_RACE_TESTS := $(NO_RACE_TESTS)|BackupRestoreRoundTrip|LikesReceivedWithGeneratedData|BackupMatchesIdleStore
+NO_RACE_TESTS := $(NO_RACE_TESTS)|BackfillResumesAfterRestart|LabelIndexSurvivesLoadRestartAndRestore
+NO_RACE_TESTS := $(NO_RACE_TESTS)|OpenRejectsCorruptSyncedRecords|ReclaimOnASmallDisk|MetricNamesMatchGoldenFile
+NO_RACE_TESTS := $(NO_RACE_TESTS)|RejectedCallsWithDeadlinesDoNotAccumulate|GetVerticesFitsTheMessageLimit
+NO_RACE_TESTS := $(NO_RACE_TESTS)|LimitErrorsHaveDetails|WatchMessagesFitDefaultClientLimit)$$
 
 # Platforms of `make dist`, as GOOS-GOARCH.
 PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
@@ -126,12 +135,13 @@ test-integration: ## Run all tests, adding the race detector, real servers and a
 
 .PHONY: test-race
 test-race:
-	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h -skip '$(SIMULATIONS)' $(TEST_FLAGS) $(RACE_PKGS)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h -skip '$(NO_RACE_TESTS)' $(TEST_FLAGS) $(RACE_PKGS)
 	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -run '$(CLI_RACE_TESTS)' $(TEST_FLAGS) $(CLI_PKG)
 
 # The black-box tests mostly wait for elections and timers. They are divided into jobs that make can run
-# at the same time. Each job is a process, because some tests set environment variables.
-SYSTEM_TEST = $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
+# at the same time. Each job is a process, because some tests set environment variables. Some measure
+# the memory of the liana command, so they need the default settings of the garbage collector.
+SYSTEM_TEST = GOGC= GOMEMLIMIT= $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
 
 .PHONY: test-system test-whole-system test-e2e-1 test-e2e-2 test-tools
 test-system: test-e2e-1 test-e2e-2 test-whole-system test-tools ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
