@@ -254,8 +254,21 @@ func (n *Node) Mutate(ms ...graph.Mutation) []graph.MutationResult {
 	n.T.Helper()
 	res, _, err := n.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 	graphtest.Must(n.T, err)
-	for _, r := range res {
-		graphtest.Must(n.T, r.Err)
+	var rejected []int
+	var again []graph.Mutation
+	for i, r := range res {
+		if r.Outcome == graph.Failed && errors.Is(r.Err, shard.ErrBusy) {
+			rejected, again = append(rejected, i), append(again, ms[i])
+		} else {
+			graphtest.Must(n.T, r.Err)
+		}
+	}
+	// On a busy machine, a shard can reject the end of a large batch. A client would send it again.
+	if len(again) > 0 {
+		time.Sleep(10 * time.Millisecond)
+		for i, r := range n.Mutate(again...) {
+			res[rejected[i]] = r
+		}
 	}
 	return res
 }
