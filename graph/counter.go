@@ -48,7 +48,13 @@ type CounterEdit struct {
 	ID WriteID
 	// Quota, if non-nil, is charged Value when the edit is applied. It requires the kind Add.
 	Quota *Quota
+	// Receipt, if not empty, is stored with the counter when the edit is applied. A later edit of the
+	// counter with the same Receipt fails with ErrConditionFailed. Unlike an ID, it does not expire.
+	Receipt string
 }
+
+// MaxReceipt is the maximum length of CounterEdit.Receipt in bytes.
+const MaxReceipt = 64
 
 // EditResult is the result of a CounterEdit. If Err is nil, the embedded result says whether the
 // edit took effect.

@@ -238,6 +238,8 @@ func validateEdit(s *Schema, field func(string) string, e *CounterEdit, now int6
 			"unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
 	case b.HasMin && b.HasMax && b.Min > b.Max:
 		return Invalidf(field("max"), "a value greater than or equal to min", "%d is less than %d", b.Max, b.Min)
+	case len(e.Receipt) > MaxReceipt:
+		return Invalidf(field("receipt"), fmt.Sprintf("at most %d bytes", MaxReceipt), "got %d bytes", len(e.Receipt))
 	case e.Quota == nil:
 	case e.Kind != counter.Add || e.Value < 1:
 		return Invalidf(field("delta"), "at least 1 if a quota is set", "got %d", e.Value)

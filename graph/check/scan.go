@@ -297,6 +297,7 @@ func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
 		counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault),
 		dedupe.CheckSlot(codec.DedupeConfig(v.Descriptor), v.Snapshot, slot, s.reportFault),
 		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotQuotaPrefix(slot)), checkRow),
+		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotReceiptPrefix(slot)), checkRow),
 		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotTombstonePrefix(slot)), checkRow))
 }
 

@@ -158,8 +158,8 @@ func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 		Counter: counterRefFromProto(e.GetCounter()), Kind: counter.EditKind(e.GetKind()),
 		If:    counter.Condition(e.GetConditions()),
 		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(),
-		RejectPastExpiry: e.GetRejectPastExpiry(),
-		Bounds:           counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), ID: writeIDFromProto(e),
+		RejectPastExpiry: e.GetRejectPastExpiry(), Receipt: e.GetReceipt(),
+		Bounds: counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), ID: writeIDFromProto(e),
 	}
 }
 
@@ -167,7 +167,7 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 	out := &peerv1.CounterEdit{
 		Counter: counterRefToProto(e.Counter), Kind: uint32(e.Kind), Conditions: uint32(e.If),
 		Value: e.Value, ExpireAt: e.ExpireAt, Keep: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
-		Quota:     quotaToProto(e.Quota),
+		Quota: quotaToProto(e.Quota), Receipt: e.Receipt,
 		RequestId: e.ID.Request, Ordinal: e.ID.Ordinal, Sequence: e.ID.Sequence, AgeMillis: ageMillis(&e.ID),
 		WriterHigh: binary.BigEndian.Uint64(e.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(e.ID.Writer[8:]),
 	}

@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"math"
 
@@ -49,9 +50,11 @@ const (
 	slotRequest       = 3 // see package dedupe
 	slotQuota         = 4 // see QuotaKey
 	slotTombstone     = 5 // see TombstoneRef
+	slotReceipt       = 6 // see ReceiptRef
 )
 
-// AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs, quotas and tombstones.
+// AppendSlotRowPrefix appends the key prefix of a slot's expiry queues, request IDs, quotas, tombstones
+// and receipts.
 func AppendSlotRowPrefix(b []byte, slot uint16) []byte {
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, slot), TypeDedupe)
 }
@@ -119,6 +122,44 @@ func TombstoneRef(l graph.ListKey, neighbor uint64) counter.Ref {
 	return counter.Ref{Slot: slot, Row: binary.BigEndian.AppendUint64(row, neighbor)}
 }
 
+// SlotReceiptPrefix returns the key prefix of all receipts in a slot.
+func SlotReceiptPrefix(slot uint16) []byte {
+	return append(AppendSlotRowPrefix(make([]byte, 0, 64), slot), slotReceipt)
+}
+
+// ReceiptPrefix returns the key prefix of the receipts of all metrics of v.
+func ReceiptPrefix(v graph.Vertex) []byte {
+	return AppendVertexKey(SlotReceiptPrefix(uint16(graph.SlotOf(v))), v)
+}
+
+// ReceiptRef returns the counter whose existence proves that c has had an edit with the given receipt.
+//
+//	slot [2] | TypeDedupe [2] | slotReceipt [1] | vertex | metric [1] | receipt
+//	slot [2] | TypeDedupe [2] | slotReceipt [1] | 0xFF | SHA-256 of the free-form key [16] | receipt
+//
+// A receipt outlives a free-form counter, whose key may hold personal data, so it stores only a hash.
+func ReceiptRef(c *graph.CounterRef, receipt string) counter.Ref {
+	slot, row := uint16(c.Slot()), append(ReceiptPrefix(c.Vertex), byte(c.Metric))
+	if c.Key != "" {
+		hash := sha256.Sum256([]byte(c.Key))
+		row = append(append(SlotReceiptPrefix(slot), 0xff), hash[:16]...)
+	}
+	return counter.Ref{Slot: slot, Row: append(row, receipt...)}
+}
+
+// ParseReceiptKey returns the metric to which a receipt belongs. It returns false for the receipt of a
+// free-form counter, and for other rows.
+func ParseReceiptKey(key []byte) (c graph.CounterRef, ok bool) {
+	const prefix, metric = 5, 5 + len(VertexPrefix{})
+	if len(key) <= metric || binary.BigEndian.Uint16(key[2:]) != TypeDedupe || key[4] != slotReceipt ||
+		key[prefix] == 0xff {
+		return c, false
+	}
+	c.Vertex, ok = VertexOfKey(key[prefix:])
+	c.Metric = graph.Metric(key[metric])
+	return c, ok
+}
+
 // appendQuota appends: "name" | ±limit | ±period | ±UTC offset.
 func appendQuota(b []byte, q *graph.Quota) []byte {
 	return appendVarints(wire.AppendBytes(b, q.Name), q.Limit, q.PeriodSeconds, q.UTCOffsetSeconds)
@@ -173,6 +214,7 @@ const (
 	editHasCondition
 	editKeepExpiry
 	editRejectPastExpiry
+	editHasReceipt
 	editFlagsEnd
 )
 
@@ -186,7 +228,7 @@ func flagIf(set bool, flag byte) byte {
 // EncodeEdits returns a command with the edits at the given indexes, in that order. The result of the
 // command is a []graph.EditResult.
 //
-//	edit = counter | kind [1] | flags [1] | ±value | ±min | ±max | ±expiry | quota | condition [1]
+//	edit = counter | kind [1] | flags | ±value | ±min | ±max | ±expiry | quota | condition [1] | "receipt"
 //
 // The fields after the value are present only if their flags are set.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
@@ -198,8 +240,9 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		flags := flagIf(e.Bounds.HasMin, editHasMin) | flagIf(e.Bounds.HasMax, editHasMax) |
 			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
-			flagIf(e.RejectPastExpiry, editRejectPastExpiry)
-		b = binary.AppendVarint(append(appendCounter(b, &e.Counter), byte(e.Kind), flags), e.Value)
+			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt)
+		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), uint64(flags))
+		b = binary.AppendVarint(b, e.Value)
 		for bit, v := range [...]int64{e.Bounds.Min, e.Bounds.Max, e.ExpireAt} { // in the order of their flags
 			if flags&(1<<bit) != 0 {
 				b = binary.AppendVarint(b, v)
@@ -211,6 +254,9 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		if e.If != 0 {
 			b = append(b, byte(e.If))
 		}
+		if e.Receipt != "" {
+			b = wire.AppendBytes(b, e.Receipt)
+		}
 	}
 	return b
 }
@@ -218,8 +264,8 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 // DecodeEdit reads one edit of a CmdEdit after its write ID. It leaves the ID field zero.
 func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte())}
-	flags := d.Byte()
-	optional := func(flag byte) int64 {
+	flags := d.Uvarint()
+	optional := func(flag uint64) int64 {
 		if flags&flag == 0 {
 			return 0
 		}
@@ -234,6 +280,9 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	}
 	if flags&editHasCondition != 0 {
 		e.If = counter.Condition(d.Byte())
+	}
+	if flags&editHasReceipt != 0 {
+		e.Receipt = string(d.Bytes())
 	}
 	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags >= editFlagsEnd {
 		d.Failf("counter edit has unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)

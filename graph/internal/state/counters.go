@@ -97,8 +97,8 @@ func (cs *counterSet) markChanged(c graph.CounterRef, before int64) {
 	}
 }
 
-// removeVertex removes a vertex's client-writable counters, and the quota usage of those counters
-// and of its edges. It skips derived counters, which decrease as the vertex's edges are deleted.
+// removeVertex removes a vertex's client-writable counters, their receipts, and the quota usage of those
+// counters and of its edges. It skips derived counters, which decrease as the vertex's edges are deleted.
 func (cs *counterSet) removeVertex(v graph.Vertex) error {
 	for _, def := range cs.meta.schema.Metrics(v.Type) {
 		if def.Derived {
@@ -113,7 +113,8 @@ func (cs *counterSet) removeVertex(v graph.Vertex) error {
 			return fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
 		}
 	}
-	return cs.deleteQuotas(edgeQuotaOwner(v))
+	return errors.Join(cs.deleteQuotas(edgeQuotaOwner(v)),
+		cs.state.DeleteRows(uint16(graph.SlotOf(v)), codec.ReceiptPrefix(v)))
 }
 
 // applyEdits applies a CmdEdit. An edit's result is zero if the shard does not serve the counter's
@@ -187,6 +188,8 @@ func editResult(e *graph.CounterEdit, effect codec.EditEffect) graph.EditResult 
 	switch {
 	case effect.QuotaResetAt != 0:
 		res.Err = &graph.LimitError{Name: e.Quota.Name, Limit: e.Quota.Limit, ResetAt: effect.QuotaResetAt}
+	case res.Outcome == counter.ConditionFailed && e.Receipt != "":
+		res.Err = fmt.Errorf("the counter already has the receipt %q: %w", e.Receipt, graph.ErrConditionFailed)
 	case res.Outcome == counter.Overflow:
 		res.Err = graph.ErrOverflow
 	case res.Outcome == counter.ExpiryInPast:
@@ -203,6 +206,14 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
 	}
 	cs.log.activity.AddOperation(graph.Slot(edit.Ref.Slot))
+	var receipt counter.Ref
+	if e.Receipt != "" {
+		receipt = codec.ReceiptRef(&e.Counter, e.Receipt)
+		if earlier, err := cs.state.Get(receipt, now); earlier.Exists || err != nil {
+			effect.Outcome = counter.ConditionFailed
+			return effect, err
+		}
+	}
 	if e.Quota != nil { // The quota is the last check, so that a rejected edit does not consume it.
 		old, err := cs.state.Get(edit.Ref, now)
 		if res, _ := edit.Evaluate(old, now); res.Changed && err == nil {
@@ -214,6 +225,9 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 	}
 	if effect.EditResult, err = cs.state.Edit(edit, now); effect.Changed {
 		cs.markChanged(e.Counter, effect.Before.Value)
+		if e.Receipt != "" {
+			_, err = cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put}, now)
+		}
 	}
 	return effect, err
 }

@@ -75,6 +75,10 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("edit effect", (&codec.EditEffect{EditResult: edited, QuotaResetAt: 4}).Append(nil))
 	clap := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1, Quota: quota}
 	line("cmd increment with quota", graphtest.EditCommand("", clap))
+	clap.Quota, clap.Receipt = nil, "r"
+	line("cmd increment with receipt", graphtest.EditCommand("", clap))
+	line("key receipt", codec.ReceiptRef(&graph.CounterRef{Vertex: user, Metric: 2}, "r").Row)
+	line("key receipt of free-form counter", codec.ReceiptRef(&clap.Counter, "r").Row)
 	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{

@@ -67,6 +67,9 @@ func (p planner) command(cmd []byte) {
 			if p.counter(e.Counter); e.Quota != nil {
 				p.quota(codec.CounterRowRef(&e.Counter), e.Quota)
 			}
+			if e.Receipt != "" && p.wants(prefetch.Counters, e.Counter.Slot()) {
+				p.row(prefetch.Counters, codec.ReceiptRef(&e.Counter, e.Receipt).Row)
+			}
 		}
 	case codec.CmdDeliver:
 		_ = codec.ForEachDelivery(d.Rest, func(delivery *codec.Delivery) error {

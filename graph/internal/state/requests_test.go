@@ -51,6 +51,8 @@ func (ed *editor) want(want, requestID string, es ...graph.CounterEdit) {
 			text = fmt.Sprintf("quota until %dh", limit.ResetAt/hour)
 		case errors.Is(r.Err, graph.ErrRequestIDReused):
 			text = "reused"
+		case errors.Is(r.Err, graph.ErrConditionFailed):
+			text = "duplicate"
 		case errors.Is(r.Err, graph.ErrOverflow):
 			text += " overflow"
 		case errors.As(r.Err, new(*graph.InvalidError)):
@@ -146,6 +148,7 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 		func(e *graph.CounterEdit) { e.Bounds.HasMax = false },
 		func(e *graph.CounterEdit) { e.Bounds.HasMin = true },
 		func(e *graph.CounterEdit) { e.Quota = &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 1} },
+		func(e *graph.CounterEdit) { e.Receipt = "r" },
 	} {
 		other := first
 		change(&other)
@@ -172,6 +175,25 @@ func TestRetryMatchesAfterBoundsChange(t *testing.T) {
 	ed.apply(codec.EncodeInit(77, withMaxViews(t, 6), 1))
 	ed.want("5", "a", e)
 	ed.want("5 unchanged", "b", e)
+}
+
+func TestReceiptAdmitsOneIncrement(t *testing.T) {
+	note := graph.Vertex{Type: 2, ID: 1}
+	ed := newEditor(t)
+	for _, c := range []graph.CounterRef{{Vertex: note, Metric: 1}, {Vertex: note, Metric: 2}, {Key: "a"}, {Key: "b"}} {
+		add := func(receipt string, delta int64) graph.CounterEdit {
+			return graph.CounterEdit{Counter: c, Kind: counter.Add, Value: delta, Receipt: receipt}
+		}
+		capped, limited, id := add("x", 5), add("x", 5), fmt.Sprint(c)
+		capped.Bounds, limited.Quota = counter.Bounds{HasMax: true}, &graph.Quota{Name: "q", Limit: 1, PeriodSeconds: 1}
+		ed.want(fmt.Sprintf("0 unchanged, quota until %dh", ed.now/hour), "", capped, limited) // They store no receipt.
+		ed.want("5, duplicate, 3, 3", id, add("x", 5), add("x", 7), add("xx", -2), add("zero", 0))
+		ed.want("5, duplicate, 3, 3", id, add("x", 5), add("x", 7), add("xx", -2), add("zero", 0))
+		ed.now += 5 * 366 * 24 * hour
+		ed.apply([]byte{codec.CmdExpire})
+		ed.want("duplicate, duplicate, duplicate, 4", "", add("x", 5), capped, add("zero", 9), add("", 1))
+		ed.want("0, duplicate", "", graph.CounterEdit{Counter: c, Kind: counter.Remove}, add("x", 5))
+	}
 }
 
 func TestQuotaOfIncrements(t *testing.T) {

@@ -71,9 +71,15 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 			continue
 		}
 		_, isExpiry := codec.ParseEdgeExpiryKey(key)
-		if !isExpiry && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
-			// The expiry entries of edges sort first among these rows. The rest of the slot has no types.
-			ok = it.SeekGE(binary.BigEndian.AppendUint16(nil, binary.BigEndian.Uint16(key)+1))
+		_, isReceipt := codec.ParseReceiptKey(key)
+		if !isExpiry && !isReceipt && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
+			// Among these rows, only the expiry entries of edges, which sort first, and the receipts of
+			// metrics have types.
+			slot := binary.BigEndian.Uint16(key)
+			if next = codec.SlotReceiptPrefix(slot); bytes.Compare(key, next) >= 0 {
+				next = binary.BigEndian.AppendUint16(nil, slot+1)
+			}
+			ok = it.SeekGE(next)
 			continue
 		}
 		dropped, err := d.row(it)
@@ -96,6 +102,10 @@ func (d drops) edgeType(t graph.EdgeType) bool {
 	return d.after.EdgeTypeDropped(t) && !d.before.EdgeTypeDropped(t)
 }
 
+func (d drops) metric(t graph.VertexType, m graph.Metric) bool {
+	return d.after.MetricDropped(t, m) && !d.before.MetricDropped(t, m)
+}
+
 // row reports whether the iterator's current row holds data of a type that was dropped from the schema.
 func (d drops) row(it kv.Iterator) (bool, error) {
 	if l, _, isList := codec.ParseListKey(it.Key()); isList {
@@ -103,6 +113,9 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 	}
 	if x, isExpiry := codec.ParseEdgeExpiryKey(it.Key()); isExpiry {
 		return d.edgeType(x.List.Type), nil
+	}
+	if c, isReceipt := codec.ParseReceiptKey(it.Key()); isReceipt {
+		return d.metric(c.Vertex.Type, c.Metric), nil
 	}
 	owner, ok := codec.VertexOfKey(it.Key())
 	if !ok || !codec.IsCounterKey(it.Key()) {
@@ -117,8 +130,7 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 		return false, err
 	}
 	for field := range uint16(row.Fields()) {
-		m := graph.Metric(field + 1)
-		if row.Get(field, 0).Exists && d.after.MetricDropped(owner.Type, m) && !d.before.MetricDropped(owner.Type, m) {
+		if row.Get(field, 0).Exists && d.metric(owner.Type, graph.Metric(field+1)) {
 			return true, nil
 		}
 	}

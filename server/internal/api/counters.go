@@ -156,7 +156,7 @@ func decodeIncrement(p *pb.Increment) graph.CounterEdit {
 	}
 	return graph.CounterEdit{
 		Kind: counter.Add, Value: p.Delta, Bounds: counter.BoundsOf(p.Min, p.Max), ExpireAt: p.ExpireAt,
-		Quota: decodeQuota(p.Quota),
+		Quota: decodeQuota(p.Quota), Receipt: p.Receipt,
 	}
 }
 

@@ -13,6 +13,10 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
+const addHelp = `With --add NAME, the values are added to Liana's counters instead of replacing them. Each counter
+stores a receipt for NAME, so it is changed only once, even if the import is repeated later, on another
+machine or with other values. A counter that already has the receipt counts as existing.`
+
 // configureImport turns cmd into an import command and adds the common import flags. The command
 // passes its argument to open and imports the source that open returns.
 func configureImport(
@@ -37,6 +41,10 @@ func configureImport(
 			"or auto (bulk for files of 8 MiB or more, if possible)")
 	flags.StringVar(&f.TempDir, "temp-dir", "",
 		"directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
+	if cmd.Name() != "edges" {
+		flags.StringVar(&f.Add, "add", "",
+			"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
+	}
 	dryRun := flags.Bool("dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	resume := flags.Bool("resume", true, "resume an interrupted import of the same source")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
@@ -47,6 +55,9 @@ func configureImport(
 		f.Wait, err = wait.wait()
 		if err := cmp.Or(err, f.Validate()); err != nil {
 			return err
+		}
+		if flags.Changed("add") && f.Add == "" { // An unset shell variable must not overwrite the counters.
+			return cli.Usagef("--add: want a name for this import, such as legacy-views")
 		}
 		if args[0] == "-" && f.ProgressFile != "" {
 			return cli.Usagef("--progress-file: an import from standard input cannot be resumed; import a file instead")

@@ -124,10 +124,13 @@ a key or a vertex and metric. expire_at is a date or microseconds since 1970.
 A counter that already has the value counts as existing, so it is safe to run the import again.
 Expired counters are skipped. So are derived counters, because Liana computes them from the edges.
 
+` + addHelp + `
+
 See "liana import edges --help" for the formats, the summary, rejected rows and resuming.`,
 		Example: `  liana import counters counters.parquet
   liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note \
-    --metric views --duplicates sum`,
+    --metric views --duplicates sum
+  liana import counters recovered.csv --add recovery-1`,
 	}
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.CounterColumnRoles)
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")

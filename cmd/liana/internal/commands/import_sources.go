@@ -37,9 +37,11 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 		"Redis sorted sets to read as edges (same syntax as --set); each score is the edge's timestamp")
 	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil,
 		"Redis bitmaps to read as edges (same syntax as --set); if bit N is set, vertex N is a member")
+	flags.Uint64Var(&f.ChunkSize, "chunk-size", 0,
+		"bits per chunk of a --bitmap whose pattern has {chunk}; bit N of chunk C is vertex C*size+N")
 	flags.StringArrayVar(&f.Hashes, "hash", nil,
-		"Redis hashes to read as counters ('stats:{note}=note:views,shares') or as edges (same syntax as --set; "+
-			"field = ID, value = time)")
+		"Redis hashes to read as counters ('stats:{note}=note:views=viewnum,shares', where viewnum is a field) "+
+			"or as edges (same syntax as --set; field = ID, value = time)")
 	flags.StringArrayVar(&f.Counters, "counter", nil,
 		"Redis strings to read as counters of a vertex ('views:{note}=note:views') or as counters named by their "+
 			"key ('quota:*')")
@@ -65,6 +67,10 @@ key, and the members are note IDs. Use {src} or {dst} if both vertices have the 
 A fourth part is the label of the edges, as in 'upvotes:{note}=user:vote:note:up'.
 A string ID matches any text. If several patterns match a key, the longest pattern is used.
 
+If a bitmap is divided among several keys, mark the chunk number with {chunk}, and give the number
+of bits per chunk in --chunk-size. If the fields of a hash are counters, list them as METRIC, or as
+METRIC=FIELD if the names differ. Other fields are ignored.
+
 Every key that exists for the whole import is read, even if cluster slots move. A key may be
 read twice; its edges then count as existing. Keys that expire or are deleted before they are
 read cause a warning, and are listed in the --rejects file.
@@ -72,10 +78,14 @@ read cause a warning, and are listed in the --rejects file.
 Each counter is incremented by the difference between its values in Redis and Liana instead of
 being overwritten, so concurrent increments are not lost. It is safe to run the import again.
 
+` + addHelp + `
+
 Provide the password in $` + migrate.PasswordEnv + " or with --password-file.",
 		Example: `  liana import redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
   liana import redis rediss://app@cache.example --zset 'likers:{note}=user:like:note' --score ms \
-    --counter 'views:{note}=note:views' --counter 'quota:*'`,
+    --counter 'views:{note}=note:views' --counter 'quota:*'
+  liana import redis redis://cache.example --bitmap 'bm:like:post:{note}:{chunk}=user:like:note' --chunk-size 32768
+  liana import redis redis://cache.example --hash 'stats:{note}=note:views=viewnum,shares' --add legacy-stats`,
 	}
 	addRedisFlags(flags, cmd)
 	configureImport(env, cmd, "redis", func(ctx context.Context, url string) (migrate.Source, error) {
@@ -106,13 +116,21 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addAllow1970Flag(&f.Allow1970, cmd)
 }
 
+// addCounterTableFlags adds the flags of a table that may hold either edges or counters.
+func addCounterTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
+	addTableFlags(f, cmd)
+	cmd.Flags().StringVar(&f.VertexType, "vertex-type", "", "vertex type of a table of counters, such as note")
+	cmd.Flags().Lookup("columns").Usage += "; for counters, they are vertex_id and metric:NAME"
+}
+
 func newImportTableCommand(env *cli.Env, scheme string) *cobra.Command {
 	flags := new(migrate.TableOptions)
 	name := map[string]string{"mysql": "MySQL or MariaDB", "postgres": "PostgreSQL"}[scheme]
 	cmd := &cobra.Command{
 		Use:   scheme + " URL",
-		Short: "Import edges from a table in " + name,
-		Long: `Import edges from a live table with one edge per row.
+		Short: "Import edges or counters from a table in " + name,
+		Long: `Import edges from a live table with one edge per row, or counters from a table with one vertex
+per row.
 
 Rows are read in pages of --batch rows, ordered by the primary key or another unique NOT NULL
 key. No locks or transactions are held. Rows that are appended during the import are included.
@@ -130,6 +148,12 @@ Provide the password in $` + migrate.PasswordEnv + ` or with --password-file, no
 Dates without a time zone use --time-zone. NULL and invalid dates, such as '0000-00-00', are
 replaced by --no-time, with a warning.
 
+For counters, give --vertex-type, and the roles vertex_id and metric:NAME. Each counter is
+incremented by the difference between its values in the table and in Liana. NULL counts as 0. The
+vertex_id column must be unique, and should have an index.
+
+` + addHelp + `
+
 See "liana import edges --help" for the summary, rejected rows and resuming.`,
 		Example: fmt.Sprintf(
 			`  liana import %[1]s %[1]s://app@db.example/shop --table likes \
@@ -140,9 +164,11 @@ See "liana import edges --help" for the summary, rejected rows and resuming.`,
     --columns src=user_id,dst=target_id,dst_type=target_type \
     --type like --from user --to note=Post,comment=Comment --where 'score = 1 AND deleted_at IS NULL'
   liana import %[1]s %[1]s://app@db.example/shop --table post_likes --key-columns id \
-    --columns src=user_id,dst=target_id --type like --from user --to note`, scheme),
+    --columns src=user_id,dst=target_id --type like --from user --to note
+  liana import %[1]s %[1]s://app@db.example/shop --table notes --vertex-type note \
+    --columns vertex_id=id,metric:views=view_count,metric:shares=share_count`, scheme),
 	}
-	addTableFlags(flags, cmd)
+	addCounterTableFlags(flags, cmd)
 	configureImport(env, cmd, "TABLE", func(ctx context.Context, url string) (migrate.Source, error) {
 		if err := flags.Compile(time.Now()); err != nil {
 			return nil, err

@@ -19,6 +19,8 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
 	flags.BoolVar(&f.Yes, "yes", false,
 		"with --repair, confirm a repair that deletes most edges of a type, or whose sample has no edge in Liana")
+	flags.IntVar(&f.MaxRepairs, "max-repairs", migrate.MaxSuspects,
+		"with --full --repair, repair nothing if more than this many edges differ")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
 	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
@@ -42,9 +44,11 @@ Both sides may be written during the comparison. Each difference is rechecked th
 is reported only if it persists.
 
 --repair adds, updates and deletes edges in Liana to match the source. Do not use it if edges
-of the same type also come from another source. Nothing is repaired if more than 10,000 edges
-differ. An edge that is "not found on recheck" is kept: its row was just deleted, or has an integer ID
-with leading zeros (007), which cannot be looked up.
+of the same type also come from another source. An edge that is "not found on recheck" is kept: its row
+was just deleted, or has an integer ID with leading zeros (007), which cannot be looked up.
+
+Nothing is repaired if more than --max-repairs edges differ. If you raise that limit, the edges are
+repaired in batches of 10,000. To continue an interrupted repair, run the same command again.
 
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
 and prints the command that imports them again. --repair --dry-run changes nothing.
@@ -71,8 +75,9 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 	})
 	cmd := &cobra.Command{
 		Use:   scheme + " URL",
-		Short: "Compare Liana's edges with a table",
-		Long: "Compare Liana's edges with a table. Specify the table as for \"liana import " + scheme + "\".\n\n" +
+		Short: "Compare Liana's edges or counters with a table",
+		Long: "Compare Liana's edges or counters with a table. Specify the table as for \"liana import " + scheme +
+			"\".\nCounters are compared only with --full, and are not repaired.\n\n" +
 			verifyHelp +
 			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column." +
 			"\nRows that do not satisfy --where count as absent, so --repair deletes their edges.",
@@ -80,7 +85,9 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			`  liana verify %[1]s %[1]s://app@db.example/shop --table likes \
     --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
   liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id \
-    --type like --from user --to note --full -o json`, scheme),
+    --type like --from user --to note --full -o json
+  liana verify %[1]s %[1]s://app@db.example/shop --table notes --vertex-type note \
+    --columns vertex_id=id,metric:views=view_count --full`, scheme),
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := flags.VerifyOptions.Validate(); err != nil {
@@ -88,6 +95,9 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			}
 			if err := flags.TableOptions.Compile(time.Now()); err != nil {
 				return err
+			}
+			if !flags.Full && flags.HasCounters() {
+				return cli.Usagef("counters are not sampled: add --full to compare them")
 			}
 			table, err := migrate.OpenTable(cmd.Context(), scheme, args[0], &flags.TableOptions, env.Logf)
 			if err != nil {
@@ -98,7 +108,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 		},
 	}
 	addVerifyFlags(&flags.VerifyOptions, cmd)
-	addTableFlags(&flags.TableOptions, cmd)
+	addCounterTableFlags(&flags.TableOptions, cmd)
 	return cmd
 }
 

@@ -74,6 +74,7 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			}
 			liana(append(verify, "--table", "nothing")...).expect(t, exitNotChecked, "nothing")
 			verifyTableAttributes(t, s)
+			checkCounterColumns(t, s)
 		})
 	}
 }

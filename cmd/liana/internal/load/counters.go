@@ -41,6 +41,9 @@ type CounterSync struct {
 	// Static is true if the source never changes. Liana's counter then also gets the exact expiration
 	// time of the source.
 	Static bool
+	// Receipt, if not empty, makes CounterSync add the source's values to Liana's instead of copying them.
+	// The server stores the receipt with each increment, and rejects a second increment that has it.
+	Receipt string
 }
 
 // maxStableReadAttempts limits the reads of a source counter that keeps changing. After the last
@@ -50,6 +53,9 @@ const maxStableReadAttempts = 5
 // apply writes the counters of a batch. c may be nil if the batch has none.
 func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 	remaining := t.batch.Counters
+	if len(remaining) > 0 && c.Receipt != "" {
+		return c.add(ctx, t)
+	}
 	for attempt := 1; len(remaining) > 0; attempt++ {
 		before, stored, err := c.ReadBoth(ctx, remaining)
 		if err != nil {
@@ -61,10 +67,7 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 		for i, row := range remaining {
 			current := stored[i]
 			switch {
-			case row.Err != nil:
-				t.Rejected = append(t.Rejected, row.rejected(row.Err.Error()))
-			case row.Vanished:
-				t.Vanished = append(t.Vanished, row.rejected(ReasonVanished))
+			case t.recordUnreadable(row):
 			case row.Value != before[i] && attempt < maxStableReadAttempts,
 				changing[cli.FormatCounter(row.Ref)]:
 				// This counter already has a pending increment, so reread it later.
@@ -90,6 +93,30 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 		remaining = unstable
 	}
 	return nil
+}
+
+// add adds the values of a batch to Liana's counters.
+func (c *CounterSync) add(ctx context.Context, t *batchTally) error {
+	if err := c.ReadSource(ctx, t.batch.Counters); err != nil {
+		return err
+	}
+	rows := slices.DeleteFunc(slices.Clone(t.batch.Counters), t.recordUnreadable)
+	var increments []*lianav1.Increment
+	for _, row := range rows {
+		increments = append(increments,
+			&lianav1.Increment{Counter: row.Ref, Delta: row.Value, ExpireAt: row.ExpireAt, Receipt: c.Receipt})
+	}
+	return c.increment(ctx, t, rows, increments)
+}
+
+// recordUnreadable counts row and returns true if the source has no valid value for it.
+func (t *batchTally) recordUnreadable(row *CounterRow) bool {
+	if row.Err != nil {
+		t.Rejected = append(t.Rejected, row.rejected(row.Err.Error()))
+	} else if row.Vanished {
+		t.Vanished = append(t.Vanished, row.rejected(ReasonVanished))
+	}
+	return row.Err != nil || row.Vanished
 }
 
 // canIncrement reports whether an increment can make current equal to row. An increment does not
@@ -159,6 +186,8 @@ func (c *CounterSync) increment(
 	}
 	for i, result := range resp.GetResults() {
 		switch {
+		case result.GetErrorReason() == "CONDITION_FAILED": // The counter already has the receipt.
+			t.Existing++
 		case result.GetErrorReason() != "":
 			t.Rejected = append(t.Rejected, rows[i].rejected(result.GetErrorMessage()))
 		case !result.GetChanged():
@@ -173,7 +202,7 @@ func (c *CounterSync) increment(
 
 func failedTemporarily(r *lianav1.IncrementResult) bool {
 	switch r.GetErrorReason() {
-	case "", "OVERFLOW", "INVALID_FIELD", "DERIVED_METRIC", "VERTEX_DELETING":
+	case "", "OVERFLOW", "INVALID_FIELD", "DERIVED_METRIC", "VERTEX_DELETING", "CONDITION_FAILED":
 		return false
 	}
 	return true

@@ -24,6 +24,8 @@ func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Reject
 type checkpoint struct {
 	Source  string `json:"source"`
 	Mapping string `json:"mapping"`
+	// Add is the value of --add. The server's receipts, not the checkpoint, prevent a second addition.
+	Add string `json:"add,omitempty"`
 	// Cluster is the ID of the target cluster. An import into a different cluster starts from the beginning.
 	Cluster string `json:"cluster"`
 	// Token is a consistency token from the start of the import. It is used to detect a restore from
@@ -51,6 +53,8 @@ func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 		return "the " + noun + " has changed"
 	case c.Mapping != now.Mapping:
 		return "the column mapping has changed"
+	case c.Add != now.Add:
+		return "--add has changed"
 	case c.Cluster != now.Cluster:
 		return "it belongs to another cluster"
 	}

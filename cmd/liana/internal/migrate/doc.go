@@ -10,9 +10,14 @@
 // mapping and the cluster are the same, and the cluster has not been restored from a backup. If the
 // edge type is empty, Import can use a bulk load (package upload) instead, which is much faster.
 //
+// An import with [ImportOptions.Add] adds to counters. Each increment carries the import's name as
+// its receipt, which the server stores with the counter. The import can therefore repeat any row, and
+// does not depend on its checkpoint for correctness.
+//
 // [Verify] compares either a sample or everything. The source and Liana list edges in different
 // orders, so a full comparison sorts both on local disk and merges them. Both sides may change
 // meanwhile, so each difference is rechecked with point lookups before it is reported or repaired.
-// Repair is needed because of a race: if the application deletes an edge after the import has read
-// it but before the import has written it, the import recreates the edge in Liana.
+// The differences are also queued on disk, and are repaired in batches. Repair is needed because of a
+// race: if the application deletes an edge after the import has read it but before the import has
+// written it, the import recreates the edge in Liana.
 package migrate

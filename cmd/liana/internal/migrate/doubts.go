@@ -227,7 +227,7 @@ func doubtError(ctx context.Context, source Source, doubts ...string) error {
 	}
 	var text strings.Builder
 	text.WriteString("nothing was written, because " + strings.Join(doubts, "\nand because "))
-	if preview, err := readPreview(ctx, source); err == nil && len(preview.Rows) > 0 {
+	if preview, err := readPreview(ctx, source, false); err == nil && len(preview.Rows) > 0 {
 		text.WriteString("\nthe first rows would be read as follows:")
 		for _, row := range preview.Rows {
 			fmt.Fprintf(&text, "\n  %s %d: %s", preview.RowNoun, row.Number, row)

@@ -42,7 +42,8 @@ type counterFile struct {
 }
 
 // OpenCounterFile is like OpenEdgeFile, but for counters. Importing the source sets each counter to
-// the value in the file. It skips derived counters and counters that have expired.
+// the value in the file, or adds that value with ImportOptions.Add. It skips derived counters and
+// counters that have expired.
 func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf func(string, ...any)) (Source, error) {
 	kind := counterKind(opts.VertexType, opts.Metric)
 	file, err := openDataFile(name, stdin, opts.FileOptions, kind, logf)
@@ -96,6 +97,9 @@ func (s *counterFile) info() sourceInfo {
 	info.duplicates = []string{"first", "last", "sum"}
 	info.resolveDuplicates = s.resolveDuplicates
 	info.staticCounters = true
+	if !s.Seekable() { // Only the first of several rows of a counter would be added.
+		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
+	}
 	info.readCounters = func(_ context.Context, rows []*load.CounterRow) error {
 		now := time.Now().UnixMicro()
 		for _, row := range rows {

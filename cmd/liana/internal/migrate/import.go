@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/status"
 
@@ -32,6 +33,9 @@ type ImportOptions struct {
 	Rate         int
 	Mode         string
 	TempDir      string
+	// Add, if not empty, names an import that adds to the counters instead of setting them. Each counter
+	// accepts a name only once.
+	Add string
 }
 
 // Validate returns a usage error for invalid options.
@@ -49,6 +53,9 @@ func (o *ImportOptions) Validate() error {
 	}
 	if o.Mode == "bulk" && o.Rate > 0 {
 		return cli.Usagef("--rate: a bulk load has no rate limit; use --mode online")
+	}
+	if len(o.Add) > graph.MaxReceipt || !utf8.ValidString(o.Add) {
+		return cli.Usagef("--add: want a name of 1 to %d bytes of UTF-8, got %q", graph.MaxReceipt, o.Add)
 	}
 	if o.Rate < 0 {
 		return cli.Usagef("--rate: want rows per second, or 0 for no limit, got %d", o.Rate)
@@ -122,6 +129,10 @@ type sourceInfo struct {
 	// readCounters sets each row to its counter's current value in the source. It is nil if the
 	// source has no counters.
 	readCounters func(context.Context, []*load.CounterRow) error
+	// metrics lists the metrics that the flags of a table or of Redis keys select.
+	metrics []metricMapping
+	// addConflict, if not empty, is the reason that --add cannot be used with the source.
+	addConflict string
 }
 
 // Summary is the result of an import. For a resumed import, the counts include the earlier runs.
@@ -157,7 +168,7 @@ func Import(
 	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
 		return nil, err
 	}
-	if !opts.NoResume {
+	if r.checkpoint.Add = opts.Add; !opts.NoResume {
 		if err := r.resume(ctx); err != nil {
 			return nil, err
 		}
@@ -211,6 +222,7 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		Source: batches,
 		Counters: &load.CounterSync{
 			Client: r.target.Counters, ReadSource: r.source.readCounters, Static: r.source.staticCounters,
+			Receipt: opts.Add,
 		},
 		Wait:         opts.Wait,
 		InFlight:     opts.InFlight,
@@ -260,11 +272,23 @@ func newCheckpoint(ctx context.Context, target Target, info sourceInfo, cluster 
 }
 
 func prepareImport(ctx context.Context, source Source, target Target, opts ImportOptions) (inspection, error) {
-	if valid := source.info().duplicates; opts.Duplicates != "" && !slices.Contains(valid, opts.Duplicates) {
+	info := source.info()
+	switch {
+	case opts.Duplicates != "" && len(info.duplicates) == 0:
+		return inspection{}, cli.Usagef("--duplicates: this source must have only one row for each vertex")
+	case opts.Duplicates != "" && !slices.Contains(info.duplicates, opts.Duplicates):
 		return inspection{}, cli.Usagef("--duplicates: for this source, want one of %s; got %q",
-			strings.Join(valid, ", "), opts.Duplicates)
+			strings.Join(info.duplicates, ", "), opts.Duplicates)
+	case opts.Add != "" && info.readCounters == nil:
+		return inspection{}, cli.Usagef("--add: applies only to counters, but the flags select none")
+	case opts.Add != "" && info.addConflict != "":
+		return inspection{}, cli.Usagef("--add: %s", info.addConflict)
 	}
-	return prepare(ctx, source, target, opts.Duplicates, opts.BatchSize)
+	out, err := prepare(ctx, source, target, opts.Duplicates, opts.BatchSize)
+	if err != nil {
+		return out, err
+	}
+	return out, checkMetrics(out.schema, info.metrics, true)
 }
 
 // tokenRequest returns a dummy counter read whose response carries a current consistency token. The

@@ -150,7 +150,7 @@ func bindSchema(ctx context.Context, target Target, info sourceInfo) (*graph.Sch
 	if info.bind != nil {
 		info.bind(schema)
 	}
-	return schema, nil
+	return schema, checkMetrics(schema, info.metrics, false)
 }
 
 func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *graph.Schema) error {

@@ -41,6 +41,7 @@ type PreviewRow struct {
 	Labels     []string          `json:"labels,omitempty"`
 	ExpireAt   string            `json:"expire_at,omitempty"` // of an edge, in RFC 3339
 	Value      *int64            `json:"value,omitempty"`
+	Add        bool              `json:"add,omitempty"` // Value is added to the counter
 	Warning    string            `json:"warning,omitempty"`
 }
 
@@ -56,10 +57,13 @@ func (p PreviewRow) String() string {
 		if p.ExpireAt != "" {
 			parts = append(parts, "expires "+p.ExpireAt)
 		}
-	case p.Time != "":
-		parts = []string{fmt.Sprintf("%s = %d", p.Counter, *p.Value), "expires " + p.Time}
+	case p.Add:
+		parts = []string{fmt.Sprintf("%s += %d", p.Counter, *p.Value)}
 	default:
 		parts = []string{fmt.Sprintf("%s = %d", p.Counter, *p.Value)}
+	}
+	if p.Counter != "" && p.Time != "" {
+		parts = append(parts, "expires "+p.Time)
 	}
 	return strings.Join(slices.DeleteFunc(append(parts, p.Warning), func(part string) bool { return part == "" }), "  ")
 }
@@ -74,10 +78,10 @@ func Preview(ctx context.Context, source Source, target Target, opts ImportOptio
 	if err != nil {
 		return nil, err
 	}
-	return readPreview(ctx, source)
+	return readPreview(ctx, source, opts.Add != "")
 }
 
-func readPreview(ctx context.Context, source Source) (*PreviewResult, error) {
+func readPreview(ctx context.Context, source Source, add bool) (*PreviewResult, error) {
 	info := source.info()
 	rows, err := source.rows(ctx, nil, previewRows)
 	if err != nil {
@@ -95,6 +99,7 @@ func readPreview(ctx context.Context, source Source) (*PreviewResult, error) {
 		case next.vanished:
 			continue
 		case next.counter != nil:
+			out.Add = add
 			err = out.setCounter(ctx, info, next.counter)
 		default:
 			err = out.setEdge(next)

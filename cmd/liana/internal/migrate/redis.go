@@ -24,6 +24,7 @@ type RedisOptions struct {
 	Sets, SortedSets, Hashes, Bitmaps, Counters []string
 	ScoreUnit, NoTime, Expiring                 string
 	Allow1970                                   bool
+	ChunkSize                                   uint64
 
 	// The remaining fields are set by Compile.
 	keys        []*keyMapping
@@ -64,11 +65,17 @@ func (o *RedisOptions) Compile(now time.Time) error {
 				return err
 			}
 			key.flag = fmt.Sprintf("%s %q", group.flag, text)
+			if err := key.useChunks(o.ChunkSize); err != nil {
+				return err
+			}
 			o.keys = append(o.keys, key)
 		}
 	}
 	if len(o.keys) == 0 {
 		return cli.Usagef("select the keys to read with at least one of --set, --zset, --hash, --bitmap and --counter")
+	}
+	if o.ChunkSize > 0 && !slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.ChunkSize > 0 }) {
+		return cli.Usagef("--chunk-size: requires a --bitmap pattern with {chunk}, such as 'likers:{note}:{chunk}'")
 	}
 	if o.Expiring != "keep" && o.Expiring != "skip" {
 		return cli.Usagef("--expiring: want keep or skip, got %q", o.Expiring)
@@ -128,27 +135,43 @@ func (s *redisSource) info() sourceInfo {
 		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
 		settings: []any{
 			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime,
-			opts.Expiring,
+			opts.Expiring, opts.ChunkSize,
 		},
 		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind,
 		duplicates: []string{"first", "last"},
 		unitAdvice: scoreUnitAdvice,
 	}
 	for i, key := range opts.keys {
-		info.parts = append(info.parts, s.part(i))
+		info.parts = append(info.parts, s.part(i, ""))
 		if key.edges != nil {
 			info.mappings = append(info.mappings, key.edges)
 		}
+		for _, m := range key.metrics {
+			if m.field != m.metric { // The schema cannot reveal a typo in the name of this field.
+				info.parts = append(info.parts, s.part(i, m.field))
+			}
+			if slices.ContainsFunc(info.metrics, m.sameMetric) {
+				info.addConflict = fmt.Sprintf("several patterns select %s:%s, but a counter accepts a name only "+
+					"once; import each pattern with its own name", m.vertex, m.metric)
+			}
+			info.metrics = append(info.metrics, m)
+		}
+	}
+	if !opts.HasCounters() {
+		info.addConflict = "applies only to counters, but the flags select none"
 	}
 	return info
 }
 
-// part returns the keys of one pattern.
-func (s *redisSource) part(index int) sourcePart {
+// part returns the keys of one pattern. If field is not empty, it returns only that field of each hash.
+func (s *redisSource) part(index int, field string) sourcePart {
 	key := s.opts.keys[index]
 	part := sourcePart{name: key.flag, rows: func(context.Context, int) rowReader {
-		return &redisRows{opts: s.opts, reader: s.client.ReadPattern(s.patterns(), index)}
+		return &redisRows{opts: s.opts, reader: s.client.ReadPattern(s.patterns(), index), field: field}
 	}}
+	if field != "" {
+		part.name = fmt.Sprintf("the field %q of %s", field, key.flag)
+	}
 	if key.edges != nil && s.opts.scoreMicros != 0 && (key.Kind == rediskeys.SortedSet || key.Kind == rediskeys.Hash) {
 		part.timeRole = "time_" + s.opts.ScoreUnit
 		part.useRole = func(role string) string { return "--score " + strings.TrimPrefix(role, "time_") }
@@ -186,6 +209,7 @@ type redisRows struct {
 	}
 	opts    *RedisOptions
 	members uint64
+	field   string // if not empty, the only hash field to return
 }
 
 func (r *redisRows) fraction() float64 { return -1 } // The total is unknown.
@@ -197,8 +221,8 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			return row{}, err
 		}
 		key := r.opts.keys[item.Pattern]
-		if key.edges == nil && key.Kind == rediskeys.Hash && !slices.Contains(key.metrics, item.Member) &&
-			!item.Vanished && item.Err == nil {
+		if key.edges == nil && key.Kind == rediskeys.Hash && !item.Vanished && item.Err == nil &&
+			(key.metric(item.Member) == "" || r.field != "" && r.field != item.Member) {
 			continue // This hash field is not a selected metric.
 		}
 		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {
@@ -259,9 +283,9 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 	if err != nil {
 		return nil, rejectf("%s: %v", item.Key, err)
 	}
-	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: id}, Metric: k.metrics[0]}
+	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: id}, Metric: k.metrics[0].metric}
 	if out.Field != "" {
-		out.Ref.Metric = out.Field
+		out.Ref.Metric = k.metric(out.Field)
 	}
 	return out, nil
 }
@@ -278,11 +302,8 @@ func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow)
 	}
 	for i, row := range rows {
 		row.Vanished, row.ExpireAt, row.Err = readings[i].Vanished, readings[i].ExpireAt, readings[i].Err
-		if row.Vanished || row.Err != nil {
-			continue
-		}
-		if row.Value, err = strconv.ParseInt(readings[i].Value, 10, 64); err != nil {
-			row.Err = fmt.Errorf("%q is not a 64-bit integer", readings[i].Value)
+		if !row.Vanished && row.Err == nil {
+			row.Value, row.Err = parseCounterValue(readings[i].Value)
 		}
 	}
 	return nil

@@ -1,7 +1,9 @@
 package migrate
 
 import (
+	"cmp"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,9 +23,9 @@ type keyMapping struct {
 	// vertex is the vertex type of the ID in the Redis key. It is empty for counters that belong to
 	// no vertex.
 	vertex string
-	// metrics names the vertex counters to import: one per field for a Redis hash, or just one for a
+	// metrics lists the vertex counters to import: one per field for a Redis hash, or just one for a
 	// Redis string.
-	metrics []string
+	metrics []metricMapping
 }
 
 const (
@@ -35,12 +37,18 @@ const (
 // braces are literal.
 var placeholder = regexp.MustCompile(`\{(\w+)\}`)
 
-// parseEdgeKeys parses PATTERN=FROM:TYPE:TO[:LABEL]. For hashes it also accepts PATTERN=VERTEX:METRICS.
+// parseEdgeKeys parses PATTERN=FROM:TYPE:TO[:LABEL]. For hashes it also accepts
+// PATTERN=VERTEX:METRIC[=FIELD],...
 func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time) (*keyMapping, error) {
 	pattern, role, _ := strings.Cut(text, "=")
 	parts := strings.SplitN(role, ":", 4)
 	at := placeholder.FindStringSubmatchIndex(pattern)
-	if kind == rediskeys.Hash && len(parts) == 2 {
+	if before, after, chunked := strings.Cut(pattern, rediskeys.Chunk); chunked && kind == rediskeys.Bitmap {
+		// The chunk number may precede the ID, so hide its placeholder.
+		at = placeholder.FindStringSubmatchIndex(before + strings.Repeat(" ", len(rediskeys.Chunk)) + after)
+	}
+	if _, metrics, _ := strings.Cut(role, ":"); kind == rediskeys.Hash &&
+		(len(parts) == 2 || strings.Contains(metrics, "=")) { // The name of a field may contain a colon.
 		return parseCounterKeys(flag, kind, text)
 	}
 	if at == nil || len(parts) < 3 || strings.ContainsAny(role, ",=") {
@@ -73,6 +81,43 @@ func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMappin
 	if at == nil || !named || vertex == "" || metrics == "" {
 		return nil, cli.Usagef("%s: %s, got %q", flag, counterPatternUsage, text)
 	}
-	return &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
-		vertex: vertex, metrics: strings.Split(metrics, ",")}, nil
+	out := &keyMapping{
+		Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]}, vertex: vertex,
+	}
+	for entry := range strings.SplitSeq(metrics, ",") {
+		metric, field, renamed := strings.Cut(entry, "=")
+		m := metricMapping{flag, vertex, metric, cmp.Or(field, metric)}
+		switch {
+		case kind != rediskeys.Hash && metric != metrics:
+			return nil, cli.Usagef("%s: %s, got %q", flag, counterPatternUsage, text)
+		case renamed && field == "" || out.metric(m.field) != "" || slices.ContainsFunc(out.metrics, m.sameMetric):
+			return nil, cli.Usagef("%s: want METRIC or METRIC=FIELD, such as views=viewnum, "+
+				"with each metric and each field only once; got %q", flag, metrics)
+		}
+		out.metrics = append(out.metrics, m)
+	}
+	return out, nil
+}
+
+// metric returns the metric that a hash field holds, or "" if the field is not selected.
+func (k *keyMapping) metric(field string) string {
+	if i := slices.IndexFunc(k.metrics, func(m metricMapping) bool { return m.field == field }); i >= 0 {
+		return k.metrics[i].metric
+	}
+	return ""
+}
+
+// useChunks applies --chunk-size to a bitmap whose pattern has a chunk number.
+func (k *keyMapping) useChunks(size uint64) error {
+	switch chunks := strings.Count(k.Prefix+" "+k.Suffix, rediskeys.Chunk); {
+	case k.Kind != rediskeys.Bitmap || chunks == 0:
+		return nil
+	case chunks > 1 || strings.HasSuffix(k.Prefix, rediskeys.Chunk) || strings.HasPrefix(k.Suffix, rediskeys.Chunk):
+		return cli.Usagef("%s: want one {chunk}, with a separator between it and the ID", k.flag)
+	case size < 1 || size > rediskeys.MaxBits: // There is no default, because a wrong size yields valid IDs.
+		return cli.Usagef("--chunk-size: %s needs the number of bits per chunk, such as 32768; want 1 to %d, got %d",
+			k.flag, uint64(rediskeys.MaxBits), size)
+	}
+	k.ChunkSize = size
+	return nil
 }

@@ -18,8 +18,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// TableOptions select a table and map its rows to edges. The fields correspond to the flags of
-// "liana import mysql".
+// TableOptions select a table and map its rows to edges or to the metrics of vertices. The fields
+// correspond to the flags of "liana import mysql".
 type TableOptions struct {
 	Credentials
 	Mapping    Mapping
@@ -30,7 +30,11 @@ type TableOptions struct {
 	TimeZone   string
 	NoTime     string
 	Allow1970  bool
+	VertexType string
 
+	// metrics is empty if the rows are edges. Otherwise sqlColumns holds the vertex ID and then the
+	// column of each metric.
+	metrics []metricMapping
 	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
 	sqlColumns []sqltable.Column
 	// defaultTime is the --no-time value in microseconds, or 0 if rows without a time are rejected.
@@ -60,6 +64,9 @@ func (o *TableOptions) Compile(now time.Time) error {
 		}
 		roles = append(roles, role)
 		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"})
+	}
+	if o.VertexType != "" || slices.Contains(roles, "vertex_id") {
+		return o.compileCounters(roles)
 	}
 	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
 		return cli.Usagef("--columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
@@ -101,6 +108,9 @@ func OpenTable(
 	s := &tableSource{database: database, opts: opts, address: u.Host + u.Path}
 	if s.Table, err = database.Table(ctx, selection); err != nil {
 		return nil, errors.Join(err, s.Close())
+	}
+	if opts.HasCounters() {
+		return &counterTable{tableSource: s}, nil
 	}
 	if len(s.Zoneless) > 0 {
 		zone, err := database.Zone(ctx)

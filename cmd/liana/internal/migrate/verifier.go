@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,8 +39,10 @@ type verifier struct {
 	report  Report
 	// suspects holds the edges that may differ between the source and Liana, and must be rechecked.
 	suspects []edgeID
-	// overflow counts the differences beyond MaxSuspects. They are not rechecked.
-	overflow uint64
+	// found counts the suspects of a full comparison. queued holds those that may be rechecked, indexed by
+	// sourceSide if the source has the edge, and by storedSide if only Liana has it.
+	found  int
+	queued [2]edgeJoin
 	// seenInSource records, for each edge in v.suspects, whether a row for that edge was seen in the source.
 	seenInSource map[edgeID]bool
 	// hasInvalidRow and lost mark the suspects that have an invalid row, and those whose repair had no effect.
@@ -47,8 +50,9 @@ type verifier struct {
 }
 
 const (
-	// MaxSuspects limits the number of differences that are rechecked or repaired. A larger number
-	// suggests that the data was never imported or that the wrong source was given.
+	// MaxSuspects is the number of differences that are rechecked and repaired at once. It is also the
+	// default of VerifyOptions.MaxRepairs, because a larger number suggests that the data was never
+	// imported or that the wrong source was given.
 	MaxSuspects = 10_000
 	// A difference is rechecked up to maxRechecks times. recheckDelay gives the application time to
 	// finish writing to both the source and Liana.
@@ -155,6 +159,10 @@ func (v *verifier) readSource(
 func (v *verifier) compareAll(ctx context.Context) error {
 	join := edgeJoin{extsort.New("", joinRunBytes)}
 	defer join.Reset()
+	for side := range v.queued {
+		v.queued[side] = edgeJoin{extsort.New("", queueRunBytes)}
+		defer v.queued[side].Reset()
+	}
 	rows, err := v.source.rows(ctx, nil, 1000)
 	if err != nil {
 		return err
@@ -172,7 +180,8 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	if err := v.findSuspects(ctx, join); err != nil {
 		return err
 	}
-	return v.resolveSuspects(ctx)
+	join.Reset()
+	return v.resolveQueued(ctx)
 }
 
 // readStored exports the edges of the types in v.types from Liana and adds them to the join. It
@@ -223,8 +232,12 @@ func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 		}
 		v.report.LianaEdges++
 		v.tallies[p.typeIndex].stored++
-		if source == nil || v.differenceKind(*source, *stored) != "" {
-			v.addSuspect(p.edgeID, source != nil)
+		if source == nil {
+			v.tallies[p.typeIndex].addExtra(p.edgeID)
+			return v.addSuspect(p.edgeID, storedSide)
+		}
+		if v.differenceKind(*source, *stored) != "" {
+			return v.addSuspect(p.edgeID, sourceSide)
 		}
 		return nil
 	}); err != nil {
@@ -235,27 +248,62 @@ func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 
 // addMissing schedules a recheck of edges that are in the source but not in Liana's export. It
 // skips the edges of hidden or otherwise inactive vertices, because one such vertex could use up
-// the MaxSuspects limit.
+// the limit on repairs.
 func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	all := len(ids)
-	if v.overflow > 0 { // More than MaxSuspects edges differ, so further vertex lookups cannot change the verdict.
+	if v.overflows() { // Further vertex lookups cannot change the verdict.
 		ids = slices.DeleteFunc(ids, func(id edgeID) bool { return v.inactive.cached(v.endpoints(id)) })
 	} else if ids, err = withoutInactive(ctx, v.inactive, ids, v.endpoints); err != nil {
 		return err
 	}
 	v.report.Skipped += uint64(all - len(ids))
 	for _, id := range ids {
-		v.addSuspect(id, true)
+		err = cmp.Or(err, v.addSuspect(id, sourceSide))
 	}
-	return nil
+	return err
 }
 
-func (v *verifier) addSuspect(id edgeID, seenInSource bool) {
-	if len(v.suspects) >= MaxSuspects {
-		v.overflow++
-		return
+// overflows reports whether so many edges differ that further ones are only counted.
+func (v *verifier) overflows() bool { return v.found > max(v.opts.MaxRepairs, MaxSuspects) }
+
+func (v *verifier) addSuspect(id edgeID, side byte) error {
+	if v.found++; v.overflows() {
+		return nil
 	}
-	v.suspects, v.seenInSource[id] = append(v.suspects, id), seenInSource
+	return v.queued[side].add(side, edgeRecord{edgeID: id})
+}
+
+// resolveQueued resolves the suspects of a full comparison in batches, so memory use does not depend on
+// their number. Without a repair, it rechecks only the first batch.
+func (v *verifier) resolveQueued(ctx context.Context) error {
+	if err := v.limitRepair(); err != nil {
+		return err
+	}
+	total, done := v.found, 0
+	if !v.opts.Repair {
+		total = min(total, MaxSuspects)
+	}
+	v.report.DifferenceCount += uint64(v.found - total)
+	bar := v.console.NewProgress("differences")
+	defer bar.Clear()
+	// Deletions come first, because they make room in lists that have reached max_out_degree.
+	for _, side := range []int{storedSide, sourceSide} {
+		if err := v.queued[side].each(nil, func(p edgePair) error {
+			if done++; done > total {
+				return nil
+			}
+			v.suspects, v.seenInSource[p.edgeID] = append(v.suspects, p.edgeID), side == sourceSide
+			if len(v.suspects) < MaxSuspects && done < total {
+				return nil
+			}
+			bar.Clear()
+			defer bar.Update(uint64(done), float64(done)/float64(total))
+			return v.resolveSuspects(ctx)
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // mismatch is an edge that differs between the source and Liana. repair is nil if there is no safe fix.
@@ -267,24 +315,18 @@ type mismatch struct {
 }
 
 // resolveSuspects rechecks the edges in v.suspects, repairs them if requested, and reports those that still
-// differ. If more than MaxSuspects differ, the source is probably the wrong one, so nothing is repaired.
+// differ. It then forgets them.
 func (v *verifier) resolveSuspects(ctx context.Context) error {
-	repair := v.opts.Repair && v.overflow == 0
-	if v.opts.Repair && !repair {
-		v.console.Logf("nothing was repaired because more than %d edges differ; run the import first, "+
-			"or check whether edges of this type also come from other sources", MaxSuspects)
-	}
+	repair := v.opts.Repair
 	mismatches, resolved, err := v.recheck(ctx)
 	v.report.Resolved += resolved
-	if repair && err == nil && !v.opts.Yes {
-		if doubts := v.repairDoubts(mismatches); doubts != "" && v.opts.DryRun {
-			v.console.Logf("warning: --repair would stop, because %s", doubts)
-		} else if doubts != "" {
-			return errors.New("nothing was repaired, because " + doubts)
-		}
+	if repair && err == nil && v.found <= MaxSuspects { // limitRepair has checked a repair of several batches.
+		v.recount(mismatches)
+		err = v.checkRepair()
 	}
 	if repair && v.opts.DryRun {
-		v.report.Plan, repair = planRepair(mismatches), false
+		v.report.Plan.add(mismatches)
+		repair = false
 	}
 	isRepairable := func(d mismatch) bool { return d.repair != nil }
 	for attempt := 0; repair && err == nil && slices.ContainsFunc(mismatches, isRepairable) &&
@@ -304,7 +346,10 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 		}
 		v.addDifference(d.Difference)
 	}
-	v.report.DifferenceCount += v.overflow
+	v.suspects = nil
+	clear(v.seenInSource)
+	clear(v.hasInvalidRow)
+	clear(v.lost)
 	return nil
 }
 

@@ -21,6 +21,7 @@ type VerifyOptions struct {
 	Tolerance  time.Duration
 	Duplicates string
 	MaxListed  int
+	MaxRepairs int
 }
 
 // Validate returns a usage error for invalid options.
@@ -31,8 +32,12 @@ func (o *VerifyOptions) Validate() error {
 	if o.Duplicates != "first" && o.Duplicates != "last" {
 		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
 	}
-	if o.Samples < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
-		return cli.Usagef("--samples must be at least 1, and --tolerance and --limit must not be negative")
+	if o.MaxRepairs != MaxSuspects && !(o.Repair && o.Full) {
+		return cli.Usagef("--max-repairs requires --full and --repair")
+	}
+	if o.Samples < 1 || o.MaxRepairs < 1 || o.Tolerance < 0 || o.MaxListed < 0 {
+		return cli.Usagef(
+			"--samples and --max-repairs must be at least 1, and --tolerance and --limit must not be negative")
 	}
 	return nil
 }
@@ -98,6 +103,9 @@ func Verify(
 	}
 	v.addTypes(info.mappings)
 	v.tallies = make([]typeTally, len(v.types))
+	if opts.DryRun {
+		v.report.Plan = new(RepairPlan)
+	}
 	compare := v.compareSamples
 	if opts.Full {
 		compare = v.compareAll

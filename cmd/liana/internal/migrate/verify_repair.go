@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -22,12 +23,14 @@ type RepairPlan struct {
 	Delete int `json:"delete"`
 }
 
-func planRepair(found []mismatch) *RepairPlan {
+func (p *RepairPlan) add(found []mismatch) {
 	ops := make(map[lianav1.MutationOp]int)
 	for _, d := range found {
 		ops[d.repair.GetOp()]++
 	}
-	return &RepairPlan{ops[lianav1.MutationOp_ADD], ops[lianav1.MutationOp_UPDATE], ops[lianav1.MutationOp_DELETE]}
+	p.Add += ops[lianav1.MutationOp_ADD]
+	p.Update += ops[lianav1.MutationOp_UPDATE]
+	p.Delete += ops[lianav1.MutationOp_DELETE]
 }
 
 // exampleEdges is the number of edges of each side that a doubt about a repair shows.
@@ -38,6 +41,15 @@ type typeTally struct {
 	// source counts the valid rows that were read. stored counts Liana's edges in a full comparison.
 	source, stored int
 	examples       []edgeID // the first edges of the source
+	// extra counts the edges that only Liana has. missing counts the rechecked edges that it lacks.
+	extra, missing int
+	extraExamples  []edgeID
+}
+
+func (t *typeTally) addExtra(id edgeID) {
+	if t.extra++; len(t.extraExamples) < exampleEdges {
+		t.extraExamples = append(t.extraExamples, id)
+	}
 }
 
 func (t *typeTally) addSource(id edgeID) {
@@ -46,25 +58,50 @@ func (t *typeTally) addSource(id edgeID) {
 	}
 }
 
-// repairDoubts returns the reasons to believe that the source is misread, or "". It judges each type
-// separately, because the edges of a correct key pattern would otherwise hide a mistyped one.
-func (v *verifier) repairDoubts(mismatches []mismatch) string {
-	deleted, missing := make([][]edgeID, len(v.types)), make([]int, len(v.types))
+// limitRepair cancels the repair of a full comparison if more than MaxRepairs edges differ. A repair of
+// several batches is checked as a whole here, before its first batch changes anything.
+func (v *verifier) limitRepair() error {
+	if v.opts.Repair && v.found > v.opts.MaxRepairs {
+		var extra int
+		for _, t := range v.tallies {
+			extra += t.extra
+		}
+		v.console.Logf("nothing was repaired because %d edges differ, and --max-repairs is %d; a repair would "+
+			"delete up to %d of them\ncheck that the source is the right one and that these edges have no other "+
+			"source, then raise --max-repairs above %[1]d", v.found, v.opts.MaxRepairs, extra)
+		v.opts.Repair, v.report.Plan = false, nil
+	}
+	if !v.opts.Repair || v.found <= MaxSuspects {
+		return nil
+	}
+	return v.checkRepair()
+}
+
+// recount replaces the tallies of differences with the result of rechecking all of them.
+func (v *verifier) recount(mismatches []mismatch) {
+	for i := range v.tallies {
+		v.tallies[i].extra, v.tallies[i].extraExamples = 0, nil
+	}
 	for _, d := range mismatches {
-		if d.stored == nil {
-			missing[d.id.typeIndex]++
+		if tally := &v.tallies[d.id.typeIndex]; d.stored == nil {
+			tally.missing++
 		} else if d.repair.GetOp() == lianav1.MutationOp_DELETE {
-			deleted[d.id.typeIndex] = append(deleted[d.id.typeIndex], d.id)
+			tally.addExtra(d.id)
 		}
 	}
+}
+
+// checkRepair returns an error if there are reasons to believe that the source is misread. It judges each
+// type separately, because the edges of a correct key pattern would otherwise hide a mistyped one.
+func (v *verifier) checkRepair() error {
 	var doubts []string
 	for i, t := range v.types {
 		var doubt string
 		switch tally := v.tallies[i]; {
-		case 2*len(deleted[i]) > tally.stored:
+		case 2*tally.extra > tally.stored:
 			doubt = fmt.Sprintf("it would delete %d of Liana's %s to a %s",
-				len(deleted[i]), cli.Plural(tally.stored, t.name+" edge"), t.to.name)
-		case !v.opts.Full && missing[i] > 0 && missing[i] == tally.source:
+				tally.extra, cli.Plural(tally.stored, t.name+" edge"), t.to.name)
+		case !v.opts.Full && tally.missing > 0 && tally.missing == tally.source:
 			doubt = fmt.Sprintf("Liana has none of the %s to a %s",
 				cli.Plural(tally.source, "sampled "+t.name+" edge"), t.to.name)
 		default:
@@ -73,16 +110,21 @@ func (v *verifier) repairDoubts(mismatches []mismatch) string {
 		for _, id := range v.tallies[i].examples {
 			doubt += "\n  in the source:  " + v.formatEdge(id)
 		}
-		for _, id := range deleted[i][:min(len(deleted[i]), exampleEdges)] {
+		for _, id := range v.tallies[i].extraExamples {
 			doubt += "\n  only in Liana:  " + v.formatEdge(id)
 		}
 		doubts = append(doubts, doubt)
 	}
-	if len(doubts) == 0 {
-		return ""
-	}
-	return strings.Join(doubts, "\nand because ") +
+	text := strings.Join(doubts, "\nand because ") +
 		"\ncheck the key patterns, or --columns and --where; if the source is read correctly, add --yes"
+	switch {
+	case len(doubts) == 0 || v.opts.Yes:
+	case v.opts.DryRun:
+		v.console.Logf("warning: --repair would stop, because %s", text)
+	default:
+		return errors.New("nothing was repaired, because " + text)
+	}
+	return nil
 }
 
 // repair makes Liana agree with the source. It first writes local backup files with every edge that

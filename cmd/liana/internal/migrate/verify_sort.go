@@ -54,8 +54,9 @@ type edgePair struct {
 // edgeJoin matches the edges of the two sides by sorting them on disk.
 type edgeJoin struct{ *extsort.Sorter }
 
-// joinRunBytes is the size of the records that are sorted in memory at once.
-const joinRunBytes = 16 << 20
+// These are the sizes of the records that are sorted in memory at once, for the comparison of all edges
+// and for each queue of suspects.
+const joinRunBytes, queueRunBytes = 16 << 20, 4 << 20
 
 // sortWord orders integer IDs numerically, and other IDs by their hashes.
 func sortWord(id string) uint64 {

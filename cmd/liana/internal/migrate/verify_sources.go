@@ -81,7 +81,7 @@ func (k *keyMapping) key(e edgeID) (key, member string) {
 	if k.inbound {
 		id, other = other, id
 	}
-	return k.Prefix + id + k.Suffix, other
+	return k.Key(id, other), other
 }
 
 func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeID) (rowReader, error) {

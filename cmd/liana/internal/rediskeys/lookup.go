@@ -1,11 +1,13 @@
 package rediskeys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 
 	"github.com/redis/go-redis/v9"
@@ -38,7 +40,7 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 			case Hash:
 				replies[i] = pipe.HGet(ctx, q.Key, q.Member)
 			default:
-				bit, _ := bitOffset(q.Member)
+				bit, _ := patterns[q.Pattern].bitOffset(q.Member)
 				replies[i] = pipe.GetBit(ctx, q.Key, bit)
 			}
 		}
@@ -57,7 +59,7 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 		case *redis.BoolCmd:
 			exists = exists && a.Val()
 		case *redis.IntCmd:
-			_, valid := bitOffset(q.Member)
+			_, valid := patterns[q.Pattern].bitOffset(q.Member)
 			exists = exists && valid && a.Val() == 1
 		case *redis.FloatCmd:
 			q.Value = strconv.FormatFloat(a.Val(), 'f', -1, 64)
@@ -72,10 +74,14 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 	return out, nil
 }
 
+// MaxBits is the size of the largest Redis bitmap.
+const MaxBits = 1 << 32
+
 // bitOffset returns the offset of a member in a bitmap, and whether a bitmap can hold that member.
-func bitOffset(member string) (int64, bool) {
-	bit, _ := strconv.ParseUint(member, 10, 32)
-	return int64(bit), strconv.FormatUint(bit, 10) == member
+func (p *Pattern) bitOffset(member string) (int64, bool) {
+	n, _ := strconv.ParseUint(member, 10, 64)
+	bit := n % cmp.Or(p.ChunkSize, MaxBits)
+	return int64(bit), strconv.FormatUint(n, 10) == member && (p.ChunkSize > 0 || bit == n)
 }
 
 // Size returns the number of members of a set, sorted set or hash.
@@ -109,7 +115,7 @@ func (c *Client) Scan(ctx context.Context, kind Kind, key string, limit int) ([]
 		if err = errors.Join(err, v.err); err != nil {
 			return nil, fmt.Errorf("reading the members of %s: %w", key, err)
 		}
-		for _, m := range v.members {
+		for _, m := range v.allMembers() {
 			names = append(names, m.name)
 		}
 		if v.cursor == 0 || len(names) >= limit {
@@ -148,8 +154,9 @@ func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, 
 	}
 	var out Items
 	for _, v := range values {
-		rand.Shuffle(len(v.members), func(i, j int) { v.members[i], v.members[j] = v.members[j], v.members[i] })
-		v.members = v.members[:min(len(v.members), maxPerKey)]
+		all := v.allMembers()
+		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+		v.members, v.bitmap = slices.Clone(all[:min(len(all), maxPerKey)]), ""
 		r.emit(v, nil, nil)
 		out = append(out, r.items...)
 	}

@@ -132,8 +132,9 @@ func (r *Reader) emit(v *keyScan, before, after *Bookmark) {
 		r.items = []Item{item}
 		return
 	}
-	r.items = make([]Item, 0, len(v.members))
-	for _, m := range v.members {
+	members := v.allMembers()
+	r.items = make([]Item, 0, len(members))
+	for _, m := range members {
 		item.Member, item.Value, item.After = m.name, m.value, before
 		r.items = append(r.items, item)
 	}

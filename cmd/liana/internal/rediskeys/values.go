@@ -3,8 +3,11 @@ package rediskeys
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math"
 	"math/bits"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -27,6 +30,10 @@ type keyScan struct {
 	// The expiration time is in microseconds since 1970, or 0 if the key has no TTL.
 	expireAt int64
 	members  []member
+	// bitmap replaces members for a bitmap, whose members could take 300 times as much memory. It has no
+	// trailing zero bytes. firstBit is the member that its first bit stands for.
+	bitmap   string
+	firstBit uint64
 	// chunkStart is the cursor at which the current chunk was read. cursor locates the next chunk, or
 	// is 0 at the end.
 	chunkStart, cursor uint64
@@ -54,9 +61,34 @@ func (c *Client) readChunks(ctx context.Context, patterns []Pattern, values []*k
 			v.expireAt = now.Add(ttl).UnixMicro()
 		}
 		v.parseReply(replies[i])
+		if err := v.addChunkOffset(&patterns[v.pattern]); err != nil {
+			return err
+		}
 	}
 	return nil
 }
+
+// addChunkOffset makes firstBit an ID if the key is one chunk of a bitmap. A bit beyond the chunk size
+// stops the scan, because a wrong size also gives wrong IDs to the members of other keys.
+func (v *keyScan) addChunkOffset(p *Pattern) error {
+	if p.ChunkSize == 0 || v.bitmap == "" {
+		return nil
+	}
+	last := v.firstBit + uint64(8*len(v.bitmap)-1-bits.TrailingZeros8(v.bitmap[len(v.bitmap)-1]))
+	if last >= p.ChunkSize {
+		return fmt.Errorf("--chunk-size: key %q has bit %d set, so its chunks are larger than %d bits; "+
+			"use the size by which the application divides the IDs", v.key, last, p.ChunkSize)
+	}
+	chunk, err := strconv.ParseUint(p.chunk(v.key), 10, 64)
+	if err != nil || chunk > (math.MaxUint64-last)/p.ChunkSize {
+		v.err = errors.New("the chunk number is too large for a 64-bit ID")
+	}
+	v.firstBit += chunk * p.ChunkSize
+	return nil
+}
+
+// allMembers returns the members of the latest read.
+func (v *keyScan) allMembers() []member { return append(setBits(v.bitmap, v.firstBit), v.members...) }
 
 func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind) redis.Cmder {
 	switch kind {
@@ -76,7 +108,7 @@ func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind
 // parseReply stores the members from one reply in v. If the first reply is empty and also ends the
 // scan, the key is marked as vanished, because Redis never stores an empty collection or bitmap.
 func (v *keyScan) parseReply(reply redis.Cmder) {
-	v.members = nil
+	v.members, v.bitmap = nil, ""
 	v.chunkStart, v.cursor = v.cursor, 0
 	first := v.chunkStart == 0
 	if v.err = reply.Err(); errors.Is(v.err, redis.Nil) {
@@ -98,7 +130,7 @@ func (v *keyScan) parseReply(reply redis.Cmder) {
 			return
 		}
 		offset, _ := a.Args()[2].(int64)
-		v.members = setBits(a.Val(), uint64(offset)*8)
+		v.bitmap, v.firstBit = strings.TrimRight(a.Val(), "\x00"), uint64(offset)*8
 		if len(a.Val()) == bytesPerRead {
 			v.cursor = uint64(offset) + bytesPerRead
 		}

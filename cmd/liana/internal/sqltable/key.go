@@ -66,6 +66,12 @@ func (t *Table) findKey(ctx context.Context) error {
 		"but there is no usable one; for a view, name the columns that identify a row with --key-columns")
 }
 
+// HasUniqueKey reports whether the table's key is the given column alone, and a constraint guarantees
+// that it is unique.
+func (t *Table) HasUniqueKey(column string) bool {
+	return !t.uncheckedKey && slices.Equal(t.keyNames, []string{column})
+}
+
 // checkKeys returns an error if a row has a NULL in its key, or the same key as the previous row.
 func (t *Table) checkKeys(rows []Row) error {
 	for i, row := range rows {

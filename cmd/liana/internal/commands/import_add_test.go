@@ -1,0 +1,222 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/graph/client"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+)
+
+// counterValues maps the first three columns of a counter export, such as "note:7,views,", to the value.
+type counterValues map[string]int64
+
+func exportedCounters(t *testing.T, export string) counterValues {
+	t.Helper()
+	values := counterValues{}
+	for _, line := range strings.Fields(export)[1:] {
+		fields := strings.Split(line, ",")
+		value, err := strconv.ParseInt(fields[3], 10, 64)
+		if err != nil {
+			t.Fatal(err)
+		}
+		values[strings.Join(fields[:3], ",")] = value
+	}
+	return values
+}
+
+// file writes the counters to a new file in random order, with offset added to each value.
+func (c counterValues) file(t *testing.T, offset int64) string {
+	var lines []string
+	for name, value := range c {
+		lines = append(lines, fmt.Sprintf("%s,%d,\n", name, value+offset))
+	}
+	rand.Shuffle(len(lines), func(i, j int) { lines[i], lines[j] = lines[j], lines[i] })
+	return writeTempFile(t, "vertex,metric,key,value,expire_at\n"+strings.Join(lines, ""))
+}
+
+func (c counterValues) add(other counterValues) {
+	for name, value := range other {
+		c[name] += value
+	}
+}
+
+func (c counterValues) check(t *testing.T, when, export string) {
+	t.Helper()
+	got := exportedCounters(t, export)
+	for name, want := range c {
+		if got[name] != want {
+			t.Fatalf("%s: %s is %d, want %d", when, name, got[name], want)
+		}
+	}
+	if len(got) != len(c) {
+		t.Fatalf("%s: got %d counters, want %d", when, len(got), len(c))
+	}
+}
+
+// Every run reads a new file in another order, so no run can use the progress file of an earlier one.
+func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
+	t.Parallel()
+	nodes := startThreeNodes(t)
+	source, want := counterValues{}, counterValues{}
+	for i := range int64(400) {
+		source[fmt.Sprintf("note:%d,views,", i)], source[fmt.Sprintf("note:%d,shares,", i)] = i-5, 1000+i
+		source[fmt.Sprint(",,key", i)], want[fmt.Sprintf("note:%d,views,", 2*i)] = i, 7
+	}
+	nodes[0].retry("import counters " + want.file(t, 0))
+	live := len(want)
+	args := func(s *lianadProcess, name string, offset int64, more ...string) []string {
+		return append([]string{"import", "counters", source.file(t, offset), "--add", name, "--addr", s.addr}, more...)
+	}
+	stored := func() int { return len(exportedCounters(t, nodes[0].retry("export counters"))) }
+
+	killed := exec.Command(os.Args[0], args(nodes[1], "old", 0, "--rate", "20", "--in-flight", "1")...)
+	killed.Env = append(os.Environ(), runAsCommandEnv+"=1")
+	if err := killed.Start(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the first run has added some counters", func() bool { return stored() > live })
+	_ = killed.Process.Kill() // The process may have exited already.
+	_ = killed.Wait()
+	partial, backups := stored(), t.TempDir()
+	nodes[0].retry("backup create " + backups)
+
+	var runs sync.WaitGroup
+	for _, s := range nodes { // These runs may fail, but must not add anything twice.
+		line := args(s, "old", 0, "--rate", "500", "--in-flight", "1")
+		runs.Go(func() { liana(line...) })
+	}
+	eventually(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
+	nodes[2].kill()
+	nodes[2].start()
+	nodes[0].retry("cluster split 1")
+	runs.Wait()
+	nodes[1].retry(strings.Join(args(nodes[1], "old", 0)[:5], " "))
+	want.add(source)
+	want.check(t, "after the failures", nodes[0].retry("export counters"))
+
+	repeat := func(when string) {
+		t.Helper()
+		out := nodes[2].retry(strings.Join(args(nodes[2], "old", 100)[:5], " "))
+		if out != "read 1200 = created 0 + existing 1200 + rejected 0\n" {
+			t.Errorf("%s: a run with other values printed %s", when, out)
+		}
+		want.check(t, when, nodes[0].retry("export counters"))
+	}
+	repeat("after a repeat")
+
+	// The backup has the receipts of exactly those values that it has.
+	nodes[0].retry("restore --yes --scratch " + t.TempDir() + " " + backups)
+	nodes[1].retry(strings.Join(args(nodes[1], "old", 0)[:5], " "))
+	repeat("after a restore")
+
+	nodes[1].retry(strings.Join(args(nodes[1], "other", 0)[:5], " "))
+	want.add(source)
+	repeat("after an import with another name")
+	nodes[0].retry("check --cluster")
+}
+
+// forgetfulCounters applies every increment, but loses the response to every third request.
+type forgetfulCounters struct {
+	lianav1.CountersClient
+	calls int
+}
+
+func (c *forgetfulCounters) IncrByBatch(
+	ctx context.Context, req *lianav1.IncrByBatchRequest, opts ...grpc.CallOption,
+) (*lianav1.IncrByBatchResponse, error) {
+	resp, err := c.CountersClient.IncrByBatch(ctx, req, opts...)
+	if c.calls++; c.calls%3 == 0 {
+		return nil, status.Error(codes.Unavailable, "the response was lost")
+	}
+	return resp, err
+}
+
+func TestImportAddsOnceIfResponsesAreLost(t *testing.T) {
+	t.Parallel()
+	addr := startWithSchema(t, mixedIDSchema)
+	conn, err := client.Dial(client.Config{Addrs: []string{addr}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	source := counterValues{}
+	for i := range int64(50) {
+		source[fmt.Sprintf("user:u%d,visits,", i)] = i + 1
+	}
+	counters := &forgetfulCounters{CountersClient: lianav1.NewCountersClient(conn)}
+	target := migrate.Target{
+		Graph: lianav1.NewGraphClient(conn), Admin: lianav1.NewAdminClient(conn), Counters: counters,
+	}
+	opts := migrate.ImportOptions{
+		BatchOptions: load.BatchOptions{BatchSize: 7, InFlight: 2}, Policy: "stop", Mode: "auto", Add: "old",
+	}
+	name := source.file(t, 0)
+	for attempt := 1; ; attempt++ {
+		file, err := migrate.OpenCounterFile(name, nil, migrate.CounterFileOptions{}, t.Logf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		summary, err := migrate.Import(t.Context(), file, target, opts, cli.Console{Stderr: t.Output()})
+		file.Close()
+		if err == nil && summary.Read == 50 && summary.Existing > 0 {
+			break
+		}
+		if attempt == 10 {
+			t.Fatalf("got %+v and the error %v", summary, err)
+		}
+	}
+	source.check(t, "after the import", mustRun(t, "export", "counters", "--addr", addr))
+}
+
+func TestImportAddOptions(t *testing.T) {
+	t.Parallel()
+	n := startSchemaNode(t, func(c *node.Config) {
+		c.Schema = clipSchemaFile(t, "{name: views}", "{name: views, max: 20}")
+	})
+	want := counterValues{"note:1,views,": 15, "note:2,views,": 3}
+	file := want.file(t, 0)
+	add := "import counters " + file + " --add "
+	n.want(add+"a --dry-run", `note:1 views \+= 15`)
+	n.want(add+"a", "created 2")
+	n.want(add+strings.Repeat("x", 65), "error:.*--add.*64 bytes")
+	n.want("import counters "+file+" --add=", "error:.*--add: want a name")
+	n.want("import edges "+file+" --add a", "error:.*unknown flag")
+	lianaWith(Config{Stdin: strings.NewReader("key,value\na,1\n")}, "import", "counters", "-", "--add", "a",
+		"--addr", n.Info().GRPCAddr).expect(t, exitUsage, "standard input")
+
+	// A rejected value leaves no receipt, so a later run can add it.
+	n.want(add+"b --policy skip", "(?s)error:.*outside the metric's min and max")
+	n.want("counter set note:1 views 1", "")
+	n.want(add+"b", "created 1 . existing 1")
+	want["note:1,views,"], want["note:2,views,"] = 16, 6
+
+	// Only one row of a counter could be added, so the import must not choose by itself.
+	daily := "import counters " + writeTempFile(t, "key,value\nk,1\nk,2\n") + " --add c"
+	n.want(daily, "error:.*--duplicates sum")
+	n.want(daily+" --duplicates sum", "created 1")
+	want[",,k"] = 3
+
+	// Deleting a vertex deletes its receipts with its values. Renaming a metric keeps them.
+	n.want("vertex delete note:2 --wait", "")
+	n.want(add+"a", "created 1 . existing 1")
+	want["note:2,views,"] = 3
+	want.check(t, "at the end", n.want("export counters", ""))
+	n.want("schema put "+clipSchemaFile(t, "{name: views}", "{name: seen, renamed_from: views}"), "")
+	n.want("import counters "+counterValues{"note:1,seen,": 1}.file(t, 0)+" --add a", "created 0 . existing 1")
+}

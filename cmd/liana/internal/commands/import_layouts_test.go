@@ -1,0 +1,237 @@
+package commands
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// redisCommand returns a function that runs import or verify with the given flags.
+func redisCommand(t *testing.T, s *redisServer, addr string) func(command, flags string) result {
+	return func(command, flags string) result {
+		return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
+	}
+}
+
+// prints checks the exit code and that stdout holds each of the texts.
+func (r result) prints(t *testing.T, code int, texts ...string) {
+	t.Helper()
+	r.expect(t, code)
+	for _, text := range texts {
+		if !strings.Contains(r.stdout, text) {
+			t.Errorf("stdout lacks %q:\n%s%s", text, r.stdout, r.stderr)
+		}
+	}
+}
+
+// wantEdges compares the edges of a type, which have no time of their own, with pairs such as "1>2".
+func wantEdges(t *testing.T, addr, edgeType string, pairs []string) {
+	t.Helper()
+	got := strings.Fields(strings.ReplaceAll(storedEdges(t, addr, edgeType), "@1970-01-02T00:00:00", ""))
+	slices.Sort(got)
+	if pairs = slices.Compact(slices.Sorted(slices.Values(pairs))); !slices.Equal(got, pairs) {
+		t.Fatalf("got %d %s edges, want %d:\n%.300s\n%.300s", len(got), edgeType, len(pairs), fmt.Sprint(got),
+			fmt.Sprint(pairs))
+	}
+}
+
+func TestChunkedBitmaps(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	addr := startWithSchema(t, "vertices: [{name: user}, {name: note}, {name: tag, ids: string}]\n"+
+		"edges: [{name: like, from: user, to: note}, {name: follow, from: user, to: tag}]")
+	run := redisCommand(t, s, addr)
+	const size = 32768
+	rng := rand.New(rand.NewPCG(1, 2))
+	users := []uint64{0, size - 1, size, 1<<32 + 5, 1<<64 - 2}
+	for range 200 {
+		users = append(users, rng.Uint64N(4*size))
+	}
+	var lines, likes []string
+	for i, user := range users {
+		lines = append(lines, fmt.Sprintf("SETBIT bm:like:post:%d:%d %d 1", i%3+1, user/size, user%size))
+		likes = append(likes, fmt.Sprint(user, ">", i%3+1))
+	}
+	// The last two keys have no chunk number.
+	s.run(append(lines, "SETBIT bm:like:post:1:9 5 0", "SET bm:like:post:1:count 1", "SET bm:like:post:1: 1")...)
+	keys := "--bitmap bm:like:post:{note}:{chunk}=user:like:note"
+	run("import", keys).expect(t, exitUsage, "--chunk-size", "32768")
+	run("import", keys+" --chunk-size 1000 --policy skip").expect(t, exitFailed, "larger than 1000 bits")
+	run("import", "--bitmap bm:{note}{chunk}=user:like:note --chunk-size 8").expect(t, exitUsage, "separator")
+	run("import", "--bitmap bm:{note}=user:like:note --chunk-size 8").expect(t, exitUsage, "with {chunk}")
+	keys += " --chunk-size 32768"
+	run("import", keys+" --dry-run").prints(t, 0, " like note:")
+	wantEdges(t, addr, "like", nil)
+	run("import", keys).expect(t, 0)
+	wantEdges(t, addr, "like", likes)
+	run("verify", keys).prints(t, 0, "no differences")
+
+	s.run("SETBIT bm:like:post:3:1 0 0", "SETBIT bm:like:post:4:131072 7 1",
+		"SETBIT bm:like:post:4:562949953421312 0 1")
+	likes[2] = fmt.Sprint(1<<32+7, ">4")
+	run("verify", keys+" --full --repair --save-dir "+t.TempDir()).prints(t, 0, "2 repaired, 0 left", "1 invalid")
+	wantEdges(t, addr, "like", likes)
+
+	// The chunk number comes first, the IDs end in digits, and a chunk takes several reads.
+	s.run("SETBIT t:2:{go:1} 999999 1", "SETBIT t:0:{7} 3 1", "SETBIT t:x:{7} 4 1")
+	keys = "--bitmap t:{chunk}:{{tag}}=user:follow:tag --chunk-size 1000000"
+	run("import", keys).expect(t, 0)
+	wantEdges(t, addr, "follow", []string{"2999999>go:1", "3>7"})
+	run("verify", keys).prints(t, 0, "no differences")
+}
+
+func TestHashFieldsAsMetrics(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	addr := startWithSchema(t, clipSchema)
+	run := redisCommand(t, s, addr)
+	s.run("HSET stats:1 viewnum 10 n:shares 2 title x views 99", "HSET stats:2 viewnum 20", "SET views:1 5")
+	for metrics, message := range map[string]string{
+		"viewnum=views": "as in views=viewnum", "views=veiwnum,shares=viewnum": `the field "veiwnum" of`,
+		"views=": "METRIC=FIELD", "views=a,views=b": "only once", "views=a,shares=a": "only once",
+	} {
+		r := run("import", "--hash stats:{note}=note:"+metrics)
+		if r.code == 0 || !strings.Contains(r.stderr, message) {
+			t.Errorf("%s: got the exit code %d and %s", metrics, r.code, r.stderr)
+		}
+	}
+	run("import", "--hash stats:{user}=user:total=viewnum").expect(t, exitFailed, "computes user:total from the edges")
+	run("import", "--counter views:{note}=note:views,shares").expect(t, exitUsage, "VERTEX:METRIC")
+	run("import", "--set a:{user}=user:like:note --add a").expect(t, exitUsage, "only to counters")
+	keys := "--hash stats:{note}=note:views=viewnum,shares=n:shares"
+	run("import", keys+" --counter views:{note}=note:views --add a").expect(t, exitUsage, "its own name")
+	run("import", keys+" --dry-run").prints(t, 0, "note:1 views = 10", "note:1 shares = 2")
+	want := counterValues{}
+	check := func(when string) { t.Helper(); want.check(t, when, mustRun(t, "export", "counters", "--addr", addr)) }
+	check("before the import")
+
+	run("import", keys).prints(t, 0, "read 3 = created 3")
+	want = counterValues{"note:1,views,": 10, "note:1,shares,": 2, "note:2,views,": 20}
+	check("after the import")
+	run("verify", keys+" --full").prints(t, 0, "3 counters: no differences")
+	s.run("HINCRBY stats:2 viewnum 1")
+	run("verify", keys+" --full").prints(t, exitFaults, "note:2 views  21      20")
+
+	run("import", keys+" --add a").prints(t, 0, "created 3")
+	s.run("HINCRBY stats:2 viewnum 1", "HSET stats:3 viewnum 4")
+	run("import", keys+" --add a").prints(t, 0, "created 1 + existing 3")
+	run("import", "--counter views:{note}=note:views --add b").prints(t, 0, "created 1")
+	want = counterValues{"note:1,views,": 25, "note:1,shares,": 4, "note:2,views,": 41, "note:3,views,": 4}
+	check("after the additions")
+}
+
+// checkCounterColumns imports and verifies the counter columns of a table.
+func checkCounterColumns(t *testing.T, s *databaseServer) {
+	addr, progress := startWithSchema(t, clipSchema), filepath.Join(t.TempDir(), "progress")
+	want := counterValues{"note:0,views,": 0, "note:0,shares,": -1 << 63}
+	rows := []string{"(0, 0, NULL, '-9223372036854775808', 0)"}
+	for id := int64(1); id <= 250; id++ {
+		rows = append(rows, fmt.Sprintf("(%d, %d, %d, '%d', %d)", id, id%100, id<<33, id, id%2))
+		want[fmt.Sprintf("note:%d,views,", id)], want[fmt.Sprintf("note:%d,shares,", id)] = id<<33, id
+	}
+	s.exec("root", "shop",
+		"CREATE TABLE notes (id BIGINT PRIMARY KEY, author BIGINT, viewnum BIGINT, sharenum VARCHAR(30), status INT)",
+		"INSERT INTO notes VALUES "+strings.Join(rows, ","), "UPDATE notes SET sharenum = 'x' WHERE id = 100")
+	const columns = "--columns metric:views=viewnum,vertex_id=id,metric:shares=sharenum"
+	run := func(command, flags string) result {
+		if command == "import" {
+			flags += " --progress-file " + progress
+		}
+		return liana(append([]string{command, s.scheme, s.url(s.account(), "shop"), "--addr", addr, "--table", "notes",
+			"--vertex-type", "note"}, strings.Fields(flags)...)...)
+	}
+	check := func(when string) { t.Helper(); want.check(t, when, mustRun(t, "export", "counters", "--addr", addr)) }
+	run("import", "--columns vertex_id=id").expect(t, exitUsage, "metric:views=view_count")
+	run("import", "--columns vertex_id=id,metric:views=viewnum,time=id").expect(t, exitUsage, "for counters")
+	run("import", columns+" --type like").expect(t, exitUsage, "only to edges")
+	run("import", "--columns vertex_id=id,metric:viewnum=viewnum").expect(t, exitFailed, `metric "viewnum"`)
+	run("import", "--columns vertex_id=author,metric:views=viewnum").expect(t, exitFailed, "have the same author")
+	run("verify", columns).expect(t, exitUsage, "--full")
+	run("import", columns+" --dry-run --add a").prints(t, 0, "note:1 views += 8589934592", "note:1 shares += 1")
+	counterValues{}.check(t, "before the import", mustRun(t, "export", "counters", "--addr", addr))
+
+	// The last complete batch ends between the two metrics of note 100.
+	run("import", columns+" --batch 67").expect(t, exitFailed, `row 101: "x" is not a 64-bit integer`)
+	s.exec("root", "shop", "UPDATE notes SET sharenum = '100' WHERE id = 100")
+	run("import", columns+" --batch 67").expect(t, 0, "resuming")
+	check("after the import")
+	run("verify", columns+" --full").prints(t, 0, "502 counters: no differences")
+	mustRun(t, "counter", "incr", "note:7", "shares", "--addr", addr)
+	run("verify", columns+" --full").prints(t, exitFaults, "note:7 shares  7       8")
+
+	// Only the selected rows need distinct IDs, and a second run adds only the rows that are new.
+	const byAuthor = "--columns vertex_id=author,metric:shares=id --add a --where "
+	run("import", byAuthor+"id>240").prints(t, 0, "created 10")
+	run("import", byAuthor+"id>230").prints(t, 0, "created 10 + existing 10")
+	want["note:7,shares,"]++
+	for id := int64(231); id <= 250; id++ {
+		want[fmt.Sprintf("note:%d,shares,", id%100)] += id
+	}
+	check("after the additions")
+}
+
+// Every user is at max_out_degree, so an edge can be added only after another one has been deleted.
+func TestRepairInSeveralBatches(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	const users, degree, changed = 102, 110, 50 // 10,200 edges differ
+	s := startRedis(t)
+	addr := startWithSchema(t, fmt.Sprintf("vertices: [{name: user}, {name: note}]\n"+
+		"edges: [{name: like, from: user, to: note, max_out_degree: %d}]", degree))
+	run, saved := redisCommand(t, s, addr), t.TempDir()
+	fill := func(prefix string, firstNote int) (pairs []string) {
+		var lines []string
+		for i := range users * degree {
+			lines = append(lines, fmt.Sprintf("SADD %s:%d %d", prefix, i/degree, firstNote+i%degree))
+			pairs = append(pairs, fmt.Sprint(i/degree, ">", firstNote+i%degree))
+		}
+		s.run(lines...)
+		return pairs
+	}
+	before, after := fill("old", changed), fill("new", 0)
+	fill("other", 1000)
+	repair := func(prefix, flags string) result {
+		return run("verify", "--set "+prefix+":{user}=user:like:note --full --repair --save-dir "+saved+flags)
+	}
+	run("import", "--set old:{user}=user:like:note").expect(t, 0)
+	run("verify", "--set new:{user}=user:like:note --max-repairs 5").expect(t, exitUsage, "requires --full")
+	repair("other", " --max-repairs 100000").expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--yes")
+	wantEdges(t, addr, "like", before)
+
+	repair("new", " --max-repairs 10200").prints(t, 0, "10200 differences, 10200 repaired, 0 left")
+	wantEdges(t, addr, "like", after)
+	files, _ := filepath.Glob(filepath.Join(saved, "*.csv"))
+	var savedEdges int
+	for _, name := range files {
+		text, _ := os.ReadFile(name)
+		savedEdges += strings.Count(string(text), "\n") - 1
+	}
+	if savedEdges != users*changed {
+		t.Errorf("the repair saved %d edges, want %d", savedEdges, users*changed)
+	}
+}
+
+func TestRepairLimit(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.addMembers("likes:1", 3)
+	f, addr := startFake(t)
+	repair := redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair")
+	liana(append(repair, "--max-repairs", "2")...).expect(t, exitFaults, "3 edges differ", "--max-repairs above 3")
+	if os.Getenv("LIANA_LONG") != "1" {
+		return
+	}
+	const n = 2*migrate.MaxSuspects + 1
+	s.addMembers("likes:1", n)
+	v := verifyJSON(t, exitFaults, append(repair, "--max-repairs", fmt.Sprint(n), "--dry-run")...)
+	if *v.Plan != (migrate.RepairPlan{Add: n}) || v.DifferenceCount != n || f.size() != 0 {
+		t.Errorf("got the plan %+v, %d differences and %d edges", v.Plan, v.DifferenceCount, f.size())
+	}
+}

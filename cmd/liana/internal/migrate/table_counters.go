@@ -1,0 +1,177 @@
+package migrate
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// metricMapping says which column of a table, or which field of a Redis hash, holds a metric.
+type metricMapping struct{ flag, vertex, metric, field string }
+
+func (m metricMapping) sameMetric(other metricMapping) bool {
+	return m.vertex == other.vertex && m.metric == other.metric
+}
+
+// checkMetrics returns an error if the schema lacks one of the metrics, or if write is true and one is derived.
+func checkMetrics(schema *graph.Schema, metrics []metricMapping, write bool) error {
+	for _, m := range metrics {
+		t, _ := schema.VertexType(m.vertex)
+		switch def, ok := schema.Metric(t, m.metric); {
+		case !ok:
+			return fmt.Errorf(`%s: the schema has no vertex type %q with a metric %q; see "liana schema show", `+
+				"and put the metric before the name in the source, as in views=viewnum", m.flag, m.vertex, m.metric)
+		case write && def.Derived:
+			return fmt.Errorf("%s: Liana computes %s:%s from the edges, so it cannot be imported; "+
+				`omit it here, and compare it with "liana verify"`, m.flag, m.vertex, m.metric)
+		}
+	}
+	return nil
+}
+
+func parseCounterValue(text string) (int64, error) {
+	value, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return 0, fmt.Errorf("%q is not a 64-bit integer", text)
+	}
+	return value, nil
+}
+
+// HasCounters reports whether the table holds counters instead of edges. The options must have been compiled.
+func (o *TableOptions) HasCounters() bool { return len(o.metrics) > 0 }
+
+// compileCounters is the part of Compile for a table of counters. roles has the role of each of o.sqlColumns.
+func (o *TableOptions) compileCounters(roles []string) error {
+	var ids, values []sqltable.Column
+	for i, role := range roles {
+		metric, isMetric := strings.CutPrefix(role, "metric:")
+		if role == "vertex_id" {
+			ids = append(ids, o.sqlColumns[i])
+		} else if isMetric && slices.Index(roles, role) == i {
+			values = append(values, o.sqlColumns[i])
+			o.metrics = append(o.metrics, metricMapping{"--columns", o.VertexType, metric, o.sqlColumns[i].Name})
+		}
+	}
+	if m := &o.Mapping; m.Type+m.From+m.To+m.Label != "" {
+		return cli.Usagef("--type, --from, --to and --label apply only to edges; import the counters separately")
+	}
+	if o.VertexType == "" || len(ids) != 1 || len(values) == 0 || len(values) != len(roles)-1 {
+		return cli.Usagef("--columns: for counters, want vertex_id and each metric once, as in "+
+			"--vertex-type note --columns vertex_id=id,metric:views=view_count; got %q", strings.Join(o.Columns, ","))
+	}
+	o.sqlColumns = append(ids, values...)
+	return nil
+}
+
+// counterTable is a table with one row for each vertex and one column for each metric. Verify calls
+// none of the methods that it has for edges.
+type counterTable struct {
+	*tableSource
+	stringIDs bool
+}
+
+func (s *counterTable) info() sourceInfo {
+	info := s.tableSource.info()
+	info.settings = []any{info.settings, s.opts.VertexType}
+	info.mappings, info.doubts, info.duplicates = nil, nil, nil
+	info.metrics, info.readCounters, info.resolveDuplicates = s.opts.metrics, s.readCounters, s.findRepeatedID
+	info.bind = func(schema *graph.Schema) { s.stringIDs = cli.HasStringIDs(schema, s.opts.VertexType) }
+	tableRows := info.parts[0].rows
+	info.parts[0].rows = func(ctx context.Context, pageRows int) rowReader {
+		return &metricRows{rowReader: tableRows(ctx, pageRows), source: s}
+	}
+	return info
+}
+
+// findRepeatedID implements sourceInfo.resolveDuplicates. It returns a doubt if several rows have the
+// same vertex, because only one of their values could be imported.
+func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []string, err error) {
+	column := s.opts.sqlColumns[0].Name
+	if s.HasUniqueKey(column) {
+		return nil, nil
+	}
+	rows, err := s.rows(ctx, nil, 1000)
+	if err != nil {
+		return nil, err
+	}
+	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
+		doubts = []string{fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex with --where, "+
+			"or read a view that sums them", kept.number, next.number, column)}
+	})
+	return doubts, err
+}
+
+func (s *counterTable) rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error) {
+	rows, err := s.tableSource.rows(ctx, after, pageRows)
+	return &metricRows{rowReader: rows, source: s, current: row{after: after}}, err
+}
+
+// metricRows turns each row of a table into one row for each metric. Their values are read later,
+// by readCounters.
+type metricRows struct {
+	rowReader
+	source  *counterTable
+	current row
+	before  any             // bookmark before current
+	left    []metricMapping // metrics of current that have not been returned
+}
+
+func (r *metricRows) next(ctx context.Context) (out row, err error) {
+	if len(r.left) == 0 {
+		r.before = r.current.after
+		if r.current, err = r.rowReader.next(ctx); err != nil {
+			return out, err
+		}
+		r.left = r.source.opts.metrics
+	}
+	m, text := r.left[0], string(r.current.fields[0])
+	out = row{number: r.current.number, text: r.current.text, after: r.current.after}
+	if r.left = r.left[1:]; len(r.left) > 0 { // A resumed import must read the remaining metrics.
+		out.after = r.before
+	}
+	id, err := cli.CanonicalID(text, r.source.stringIDs)
+	if err != nil {
+		return out, rejectf("vertex_id: %v", err)
+	}
+	ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: m.vertex, Id: id}, Metric: m.metric}
+	out.counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field}
+	return out, nil
+}
+
+// readCounters updates rows with their current values in the table. NULL counts as 0, like a counter
+// that Liana does not have.
+func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow) error {
+	for part := range slices.Chunk(rows, lookupBatch) {
+		var filters []sqltable.Filter
+		for _, row := range part {
+			filters = append(filters, sqltable.Filter{0: row.Key})
+		}
+		found, err := s.Find(ctx, slices.CompactFunc(filters, maps.Equal))
+		if err != nil {
+			return err
+		}
+		byID := make(map[string][][]byte)
+		for _, row := range found {
+			byID[string(row.Values[0])] = row.Values[1:]
+		}
+		for _, row := range part {
+			values := byID[row.Key]
+			row.Value, row.Err, row.Vanished = 0, nil, values == nil
+			i := slices.IndexFunc(s.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
+			if values != nil && values[i] != nil {
+				row.Value, row.Err = parseCounterValue(string(values[i]))
+			}
+		}
+	}
+	return nil
+}
