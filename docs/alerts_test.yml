@@ -27,6 +27,24 @@ tests:
         values: '0x330'
     alert_rule_test:
       - {eval_time: 27h, alertname: LianaBackupTooOld, exp_alerts: *tooOld}
+  - name: the archive alert fires while the archiver is behind, but not if it has never run
+    interval: 5m
+    input_series:
+      - series: 'liana_backup_archive_timestamp_seconds{job="liana",instance="a"}'
+        values: '0x3 1190 1490 1490x3 2990' # stalled from 25 to 50 minutes
+      - series: 'liana_backup_archive_timestamp_seconds{job="liana",instance="b"}'
+        values: '0x10'
+    alert_rule_test:
+      - {eval_time: 15m, alertname: LianaArchiveLagging, exp_alerts: []}
+      - {eval_time: 25m, alertname: LianaArchiveLagging, exp_alerts: []}
+      - eval_time: 40m
+        alertname: LianaArchiveLagging
+        exp_alerts:
+          - exp_labels: {job: liana, severity: warning}
+            exp_annotations:
+              summary: 'Point-in-time recovery is more than a minute behind.'
+              description: 'Check the log of liana backup archive. After a gap, such as a bulk load, run liana backup create.'
+      - {eval_time: 50m, alertname: LianaArchiveLagging, exp_alerts: []}
   - name: a certificate causes a warning 14 days before it expires, until it is renewed
     interval: 5m
     input_series:

@@ -112,6 +112,8 @@ type ChangesRequest struct {
 	Shard uint32
 	After Position      // exclusive start position, or ChangesNow
 	Wait  time.Duration // how long to wait if there is no change yet
+	// Tick, which requires ChangesNow, first advances the shard's clock with an empty Raft log entry.
+	Tick bool
 }
 
 // ChangesNow is a special value of ChangesRequest.After that requests no rows. The response only
@@ -133,6 +135,9 @@ type ChangeRows struct {
 	// change up to that number.
 	Through Position
 	Rows    [][]byte // the first row may include changes before the requested position
+	// Time is the shard's clock in Unix microseconds. It is set only for ChangesNow. No change after
+	// Through has an earlier commit time.
+	Time int64
 }
 
 // Size returns the total size of Rows in bytes.

@@ -356,6 +356,7 @@ type fakeCluster struct{ backend.Cluster }
 func (fakeCluster) Bootstrapped() error       { return nil }
 func (fakeCluster) LastPoll() *health.Cluster { return nil }
 func (fakeCluster) LastBackup() int64         { return 0 }
+func (fakeCluster) ArchiveTime() int64        { return 0 }
 func (fakeCluster) AutoSplitStats() backend.AutoSplitStats {
 	return backend.AutoSplitStats{Started: map[string]uint64{"size": 1}}
 }

@@ -160,6 +160,9 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_backup_last_success_timestamp_seconds",
 		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.",
 		float64(a.Cluster.LastBackup()))
+	emit.gauge("liana_backup_archive_timestamp_seconds",
+		"Unix time up to which the change archive is complete, or 0 if the archiver has never run.",
+		float64(a.Cluster.ArchiveTime()))
 	emit.scrub(a.Cluster.ScrubStats())
 	emit.autoSplits(a.Cluster.AutoSplitStats())
 	if a.AdmissionStats != nil {

@@ -204,7 +204,7 @@ var layers = []layer{
 	}},
 	{"server/internal/api", []string{
 		"edgelist", "graph", "graph/consistency", "graph/dictionary", "graph/check", "graph/query", "graph/replica",
-		"graph/admission", "graph/callmux", "graph/snapshot", "graph/watch",
+		"graph/admission", "graph/callmux", "graph/changelog", "graph/snapshot", "graph/watch",
 		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
 		"server/internal/backend", "server/internal/rpcerr", "server/sink",
 		"kv/counter",

@@ -4,6 +4,8 @@
 // shards. An [Archive] loads the shards into a temporary store and delivers the queued updates. It
 // uses the same state machine and outbox code as a running cluster, but no Raft. The resulting rows
 // are consistent and can be restored into any number of shards.
+//
+// For a point-in-time restore, [Archive.Replay] then applies the change archive in the same way.
 package archive
 
 import (
@@ -33,7 +35,8 @@ func New(store kv.Store) *Archive {
 type Shard struct {
 	ID          uint32
 	First, Last graph.Slot
-	Time        int64 // log time in Unix microseconds
+	Position    graph.Position // position of the last change
+	Time        int64          // log time in Unix microseconds
 }
 
 // Load adds a shard to the archive. rows must call add with each of the shard's rows in key order.

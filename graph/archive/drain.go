@@ -24,16 +24,27 @@ const stallTimeout = 30 * time.Second
 // DrainOutboxes applies the cross-shard updates that were still undelivered when the backup was taken.
 // Afterward, every edge has its inverse copy, and all counters that are derived from edges are exact.
 func (a *Archive) DrainOutboxes(ctx context.Context) error {
+	n := newNetwork()
+	defer n.close()
+	return n.start(ctx, a, 0)
+}
+
+func newNetwork() *network {
 	n := &network{replicas: map[uint32]*replica{}}
 	n.sender = outbox.NewSender(n)
-	defer n.close()
+	return n
+}
+
+// start opens the shards of a and drains their outboxes. replayTime is the end of a replay, or 0 for none.
+func (n *network) start(ctx context.Context, a *Archive, replayTime int64) error {
 	cache := pagecache.New(64 << 20)
 	for id, s := range a.shards {
-		m, err := state.Open(state.Config{ID: id, Store: a.store, Lists: edgelist.DefaultOptions()}, cache)
+		cfg := state.Config{ID: id, Store: a.store, Lists: edgelist.DefaultOptions(), Replay: replayTime != 0}
+		m, err := state.Open(cfg, cache)
 		if err != nil {
 			return err
 		}
-		r := &replica{now: s.Time, machine: m, outbox: outbox.New(m.Views(), n.sender)}
+		r := &replica{now: max(s.Time, replayTime), machine: m, outbox: outbox.New(m.Views(), n.sender)}
 		m.SetOutboxListener(r.outbox)
 		n.replicas[id] = r
 		if v := m.Views().Peek(); v.Schema == nil || v.Descriptor == nil {
@@ -45,7 +56,7 @@ func (a *Archive) DrainOutboxes(ctx context.Context) error {
 }
 
 type replica struct {
-	now    int64 // log time of the backup
+	now    int64 // log time of the backup, or the end of the replay
 	outbox *outbox.Outbox
 
 	mu      sync.Mutex // serializes calls to machine

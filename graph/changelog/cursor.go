@@ -1,4 +1,5 @@
-// Package changelog reads the change logs of shards for watches, sinks and the Redis cache.
+// Package changelog reads the change logs of shards for watches, sinks, the Redis cache and the
+// change archive.
 //
 // A reader fetches a [Batch] with [Read] and passes it to its [Cursor], which returns each change
 // once and in order. The cursor never skips a change silently. Three events can interrupt a log:

@@ -63,6 +63,15 @@ func (r *Replica) ReadIndex(ctx context.Context) error {
 	return group.ReadIndex(ctx)
 }
 
+// Tick advances the shard's clock. See shard.Shard.Tick.
+func (r *Replica) Tick(ctx context.Context) error {
+	group, err := r.runningGroup()
+	if err != nil {
+		return err
+	}
+	return group.Tick(ctx)
+}
+
 // Propose submits a system command without waiting for its result.
 func (r *Replica) Propose(cmd []byte) (*shard.Proposal, error) {
 	group, err := r.runningGroup()

@@ -38,7 +38,10 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 		return graph.ChangeRows{}, err
 	}
 	if req.After == graph.ChangesNow {
-		if err := rep.ReadIndex(ctx); err != nil {
+		if err = rep.ReadIndex(ctx); err == nil && req.Tick {
+			err = rep.Tick(ctx)
+		}
+		if err != nil {
 			return graph.ChangeRows{}, r.replicas.WithLeaderHint(req.Shard, err)
 		}
 	}
@@ -52,7 +55,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	}
 	switch {
 	case req.After == graph.ChangesNow:
-		out.Through = v.Position
+		out.Through, out.Time = v.Position, v.Now
 		return out, nil
 	case req.After < v.ChangeFloor || req.After >= v.Position:
 		return out, nil

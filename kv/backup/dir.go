@@ -32,13 +32,17 @@ type dirStorage struct {
 // OpenDir opens the repository in a local directory. Readers take a shared lock. Writers take an
 // exclusive lock and remove the partial files of interrupted writers.
 func OpenDir(dir string, mode Mode) (*Repository, error) {
-	if mode == Create {
+	if mode >= Create {
 		if err := prepare(dir); err != nil {
 			return nil, err
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, BlocksDir)); err != nil {
 		return nil, fmt.Errorf("%s is not a backup directory: %w", dir, err)
+	}
+	d := &dirStorage{path: dir, dirty: map[string]bool{}}
+	if mode == Append {
+		return NewRepository(d, dir)
 	}
 	lock, err := datadir.Acquire(filepath.Join(dir, LockName), mode == ReadOnly)
 	if mode == ReadOnly && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
@@ -47,8 +51,7 @@ func OpenDir(dir string, mode Mode) (*Repository, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock %s; another backup, restore or prune may be running: %w", dir, err)
 	}
-	d := &dirStorage{path: dir, lock: lock, dirty: map[string]bool{}}
-	if mode != ReadOnly {
+	if d.lock = lock; mode != ReadOnly {
 		if err := d.removePartialFiles(); err != nil {
 			return nil, errors.Join(err, d.Close())
 		}

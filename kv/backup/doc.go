@@ -6,17 +6,27 @@
 //	LOCK*                     lock files, which depend on the Storage
 //	2026-12-17T06-01-02.345Z  manifest, named after the backup's start time
 //	blocks/3f/3f9a…           block, named after the SHA-256 of its content
-//	NAME.1234.part            temporary file for the manifest or block NAME
+//	changes/CLUSTER/…         segment of the change archive; see [Segment]
+//	NAME.1234.part            temporary file for the manifest, block or segment NAME
 //
 // Integers are big-endian, and each checksum covers all preceding bytes of its file.
 //
 //	block     "LIANABLK" [8] | format [1] | content length [4] | zstd frame | CRC-32C [4]
 //	content   data block:  n × (length uvarint | key | length uvarint | value), in key order
 //	          index block: JSON array of up to 4,096 Block values
+//	          segment:     format [1] | length uvarint | header as JSON | n × (length uvarint | row)
 //	manifest  "LIANABAK" [8] | format [1] | Manifest as JSON | SHA-256 [32]
 //
 // The manifest is written after its blocks are durable, so a backup with a manifest is complete.
 //
 // Block boundaries are chosen by hashing keys (content-defined chunking). Inserting or deleting a
 // row therefore changes only nearby blocks, and the next backup reuses the rest.
+//
+// # Change archive
+//
+// A segment is a block that holds change log rows of all shards. Its name includes a hash of its
+// content and the hash of its parent, the segment that it continues. A listing therefore shows
+// which segments form a chain without gaps. Segments are never replaced, so archivers need no lock:
+// if two of them continue the same segment, the chain forks, and each branch is complete. A backup
+// can be rolled forward along any chain that starts at or before its positions.
 package backup

@@ -115,6 +115,27 @@ func decodeJSON(text []byte, v any) error {
 	return nil
 }
 
+// Time returns the latest clock of any shard, in microseconds since the Unix epoch. The backup has no
+// change with a later commit time.
+func (m *Manifest) Time() (t int64) {
+	for _, s := range m.Shards {
+		t = max(t, s.Time)
+	}
+	return t
+}
+
+// Follows reports whether the backup has all changes up to the given positions.
+func (m *Manifest) Follows(positions []LogPosition) bool {
+	for _, s := range m.Shards {
+		for _, p := range positions {
+			if p.FirstSlot <= s.LastSlot && s.FirstSlot <= p.LastSlot && p.Position > s.Position {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // Size returns the total rows, uncompressed bytes and stored bytes. A block that appears several
 // times in the backup is counted each time.
 func (m *Manifest) Size() (rows, size uint64, stored int64) {

@@ -13,16 +13,18 @@ import (
 
 // PruneResult describes what Prune removed.
 type PruneResult struct {
-	Backups []string `json:"backups"`
-	Blocks  int      `json:"blocks"`
-	Bytes   int64    `json:"bytes"`
+	Backups  []string `json:"backups"`
+	Blocks   int      `json:"blocks"`
+	Segments int      `json:"segments"`
+	Bytes    int64    `json:"bytes"`
 	// OtherClusters lists the IDs of the clusters that still have backups, except for the cluster
 	// of the newest backup.
 	OtherClusters []string `json:"other_clusters,omitempty"`
 }
 
 // Prune removes old backups and the blocks that no remaining backup uses, including those of
-// interrupted backups. For a large repository, it creates a file in os.TempDir.
+// interrupted backups. It also removes the segments of the change archive that precede all remaining
+// backups of their cluster. For a large repository, it creates a file in os.TempDir.
 //
 // Prune retains the newest keep backups of each cluster; a value below 1 is treated as 1. The
 // backups of an empty replacement cluster therefore cannot displace those of a lost cluster. It
@@ -61,6 +63,9 @@ func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...stri
 	if err := r.storage.Sync(); err != nil {
 		return p, err
 	}
+	if err := r.pruneSegments(ctx, plan.manifests, removeClusters, &p); err != nil {
+		return p, fmt.Errorf("pruning the change archive: %w", err)
+	}
 	removals, ctx := errgroup.WithContext(ctx)
 	removals.SetLimit(concurrency)
 	err = v.each(func(b blockState) error {
@@ -78,15 +83,16 @@ func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...stri
 
 // prunePlan divides the backups of a repository into those to retain and those to remove.
 type prunePlan struct {
-	remove   []string              // oldest first
-	retain   map[string]recordKind // by backup name
-	clusters []string              // IDs of the retained clusters, the most recently backed up first
+	remove    []string               // oldest first
+	retain    map[string]recordKind  // by backup name
+	clusters  []string               // IDs of the retained clusters, the most recently backed up first
+	manifests map[string][]*Manifest // retained backups by cluster ID, newest first, without their indexes
 }
 
 func (r *Repository) planPrune(
 	ctx context.Context, names []string, keep int, removeClusters []string,
 ) (prunePlan, error) {
-	plan := prunePlan{retain: map[string]recordKind{}}
+	plan := prunePlan{retain: map[string]recordKind{}, manifests: map[string][]*Manifest{}}
 	backups := map[string][]string{} // by cluster ID, newest first
 	for _, name := range slices.Backward(names) {
 		m, err := r.Load(ctx, name)
@@ -112,7 +118,13 @@ func (r *Repository) planPrune(
 		default:
 			plan.retain[name] = kindReference
 		}
-		if _, ok := plan.retain[name]; ok && len(backups[id]) == 1 {
+		if _, ok := plan.retain[name]; !ok {
+			continue
+		}
+		for i := range m.Shards {
+			m.Shards[i].Index = nil
+		}
+		if plan.manifests[id] = append(plan.manifests[id], m); len(backups[id]) == 1 {
 			plan.clusters = append(plan.clusters, id)
 		}
 	}

@@ -16,6 +16,8 @@ import (
 const (
 	// BlocksDir is the directory that contains the blocks of a repository.
 	BlocksDir = "blocks"
+	// ChangesDir is the directory that contains the change archive.
+	ChangesDir = "changes"
 	// LockName is the start of the name of every lock file.
 	LockName = "LOCK"
 
@@ -29,7 +31,8 @@ const (
 
 // Storage holds the files of a Repository. Names are relative paths that are separated by slashes.
 // Implementations must be safe for concurrent use. A Storage that is open for writing must exclude
-// all other writers, so that Prune cannot remove blocks that a concurrent backup is reusing.
+// all other writers, so that Prune cannot remove blocks that a concurrent backup is reusing. Mode
+// Append is exempt.
 type Storage interface {
 	// Read returns the content of a file. The error matches fs.ErrNotExist if the file is missing,
 	// and kv.ErrCorruption if it is damaged or larger than maxBytes.
@@ -50,11 +53,13 @@ type Storage interface {
 // Mode is the access mode of a Storage.
 type Mode int
 
-// These are the access modes. Create is like ReadWrite, but also accepts an empty location.
+// These are the access modes. Create is like ReadWrite, but also accepts an empty location. Append is
+// like Create, but takes no lock. It may be used only to add segments to the change archive.
 const (
 	ReadOnly Mode = iota
 	ReadWrite
 	Create
+	Append
 )
 
 // Repository is a set of backups that share blocks. Put and Read may be called concurrently.

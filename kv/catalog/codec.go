@@ -60,7 +60,7 @@ func (m *Map) Proto() *catalogv1.Map {
 		Version: m.Version, ClusterId: m.ClusterID, Timeline: m.Timeline, PageKey: m.PageKey,
 		SettingsVersion: m.SettingsVersion, Replication: int32(m.Replication), Schema: m.Schema,
 		Bootstrapping: m.Bootstrapping, KeysVersion: m.KeysVersion, Keys: m.Keys, LastBackup: m.LastBackup,
-		DeletionVersion: m.DeletionVersion, Level: m.Level,
+		DeletionVersion: m.DeletionVersion, Level: m.Level, ArchiveTime: m.ArchiveTime,
 		Nodes: convert(m.Nodes, Node.Proto), Shards: convert(shards, Shard.proto),
 	}
 }
@@ -75,6 +75,7 @@ func mapFromProto(p *catalogv1.Map) Map {
 		SettingsVersion: p.SettingsVersion, Replication: int(p.Replication), Schema: p.Schema,
 		Bootstrapping: p.Bootstrapping, KeysVersion: p.KeysVersion, Keys: p.Keys, LastBackup: p.LastBackup,
 		DeletionVersion: p.DeletionVersion, Level: p.Level, Nodes: convert(p.Nodes, NodeFromProto),
+		ArchiveTime: p.ArchiveTime,
 	}
 	shards := p.Shards
 	if len(shards) > 0 && shards[0].Id == CatalogShard {

@@ -84,7 +84,11 @@ func (w *state) editSettings(edit Edit) (change, error) {
 		if e.Time <= 0 {
 			return nil, rejectf("backup time is %d, must be positive", e.Time)
 		}
-		next.LastBackup, same = e.Time, e.Time == w.m.LastBackup
+		field := &next.LastBackup
+		if e.Archive {
+			field = &next.ArchiveTime
+		}
+		*field, same = e.Time, e.Time == *field
 	default:
 		panic(fmt.Sprintf("bug: no evaluation for %T", edit))
 	}

@@ -56,6 +56,8 @@ type Map struct {
 
 	// LastBackup is the Unix time in seconds at which the last backup was completed, or 0.
 	LastBackup int64
+	// ArchiveTime is the Unix time in seconds up to which the change archive is complete, or 0.
+	ArchiveTime int64
 
 	// DeletionVersion is the map version at which a node was last deleted from Nodes, or 0.
 	DeletionVersion uint64

@@ -27,9 +27,16 @@ type admin struct {
 func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 
 // RecordBackup implements backend.Cluster.
-func (a *admin) RecordBackup(ctx context.Context) error {
-	return a.catalog.editForOperator(ctx, catalog.AnyVersion, &catalogv1.RecordBackup{Time: time.Now().Unix()})
+func (a *admin) RecordBackup(ctx context.Context, archiveTime int64) error {
+	return a.catalog.editForOperator(ctx, catalog.AnyVersion,
+		&catalogv1.RecordBackup{Time: cmp.Or(archiveTime, time.Now().Unix()), Archive: archiveTime != 0})
 }
+
+// ArchiveTime implements backend.Cluster.
+func (a *admin) ArchiveTime() int64 { return a.catalog.maps.Map().ArchiveTime }
+
+// FeatureLevel implements backend.Cluster.
+func (a *admin) FeatureLevel() uint32 { return a.catalog.maps.Map().Level }
 
 // LastBackup implements backend.Cluster.
 func (a *admin) LastBackup() int64 { return a.catalog.maps.Map().LastBackup }

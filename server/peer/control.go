@@ -18,9 +18,11 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_ChangeRows:
 		r := body.ChangeRows
 		wait := durationFromMicros(r.GetWait(), maxChangeWait)
-		rows, err := local.ChangeRows(ctx,
-			graph.ChangesRequest{Shard: r.GetShard(), After: graph.Position(r.GetAfter()), Wait: wait})
+		rows, err := local.ChangeRows(ctx, graph.ChangesRequest{
+			Shard: r.GetShard(), After: graph.Position(r.GetAfter()), Wait: wait, Tick: r.GetTick(),
+		})
 		out := &peerv1.ChangeRowsResponse{
+			Time:     rows.Time,
 			Timeline: uint64(rows.Timeline), Owners: mapSlice(rows.Owners, descriptorToProto),
 			Floor: uint64(rows.Floor), Through: uint64(rows.Through), Rows: rows.Rows,
 		}
@@ -83,7 +85,7 @@ func (c *Client) control(ctx context.Context, req *peerv1.Request) (*peerv1.Resp
 // ChangeRows implements router.Service.
 func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.ChangeRows, error) {
 	req := &peerv1.ChangeRowsRequest{
-		Shard: q.Shard, After: uint64(q.After), Wait: uint64(q.Wait.Microseconds()),
+		Shard: q.Shard, After: uint64(q.After), Wait: uint64(q.Wait.Microseconds()), Tick: q.Tick,
 	}
 	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_ChangeRows{ChangeRows: req}})
 	if err != nil {
@@ -91,6 +93,7 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 	}
 	rows := res.GetChangeRows()
 	out := graph.ChangeRows{
+		Time:     rows.GetTime(),
 		Timeline: graph.Timeline(rows.GetTimeline()), Owners: mapSlice(rows.GetOwners(), descriptorFromProto),
 		Floor: graph.Position(rows.GetFloor()), Through: graph.Position(rows.GetThrough()), Rows: rows.GetRows(),
 	}

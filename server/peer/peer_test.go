@@ -370,10 +370,13 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}},
 			[]any{[]graph.FoundNeighbors{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, testToken(1)}},
 		{"ChangeRows", func() ([]any, error) {
-			rows, err := c.ChangeRows(ctx, graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second})
+			rows, err := c.ChangeRows(ctx,
+				graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second, Tick: true})
 			return []any{rows}, err
-		}, []any{graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second}}, []any{graph.ChangeRows{
-			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
+		}, []any{
+			graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second, Tick: true},
+		}, []any{graph.ChangeRows{
+			Time: 11, Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
 			Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
 			Floor:  5, Through: 9, Rows: [][]byte{{1, 2}},
 		}}},

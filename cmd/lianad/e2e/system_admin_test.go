@@ -39,8 +39,8 @@ func systemAdminOps() []adminOp {
 	cluster := systemConfig{cluster: true}
 	return []adminOp{
 		{
-			name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup",
-			run: (*s).backup,
+			name: "backup", run: (*s).backup,
+			rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup Backup.ReadChangeLogs",
 		},
 		{
 			name: "restore", rpcs: "Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
@@ -116,6 +116,9 @@ func (s *systemRun) backup(rng *rand.Rand) error {
 		s.restoreModels = append(s.restoreModels, c.model.snapshot())
 	}
 	if err := s.runCLI(rng, "backup", "create", "backups"); err != nil {
+		return err
+	}
+	if err := s.runCLI(rng, "backup", "archive", "backups", "--once"); err != nil {
 		return err
 	}
 	return s.runCLI(rng, "backup", "verify", "backups")

@@ -13,7 +13,7 @@ import (
 // than a row per record, and replicas write identical rows however they batch entries.
 //
 //	row    = version [1] | first position | ±commit time, in a change log | repeated record
-//	record = kind and flags [1] | position delta | vertex type | vertex ID | edge or value
+//	record = kind and flags [1] | position delta | vertex type | vertex ID | edge, value or state
 //	edge   = edge type | neighbor | ±time delta
 //	         | ±(old time - time)                  if RecUpdate
 //	         | "old properties"                    if RecUpdate, in a change log
@@ -22,6 +22,7 @@ import (
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //	         | ±change of the value                if RecCounter
 //	         | ±expiration time                    if flagExpires
+//	state  = "key" | "value"                       for RecState
 //
 // Deltas are relative to the previous record. Positions increase and may have gaps. A row is keyed
 // by its last position, so seeking to a position finds the row that contains it. The version byte
@@ -49,7 +50,8 @@ const (
 	RecRequestHide
 	RecRequestShow
 	// The shard of an edge's source vertex sends these records to update the copy of the edge that is
-	// stored with the destination vertex.
+	// stored with the destination vertex. In a change log, RecHide holds the new state of a hidden forward
+	// edge, and RecDeleteHidden removes it. Only the change archive reads these two.
 	RecHide         // the edge was hidden
 	RecShow         // the edge is visible again
 	RecDeleteHidden // a hidden edge was deleted
@@ -61,6 +63,11 @@ const (
 	// change log, it corrects the copies that readers of the log have built.
 	RecSync
 	RecRepaired // in a change log, records that an inverse list was corrected
+
+	// RecState logs a row that is neither an edge nor a client's counter, for the change archive. Key is
+	// the row's key. Props holds the encoded schema, a string ID, a Mark (empty if it was removed), or the
+	// result of EncodeCounterState for a tombstone or the usage of a quota.
+	RecState
 )
 
 func (k RecordKind) isEdge() bool {
@@ -104,6 +111,32 @@ type Record struct {
 	Deleted  bool   // for RecCounter, the counter was removed
 	ExpireAt int64  // for RecCounter, in Unix microseconds; 0 if the counter does not expire
 }
+
+// Slot returns the slot of the changed data. It is graph.NumSlots or more for a schema change.
+func (r *Record) Slot() graph.Slot {
+	switch {
+	case r.Kind == RecState:
+		return graph.Slot(r.Key[0])<<8 | graph.Slot(r.Key[1])
+	case r.Key != "":
+		return graph.SlotOfKey(r.Key)
+	}
+	return graph.SlotOf(r.List.Vertex)
+}
+
+// IsSchemaChange reports whether r holds a new schema.
+func (r *Record) IsSchemaChange() bool { return r.Kind == RecState && r.Slot() == LocalPrefix }
+
+// IsArchived reports whether the change archive needs r, a record of a change log. Inverse edges are
+// rebuilt from forward edges, and repairs change no forward edge.
+func (r *Record) IsArchived() bool {
+	return r.List.Dir == graph.Out && (r.Kind < RecSplit || r.Kind == RecState)
+}
+
+// CounterState is the value and expiry time of a tombstone, or of the usage of a quota.
+type CounterState struct{ Value, ExpireAt int64 }
+
+// EncodeCounterState returns the Props of a RecState. Decode is its inverse.
+func EncodeCounterState(c CounterState) []byte { return encode(0, c)[1:] }
 
 // These flags record whether an edge is hidden because of its source vertex, its destination vertex
 // or both.
@@ -172,6 +205,10 @@ func (w *RowWriter) Add(r *Record) {
 	w.Position = r.Position
 	if r.Kind.isEdge() {
 		w.Buf = w.appendEdge(b, r, head)
+		return
+	}
+	if r.Kind == RecState {
+		w.Buf = wire.AppendBytes(wire.AppendBytes(b, r.Key), r.Props)
 		return
 	}
 	b = binary.AppendUvarint(b, uint64(r.Metric))
@@ -284,6 +321,10 @@ func (r *RowReader) Next() bool {
 		if head&flagExpires != 0 {
 			rec.ExpireAt = in.Varint()
 		}
+	case RecState:
+		if rec.Key, rec.Props = string(in.Bytes()), in.Bytes(); len(rec.Key) < 2 {
+			in.Failf("change log record has a key of %d bytes", len(rec.Key))
+		}
 	default:
 		in.Failf("change log or outbox row has unknown record kind %d", rec.Kind)
 	}
@@ -295,12 +336,13 @@ func (r *RowReader) Next() bool {
 func (r *RowReader) Err() error { return r.in.Err }
 
 // ForEachChange calls fn for each change in row with a position > after. The changes share
-// memory with row, and fn must not retain the pointer.
+// memory with row, and fn must not retain the pointer. It skips the records that only the change
+// archive reads.
 func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) (err error) {
 	r := ReadRow(row)
 	var c graph.Change
 	for r.Next() {
-		if r.Rec.Position <= after {
+		if k := r.Rec.Kind; r.Rec.Position <= after || k == RecState || k == RecHide || k == RecDeleteHidden {
 			continue
 		}
 		if c, err = changeOf(&r.Rec); err != nil {

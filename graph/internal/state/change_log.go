@@ -9,9 +9,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// changeLog gives each change a position, and records the change for watchers and caches. The
-// retention limits are replicated state, so replicas trim identically even if their nodes are
-// configured differently.
+// changeLog gives each change a position, and records the change for watchers, caches and the
+// change archive. The retention limits are replicated state, so replicas trim identically even if their
+// nodes are configured differently.
 type changeLog struct {
 	rows     shardRows
 	activity *view.Activity
@@ -106,6 +106,17 @@ func (l *changeLog) append(slot graph.Slot, rec codec.Record) graph.Position {
 	rec.Position = l.next(slot, graph.HotKey{Vertex: rec.List.Vertex, Key: rec.Key})
 	l.records.Add(&rec)
 	return rec.Position
+}
+
+// appendForArchive logs a change that only the change archive reads. It marks no slot as changed.
+func (l *changeLog) appendForArchive(rec codec.Record) {
+	rec.Position = l.reserve()
+	l.records.Add(&rec)
+}
+
+// appendState logs the new value of a row. See codec.RecState.
+func (l *changeLog) appendState(key, value []byte) {
+	l.appendForArchive(codec.Record{Kind: codec.RecState, Key: string(key), Props: value})
 }
 
 func (l *changeLog) publishPositions(views *view.Publisher) {

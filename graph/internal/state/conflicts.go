@@ -62,7 +62,7 @@ func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
 // edge type needs one.
 func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, neighbor uint64, at int64) error {
 	period := def.ConflictWindow
-	if period == 0 {
+	if period == 0 || ew.replaying {
 		return nil
 	}
 	if neighbor == codec.AllNeighbors {
@@ -73,6 +73,7 @@ func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, ne
 	if err == nil && old.Value < at {
 		expireAt := max(at, now) + period.Microseconds() + 1
 		_, err = ew.counters.state.Edit(counter.Edit{Ref: ref, Kind: counter.Put, Value: at, ExpireAt: expireAt}, now)
+		ew.log.appendState(ref.Row, codec.EncodeCounterState(codec.CounterState{Value: at, ExpireAt: expireAt}))
 	}
 	return err
 }

@@ -7,10 +7,11 @@ import (
 )
 
 // dictionary assigns internal IDs to the string IDs in the shard's slots. An assignment never
-// changes and is not visible as data, so it has no record in the change log.
+// changes and is not visible as data, so only the change archive reads its record in the change log.
 type dictionary struct {
 	store kv.Reader
 	meta  *metadata
+	log   *changeLog
 	lists *listSet // owns the buffer that makes unwritten IDs visible to readers
 }
 
@@ -29,6 +30,7 @@ func (d *dictionary) applyIntern(body []byte) (res codec.InternResult, err error
 		}
 		if !found && !v.IsPlaceholder() {
 			d.lists.unwritten.SetStringID(v, id.Text)
+			d.log.appendState(codec.StringIDKey(v), []byte(id.Text))
 		}
 		res.IDs = append(res.IDs, v.ID)
 	}

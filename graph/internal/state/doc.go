@@ -47,7 +47,8 @@
 // # Positions and streams
 //
 // Every change takes the next position from a counter in the shard's state. The position becomes
-// the version of the changed list and the number of its record in the change log.
+// the version of the changed list and the number of its record in the change log. The log must have a
+// record for every change to the rows of a backup, unless [Machine.Replay] can derive that change.
 //
 // The forward edge, in the shard of the source vertex, is the source of truth. The same batch that
 // changes it adds a record to the outbox stream to the shard of the destination. The receiver keeps

@@ -17,6 +17,8 @@ type edgeWriter struct {
 	marks    *markSet
 	counters *counterSet
 	derived  *derivedCounters
+	// replaying disables requests and tombstones, because the change archive already has their effects.
+	replaying bool
 }
 
 // forwardEdge identifies an edge whose source is in this shard.

@@ -159,6 +159,11 @@ func TestFormatsMatchGolden(t *testing.T) {
 		w.Add(&r)
 	}
 	line("row of repairs", w.Buf)
+	w = codec.RowWriter{ChangeLog: true, CommitTime: 9}
+	for _, r := range archiveRecords() {
+		w.Add(&r)
+	}
+	line("row for the archive", w.Buf)
 	tok := sampleToken()
 	line("token", []byte(tok.Encode()))
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
@@ -245,6 +250,19 @@ func repairRecords() []codec.Record {
 	}
 }
 
+func archiveRecords() []codec.Record {
+	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 1}
+	return []codec.Record{
+		{Position: 3000, Kind: codec.RecHide, List: l, Neighbor: 7, Time: 44, Bits: 2, Props: []byte("p")},
+		{Position: 3001, Kind: codec.RecState, Key: string(codec.StringIDKey(l.Vertex)), Props: []byte("alice")},
+		{Position: 3002, Kind: codec.RecState, Key: string(codec.MarkKey(nil, l.Vertex))},
+		{
+			Position: 3003, Kind: codec.RecState, Key: string(codec.TombstoneRef(l, 7).Row),
+			Props: codec.EncodeCounterState(codec.CounterState{Value: 44, ExpireAt: 300}),
+		},
+	}
+}
+
 func sampleMark() *codec.Mark {
 	return &codec.Mark{
 		State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80,
@@ -314,6 +332,7 @@ func TestRowsAndCommandsRoundTrip(t *testing.T) {
 	for i := range hiddenRecords() {
 		recs[len(sampleRecords())+i].Position += 2000
 	}
+	recs = append(recs, archiveRecords()...)
 	w := codec.RowWriter{ChangeLog: true}
 	for i := range recs {
 		w.Add(&recs[i])

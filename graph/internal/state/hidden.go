@@ -60,6 +60,7 @@ func (ew *edgeWriter) deleteHidden(f forwardEdge) (old edgelist.Edge, found bool
 	}
 	rec := codec.Record{Kind: codec.RecDeleteHidden, Time: old.Time}
 	rec.Position = ew.countHiddenChange(hidden, codec.RecDelete)
+	ew.log.appendForArchive(codec.Record{Kind: rec.Kind, List: f.list(), Neighbor: f.dst, Time: old.Time})
 	return withoutHiddenBits(old), true, ew.sendInverse(f, rec)
 }
 
@@ -78,7 +79,15 @@ func (ew *edgeWriter) setHiddenProps(f forwardEdge, props []byte) error {
 	e.Props = slices.Concat(e.Props[:1], props)
 	_, _, err = hidden.w.Update(e)
 	ew.countHiddenChange(hidden, codec.RecUpdate)
+	ew.logHidden(f, e)
 	return hidden.wrap(err)
+}
+
+// logHidden logs the new state of a hidden forward edge, whose properties start with the HiddenBy bits.
+func (ew *edgeWriter) logHidden(f forwardEdge, e edgelist.Edge) {
+	ew.log.appendForArchive(codec.Record{
+		Kind: codec.RecHide, List: f.list(), Neighbor: f.dst, Time: e.Time, Bits: e.Props[0], Props: e.Props[1:],
+	})
 }
 
 // countHiddenChange updates the list version and the edge totals after a hidden list has changed.
@@ -109,11 +118,17 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	if !visible {
 		return ew.updateHiddenBits(f, set, unset)
 	}
-	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: set &^ unset}
-	e.Props = append([]byte{rec.Bits}, e.Props...)
+	return ew.hide(f, e, set&^unset)
+}
+
+// hide hides the visible forward edge e with the given HiddenBy bits.
+func (ew *edgeWriter) hide(f forwardEdge, e edgelist.Edge, bits byte) (err error) {
+	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: bits}
+	e.Props = append([]byte{bits}, e.Props...)
 	if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, e); err != nil {
 		return err
 	}
+	ew.logHidden(f, e)
 	return ew.sendInverse(f, rec)
 }
 
@@ -143,6 +158,7 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 		return hidden.wrap(err)
 	}
 	pos := ew.countHiddenChange(hidden, codec.RecUpdate)
+	ew.logHidden(f, e)
 	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
 		return nil
 	}
@@ -238,6 +254,9 @@ func deleteRequest(scope byte, time int64) codec.Record {
 // request sends the shard of src the request rec to delete, hide or unhide the edge from src to
 // l.Vertex. The key l identifies the edge's inverse list.
 func (ew *edgeWriter) request(rec codec.Record, l graph.ListKey, src uint64) error {
+	if ew.replaying {
+		return nil
+	}
 	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
 	rec.Position, rec.List, rec.Neighbor = ew.log.reserve(), def.ForwardList(src), l.Vertex.ID
 	if mark, ok := ew.marks.byVertex[l.Vertex]; ok {

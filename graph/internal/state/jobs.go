@@ -77,8 +77,19 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 	}
 	n, err := jr.countEdges(v, &mark)
 	mark.Total = mark.Done + n
-	jr.marks.set(v, mark)
+	jr.setAndLog(v, mark)
 	return codec.MarkResult{Job: mark.Describe(v)}, err
+}
+
+// setAndLog sets the mark of a vertex at the start or end of a job. The steps in between are not logged,
+// because a job that is restored from the change archive scans its lists again.
+func (jr *jobRunner) setAndLog(v graph.Vertex, mark codec.Mark) {
+	jr.marks.set(v, mark)
+	var row []byte
+	if _, ok := jr.marks.byVertex[v]; ok {
+		row = mark.Encode()
+	}
+	jr.log.appendState(codec.MarkKey(nil, v), row)
 }
 
 // startClear completes the mark of a clear job. If the list is already being cleared, the new job
@@ -301,7 +312,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) (err error) {
 	default:
 		finished.Kind, mark = graph.JobRestoreVertex, codec.Mark{}
 	}
-	jr.marks.set(cmd.Vertex, mark)
+	jr.setAndLog(cmd.Vertex, mark)
 	if err == nil {
 		jr.log.reportFinished(finished, jr.meta.clock.Now)
 	}
@@ -320,6 +331,6 @@ func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
 		jr.log.reportFinished(finished, jr.meta.clock.Now)
 		mark.Clear = graph.Clear{}
 	}
-	jr.marks.set(v, mark)
+	jr.setAndLog(v, mark)
 	return nil
 }

@@ -29,6 +29,8 @@ type Config struct {
 	CounterCache *rowcache.Cache
 	// Activity, if non-nil, collects read and write statistics. All replicas on a node share it.
 	Activity *view.Activity
+	// Replay prepares the Machine for Machine.Replay. It must not be set for a replica.
+	Replay bool
 
 	// OnOwnersChanged is called after a change to the slot-to-shard assignment becomes visible to readers.
 	OnOwnersChanged func(graph.Owners)
@@ -137,7 +139,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	defer m.loadedLists.Store(m.lists)
 	ids := m.prefetcher.Reader(prefetch.IDs, rows.store)
 	m.marks = newMarkSet()
-	m.ids = &dictionary{store: ids, meta: m.meta, lists: m.lists}
+	m.ids = &dictionary{store: ids, meta: m.meta, log: m.log, lists: m.lists}
 	m.counters = &counterSet{
 		store: m.prefetcher.Reader(prefetch.Counters, rows.store), requestRows: ids, cacheRows: m.cfg.CounterRows,
 		views: m.views, meta: m.meta, log: m.log,
@@ -148,7 +150,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	}
 	m.edges = &edgeWriter{
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
-		derived: m.derived,
+		derived: m.derived, replaying: m.cfg.Replay,
 	}
 	m.jobs = &jobRunner{
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
@@ -231,6 +233,7 @@ func (m *Machine) applyInit(body []byte) error {
 	}
 	if old != nil {
 		m.meta.setSchema(schema)
+		m.log.appendState(m.log.rows.key(codec.LocalSchema), schema.Encode())
 		m.derived.startBackfills(old)
 		m.purge.start(old.Version)
 		m.restore.schemaChanged(schema)

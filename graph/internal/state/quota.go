@@ -23,14 +23,17 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 	now, period := cs.meta.clock.Now, q.PeriodSeconds*microsPerSecond
 	local := now + q.UTCOffsetSeconds*microsPerSecond
 	periodEnd := now + period - (local%period+period)%period
+	key := codec.QuotaKey(owner, q)
 	res, err := cs.state.Edit(counter.Edit{
-		Ref: counter.Ref{Slot: owner.Slot, Row: codec.QuotaKey(owner, q)}, Kind: counter.Add, Value: cost,
+		Ref: counter.Ref{Slot: owner.Slot, Row: key}, Kind: counter.Add, Value: cost,
 		Bounds: counter.Bounds{Max: q.Limit, HasMax: true}, ExpireAt: periodEnd,
 	}, now)
-	if res.Changed {
-		return 0, err
+	resetAt = cmp.Or(res.Before.ExpireAt, periodEnd)
+	if !res.Changed {
+		return resetAt, err
 	}
-	return cmp.Or(res.Before.ExpireAt, periodEnd), err
+	cs.log.appendState(key, codec.EncodeCounterState(codec.CounterState{Value: res.Value, ExpireAt: resetAt}))
+	return 0, err
 }
 
 // deleteQuotas deletes an owner's usage of all quotas.

@@ -32,6 +32,7 @@ type DataBackend interface {
 	graphBackend
 	counterStore
 	changeWatcher
+	changeLogReader
 	dropInspector
 	schemaSyncer
 	shardLeader
@@ -155,7 +156,9 @@ func (s *Services) Attach(d Dependencies) {
 	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
 	s.cache = cacheService{ids: ids, cache: d.Cache}
 	s.auth = authService{schema: schema, schemas: d.Data, cluster: d.Cluster, keys: d.Keys}
-	s.backup = backupService{backup: d.Backup, cluster: d.Cluster}
+	s.backup = backupService{
+		backup: d.Backup, cluster: d.Cluster, logs: d.Data, owners: d.Owners, clusterID: d.Node.ClusterID,
+	}
 	s.uploads = uploadService{
 		schema: schema, schemas: d.Data, ids: ids, uploader: d.Uploader, backup: d.Backup,
 		maxMessageBytes: d.MaxMessageBytes,

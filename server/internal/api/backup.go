@@ -2,16 +2,28 @@ package api
 
 import (
 	"context"
+	"time"
 
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/changelog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
+type changeLogReader interface {
+	ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error)
+}
+
 // backupService implements liana.v1.Backup.
 type backupService struct {
 	pb.UnimplementedBackupServer
-	backup  backend.Backup
-	cluster backend.Cluster
+	backup    backend.Backup
+	cluster   backend.Cluster
+	logs      changeLogReader
+	owners    func() graph.Owners
+	clusterID string
 }
 
 func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
@@ -26,6 +38,49 @@ func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupReques
 	return &pb.KeepBackupResponse{}, s.backup.KeepBackup(ctx, req)
 }
 
-func (s *backupService) RecordBackup(ctx context.Context, _ *pb.RecordBackupRequest) (*pb.RecordBackupResponse, error) {
-	return &pb.RecordBackupResponse{}, s.cluster.RecordBackup(ctx)
+func (s *backupService) RecordBackup(
+	ctx context.Context, req *pb.RecordBackupRequest,
+) (*pb.RecordBackupResponse, error) {
+	return &pb.RecordBackupResponse{}, s.cluster.RecordBackup(ctx, req.GetArchiveTime())
+}
+
+const maxChangeLogDelay = time.Minute
+
+func (s *backupService) ReadChangeLogs(
+	req *pb.ReadChangeLogsRequest, stream grpc.ServerStreamingServer[pb.ReadChangeLogsResponse],
+) error {
+	delay := time.Duration(req.GetDelayMs()) * time.Millisecond
+	if delay > maxChangeLogDelay {
+		return graph.Invalidf("delay_ms", "at most 60000", "is %d", req.GetDelayMs())
+	}
+	var cursors []changelog.Cursor
+	for _, p := range req.GetPositions() {
+		cursors = append(cursors, changelog.Cursor{ // NewRound rejects graph.NumSlots.
+			First: graph.Slot(min(p.FirstSlot, graph.NumSlots)), Last: graph.Slot(min(p.LastSlot, graph.NumSlots)),
+			Timeline: graph.Timeline(p.Timeline), After: graph.Position(p.Position),
+		})
+	}
+	round, err := changelog.NewRound(s.logs.ChangeRows, s.owners(), cursors)
+	if err != nil {
+		return err
+	}
+	send := func(rows [][]byte) error {
+		resp := &pb.ReadChangeLogsResponse{
+			ClusterId: s.clusterID, Level: s.cluster.FeatureLevel(), Time: round.Time, Gap: round.Gap, Rows: rows,
+		}
+		for _, c := range round.Cursors {
+			resp.Positions = append(resp.Positions, &pb.ChangeLogPosition{
+				FirstSlot: uint32(c.First), LastSlot: uint32(c.Last), Timeline: uint64(c.Timeline),
+				Position: uint64(c.After),
+			})
+		}
+		return stream.Send(resp)
+	}
+	if err := round.Begin(stream.Context(), delay); err != nil {
+		return err
+	}
+	if err := send(nil); err != nil {
+		return err
+	}
+	return round.Read(stream.Context(), send)
 }

@@ -42,8 +42,13 @@ type Cluster interface {
 	ScrubStats() ScrubStats
 	// AutoSplitStats describes the automatic splits that this node has handled as the catalog leader.
 	AutoSplitStats() AutoSplitStats
-	// RecordBackup saves the current time in the cluster map as the time of the last backup.
-	RecordBackup(ctx context.Context) error
+	// RecordBackup saves the current time in the cluster map as the time of the last backup. If
+	// archiveTime is not 0, it saves that Unix time in seconds as the end of the change archive instead.
+	RecordBackup(ctx context.Context, archiveTime int64) error
+	// ArchiveTime returns the archiveTime that RecordBackup last saved, or 0.
+	ArchiveTime() int64
+	// FeatureLevel returns the cluster's feature level.
+	FeatureLevel() uint32
 	// LastBackup returns the Unix time in seconds that RecordBackup last saved, or 0.
 	LastBackup() int64
 	// EditSchema replaces the schema with the result of edit. Nothing changes if edit fails or returns

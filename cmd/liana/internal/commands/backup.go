@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/liana/internal/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
@@ -20,8 +21,9 @@ import (
 )
 
 func newBackupCommand(env *cli.Env) *cobra.Command {
-	return newGroup("backup", "Create, verify, list and prune backups",
-		newBackupCreateCommand(env), newBackupVerifyCommand(env), newBackupListCommand(env), newBackupPruneCommand(env))
+	return newGroup("backup", "Create, verify, list and prune backups, and archive changes",
+		newBackupCreateCommand(env), newBackupArchiveCommand(env), newBackupVerifyCommand(env),
+		newBackupListCommand(env), newBackupPruneCommand(env))
 }
 
 // backupInfo is the JSON output of the backup and restore commands.
@@ -41,6 +43,24 @@ type backupInfo struct {
 	Edges    uint64 `json:"edges,omitempty"`
 	Counters uint64 `json:"counters,omitempty"`
 	Error    string `json:"error,omitempty"`
+	// RecoverableFrom and RecoverableTo are the first and last time to which the change archive can roll the
+	// backup forward, if there are any. Only "backup list" and "backup verify" set them.
+	RecoverableFrom time.Time `json:"recoverable_from,omitzero"`
+	RecoverableTo   time.Time `json:"recoverable_to,omitzero"`
+}
+
+// setRange sets the recoverable range. chain is the result of backup.Repository.ChainAfter.
+func (i *backupInfo) setRange(m *backup.Manifest, chain backup.Chain) {
+	if chain != nil {
+		i.RecoverableFrom, i.RecoverableTo = time.UnixMicro(m.Time()).UTC(), time.UnixMicro(chain.End()).UTC()
+	}
+}
+
+func (i *backupInfo) formatRange() string {
+	if i.RecoverableTo.IsZero() {
+		return "-"
+	}
+	return i.RecoverableFrom.Format(time.RFC3339Nano) + " to " + i.RecoverableTo.Format(time.RFC3339Nano)
 }
 
 func newBackupInfo(m *backup.Manifest) backupInfo {
@@ -103,6 +123,57 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 	}
 	cmd.Flags().IntVar(&rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
 	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in LOCATION")
+	return withLocation(cmd)
+}
+
+const (
+	minArchiveInterval = 100 * time.Millisecond
+	// maxArchiveInterval leaves time to store the changes within a minute.
+	maxArchiveInterval = 30 * time.Second
+)
+
+func newBackupArchiveCommand(env *cli.Env) *cobra.Command {
+	var interval time.Duration
+	var once bool
+	cmd := &cobra.Command{
+		Use:   "archive LOCATION",
+		Short: "Archive changes continuously, for point-in-time recovery",
+		Long: `Copy the cluster's changes to LOCATION until the command is stopped. Together with a backup in
+the same location, they let "liana restore --to-time" restore the state of any later time.
+
+The command continues where it stopped, and retries if the cluster or LOCATION is unavailable. List
+several nodes in --addr. Other backup commands can run at the same time.
+
+A bulk load, a restore, a recovery, or an outage that outlasts the retention of the change log
+leaves a gap in the archive. The recoverable range then resumes at the next backup.`,
+		Example: `  liana backup archive /backup/liana
+  liana backup archive s3://backups/liana --addr node1:7400,node2:7400,node3:7400
+  liana backup archive /backup/liana --once`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if interval < minArchiveInterval || interval > maxArchiveInterval {
+				return cli.Usagef("--interval: want %v to %v, got %v", minArchiveInterval, maxArchiveInterval, interval)
+			}
+			repo, err := openRepository(cmd, env, args[0], backup.Append)
+			if err != nil {
+				return err
+			}
+			defer repo.Close()
+			a := archiver.Archiver{Client: env.Backup(), Repo: repo, Console: env.Console}
+			if !once {
+				return a.Run(cmd.Context(), interval)
+			}
+			if err := a.Archive(cmd.Context(), 0); err != nil {
+				return err
+			}
+			return env.Out.Value(map[string]time.Time{"archived_to": a.Time()}, func(w io.Writer) {
+				fmt.Fprintf(w, "archived to\t%s\n", a.Time().Format(time.RFC3339Nano))
+			})
+		},
+	}
+	cmd.Flags().DurationVar(&interval, "interval", 10*time.Second,
+		"time between writes to LOCATION; a cluster with many changes is archived more often")
+	cmd.Flags().BoolVar(&once, "once", false, "archive the changes up to now, and then exit")
 	return withLocation(cmd)
 }
 
@@ -256,7 +327,7 @@ func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []
 func newBackupListCommand(env *cli.Env) *cobra.Command {
 	return withLocation(&cobra.Command{
 		Use:   "list LOCATION",
-		Short: "List backups",
+		Short: "List backups, and the times to which each of them can be restored",
 		Example: `  liana backup list /backup/liana
   liana backup list s3://backups/liana`,
 		Args: cobra.ExactArgs(1),
@@ -270,6 +341,10 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			chains, err := repo.Chains(cmd.Context())
+			if err != nil {
+				return err
+			}
 			infos := make([]backupInfo, 0, len(names))
 			for _, name := range names {
 				m, err := repo.Load(cmd.Context(), name)
@@ -280,17 +355,23 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 					infos = append(infos, backupInfo{Name: name, Error: err.Error()})
 					continue
 				}
-				infos = append(infos, newBackupInfo(m))
+				chain, err := repo.ChainAfter(cmd.Context(), chains, m)
+				if err != nil {
+					env.Logf("warning: the recoverable range of backup %s is unknown: %v", name, err)
+				}
+				info := newBackupInfo(m)
+				info.setRange(m, chain)
+				infos = append(infos, info)
 			}
 			return env.Out.Value(infos, func(w io.Writer) {
-				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE")
+				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE\tRECOVERABLE")
 				for _, i := range infos {
 					if i.Error != "" {
 						fmt.Fprintf(w, "%s\tUNREADABLE: %s\n", i.Name, i.Error)
 						continue
 					}
-					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n",
-						i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes))
+					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n",
+						i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes), i.formatRange())
 				}
 			})
 		},
@@ -304,8 +385,9 @@ func newBackupPruneCommand(env *cli.Env) *cobra.Command {
 		Use:   "prune LOCATION --keep N",
 		Short: "Delete old backups",
 		Long: `Delete all but the newest N backups, and the blocks that only they use. The command also deletes
-the blocks that interrupted backups left behind. The remaining backups stay complete. Nothing is
-deleted if the newest backup lacks a block.
+the blocks that interrupted backups left behind, and the archived changes from before the oldest
+remaining backup. The remaining backups keep their recoverable ranges. Nothing is deleted if the
+newest backup lacks a block.
 
 If LOCATION has backups of several clusters, the newest N of each cluster are kept. Use
 --remove-cluster to delete all backups of a cluster that you no longer need.`,

@@ -21,6 +21,12 @@ import (
 // lastBackupMetric returns the value of the metric for the time of the last backup.
 func (n *schemaNode) lastBackupMetric() string {
 	n.t.Helper()
+	return n.metric("liana_backup_last_success_timestamp_seconds")
+}
+
+// metric returns the value of a metric that has no labels.
+func (n *schemaNode) metric(name string) string {
+	n.t.Helper()
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + n.Info().HTTPAddr + "/metrics")
 	if err != nil {
@@ -28,9 +34,9 @@ func (n *schemaNode) lastBackupMetric() string {
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	match := regexp.MustCompile(`(?m)^liana_backup_last_success_timestamp_seconds (.+)$`).FindSubmatch(text)
+	match := regexp.MustCompile(`(?m)^` + name + ` (.+)$`).FindSubmatch(text)
 	if err != nil || match == nil {
-		n.t.Fatalf("the backup metric is missing: %v", err)
+		n.t.Fatalf("the metric %s is missing: %v", name, err)
 	}
 	return string(match[1])
 }

@@ -35,8 +35,9 @@ func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
 		Short: "Verify a backup without a server",
 		Long: `Verify a backup without a server. BACKUP defaults to the newest backup.
 
-The command verifies every checksum. It then loads the data into a temporary store under
---scratch and runs the same checks as "liana check". Use --quick to skip the second step.`,
+The command verifies every checksum of the backup and of the changes that were archived after it.
+It then loads the backup into a temporary store under --scratch and runs the same checks as
+"liana check". Use --quick to skip the second step.`,
 		Example: `  liana backup verify /backup/liana
   liana backup verify s3://backups/liana
   liana backup verify /backup/liana 2026-12-17T06-01-02.345Z --quick`,
@@ -52,7 +53,7 @@ The command verifies every checksum. It then loads the data into a temporary sto
 				err = verifyChecksums(cmd.Context(), env, repo, m)
 			} else {
 				var a *unpackedBackup
-				if a, err = unpackBackup(cmd.Context(), env, repo, m, scratch); err == nil {
+				if a, err = unpackBackup(cmd.Context(), env, repo, restorePoint{Manifest: m}, scratch); err == nil {
 					info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
 					err = a.close()
 				}
@@ -60,8 +61,16 @@ The command verifies every checksum. It then loads the data into a temporary sto
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored: %w", m.Name, err)
 			}
+			chain, err := verifyArchive(cmd.Context(), env, repo, m)
+			if err != nil {
+				return fmt.Errorf("backup %s is intact, but the changes after it cannot be restored: %w", m.Name, err)
+			}
+			info.setRange(m, chain)
 			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "backup\t%s\nrows\t%d\n", info.Name, info.Rows)
+				if chain != nil {
+					fmt.Fprintf(w, "recoverable\t%s\n", info.formatRange())
+				}
 				if !quick {
 					info.printTotals(w)
 				}
@@ -96,14 +105,51 @@ func openBackup(cmd *cobra.Command, env *cli.Env, args []string) (*backup.Reposi
 		name = names[len(names)-1]
 	}
 	m, err := repo.Load(cmd.Context(), name)
-	if err == nil && m.FeatureLevel > catalog.CurrentLevel {
-		err = fmt.Errorf("backup %s requires feature level %d, but this binary supports level %d; upgrade liana",
-			name, m.FeatureLevel, catalog.CurrentLevel)
+	if err == nil {
+		err = checkLevel("backup "+name, m.FeatureLevel)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, repo.Close())
 	}
 	return repo, m, nil
+}
+
+func checkLevel(what string, level uint32) error {
+	if level > catalog.CurrentLevel {
+		return fmt.Errorf("%s requires feature level %d, but this binary supports level %d; upgrade liana",
+			what, level, catalog.CurrentLevel)
+	}
+	return nil
+}
+
+// readChain passes each segment of a chain to visit, and shows the progress.
+func readChain(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, chain backup.Chain, visit func(*backup.Segment) error,
+) error {
+	bar, done := env.NewProgress("segments"), uint64(0)
+	defer bar.Clear()
+	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
+		if err := checkLevel("the change archive", s.FeatureLevel); err != nil {
+			return err
+		}
+		done++
+		bar.Update(done, cli.Fraction(done, uint64(len(chain))))
+		return visit(s)
+	})
+}
+
+// verifyArchive verifies the checksums of the segments that follow a backup, and returns those segments.
+func verifyArchive(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest,
+) (chain backup.Chain, err error) {
+	chains, err := repo.Chains(ctx)
+	if err == nil {
+		chain, err = repo.ChainAfter(ctx, chains, m)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return chain, readChain(ctx, env, repo, chain, func(*backup.Segment) error { return nil })
 }
 
 // blockReader reads the blocks of a backup and shows the progress.
@@ -152,6 +198,7 @@ func verifyChecksums(ctx context.Context, env *cli.Env, repo *backup.Repository,
 type unpackedBackup struct {
 	*archive.Archive
 	report check.Report
+	level  uint32 // the feature level that the data requires
 	dir    string
 	store  kv.Store
 }
@@ -164,12 +211,25 @@ func (a *unpackedBackup) close() error {
 	return errors.Join(err, os.RemoveAll(a.dir))
 }
 
-// unpackBackup loads a backup into a temporary store and verifies it, so that a corrupt backup
-// never reaches a cluster.
+// replay rolls the backup forward to p.time.
+func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint) error {
+	return a.Replay(ctx, p.time, func(add func(row []byte) error) error {
+		return readChain(ctx, env, repo, p.chain, func(s *backup.Segment) (err error) {
+			a.level = max(a.level, s.FeatureLevel)
+			for i := 0; i < len(s.Rows) && err == nil; i++ {
+				err = add(s.Rows[i])
+			}
+			return err
+		})
+	})
+}
+
+// unpackBackup loads a backup into a temporary store, rolls it forward and verifies the result, so that
+// corrupt data never reaches a cluster.
 func unpackBackup(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest, scratch string,
+	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, scratch string,
 ) (a *unpackedBackup, err error) {
-	a = &unpackedBackup{}
+	a = &unpackedBackup{level: m.FeatureLevel}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, a.close())
@@ -182,10 +242,13 @@ func unpackBackup(
 		return a, err
 	}
 	a.Archive = archive.New(a.store)
-	r := newBlockReader(env, m)
+	r := newBlockReader(env, m.Manifest)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		shard := archive.Shard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
+		shard := archive.Shard{
+			ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot),
+			Position: graph.Position(s.Position), Time: s.Time,
+		}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
 			return r.read(ctx, repo, &s, add)
 		})
@@ -193,7 +256,11 @@ func unpackBackup(
 			return a, err
 		}
 	}
-	if err := a.DrainOutboxes(ctx); err != nil {
+	if err = a.DrainOutboxes(ctx); err == nil && m.chain != nil {
+		r.bar.Clear()
+		err = a.replay(ctx, env, repo, m)
+	}
+	if err != nil {
 		return a, err
 	}
 	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make

@@ -22,15 +22,13 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func newRestoreCommand(env *cli.Env) *cobra.Command {
-	var scratch string
-	var yes, skipSpaceCheck bool
-	cmd := &cobra.Command{
-		Use:   "restore LOCATION [BACKUP]",
-		Short: "Replace the cluster's data with a backup",
-		Long: `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup,
+const restoreHelp = `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup,
 but it is required if LOCATION has backups of several clusters. The backup may come from a cluster
 with a different number of nodes or shards.
+
+With --to-time, the command restores the state of that time instead. It rolls the newest suitable
+backup forward with the changes that "liana backup archive" has stored. "liana backup list" shows
+the times that can be restored.
 
 The backup is first verified, as by "liana backup verify". It is then uploaded while the cluster
 serves its current data. Finally, all shards switch over together; during the switch, requests
@@ -44,9 +42,18 @@ does not contain. A type of the same name that was created separately does not c
 The restore is rejected if a node with a replica does not have enough free disk space, or does
 not respond. The error says how much space each node needs.
 
-The current data is lost unless you have backed it up. Use --yes to confirm.`,
+The current data is lost unless you have backed it up. Use --yes to confirm.`
+
+func newRestoreCommand(env *cli.Env) *cobra.Command {
+	var scratch, toTime string
+	var yes, skipSpaceCheck bool
+	cmd := &cobra.Command{
+		Use:   "restore LOCATION [BACKUP]",
+		Short: "Replace the cluster's data with a backup",
+		Long:  restoreHelp,
 		Example: `  liana restore /backup/liana --yes
   liana restore s3://backups/liana --yes
+  liana restore s3://backups/liana --to-time 2026-12-17T09:30:00Z --yes
   liana restore /backup/liana 2026-12-17T06-01-02.345Z --yes --addr 127.0.0.1:7400`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -65,20 +72,32 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 					return err
 				}
 			}
-			a, err := unpackBackup(cmd.Context(), env, repo, m, scratch)
+			point := restorePoint{Manifest: m}
+			if cmd.Flags().Changed("to-time") {
+				if point, err = findRestorePoint(cmd.Context(), repo, args[1:], toTime); err != nil {
+					return err
+				}
+				m = point.Manifest
+			}
+			a, err := unpackBackup(cmd.Context(), env, repo, point, scratch)
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", m.Name, err)
 			}
-			plan, err := runRestore(cmd.Context(), env, a, m, skipSpaceCheck)
+			plan, err := runRestore(cmd.Context(), env, a, skipSpaceCheck)
 			if err := errors.Join(err, a.close()); err != nil {
 				return err
 			}
-			info := restoreInfo{newBackupInfo(m), plan.GetSchemaChanges(), plan.GetRevokedGrants()}
+			info := restoreInfo{newBackupInfo(m), "", plan.GetSchemaChanges(), plan.GetRevokedGrants()}
+			if point.chain != nil {
+				info.Time = time.UnixMicro(point.time).UTC().Format(time.RFC3339Nano)
+			}
 			info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
 			return env.Out.Value(info, info.print)
 		},
 	}
 	addScratchFlag(cmd, &scratch)
+	cmd.Flags().StringVar(&toTime, "to-time", "",
+		"restore the state as of this `TIME`, such as 2026-12-17T09:30:00Z or -15m")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the cluster's current data will be replaced")
 	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false,
 		"do not check free disk space; a node whose disk fills up cannot start until its disk is enlarged")
@@ -88,12 +107,16 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 // restoreInfo is the output of a restore.
 type restoreInfo struct {
 	backupInfo
+	Time          string   `json:"time,omitempty"` // the value of --to-time
 	SchemaChanges []string `json:"schema_changes,omitempty"`
 	RevokedGrants []string `json:"revoked_grants,omitempty"`
 }
 
 func (r restoreInfo) print(w io.Writer) {
 	fmt.Fprintf(w, "restored\t%s\n", r.Name)
+	if r.Time != "" {
+		fmt.Fprintf(w, "time\t%s\n", r.Time)
+	}
 	r.printTotals(w)
 	for _, line := range r.SchemaChanges {
 		fmt.Fprintf(w, "schema\t%s\n", line)
@@ -101,6 +124,50 @@ func (r restoreInfo) print(w io.Writer) {
 	for _, line := range r.RevokedGrants {
 		fmt.Fprintf(w, "revoked\t%s\n", line)
 	}
+}
+
+// restorePoint is a backup, and optionally the segments that roll it forward to a commit time.
+type restorePoint struct {
+	*backup.Manifest
+	chain backup.Chain
+	time  int64 // Unix microseconds
+}
+
+// findRestorePoint returns the newest of the named backups whose recoverable range includes toTime. Without
+// names, it considers all backups.
+func findRestorePoint(
+	ctx context.Context, repo *backup.Repository, names []string, toTime string,
+) (p restorePoint, err error) {
+	if p.time, err = cli.ParseEdgeTime("--to-time", toTime, time.Now()); err == nil && len(names) == 0 {
+		names, err = repo.Names(ctx)
+	}
+	if err != nil {
+		return p, err
+	}
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return p, err
+	}
+	var ranges strings.Builder
+	for _, name := range slices.Backward(names) {
+		if p.Manifest, err = repo.Load(ctx, name); err == nil {
+			p.chain, err = repo.ChainAfter(ctx, chains, p.Manifest)
+		}
+		switch {
+		case err != nil:
+			fmt.Fprintf(&ranges, "\n  %s: %v", name, err)
+		case p.chain == nil:
+			fmt.Fprintf(&ranges, "\n  %s: no archived changes follow it", name)
+		case p.time < p.Time() || p.time > p.chain.End():
+			fmt.Fprintf(&ranges, "\n  %s: %s to %s", name, cli.FormatTime(p.Time()), cli.FormatTime(p.chain.End()))
+		default:
+			p.chain = p.chain.Until(p.time)
+			return p, checkLevel("backup "+name, p.FeatureLevel)
+		}
+	}
+	return p, fmt.Errorf("--to-time: %s is not in a recoverable range, so nothing was changed. "+
+		"If the time is recent, wait for \"liana backup archive\" and try again. The range of each backup is:%s",
+		cli.FormatTime(p.time), &ranges)
 }
 
 // checkSingleCluster returns an error if repo has backups of several clusters. The newest backup may
@@ -143,7 +210,7 @@ const (
 
 // runRestore uploads a backup, commits the restore and waits until the cluster serves the restored data.
 func runRestore(
-	ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool,
+	ctx context.Context, env *cli.Env, a *unpackedBackup, skipSpaceCheck bool,
 ) (*lianav1.BeginRestoreResponse, error) {
 	env.UseBulkMode()
 	schema, position, err := a.Schema()
@@ -158,7 +225,7 @@ func runRestore(
 	}
 	started, err := env.Uploads().BeginRestore(ctx,
 		&lianav1.BeginRestoreRequest{
-			Schema: schema, Position: uint64(position), Level: m.FeatureLevel, SlotBytes: sizes,
+			Schema: schema, Position: uint64(position), Level: a.level, SlotBytes: sizes,
 		})
 	if err != nil {
 		return nil, err

@@ -36,7 +36,8 @@ type storage struct {
 	transport *http.Transport
 	creds     *credentials.Credentials
 	timeout   time.Duration
-	lock      *lock // nil in mode backup.ReadOnly
+	lock      *lock // nil in the modes backup.ReadOnly and backup.Append
+	appending bool  // the mode is backup.Append
 }
 
 // Open opens the repository at a location. The bucket must exist. The timeout applies to each
@@ -49,7 +50,8 @@ func Open(ctx context.Context, location Location, mode backup.Mode, timeout time
 	if err != nil {
 		return nil, err
 	}
-	if err = s.checkContents(ctx, mode); err == nil && mode != backup.ReadOnly {
+	s.appending = mode == backup.Append
+	if err = s.checkContents(ctx, mode); err == nil && mode != backup.ReadOnly && !s.appending {
 		s.lock, err = acquireLock(ctx, s, lockLease)
 	}
 	if err != nil {
@@ -84,11 +86,12 @@ func connect(ctx context.Context, location Location, timeout time.Duration) (*st
 	return s, err
 }
 
-// checkContents verifies that the prefix holds a repository. In mode backup.Create, it may be empty.
+// checkContents verifies that the prefix holds a repository. In the modes backup.Create and
+// backup.Append, it may be empty.
 func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
 	found, unrelated := false, false
 	err := s.listObjects(ctx, "", false, func(name string, _ minio.ObjectInfo) error {
-		found = found || name == backup.BlocksDir+"/"
+		found = found || name == backup.BlocksDir+"/" || name == backup.ChangesDir+"/"
 		// The empty name is the marker that web consoles create for a folder.
 		unrelated = unrelated || name != "" && !strings.HasPrefix(name, backup.LockName)
 		return nil
@@ -96,7 +99,7 @@ func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
 	switch {
 	case err != nil || found:
 		return err
-	case mode != backup.Create:
+	case mode < backup.Create:
 		return fmt.Errorf("%s is not a backup location: it has no objects under %s/", s.location, backup.BlocksDir)
 	case unrelated:
 		return fmt.Errorf("%s contains unrelated objects; use an empty prefix or an existing backup location",
@@ -114,7 +117,14 @@ func (s *storage) Close() error {
 }
 
 // Sync only verifies the lock, because S3 makes each change durable before it responds.
-func (s *storage) Sync() error { return s.lock.check() }
+func (s *storage) Sync() error { return s.checkLock() }
+
+func (s *storage) checkLock() error {
+	if s.appending {
+		return nil
+	}
+	return s.lock.check()
+}
 
 func (s *storage) Read(ctx context.Context, name string, maxBytes int64) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
@@ -142,7 +152,7 @@ func (s *storage) Read(ctx context.Context, name string, maxBytes int64) ([]byte
 }
 
 func (s *storage) Write(ctx context.Context, name string, content []byte) error {
-	if err := s.lock.check(); err != nil {
+	if err := s.checkLock(); err != nil {
 		return err
 	}
 	return s.putObject(ctx, name, content)

@@ -1,0 +1,541 @@
+package commands
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/sink/sinktest"
+	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/s3test"
+)
+
+const historySchema = `vertices:
+- {name: user, metrics: [{name: total, derived: {sum: like, over: wrote}}]}
+- {name: note, metrics: [{name: views}]}
+- {name: tag, ids: string}
+edges:
+- {name: like, from: user, to: note, labels: one}
+- {name: wrote, from: user, to: note}
+- {name: friend, from: user, to: user, symmetric: true}
+- {name: follow, from: user, to: user, conflicts: {by_time: 7d}}
+- {name: seen, from: user, to: note}
+- {name: pinned, from: user, to: tag}
+- {name: old, from: user, to: note}
+`
+
+// changedHistorySchema drops an edge type, renames another, and adds a derived counter and two types.
+func changedHistorySchema() string {
+	return strings.NewReplacer(
+		"over: wrote}}]", "over: wrote}}, {name: reach, derived: {sum: seen, over: wrote}}]",
+		"- {name: tag, ids: string}\n", "- {name: tag, ids: string}\n- {name: board, ids: string}\n",
+		"{name: pinned,", "{name: tagged, renamed_from: pinned,",
+		"{name: old, from: user, to: note}", "{name: saved, from: user, to: board}",
+	).Replace(historySchema)
+}
+
+type historyEdge struct{ src, edgeType, dst string }
+
+// historyModel is the state of a cluster at one time.
+type historyModel struct {
+	edges      map[historyEdge]string // time, property, label and expiry
+	counters   map[string]int         // by "VERTEX METRIC" or "--key KEY"
+	hidden     map[string]bool
+	unfollowed map[historyEdge]bool
+	claps      int // usage of a quota
+	changed    bool
+	time       int64
+}
+
+func (m historyModel) clone() historyModel {
+	m.edges, m.counters = maps.Clone(m.edges), maps.Clone(m.counters)
+	m.hidden, m.unfollowed = maps.Clone(m.hidden), maps.Clone(m.unfollowed)
+	return m
+}
+
+func (m historyModel) visibleEdges() map[historyEdge]string {
+	edges := maps.Clone(m.edges)
+	maps.DeleteFunc(edges, func(e historyEdge, _ string) bool { return m.hidden[e.src] || m.hidden[e.dst] })
+	return edges
+}
+
+// historyWriter applies random writes to a cluster and to a model.
+type historyWriter struct {
+	historyModel
+	rng   *rand.Rand
+	run   func(line string) string
+	clock int64 // time of the last edge
+}
+
+const (
+	historyVertices = 8
+	historyQuota    = "--quota claps=100/366d"
+)
+
+func (w *historyWriter) vertex(vertexType string) string {
+	if vertexType == "tag" || vertexType == "board" { // Most of these string IDs are new.
+		return fmt.Sprintf("%s:s%d", vertexType, w.rng.IntN(1000))
+	}
+	return fmt.Sprintf("%s:%d", vertexType, 1+w.rng.IntN(historyVertices))
+}
+
+func (w *historyWriter) randomEdge() historyEdge {
+	types := []string{"like note", "wrote note", "seen note", "friend user", "follow user", "pinned tag", "old note"}
+	if w.changed {
+		types[5], types[6] = "tagged tag", "saved board"
+	}
+	for {
+		edgeType, to, _ := strings.Cut(types[w.rng.IntN(len(types))], " ")
+		e := historyEdge{w.vertex("user"), edgeType, w.vertex(to)}
+		if e.src != e.dst && (edgeType != "friend" || e.src < e.dst) {
+			return e
+		}
+	}
+}
+
+func (w *historyWriter) deleteEdge(e historyEdge) {
+	line := fmt.Sprintf("edge delete %s %s %s", e.src, e.edgeType, e.dst)
+	if e.edgeType == "follow" {
+		line, w.unfollowed[e] = fmt.Sprintf("%s --time %d", line, w.clock), true
+	}
+	w.run(line)
+	delete(w.edges, e)
+}
+
+func (w *historyWriter) addEdge(e historyEdge) {
+	if w.hidden[e.src] || w.hidden[e.dst] {
+		return
+	}
+	line := fmt.Sprintf("edge add %s %s %s --upsert --time %d", e.src, e.edgeType, e.dst, w.clock)
+	property, label, expireAt := "", "", int64(0)
+	if w.rng.IntN(2) == 0 {
+		property = fmt.Sprint("p", w.rng.IntN(100))
+		line += " --prop p=" + property
+	}
+	if e.edgeType == "like" {
+		label = fmt.Sprint("l", w.rng.IntN(3))
+		line += " --label " + label
+	}
+	if e.edgeType == "seen" {
+		expireAt = w.clock + 24*time.Hour.Microseconds()
+		line += fmt.Sprint(" --expire-at ", expireAt)
+	}
+	w.run(line)
+	w.edges[e] = fmt.Sprint(w.clock, " ", property, " ", label, " ", expireAt)
+	delete(w.unfollowed, e)
+}
+
+func (w *historyWriter) write(n int) {
+	for range n {
+		w.clock++
+		counter := w.vertex("note") + " views"
+		if w.hidden[strings.Fields(counter)[0]] || w.rng.IntN(2) == 0 {
+			counter = "--key " + w.vertex("key")
+		}
+		switch op := w.rng.IntN(20); {
+		case op < 12:
+			w.addEdge(w.randomEdge())
+		case op < 14:
+			w.deleteEdge(w.randomEdge())
+		case op < 16 && len(w.edges) > 0:
+			edges := slices.SortedFunc(maps.Keys(w.edges), func(a, b historyEdge) int {
+				return strings.Compare(fmt.Sprint(a), fmt.Sprint(b))
+			})
+			w.deleteEdge(edges[w.rng.IntN(len(edges))])
+		case op < 19:
+			w.counters[counter] = 1 + w.rng.IntN(1000)
+			w.run(fmt.Sprint("counter set ", counter, " ", w.counters[counter], " --expire-at +1d"))
+		default:
+			w.run("counter delete " + counter)
+			delete(w.counters, counter)
+		}
+	}
+	w.clock++
+	w.deleteEdge(historyEdge{"user:100", "follow", fmt.Sprint("user:", w.clock)}) // This edge never existed.
+	w.claps += 10
+	w.counters["--key claps"] = w.claps
+	w.run(fmt.Sprintf("counter incr --key claps 10 %s --request-id claps%d", historyQuota, w.claps))
+}
+
+// job runs a vertex job.
+func (w *historyWriter) job(op, vertex string) {
+	w.run(fmt.Sprintf("vertex %s %s --wait", op, vertex))
+	if delete(w.hidden, vertex); op == "hide" {
+		w.hidden[vertex] = true
+	}
+	if op == "delete" {
+		maps.DeleteFunc(w.edges, func(e historyEdge, _ string) bool { return e.src == vertex || e.dst == vertex })
+		delete(w.counters, vertex+" views")
+	}
+}
+
+func (w *historyWriter) changeSchema(t *testing.T) {
+	w.run("schema put --yes " + testenv.WriteFile(t, "schema.yaml", changedHistorySchema()))
+	w.changed = true
+	for e, value := range maps.Clone(w.edges) {
+		if e.edgeType == "old" || e.edgeType == "pinned" {
+			delete(w.edges, e)
+		}
+		if e.edgeType == "pinned" {
+			w.edges[historyEdge{e.src, "tagged", e.dst}] = value
+		}
+	}
+}
+
+func dialNode(t *testing.T, addr string) *grpc.ClientConn {
+	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// commitTime returns a time that follows all earlier writes and precedes all later ones, on every shard.
+func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
+	t.Helper()
+	client := lianav1.NewBackupClient(conn)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	eventually(t, "the clocks have been read", func() bool {
+		snapshot, err := client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
+		for _, s := range snapshot.GetShards() {
+			latest = max(latest, s.GetTime())
+		}
+		_, _ = client.KeepBackup(ctx, &lianav1.KeepBackupRequest{Backup: snapshot.GetBackup(), Done: true})
+		return err == nil
+	})
+	eventually(t, "all clocks have passed the latest one", func() bool {
+		stream, err := client.ReadChangeLogs(ctx, &lianav1.ReadChangeLogsRequest{})
+		if err != nil {
+			return false
+		}
+		resp, _ := stream.Recv()
+		return resp.GetTime() >= latest
+	})
+	return latest
+}
+
+func listBackups(t *testing.T, location string) (infos []backupInfo) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(mustRun(t, "-o", "json", "backup", "list", location)), &infos); err != nil {
+		t.Fatal(err)
+	}
+	return infos
+}
+
+func awaitArchive(t *testing.T, location string, commitTime int64) {
+	t.Helper()
+	eventually(t, "the changes are archived", func() bool {
+		return slices.ContainsFunc(listBackups(t, location),
+			func(i backupInfo) bool { return i.RecoverableTo.UnixMicro() >= commitTime })
+	})
+}
+
+func exportedEdges(t *testing.T, conn *grpc.ClientConn) map[historyEdge]string {
+	edges := map[historyEdge]string{}
+	err := cli.Receive(t.Context(), time.Minute, lianav1.NewAdminClient(conn).ExportEdges,
+		&lianav1.ExportEdgesRequest{}, func(resp *lianav1.ExportEdgesResponse) error {
+			for _, e := range resp.GetEdges() {
+				edges[historyEdge{cli.FormatVertex(e.Src), e.Type, cli.FormatVertex(e.Dst)}] =
+					fmt.Sprint(e.Time, " ", e.Properties["p"], " ", strings.Join(e.Labels, ","), " ", e.ExpireAt)
+			}
+			return nil
+		})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return edges
+}
+
+// compare checks the edges, the counts of incoming edges and labels, and all counters of a node.
+func (m historyModel) compare(n *schemaNode, conn *grpc.ClientConn) {
+	n.t.Helper()
+	want, got := m.visibleEdges(), exportedEdges(n.t, conn)
+	for _, e := range slices.Concat(slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(got))) {
+		if got[e] != want[e] {
+			n.t.Fatalf("edge %v is %q, want %q", e, got[e], want[e])
+		}
+	}
+	counts := map[string]int{}
+	for e, value := range want {
+		counts[e.dst+" "+e.edgeType]++
+		if strings.Contains(value, " l0 ") {
+			counts[e.dst+" l0"]++
+		}
+	}
+	for e := range want {
+		if e.edgeType == "wrote" {
+			counts[e.src+" total"] += counts[e.dst+" like"]
+			counts[e.src+" reach"] += counts[e.dst+" seen"]
+		}
+	}
+	wantNumber := func(command string, want int) {
+		n.t.Helper()
+		n.want(command+" --linearizable", fmt.Sprintf(`(?m)(^|\s)%d(\s|$)`, want))
+	}
+	for i := 1; i <= historyVertices; i++ {
+		user, note, key := fmt.Sprint("user:", i), fmt.Sprint("note:", i), fmt.Sprint("--key key:", i)
+		wantNumber("edge count "+note+" like --in", counts[note+" like"])
+		wantNumber("edge count "+note+" like --in --label l0", counts[note+" l0"])
+		wantNumber("counter get "+note+" views", m.counters[note+" views"])
+		wantNumber("counter get "+key, m.counters[key])
+		wantNumber("counter get "+user+" total", counts[user+" total"])
+		if m.changed {
+			wantNumber("counter get "+user+" reach", counts[user+" reach"])
+		}
+	}
+}
+
+// verify restores m's time to n. It then also checks the state that only later writes reveal.
+func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location string, firstEdgeTime int64) {
+	n.t.Helper()
+	n.want(fmt.Sprintf("restore %s --yes --scratch %s --to-time %s", location, n.t.TempDir(), cli.FormatTime(m.time)),
+		"time +"+cli.FormatTime(m.time))
+	if schema := n.want("schema show", ""); strings.Contains(schema, "board") != m.changed {
+		n.t.Fatalf("got the wrong schema:\n%s", schema)
+	}
+	m.compare(n, conn)
+	n.want(fmt.Sprintf("counter incr --key claps %d %s", 101-m.claps, historyQuota), "error:.*quota")
+	n.want(fmt.Sprintf("counter incr --key claps %d %s", 100-m.claps, historyQuota), `\b100\b`)
+	for vertex := range m.hidden {
+		n.want("vertex show "+vertex, "hidden")
+		n.want("vertex restore --wait "+vertex, "")
+	}
+	for e := range m.unfollowed {
+		n.want(fmt.Sprintf("edge add %s follow %s --time %d", e.src, e.dst, firstEdgeTime), "")
+	}
+	if got := exportedEdges(n.t, conn); !maps.Equal(got, m.edges) {
+		n.t.Fatalf("after unhiding and late adds, the edges are\n%v, want\n%v", got, m.edges)
+	}
+	n.want("check", "clean")
+}
+
+// startArchiveProcess runs `liana backup archive` in another process, and returns a function that kills it.
+func startArchiveProcess(t *testing.T, addr, location string) (kill func()) {
+	command := exec.Command(os.Args[0], "--addr", addr, "backup", "archive", location, "--interval", "200ms")
+	command.Env, command.Stderr = append(os.Environ(), runAsCommandEnv+"=1"), t.Output()
+	if err := command.Start(); err != nil {
+		t.Fatal(err)
+	}
+	kill = func() { _, _ = command.Process.Kill(), command.Wait() }
+	t.Cleanup(kill)
+	return kill
+}
+
+func TestRestoreToTimeMatchesModel(t *testing.T) {
+	testenv.Integration(t)
+	seed, err := strconv.ParseUint(os.Getenv("LIANA_SEED"), 10, 64)
+	if err != nil {
+		seed = rand.Uint64()
+	}
+	t.Logf("LIANA_SEED=%d", seed)
+	broker := sinktest.StartFake(t)
+	config := testenv.WriteFile(t, "config.yaml", broker.Config())
+	first := startLianad(t, "--replication", "3", "--config", config,
+		"--schema", testenv.WriteFile(t, "schema.yaml", historySchema))
+	second := startLianad(t, "--join", first.peer, "--config", config)
+	third := startLianad(t, "--join", first.peer, "--config", config)
+	awaitThreeVoters(t, first)
+	addrs, conn := strings.Join([]string{second.addr, third.addr, first.addr}, ","), first.dial()
+	location := filepath.Join(t.TempDir(), "backups")
+	firstEdgeTime := time.Now().Add(4 * time.Minute).UnixMicro() // It follows the tombstones of the vertex jobs.
+	w := historyWriter{
+		historyModel: historyModel{
+			edges: map[historyEdge]string{}, counters: map[string]int{}, hidden: map[string]bool{},
+			unfollowed: map[historyEdge]bool{},
+		},
+		rng: rand.New(rand.NewPCG(seed, 0)), run: first.retry, clock: firstEdgeTime,
+	}
+	var states []historyModel
+	checkpoint := func() {
+		w.time = commitTime(t, conn)
+		states = append(states, w.clone())
+	}
+
+	w.write(80)
+	w.job("hide", "user:1")
+	first.retry("backup create " + location)
+	w.write(30) // The archiver starts late.
+	kill := startArchiveProcess(t, addrs, location)
+	w.job("hide", "note:2")
+	w.write(30)
+	checkpoint()
+
+	awaitArchive(t, location, w.time)
+	kill()
+	w.write(30)
+	first.retry("cluster split 1") // The archiver must find the new shard's first changes in its parent's log.
+	w.changeSchema(t)
+	w.job("restore", "user:1")
+	w.job("hide", "user:3")
+	w.write(40)
+	checkpoint()
+
+	startArchiveProcess(t, addrs, location)
+	awaitArchive(t, location, w.time)
+	killSecond := startArchiveProcess(t, first.addr, location)
+	w.job("delete", "note:4")
+	first.retry("backup create " + location)
+	killSecond()
+	second.kill()
+	w.write(40)
+	first.retry("edge clear user:5 like --wait --before " + fmt.Sprint(w.clock+1))
+	maps.DeleteFunc(w.edges, func(e historyEdge, _ string) bool { return e.src == "user:5" && e.edgeType == "like" })
+	checkpoint()
+	first.retry("edge add user:200 seen note:200") // No restore may include this edge.
+	awaitArchive(t, location, commitTime(t, conn))
+	broker.Replay(t, func(c *sinktest.Copy) error {
+		if _, ok := c.Edges[sinktest.EdgeKey{Src: "user:200", Type: "seen", Dst: "note:200"}]; !ok {
+			return errors.New("the last edge is missing")
+		}
+		return nil
+	})
+
+	scratch := startSchemaNode(t, func(c *node.Config) { c.Shards = 3 })
+	scratchConn := dialNode(t, scratch.Info().GRPCAddr)
+	for _, state := range states {
+		state.verify(scratch, scratchConn, location, firstEdgeTime)
+	}
+	scratch.want("-o json backup prune --keep 1 "+location, `"segments": ?[1-9]`)
+	scratch.want("restore --yes "+location+" --to-time "+cli.FormatTime(states[1].time), "error:.*not in a recoverable")
+	states[2].verify(scratch, scratchConn, location, firstEdgeTime)
+}
+
+func TestArchiveResumesAtNextBackupAfterGap(t *testing.T) {
+	testenv.Integration(t)
+	t.Run("directory", func(t *testing.T) { testArchiveGap(t, filepath.Join(t.TempDir(), "backups")) })
+	t.Run("S3", func(t *testing.T) {
+		s3test.Start(t)
+		testArchiveGap(t, "s3://"+s3test.Bucket+"/liana")
+	})
+}
+
+func testArchiveGap(t *testing.T, location string) {
+	n := startSchemaNode(t, func(*node.Config) {})
+	conn, addr := dialNode(t, n.Info().GRPCAddr), n.Info().GRPCAddr
+	archive := func() (at int64, log string) {
+		at = commitTime(t, conn)
+		r := liana("--addr", addr, "backup", "archive", location, "--once")
+		r.expect(t, 0)
+		return at, r.stderr
+	}
+	restore := func(at int64, pattern string) {
+		t.Helper()
+		n.want(fmt.Sprintf("restore %s --yes --scratch %s --to-time %d", location, t.TempDir(), at), pattern)
+	}
+	metric := func() int64 {
+		value, err := strconv.ParseFloat(n.metric("liana_backup_archive_timestamp_seconds"), 64)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return int64(value)
+	}
+	const refused = "error:.*not in a recoverable range, so nothing was changed"
+	if got := metric(); got != 0 {
+		t.Errorf("the archive's time is %d before the first run, want 0", got)
+	}
+	beforeBackup, _ := archive()
+	n.want("edge add user:1 follow user:2", "")
+	n.want("backup create "+location, "")
+	n.want("edge add user:1 follow user:3", "")
+	beforeGap, _ := archive()
+	eventually(t, "the metric has advanced", func() bool { return metric() >= beforeGap/1e6 })
+
+	liana(importArgs(addr, writeTempFile(t, "1,1\n2,1\n"), "--mode", "bulk")...).expect(t, 0)
+	reported := metric()
+	eventually(t, "a new second has begun", func() bool { return commitTime(t, conn)/1e6 > reported+1 })
+	inGap, log := archive()
+	if !strings.Contains(log, "has a gap") || !strings.Contains(log, "liana backup create") || metric() > reported+1 {
+		t.Errorf("after a gap, the archive's time went from %d to %d, and the archiver logged %q",
+			reported, metric(), log)
+	}
+	n.want("backup create "+location, "")
+	n.want("edge add user:3 like note:1", "")
+	afterGap, _ := archive()
+	eventually(t, "the metric has advanced", func() bool { return metric() >= afterGap/1e6 })
+
+	infos := listBackups(t, location)
+	if len(infos) != 2 || infos[0].RecoverableTo.UnixMicro() >= inGap || infos[1].RecoverableFrom.UnixMicro() <= inGap {
+		t.Fatalf("got the backups %+v, want two ranges that exclude %s", infos, cli.FormatTime(inGap))
+	}
+	restore(beforeBackup, refused)
+	restore(inGap, refused)
+	restore(infos[1].RecoverableTo.UnixMicro()+1, refused)
+	restore(beforeGap, "restored")
+	n.want("edge count user:1 follow --linearizable", `(?m)\b2$`)
+	n.want("edge count note:1 like --in --linearizable", `(?m)\b0$`)
+
+	// The restore has left another gap, and the history before it remains.
+	n.want("backup create "+location, "")
+	n.want("edge add user:9 like note:1", "")
+	afterRestore, _ := archive()
+	n.want("backup prune --keep 2 "+location, `removed\s+1`)
+	restore(beforeGap, refused)
+	restore(afterGap, "restored")
+	n.want("edge count note:1 like --in --linearizable", `(?m)\b3$`)
+	restore(afterRestore, "restored")
+	n.want("edge count note:1 like --in --linearizable", `(?m)\b1$`)
+	n.want("backup verify --quick "+location, "recoverable")
+}
+
+// A round that exceeds the size of a segment is stored in several. A corrupt one is never restored.
+func TestLargeRoundAndCorruptSegment(t *testing.T) {
+	testenv.Integration(t)
+	n := startSchemaNode(t, func(*node.Config) {})
+	conn, location := dialNode(t, n.Info().GRPCAddr), t.TempDir()
+	n.want("backup create "+location, "")
+	const edges = 20_000
+	for range 2 { // The second pass replaces every edge.
+		var rows strings.Builder
+		for i := range edges {
+			fmt.Fprintf(&rows, `{"src":"user:%d","type":"like","dst":"note:%d","properties":{"p":"%0120d"}}`+"\n",
+				i, i%2, rand.Uint64())
+		}
+		n.want("import edges --mode online --duplicates last "+testenv.WriteFile(t, "likes.jsonl", rows.String()), "")
+	}
+	at, want := commitTime(t, conn), exportedEdges(t, conn)
+	ctx, stop := context.WithCancel(t.Context())
+	exited := make(chan int)
+	go func() {
+		args := []string{"--addr", n.Info().GRPCAddr, "backup", "archive", location}
+		exited <- Run(ctx, args, Config{Stdout: io.Discard, Stderr: t.Output()})
+	}()
+	awaitArchive(t, location, at)
+	if stop(); <-exited != 0 {
+		t.Error("the archiver failed when it was stopped")
+	}
+	restore := fmt.Sprintf("restore %s --yes --scratch %s --to-time %d", location, t.TempDir(), at)
+	n.want(restore, "restored")
+	if got := exportedEdges(t, conn); len(got) != edges || !maps.Equal(got, want) {
+		t.Errorf("the %d restored edges differ from the %d original ones", len(got), len(want))
+	}
+
+	parts, _ := filepath.Glob(filepath.Join(location, "changes", "*", "*_more"))
+	if len(parts) == 0 {
+		t.Fatal("the round has only one segment")
+	}
+	if err := os.Truncate(parts[0], 100); err != nil {
+		t.Fatal(err)
+	}
+	n.want(restore, "error:(?s).*nothing was changed.*checksum mismatch")
+	n.want("backup verify --quick "+location, "error:.*is intact, but the changes after it.*checksum mismatch")
+}

@@ -1,0 +1,186 @@
+package changelog
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/wait"
+)
+
+const (
+	// pollInterval is the time between the checks of Round.Begin for a backlog.
+	pollInterval = time.Second
+	// maxBacklog is the number of unread positions in one shard at which a round begins without further
+	// delay. It is a small part of the default retention.
+	maxBacklog = 1 << 15
+)
+
+// A Round reads the changes of all shards for the change archive, up to a common time.
+//
+// It first advances the clock of every shard, and takes the earliest of them as its Time. It then fixes
+// the position at which it ends in each shard. A round therefore has every change with a commit time up to
+// Time. It also has the changes that those depend on, such as new string IDs, whatever their commit time
+// is, because they were committed before the clocks were read. A clock and a position come from one view of
+// committed entries, so a deposed leader or a lagging follower can delay a round but cannot falsify it.
+type Round struct {
+	// Cursors cover all slots in order. They advance as the round is read.
+	Cursors []Cursor
+	// Time is a commit time in Unix microseconds.
+	Time int64
+	// Gap reports that Begin has moved a cursor past changes that are no longer available.
+	Gap bool
+
+	source Source
+	owners graph.Owners
+	heads  map[uint32]graph.ChangeRows
+}
+
+// NewRound returns a round that continues at the cursors. Without cursors, it starts at the oldest retained
+// changes. owners may be out of date.
+func NewRound(source Source, owners graph.Owners, cursors []Cursor) (*Round, error) {
+	if len(cursors) == 0 {
+		cursors = []Cursor{{Last: graph.NumSlots - 1}}
+	}
+	next := graph.Slot(0)
+	for i, c := range cursors {
+		if c.First != next || c.Last < c.First || c.Last >= graph.NumSlots ||
+			i == len(cursors)-1 && c.Last != graph.NumSlots-1 {
+			return nil, graph.Invalidf("positions", "consecutive ranges that cover all slots",
+				"range %d has the slots %d to %d", i, c.First, c.Last)
+		}
+		next = c.Last + 1
+	}
+	return &Round{Cursors: cursors, source: source, owners: owners}, nil
+}
+
+// Begin waits for the given delay, or until a shard has a large backlog. It then sets Time and Gap.
+func (r *Round) Begin(ctx context.Context, delay time.Duration) error {
+	for deadline := time.Now().Add(delay); time.Now().Before(deadline); {
+		if err := r.readHeads(ctx, false); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(r.Cursors, func(c Cursor) bool { return r.head(&c).Through > c.After+maxBacklog }) {
+			break
+		}
+		if err := wait.Sleep(ctx, min(time.Until(deadline), pollInterval)); err != nil {
+			return err
+		}
+	}
+	if err := r.readHeads(ctx, true); err != nil {
+		return err
+	}
+	r.Time = math.MaxInt64
+	for _, head := range r.heads { // any order: computes a minimum
+		r.Time = min(r.Time, head.Time-1) // A later change can have the same commit time.
+	}
+	err := r.readHeads(ctx, false)
+	for i := 0; i < len(r.Cursors) && err == nil; i++ {
+		err = r.skipGap(&r.Cursors[i])
+	}
+	return err
+}
+
+// readHeads reads the current position of each shard, and divides the cursors among the shards.
+func (r *Round) readHeads(ctx context.Context, tick bool) error {
+	var owners graph.Owners
+	r.heads = map[uint32]graph.ChangeRows{}
+	for slot := graph.Slot(0); slot < graph.NumSlots; {
+		shard := r.owners.OfSlot(slot).Shard
+		head, err := r.source(ctx, graph.ChangesRequest{Shard: shard, After: graph.ChangesNow, Tick: tick})
+		if err != nil {
+			return err
+		}
+		own := head.Owners.OfShard(shard)
+		if own == nil || own.First != slot {
+			return fmt.Errorf("shard %d does not start at slot %d: %w", shard, slot, graph.ErrNotFresh)
+		}
+		r.heads[shard], r.owners = head, r.owners.Merge(head.Owners)
+		owners, slot = append(owners, *own), own.Last+1
+	}
+	var cursors []Cursor
+	for _, c := range r.Cursors {
+		cursors = append(cursors, c.Divide(owners)...)
+	}
+	r.owners, r.Cursors = owners, cursors
+	return nil
+}
+
+func (r *Round) head(c *Cursor) graph.ChangeRows { return r.heads[r.owners.OfSlot(c.First).Shard] }
+
+// locate is like Cursor.Locate, but never returns an end beyond that of the round.
+func (r *Round) locate(c *Cursor) (shard uint32, end graph.Position, err error) {
+	shard, end, err = c.Locate(r.owners.OfSlot(c.First).Shard, func(shard uint32) (*graph.SplitOrigin, error) {
+		return r.heads[shard].Origin, nil
+	})
+	return shard, min(end, r.head(c).Through), err
+}
+
+// skipGap moves c to the oldest retained change if it cannot continue. The archive then covers as many
+// backups as possible.
+func (r *Round) skipGap(c *Cursor) error {
+	if head := r.head(c); c.Timeline != head.Timeline || c.After > head.Through {
+		c.Timeline, c.After, r.Gap = head.Timeline, 0, true
+	}
+	for {
+		shard, end, err := r.locate(c)
+		floor := r.heads[shard].Floor
+		if err != nil || floor <= c.After {
+			return err
+		}
+		c.After, r.Gap = min(floor, end), true
+	}
+}
+
+// Read calls emit with batches of change log rows until all cursors have reached the end of the round.
+// During each call, Cursors covers exactly the rows that have been emitted. The rows hold only the records
+// that a restore replays, and each slot's records are in order. Read alternates between the shards, so that
+// none of them trims its log while another one is being read.
+func (r *Round) Read(ctx context.Context, emit func(rows [][]byte) error) error {
+	for more := true; more; {
+		more = false
+		for i := range r.Cursors {
+			c := &r.Cursors[i]
+			if c.After >= r.head(c).Through {
+				continue
+			}
+			rows, err := r.readBatch(ctx, c)
+			if err == nil {
+				err = emit(rows)
+			}
+			if more = true; err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *Round) readBatch(ctx context.Context, c *Cursor) (rows [][]byte, err error) {
+	shard, end, err := r.locate(c)
+	b := Batch{Shard: shard, After: c.After}
+	if err == nil {
+		b.ChangeRows, err = r.source(ctx, graph.ChangesRequest{Shard: shard, After: c.After, Wait: pollInterval})
+	}
+	if err == nil {
+		_, _, err = c.Advance(&b, end)
+	}
+	for i := 0; i < len(b.Rows) && err == nil; i++ {
+		in := codec.ReadRow(b.Rows[i])
+		out := codec.RowWriter{ChangeLog: true, CommitTime: in.CommitTime}
+		for in.Next() {
+			if rec := &in.Rec; rec.Position > b.After && rec.Position <= c.After && rec.IsArchived() &&
+				(rec.IsSchemaChange() || c.Covers(rec.Slot())) {
+				out.Add(rec)
+			}
+		}
+		if err = in.Err(); !out.Empty() {
+			rows = append(rows, out.Buf)
+		}
+	}
+	return rows, err
+}

@@ -1,0 +1,139 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// Replay applies archived change log records at the given time, and commits them. It is for offline
+// restores only, and requires Config.Replay. The records must belong to the shard's slots.
+//
+// A record holds the result of a write, so no rule of the schema is applied again. Inverse edges, totals,
+// label indexes, derived counters and expiry queues follow as they do for ordinary writes. Replay ignores
+// the records of types that are not in the shard's schema.
+func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
+	m.meta.clock.Now, m.entry = now, entryState{}
+	m.log.startEntry(now)
+	for i := range records {
+		switch rec := &records[i]; rec.Kind {
+		case codec.RecState:
+			err = m.replayState(rec)
+		case codec.RecCounter:
+			err = m.replayCounter(rec)
+		default:
+			err = m.edges.replay(rec)
+		}
+		if err != nil {
+			return fmt.Errorf("replaying change %d of slot %d: %w", records[i].Position, records[i].Slot(), err)
+		}
+	}
+	if err := m.finishEntry(); err != nil {
+		return err
+	}
+	return m.Commit()
+}
+
+// replay gives a forward edge the state that rec describes, whatever its previous state was.
+func (ew *edgeWriter) replay(rec *codec.Record) error {
+	f, ok := ew.resolve(rec.List.Type, rec.List.Vertex.ID, rec.Neighbor)
+	if !ok || f.def.Symmetric && f.src > f.dst { // The latter is the inverse of a symmetric edge.
+		return nil
+	}
+	_, err := ew.delete(f, deletion{})
+	if err != nil || rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden {
+		return err
+	}
+	if _, err := ew.add(f, edgeOf(rec)); err != nil || rec.Kind != codec.RecHide {
+		return err
+	}
+	return ew.hide(f, edgeOf(rec), rec.Bits)
+}
+
+func (m *Machine) replayCounter(rec *codec.Record) error {
+	e := graph.CounterEdit{
+		Counter: graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric, Key: rec.Key}, Kind: counter.Put,
+		Value: rec.Value, ExpireAt: rec.ExpireAt,
+	}
+	if rec.Deleted {
+		e.Kind = counter.Remove
+	}
+	if _, allowed := m.counters.schemaBounds(&e); !allowed { // The metric is derived or has been dropped.
+		return nil
+	}
+	_, err := m.counters.edit(&e, counter.Bounds{})
+	return err
+}
+
+func (m *Machine) replayState(rec *codec.Record) error {
+	key := []byte(rec.Key)
+	if !codec.IsKnownKey(key) {
+		return kv.Corruptionf("key %x has an unknown row type", key)
+	}
+	v, ok := codec.VertexOfKey(key)
+	switch {
+	case !ok:
+		c, err := codec.Decode[codec.CounterState](rec.Props)
+		if err == nil {
+			_, err = m.counters.state.Edit(counter.Edit{
+				Ref: counter.Ref{Slot: uint16(rec.Slot()), Row: key}, Kind: counter.Put, Value: c.Value,
+				ExpireAt: c.ExpireAt,
+			}, m.meta.clock.Now)
+		}
+		return err
+	case !m.meta.schema.HasVertexType(v.Type):
+	case codec.IsStringIDKey(key):
+		m.lists.unwritten.SetStringID(v, string(rec.Props))
+	default:
+		return m.jobs.replayMark(v, rec.Props)
+	}
+	return nil
+}
+
+func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
+	var mark codec.Mark
+	if len(row) > 0 {
+		mark, err = codec.DecodeMark(row)
+	}
+	// A deletion removes the vertex's quota usage when it starts and when it ends, without logging that.
+	if err == nil && (mark.State == graph.VertexDeleting || jr.marks.state(v) == graph.VertexDeleting) {
+		err = jr.counters.removeVertex(v)
+	}
+	mark.LastRequest = 0 // The position belongs to the archived cluster.
+	jr.marks.set(v, mark)
+	return err
+}
+
+// RestartJobs ends a replay. A replay loses the requests that were between two shards at its end, so every
+// running job scans its lists again. A job also starts for a hidden vertex that has visible edges, and for a
+// vertex in unhidden that is active but has hidden edges. Both result from differences between the shards' clocks.
+func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
+	for _, v := range slices.Concat(slices.SortedFunc(maps.Keys(m.marks.byVertex), compareVertices), unhidden) {
+		mark := m.marks.byVertex[v]
+		hidden, hiddenErr := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexRestoring})
+		all, err := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexHiding})
+		if err = cmp.Or(hiddenErr, err); err == nil && m.bufferFull() {
+			err = m.Commit()
+		}
+		switch {
+		case err != nil:
+			return err
+		case mark.Running():
+		case mark.State == graph.VertexHidden && all > hidden:
+			mark.State = graph.VertexHiding
+		case mark.State == graph.VertexActive && hidden > 0:
+			mark = codec.Mark{State: graph.VertexRestoring, StartTime: m.meta.clock.Now, Total: hidden}
+		default:
+			continue
+		}
+		mark.Scanned, mark.Cursor, mark.Done = false, codec.JobCursor{}, 0
+		m.marks.set(v, mark)
+	}
+	return m.Commit()
+}
