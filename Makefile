@@ -208,6 +208,11 @@ bench-clients: build ## Compare the clients of all languages with their stubs an
 	for client in python typescript; do LIANAD=$(CURDIR)/bin/lianad proto/clients/$$client/scripts/check; done
 	bin/lianabench clients $(BENCH_FLAGS)
 
+.PHONY: bench-debezium
+bench-debezium: ## Measure how soon Liana equals a MySQL table after 2,000 changes per second
+	@.ci/deps
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkDebezium$$' -benchtime 1x $(CLI_PKG)
+
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)
 	@mkdir -p bench-out

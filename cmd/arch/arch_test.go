@@ -152,6 +152,7 @@ var layers = []layer{
 	{"server/internal/inproc", nil},
 	{"server/testenv", nil},
 	{"server/testenv/kafkatest", []string{"server/freeport", "server/testenv"}},
+	{"server/testenv/debeziumtest", []string{"server/freeport", "server/testenv"}},
 	{"server/testenv/s3test", []string{"server/freeport", "server/testenv"}},
 	{"server/internal/activity", []string{"proto/liana/v1"}},
 	{"server/internal/reclaim", []string{"kv"}},
@@ -262,7 +263,10 @@ var owners = []owner{
 	},
 	{
 		"github.com/twmb/franz-go",
-		[]string{"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest"},
+		[]string{
+			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest", "server/testenv/debeziumtest",
+			"cmd/liana/internal/debezium",
+		},
 		[]string{"server/sink", "cmd/..."},
 	},
 	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest"}, []string{"server/sink"}},
@@ -270,7 +274,10 @@ var owners = []owner{
 		"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"},
 		[]string{"cmd/liana/..."},
 	},
-	{"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
+	{
+		"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable", "server/testenv/debeziumtest"},
+		[]string{"cmd/liana/..."},
+	},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},
 	{
 		"github.com/minio/minio-go/v7", []string{"cmd/liana/internal/s3storage/...", "server/testenv/s3test"},

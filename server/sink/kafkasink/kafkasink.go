@@ -70,13 +70,11 @@ type Destination struct {
 // String implements sink.Destination.
 func (d *Destination) String() string { return "Kafka topic " + d.Topic }
 
-func (d *Destination) clientOptions() []kgo.Opt {
+// ConnectOptions returns the options that any client needs to reach the brokers, including a consumer.
+func (d *Destination) ConnectOptions() []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(d.Brokers...), kgo.ClientID("liana"), kgo.DialTLSConfig(d.TLS), kgo.DisableClientMetrics(),
-		kgo.RetryTimeout(requestRetryTimeout), kgo.MetadataMinAge(250 * time.Millisecond),
-		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchMaxBytes(maxBatchBytes), kgo.ManualFlushing(), kgo.StopProducerOnDataLossDetected(),
-		kgo.FetchMaxBytes(1 << 20),
+		kgo.MetadataMinAge(250 * time.Millisecond), kgo.FetchMaxBytes(1 << 20),
 	}
 	switch d.Mechanism {
 	case Plain:
@@ -91,7 +89,9 @@ func (d *Destination) clientOptions() []kgo.Opt {
 
 // Open implements sink.Destination. It creates the checkpoint topic if necessary.
 func (d *Destination) Open(ctx context.Context, shard uint32) (sink.Writer, error) {
-	client, err := kgo.NewClient(d.clientOptions()...)
+	client, err := kgo.NewClient(append(d.ConnectOptions(), kgo.RetryTimeout(requestRetryTimeout),
+		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchMaxBytes(maxBatchBytes), kgo.ManualFlushing(), kgo.StopProducerOnDataLossDetected())...)
 	if err != nil {
 		return nil, fmt.Errorf("configure the Kafka client: %w", err)
 	}

@@ -48,9 +48,9 @@ type Broker struct {
 	// These PEM files hold the CA of SecureAddr, and a client certificate with its key.
 	CAFile, CertFile, KeyFile string
 
-	dir, classPath string
-	process        *os.Process // nil while the broker is down
-	lifeline       io.Closer   // the standard input of watchdog
+	dir, home string
+	process   *os.Process // nil while the broker is down
+	lifeline  io.Closer   // the standard input of testenv.Watchdog
 }
 
 // Start starts a broker without topics and stops it when the test ends. It skips the test under
@@ -146,7 +146,7 @@ func start() (*Broker, error) {
 	b := &Broker{
 		Addr: freeport.Addr(), SecureAddr: freeport.Addr(), CAFile: filepath.Join(dir, "ca.pem"),
 		CertFile: filepath.Join(dir, "client.pem"), KeyFile: filepath.Join(dir, "client.key"),
-		dir: dir, classPath: classPath(home),
+		dir: dir, home: home,
 	}
 	err = errors.Join(
 		os.CopyFS(filepath.Join(dir, "data"), os.DirFS(filepath.Join(home, "data"))),
@@ -168,10 +168,6 @@ func writeConfig(dir, plaintext, secure, controller string) error {
 	return os.WriteFile(filepath.Join(dir, "server.properties"), []byte(text), 0o600)
 }
 
-// watchdog is a shell script that executes its arguments. When its standard input closes, which
-// happens however the test process ends, it kills that program and removes the directory $0.
-const watchdog = `exec 3<&0; (read -r _ <&3; kill -9 $$; sleep 1; rm -rf "$0") & exec "$@"`
-
 // run starts the process and waits until it serves requests.
 func (b *Broker) run() error {
 	log, err := os.OpenFile(filepath.Join(b.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
@@ -179,8 +175,8 @@ func (b *Broker) run() error {
 		return err
 	}
 	defer log.Close()
-	args := javaCommand(b.classPath, "kafka.Kafka", "server.properties")
-	cmd := exec.Command("sh", append([]string{"-c", watchdog, b.dir}, args...)...)
+	args := testenv.JavaCommand(b.home, "kafka.Kafka", "server.properties")
+	cmd := exec.Command("sh", append([]string{"-c", testenv.Watchdog, b.dir}, args...)...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = b.dir, log, log, &syscall.SysProcAttr{Setpgid: true}
 	if b.lifeline, err = cmd.StdinPipe(); err != nil {
 		return err
@@ -239,10 +235,5 @@ func (b *Broker) Restart(t testing.TB) {
 }
 
 func (b *Broker) logTail() string {
-	const limit = 8 << 10
-	text, err := os.ReadFile(filepath.Join(b.dir, "log"))
-	if err != nil {
-		return err.Error()
-	}
-	return "Kafka's log ends with:\n" + string(text[max(0, len(text)-limit):])
+	return "Kafka's log ends with:\n" + testenv.LogTail(filepath.Join(b.dir, "log"))
 }

@@ -78,7 +78,7 @@ func (c *Conn) dial() (*client.Conn, error) {
 	if cfg.APIKey, err = c.loadKey(); err != nil {
 		return nil, err
 	}
-	if cfg.TLS, err = c.TLS.config(); err != nil {
+	if cfg.TLS, err = c.TLS.Config("--", "LIANA_"); err != nil {
 		return nil, err
 	}
 	conn, err := client.Dial(cfg)

@@ -40,12 +40,13 @@ type TLSOptions struct {
 	CAFile, CertFile, KeyFile string
 }
 
-// config returns the TLS configuration, or nil if TLS is disabled.
-func (o *TLSOptions) config() (*tls.Config, error) {
-	ca, cert, certKey := cmp.Or(o.CAFile, os.Getenv("LIANA_CA")), cmp.Or(o.CertFile, os.Getenv("LIANA_CERT")),
-		cmp.Or(o.KeyFile, os.Getenv("LIANA_CERT_KEY"))
+// Config returns the TLS configuration, or nil if TLS is disabled. flag and env are the prefixes of the
+// flags and of the environment variables that provide their defaults, such as "--" and "LIANA_".
+func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
+	ca, cert, certKey := cmp.Or(o.CAFile, os.Getenv(env+"CA")), cmp.Or(o.CertFile, os.Getenv(env+"CERT")),
+		cmp.Or(o.KeyFile, os.Getenv(env+"CERT_KEY"))
 	if o.KeyFile != "" && cert == "" {
-		return nil, Usagef("--cert-key requires --cert")
+		return nil, Usagef("%[1]scert-key requires %[1]scert", flag)
 	}
 	if !o.Enabled && ca == "" && cert == "" {
 		return nil, nil
@@ -54,14 +55,14 @@ func (o *TLSOptions) config() (*tls.Config, error) {
 	if ca != "" {
 		roots, err := auth.LoadCertPool(ca)
 		if err != nil {
-			return nil, Usagef("--ca: %v", err)
+			return nil, Usagef("%sca: %v", flag, err)
 		}
 		conf.RootCAs = roots
 	}
 	if cert != "" {
 		pair, err := tls.LoadX509KeyPair(cert, certKey)
 		if err != nil {
-			return nil, Usagef("--cert, --cert-key: %v", err)
+			return nil, Usagef("%[1]scert, %[1]scert-key: %[2]v", flag, err)
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}

@@ -126,7 +126,8 @@ func startPostgres(t *testing.T) *databaseServer {
 	_, port, _ := strings.Cut(s.addr, ":")
 	s.command = func() *exec.Cmd {
 		c := exec.Command(filepath.Join(bin, "postgres"), "-D", data, "-p", port, "-c", "listen_addresses=127.0.0.1",
-			"-c", "unix_socket_directories=", "-c", "fsync=off", "-c", "timezone=Asia/Kolkata")
+			"-c", "unix_socket_directories=", "-c", "fsync=off", "-c", "timezone=Asia/Kolkata",
+			"-c", "wal_level=logical")
 		c.SysProcAttr, c.Dir = attrs, dir
 		return c
 	}

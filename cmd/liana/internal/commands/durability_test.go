@@ -161,7 +161,7 @@ func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d li
 }
 
 // startThreeNodes starts a cluster and waits until every shard has a leader and three voters.
-func startThreeNodes(t *testing.T) []*lianadProcess {
+func startThreeNodes(t testing.TB) []*lianadProcess {
 	t.Helper()
 	first := startLianad(t, "--replication", "3")
 	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer), startLianad(t, "--join", first.peer)}
@@ -169,7 +169,7 @@ func startThreeNodes(t *testing.T) []*lianadProcess {
 	return nodes
 }
 
-func awaitThreeVoters(t *testing.T, first *lianadProcess) {
+func awaitThreeVoters(t testing.TB, first *lianadProcess) {
 	t.Helper()
 	client := lianav1.NewClusterClient(first.dial())
 	eventually(t, "every shard has three voters", func() bool {

@@ -21,7 +21,7 @@ import (
 )
 
 type lianadProcess struct {
-	t         *testing.T
+	t         testing.TB
 	binary    string
 	dir, addr string
 	peer      string // address for other nodes
@@ -34,7 +34,7 @@ type lianadProcess struct {
 
 // startLianad starts lianad with a new data directory and waits until it listens. A new cluster has
 // four shards, whose leaders are spread over its nodes.
-func startLianad(t *testing.T, flags ...string) *lianadProcess {
+func startLianad(t testing.TB, flags ...string) *lianadProcess {
 	t.Helper()
 	binary := testenv.Binary(t, "lianad")
 	if !slices.Contains(flags, "--join") {

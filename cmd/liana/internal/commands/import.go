@@ -119,5 +119,5 @@ func newImportCommand(env *cli.Env) *cobra.Command {
 	return newGroup("import", "Import data from a file, MySQL, PostgreSQL or Redis",
 		newImportEdgesCommand(env), newImportCountersCommand(env),
 		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
-		newImportStatusCommand(env), newImportAbortCommand(env))
+		newImportDebeziumCommand(env), newImportStatusCommand(env), newImportAbortCommand(env))
 }

@@ -78,7 +78,7 @@ func lianaVerbatim(s Config, args ...string) result {
 }
 
 // mustRun runs a command line that has to succeed and returns its stdout.
-func mustRun(t *testing.T, args ...string) string {
+func mustRun(t testing.TB, args ...string) string {
 	t.Helper()
 	r := liana(args...)
 	if r.code != 0 {

@@ -108,6 +108,14 @@ func Run(ctx context.Context, opts Options) error {
 	}
 }
 
+// Write sends the mutations of one batch with unary calls, and retries them as Run does.
+func Write(ctx context.Context, client lianav1.GraphClient, b *Batch) (Result, error) {
+	l := &loader{opts: Options{Client: client, RetryTimeout: DefaultRetryTimeout}, lastProgress: time.Now()}
+	t := &batchTally{batch: b}
+	err := l.sendUnary(ctx, t, allIndexes(len(b.Mutations)))
+	return t.Result, err
+}
+
 // backOff sleeps before a retry. It returns cause if there has been no progress for RetryTimeout.
 func (l *loader) backOff(ctx context.Context, delay time.Duration, cause error) error {
 	if time.Since(l.lastProgress) > l.opts.RetryTimeout {
@@ -121,6 +129,8 @@ func (l *loader) backOff(ctx context.Context, delay time.Duration, cause error) 
 
 // fatalError marks an error that must not be retried, whatever its gRPC code.
 type fatalError struct{ error }
+
+func (e *fatalError) Unwrap() error { return e.error }
 
 // runStream sends batches on one stream. It returns nil once all batches have completed.
 func (l *loader) runStream(loadCtx context.Context) error {

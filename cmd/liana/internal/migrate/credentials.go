@@ -43,12 +43,18 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, "+
 			"and write any other @ after the host as %%40", PasswordEnv)
 	}
+	password, err = c.Password(PasswordEnv)
+	return u, password, err
+}
+
+// Password reads PasswordFile if it is set, and otherwise the named environment variable.
+func (c *Credentials) Password(env string) (string, error) {
 	if c.PasswordFile == "" {
-		return u, os.Getenv(PasswordEnv), nil
+		return os.Getenv(env), nil
 	}
 	secret, err := os.ReadFile(c.PasswordFile)
 	if err != nil {
-		return nil, "", fmt.Errorf("reading the password: %w", err)
+		return "", fmt.Errorf("reading the password: %w", err)
 	}
-	return u, strings.TrimRight(string(secret), "\r\n"), nil
+	return strings.TrimRight(string(secret), "\r\n"), nil
 }

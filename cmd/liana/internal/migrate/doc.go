@@ -20,4 +20,6 @@
 // The differences are also queued on disk, and are repaired in batches. Repair is needed because of a
 // race: if the application deletes an edge after the import has read it but before the import has
 // written it, the import recreates the edge in Liana.
+//
+// A [Follower] applies the same comparison and repair to the edges that change events name.
 package migrate

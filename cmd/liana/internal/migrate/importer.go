@@ -52,7 +52,7 @@ func (r *importer) resume(ctx context.Context) error {
 	if err != nil {
 		reason = err.Error()
 	} else if reason = earlier.mismatch(&r.checkpoint, r.source.noun); reason == "" {
-		restored, err := r.restoredSince(ctx, earlier.Token)
+		restored, err := r.target.restoredSince(ctx, earlier.Token)
 		if err != nil {
 			return err
 		}
@@ -75,8 +75,8 @@ func (r *importer) resume(ctx context.Context) error {
 }
 
 // restoredSince reports whether the cluster was restored from a backup after it issued token.
-func (r *importer) restoredSince(ctx context.Context, token string) (bool, error) {
-	_, err := r.target.Counters.Get(ctx, tokenRequest(token))
+func (t Target) restoredSince(ctx context.Context, token string) (bool, error) {
+	_, err := t.Counters.Get(ctx, tokenRequest(token))
 	if cli.ErrorInfo(err).GetReason() == "OLD_TIMELINE" {
 		return true, nil
 	}
@@ -86,7 +86,7 @@ func (r *importer) restoredSince(ctx context.Context, token string) (bool, error
 // checkNotRestored returns an error if the cluster was restored from a backup during the import, which may
 // have discarded imported rows. The next run also detects the restore and starts from the beginning.
 func (r *importer) checkNotRestored(ctx context.Context) error {
-	restored, err := r.restoredSince(ctx, r.checkpoint.Token)
+	restored, err := r.target.restoredSince(ctx, r.checkpoint.Token)
 	if restored {
 		return errors.New("the cluster was restored from a backup during the import, so rows may be missing; " +
 			"run the same command again")

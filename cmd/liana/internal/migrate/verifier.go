@@ -47,6 +47,9 @@ type verifier struct {
 	seenInSource map[edgeID]bool
 	// hasInvalidRow and lost mark the suspects that have an invalid row, and those whose repair had no effect.
 	hasInvalidRow, lost map[edgeID]bool
+	// deleteHidden makes compareEdges also return a deletion, with an empty Difference, for an edge that
+	// neither side shows. If the edge is hidden, it would otherwise return when its vertex is unhidden.
+	deleteHidden bool
 }
 
 const (
@@ -444,6 +447,8 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 		row := v.mergeRows(source[id], stored[i])
 		if d := v.describeDifference(id, row, stored[i]); d != nil {
 			out = append(out, mismatch{*d, id, stored[i], v.repairMutation(id, row, stored[i])})
+		} else if v.deleteHidden && row == nil && !v.seenInSource[id] && v.types[id.typeIndex].def.ConflictWindow == 0 {
+			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
 		}
 	}
 	return out, nil

@@ -88,6 +88,24 @@ type Report struct {
 func Verify(
 	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console,
 ) (Report, error) {
+	v, err := newVerifier(ctx, source, target, opts, console)
+	if err != nil {
+		return Report{}, err
+	}
+	if opts.DryRun {
+		v.report.Plan = new(RepairPlan)
+	}
+	compare := v.compareSamples
+	if opts.Full {
+		compare = v.compareAll
+	}
+	err = compare(ctx)
+	return v.report, err
+}
+
+func newVerifier(
+	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console,
+) (*verifier, error) {
 	info := source.info()
 	v := &verifier{
 		source: source, target: target, opts: opts, console: console, defaultTime: info.defaultTime,
@@ -99,19 +117,11 @@ func Verify(
 		report:        Report{Full: opts.Full, Differences: []Difference{}},
 	}
 	if _, err := prepare(ctx, source, target, opts.Duplicates, samplePageRows); err != nil {
-		return Report{}, err
+		return nil, err
 	}
 	v.addTypes(info.mappings)
 	v.tallies = make([]typeTally, len(v.types))
-	if opts.DryRun {
-		v.report.Plan = new(RepairPlan)
-	}
-	compare := v.compareSamples
-	if opts.Full {
-		compare = v.compareAll
-	}
-	err := compare(ctx)
-	return v.report, err
+	return v, nil
 }
 
 // addTypes adds each (edge type, destination type) pair in mappings to the types to verify. Edges

@@ -245,6 +245,9 @@ func (t *Table) VaryingColumns(ctx context.Context, match func(name string) bool
 	return varying
 }
 
+// Type returns the database's name for the type of a requested column, such as "UNSIGNED BIGINT".
+func (t *Table) Type(column int) string { return t.types[column] }
+
 // Describe formats a key for messages, such as "id=5".
 func (t *Table) Describe(key Key) string {
 	var parts []string

@@ -1,0 +1,283 @@
+// Package debezium keeps edges equal to an SQL table by following the table's change events in Kafka.
+//
+// An event only says which edges may have changed: those of its row before and after the change. The
+// consumer reads the current rows of these edges from the database, and repairs the edges in Liana.
+// The result therefore does not depend on the order or repetition of events. Applying the values in
+// the events would be wrong in two common cases. Kafka does not order the delete of one row and the
+// insert of another row for the same edge, and the delete of a duplicate row must keep the edge.
+// The database also evaluates the row filter and converts times, exactly as it does for "liana verify".
+//
+// A database writes a commit to its log before queries can see it, and synchronous replication can
+// widen that gap to seconds. The consumer therefore compares each edge when its event arrives, and
+// again once the event is Options.RecheckAfter old. Only the second comparison is final.
+//
+// The invariant is that every event before a committed offset has been compared finally, and that
+// Liana has acknowledged the writes or the event has been reported as rejected. This holds no matter
+// which member of the group commits, so a rebalance or a crash only repeats work. The metadata of an
+// offset is a [migrate.Follower] checkpoint, which reveals a later restore or a change of the mapping.
+package debezium
+
+import (
+	"cmp"
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/server/sink/kafkasink"
+)
+
+const (
+	// batchEvents keeps the writes for a batch below gRPC's limit of 4 MiB.
+	batchEvents = 1000
+	pollTimeout = 100 * time.Millisecond
+	// sessionTimeout is how long the partitions of a killed process remain unassigned.
+	sessionTimeout = 10 * time.Second
+	// MaxRecheckAfter limits the number of events that wait in memory.
+	MaxRecheckAfter = 2 * time.Minute
+)
+
+// Options configure Run. The fields correspond to the flags of "liana import debezium".
+type Options struct {
+	Kafka                        kafkasink.Destination
+	Group, Policy, RejectsFile   string
+	RecheckAfter, StatusInterval time.Duration
+	UntilCaughtUp                bool
+}
+
+// Status describes the progress of one process.
+type Status struct {
+	// Events counts the records that were read, and Changed the writes that changed an edge.
+	Events   uint64 `json:"events"`
+	Changed  uint64 `json:"changed"`
+	Rejected uint64 `json:"rejected"`
+	// Lag is the number of unread records. If there are any, LagSeconds is the age of the last that was read.
+	Lag        int64   `json:"lag"`
+	LagSeconds float64 `json:"lag_seconds"`
+}
+
+// event is a record that awaits its final comparison.
+type event struct {
+	record *kgo.Record // without its key and value
+	due    time.Time
+	keys   []migrate.RowKey
+	// reason says why the record is invalid. text is then the start of its value.
+	reason, text string
+}
+
+type consumer struct {
+	Options
+	env     *cli.Env
+	table   *migrate.Follower
+	client  *kgo.Client
+	rejects *os.File // nil if rejected events go to standard error
+	status  Status
+
+	queue    []event // ordered by due
+	lastDue  time.Time
+	lastRead time.Time
+	// read holds the next offset of each partition, and done its last finished record since the last commit.
+	read map[int32]int64
+	done map[int32]*kgo.Record
+}
+
+// Run follows the topic and prints its status until it fails or ctx is canceled, which is not an error.
+func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Options) (_ Status, err error) {
+	c := &consumer{Options: opts, env: env, table: table, read: map[int32]int64{}, done: map[int32]*kgo.Record{}}
+	if c.RejectsFile != "" {
+		if c.rejects, err = os.OpenFile(c.RejectsFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644); err != nil {
+			return c.status, err
+		}
+		defer c.rejects.Close()
+	}
+	c.client, err = kgo.NewClient(append(c.Kafka.ConnectOptions(), kgo.ConsumerGroup(c.Group),
+		kgo.ConsumeTopics(c.Kafka.Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.DisableAutoCommit(),
+		kgo.KeepControlRecords(), kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(time.Second))...)
+	if err != nil {
+		return c.status, err
+	}
+	defer c.client.Close()
+	defer c.commit()
+	for next := (time.Time{}); err == nil; {
+		if time.Now().Before(next) {
+			err = c.step(ctx)
+			continue
+		}
+		err, next = c.report(ctx, next.IsZero()), time.Now().Add(c.StatusInterval)
+		if c.commit(); c.UntilCaughtUp && c.status.Lag == 0 && len(c.queue) == 0 {
+			break
+		}
+	}
+	if ctx.Err() != nil && !c.UntilCaughtUp {
+		err = nil
+	}
+	return c.status, err
+}
+
+// step finishes a batch of the events that are due. Unless more are due, it then reads a new batch.
+func (c *consumer) step(ctx context.Context) error {
+	due := 0
+	for due < min(len(c.queue), batchEvents) && time.Until(c.queue[due].due) <= 0 {
+		due++
+	}
+	if err := c.finish(ctx, c.queue[:due]); err != nil {
+		return err
+	}
+	if c.queue = c.queue[due:]; due == batchEvents {
+		return nil
+	}
+	pollCtx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	fetches := c.client.PollRecords(pollCtx, batchEvents)
+	for _, e := range fetches.Errors() {
+		_, isSession := errors.AsType[*kgo.ErrGroupSession](e.Err)
+		switch {
+		case errors.Is(e.Err, kerr.OffsetOutOfRange):
+			return migrate.OutdatedError(fmt.Sprint("Kafka has deleted unread events of partition ", e.Partition))
+		case isSession && !errors.Is(e.Err, kerr.GroupAuthorizationFailed):
+			c.env.Logf("rejoining group %s: %v", c.Group, e.Err)
+		case !errors.Is(e.Err, context.DeadlineExceeded):
+			return fmt.Errorf("reading %s: %w", &c.Kafka, e.Err)
+		}
+	}
+	var recent []migrate.RowKey
+	for r := range fetches.RecordsAll() {
+		if e := c.enqueue(r); time.Until(e.due) > 0 {
+			recent = append(recent, e.keys...)
+		}
+	}
+	_, err := c.table.Sync(ctx, recent, false)
+	return err
+}
+
+func (c *consumer) enqueue(r *kgo.Record) event {
+	if due := time.Now().Add(c.RecheckAfter - max(0, time.Since(r.Timestamp))); due.After(c.lastDue) {
+		c.lastDue = due
+	}
+	e := event{
+		record: &kgo.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch},
+		due:    c.lastDue,
+	}
+	if r.Value != nil && !r.Attrs.IsControl() { // A tombstone only repeats the delete before it.
+		var err error
+		if e.keys, err = decodeEvent(r.Value, c.table); err != nil {
+			e.reason, e.text = err.Error(), fmt.Sprintf("%.8000s", r.Value)
+		}
+	}
+	c.queue, c.read[r.Partition], c.lastRead = append(c.queue, e), r.Offset+1, r.Timestamp
+	c.status.Events++
+	return e
+}
+
+// finish makes the final comparison for events, and allows their offsets to be committed.
+func (c *consumer) finish(ctx context.Context, events []event) error {
+	var keys []migrate.RowKey
+	for _, e := range events {
+		keys = append(keys, e.keys...)
+	}
+	problems, err := c.table.Sync(ctx, keys, true)
+	if err != nil {
+		return err
+	}
+	for _, e := range events {
+		for _, key := range e.keys {
+			if problems[key] != "" {
+				e.reason, e.text = problems[key], fmt.Sprintf("%q", key[:len(c.table.Names)])
+			}
+		}
+		if e.reason != "" {
+			if err := c.reject(e); err != nil {
+				return err
+			}
+		}
+		c.done[e.record.Partition] = e.record
+	}
+	return nil
+}
+
+// reject stops at a bad event, or records it durably.
+func (c *consumer) reject(e event) error {
+	where := fmt.Sprintf("partition %d, offset %d", e.record.Partition, e.record.Offset)
+	if c.Policy == "stop" {
+		return fmt.Errorf("stopped at a bad event (%s): %s; correct the cause, or use --policy skip", where, e.reason)
+	}
+	if c.status.Rejected++; c.rejects == nil {
+		c.env.Logf("%s: %s", where, e.reason)
+		return nil
+	}
+	row := []string{fmt.Sprint(e.record.Partition), fmt.Sprint(e.record.Offset), e.reason, e.text}
+	return cmp.Or(csv.NewWriter(c.rejects).WriteAll([][]string{row}), c.rejects.Sync())
+}
+
+// commit commits the offsets of the finished events. A failure, which is normal during a rebalance,
+// only means that they may be read again.
+func (c *consumer) commit() {
+	ctx, cancel := context.WithTimeout(context.Background(), sessionTimeout)
+	defer cancel()
+	ctx = kgo.PreCommitFnContext(ctx, func(req *kmsg.OffsetCommitRequest) error {
+		for _, topic := range req.Topics {
+			for i := range topic.Partitions {
+				topic.Partitions[i].Metadata = &c.table.Checkpoint
+			}
+		}
+		return nil
+	})
+	if err := c.client.CommitRecords(ctx, slices.Collect(maps.Values(c.done))...); err != nil {
+		c.env.Logf("the offsets were not committed: %v", err)
+		return
+	}
+	clear(c.done)
+}
+
+// report checks that the group's offsets are still valid, and prints the status.
+func (c *consumer) report(ctx context.Context, first bool) error {
+	admin, topic := kadm.NewClient(c.client), c.Kafka.Topic
+	starts, err := admin.ListStartOffsets(ctx, topic)
+	if err = cmp.Or(err, starts.Error()); err != nil {
+		return fmt.Errorf("reading %s: %w", &c.Kafka, err)
+	}
+	ends, endsErr := admin.ListEndOffsets(ctx, topic)
+	committed, err := admin.FetchOffsets(ctx, c.Group)
+	if err = cmp.Or(endsErr, ends.Error(), committed.Error(), err); err != nil {
+		return fmt.Errorf("reading the offsets of group %s: %w", c.Group, err)
+	}
+	s, checkpoints := &c.status, map[string]bool{c.table.Checkpoint: true}
+	s.Changed, s.Lag, s.LagSeconds = c.table.Changed, 0, 0
+	for p, end := range ends[topic] {
+		at, resumed := committed.Lookup(topic, p)
+		if !resumed {
+			at.At = starts[topic][p].Offset
+		}
+		if first && !resumed && at.At > 0 {
+			c.env.Logf("warning: Kafka has deleted the first events of partition %d; "+
+				`run "liana verify" with --full --repair`, p)
+		}
+		// An offset has no metadata if an operator has reset it.
+		checkpoints[cmp.Or(at.Metadata, c.table.Checkpoint)] = true
+		s.Lag += max(end.Offset-max(at.At, c.read[p]), 0)
+	}
+	for checkpoint := range checkpoints {
+		if err := c.table.CheckCheckpoint(ctx, checkpoint); err != nil {
+			return err
+		}
+	}
+	if s.Lag > 0 && s.Events > 0 {
+		s.LagSeconds = time.Since(c.lastRead).Round(time.Millisecond).Seconds()
+	}
+	return c.env.Out.Value(s, func(w io.Writer) {
+		fmt.Fprintf(w, "events %d, changed %d, rejected %d, lag %d (%.1fs)\n",
+			s.Events, s.Changed, s.Rejected, s.Lag, s.LagSeconds)
+	})
+}

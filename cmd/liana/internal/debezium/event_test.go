@@ -1,0 +1,82 @@
+package debezium
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+)
+
+func TestDecodeValueIsExact(t *testing.T) {
+	for _, c := range []struct{ sqlType, value, want string }{
+		{"BIGINT", `9007199254740993`, "9007199254740993"},
+		{"BIGINT", `-1`, "-1"},
+		{"UNSIGNED BIGINT", `-1`, "18446744073709551615"},
+		{"UNSIGNED BIGINT", `"AP//////////"`, "18446744073709551615"},
+		{"NUMERIC", `"BNI="`, "1234"},
+		{"NUMERIC", `"1234"`, "1234"}, // This is also valid Base64.
+		{"NUMERIC", `"AA=="`, "0"},
+		{"NUMERIC", `"+y4="`, "-1234"},
+		{"NUMERIC", `123456789012345678901234567890`, "123456789012345678901234567890"},
+		{"NUMERIC", `{"scale": 0, "value": "IAAAAAAAAQ=="}`, "9007199254740993"},
+		{"VARCHAR", `"BNI="`, "BNI="},
+		{"TEXT", `"a\u00e9\n"`, "aé\n"},
+		{"VARBINARY", `"YWJj"`, "abc"},
+		{"BOOL", `true`, "true"},
+		{"NUMERIC", `9.007199254740992E15`, "error"},
+		{"NUMERIC", `7.0`, "error"},
+		{"NUMERIC", `{"scale": 2, "value": "BNI="}`, "error"},
+		{"NUMERIC", `"1.5"`, "error"},
+		{"BYTEA", `"?"`, "error"},
+		{"TEXT", `[1]`, "error"},
+		{"TEXT", `{}`, "error"},
+	} {
+		got, err := decodeValue([]byte(c.value), c.sqlType)
+		if err != nil {
+			got = "error"
+		}
+		if got != c.want {
+			t.Errorf("%s %s: got %q and error %v, want %q", c.sqlType, c.value, got, err, c.want)
+		}
+	}
+}
+
+func likesTable() *migrate.Follower {
+	return &migrate.Follower{Table: "likes", Names: []string{"u", "n"}, Types: []string{"UNSIGNED BIGINT", "NUMERIC"}}
+}
+
+func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
+	event := func(op, before, after string) string {
+		return fmt.Sprintf(`{"op": %q, "before": %s, "after": %s, "source": {"table": "likes"}}`, op, before, after)
+	}
+	const row, moved = `{"u": 1, "n": 2, "other": [1.5]}`, `{"u": 1, "n": 3}`
+	for value, want := range map[string]string{
+		event("r", "null", row):                                      "[[1 2 ]]",
+		event("u", row, moved):                                       "[[1 2 ] [1 3 ]]",
+		event("d", row, "null"):                                      "[[1 2 ]]",
+		event("u", row, `{"u": null, "n": 2}`):                       "[[1 2 ]]",
+		`{"schema": {}, "payload": ` + event("c", "null", row) + `}`: "[[1 2 ]]",
+
+		event("t", "null", "null"):     "truncated",
+		event("c", "null", `{"u": 1}`): "column n: the event lacks it",
+		row:                            "ExtractNewRecordState",
+		"\x00\x00\x00\x00\x01avro":     "not a Debezium change event",
+		"":                             "not a Debezium change event",
+		strings.Replace(event("c", "null", row), "likes", "votes", 1): `for table "votes", not "likes"`,
+	} {
+		keys, err := decodeEvent([]byte(value), likesTable())
+		if got := fmt.Sprint(keys, err); !strings.Contains(got, want) {
+			t.Errorf("%q: got %s, want %s", value, got, want)
+		}
+	}
+}
+
+func FuzzDecodeEvent(f *testing.F) {
+	f.Add([]byte(`{"payload": {"after": {"u": -1, "n": {"scale": 0, "value": "BNI="}}, "source": {"table": "likes"}}}`))
+	f.Fuzz(func(t *testing.T, value []byte) {
+		if keys, err := decodeEvent(value, likesTable()); len(keys) > 2 || err != nil && keys != nil {
+			t.Errorf("got %q and error %v", keys, err)
+		}
+	})
+}

@@ -1,0 +1,209 @@
+package migrate
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// maxRepeats is how often the same difference is repaired before the write counts as ineffective. A
+// difference can also recur because the application keeps toggling the row.
+const maxRepeats = 10
+
+// RowKey holds the text of the src, dst and dst_type columns of a row. Several rows may have the same key.
+type RowKey [3]string
+
+// Follower makes single edges equal to their current rows in a table. It compares and repairs them as
+// Verify does, so the two always agree. It is not safe for concurrent use.
+type Follower struct {
+	// Table is the name of the table without its schema.
+	Table string
+	// Names and Types describe the columns of a RowKey. They have two elements if there is no dst_type.
+	Names, Types []string
+	// Checkpoint identifies the mapping and the cluster's timeline. See CheckCheckpoint.
+	Checkpoint string
+	// Changed counts the writes that changed an edge.
+	Changed uint64
+
+	v       *verifier
+	source  *tableSource
+	mapping *Mapping
+	columns []int // the index in a row of each element of Names
+}
+
+// NewFollower checks a source from OpenTable as Import does. duplicates is "first" or "last".
+func NewFollower(
+	ctx context.Context, source LiveSource, target Target, duplicates string, console cli.Console,
+) (*Follower, error) {
+	table, ok := source.(*tableSource)
+	if !ok {
+		return nil, cli.Usagef("--columns: only a table of edges can be followed")
+	}
+	opts := table.opts
+	f := &Follower{Table: opts.Table[strings.Index(opts.Table, ".")+1:], source: table, mapping: &opts.Mapping}
+	for _, i := range []int{f.mapping.vertices.src, f.mapping.vertices.dst, f.mapping.vertices.dstType} {
+		if i < 0 {
+			continue
+		}
+		name := opts.sqlColumns[i].Name
+		if err := table.CheckReplicaIdentity(ctx, name); err != nil {
+			return nil, err
+		}
+		f.columns, f.Names, f.Types = append(f.columns, i), append(f.Names, name), append(f.Types, table.Type(i))
+	}
+	resp, err := target.Counters.Get(ctx, tokenRequest(""))
+	if err != nil {
+		return nil, err
+	}
+	settings, _ := json.Marshal([]any{source.info().settings, duplicates}) // They are all strings.
+	f.Checkpoint = fmt.Sprintf("%.8x %s", sha256.Sum256(settings), resp.GetToken())
+	console.HideProgress = true
+	f.v, err = newVerifier(ctx, source, target, VerifyOptions{Duplicates: duplicates}, console)
+	return f, err
+}
+
+// CheckCheckpoint returns an error unless the edges that were written under a checkpoint are still
+// valid, which requires the same mapping and a cluster that has not been restored since.
+func (f *Follower) CheckCheckpoint(ctx context.Context, checkpoint string) error {
+	settings, token, _ := strings.Cut(checkpoint, " ")
+	if !strings.HasPrefix(f.Checkpoint, settings+" ") {
+		return OutdatedError("the earlier events were applied with other flags")
+	}
+	restored, err := f.v.target.restoredSince(ctx, token)
+	if restored {
+		return OutdatedError("the cluster has been restored from a backup or replaced")
+	}
+	return err
+}
+
+// OutdatedError gives the reason that further change events cannot make Liana equal to the table.
+type OutdatedError string
+
+func (e OutdatedError) Error() string {
+	return string(e) + `; start again with a new --group, and then run "liana verify" with --full --repair`
+}
+
+// identify returns the edge of a key. ok is false if the key is invalid, or if its rows cannot be
+// found by the IDs of the edge.
+func (f *Follower) identify(key RowKey) (id edgeID, ok bool) {
+	fields := make([][]byte, len(f.mapping.columns))
+	for i, column := range f.columns {
+		fields[column] = []byte(key[i])
+	}
+	var m lianav1.Mutation
+	if f.mapping.vertices.apply(&m, fields) != nil || m.SrcId != key[0] || m.DstId != key[1] ||
+		f.mapping.def.Symmetric && m.SrcId == m.DstId {
+		return id, false
+	}
+	return f.v.canonicalID(f.v.typeIndex(f.mapping.Type, m.DstType), m.SrcId, m.DstId), true
+}
+
+// Sync makes the edges of the keys equal to their rows, and returns the reason for each key for which
+// it could not. Unless final is set, it makes one attempt and does not check the result.
+//
+// If final is set, it compares an edge again after each write. The last action for an edge is then
+// a comparison, so a write that raced with that of another process cannot be the one that remains.
+func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[RowKey]string, error) {
+	edges, problems := make(map[edgeID]RowKey), make(map[RowKey]string)
+	for _, key := range keys {
+		if id, ok := f.identify(key); ok {
+			edges[id] = key
+		}
+	}
+	clear(f.v.seenInSource)
+	clear(f.v.hasInvalidRow)
+	f.v.deleteHidden = final
+	repeats := make(map[Difference]int)
+	for pending := slices.Collect(maps.Keys(edges)); len(pending) > 0; f.v.deleteHidden = false {
+		mismatches, err := f.compare(ctx, pending)
+		if err != nil {
+			return nil, err
+		}
+		batch := new(load.Batch)
+		for i, d := range mismatches {
+			if repeats[d.Difference]++; d.repair != nil && (d.Kind == "" || repeats[d.Difference] <= maxRepeats) {
+				batch.Mutations = append(batch.Mutations, d.repair)
+				batch.RowNumbers = append(batch.RowNumbers, uint64(i))
+			} else {
+				problems[edges[d.id]] = d.Item + " cannot be changed, because Liana has a write or delete that is " +
+					"at least as new (conflicts.by_time), the edge is hidden, or another row with its IDs is invalid"
+			}
+		}
+		batch.RowTexts = make([][]byte, len(batch.Mutations))
+		result, err := load.Write(ctx, f.v.target.Graph, batch)
+		if f.Changed += result.Created; err != nil || !final {
+			return nil, err
+		}
+		for _, row := range result.Rejected {
+			problems[edges[mismatches[row.Number].id]] = row.Reason
+		}
+		pending = nil
+		for _, d := range mismatches {
+			if problems[edges[d.id]] == "" && (d.Kind != "" || result.Created > 0) {
+				pending = append(pending, d.id)
+			}
+		}
+	}
+	return problems, f.findInvalidRows(ctx, keys, problems)
+}
+
+func (f *Follower) compare(ctx context.Context, ids []edgeID) (all []mismatch, err error) {
+	for _, id := range ids {
+		f.v.seenInSource[id] = false // An invalid row then protects its edge.
+	}
+	for part := range slices.Chunk(ids, lookupBatch) {
+		mismatches, err := f.v.compareEdges(ctx, part)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, mismatches...)
+	}
+	return all, nil
+}
+
+// findInvalidRows adds to problems the keys that have an invalid row. It reads the rows, because an
+// invalid key is no problem if --where excludes its rows, or if they have been corrected since.
+func (f *Follower) findInvalidRows(ctx context.Context, keys []RowKey, problems map[RowKey]string) error {
+	var filters []sqltable.Filter
+	for _, key := range keys {
+		if id, ok := f.identify(key); !ok || f.v.hasInvalidRow[id] {
+			filter := make(sqltable.Filter)
+			for i, column := range f.columns {
+				filter[column] = key[i]
+			}
+			filters = append(filters, filter)
+		}
+	}
+	for part := range slices.Chunk(filters, lookupBatch) {
+		found, err := f.source.Find(ctx, part)
+		if err != nil {
+			return err
+		}
+		rows := f.source.readerFor(found)
+		for range found {
+			r, _ := rows.next(ctx) // The rows are in memory.
+			var key RowKey
+			for i, column := range f.columns {
+				key[i] = string(r.fields[column])
+			}
+			err := f.mapping.apply(new(lianav1.Mutation), r.fields)
+			if _, ok := f.identify(key); !ok && err == nil {
+				err = errors.New("an integer ID has leading zeros or a prefix, or a symmetric edge is a self-loop")
+			}
+			if err != nil {
+				problems[key] = fmt.Sprintf("row %.200s: %v", r.text, err)
+			}
+		}
+	}
+	return nil
+}
