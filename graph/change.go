@@ -131,6 +131,8 @@ type ChangeRows struct {
 	// Floor is the position up to which the log has been trimmed. Rows is empty if the
 	// requested start position is less than Floor.
 	Floor Position
+	// FloorTime is an upper bound on the commit time of the changes up to Floor, in Unix microseconds.
+	FloorTime int64
 	// Through is the last position that this response covers. Rows includes every requested
 	// change up to that number.
 	Through Position

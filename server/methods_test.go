@@ -33,7 +33,7 @@ func TestMethodTable(t *testing.T) {
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
 			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
-			Backup/ReadChangeLogs Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
+			Backup/ReadChangeLogs Changes/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
 			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,
 	} {
 		for method := range strings.FieldsSeq(methods) {

@@ -203,7 +203,9 @@ type method struct {
 // treated as idempotent only if it is listed here.
 func loadMethods() map[string]method {
 	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
-	adminReads := []protoreflect.Name{"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters"}
+	adminReads := []protoreflect.Name{
+		"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters", "DecodeChanges",
+	}
 	// Counters.Set and Counters.Delete are not listed, because a retry could erase concurrent increments.
 	idempotent := []protoreflect.Name{
 		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -52,6 +53,12 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	defer v.Release()
 	out := graph.ChangeRows{
 		Timeline: v.Timeline, Owners: v.Owners, Origin: v.Origin, Floor: v.ChangeFloor, Through: req.After,
+	}
+	if v.ChangeFloor > 0 {
+		out.FloorTime = math.MaxInt64 // The time is unknown until the leader has proposed retention limits.
+		if marks := v.Retention.Marks; len(marks) > 0 {
+			out.FloorTime = marks[0].Time
+		}
 	}
 	switch {
 	case req.After == graph.ChangesNow:

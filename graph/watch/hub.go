@@ -139,7 +139,7 @@ func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 		return nil, graph.Invalidf("start", "NOW, OLDEST", "unknown start mode %d", q.Start)
 	}
 	for start := time.Now(); ; {
-		ranges, err := h.logCursors(ctx, q.Start)
+		ranges, err := h.logCursors(ctx, q)
 		if !errors.Is(err, errShardsChanged) || time.Since(start) > 10*time.Second {
 			return ranges, err
 		}
@@ -152,8 +152,8 @@ func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 var errShardsChanged = fmt.Errorf("a shard was split or restored while the watch was starting: %w",
 	graph.ErrUnreachable)
 
-// logCursors returns a cursor at the newest or the oldest position of each shard, depending on start.
-func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken, err error) {
+// logCursors returns a cursor at the newest or the oldest position of each shard, depending on q.Start.
+func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, err error) {
 	timeline := h.meta.Timeline()
 	for _, owner := range h.meta.Owners() {
 		head, err := h.head(ctx, owner.Shard)
@@ -164,9 +164,13 @@ func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken,
 			return nil, errShardsChanged
 		}
 		c := changelog.Cursor{Timeline: timeline, First: owner.First, Last: owner.Last, After: head.Through}
-		if start == StartOldest {
-			if c.After, err = h.oldestPosition(ctx, head); err != nil {
+		if q.Start == StartOldest {
+			if head, err = h.oldestLog(ctx, head); err != nil {
 				return nil, err
+			}
+			if c.After = head.Floor; q.CompleteAfter != 0 && head.FloorTime > q.CompleteAfter {
+				return nil, fmt.Errorf("the change log of shard %d is complete only after %s: %w", owner.Shard,
+					time.UnixMicro(head.FloorTime).UTC().Format(time.RFC3339Nano), graph.ErrTrimmed)
 			}
 		}
 		cursors = append(cursors, c)
@@ -174,16 +178,16 @@ func (h *Hub) logCursors(ctx context.Context, start Start) (cursors resumeToken,
 	return cursors, nil
 }
 
-// oldestPosition returns the earliest position from which a shard's slots can be watched. If
+// oldestLog returns the bounds of the log that has the oldest retained changes of a shard's slots. If
 // the shard was created by a split and still has its entire change log, the search continues in the
 // parent shard's log.
-func (h *Hub) oldestPosition(ctx context.Context, head *changeBatch) (graph.Position, error) {
+func (h *Hub) oldestLog(ctx context.Context, head *changeBatch) (*changeBatch, error) {
 	for head.Origin != nil && head.Floor == head.Origin.Base {
 		parent, err := h.head(ctx, head.Origin.Parent)
 		if err != nil || parent.Floor >= head.Floor {
-			return head.Floor, err
+			return head, err
 		}
 		head = parent
 	}
-	return head.Floor, nil
+	return head, nil
 }

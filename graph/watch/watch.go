@@ -29,6 +29,12 @@ type Query struct {
 	// UntilCaughtUp ends the watch once it has emitted every change that was acknowledged before the
 	// call to Watch.
 	UntilCaughtUp bool
+	// CompleteAfter, if not 0, makes StartOldest fail with graph.ErrTrimmed if a change that was committed
+	// after this time may be missing. The unit is Unix microseconds.
+	CompleteAfter int64
+	// Rows, if non-nil, replaces the change logs. The watch emits one batch without a token, and ends. It
+	// requires Convert.
+	Rows *graph.ChangeRows
 	// Convert, if non-nil, converts each change for Batch.Converted. The results are shared, so all
 	// watches of a Hub must use the same function and must not modify its results.
 	Convert func(*graph.Change) (any, error)
@@ -63,6 +69,9 @@ func (w *Batch) size() int { return len(w.Changes) + len(w.Converted) }
 // Query.UntilCaughtUp is satisfied. It returns graph.ErrTrimmed if the next changes are no longer
 // retained, and graph.ErrOldTimeline after a restore.
 func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error {
+	if q.Rows != nil {
+		return h.decode(ctx, &q, emit)
+	}
 	if q.Heartbeat == 0 {
 		q.Heartbeat = DefaultHeartbeat
 	}
@@ -89,6 +98,29 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 	defer cancel()
 	w.startReaders(ctx, cursors)
 	return w.run(ctx)
+}
+
+// decode emits the changes in q.Rows that match the filter.
+func (h *Hub) decode(ctx context.Context, q *Query, emit func(Batch) error) error {
+	source := func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error) { return *q.Rows, nil }
+	b, err := changelog.Read(ctx, source, graph.ChangesRequest{}, changelog.OutgoingLists)
+	if err != nil {
+		return graph.Invalidf("rows", "unmodified rows of the change archive", "%v", err)
+	}
+	if err := h.ids.AnnotateChanges(ctx, h.meta.Timeline(), b.Changes); err != nil {
+		return err
+	}
+	var out Batch
+	for i := range b.Changes {
+		if c := &b.Changes[i]; q.Filter.Matches(h.meta.Schema(), c) {
+			converted, err := q.Convert(c)
+			if err != nil {
+				return err
+			}
+			out.Converted = append(out.Converted, converted)
+		}
+	}
+	return emit(out)
 }
 
 // watch is the state of one Watch call.

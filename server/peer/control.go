@@ -24,7 +24,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		out := &peerv1.ChangeRowsResponse{
 			Time:     rows.Time,
 			Timeline: uint64(rows.Timeline), Owners: mapSlice(rows.Owners, descriptorToProto),
-			Floor: uint64(rows.Floor), Through: uint64(rows.Through), Rows: rows.Rows,
+			Floor: uint64(rows.Floor), FloorTime: rows.FloorTime, Through: uint64(rows.Through), Rows: rows.Rows,
 		}
 		if rows.Origin != nil {
 			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: uint64(rows.Origin.Base)}
@@ -96,6 +96,7 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 		Time:     rows.GetTime(),
 		Timeline: graph.Timeline(rows.GetTimeline()), Owners: mapSlice(rows.GetOwners(), descriptorFromProto),
 		Floor: graph.Position(rows.GetFloor()), Through: graph.Position(rows.GetThrough()), Rows: rows.GetRows(),
+		FloorTime: rows.GetFloorTime(),
 	}
 	if b := rows.GetOrigin(); b != nil {
 		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: graph.Position(b.GetBase())}

@@ -44,18 +44,32 @@ var errRestartWatch = errors.New("the schema changed at the start of the watch")
 
 func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
 	for {
-		if err := s.watch(req, stream); !errors.Is(err, errRestartWatch) {
+		if err := s.watch(req, nil, stream); !errors.Is(err, errRestartWatch) {
 			return err
 		}
 	}
 }
 
-func (s *changeService) watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
+func (s *changeService) DecodeChanges(
+	req *pb.DecodeChangesRequest, stream grpc.ServerStreamingServer[pb.WatchResponse],
+) error {
+	rows := &graph.ChangeRows{Rows: req.GetRows()}
+	if size := rows.Size(); size == 0 || size > 2*graph.MaxChangeBytes {
+		return graph.Invalidf("rows", "1 byte to 256 KiB", "got %d bytes", size)
+	}
+	return s.watch(req.GetFilter(), rows, stream)
+}
+
+// watch serves a watch of the change logs, or of rows if that is not nil.
+func (s *changeService) watch(
+	req *pb.WatchRequest, rows *graph.ChangeRows, stream grpc.ServerStreamingServer[pb.WatchResponse],
+) error {
 	sc := s.ids.codec()
 	q, err := sc.decodeWatch(req)
 	if err != nil {
 		return err
 	}
+	q.Rows = rows
 	q.Convert = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 	ctx := stream.Context()
 	token, started := q.Token, false
@@ -133,7 +147,7 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 
 func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
-	q.UntilCaughtUp = req.GetUntilCaughtUp()
+	q.UntilCaughtUp, q.CompleteAfter = req.GetUntilCaughtUp(), req.GetCompleteAfter()
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
 		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for the default of 5000", "%d is out of range", ms)
 	}

@@ -3,10 +3,14 @@
 package cli
 
 import (
+	"bufio"
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -79,9 +83,31 @@ func (c Console) Logf(format string, args ...any) {
 	fmt.Fprintln(c.Stderr, auth.Redact(fmt.Sprintf(format, args...)))
 }
 
-// IsTerminal reports whether w is a terminal.
-func IsTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+// Confirm asks a question and returns an error unless the answer is yes. It returns nil without asking
+// unless the standard input and standard error are terminals, so that it never blocks a script.
+func (env *Env) Confirm(ctx context.Context, question string) error {
+	if !IsTerminal(env.Stdin) || !IsTerminal(env.Stderr) {
+		return nil
+	}
+	fmt.Fprintf(env.Stderr, "%s [y/N] ", question)
+	answers := make(chan string, 1)
+	go func() { // A read from a terminal cannot be canceled. After Ctrl-C, it ends with the process.
+		line, _ := bufio.NewReader(env.Stdin).ReadString('\n')
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case answer := <-answers:
+		if answer == "y" || answer == "yes" {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errors.New("not confirmed, so nothing was changed")
+}
+
+// IsTerminal reports whether stream is a terminal.
+func IsTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
 	if !ok {
 		return false
 	}

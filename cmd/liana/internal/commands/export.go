@@ -42,6 +42,43 @@ func (f *exportFlags) resolveFormat() error {
 	return cli.Usagef("--format: want csv, jsonl or parquet, got %q", f.format)
 }
 
+// addFilterFlags adds --vertex and --vertex-type. The verb begins their help texts.
+func addFilterFlags(cmd *cobra.Command, verb string) {
+	cmd.Flags().String("vertex", "", verb+" this vertex, such as user:42")
+	cmd.Flags().String("vertex-type", "", verb+" vertices of this type, such as note")
+	cmd.MarkFlagsMutuallyExclusive("vertex", "vertex-type")
+}
+
+// parseFilter checks the flags of addFilterFlags against the schema. It rejects an empty value, which
+// must not select everyone's data.
+func parseFilter(cmd *cobra.Command, env *cli.Env) (f export.Filter, err error) {
+	flag := cmd.Flag("vertex-type")
+	vertexType := flag.Value.String()
+	if vertex := cmd.Flag("vertex"); vertex.Changed {
+		if f.Vertex, err = cli.ParseVertex("--vertex", vertex.Value.String()); err != nil {
+			return f, err
+		}
+		flag, vertexType = vertex, f.Vertex.Type
+	}
+	if !flag.Changed {
+		return f, nil
+	}
+	schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+	if err != nil {
+		return f, err
+	}
+	t, ok := schema.VertexType(vertexType)
+	if f.VertexTypes = []string{vertexType}; !ok {
+		return f, cli.Usagef("--%s: the schema has no vertex type %q; see `liana schema show`", flag.Name, vertexType)
+	}
+	if f.Vertex != nil {
+		if f.Vertex.Id, err = cli.CanonicalID(f.Vertex.Id, schema.StringIDs(t)); err != nil {
+			return f, cli.Usagef("--vertex: %v", err)
+		}
+	}
+	return f, nil
+}
+
 const exportHelp = `
 An export is a consistent snapshot of the whole cluster. It contains every write that was
 acknowledged before it started. You can connect to any node, and writes continue meanwhile.
@@ -53,7 +90,7 @@ func newExportCommand(env *cli.Env) *cobra.Command {
 }
 
 func newExportEdgesCommand(env *cli.Env) *cobra.Command {
-	flags, edgeType, vertexName, allColumns := new(exportFlags), "", "", false
+	flags, edgeType, allColumns := new(exportFlags), "", false
 	cmd := &cobra.Command{
 		Use:   "edges",
 		Short: "Export edges as CSV, JSON Lines or Parquet",
@@ -81,15 +118,9 @@ not a snapshot. It fails if the vertex is hidden, and omits edges to or from oth
   liana export edges --vertex user:42 --output user-42.csv`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			read := exportReader(env).Edges
-			if cmd.Flags().Changed("vertex") { // An empty value must not export everyone's edges.
-				v, err := cli.ParseVertex("--vertex", vertexName)
-				if err != nil {
-					return err
-				}
-				read = func(ctx context.Context, edgeType string, fn func(*lianav1.Edge) error) (uint64, error) {
-					return exportReader(env).VertexEdges(ctx, v, edgeType, fn)
-				}
+			filter, err := parseFilter(cmd, env)
+			if err != nil {
+				return err
 			}
 			write := func(w io.Writer) (uint64, error) {
 				schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
@@ -98,13 +129,13 @@ not a snapshot. It fails if the vertex is hidden, and omits edges to or from oth
 				}
 				rows := export.NewEdgeWriter(flags.format, w, allColumns || slices.ContainsFunc(schema.EdgeTypes(),
 					func(def *graph.EdgeTypeDef) bool { return def.Labels != graph.NoLabels || def.TTL > 0 }))
-				n, err := read(cmd.Context(), edgeType, rows.Write)
+				n, err := exportReader(env, filter).Edges(cmd.Context(), edgeType, rows.Write)
 				if err != nil {
 					return n, err
 				}
 				return n, rows.Flush()
 			}
-			err := runExport(env, flags, "edge", write)
+			err = runExport(env, flags, "edge", write)
 			if allColumns = errors.Is(err, export.ErrNeedsAllColumns); allColumns && flags.file != "" {
 				env.Logf("an edge has an expiry; starting again with --all-columns")
 				return runExport(env, flags, "edge", write)
@@ -113,7 +144,7 @@ not a snapshot. It fails if the vertex is hidden, and omits edges to or from oth
 		},
 	}
 	cmd.Flags().StringVar(&edgeType, "type", "", "export only edges of this type (default: all types)")
-	cmd.Flags().StringVar(&vertexName, "vertex", "", "export only the edges from and to this vertex, such as user:42")
+	addFilterFlags(cmd, "export only the edges from and to")
 	cmd.Flags().BoolVar(&allColumns, "all-columns", false,
 		"always write the columns labels and expire_at; use it for standard output if any write sets an expiry")
 	flags.register(cmd)
@@ -137,12 +168,17 @@ Derived counters, which Liana computes from edges, are included.
 They can lag behind their edges by up to a second.
 ` + exportHelp,
 		Example: `  liana export counters --output counters.csv
-  liana export counters --output counters.parquet`,
+  liana export counters --output counters.parquet
+  liana export counters --vertex note:7 --output note-7.csv`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			filter, err := parseFilter(cmd, env)
+			if err != nil {
+				return err
+			}
 			return runExport(env, flags, "counter", func(w io.Writer) (uint64, error) {
 				rows := export.NewCounterWriter(flags.format, w)
-				n, err := exportReader(env).Counters(cmd.Context(), rows.Write)
+				n, err := exportReader(env, filter).Counters(cmd.Context(), rows.Write)
 				if err != nil {
 					return n, err
 				}
@@ -150,12 +186,15 @@ They can lag behind their edges by up to a second.
 			})
 		},
 	}
+	addFilterFlags(cmd, "export only the metrics of")
 	flags.register(cmd)
 	return cmd
 }
 
-func exportReader(env *cli.Env) export.Reader {
-	return export.Reader{Admin: env.Admin(), Graph: env.Graph(), StallTimeout: env.StallTimeout, Console: env.Console}
+func exportReader(env *cli.Env, filter export.Filter) export.Reader {
+	return export.Reader{
+		Admin: env.Admin(), Graph: env.Graph(), Filter: filter, StallTimeout: env.StallTimeout, Console: env.Console,
+	}
 }
 
 // runExport calls write with the output file or stdout, and prints the number of rows written.

@@ -45,25 +45,20 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			return runVertexCall(cmd.Context(), env, args[0], "", false, "active", getVertexJob)
 		},
 	}
-	jobs := &cobra.Command{
-		Use: "jobs", Short: "List running background jobs",
-		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, lists that\n" +
-			"are being cleared, and derived counters that are being backfilled.",
-		Example: "  liana vertex jobs", Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return printCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
-		},
-	}
+	var yes bool
+	deleteCmd := startJob("delete", "Delete all edges and counters of a vertex", vertexDeleteHelp,
+		func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
+			if !yes {
+				if err := env.Confirm(ctx, fmt.Sprintf("Delete all edges and counters of %s in the cluster at %s?",
+					cli.FormatVertex(v), env.Conn.Addr)); err != nil {
+					return nil, err
+				}
+			}
+			return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
+		})
+	deleteCmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation on a terminal")
 	return newGroup("vertex", "Read, delete, hide and restore (unhide) vertices",
-		newVertexGetCommand(env),
-		startJob("delete", "Delete all edges and counters of a vertex",
-			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\n"+
-				"New edges to or from the vertex are rejected until the job finishes.\n\n"+
-				"The deleted data remains in the change log (7 days by default), in backups and elsewhere.\n"+
-				"See docs/erasure.md.",
-			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-				return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
-			}),
+		newVertexGetCommand(env), deleteCmd,
 		startJob("hide", "Hide a vertex's edges from all lists and counts",
 			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
 				"New edges to or from the vertex are rejected until you unhide it with \"liana vertex restore\".",
@@ -72,11 +67,57 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			}),
 		startJob("restore", "Unhide a vertex, so that its edges are visible again",
 			"Start a background job that makes a hidden vertex's edges visible again.\n"+
-				"Edges to or from other hidden vertices stay hidden.",
+				"Edges to or from other hidden vertices stay hidden.\n\n"+
+				"It does not bring back a deleted vertex. For that, see docs/undo.md.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-				return g.RestoreVertex(ctx, &lianav1.RestoreVertexRequest{Vertex: v})
+				job, err := g.RestoreVertex(ctx, &lianav1.RestoreVertexRequest{Vertex: v})
+				if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE { // The server forgets a finished deletion.
+					env.Logf("%s is not hidden, so there is nothing to restore; if it was deleted, "+
+						"recover it from a backup as described in docs/undo.md", cli.FormatVertex(v))
+				}
+				return job, err
 			}),
-		show, jobs)
+		show, newVertexJobsCommand(env))
+}
+
+const vertexDeleteHelp = `Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.
+New edges to or from the vertex are rejected until the job finishes.
+
+On a terminal, the command asks for confirmation unless you add --yes. Only a backup can bring the
+data back (see docs/undo.md), so use "liana vertex hide" if you may need it again.
+
+The deleted data remains in the change log (7 days by default), in backups and elsewhere.
+See docs/erasure.md.`
+
+func newVertexJobsCommand(env *cli.Env) *cobra.Command {
+	var finished bool
+	cmd := &cobra.Command{
+		Use: "jobs", Short: "List running or finished background jobs",
+		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, lists that\n" +
+			"are being cleared, and derived counters that are being backfilled.",
+		Example: "  liana vertex jobs\n  liana vertex jobs --finished", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if finished {
+				return printCall(cmd.Context(), env, env.Activity().ListFinishedJobs,
+					new(lianav1.ListFinishedJobsRequest), printFinishedJobs)
+			}
+			return printCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
+		},
+	}
+	cmd.Flags().BoolVar(&finished, "finished", false,
+		"list the vertex jobs that finished in the last 24 hours instead, newest first and up to 100 of each kind")
+	return cmd
+}
+
+// printFinishedJobs prints the last time before each vertex job, which is the time to restore to.
+func printFinishedJobs(w io.Writer, resp *lianav1.ListFinishedJobsResponse) {
+	fmt.Fprintln(w, "STARTED AFTER\tFINISHED\tJOB\tVERTEX\tEDGES")
+	for _, j := range resp.GetJobs() {
+		if j.GetVertex() != nil {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\n", cli.FormatTime(j.GetStartTime()-1), cli.FormatTime(j.GetEndTime()),
+				j.GetKind(), cli.FormatVertex(j.GetVertex()), j.GetEdges())
+		}
+	}
 }
 
 func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {

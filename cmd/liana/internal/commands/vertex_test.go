@@ -92,3 +92,15 @@ func TestClearWaitsForItsEdgeType(t *testing.T) {
 		t.Errorf("polled with %v, want the type like", req)
 	}
 }
+
+func TestRestoreOfDeletedVertexExplainsItself(t *testing.T) {
+	t.Parallel()
+	s := startLianad(t)
+	s.run("edge add user:1 like note:7")
+	s.run("vertex hide note:7 --wait")
+	if r := liana("vertex", "restore", "note:7", "--wait", "--addr", s.addr); r.code != 0 || r.stderr != "" {
+		t.Errorf("restoring a hidden vertex: %+v", r)
+	}
+	s.run("vertex delete note:7 --wait")
+	liana("vertex", "restore", "note:7", "--addr", s.addr).expect(t, 0, "nothing to restore", "docs/undo.md")
+}

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
@@ -229,7 +227,8 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 			return cli.Usagef("--vertex: %v", err)
 		}
 	}
-	reader := exportReader(env)
+	filter := export.Filter{Vertex: request.Vertex, VertexTypes: request.VertexTypes}
+	reader := exportReader(env, export.Filter{}) // With a vertex, the reader would not take a snapshot.
 	reader.Console.HideProgress = true
 	kinds := request.EdgeTypes
 	if len(kinds) == 0 {
@@ -237,7 +236,7 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 	}
 	for _, kind := range kinds {
 		_, err := reader.Edges(ctx, kind, func(e *lianav1.Edge) error {
-			if !matchesVertexFilters(request, e) {
+			if !filter.Matches(e.GetSrc(), e.GetDst()) {
 				return nil
 			}
 			return printChange(env, &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e})
@@ -247,16 +246,6 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 		}
 	}
 	return nil
-}
-
-// matchesVertexFilters reports whether e passes the vertex filters of r. The filtering is done here because
-// ExportEdges does not support it. The ID in r.Vertex must have been normalized with cli.CanonicalID.
-func matchesVertexFilters(r *lianav1.WatchRequest, e *lianav1.Edge) bool {
-	if r.Vertex != nil && !proto.Equal(r.Vertex, e.GetSrc()) && !proto.Equal(r.Vertex, e.GetDst()) {
-		return false
-	}
-	return len(r.VertexTypes) == 0 ||
-		slices.Contains(r.VertexTypes, e.GetSrc().GetType()) || slices.Contains(r.VertexTypes, e.GetDst().GetType())
 }
 
 func printChange(env *cli.Env, change *lianav1.Change) error {

@@ -5,7 +5,10 @@ package export
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -14,24 +17,44 @@ import (
 // defaultExportStall limits the time that the server may take to produce one message.
 const defaultExportStall = 2 * time.Minute
 
-// Reader streams all edges or counters of a cluster.
+// Reader streams the edges or counters of a cluster that match a filter.
 type Reader struct {
 	Admin lianav1.AdminClient
-	// Graph is needed only by VertexEdges.
-	Graph lianav1.GraphClient
+	// Graph is needed only if Filter has a vertex.
+	Graph  lianav1.GraphClient
+	Filter Filter
 	// StallTimeout limits the wait for each message. Zero means two minutes.
 	StallTimeout time.Duration
 	// Console shows the progress.
 	Console cli.Console
 }
 
+// Filter selects edges and metrics by their vertices, as the same fields of a WatchRequest do. The
+// zero value selects everything.
+type Filter struct {
+	Vertex      *lianav1.Vertex // Its ID must be in the form that cli.CanonicalID returns.
+	VertexTypes []string
+}
+
+// Matches reports whether f selects the edge between the vertices a and b. For a counter, b is nil.
+func (f Filter) Matches(a, b *lianav1.Vertex) bool {
+	return (f.Vertex == nil || proto.Equal(f.Vertex, a) || proto.Equal(f.Vertex, b)) && (len(f.VertexTypes) == 0 ||
+		slices.Contains(f.VertexTypes, a.GetType()) || slices.Contains(f.VertexTypes, b.GetType()))
+}
+
 // Edges calls fn for each edge of a type, or of all types if edgeType is empty. It returns the
-// number of edges.
+// number of edges. The edges come from a snapshot, unless the filter has a vertex.
 func (r Reader) Edges(ctx context.Context, edgeType string, fn func(*lianav1.Edge) error) (uint64, error) {
+	if r.Filter.Vertex != nil {
+		return r.vertexEdges(ctx, r.Filter.Vertex, edgeType, fn)
+	}
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
 	defer sink.bar.Clear()
 	err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, &lianav1.ExportEdgesRequest{Type: edgeType},
-		func(resp *lianav1.ExportEdgesResponse) error { return sink.add(resp.GetEdges(), resp.GetDone()) })
+		func(resp *lianav1.ExportEdgesResponse) error {
+			return sink.add(slices.DeleteFunc(resp.GetEdges(),
+				func(e *lianav1.Edge) bool { return !r.Filter.Matches(e.GetSrc(), e.GetDst()) }), resp.GetDone())
+		})
 	return sink.count, err
 }
 
@@ -40,7 +63,10 @@ func (r Reader) Counters(ctx context.Context, fn func(*lianav1.ExportedCounter) 
 	sink := rowSink[*lianav1.ExportedCounter]{fn: fn, bar: r.Console.NewProgress("counters")}
 	defer sink.bar.Clear()
 	err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportCounters, &lianav1.ExportCountersRequest{},
-		func(resp *lianav1.ExportCountersResponse) error { return sink.add(resp.GetCounters(), resp.GetDone()) })
+		func(resp *lianav1.ExportCountersResponse) error {
+			return sink.add(slices.DeleteFunc(resp.GetCounters(),
+				func(c *lianav1.ExportedCounter) bool { return !r.Filter.Matches(c.GetVertex(), nil) }), resp.GetDone())
+		})
 	return sink.count, err
 }
 

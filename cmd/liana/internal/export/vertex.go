@@ -11,13 +11,14 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// VertexEdges calls fn once for each outgoing and incoming edge of v, and returns the number of
-// edges. If edgeType is not empty, it selects one edge type. VertexEdges reads only the edge lists
-// of v, page by page, so the result is not a snapshot.
+// vertexEdges calls fn once for each outgoing and incoming edge of v, and returns the number of
+// edges. If edgeType is not empty, it selects one edge type. vertexEdges reads only the edge lists
+// of v, page by page, so the result is not a snapshot. The server echoes the ID of v in each edge, so
+// that ID must be in the form that cli.CanonicalID returns.
 //
-// Reads omit hidden edges. VertexEdges therefore fails if v itself is hidden or has a running job,
+// Reads omit hidden edges. vertexEdges therefore fails if v itself is hidden or has a running job,
 // and it omits the edges between v and other hidden vertices.
-func (r Reader) VertexEdges(
+func (r Reader) vertexEdges(
 	ctx context.Context, v *lianav1.Vertex, edgeType string, fn func(*lianav1.Edge) error,
 ) (uint64, error) {
 	schema, err := cli.FetchSchema(ctx, r.Admin)
@@ -27,12 +28,6 @@ func (r Reader) VertexEdges(
 	if err := r.checkActive(ctx, v); err != nil {
 		return 0, err
 	}
-	// The server echoes the ID in each edge, so 007 must become 7 to match other exports.
-	id, err := cli.CanonicalID(v.GetId(), cli.HasStringIDs(schema, v.GetType()))
-	if err != nil {
-		return 0, cli.Usagef("--vertex: %v", err)
-	}
-	v = &lianav1.Vertex{Type: v.GetType(), Id: id}
 	requests := listRequests(schema, v, edgeType)
 	if len(requests) == 0 && edgeType != "" {
 		return 0, cli.Usagef("--type: vertex type %q has no edge type %q; see `liana schema show`",
