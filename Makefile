@@ -165,7 +165,7 @@ test-clients: build ## Check all clients and run their conformance suite (TEST_F
 
 .PHONY: test-long
 test-long: ## Run the long tests, then each fuzz target for FUZZTIME
-	@.ci/deps
+	@.ci/deps --long
 	LIANA_LONG=1 $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(ALL_PKGS)
 	.ci/fuzz $(FUZZTIME)
 

@@ -103,6 +103,9 @@ type Limits struct {
 	MaxMessageBytes int `yaml:"max_message_bytes"`
 	// MaxConnections limits the open connections on each of the gRPC and HTTP ports.
 	MaxConnections int `yaml:"max_connections"`
+	// MaxConnectionAge is the age at which gRPC and HTTP clients are asked to reconnect, so that a load
+	// balancer can move them to nodes that were added later. Zero disables this.
+	MaxConnectionAge time.Duration `yaml:"max_connection_age"`
 	// MaxConnectionCalls limits the concurrent calls on one connection. Calls beyond the limit wait
 	// on the client side.
 	MaxConnectionCalls uint32 `yaml:"-"`
@@ -171,6 +174,7 @@ func Defaults() Config {
 		Limits: Limits{
 			MaxMessageBytes:    4 << 20, // gRPC's default
 			MaxConnections:     10_000,
+			MaxConnectionAge:   2 * time.Minute,
 			MaxConnectionCalls: 1024,
 			MaxCalls:           8192,
 			MaxCallBytes:       64 << 20, // 16 messages of the maximum size
@@ -237,9 +241,10 @@ func IsLoopback(addr string) bool {
 // These constants bound configuration values. minMessageBytes is large enough for one edge with
 // properties of the maximum size.
 const (
-	minMessageBytes = 64 << 10
-	maxMessageBytes = 64 << 20
-	maxStopTimeout  = 10 * time.Minute
+	minMessageBytes  = 64 << 10
+	maxMessageBytes  = 64 << 20
+	maxStopTimeout   = 10 * time.Minute
+	minConnectionAge = 100 * time.Millisecond
 )
 
 func (c Config) validateRanges() error {
@@ -250,11 +255,17 @@ func (c Config) validateRanges() error {
 			"limits.max_call_bytes: %d is less than limits.max_message_bytes (allowed: %d or more)",
 			l.MaxCallBytes, l.MaxMessageBytes)
 	}
+	var ageErr error
+	if l.MaxConnectionAge != 0 && l.MaxConnectionAge < minConnectionAge {
+		ageErr = fmt.Errorf("limits.max_connection_age: %v is out of range (allowed: %v or more, or 0 for no limit)",
+			l.MaxConnectionAge, minConnectionAge)
+	}
 	return errors.Join(
 		checkRange("stop_timeout", c.StopTimeout, 100*time.Millisecond, maxStopTimeout),
 		checkMin("slow_call_threshold", c.SlowCallThreshold, 0),
 		checkRange("limits.max_message_bytes", l.MaxMessageBytes, minMessageBytes, maxMessageBytes),
 		checkMin("limits.max_connections", l.MaxConnections, 1),
+		ageErr,
 		checkMin("limits.max_calls", l.MaxCalls, 1),
 		callBytesErr,
 		checkMin("limits.max_streams", l.MaxStreams, 1),

@@ -41,6 +41,7 @@ func TestValidateNamesTheField(t *testing.T) {
 		{"http.cors_origins", func(c *Config) { c.HTTP.CORSOrigins = "https://a.example.com, https://b.example.com/" }},
 		{"http.hosts", func(c *Config) { c.HTTP.Hosts = "liana:7401" }},
 		{"limits.max_message_bytes", func(c *Config) { c.Limits.MaxMessageBytes = 1 }},
+		{"limits.max_connection_age", func(c *Config) { c.Limits.MaxConnectionAge = time.Millisecond }},
 		{"limits.max_calls", func(c *Config) { c.Limits.MaxCalls = 0 }},
 		{"limits.max_call_bytes", func(c *Config) { c.Limits.MaxCallBytes = c.Limits.MaxMessageBytes - 1 }},
 		{"limits.max_streams", func(c *Config) { c.Limits.MaxStreams = -1 }},

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,7 +47,7 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	root.Handle("/", gateway.CheckHost(mux))
 	return &http.Server{
 		Handler: withBodyDeadline(min(unreadBodyTimeout, s.cfg.Limits.RequestTimeout/2),
-			s.limitUnauthenticated(gateway.Handler(root))),
+			withMaxAge(s.cfg.Limits.MaxConnectionAge, s.limitUnauthenticated(gateway.Handler(root)))),
 		ConnContext: withConn,
 		HTTP2: &http.HTTP2Config{
 			MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer,
@@ -68,6 +69,17 @@ func withBodyDeadline(d time.Duration, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(d)) // best effort
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// withMaxAge tells the client to stop using a connection that is older than age, unless age is 0. For
+// HTTP/2, net/http turns the header into a graceful GOAWAY.
+func withMaxAge(age time.Duration, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if accepted, ok := r.Context().Value(acceptedKey{}).(time.Time); ok && age > 0 && time.Since(accepted) > age {
+			w.Header().Set("Connection", "close")
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -173,8 +185,12 @@ type readyzShard struct {
 	DiskSlow      string         `json:"disk_slow,omitempty"` // describes the disk problem, if any
 }
 
-func (s *Server) readyz(w http.ResponseWriter, _ *http.Request) {
+// readyz is the probe for load balancers. With the parameter caught_up, it is the probe for rollouts.
+func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	report := s.recentHealth()
+	if r.URL.Query().Has("caught_up") {
+		report.NotReady = cmp.Or(report.NotReady, report.NotCaughtUp)
+	}
 	body := readyzResponse{Ready: true, Health: report.State().String(), Shards: []readyzShard{}}
 	for _, p := range report.Problems {
 		if !slices.Contains(body.Conditions, p.Condition) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"time"
 
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
@@ -22,7 +23,11 @@ const (
 // connKey is the context key of the *connlimit.Conn of an HTTP request.
 type connKey struct{}
 
+// acceptedKey is the context key of the time at which the connection of an HTTP request was accepted.
+type acceptedKey struct{}
+
 func withConn(ctx context.Context, conn net.Conn) context.Context {
+	ctx = context.WithValue(ctx, acceptedKey{}, time.Now())
 	return context.WithValue(ctx, connKey{}, connlimit.From(conn))
 }
 

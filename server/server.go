@@ -153,6 +153,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.StreamInterceptor(s.interceptor.stream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: maxIdle, Time: time.Minute, Timeout: 20 * time.Second,
+			// The grace period is unlimited, because ending it would fail long streams such as exports.
+			MaxConnectionAge: l.MaxConnectionAge,
 		}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime: 10 * time.Second, PermitWithoutStream: true,

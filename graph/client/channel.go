@@ -54,14 +54,19 @@ const (
 // socket responds, the monitor closes the silent one. gRPC then fails the calls on that socket and avoids
 // the node until a new handshake succeeds. gRPC routes no health checks to a node that is not ready, so its
 // socket also falls silent, and calls that are stuck there move to another node.
+//
+// At the server's maximum connection age, gRPC opens a new socket and lets the calls on the old one finish.
+// Such a draining socket gets no health checks, so its silence means nothing. The monitor closes it only
+// together with the socket that replaced it.
 type channel struct {
 	*grpc.ClientConn
 	loopbackOnly bool
 	calls        atomic.Int64 // calls and streams in flight
 	idleTicks    atomic.Int64 // ticks since a call was in flight
 
-	mu      sync.Mutex
-	sockets map[*socket]struct{}
+	mu       sync.Mutex
+	sockets  map[*socket]struct{} // the newest socket of each address
+	draining []*socket
 }
 
 func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
@@ -186,7 +191,7 @@ func (ch *channel) checkSockets() (probes int) {
 			probes = len(sockets)
 		}
 		if s.silentTicks >= closeAfterTicks {
-			_ = s.Close()
+			ch.disconnect(s)
 		}
 		// If no node responds, the local network may be down. In that case, hold silentTicks below the
 		// threshold for closing the socket, so that all nodes have time to respond when the network recovers.
@@ -195,6 +200,31 @@ func (ch *channel) checkSockets() (probes int) {
 		}
 	}
 	return probes
+}
+
+// add starts to monitor s in place of any older socket with the same address.
+func (ch *channel) add(s *socket) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	for old := range ch.sockets { // any order: at most one socket matches
+		if old.dialed == s.dialed {
+			delete(ch.sockets, old)
+			ch.draining = append(ch.draining, old)
+		}
+	}
+	ch.sockets[s] = struct{}{}
+}
+
+// disconnect closes s and the draining sockets with the same address.
+func (ch *channel) disconnect(s *socket) {
+	ch.mu.Lock()
+	sockets := append([]*socket{s}, ch.draining...)
+	ch.mu.Unlock()
+	for _, other := range sockets {
+		if other.dialed == s.dialed {
+			_ = other.Close()
+		}
+	}
 }
 
 // socket is a TCP connection to a node. Once the connection has received its first byte, the
@@ -212,11 +242,7 @@ func (s *socket) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if n > 0 {
 		s.received.Store(true)
-		s.register.Do(func() {
-			s.channel.mu.Lock()
-			defer s.channel.mu.Unlock()
-			s.channel.sockets[s] = struct{}{}
-		})
+		s.register.Do(func() { s.channel.add(s) })
 	}
 	return n, err
 }
@@ -225,6 +251,7 @@ func (s *socket) Close() error {
 	s.register.Do(func() {}) // A concurrent Read must not register a closed socket.
 	s.channel.mu.Lock()
 	delete(s.channel.sockets, s)
+	s.channel.draining = slices.DeleteFunc(s.channel.draining, func(old *socket) bool { return old == s })
 	s.channel.mu.Unlock()
 	return s.Conn.Close()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"testing"
+	"time"
 )
 
 func TestSilentSocketIsClosedOnlyIfAnotherResponds(t *testing.T) {
@@ -24,6 +25,34 @@ func TestSilentSocketIsClosedOnlyIfAnotherResponds(t *testing.T) {
 	}
 	if _, open := ch.sockets[a]; !open || len(ch.sockets) != 1 {
 		t.Errorf("%d sockets are open, want only the responding one", len(ch.sockets))
+	}
+}
+
+func TestDrainingSocketIsClosedOnlyWithItsReplacement(t *testing.T) {
+	ch := &channel{sockets: map[*socket]struct{}{}}
+	connect := func(addr string) *socket {
+		conn, _ := net.Pipe()
+		s := &socket{Conn: conn, channel: ch, dialed: addr}
+		ch.add(s)
+		return s
+	}
+	oldA, oldB := connect("a"), connect("b")
+	a, b := connect("a"), connect("b")
+	ch.beginCall()
+	run := func(responding ...*socket) {
+		for range 2 * closeAfterTicks {
+			for _, s := range responding {
+				s.received.Store(true)
+			}
+			ch.checkSockets()
+		}
+	}
+	isOpen := func(s *socket) bool { return s.SetDeadline(time.Time{}) == nil }
+	if run(a, b); !isOpen(oldA) || !isOpen(oldB) || ch.connectedNodes() != 2 {
+		t.Fatalf("got %d nodes and %d draining sockets, want 2 of each", ch.connectedNodes(), len(ch.draining))
+	}
+	if run(a); !isOpen(a) || !isOpen(oldA) || isOpen(b) || isOpen(oldB) || len(ch.draining) != 1 {
+		t.Error("want only the two sockets of the silent node to be closed")
 	}
 }
 

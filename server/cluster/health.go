@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -39,13 +41,44 @@ type healthPoller struct {
 // run keeps LastPoll current until ctx ends.
 func (h *healthPoller) run(ctx context.Context) {
 	_ = h.catalog.waitForInitialMap(ctx) // It fails only if ctx ends.
+	// A node that has caught up is not checked again. Otherwise every election or drain would affect the
+	// probes of all nodes at once.
+	caughtUp := false
 	for interval := firstPollInterval; ctx.Err() == nil; interval *= 2 {
 		mp := h.nodes.Map()
-		cluster := clusterHealth(h.nodes.self, mp, h.nodes.Poll(ctx, mp))
+		reports := h.nodes.Poll(ctx, mp)
+		cluster := clusterHealth(h.nodes.self, mp, reports)
+		if cluster != nil && !caughtUp {
+			cluster.NotCaughtUp = checkCaughtUp(h.nodes.self, mp, reports)
+			caughtUp = cluster.NotCaughtUp == nil
+		}
 		interval = min(interval, max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode))
 		h.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace)})
 		_ = wait.Sleep(ctx, interval)
 	}
+}
+
+// checkCaughtUp returns nil if the node is an up-to-date voter of every shard that the map assigns to it,
+// and if no earlier node with the same peer address still has replicas. Those replicas were lost with the
+// node's data directory. They may be rebuilt on any node, so the node's own replicas are not enough.
+func checkCaughtUp(self string, mp *catalog.Map, reports nodeReports) error {
+	own := mp.Node(self)
+	for _, n := range mp.Nodes {
+		switch {
+		case own == nil || reports[n.ID].GetMapVersion() > mp.Version:
+			return errors.New("the cluster map of this node is out of date")
+		case n.ID != self && n.PeerAddr == own.PeerAddr && hasReplicas(mp, n.ID):
+			return errors.New("the replicas of the previous node at this address are not rebuilt yet")
+		}
+	}
+	groups := raftGroups(reports)
+	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
+		m, _ := groups[s.ID].memberOn(self)
+		if slices.Contains(desiredNodes(&s), self) && !(m.voter && m.caughtUp()) {
+			return fmt.Errorf("the replica of %s has not caught up", catalog.ShardName(s.ID))
+		}
+	}
+	return nil
 }
 
 // LastPoll returns the cluster state from the last background poll of all nodes, or nil if none is recent.

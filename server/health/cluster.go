@@ -18,7 +18,12 @@ type Cluster struct {
 	// storage nodes that are not.
 	HasSink     bool
 	WithoutSink []string
+	// NotCaughtUp is non-nil from the start of the polling node until its replicas have caught up, and the
+	// replicas of any node that it replaces have been rebuilt.
+	NotCaughtUp error
 }
+
+const noRecentPoll = "this node has no recent view of the cluster"
 
 // Group describes the Raft group of a data shard or of the catalog.
 type Group struct {
@@ -48,7 +53,7 @@ func (c *Cluster) Unavailable() bool {
 
 func (c *Cluster) problems() []Problem {
 	if c == nil {
-		return []Problem{{Condition: Unconfirmed, Message: "this node has no recent view of the cluster"}}
+		return []Problem{{Condition: Unconfirmed, Message: noRecentPoll}}
 	}
 	out := slices.Clone(c.Reported)
 	for _, id := range c.Unreachable {

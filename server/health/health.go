@@ -96,6 +96,9 @@ type Report struct {
 	Problems []Problem
 	// NotReady is nil if load balancers should send requests to the node.
 	NotReady error
+	// NotCaughtUp is Cluster.NotCaughtUp, or an error if there is no recent poll. A rollout must not stop
+	// the next node until both NotReady and NotCaughtUp are nil.
+	NotCaughtUp error
 
 	self string
 }
@@ -103,7 +106,10 @@ type Report struct {
 // Evaluate builds a Report from the local node's state and the results of polling the cluster.
 // cluster is nil if there is no recent poll, in which case the report is never Healthy.
 func Evaluate(self Node, cluster *Cluster) Report {
-	r := Report{Problems: self.Problems(), self: self.ID}
+	r := Report{Problems: self.Problems(), NotCaughtUp: errors.New(noRecentPoll), self: self.ID}
+	if cluster != nil {
+		r.NotCaughtUp = cluster.NotCaughtUp
+	}
 	blocks := func(p Problem) bool { return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard)) }
 	if i := slices.IndexFunc(r.Problems, blocks); i >= 0 {
 		r.NotReady = errors.New(r.Problems[i].Message)

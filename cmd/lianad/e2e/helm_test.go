@@ -112,6 +112,10 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	r.awaitProbes(http.StatusOK, slices.Concat(storage, gateways)...)
 	gateway := gateways[0]
 	r.routeService(gateway)
+	if headless := r.objects["Service/liana-gateway"]; headless.Spec.ClusterIP != "None" ||
+		!r.selects(headless, gateway.template.Metadata) || r.selects(headless, storage[0].template.Metadata) {
+		t.Errorf("the headless Service does not resolve to the gateways: %+v", headless)
+	}
 
 	// The schema, the API keys and the sink from the additional configuration are in effect.
 	gateway.retryCLI("edge", "add", "user:1", "like", "post:7")
@@ -152,11 +156,48 @@ func TestHelmChartRunsACluster(t *testing.T) {
 		t.Fatal("the empty pod created an identity")
 	}
 	storage[1], storage[2] = r.startStorage(1), r.startStorage(2)
+	checkReadyOnlyAfterRebuild(r, storage[0])
+	r.awaitProbes(http.StatusOK, storage...)
 	if after := storage[0].awaitHealthy(4, 1); after.GetClusterId() != before.GetClusterId() {
 		t.Errorf("got %v, want cluster %s", after, before.GetClusterId())
 	}
 	storage[0].wantOneLike("post:7")
 	gateway.wantOneLike("post:7")
+}
+
+// checkReadyOnlyAfterRebuild waits until a pod with an empty volume passes its readiness probe. The
+// cluster must be able to lose another pod at that moment.
+func checkReadyOnlyAfterRebuild(r *helmRelease, p *kubePod) {
+	r.t.Helper()
+	r.awaitProbes(http.StatusOK, p)
+	status := &pb.GetClusterResponse{}
+	if err := protojson.Unmarshal([]byte(p.clusterStatus()), status); err != nil {
+		r.t.Fatal(err)
+	}
+	addr := p.localize(p.pod + ".liana-storage.social.svc.cluster.local:7403")
+	i := slices.IndexFunc(status.GetNodes(), func(n *pb.ClusterNode) bool {
+		return n.GetPeerAddr() == addr && n.GetState() == "active"
+	})
+	for _, s := range status.GetShards() {
+		// The voters of a shard are unknown during an election.
+		if s.GetLeader() != "" && !slices.ContainsFunc(s.GetReplicas(), func(replica *pb.ClusterReplica) bool {
+			return i >= 0 && replica.GetNode() == status.GetNodes()[i].GetId() && replica.GetVoter()
+		}) {
+			r.t.Fatalf("%s is ready, but is not a voter of shard %d: %v", p.pod, s.GetId(), status)
+		}
+	}
+}
+
+// clusterStatus returns the output of `liana cluster status` as JSON, even if the cluster is not healthy.
+func (p *kubePod) clusterStatus() (out string) {
+	p.t.Helper()
+	retry(p.t, func() (err error) {
+		if out, err = p.runCLI("cluster", "status", "-o", "json"); out != "" {
+			return nil
+		}
+		return err
+	})
+	return out
 }
 
 // checkBackupJob runs the CronJob twice. It must keep only the second backup.
@@ -242,6 +283,7 @@ func TestHelmChartRejectsInvalidValues(t *testing.T) {
 		"config.cluster.join=a":          "config.cluster.join is set by the chart",
 		"storage.config.memory=1GiB":     "use the value storage.memory",
 		"backup.location=":               "backup.location is required",
+		"backup.enabled=false":           "requires backup.enabled",
 		"serviceMonitor.keySecret.name=": "read role",
 	} {
 		if _, err := helmTemplate(t, "full.yaml", "--set", set); err == nil || !strings.Contains(err.Error(), want) {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -73,6 +74,37 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 		&pb.GetListShapeRequest{Vertex: note(7), Type: "like", Direction: pb.Direction_IN})
 	if err != nil || shape.GetCount() != 1 || shape.GetPages() != 1 {
 		t.Errorf("shape: %v, %v", shape, err)
+	}
+}
+
+// promtool parses every query of the dashboard. It also evaluates those of the backups, which must not
+// show the time since 1970 as a lag.
+func TestDashboardQueriesAreValid(t *testing.T) {
+	promtool := testenv.Program(t, "promtool")
+	variables := strings.NewReplacer("$__rate_interval", "1m", "$node", ".*")
+	rules, tests := "groups:\n- name: dashboard\n  rules:\n", "tests:\n"
+	for i, query := range dashboardQueries(t) {
+		rules += fmt.Sprintf("  - {record: query%d, expr: %q}\n", i, variables.Replace(query))
+		if metric := regexp.MustCompile(`liana_backup_\w+`).FindString(query); metric != "" {
+			tests += fmt.Sprintf(`
+- interval: 1m
+  input_series: [{series: '%[1]s{instance="a"}', values: 0 0 100}, {series: '%[1]s{instance="b"}', values: 0 0 90}]
+  promql_expr_test:
+  - {expr: %[2]q, eval_time: 1m, exp_samples: []}
+  - {expr: %[2]q, eval_time: 2m, exp_samples: [{labels: "{}", value: 20}]}
+`, metric, query)
+		}
+	}
+	for _, topic := range []string{"health_", "admission_", "sink_", "backup_last_", "backup_archive_"} {
+		if !strings.Contains(rules, "liana_"+topic) {
+			t.Errorf("the dashboard shows no metric liana_%s*", topic)
+		}
+	}
+	for command, text := range map[string]string{"check": rules, "test": tests} {
+		out, err := exec.Command(promtool, command, "rules", testenv.WriteFile(t, "input.yml", text)).CombinedOutput()
+		if err != nil {
+			t.Errorf("promtool %s: %v\n%s", command, err, out)
+		}
 	}
 }
 

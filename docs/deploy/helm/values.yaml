@@ -19,7 +19,7 @@ insecure: false
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt for the client ports. The certificate must be valid for
-  # <Service>.<namespace>.svc and for localhost.
+  # <Service>.<namespace>.svc, for <Service>-gateway.<namespace>.svc and for localhost.
   clientSecret: ""
   # A Secret with tls.crt, tls.key and ca.crt for mutual TLS between nodes. The certificate must be
   # valid for liana-node, as both a server and a client.
@@ -59,6 +59,7 @@ storage:
   memoryPercent: 50
   cpu: {request: "2", limit: ""}
   volume:
+    # A later change needs extra steps, which `helm upgrade` prints.
     size: 100Gi
     storageClassName: "" # empty selects the default class
   # The next four values are merged with the top-level values of the same names.
@@ -96,7 +97,8 @@ gateway:
   priorityClassName: ""
   serviceAccountName: ""
 
-# The Service that clients use. It selects the gateways.
+# The Service that clients use. It selects the gateways, as does the headless Service with the
+# suffix -gateway.
 service:
   type: ClusterIP
   annotations: {}
@@ -131,6 +133,13 @@ backup:
     limits: {memory: 1Gi}
   nodeSelector: {}
   tolerations: []
+  # A Deployment that archives all changes to the same location, for point-in-time recovery. It uses
+  # the credentials, environment and placement above.
+  archive:
+    enabled: false
+    resources:
+      requests: {cpu: 250m, memory: 256Mi}
+      limits: {memory: 1Gi}
 
 # A ServiceMonitor for the Prometheus Operator.
 serviceMonitor:

@@ -11,6 +11,8 @@ import (
 type proxy struct {
 	addrs []string // one per node
 	trap  atomic.Pointer[trap]
+	// redirect, if set, is the node that gets all new connections.
+	redirect atomic.Pointer[string]
 
 	mu        sync.Mutex
 	closed    bool
@@ -25,6 +27,8 @@ type trap struct {
 	marker []byte
 	drops  atomic.Int64 // how many more connections lose their responses
 	sprung atomic.Bool  // a request has contained the marker
+	// redirected is set if such a request was on a connection to proxy.redirect.
+	redirected atomic.Bool
 }
 
 // A link is a forwarded connection.
@@ -57,6 +61,10 @@ func startProxy(a actor, nodes []string) *proxy {
 
 func (p *proxy) forward(client net.Conn, addr string) {
 	defer client.Close()
+	redirect := p.redirect.Load()
+	if redirect != nil {
+		addr = *redirect
+	}
 	node, err := net.Dial("tcp", addr)
 	if err != nil {
 		return
@@ -83,6 +91,7 @@ func (p *proxy) forward(client net.Conn, addr string) {
 					l.dropping.Store(true)
 				}
 				t.sprung.Store(true)
+				t.redirected.CompareAndSwap(false, redirect != nil)
 			}
 		}
 		return true
@@ -108,6 +117,13 @@ func (p *proxy) setTrap(marker string, drops int64) *trap {
 	t.drops.Store(drops)
 	p.trap.Store(t)
 	return t
+}
+
+// connections returns the number of connections that the proxy has forwarded.
+func (p *proxy) connections() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.links)
 }
 
 // cut closes the connections that have lost a response.

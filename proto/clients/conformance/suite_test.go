@@ -88,6 +88,17 @@ func TestClients(t *testing.T) {
 		s.run(t, "PausedNode", testPausedNode)
 		s.run(t, "Restore", testRestore)
 	})
+	// This scenario mostly waits, so it runs together with the next ones. It needs other client names.
+	var balanced sync.WaitGroup
+	defer balanced.Wait()
+	balanced.Go(func() {
+		t.Run("Balanced", func(t *testing.T) {
+			s := &suite{drivers: s.drivers, scenarios: 100, cluster: clustertest.Start(t, clustertest.Options{
+				Schema: schema(), Config: "limits: {max_connection_age: 500ms}",
+			})}
+			s.run(t, "ConnectionAge", testConnectionAge)
+		})
+	})
 	t.Run("Secure", func(t *testing.T) {
 		s.cluster = clustertest.Start(t, clustertest.Options{
 			Schema: schema(), Secure: true, Config: fmt.Sprintf("limits: {max_calls: %d}", maxCalls),

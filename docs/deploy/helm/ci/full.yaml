@@ -57,6 +57,7 @@ backup:
   endpoint: http://s3.example.com:9000
   region: us-east-1
   keep: 1
+  archive: {enabled: true}
   credentialsSecret: s3
   env:
     - {name: AWS_EC2_METADATA_DISABLED, value: "true"}

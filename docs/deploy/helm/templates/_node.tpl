@@ -144,8 +144,9 @@ spec:
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6
+      {{- /* Rollouts and evictions wait for a storage pod's readiness, so it must include the rebuild of an empty volume. */}}
       readinessProbe:
-        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+        httpGet: {path: {{ $isStorage | ternary "/readyz?caught_up" "/readyz" | quote }}, port: http, scheme: {{ $scheme }}}
         periodSeconds: 2
         timeoutSeconds: 2
       {{- if not $isStorage }}

@@ -14,6 +14,19 @@ spec:
     - {name: http, port: 7401, targetPort: http}
     - {name: resp, port: 7402, targetPort: resp}
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "liana.metadata" (list . "-gateway") | nindent 2 }}
+spec:
+  # This name resolves to all ready gateways, for gRPC clients that balance their own calls. It has no
+  # port named http, because the ServiceMonitor would then scrape each gateway twice.
+  clusterIP: None
+  selector:
+    {{- include "liana.selector" (list . "gateway") | nindent 4 }}
+  ports:
+    - {name: grpc, port: 7400, targetPort: grpc}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,3 +1,4 @@
+{{- include "liana.checkVolume" . -}}
 apiVersion: v1
 kind: Service
 metadata:

@@ -142,6 +142,8 @@ export class Pool {
         if (node.health === health && node.connected) return (call.node = node);
       }
     }
+    // The server may have ended an old connection, so the retry should not have to wait for the monitor.
+    for (const node of nodes) node.probe();
     const problems = this.#targets
       .slice(0, 3)
       .map(({ host, port, nodes, problem }) => `${host}:${port}: ${nodes[0]?.problem ?? problem}`);
