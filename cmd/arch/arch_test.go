@@ -147,6 +147,7 @@ var layers = []layer{
 	{"graph/client", []string{"graph/callmux", "graph/consistency", "graph/protocodec", "proto/liana/v1"}},
 	{"graph/client/e2e", nil},
 	{"server/auth", nil},
+	{"server/buildinfo", nil},
 	{"server/freeport", nil},
 	{"server/internal/connlimit", nil},
 	{"server/internal/inproc", nil},

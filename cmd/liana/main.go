@@ -9,15 +9,16 @@ import (
 	"syscall"
 
 	"github.com/lianadb/liana/cmd/liana/internal/commands"
+	"github.com/lianadb/liana/server/buildinfo"
 )
 
-// version is set by the linker (see the Makefile).
-var version = "devel"
+// version is set by the linker (see the Makefile), except in builds by "go install".
+var version = ""
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// The first signal stops the command gracefully. A second signal kills the process.
 	context.AfterFunc(ctx, stop)
 	os.Exit(commands.Run(ctx, os.Args[1:],
-		commands.Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Version: version}))
+		commands.Config{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Version: buildinfo.Version(version)}))
 }

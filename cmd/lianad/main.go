@@ -6,12 +6,13 @@ import (
 	"os"
 
 	"github.com/lianadb/liana/cmd/lianad/internal/command"
+	"github.com/lianadb/liana/server/buildinfo"
 	"github.com/lianadb/liana/server/node"
 )
 
-// version is set by the linker (see the Makefile).
-var version = "devel"
+// version is set by the linker (see the Makefile), except in builds by "go install".
+var version = ""
 
 func main() {
-	os.Exit(command.Run(node.Host{Version: version}, os.Args[1:], os.Stdout, os.Stderr))
+	os.Exit(command.Run(node.Host{Version: buildinfo.Version(version)}, os.Args[1:], os.Stdout, os.Stderr))
 }
