@@ -59,7 +59,8 @@ NO_RACE_TESTS := $(NO_RACE_TESTS)|OpenRejectsCorruptSyncedRecords|ReclaimOnASmal
 NO_RACE_TESTS := $(NO_RACE_TESTS)|RejectedCallsWithDeadlinesDoNotAccumulate|GetVerticesFitsTheMessageLimit
 NO_RACE_TESTS := $(NO_RACE_TESTS)|LimitErrorsHaveDetails|WatchMessagesFitDefaultClientLimit)$$
 
-# Platforms of `make dist`, as GOOS-GOARCH.
+# `make dist` builds these kinds of artifacts, for these platforms (GOOS-GOARCH).
+ARTIFACTS := archives images chart java python npm
 PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
 
 # These variables can be set on the command line.
@@ -114,9 +115,14 @@ cluster: build ## Build and start three nodes on this machine (DATA_DIR)
 	wait
 
 .PHONY: dist
-dist: ## Build reproducible release archives in dist/ (VERSION)
-	@rm -rf dist && mkdir -p dist
-	@.ci/dist '$(VERSION)' $(PLATFORMS)
+dist: ## Build the artifacts of a release in dist/ (VERSION, ARTIFACTS, PLATFORMS)
+	@rm -rf dist
+	@$(PLAIN) go run -C .ci/dist . -repo ../.. -out ../../dist -artifacts '$(ARTIFACTS)' -platforms '$(PLATFORMS)' \
+	  $(if $(filter-out file,$(origin VERSION)),-version '$(VERSION)')
+
+.PHONY: image
+image: ## Build only the container image for this machine in dist/ (VERSION)
+	@$(MAKE) --no-print-directory dist ARTIFACTS=images PLATFORMS=linux-$$(go env GOHOSTARCH)
 
 .PHONY: clean
 clean: ## Remove binaries and benchmark results (never a data directory)
@@ -163,10 +169,16 @@ test-clients: build ## Check all clients and run their conformance suite (TEST_F
 	bin/lianabench clients -q --clients jdbc --likes 2400 --notes 500 --rounds 1 --duration 200ms --jvm-warmup 0s \
 	  --pool 2 >/dev/null
 
+.PHONY: test-dist
+test-dist: ## Build the artifacts of a release for this machine, and test them (TEST_FLAGS)
+	@.ci/deps
+	cd .ci/dist && PLATFORMS='$(PLATFORMS)' $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h $(TEST_FLAGS) .
+
 .PHONY: test-long
 test-long: ## Run the long tests, then each fuzz target for FUZZTIME
 	@.ci/deps --long
 	LIANA_LONG=1 $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(ALL_PKGS)
+	LIANA_LONG=1 $(MAKE) --no-print-directory test-dist
 	.ci/fuzz $(FUZZTIME)
 
 .PHONY: tour
@@ -252,6 +264,10 @@ deploy-check: ## Lint and render the Helm chart, and check the other files in do
 	@.ci/deps
 	@$(MAKE) --no-print-directory alerts-check
 	@cd .ci/manifests && $(PLAIN) go run . ../../docs/deploy
+
+.PHONY: workflow-check
+workflow-check: ## Check the GitHub Actions workflows (needs actionlint)
+	actionlint .github/workflows/*.yml
 
 .PHONY: proto
 proto: ## Regenerate the Go code of proto/ with pinned tools

@@ -1,5 +1,5 @@
-// Command manifests validates the Helm chart and the Compose and Docker files in docs/deploy with the
-// parsers of those projects. It is a separate module, so that Liana does not depend on them.
+// Command manifests validates the Helm chart and the Compose file in docs/deploy with the parsers of
+// those projects. It is a separate module, so that Liana does not depend on them.
 package main
 
 import (
@@ -13,8 +13,6 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
-	"github.com/moby/buildkit/frontend/dockerfile/instructions"
-	"github.com/moby/buildkit/frontend/dockerfile/parser"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -29,7 +27,6 @@ func main() {
 	err := errors.Join(
 		chart(filepath.Join(dir, "helm")),
 		checked(filepath.Join(dir, "compose.yaml"), compose),
-		checked(filepath.Join(dir, "Dockerfile"), dockerfile),
 	)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -118,14 +115,5 @@ func compose(file string, text []byte) error {
 		ConfigFiles: []types.ConfigFile{{Filename: file, Content: text}},
 	}
 	_, err := loader.LoadWithContext(context.Background(), details)
-	return err
-}
-
-func dockerfile(_ string, text []byte) error {
-	tree, err := parser.Parse(bytes.NewReader(text))
-	if err != nil {
-		return err
-	}
-	_, _, err = instructions.Parse(tree.AST, nil)
 	return err
 }

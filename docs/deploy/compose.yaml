@@ -5,10 +5,8 @@
 name: liana
 
 x-node: &node
-  image: liana
-  build:
-    context: ../..
-    dockerfile: docs/deploy/Dockerfile
+  image: liana # Build it with `make image`, and load it with `docker load`.
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s
   depends_on: [redis]

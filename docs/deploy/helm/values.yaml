@@ -2,7 +2,8 @@
 # the release's namespace.
 
 image:
-  # Required. Build the image with docs/deploy/Dockerfile and push it to your registry.
+  # Required. Build the image with `make image` and push it to your registry. In the packaged chart
+  # of a release, the tag defaults to the version of that release.
   repository: ""
   tag: ""
   pullPolicy: IfNotPresent

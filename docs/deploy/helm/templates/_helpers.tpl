@@ -85,7 +85,7 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- define "liana.validate" -}}
 {{- $v := .Values -}}
 {{- if not (and $v.image.repository $v.image.tag) -}}
-  {{- fail "image.repository and image.tag are required; build the image with docs/deploy/Dockerfile" -}}
+  {{- fail "image.repository and image.tag are required; build the image with make image" -}}
 {{- end -}}
 {{- if not (or $v.insecure (and $v.tls.clientSecret $v.tls.peerSecret $v.auth.adminKeySecret.name)) -}}
   {{- fail "tls.clientSecret, tls.peerSecret and auth.adminKeySecret.name are required; on a trusted network, set insecure=true instead" -}}

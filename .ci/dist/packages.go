@@ -1,0 +1,127 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+)
+
+const chartDir = "docs/deploy/helm"
+
+// hatchling is pinned, because a wheel records the version of the tool that built it.
+const hatchling = "hatchling==1.33.0"
+
+// packageChart writes the Helm chart. Its default image tag is the version of the release.
+func (r *release) packageChart() error {
+	dir, unpacked := filepath.Join(r.src, chartDir), filepath.Join(r.work, "chart")
+	v, name := string(r.version), fmt.Sprintf("liana-%s.tgz", r.version)
+	err := errors.Join(
+		replaceOnce(filepath.Join(dir, "values.yaml"), `(?m)^  tag: ""`, fmt.Sprintf("  tag: %q", v)),
+		os.RemoveAll(filepath.Join(dir, "ci")), r.copyLicense(dir), os.Mkdir(unpacked, 0o755))
+	if err != nil {
+		return err
+	}
+	// Helm records the current time in a package, so its files are archived again.
+	err = r.runAll(r.work, nil,
+		[]string{"helm", "package", dir, "--version", v, "--app-version", v},
+		[]string{"tar", "-xzf", name, "-C", unpacked})
+	if err != nil {
+		return err
+	}
+	entries, err := readTree(unpacked, "")
+	if err != nil {
+		return err
+	}
+	return r.writeTar(filepath.Join(r.out, name), entries)
+}
+
+// packageJava writes the jar and the POM of each module that applications use, and their parent POM.
+func (r *release) packageJava() error {
+	dir := filepath.Join(r.src, "proto/clients/java")
+	modules := []string{"liana-client", "liana-junit", "liana-spring-boot-starter"}
+	poms, err := filepath.Glob(filepath.Join(dir, "*", "pom.xml"))
+	for _, pom := range append(poms, filepath.Join(dir, "pom.xml")) {
+		err = errors.Join(err, replaceOnce(pom, `<version>[0-9.]+-SNAPSHOT<`, fmt.Sprintf("<version>%s<", r.version)))
+	}
+	for _, module := range modules {
+		err = errors.Join(err, r.copyLicense(filepath.Join(dir, module, "src/main/resources/META-INF")))
+	}
+	if err != nil {
+		return err
+	}
+	err = r.runAll(dir, []string{"MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC " + os.Getenv("MAVEN_OPTS")},
+		[]string{
+			"mvn", "-q", "-B", "package", "-pl", strings.Join(modules, ","), "-Dmaven.test.skip",
+			"-Dproject.build.outputTimestamp=" + r.time.Format(time.RFC3339),
+		})
+	if err != nil {
+		return err
+	}
+	err = copyFile(filepath.Join(dir, "pom.xml"), filepath.Join(r.out, fmt.Sprintf("liana-parent-%s.pom", r.version)))
+	for _, module := range modules {
+		name := fmt.Sprintf("%s-%s", module, r.version)
+		err = errors.Join(err,
+			copyFile(filepath.Join(dir, module, "pom.xml"), filepath.Join(r.out, name+".pom")),
+			copyFile(filepath.Join(dir, module, "target", name+".jar"), filepath.Join(r.out, name+".jar")))
+	}
+	return err
+}
+
+var buildRequirements = regexp.MustCompile(`(?m)^requires = (\[.*\])$`)
+
+// packagePython writes a wheel and a source distribution.
+func (r *release) packagePython() error {
+	dir, venv := filepath.Join(r.src, "proto/clients/python"), filepath.Join(r.work, "venv")
+	project, python := filepath.Join(dir, "pyproject.toml"), filepath.Join(venv, "bin/python")
+	err := errors.Join(r.copyLicense(dir),
+		replaceOnce(project, `(?m)^version = .*$`, fmt.Sprintf("version = %q", r.version.python())))
+	if err != nil {
+		return err
+	}
+	text, err := os.ReadFile(project)
+	if err != nil {
+		return err
+	}
+	var requires []string
+	if m := buildRequirements.FindSubmatch(text); m == nil || json.Unmarshal(m[1], &requires) != nil {
+		return errors.New("pyproject.toml must list build-system.requires on one line, in double quotes")
+	}
+	return r.runAll(dir, nil,
+		[]string{"python3", "-m", "venv", venv},
+		append([]string{python, "-m", "pip", "install", "--disable-pip-version-check", "--no-compile", hatchling},
+			requires...),
+		[]string{python, "-m", "hatchling", "build", "--directory", r.out})
+}
+
+// packageNPM writes the tarball of the TypeScript client. The field "private" only keeps a
+// development version from being published by mistake.
+func (r *release) packageNPM() error {
+	dir := filepath.Join(r.src, "proto/clients/typescript")
+	if err := r.copyLicense(dir); err != nil {
+		return err
+	}
+	return r.runAll(dir, nil,
+		[]string{"npm", "ci", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund"},
+		[]string{"npm", "pkg", "set", "version=" + string(r.version)},
+		[]string{"npm", "pkg", "delete", "private"},
+		[]string{"npm", "pack", "--ignore-scripts=false", "--pack-destination", r.out})
+}
+
+// replaceOnce edits a file. It requires exactly one match, so that a change to the file cannot leave
+// a development version in a release.
+func replaceOnce(file, pattern, replacement string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	re := regexp.MustCompile(pattern)
+	if n := len(re.FindAll(text, -1)); n != 1 {
+		return fmt.Errorf("%s has %d matches of %s, want 1", file, n, pattern)
+	}
+	return os.WriteFile(file, re.ReplaceAllLiteral(text, []byte(replacement)), 0o644)
+}
