@@ -274,5 +274,9 @@ proto: ## Regenerate the Go code of proto/ with pinned tools
 	cd proto && $(PLAIN) go run $(BUF) generate && $(PLAIN) go run $(BUF) generate --template buf.gen.web.yaml
 
 .PHONY: proto-check
-proto-check: ## Check that the generated code matches the .proto files
+proto-check: ## Check the .proto files for breaking changes, and that the generated code matches them
 	@$(PLAIN) .ci/proto-check $(BUF)
+
+.PHONY: proto-baseline
+proto-baseline: proto-check ## Record the .proto files of a release, for proto-check to compare with
+	cd proto && $(PLAIN) go run $(BUF) build --exclude-source-info -o released.binpb.gz

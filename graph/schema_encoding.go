@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -112,10 +113,13 @@ func (s *Schema) Encode() []byte {
 	return b
 }
 
-// DecodeSchema is the inverse of Encode.
+// DecodeSchema is the inverse of Encode. It rejects the options of a newer version, because a bulk load or
+// a restore that ignored them would store wrong data.
 func DecodeSchema(b []byte) (*Schema, error) {
 	var doc schemaDoc
-	if err := json.Unmarshal(b, &doc); err != nil {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&doc); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSchema, err)
 	}
 	return newSchema(doc)

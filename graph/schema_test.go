@@ -3,6 +3,7 @@ package graph_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -56,5 +57,15 @@ func TestInvalidSchemasAreRejected(t *testing.T) {
 	s, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML()))
 	if err != nil || fmt.Sprint(s.YAML()) != graph.DefaultSchema().YAML() {
 		t.Errorf("the default schema does not round-trip: %v", err)
+	}
+}
+
+func TestStoredSchemaWithUnknownOptionIsRejected(t *testing.T) {
+	stored := string(graph.DefaultSchema().Encode())
+	for _, field := range []string{`"vertices":`, `"metrics":`, `"sum":`, `"inverse":`} {
+		_, err := graph.DecodeSchema([]byte(strings.Replace(stored, field, `"future":1,`+field, 1)))
+		if !errors.Is(err, graph.ErrSchema) || !strings.Contains(err.Error(), `unknown field "future"`) {
+			t.Errorf("unknown option next to %s got %v, want an error that names it", field, err)
+		}
 	}
 }

@@ -5,3 +5,7 @@ modules:
     excludes: [clients]
 lint:
   use: [MINIMAL]
+breaking:
+  # FILE protects the binary encoding, the JSON names and the generated code.
+  use: [FILE]
+  ignore: [google]

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/tap"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lianadb/liana/graph"
@@ -102,10 +104,17 @@ func isForwarded(headers map[string][]string) bool {
 	return false
 }
 
-// authorizeRequest applies the checks that repeat for every request message: revocation and the rate limit.
-func authorizeRequest(caller *auth.Caller) error {
+// admitRequest applies the checks that repeat for every request message: revocation, the rate limit and
+// unknown fields. Such a field comes from a newer client. Ignoring it could turn a conditional write into
+// an unconditional one, for example.
+func admitRequest(caller *auth.Caller, req any) error {
 	if caller == nil {
 		return nil
+	}
+	if unknown := req.(proto.Message).ProtoReflect().GetUnknown(); len(unknown) > 0 {
+		number, _, _ := protowire.ConsumeTag(unknown)
+		return graph.Invalidf("request", "the fields of this server's version",
+			"it or a message in it has the unknown field number %d; upgrade the server or do not set that field", number)
 	}
 	return caller.AdmitRequest()
 }
@@ -226,7 +235,7 @@ func (s *authorizedStream) RecvMsg(m any) error {
 	if s.audited && s.firstRequest == nil {
 		s.firstRequest = m
 	}
-	if err := authorizeRequest(s.caller); err != nil || s.schema == nil {
+	if err := admitRequest(s.caller, m); err != nil || s.schema == nil {
 		return err
 	}
 	current := s.interceptor.schema()

@@ -137,7 +137,7 @@ func (c *interceptor) serveCall(
 	}
 	caller, err = c.authorize(ctx, info.FullMethod)
 	if err == nil {
-		err = authorizeRequest(caller)
+		err = admitRequest(caller, req)
 	}
 	if err != nil {
 		return nil, err

@@ -140,7 +140,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	}
 	options := []grpc.ServerOption{
 		grpc.Creds(preAuthCredentials{creds}),
-		grpc.ForceServerCodecV2(protocodec.GRPC{}),
+		grpc.ForceServerCodecV2(protocodec.GRPC{Requests: true}),
 		grpc.InTapHandle(s.interceptor.checkHeaders),
 		grpc.MaxRecvMsgSize(l.MaxMessageBytes),
 		grpc.MaxConcurrentStreams(l.MaxConnectionCalls),

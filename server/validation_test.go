@@ -1,13 +1,18 @@
 package server
 
 import (
+	"context"
 	"math"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/graph/check"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -218,6 +223,57 @@ func TestInvalidRequestsReportField(t *testing.T) {
 	}
 	if len(f.edges) != 0 || len(f.counters) != 0 {
 		t.Errorf("invalid requests changed data: %v, %v", f.edges, f.counters)
+	}
+}
+
+// A field that the server does not know comes from a newer client, which relies on its effect.
+func TestRequestsWithUnknownFieldsAreRejected(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	mux := callmux.NewClient(r.conn, callmux.ClientConfig{StreamContext: func() context.Context { return ctx }})
+	defer mux.Close()
+	extend := func(m proto.Message) { m.ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1}) } // field 127
+	check := func(err error) {
+		t.Helper()
+		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "request")
+		if !strings.Contains(err.Error(), "field number 127") {
+			t.Errorf("got %v, want the number of the field", err)
+		}
+	}
+	outer, nested := &pb.AddEdgeRequest{Edge: like(1, 2)}, &pb.AddEdgeRequest{Edge: like(1, 2)}
+	extend(outer)
+	extend(nested.Edge.Dst)
+	for _, req := range []*pb.AddEdgeRequest{outer, nested} {
+		_, err := r.graph.AddEdge(ctx, req)
+		check(err)
+		for sent := false; !sent && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			sent, err = mux.TryInvoke(ctx, pb.Graph_AddEdge_FullMethodName, req, &pb.AddEdgeResponse{})
+		}
+		check(err)
+	}
+
+	add := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}
+	extend(add)
+	stream, err := r.graph.StreamMutations(ctx)
+	if err == nil {
+		err = stream.Send(&pb.StreamMutationsRequest{Mutations: []*pb.Mutation{add}})
+	}
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	check(err)
+	if len(r.fake.edges) != 0 {
+		t.Errorf("rejected requests changed data: %v", r.fake.edges)
+	}
+
+	schema := &pb.GetSchemaRequest{} // This message has no generated decoder.
+	extend(schema)
+	_, err = r.admin.GetSchema(ctx, schema)
+	check(err)
+
+	probe := &healthpb.HealthCheckRequest{} // Liana does not define this service.
+	extend(probe)
+	if _, err := healthpb.NewHealthClient(r.conn).Check(ctx, probe); err != nil {
+		t.Errorf("health check: %v", err)
 	}
 }
 

@@ -146,6 +146,7 @@ var layers = []layer{
 	{"graph/callmux", []string{"graph/protocodec", "proto/liana/v1"}},
 	{"graph/client", []string{"graph/callmux", "graph/consistency", "graph/protocodec", "proto/liana/v1"}},
 	{"graph/client/e2e", nil},
+	{"graph/compat", nil},
 	{"server/auth", nil},
 	{"server/buildinfo", nil},
 	{"server/freeport", nil},
@@ -293,7 +294,7 @@ var owners = []owner{
 	{
 		"google.golang.org/grpc",
 		[]string{"graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...", "docs/..."},
-		[]string{"graph/client/e2e"},
+		[]string{"graph/client/e2e", "graph/compat"},
 	},
 	{
 		"google.golang.org/protobuf",
@@ -301,7 +302,10 @@ var owners = []owner{
 			"kv/catalog", "graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...",
 		}, nil,
 	},
-	{"google.golang.org/genproto", []string{"graph/callmux", "graph/client", "server/...", "cmd/...", "docs/..."}, nil},
+	{
+		"google.golang.org/genproto", []string{"graph/callmux", "graph/client", "server/...", "cmd/...", "docs/..."},
+		[]string{"graph/compat"},
+	},
 	{
 		"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/internal/web/..."},
 		[]string{"cmd/lianad/e2e"},

@@ -305,7 +305,7 @@ type worker struct {
 func newWorker(cfg *ServerConfig) *worker {
 	w := &worker{cfg: cfg}
 	w.decode = func(req any) error {
-		err := protocodec.Unmarshal(w.request, req.(proto.Message))
+		err := protocodec.GRPC{Requests: true}.Decode(w.request, req.(proto.Message))
 		w.request = nil // A slow call must not keep its whole frame in memory.
 		if err != nil {
 			return status.Errorf(codes.Internal, "cannot decode the request: %v", err)

@@ -15,6 +15,8 @@ import (
 
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
 )
 
 // generated is a message with vtprotobuf methods.
@@ -51,19 +53,34 @@ func AppendSized(b []byte, m proto.Message, size int) ([]byte, error) {
 }
 
 // Unmarshal replaces the contents of m with the message in b. It does not retain b.
-func Unmarshal(b []byte, m proto.Message) error {
+func Unmarshal(b []byte, m proto.Message) error { return GRPC{}.Decode(b, m) }
+
+// Decode is like the function Unmarshal, but applies c.Requests.
+func (c GRPC) Decode(b []byte, m proto.Message) error {
 	if g, ok := m.(generated); ok && isRegular(m, b) {
 		g.Reset()
 		if g.UnmarshalVT(b) == nil {
 			return nil
 		}
 	}
-	return proto.Unmarshal(b, m)
+	if err := proto.Unmarshal(b, m); err != nil || !c.Requests {
+		return err
+	}
+	return protorange.Range(m.ProtoReflect(), func(path protopath.Values) error {
+		if last := path.Index(-1); last.Step.Kind() == protopath.UnknownAccessStep {
+			m.ProtoReflect().SetUnknown(last.Value.Bytes())
+		}
+		return nil
+	})
 }
 
 // GRPC is a codec for grpc.ForceCodecV2 and grpc.ForceServerCodecV2. It is not registered with gRPC,
 // so it does not affect the other connections of a program.
-type GRPC struct{}
+type GRPC struct {
+	// Requests makes a decoded message have unknown fields if any message nested in it has some. A
+	// server can then detect a newer client without searching each request, which would be slow.
+	Requests bool
+}
 
 // Name returns the content subtype of protocol buffers.
 func (GRPC) Name() string { return "proto" }
@@ -91,12 +108,12 @@ func (GRPC) Marshal(v any) (mem.BufferSlice, error) {
 }
 
 // Unmarshal decodes data into v, which must be a proto.Message.
-func (GRPC) Unmarshal(data mem.BufferSlice, v any) error {
+func (c GRPC) Unmarshal(data mem.BufferSlice, v any) error {
 	m, ok := v.(proto.Message)
 	if !ok {
 		return fmt.Errorf("cannot decode into %T: not a protocol buffer", v)
 	}
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
-	return Unmarshal(buf.ReadOnlyData(), m)
+	return c.Decode(buf.ReadOnlyData(), m)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/lianadb/liana/kv"
@@ -102,11 +103,14 @@ func decodeManifest(file []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// decodeJSON is like json.Unmarshal, but rejects unknown fields. Its errors match kv.ErrCorruption.
+// decodeJSON is like json.Unmarshal, but rejects unknown fields with ErrFormat, so that Prune does not take
+// the files of a newer version for corrupt ones. Its other errors match kv.ErrCorruption.
 func decodeJSON(text []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
-	if err := d.Decode(v); err != nil {
+	if err := d.Decode(v); err != nil && strings.Contains(err.Error(), "unknown field") {
+		return fmt.Errorf("%w: %w; use the version of Liana that wrote the file", ErrFormat, err)
+	} else if err != nil {
 		return kv.Corruptionf("%w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"crypto/sha256"
 	"errors"
 	"os"
 	"path/filepath"
@@ -81,4 +82,15 @@ func TestPruneWithUnreadableOldManifest(t *testing.T) {
 	_, err := d.Prune(t.Context(), 1)
 	must(t, err)
 	wantBackups(t, d, 3, 6)
+}
+
+// A manifest with a valid checksum and an unknown field belongs to a backup that a newer version can restore.
+func TestPruneKeepsManifestWithUnknownField(t *testing.T) {
+	d := saveTwoClusters(t)
+	file := append(append([]byte(manifestMagic), manifestFormat), `{"future": 1}`...)
+	sum := sha256.Sum256(file)
+	must(t, os.WriteFile(filepath.Join(d.location, backupName(0)), append(file, sum[:]...), 0o600))
+	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, ErrFormat) || len(p.Backups) > 0 {
+		t.Errorf("Prune = %+v, %v; want ErrFormat and nothing removed", p, err)
+	}
 }

@@ -18,7 +18,7 @@ import (
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
-// A failure means that existing data can no longer be read. Increase formatVersion instead of
+// A failure means that existing data can no longer be read. Add a new formatVersion instead of
 // changing a golden file.
 func TestGoldenFormat(t *testing.T) {
 	for name, got := range map[string][]byte{

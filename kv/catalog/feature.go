@@ -1,11 +1,11 @@
 package catalog
 
 // Feature levels are version numbers that make rolling upgrades safe. Each node registers the
-// highest level that its binary supports. The cluster's level rises once all nodes support a higher
-// one, and it never falls. Nodes that do not support the cluster's level are rejected.
+// highest level that its binary supports. The cluster's level rises some time after all nodes support
+// a higher one, and it never falls. Nodes that do not support the cluster's level are rejected.
 //
-// To add a log entry or message that older binaries cannot decode, increase CurrentLevel and use
-// the addition only after Map.Level has reached the new level.
+// To add a row, log entry or message that older binaries cannot decode, increase CurrentLevel and use
+// the addition only after Map.Level has reached the new level. See docs/compatibility.md.
 const (
 	// CurrentLevel is the highest feature level that this binary supports.
 	CurrentLevel = 1

@@ -61,7 +61,8 @@ func (f *File) Load() (*Map, error) {
 	}
 	m, err := DecodeMap(body)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", f.path, err)
+		// The checksum is right, so this is no corruption, and the node must not replace the file.
+		return nil, fmt.Errorf("%s was written by a newer version of Liana; upgrade the node: %v", f.path, err)
 	}
 	f.version = m.Version
 	return m, nil

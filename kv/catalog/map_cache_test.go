@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -127,6 +128,20 @@ func TestCorruptFileIsRejected(t *testing.T) {
 				t.Fatalf("the error leaks the page key: %v", err)
 			}
 		}
+	}
+}
+
+// A node replaces a corrupt file and starts, which it must not do on the data of a newer version.
+func TestFileOfNewerVersionIsNotCorrupt(t *testing.T) {
+	body := append(sample().Encode(), 0xf8, 0x07, 1) // field 127
+	file := append(binary.BigEndian.AppendUint32(append([]byte(fileMagic), fileVersion), checksum(body)), body...)
+	path := filepath.Join(t.TempDir(), "MAP")
+	if err := os.WriteFile(path, file, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err := NewFile(path).Load()
+	if err == nil || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "upgrade the node") {
+		t.Errorf("got %v, want advice to upgrade", err)
 	}
 }
 

@@ -22,8 +22,8 @@ func remedy(err error) string {
 	case errors.Is(err, kv.ErrLocked):
 		return "; stop that process, or choose another directory"
 	case errors.Is(err, ErrFormat):
-		return "; nothing was changed: use the version of Liana that created it, or start with a new directory " +
-			"(`liana export` and `liana import` can copy visible edges and counters)"
+		return "; nothing was changed: use the version of Liana that wrote it (if that is a development build " +
+			"from before release 0.1, `liana export` and `liana import` can copy its visible edges and counters)"
 	case errors.Is(err, ErrNotDataDir):
 		return "; choose a new or empty directory"
 	case errors.Is(err, ErrNotExist):

@@ -26,7 +26,8 @@ func Check(t testing.TB, name string, got []byte) {
 	if want, err := os.ReadFile(path); err != nil {
 		t.Error(err)
 	} else if !bytes.Equal(got, want) {
-		t.Errorf("%s differs; if the change is intended, run the test with -rewrite\n got %q\nwant %q", path, got, want)
+		t.Errorf("%s differs; released formats must not change (docs/compatibility.md); "+
+			"for an addition, run the test with -rewrite\n got %q\nwant %q", path, got, want)
 	}
 }
 

@@ -40,6 +40,8 @@ type Config struct {
 	// GatewayTimeout is how long a node without the storage role may be unreachable before it is
 	// deleted from the cluster map.
 	GatewayTimeout time.Duration
+	// FeatureLevelDelay is how long all nodes must support a higher feature level before the cluster uses it.
+	FeatureLevelDelay time.Duration
 	// MaxDead is the largest number of dead nodes that are replaced automatically. If more appear
 	// dead, none is replaced, because the likely cause is a network partition. Zero selects a quarter
 	// of the storage nodes, but at least one.
@@ -134,7 +136,7 @@ func (m *Member) Attach(shards Shards) {
 		catalog: m.catalog, nodes: nodes, warnings: warnings, scrubWarning: m.api.Scrubber.Warning, log: cfg.Log,
 		deadAfter: cfg.DeadAfter, gatewayTimeout: cfg.GatewayTimeout, maxDead: cfg.MaxDead, initialMap: m.initialMap,
 		tasks: newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log), splitter: m.api.autoSplitter,
-		spreadLeaders: cfg.SpreadLeaders,
+		spreadLeaders: cfg.SpreadLeaders, levelDelay: cfg.FeatureLevelDelay,
 	}
 }
 

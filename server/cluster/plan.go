@@ -104,13 +104,19 @@ func hasReplicas(mp *catalog.Map, node string) bool {
 	return on(&mp.Catalog)
 }
 
-// maintenanceEdits returns two kinds of routine cluster map edit. One raises the cluster's feature level
-// once all nodes support a higher one. The other removes a departing node once it has no replicas.
-func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
-	var edits []catalog.Edit
-	if lowest := mp.LowestLevel(); lowest > mp.Level {
-		edits = append(edits, &catalogv1.RaiseLevel{Level: lowest})
+// levelEdits returns the edit that raises the cluster's feature level, once all nodes have supported a higher
+// one for l.levelDelay. Until then, an operator can roll back the upgrade.
+func (l *reconciler) levelEdits(mp *catalog.Map, now time.Time) []catalog.Edit {
+	if lowest := mp.LowestLevel(); lowest <= mp.Level {
+		l.upgradedSince = now
+	} else if now.Sub(l.upgradedSince) >= l.levelDelay {
+		return []catalog.Edit{&catalogv1.RaiseLevel{Level: lowest}}
 	}
+	return nil
+}
+
+// maintenanceEdits returns the cluster map edits that remove the departing nodes that have no replicas.
+func maintenanceEdits(mp *catalog.Map) (edits []catalog.Edit) {
 	for i := range mp.Nodes {
 		if n := &mp.Nodes[i]; n.State == catalog.Leaving && !hasReplicas(mp, n.ID) {
 			edits = append(edits, catalog.NewSetNodeState(n.ID, catalog.Removed))

@@ -244,17 +244,43 @@ func TestMaintenanceEdits(t *testing.T) {
 	if got := maintenanceEdits(m); len(got) != 0 {
 		t.Errorf("%v", got)
 	}
-	m.Level = catalog.CurrentLevel - 1
 	m.Nodes[3].State = catalog.Leaving
-	raise := &catalogv1.RaiseLevel{Level: catalog.CurrentLevel}
-	if got := maintenanceEdits(m); !sameEdits(got, raise) {
-		t.Errorf("leaving node with replicas: got edits %v, want only a level increase", got)
+	if got := maintenanceEdits(m); len(got) != 0 {
+		t.Errorf("leaving node with replicas: got edits %v, want none", got)
 	}
 	for i := range m.Shards {
 		m.Shards[i].Replicas = m.Catalog.Replicas // Place every shard on nodes n00, n01 and n02.
 	}
-	if got := maintenanceEdits(m); !sameEdits(got, raise, catalog.NewSetNodeState("n03", catalog.Removed)) {
+	if got := maintenanceEdits(m); !sameEdits(got, catalog.NewSetNodeState("n03", catalog.Removed)) {
 		t.Errorf("%v", got)
+	}
+}
+
+func TestLevelRisesAfterDelay(t *testing.T) {
+	const old, next = catalog.CurrentLevel, catalog.CurrentLevel + 1
+	m, start := testMap(t, 3), time.Now()
+	l := &reconciler{levelDelay: time.Hour, upgradedSince: start}
+	for _, step := range []struct {
+		minute int
+		levels [3]uint32
+		raise  bool
+	}{
+		{100, [3]uint32{next, next, old}, false},
+		{159, [3]uint32{next, next, next}, false},
+		{160, [3]uint32{old, next, next}, false}, // A rollback restarts the delay.
+		{219, [3]uint32{next, next, next}, false},
+		{220, [3]uint32{next, next, next}, true},
+	} {
+		for i, level := range step.levels {
+			m.Nodes[i].Level = level
+		}
+		var want []catalog.Edit
+		if step.raise {
+			want = append(want, &catalogv1.RaiseLevel{Level: next})
+		}
+		if got := l.levelEdits(m, start.Add(time.Duration(step.minute)*time.Minute)); !sameEdits(got, want...) {
+			t.Errorf("minute %d: got edits %v, want %v", step.minute, got, want)
+		}
 	}
 }
 

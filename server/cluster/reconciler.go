@@ -36,17 +36,19 @@ type reconciler struct {
 	log            *slog.Logger
 	deadAfter      time.Duration
 	gatewayTimeout time.Duration
+	levelDelay     time.Duration
 	maxDead        int
 	spreadLeaders  bool
 	initialMap     *catalog.Map // non-nil if this node creates the cluster
 
-	wasLeader    bool
-	leaderSince  time.Time
-	listedSince  map[string]time.Time // when this leader first saw each node in the cluster map
-	lastSeen     map[string]time.Time // time of each node's last report
-	missingSince map[string]time.Time // when each replica was first absent from its node's report
-	failures     failureTracker
-	leaderPolicy catalog.LeaderPolicy
+	wasLeader     bool
+	leaderSince   time.Time
+	upgradedSince time.Time            // since when this leader has seen only nodes above the cluster's level
+	listedSince   map[string]time.Time // when this leader first saw each node in the cluster map
+	lastSeen      map[string]time.Time // time of each node's last report
+	missingSince  map[string]time.Time // when each replica was first absent from its node's report
+	failures      failureTracker
+	leaderPolicy  catalog.LeaderPolicy
 }
 
 func (l *reconciler) run(ctx context.Context) {
@@ -84,6 +86,7 @@ func (l *reconciler) checkLeadership() bool {
 	}
 	if leading && !l.wasLeader {
 		l.leaderSince = time.Now()
+		l.upgradedSince = l.leaderSince
 		l.lastSeen, l.missingSince = map[string]time.Time{}, map[string]time.Time{}
 		l.listedSince, l.failures = map[string]time.Time{}, failureTracker{}
 		l.leaderPolicy = catalog.LeaderPolicy{}
@@ -119,8 +122,8 @@ func (l *reconciler) runRound(ctx context.Context) {
 	}
 	l.warnings.set(warnings)
 	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
-		l.proposeEdits(ctx, mp,
-			slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status), l.gatewayEdits(mp, now)))
+		l.proposeEdits(ctx, mp, slices.Concat(
+			correctiveEdits(mp, groups, status), plannedEdits(mp, status), l.gatewayEdits(mp, now), l.levelEdits(mp, now)))
 		l.balanceLeaders(ctx, mp, reports, groups, status)
 	}
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {

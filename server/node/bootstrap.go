@@ -20,8 +20,8 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		Maps: d.maps, File: d.mapFile, Pool: d.pool,
 		DeadAfter: cfg.DeadAfter, GatewayTimeout: cfg.GatewayTimeout, MaxDead: cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval, AutoSplit: cfg.AutoSplit,
-		SpreadLeaders: cfg.SpreadLeaders,
-		Guard:         n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
+		SpreadLeaders: cfg.SpreadLeaders, FeatureLevelDelay: cfg.FeatureLevelDelay,
+		Guard: n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
 	})
 	stored, err := n.stores.Shards.Replicas()
 	if err != nil {

@@ -81,6 +81,9 @@ type ClusterConfig struct {
 	// GatewayTimeout is how long a node without the storage role may be unreachable before it is
 	// dropped from the node list.
 	GatewayTimeout time.Duration `yaml:"gateway_timeout"`
+	// FeatureLevelDelay is how long all nodes must support a higher feature level before the cluster
+	// uses it. An upgrade can be rolled back during that time.
+	FeatureLevelDelay time.Duration `yaml:"feature_level_delay"`
 	// MaxDeadNodes suspends the rebuilding of replicas while more than this many nodes are dead. Zero
 	// means a quarter of the storage nodes, but at least one.
 	MaxDeadNodes       int `yaml:"max_dead_nodes"`
@@ -165,6 +168,7 @@ func DefaultConfig() Config {
 			Roles:              RoleGateway + "," + RoleStorage,
 			DeadAfter:          5 * time.Minute,
 			GatewayTimeout:     30 * time.Second,
+			FeatureLevelDelay:  24 * time.Hour,
 			MaxConcurrentMoves: 2,
 			ScrubInterval:      24 * time.Hour,
 			AutoSplit: cluster.AutoSplitConfig{

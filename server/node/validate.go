@@ -78,6 +78,7 @@ func (c ClusterConfig) validate() error {
 			"cluster.roles: a node without the storage role requires --join"),
 		errorIf(c.DeadAfter < time.Second, "cluster.dead_after: %v (allowed: 1s or more)", c.DeadAfter),
 		errorIf(c.GatewayTimeout < time.Second, "cluster.gateway_timeout: %v (allowed: 1s or more)", c.GatewayTimeout),
+		checkRange("cluster.feature_level_delay", c.FeatureLevelDelay, 0, 365*24*time.Hour),
 		checkRange("cluster.max_dead_nodes", c.MaxDeadNodes, 0, catalog.MaxNodes),
 		checkRange("cluster.max_concurrent_moves", c.MaxConcurrentMoves, 1, 64),
 		checkOptionalRange("cluster.move_bytes_per_second", c.MoveBytesPerSecond, 1<<20, 1<<40),

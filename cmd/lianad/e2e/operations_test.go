@@ -258,40 +258,56 @@ func (l *writeLoad) stopAndVerify() {
 	}
 }
 
-// The nodes restart one by one with a newer binary under load. No write may be lost, all errors
-// must be retryable, and the feature level must rise only after the last upgrade.
+// Under load, the nodes restart one by one with a newer binary, return to the older one, and are upgraded
+// again. No write may be lost, and all errors must be retryable. The feature level must rise only after
+// all nodes have run the newer binary for cluster.feature_level_delay.
 func TestRollingUpgradeUnderLoad(t *testing.T) {
+	const older, newer, delay = catalog.CurrentLevel, catalog.CurrentLevel + 1, 5 * time.Second
 	tc := startThreeNodes(t)
 	l := startLoad(tc)
-	t.Setenv(featureLevelEnv, fmt.Sprint(catalog.CurrentLevel+1))
-	for i := range tc.nodes {
-		before := l.done.Load()
-		waitFor(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
-		d := tc.nodes[i].markDown()
-		d.signal(syscall.SIGTERM)
-		d.wantExit(exitOK)
-		tc.restart(i)
-		a := tc.await("every shard has three voters", isStable)
-		if i == 2 {
-			break
-		}
-		if a.GetLevel() != catalog.CurrentLevel {
-			t.Errorf("level %d with %d of 3 nodes upgraded", a.GetLevel(), i+1)
+	var lastStart time.Time
+	roll := func(level uint32, args ...string) {
+		t.Helper()
+		t.Setenv(featureLevelEnv, fmt.Sprint(level))
+		for i, p := range tc.nodes {
+			before := l.done.Load()
+			waitFor(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
+			if got := tc.overview().GetLevel(); got != older {
+				t.Fatalf("the cluster has level %d before node %d changes to level %d", got, i, level)
+			}
+			d := p.markDown()
+			d.signal(syscall.SIGTERM)
+			d.wantExit(exitOK)
+			p.args, lastStart = args, time.Now()
+			p.restart()
+			tc.await("a stable cluster that knows the node's level", func(a *pb.GetClusterResponse) bool {
+				return isStable(a) && nodeAt(a, p.peer).GetLevel() == level
+			})
 		}
 	}
-	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool {
-		return a.GetLevel() == catalog.CurrentLevel+1
-	})
+	roll(newer)
+	roll(older) // The default delay leaves time for this.
+	roll(newer, "--config", testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("cluster: {feature_level_delay: %v}", delay)))
+	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == newer })
+	// The leader measures the delay from its last look at the cluster map, which can be one round old.
+	if elapsed := time.Since(lastStart); elapsed < delay-2*time.Second {
+		t.Errorf("the level rose %v after the last upgrade, want about %v", elapsed, delay)
+	}
 	l.stopAndVerify()
 
-	// The older binary can no longer join or restart.
+	// The older binary can no longer join, restart or recover a data directory.
 	t.Setenv(featureLevelEnv, "")
 	old := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer)...)
 	old.wantExit(exitFailed, "upgrade the node")
+	waitFor(t, "the new level on the last node", func() bool {
+		a, _ := tc.node(2).cluster.GetCluster(testCtx(t), &pb.GetClusterRequest{})
+		return a.GetLevel() == newer
+	})
 	d := tc.nodes[2].markDown()
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 	launch(t, startArgs(tc.nodes[2].dir)...).wantExit(exitFailed, "upgrade the node")
+	launch(t, "recover", "lists", "--yes", "--data-dir", tc.nodes[2].dir).wantExit(exitFailed, "upgrade the node")
 }
 
 // Two of three nodes are permanently lost. The survivor recovers offline with all its data, and the

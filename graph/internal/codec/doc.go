@@ -15,6 +15,7 @@
 //
 // Adding, removing or reordering a field of such a type therefore changes a stored format, and so
 // does a change to a type that it contains. The golden file in package state detects this.
+// Released formats must stay readable, so define a new type instead. See docs/compatibility.md.
 //
 // # Keys
 //

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/node/internal/storage"
 )
@@ -39,6 +40,9 @@ func Open(cfg node.Config, out io.Writer) (*Dir, error) {
 		return nil, err
 	}
 	lastMap, err := catalog.NewFile(dir.MapPath()).Load()
+	if err == nil { // A recovery must not modify data that a newer version has written.
+		err = cluster.CheckMembership(lastMap, "", catalog.CurrentLevel)
+	}
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}

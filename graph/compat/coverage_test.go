@@ -1,0 +1,179 @@
+package compat
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"go/ast"
+	"go/constant"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// afterDataLoss lists the kinds that only a recovery or a repair of damaged data writes. No fixture has
+// them, so each names the line of graph/internal/state/testdata/formats.txt that fixes its encoding.
+var afterDataLoss = map[string]string{
+	"CmdRecover":       "cmd recover",
+	"CmdSkip":          "cmd skip",
+	"CmdRepairInverse": "cmd repair inverse",
+	"CmdAdjust":        "cmd adjust",
+	"CmdClearList":     "cmd clear list",
+	"LocalRecoveries":  "recoveries",
+	"RecSync":          "row of repairs",
+	"RecRepaired":      "row of repairs",
+}
+
+// kindName matches the constants of package codec that identify a kind of command, row or record.
+var kindName = regexp.MustCompile(`^(Cmd|Local|Family|Type|slot|Rec)[A-Z]`)
+
+// kind is the group of a constant, such as Cmd, and its value.
+type kind struct {
+	group string
+	value int
+}
+
+// Every kind of stored row must be in the state store of some fixture, and every command in the unapplied
+// part of its Raft log. Otherwise no test would notice if a later version could not read it.
+func TestFixturesCoverEveryStoredKind(t *testing.T) {
+	seen := kindSet{}
+	for _, dir := range fixtures(t) {
+		seen.addDirectory(t, unzip(t, filepath.Join(dir, "data.zip")))
+	}
+	golden, err := os.ReadFile("../internal/state/testdata/formats.txt")
+	must(t, err)
+	declared := declaredKinds(t)
+	declared[kind{"prefix", 0xfff1}], declared[kind{"prefix", 0xfff2}] = "catalog rows", "ranking checkpoints"
+	for k, name := range declared {
+		if line, ok := afterDataLoss[name]; ok {
+			if !bytes.Contains(golden, []byte("\n"+line+" ")) {
+				t.Errorf("the golden file has no line %q for %s", line, name)
+			}
+		} else if !seen[k] {
+			t.Errorf("no fixture has %s; extend the generator as docs/compatibility.md describes", name)
+		}
+	}
+	for k := range seen {
+		if declared[k] == "" && k.group != "prefix" {
+			t.Errorf("a fixture has the kind %+v, which package codec no longer declares", k)
+		}
+	}
+}
+
+// declaredKinds evaluates the constants in the source of package codec.
+func declaredKinds(t *testing.T) map[kind]string {
+	paths, err := filepath.Glob("../internal/codec/*.go")
+	must(t, err)
+	positions := token.NewFileSet()
+	var files []*ast.File
+	for _, path := range slices.DeleteFunc(paths, func(p string) bool { return strings.HasSuffix(p, "_test.go") }) {
+		f, err := parser.ParseFile(positions, path, nil, 0)
+		must(t, err)
+		files = append(files, f)
+	}
+	// These constants depend on no other package, so the errors about unresolved imports do not matter.
+	pkg, _ := (&types.Config{Error: func(error) {}}).Check("codec", positions, files, nil)
+	kinds := map[kind]string{}
+	for _, name := range pkg.Scope().Names() {
+		c, isConstant := pkg.Scope().Lookup(name).(*types.Const)
+		if m := kindName.FindStringSubmatch(name); isConstant && m != nil && name != "LocalPrefix" {
+			value, _ := constant.Int64Val(c.Val())
+			kinds[kind{m[1], int(value)}] = name
+		}
+	}
+	return kinds
+}
+
+type kindSet map[kind]bool
+
+func (s kindSet) addDirectory(t *testing.T, dir string) {
+	state, err := pebblekv.Open(filepath.Join(dir, "state"), pebblekv.Options{Merger: graph.Merger(), ReadOnly: true})
+	must(t, err)
+	defer state.Close()
+	log, err := pebblekv.Open(filepath.Join(dir, "log"), pebblekv.Options{Profile: pebblekv.Log, ReadOnly: true})
+	must(t, err)
+	defer log.Close()
+	must(t, kv.ForEach(state, kv.Span{}, s.addRow))
+	// The key of a log entry is 0x01 | shard [4] | index [8].
+	must(t, kv.ForEach(log, kv.PrefixSpan([]byte{1}), func(key, value []byte) error {
+		id, index := binary.BigEndian.Uint32(key[1:]), binary.BigEndian.Uint64(key[5:])
+		applied, err := shard.ReadApplied(state, id)
+		if err != nil || id >= graph.MaxShards || index <= applied.Index {
+			return err
+		}
+		return s.addEntry(value)
+	}))
+}
+
+func (s kindSet) addRow(key, value []byte) error {
+	prefix := int(binary.BigEndian.Uint16(key))
+	if prefix == codec.LocalPrefix {
+		if s[kind{"Local", int(key[6])}] = true; key[6] == codec.LocalChange {
+			return s.addRecords(value)
+		}
+	} else if prefix >= graph.NumSlots {
+		s[kind{"prefix", prefix}] = true
+	} else if typ := int(binary.BigEndian.Uint16(key[2:])); typ <= graph.MaxTypeID {
+		s[kind{"Family", int(key[12])}] = true
+	} else if s[kind{"Type", typ}] = true; typ == codec.TypeDedupe {
+		s[kind{"slot", int(key[4])}] = true
+	}
+	return nil
+}
+
+func (s kindSet) addRecords(row []byte) error {
+	return codec.ForEachRecordAfter(0, row, func(r *codec.Record) { s[kind{"Rec", int(r.Kind)}] = true })
+}
+
+// addEntry adds the commands of a stored Raft log entry. Packages shard and raftlog describe its layout.
+func (s kindSet) addEntry(value []byte) error {
+	const raftCommand = 0
+	if value[1] != raftCommand {
+		return nil
+	}
+	d := wire.Decoder{Rest: value[2:]}
+	_, _ = d.Uvarint(), d.Bytes()                   // term and extensions
+	_, _ = d.Byte(), d.Byte()                       // version and kind
+	_, _, _ = d.Uvarint(), d.Uvarint(), d.Uvarint() // term and times
+	for range d.Count() {
+		if err := s.addCommand(d.Bytes()); err != nil {
+			return fmt.Errorf("log entry %x: %w", value, err)
+		}
+	}
+	return d.Finish()
+}
+
+func (s kindSet) addCommand(cmd []byte) error {
+	s[kind{"Cmd", int(cmd[0])}] = true
+	switch cmd[0] {
+	case codec.CmdGuard:
+		_, guarded, err := codec.DecodeGuard(cmd[1:])
+		if err != nil {
+			return err
+		}
+		return s.addCommand(guarded)
+	case codec.CmdDeliver:
+		return codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error {
+			for _, row := range d.Rows {
+				if err := s.addRecords(row); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return nil
+}

@@ -1,0 +1,441 @@
+package compat
+
+import (
+	"archive/zip"
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/shard"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// schemaText returns the schema with additional derived metrics of users and additional edge types.
+func schemaText(derived []string, edges ...string) string {
+	var metrics string
+	for _, name := range derived {
+		metrics += ", {name: " + name + ", derived: {sum: like, over: published}}"
+	}
+	return `
+vertices:
+  - {name: user, metrics: [{name: credits, min: 0, max: 10}` + metrics + `]}
+  - {name: note, metrics: [{name: views}, {name: shares}]}
+  - {name: comment}
+  - {name: tag, ids: string, metrics: [{name: uses}]}
+rankings:
+  - {name: most_liked, count: liked_by}
+  - {name: recently_liked, count: liked_by, window: 1d}
+  - {name: most_viewed, metric: views}
+edges:
+  - {name: like, from: user, to: [note, comment], inverse: liked_by}
+  - {name: published, from: user, to: note}
+  - {name: follow, from: user, to: user, conflicts: {by_time: 7d}}
+  - {name: friend, from: user, to: user, symmetric: true}
+  - {name: reaction, from: user, to: note, labels: many}
+  - {name: rating, from: user, to: note, labels: one, allowed_labels: ['1', '5']}
+  - {name: tagged, from: note, to: tag}
+  - {name: visited, from: user, to: note, ttl: 30d}
+  - {name: pinned, from: user, to: note, max_out_degree: 1}
+  - ` + strings.Join(edges, "\n  - ")
+}
+
+const (
+	loadedType   = "{name: loaded, from: user, to: note}"
+	importedType = "{name: imported, renamed_from: loaded, from: user, to: note}"
+	scratchType  = "{name: scratch, from: user, to: note}"
+)
+
+// generator writes a fixture.
+type generator struct {
+	*server
+	data, backups string
+	clock         shard.Clock
+	disk          sync.RWMutex // locking it stops the writes of the storage engines
+	derived       []string     // the derived metrics in the schema
+	issued        issued
+}
+
+// checkNotGenerated returns an error if dir has any file that the generator writes.
+func checkNotGenerated(dir string) error {
+	for _, name := range []string{"data.zip", "backups.zip", "issued.json"} {
+		if _, err := os.Stat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s already has %s, and the fixture of a release must never change; "+
+				"if that version is not released yet, delete all files except contents.txt", dir, name)
+		}
+	}
+	return nil
+}
+
+// generate writes a fixture to dir.
+func generate(t *testing.T, dir string) {
+	must(t, checkNotGenerated(dir))
+	g := &generator{data: t.TempDir(), backups: t.TempDir(), clock: clockFrom(0), derived: []string{"likes_received"}}
+	g.start(t, 5000, func(cfg *node.Config) {
+		cfg.Shards, cfg.Schema = 2, testenv.WriteFile(t, "schema.yaml", schemaText(g.derived, loadedType))
+	})
+	g.loadAndRestore()
+	g.writeRound(1)
+	g.issueTokensAndKeys()
+	must(t, g.Close()) // Each clean shutdown adds a table to the state store.
+
+	g.start(t, 5000)
+	g.archive(func() {
+		g.liana("cluster", "split", "0")
+		g.writeRound(2)
+	})
+	must(t, g.Close())
+
+	g.start(t, 1)
+	restore := g.leaveWorkUnfinished()
+	must(t, g.Close())
+
+	g.start(t, 100)
+	call(g.server, pb.NewUploadsClient(g.conn).AbortUpload, &pb.AbortUploadRequest{Upload: restore})
+	g.awaitJobs()
+	g.writeRound(3)
+	g.liana("check", "--cluster")
+	g.liana("backup", "create", t.TempDir())
+	g.liana("cluster", "split", "1")
+	data := g.crashDuringJob()
+
+	values, err := json.MarshalIndent(g.issued, "", "  ")
+	must(t, err)
+	backups, err := zipDir(g.backups)
+	must(t, errors.Join(err, os.MkdirAll(dir, 0o755)))
+	must(t, os.WriteFile(filepath.Join(dir, "data.zip"), data, 0o644))
+	must(t, os.WriteFile(filepath.Join(dir, "backups.zip"), backups, 0o644))
+	must(t, os.WriteFile(filepath.Join(dir, "issued.json"), append(values, '\n'), 0o644))
+}
+
+func (g *generator) start(t *testing.T, jobRate int, configure ...func(*node.Config)) {
+	g.server = start(t, g.data, g.clock, append(configure, func(cfg *node.Config) {
+		cfg.Storage.JobEdgesPerSecond = jobRate
+		// A retention that differs from the previous start makes the leader propose a command.
+		cfg.Storage.ChangeLogEntries += uint64(jobRate)
+		// With small pages, a few dozen edges make a tree of three levels.
+		cfg.Host.Lists = edgelist.DefaultOptions()
+		cfg.Host.Lists.SplitEntries, cfg.Host.Lists.MaxChildren = 8, 4
+		cfg.Host.FS = pebbletest.HookedFS(func(string) error {
+			g.disk.RLock()
+			defer g.disk.RUnlock()
+			return nil
+		})
+	})...)
+}
+
+func (g *generator) now() time.Time {
+	wall, _ := g.clock()
+	return wall
+}
+
+func (g *generator) putSchema(edges ...string) {
+	version := call(g.server, g.admin.GetSchema, &pb.GetSchemaRequest{}).Version
+	call(g.server, g.admin.PutSchema,
+		&pb.PutSchemaRequest{Yaml: schemaText(g.derived, edges...), Confirm: true, IfVersion: version})
+}
+
+// loadAndRestore makes the cluster one that has had a restore, a bulk load and a rename.
+func (g *generator) loadAndRestore() {
+	location := g.t.TempDir()
+	g.liana("backup", "create", location)
+	g.liana("restore", location, "--yes")
+	var rows string
+	for id := range int64(6) {
+		rows += fmt.Sprintf("%d,7,%d,csv\n", id+1, at(-id-1))
+	}
+	g.liana("import", "edges", testenv.WriteFile(g.t, "edges.csv", rows), "--mode", "bulk", "--type", "loaded",
+		"--from", "user", "--to", "note", "--columns", "src,dst,time_us,prop:origin")
+	g.putSchema(importedType)
+}
+
+// writeRound writes what contents.txt describes, and more that it then deletes.
+func (g *generator) writeRound(number int) {
+	r := round{g.server, number}
+	g.putSchema(importedType, scratchType)
+	r.writeEdges()
+	r.writeCounters()
+	r.runJobs()
+
+	shortLived := r.edge("user:$01 visited note:2", -1)
+	shortLived.ExpireAt = g.now().Add(time.Second).UnixMicro()
+	r.add(shortLived)
+	eventually(g.t, func() string {
+		req := &pb.HasEdgeRequest{Src: shortLived.Src, Type: shortLived.Type, Dst: shortLived.Dst}
+		if call(g.server, g.graph.HasEdge, req).Exists {
+			return "the edge does not expire"
+		}
+		return ""
+	})
+
+	r.add(r.edge("user:$01 scratch note:1", -1))
+	g.derived = append(g.derived[:number], inRound("total$", number))
+	g.putSchema(importedType)
+	g.awaitJobs()
+	g.issued.NewToken = r.add(r.edge("user:$01 like comment:$01", -4)).Token
+}
+
+func (r round) add(e *pb.Edge) *pb.AddEdgeResponse {
+	r.t.Helper()
+	return call(r.server, r.graph.AddEdge, &pb.AddEdgeRequest{Edge: e})
+}
+
+// addMany adds the edges from user:$first through user:$last. The time of each is minus the user's ID.
+func (r round) addMany(first, last int, typeAndDst string, labels ...string) {
+	for id := 100*r.number + first; id <= 100*r.number+last; id++ {
+		r.add(r.edge(fmt.Sprintf("user:%d %s", id, typeAndDst), int64(-id), labels...))
+	}
+}
+
+// remove deletes an edge or its labels. It passes the time only to the type that resolves conflicts by time.
+func (r round) remove(e *pb.Edge) {
+	req := &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Labels: e.Labels}
+	if e.Type == "follow" {
+		req.Time = e.Time
+	}
+	call(r.server, r.graph.DeleteEdge, req)
+}
+
+func withProperties(e *pb.Edge, pairs ...string) *pb.Edge {
+	e.Properties = map[string]string{}
+	for i := 0; i < len(pairs); i += 2 {
+		e.Properties[pairs[i]] = pairs[i+1]
+	}
+	return e
+}
+
+func (r round) writeEdges() {
+	r.add(r.edge("user:1 published note:1", -9))
+	r.addMany(10, 39, "like note:1")
+	r.add(withProperties(r.edge("user:$01 like note:2", -6), "device", "phone"))
+	call(r.server, r.graph.UpdateEdge, &pb.UpdateEdgeRequest{
+		Edge: withProperties(r.edge("user:$01 like note:2", -5), "device", "tablet", "language", "日本語"),
+	})
+	r.add(r.edge("user:$05 like note:3", -3))
+	r.remove(round{r.server, r.number - 1}.edge("user:$05 like note:3", 0))
+
+	r.add(r.edge("user:$03 like note:$01", -8))
+	r.add(r.edge("user:$02 published note:$01", -9))
+	call(r.server, r.graph.AddEdge,
+		&pb.AddEdgeRequest{Edge: r.edge("user:$04 like note:$01", -200000), Wait: pb.Wait_FORWARD})
+
+	r.addMany(10, 19, "reaction note:1", "👍", "fire")
+	r.add(r.edge("user:$01 reaction note:1", -7, "heart", "sad"))
+	r.add(r.edge("user:$01 reaction note:1", -1, "wow"))
+	r.remove(r.edge("user:$01 reaction note:1", 0, "sad"))
+	r.add(r.edge("user:$01 rating note:1", -8, "1"))
+	call(r.server, r.graph.AddEdge, &pb.AddEdgeRequest{Edge: r.edge("user:$01 rating note:1", -7, "5"), Upsert: true})
+
+	r.add(r.edge("user:$02 friend user:$01", -10))
+	r.add(r.edge("note:$01 tagged tag:go", -11))
+	r.add(r.edge("note:$01 tagged tag:日本/$", -12))
+	call(r.server, r.graph.AddEdge, &pb.AddEdgeRequest{
+		Edge:       r.edge("user:$01 pinned note:1", -13),
+		Conditions: []*pb.Condition{{Type: "rating"}, {Type: "published", Absent: true}},
+	})
+	call(r.server, r.graph.AddEdge, &pb.AddEdgeRequest{Edge: r.edge("user:$08 like note:5", -14), Quota: dailyQuota(1)})
+
+	r.add(r.edge("user:$01 visited note:1", -100))
+	expiring := withProperties(r.edge("user:$01 reaction note:2", -15, "fire"), "mood", "good")
+	expiring.ExpireAt = at(86400)
+	r.add(expiring)
+
+	r.add(r.edge("user:$01 follow user:$02", -20))
+	r.add(r.edge("user:$01 follow user:$03", -70))
+	r.remove(r.edge("user:$01 follow user:$03", -50))
+	r.remove(r.edge("user:$01 follow user:$04", -50)) // This edge has never existed.
+	r.toggleWithRequestID()
+}
+
+func (r round) writeCounters() {
+	bounded, limited := r.increment("key:daily$", 1), r.increment("note:$01/shares", 5)
+	bounded.Min, bounded.Max, bounded.ExpireAt, limited.Quota = new(int64(0)), new(int64(1)), at(86400), dailyQuota(5)
+	call(r.server, r.counters.IncrByBatch, &pb.IncrByBatchRequest{Increments: []*pb.Increment{
+		bounded, limited, r.increment("note:1/views", 1000), r.increment("note:$01/views", 100),
+		r.increment("user:$01/credits", 10), r.increment("user:$01/credits", 1), r.increment("tag:go/uses", 3),
+		r.increment("key:negative$", -42), r.increment("key:deleted$", 1),
+	}})
+	counter := func(name string) *pb.CounterRef { return counterRef(inRound(name, r.number)) }
+	call(r.server, r.counters.Set, &pb.SetCounterRequest{Counter: counter("key:largest$"), Value: math.MaxInt64})
+	call(r.server, r.counters.Set, &pb.SetCounterRequest{Counter: counter("key:zero$")})
+	call(r.server, r.counters.Delete, &pb.DeleteCounterRequest{Counter: counter("key:deleted$")})
+	r.incrementWithRequestID()
+	r.incrementWithWriterID()
+	r.importAdditively()
+
+	// Only the Redis protocol has conditional edits, and edits that change just the expiry.
+	conn, err := net.Dial("tcp", r.Info().RESPAddr)
+	must(r.t, err)
+	defer conn.Close()
+	replies, key := bufio.NewReader(conn), inRound("\xff\x00$", r.number)
+	for _, args := range [][]string{
+		{"AUTH", adminKey}, {"SET", key, "9", "NX"}, {"EXPIREAT", key, fmt.Sprint(epoch + 172800)},
+	} {
+		command := fmt.Sprintf("*%d\r\n", len(args))
+		for _, arg := range args {
+			command += fmt.Sprintf("$%d\r\n%s\r\n", len(arg), arg)
+		}
+		_, err = conn.Write([]byte(command))
+		must(r.t, err)
+		if reply, err := replies.ReadString('\n'); reply != "+OK\r\n" && reply != ":1\r\n" {
+			r.t.Fatalf("%s: got %q, %v", args[0], reply, err)
+		}
+	}
+}
+
+// runJobs hides, restores, clears and deletes vertices.
+func (r round) runJobs() {
+	r.add(withProperties(r.edge("user:$06 like note:4", -21), "device", "phone"))
+	r.add(r.edge("user:$02 follow user:$06", -22))
+	r.add(r.edge("user:$06 like note:8", -1))
+	r.add(r.edge("user:$07 follow user:$02", -60))
+	r.addMany(40, 43, "like note:$09")
+	call(r.server, r.counters.IncrBy, &pb.IncrByRequest{Increment: r.increment("note:$09/views", 1)})
+
+	call(r.server, r.graph.HideVertex, &pb.HideVertexRequest{Vertex: r.vertex("user:$06")})
+	if r.number > 1 {
+		previous := round{r.server, r.number - 1}
+		call(r.server, r.graph.RestoreVertex, &pb.RestoreVertexRequest{Vertex: previous.vertex("user:$06")})
+	}
+	call(r.server, r.graph.ClearEdges,
+		&pb.ClearEdgesRequest{Vertex: r.vertex("user:$07"), Type: "follow", Before: at(-40)})
+	call(r.server, r.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$09")})
+	r.awaitJobs()
+	r.remove(r.edge("user:$06 like note:8", 0)) // This edge is hidden.
+}
+
+func (g *generator) issueTokensAndKeys() {
+	g.issued.OldToken = g.issued.NewToken
+	g.issued.PageToken = call(g.server, g.graph.ListEdges, &pb.ListEdgesRequest{
+		Vertex: vertex("note:1"), Type: "liked_by", PageSize: 10,
+	}).NextPageToken
+	first, err := call(g.server, pb.NewChangesClient(g.conn).Watch, &pb.WatchRequest{Start: pb.WatchStart_NOW}).Recv()
+	must(g.t, err)
+	g.issued.ResumeToken = first.ResumeToken
+
+	auth := pb.NewAuthClient(g.conn)
+	call(g.server, auth.CreateKey, &pb.CreateKeyRequest{Name: "operator", Role: "admin"})
+	g.issued.LikesKey = call(g.server, auth.CreateKey,
+		&pb.CreateKeyRequest{Name: "likes", Role: "write", EdgeTypes: []string{"like"}, Rate: 1000}).Secret
+	revoked := call(g.server, auth.CreateKey, &pb.CreateKeyRequest{Name: "former", Role: "read"})
+	call(g.server, auth.RevokeKey, &pb.RevokeKeyRequest{Id: revoked.Key.Id})
+	g.issued.RevokedKey = revoked.Secret
+}
+
+// archive takes a backup, and archives the changes that write makes.
+func (g *generator) archive(write func()) {
+	g.liana("backup", "create", g.backups)
+	g.liana("backup", "archive", g.backups, "--once")
+	write()
+	// The pauses separate the recorded time from the commit times before and after it.
+	time.Sleep(time.Second)
+	g.issued.AfterRound2 = g.now().UTC().Truncate(time.Millisecond)
+	time.Sleep(time.Second)
+	late := counterRef("key:late")
+	call(g.server, g.counters.Set, &pb.SetCounterRequest{Counter: late, Value: 1})
+	g.liana("backup", "archive", g.backups, "--once")
+	call(g.server, g.counters.Delete, &pb.DeleteCounterRequest{Counter: late})
+}
+
+// leaveWorkUnfinished starts a backfill, a purge, a vertex job and a restore, and returns the ID of the
+// restore. The node must have a job rate of one edge per second.
+func (g *generator) leaveWorkUnfinished() *pb.UploadId {
+	// After a backfill, the rate limit stops all jobs for minutes.
+	g.derived = append(g.derived, "temporary")
+	g.putSchema(importedType)
+	g.awaitJobs()
+	g.derived[len(g.derived)-1] = "total3"
+	g.putSchema(importedType)
+	r := round{g.server, 3}
+	r.addMany(50, 53, "like note:$08")
+	call(g.server, g.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$08")})
+
+	schema, err := graph.ParseSchema([]byte(schemaText(nil, scratchType)))
+	must(g.t, err)
+	uploads := pb.NewUploadsClient(g.conn)
+	restore := call(g.server, uploads.BeginRestore, &pb.BeginRestoreRequest{Schema: schema.Encode()})
+	owner := restore.Shards[0]
+	var rows backup.Builder
+	for id := uint64(0); len(rows.Content) == 0; id++ {
+		v := graph.Vertex{Type: 1, ID: id}
+		if slot := uint32(graph.SlotOf(v)); owner.FirstSlot <= slot && slot <= owner.LastSlot {
+			rows.Add(codec.MarkKey(nil, v), (&codec.Mark{State: graph.VertexHidden}).Encode())
+		}
+	}
+	call(g.server, uploads.StageUpload,
+		&pb.StageUploadRequest{Upload: restore.Upload, Shard: owner.Id, Rows: rows.Content})
+	return restore.Upload
+}
+
+// crashDuringJob returns the files that a crash in the middle of a vertex job would leave behind.
+func (g *generator) crashDuringJob() []byte {
+	r := round{g.server, 3}
+	r.addMany(40, 99, "like note:$07")
+	call(g.server, g.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$07")})
+	var job *pb.VertexJob
+	eventually(g.t, func() string {
+		job = call(g.server, g.graph.GetVertexJob, &pb.GetVertexJobRequest{Vertex: r.vertex("note:$07")})
+		if job.State == pb.VertexState_VERTEX_DELETING && job.Done == 0 {
+			return "the job makes no progress"
+		}
+		return ""
+	})
+	g.disk.Lock()
+	defer g.disk.Unlock()
+	// Writes that have passed the lock may still change the files, so copy them until they are stable.
+	for last := []byte(nil); ; time.Sleep(100 * time.Millisecond) {
+		files, err := zipDir(g.data)
+		must(g.t, err)
+		if bytes.Equal(files, last) {
+			return files
+		}
+		last = files
+	}
+}
+
+// zipDir returns a zip archive of the files in dir, without their times and modes.
+func zipDir(dir string) ([]byte, error) {
+	var b bytes.Buffer
+	w, files := zip.NewWriter(&b), os.DirFS(dir)
+	err := fs.WalkDir(files, ".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(files, path)
+		if err != nil {
+			return err
+		}
+		f, err := w.Create(path)
+		if err == nil {
+			_, err = f.Write(content)
+		}
+		return err
+	})
+	err = errors.Join(err, w.Close())
+	return b.Bytes(), err
+}
+
+func TestGeneratorKeepsExistingFixtures(t *testing.T) {
+	for _, dir := range fixtures(t) {
+		if checkNotGenerated(dir) == nil {
+			t.Errorf("the generator would overwrite %s", dir)
+		}
+	}
+}
