@@ -66,7 +66,7 @@ const (
 
 	// RecState logs a row that is neither an edge nor a client's counter, for the change archive. Key is
 	// the row's key. Props holds the encoded schema, a string ID, a Mark (empty if it was removed), or the
-	// result of EncodeCounterState for a tombstone or the usage of a quota.
+	// result of EncodeCounterState for a tombstone, a receipt or the usage of a quota.
 	RecState
 )
 

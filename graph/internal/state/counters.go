@@ -227,6 +227,8 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		cs.markChanged(e.Counter, effect.Before.Value)
 		if e.Receipt != "" {
 			_, err = cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put}, now)
+			// The record shares its log row with the new value, so a restore to a time has both or neither.
+			cs.log.appendState(receipt.Row, codec.EncodeCounterState(codec.CounterState{}))
 		}
 	}
 	return effect, err

@@ -76,6 +76,11 @@ func (m *Machine) replayState(rec *codec.Record) error {
 	if !codec.IsKnownKey(key) {
 		return kv.Corruptionf("key %x has an unknown row type", key)
 	}
+	if c, ok := codec.ParseReceiptKey(key); ok {
+		if _, declared := m.meta.schema.MetricByID(c.Vertex.Type, c.Metric); !declared {
+			return nil
+		}
+	}
 	v, ok := codec.VertexOfKey(key)
 	switch {
 	case !ok:
