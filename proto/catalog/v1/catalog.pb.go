@@ -39,6 +39,7 @@ type Map struct {
 	KeysVersion     uint64                 `protobuf:"varint,9,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`
 	Keys            []byte                 `protobuf:"bytes,10,opt,name=keys,proto3" json:"keys,omitempty"`
 	LastBackup      int64                  `protobuf:"varint,11,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
+	ArchiveTime     int64                  `protobuf:"varint,16,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
 	DeletionVersion uint64                 `protobuf:"varint,12,opt,name=deletion_version,json=deletionVersion,proto3" json:"deletion_version,omitempty"`
 	Level           uint32                 `protobuf:"varint,13,opt,name=level,proto3" json:"level,omitempty"`
 	Nodes           []*Node                `protobuf:"bytes,14,rep,name=nodes,proto3" json:"nodes,omitempty"`
@@ -151,6 +152,13 @@ func (x *Map) GetKeys() []byte {
 func (x *Map) GetLastBackup() int64 {
 	if x != nil {
 		return x.LastBackup
+	}
+	return 0
+}
+
+func (x *Map) GetArchiveTime() int64 {
+	if x != nil {
+		return x.ArchiveTime
 	}
 	return 0
 }
@@ -1784,7 +1792,9 @@ func (x *RaiseLevel) GetLevel() uint32 {
 type RecordBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix time in seconds. It must be positive.
-	Time          int64 `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
+	Time int64 `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
+	// Sets Map.archive_time instead.
+	Archive       bool `protobuf:"varint,2,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1826,12 +1836,19 @@ func (x *RecordBackup) GetTime() int64 {
 	return 0
 }
 
+func (x *RecordBackup) GetArchive() bool {
+	if x != nil {
+		return x.Archive
+	}
+	return false
+}
+
 var File_catalog_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\n" +
 	"\x18catalog/v1/catalog.proto\x12\n" +
-	"catalog.v1\"\xec\x03\n" +
+	"catalog.v1\"\x8f\x04\n" +
 	"\x03Map\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
@@ -1846,7 +1863,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x04keys\x18\n" +
 	" \x01(\fR\x04keys\x12\x1f\n" +
 	"\vlast_backup\x18\v \x01(\x03R\n" +
-	"lastBackup\x12)\n" +
+	"lastBackup\x12!\n" +
+	"\farchive_time\x18\x10 \x01(\x03R\varchiveTime\x12)\n" +
 	"\x10deletion_version\x18\f \x01(\x04R\x0fdeletionVersion\x12\x14\n" +
 	"\x05level\x18\r \x01(\rR\x05level\x12&\n" +
 	"\x05nodes\x18\x0e \x03(\v2\x10.catalog.v1.NodeR\x05nodes\x12)\n" +
@@ -1958,9 +1976,10 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\breplicas\x18\x01 \x01(\x03R\breplicas\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\"\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"<\n" +
 	"\fRecordBackup\x12\x12\n" +
-	"\x04time\x18\x01 \x01(\x03R\x04timeB5Z3github.com/lianadb/liana/proto/catalog/v1;catalogv1b\x06proto3"
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x18\n" +
+	"\aarchive\x18\x02 \x01(\bR\aarchiveB5Z3github.com/lianadb/liana/proto/catalog/v1;catalogv1b\x06proto3"
 
 var (
 	file_catalog_v1_catalog_proto_rawDescOnce sync.Once

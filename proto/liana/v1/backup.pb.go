@@ -463,7 +463,10 @@ func (*KeepBackupResponse) Descriptor() ([]byte, []int) {
 }
 
 type RecordBackupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If set, the call reports no backup, but that the change archive is complete up to this time, in
+	// seconds since the Unix epoch. The cluster exports it as liana_backup_archive_timestamp_seconds.
+	ArchiveTime   int64 `protobuf:"varint,1,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -496,6 +499,13 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
 	return file_liana_v1_backup_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RecordBackupRequest) GetArchiveTime() int64 {
+	if x != nil {
+		return x.ArchiveTime
+	}
+	return 0
 }
 
 type RecordBackupResponse struct {
@@ -534,6 +544,221 @@ func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_backup_proto_rawDescGZIP(), []int{8}
 }
 
+// ChangeLogPosition is the position up to which the changes of a range of slots have been read.
+type ChangeLogPosition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FirstSlot     uint32                 `protobuf:"varint,1,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
+	LastSlot      uint32                 `protobuf:"varint,2,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
+	Timeline      uint64                 `protobuf:"fixed64,3,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Position      uint64                 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeLogPosition) Reset() {
+	*x = ChangeLogPosition{}
+	mi := &file_liana_v1_backup_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeLogPosition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeLogPosition) ProtoMessage() {}
+
+func (x *ChangeLogPosition) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_backup_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeLogPosition.ProtoReflect.Descriptor instead.
+func (*ChangeLogPosition) Descriptor() ([]byte, []int) {
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ChangeLogPosition) GetFirstSlot() uint32 {
+	if x != nil {
+		return x.FirstSlot
+	}
+	return 0
+}
+
+func (x *ChangeLogPosition) GetLastSlot() uint32 {
+	if x != nil {
+		return x.LastSlot
+	}
+	return 0
+}
+
+func (x *ChangeLogPosition) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
+func (x *ChangeLogPosition) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+type ReadChangeLogsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The positions of an earlier response. Empty to start at the oldest retained changes.
+	Positions []*ChangeLogPosition `protobuf:"bytes,1,rep,name=positions,proto3" json:"positions,omitempty"`
+	// How long to collect changes before the first response, in milliseconds, up to 60,000. The server
+	// responds sooner if a shard has many unread changes.
+	DelayMs       uint32 `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadChangeLogsRequest) Reset() {
+	*x = ReadChangeLogsRequest{}
+	mi := &file_liana_v1_backup_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadChangeLogsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadChangeLogsRequest) ProtoMessage() {}
+
+func (x *ReadChangeLogsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_backup_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadChangeLogsRequest.ProtoReflect.Descriptor instead.
+func (*ReadChangeLogsRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReadChangeLogsRequest) GetPositions() []*ChangeLogPosition {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+func (x *ReadChangeLogsRequest) GetDelayMs() uint32 {
+	if x != nil {
+		return x.DelayMs
+	}
+	return 0
+}
+
+// The first response has no rows. Its positions are those at which the stream starts.
+type ReadChangeLogsResponse struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// The feature level that is required to read the rows.
+	Level uint32 `protobuf:"varint,2,opt,name=level,proto3" json:"level,omitempty"`
+	// A commit time in microseconds since the Unix epoch. It is the same in all responses.
+	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
+	// The stream does not start at the requested positions, because changes after them were trimmed, or
+	// because of a bulk load, a restore or a recovery.
+	Gap bool `protobuf:"varint,4,opt,name=gap,proto3" json:"gap,omitempty"`
+	// Change log rows in the internal storage format.
+	Rows [][]byte `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
+	// The positions after these rows.
+	Positions     []*ChangeLogPosition `protobuf:"bytes,6,rep,name=positions,proto3" json:"positions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadChangeLogsResponse) Reset() {
+	*x = ReadChangeLogsResponse{}
+	mi := &file_liana_v1_backup_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadChangeLogsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadChangeLogsResponse) ProtoMessage() {}
+
+func (x *ReadChangeLogsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_backup_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadChangeLogsResponse.ProtoReflect.Descriptor instead.
+func (*ReadChangeLogsResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReadChangeLogsResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *ReadChangeLogsResponse) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+func (x *ReadChangeLogsResponse) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *ReadChangeLogsResponse) GetGap() bool {
+	if x != nil {
+		return x.Gap
+	}
+	return false
+}
+
+func (x *ReadChangeLogsResponse) GetRows() [][]byte {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+func (x *ReadChangeLogsResponse) GetPositions() []*ChangeLogPosition {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
 var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
@@ -569,16 +794,35 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x11KeepBackupRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"\x14\n" +
-	"\x12KeepBackupResponse\"\x15\n" +
-	"\x13RecordBackupRequest\"\x16\n" +
-	"\x14RecordBackupResponse2\xdd\x02\n" +
+	"\x12KeepBackupResponse\"8\n" +
+	"\x13RecordBackupRequest\x12!\n" +
+	"\farchive_time\x18\x01 \x01(\x03R\varchiveTime\"\x16\n" +
+	"\x14RecordBackupResponse\"\x87\x01\n" +
+	"\x11ChangeLogPosition\x12\x1d\n" +
+	"\n" +
+	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
+	"\tlast_slot\x18\x02 \x01(\rR\blastSlot\x12\x1a\n" +
+	"\btimeline\x18\x03 \x01(\x06R\btimeline\x12\x1a\n" +
+	"\bposition\x18\x04 \x01(\x04R\bposition\"m\n" +
+	"\x15ReadChangeLogsRequest\x129\n" +
+	"\tpositions\x18\x01 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x19\n" +
+	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xc2\x01\n" +
+	"\x16ReadChangeLogsResponse\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
+	"\x05level\x18\x02 \x01(\rR\x05level\x12\x12\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x10\n" +
+	"\x03gap\x18\x04 \x01(\bR\x03gap\x12\x12\n" +
+	"\x04rows\x18\x05 \x03(\fR\x04rows\x129\n" +
+	"\tpositions\x18\x06 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions2\xbe\x03\n" +
 	"\x06Backup\x12T\n" +
 	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
 	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
 	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
-	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B\\\n" +
+	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12_\n" +
+	"\x0eReadChangeLogs\x12\x1f.liana.v1.ReadChangeLogsRequest\x1a .liana.v1.ReadChangeLogsResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01B\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vBackupProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -593,33 +837,40 @@ func file_liana_v1_backup_proto_rawDescGZIP() []byte {
 	return file_liana_v1_backup_proto_rawDescData
 }
 
-var file_liana_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_liana_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_liana_v1_backup_proto_goTypes = []any{
-	(*BeginBackupRequest)(nil),   // 0: liana.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),  // 1: liana.v1.BeginBackupResponse
-	(*BackupShard)(nil),          // 2: liana.v1.BackupShard
-	(*ReadBackupRequest)(nil),    // 3: liana.v1.ReadBackupRequest
-	(*ReadBackupResponse)(nil),   // 4: liana.v1.ReadBackupResponse
-	(*KeepBackupRequest)(nil),    // 5: liana.v1.KeepBackupRequest
-	(*KeepBackupResponse)(nil),   // 6: liana.v1.KeepBackupResponse
-	(*RecordBackupRequest)(nil),  // 7: liana.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil), // 8: liana.v1.RecordBackupResponse
+	(*BeginBackupRequest)(nil),     // 0: liana.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),    // 1: liana.v1.BeginBackupResponse
+	(*BackupShard)(nil),            // 2: liana.v1.BackupShard
+	(*ReadBackupRequest)(nil),      // 3: liana.v1.ReadBackupRequest
+	(*ReadBackupResponse)(nil),     // 4: liana.v1.ReadBackupResponse
+	(*KeepBackupRequest)(nil),      // 5: liana.v1.KeepBackupRequest
+	(*KeepBackupResponse)(nil),     // 6: liana.v1.KeepBackupResponse
+	(*RecordBackupRequest)(nil),    // 7: liana.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),   // 8: liana.v1.RecordBackupResponse
+	(*ChangeLogPosition)(nil),      // 9: liana.v1.ChangeLogPosition
+	(*ReadChangeLogsRequest)(nil),  // 10: liana.v1.ReadChangeLogsRequest
+	(*ReadChangeLogsResponse)(nil), // 11: liana.v1.ReadChangeLogsResponse
 }
 var file_liana_v1_backup_proto_depIdxs = []int32{
-	2, // 0: liana.v1.BeginBackupResponse.shards:type_name -> liana.v1.BackupShard
-	0, // 1: liana.v1.Backup.BeginBackup:input_type -> liana.v1.BeginBackupRequest
-	3, // 2: liana.v1.Backup.ReadBackup:input_type -> liana.v1.ReadBackupRequest
-	5, // 3: liana.v1.Backup.KeepBackup:input_type -> liana.v1.KeepBackupRequest
-	7, // 4: liana.v1.Backup.RecordBackup:input_type -> liana.v1.RecordBackupRequest
-	1, // 5: liana.v1.Backup.BeginBackup:output_type -> liana.v1.BeginBackupResponse
-	4, // 6: liana.v1.Backup.ReadBackup:output_type -> liana.v1.ReadBackupResponse
-	6, // 7: liana.v1.Backup.KeepBackup:output_type -> liana.v1.KeepBackupResponse
-	8, // 8: liana.v1.Backup.RecordBackup:output_type -> liana.v1.RecordBackupResponse
-	5, // [5:9] is the sub-list for method output_type
-	1, // [1:5] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2,  // 0: liana.v1.BeginBackupResponse.shards:type_name -> liana.v1.BackupShard
+	9,  // 1: liana.v1.ReadChangeLogsRequest.positions:type_name -> liana.v1.ChangeLogPosition
+	9,  // 2: liana.v1.ReadChangeLogsResponse.positions:type_name -> liana.v1.ChangeLogPosition
+	0,  // 3: liana.v1.Backup.BeginBackup:input_type -> liana.v1.BeginBackupRequest
+	3,  // 4: liana.v1.Backup.ReadBackup:input_type -> liana.v1.ReadBackupRequest
+	5,  // 5: liana.v1.Backup.KeepBackup:input_type -> liana.v1.KeepBackupRequest
+	7,  // 6: liana.v1.Backup.RecordBackup:input_type -> liana.v1.RecordBackupRequest
+	10, // 7: liana.v1.Backup.ReadChangeLogs:input_type -> liana.v1.ReadChangeLogsRequest
+	1,  // 8: liana.v1.Backup.BeginBackup:output_type -> liana.v1.BeginBackupResponse
+	4,  // 9: liana.v1.Backup.ReadBackup:output_type -> liana.v1.ReadBackupResponse
+	6,  // 10: liana.v1.Backup.KeepBackup:output_type -> liana.v1.KeepBackupResponse
+	8,  // 11: liana.v1.Backup.RecordBackup:output_type -> liana.v1.RecordBackupResponse
+	11, // 12: liana.v1.Backup.ReadChangeLogs:output_type -> liana.v1.ReadChangeLogsResponse
+	8,  // [8:13] is the sub-list for method output_type
+	3,  // [3:8] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_backup_proto_init() }
@@ -634,7 +885,7 @@ func file_liana_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_backup_proto_rawDesc), len(file_liana_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

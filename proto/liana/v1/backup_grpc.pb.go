@@ -19,10 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Backup_BeginBackup_FullMethodName  = "/liana.v1.Backup/BeginBackup"
-	Backup_ReadBackup_FullMethodName   = "/liana.v1.Backup/ReadBackup"
-	Backup_KeepBackup_FullMethodName   = "/liana.v1.Backup/KeepBackup"
-	Backup_RecordBackup_FullMethodName = "/liana.v1.Backup/RecordBackup"
+	Backup_BeginBackup_FullMethodName    = "/liana.v1.Backup/BeginBackup"
+	Backup_ReadBackup_FullMethodName     = "/liana.v1.Backup/ReadBackup"
+	Backup_KeepBackup_FullMethodName     = "/liana.v1.Backup/KeepBackup"
+	Backup_RecordBackup_FullMethodName   = "/liana.v1.Backup/RecordBackup"
+	Backup_ReadChangeLogs_FullMethodName = "/liana.v1.Backup/ReadChangeLogs"
 )
 
 // BackupClient is the client API for Backup service.
@@ -40,8 +41,13 @@ type BackupClient interface {
 	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(ctx context.Context, in *KeepBackupRequest, opts ...grpc.CallOption) (*KeepBackupResponse, error)
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
-	// it as the metric liana_backup_last_success_timestamp_seconds.
+	// it as the metric liana_backup_last_success_timestamp_seconds. The change archiver also reports
+	// its progress with this call.
 	RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error)
+	// Reads the change logs of all shards for the change archive. If the stream ends without an
+	// error, it has returned every change after the requested positions with a commit time up to
+	// `time`.
+	ReadChangeLogs(ctx context.Context, in *ReadChangeLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadChangeLogsResponse], error)
 }
 
 type backupClient struct {
@@ -92,6 +98,25 @@ func (c *backupClient) RecordBackup(ctx context.Context, in *RecordBackupRequest
 	return out, nil
 }
 
+func (c *backupClient) ReadChangeLogs(ctx context.Context, in *ReadChangeLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadChangeLogsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Backup_ServiceDesc.Streams[0], Backup_ReadChangeLogs_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ReadChangeLogsRequest, ReadChangeLogsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Backup_ReadChangeLogsClient = grpc.ServerStreamingClient[ReadChangeLogsResponse]
+
 // BackupServer is the server API for Backup service.
 // All implementations must embed UnimplementedBackupServer
 // for forward compatibility.
@@ -107,8 +132,13 @@ type BackupServer interface {
 	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(context.Context, *KeepBackupRequest) (*KeepBackupResponse, error)
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
-	// it as the metric liana_backup_last_success_timestamp_seconds.
+	// it as the metric liana_backup_last_success_timestamp_seconds. The change archiver also reports
+	// its progress with this call.
 	RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error)
+	// Reads the change logs of all shards for the change archive. If the stream ends without an
+	// error, it has returned every change after the requested positions with a commit time up to
+	// `time`.
+	ReadChangeLogs(*ReadChangeLogsRequest, grpc.ServerStreamingServer[ReadChangeLogsResponse]) error
 	mustEmbedUnimplementedBackupServer()
 }
 
@@ -130,6 +160,9 @@ func (UnimplementedBackupServer) KeepBackup(context.Context, *KeepBackupRequest)
 }
 func (UnimplementedBackupServer) RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordBackup not implemented")
+}
+func (UnimplementedBackupServer) ReadChangeLogs(*ReadChangeLogsRequest, grpc.ServerStreamingServer[ReadChangeLogsResponse]) error {
+	return status.Error(codes.Unimplemented, "method ReadChangeLogs not implemented")
 }
 func (UnimplementedBackupServer) mustEmbedUnimplementedBackupServer() {}
 func (UnimplementedBackupServer) testEmbeddedByValue()                {}
@@ -224,6 +257,17 @@ func _Backup_RecordBackup_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Backup_ReadChangeLogs_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ReadChangeLogsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(BackupServer).ReadChangeLogs(m, &grpc.GenericServerStream[ReadChangeLogsRequest, ReadChangeLogsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Backup_ReadChangeLogsServer = grpc.ServerStreamingServer[ReadChangeLogsResponse]
+
 // Backup_ServiceDesc is the grpc.ServiceDesc for Backup service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -248,6 +292,12 @@ var Backup_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Backup_RecordBackup_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "ReadChangeLogs",
+			Handler:       _Backup_ReadChangeLogs_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "liana/v1/backup.proto",
 }

@@ -19,7 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Changes_Watch_FullMethodName = "/liana.v1.Changes/Watch"
+	Changes_Watch_FullMethodName         = "/liana.v1.Changes/Watch"
+	Changes_DecodeChanges_FullMethodName = "/liana.v1.Changes/DecodeChanges"
 )
 
 // ChangesClient is the client API for Changes service.
@@ -35,6 +36,10 @@ type ChangesClient interface {
 	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading, and
 	// CHANGES_TRIMMED if the requested changes are no longer retained.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
+	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
+	// the cluster, because the rows hold numbers instead of type names and string IDs. The rows must be
+	// newer than the last restore.
+	DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
 type changesClient struct {
@@ -64,6 +69,25 @@ func (c *changesClient) Watch(ctx context.Context, in *WatchRequest, opts ...grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Changes_WatchClient = grpc.ServerStreamingClient[WatchResponse]
 
+func (c *changesClient) DecodeChanges(ctx context.Context, in *DecodeChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Changes_ServiceDesc.Streams[1], Changes_DecodeChanges_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DecodeChangesRequest, WatchResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Changes_DecodeChangesClient = grpc.ServerStreamingClient[WatchResponse]
+
 // ChangesServer is the server API for Changes service.
 // All implementations must embed UnimplementedChangesServer
 // for forward compatibility.
@@ -77,6 +101,10 @@ type ChangesServer interface {
 	// contains a `resume_token`. The reason is SLOW_WATCHER if the client stopped reading, and
 	// CHANGES_TRIMMED if the requested changes are no longer retained.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
+	// Converts rows of this cluster's change archive to the changes that Watch returns for them. It needs
+	// the cluster, because the rows hold numbers instead of type names and string IDs. The rows must be
+	// newer than the last restore.
+	DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedChangesServer()
 }
 
@@ -89,6 +117,9 @@ type UnimplementedChangesServer struct{}
 
 func (UnimplementedChangesServer) Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
+}
+func (UnimplementedChangesServer) DecodeChanges(*DecodeChangesRequest, grpc.ServerStreamingServer[WatchResponse]) error {
+	return status.Error(codes.Unimplemented, "method DecodeChanges not implemented")
 }
 func (UnimplementedChangesServer) mustEmbedUnimplementedChangesServer() {}
 func (UnimplementedChangesServer) testEmbeddedByValue()                 {}
@@ -122,6 +153,17 @@ func _Changes_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Changes_WatchServer = grpc.ServerStreamingServer[WatchResponse]
 
+func _Changes_DecodeChanges_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DecodeChangesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ChangesServer).DecodeChanges(m, &grpc.GenericServerStream[DecodeChangesRequest, WatchResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Changes_DecodeChangesServer = grpc.ServerStreamingServer[WatchResponse]
+
 // Changes_ServiceDesc is the grpc.ServiceDesc for Changes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -133,6 +175,11 @@ var Changes_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Watch",
 			Handler:       _Changes_Watch_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "DecodeChanges",
+			Handler:       _Changes_DecodeChanges_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -105,7 +105,11 @@ type Increment struct {
 	// the counter has no expiration time yet. It must be in the future and before the year 10000.
 	ExpireAt int64 `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// An optional quota of the counter. It requires a positive delta.
-	Quota         *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	// An optional name of up to 64 bytes. If the increment is applied, the server stores a receipt with
+	// this name. Every later increment of this counter with the same receipt fails with CONDITION_FAILED,
+	// whatever its delta. Unlike a request ID, a receipt does not expire and is included in backups.
+	Receipt       string `protobuf:"bytes,7,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -180,6 +184,13 @@ func (x *Increment) GetQuota() *Quota {
 		return x.Quota
 	}
 	return nil
+}
+
+func (x *Increment) GetReceipt() string {
+	if x != nil {
+		return x.Receipt
+	}
+	return ""
 }
 
 type IncrByRequest struct {
@@ -1121,14 +1132,15 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
 	"\n" +
 	"binary_key\x18\x04 \x01(\fH\x00R\tbinaryKey\x88\x01\x01B\r\n" +
-	"\v_binary_key\"\xd3\x01\n" +
+	"\v_binary_key\"\xed\x01\n" +
 	"\tIncrement\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
 	"\x03min\x18\x03 \x01(\x03H\x00R\x03min\x88\x01\x01\x12\x15\n" +
 	"\x03max\x18\x04 \x01(\x03H\x01R\x03max\x88\x01\x01\x12\x1b\n" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12%\n" +
-	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quotaB\x06\n" +
+	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x18\n" +
+	"\areceipt\x18\a \x01(\tR\areceiptB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xa5\x01\n" +
 	"\rIncrByRequest\x121\n" +

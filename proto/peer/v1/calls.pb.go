@@ -2612,7 +2612,9 @@ type ChangeRowsRequest struct {
 	// Changes after this position are returned. 2^64-1 requests only the current position.
 	After uint64 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
 	// How long to wait for a change, in microseconds.
-	Wait          uint64 `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	Wait uint64 `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	// See graph.ChangesRequest.Tick.
+	Tick          bool `protobuf:"varint,4,opt,name=tick,proto3" json:"tick,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2668,16 +2670,27 @@ func (x *ChangeRowsRequest) GetWait() uint64 {
 	return 0
 }
 
+func (x *ChangeRowsRequest) GetTick() bool {
+	if x != nil {
+		return x.Tick
+	}
+	return false
+}
+
 type ChangeRowsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Timeline uint64                 `protobuf:"varint,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	Owners   []*ShardDescriptor     `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
+	// See graph.ChangeRows.Time.
+	Time   int64              `protobuf:"varint,8,opt,name=time,proto3" json:"time,omitempty"`
+	Owners []*ShardDescriptor `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
 	// Set if the shard was created by a split.
 	Origin  *SplitOrigin `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`
 	Floor   uint64       `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
 	Through uint64       `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
 	// Change log rows in their storage encoding.
-	Rows          [][]byte `protobuf:"bytes,6,rep,name=rows,proto3" json:"rows,omitempty"`
+	Rows [][]byte `protobuf:"bytes,6,rep,name=rows,proto3" json:"rows,omitempty"`
+	// See graph.ChangeRows.FloorTime.
+	FloorTime     int64 `protobuf:"varint,7,opt,name=floor_time,json=floorTime,proto3" json:"floor_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2719,6 +2732,13 @@ func (x *ChangeRowsResponse) GetTimeline() uint64 {
 	return 0
 }
 
+func (x *ChangeRowsResponse) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
 func (x *ChangeRowsResponse) GetOwners() []*ShardDescriptor {
 	if x != nil {
 		return x.Owners
@@ -2752,6 +2772,13 @@ func (x *ChangeRowsResponse) GetRows() [][]byte {
 		return x.Rows
 	}
 	return nil
+}
+
+func (x *ChangeRowsResponse) GetFloorTime() int64 {
+	if x != nil {
+		return x.FloorTime
+	}
+	return 0
 }
 
 type SplitOrigin struct {
@@ -3000,6 +3027,7 @@ type CounterEdit struct {
 	WriterLow     uint64 `protobuf:"fixed64,14,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
 	Sequence      uint64 `protobuf:"varint,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	AgeMillis     uint64 `protobuf:"varint,16,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
+	Receipt       string `protobuf:"bytes,17,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3144,6 +3172,13 @@ func (x *CounterEdit) GetAgeMillis() uint64 {
 		return x.AgeMillis
 	}
 	return 0
+}
+
+func (x *CounterEdit) GetReceipt() string {
+	if x != nil {
+		return x.Receipt
+	}
+	return ""
 }
 
 type EditResult struct {
@@ -4687,18 +4722,22 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tneighbors\x18\x02 \x03(\x06R\tneighbors\"6\n" +
 	"\x0eFoundNeighbors\x12\x0e\n" +
 	"\x02at\x18\x01 \x03(\rR\x02at\x12\x14\n" +
-	"\x05times\x18\x02 \x03(\x12R\x05times\"S\n" +
+	"\x05times\x18\x02 \x03(\x12R\x05times\"g\n" +
 	"\x11ChangeRowsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x12\n" +
-	"\x04wait\x18\x03 \x01(\x04R\x04wait\"\xd4\x01\n" +
+	"\x04wait\x18\x03 \x01(\x04R\x04wait\x12\x12\n" +
+	"\x04tick\x18\x04 \x01(\bR\x04tick\"\x87\x02\n" +
 	"\x12ChangeRowsResponse\x12\x1a\n" +
-	"\btimeline\x18\x01 \x01(\x04R\btimeline\x120\n" +
+	"\btimeline\x18\x01 \x01(\x04R\btimeline\x12\x12\n" +
+	"\x04time\x18\b \x01(\x03R\x04time\x120\n" +
 	"\x06owners\x18\x02 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12,\n" +
 	"\x06origin\x18\x03 \x01(\v2\x14.peer.v1.SplitOriginR\x06origin\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12\x12\n" +
-	"\x04rows\x18\x06 \x03(\fR\x04rows\"9\n" +
+	"\x04rows\x18\x06 \x03(\fR\x04rows\x12\x1d\n" +
+	"\n" +
+	"floor_time\x18\a \x01(\x03R\tfloorTime\"9\n" +
 	"\vSplitOrigin\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\rR\x06parent\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x04R\x04base\"q\n" +
@@ -4713,7 +4752,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
 	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
-	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xfa\x03\n" +
+	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\x94\x04\n" +
 	"\vCounterEdit\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x1e\n" +
@@ -4737,7 +4776,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"writer_low\x18\x0e \x01(\x06R\twriterLow\x12\x1a\n" +
 	"\bsequence\x18\x0f \x01(\x04R\bsequence\x12\x1d\n" +
 	"\n" +
-	"age_millis\x18\x10 \x01(\x04R\tageMillisB\x06\n" +
+	"age_millis\x18\x10 \x01(\x04R\tageMillis\x12\x18\n" +
+	"\areceipt\x18\x11 \x01(\tR\areceiptB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xe3\x01\n" +
 	"\n" +
