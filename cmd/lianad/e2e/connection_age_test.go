@@ -131,7 +131,7 @@ func TestConnectionAgeMovesClientsToNewGateway(t *testing.T) {
 		check()
 	}
 	stored, err := storage.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: views.Key}})
-	if err != nil || stored.GetValue() != increments.Load() {
+	if err != nil || stored.Counters[0].Value != increments.Load() {
 		t.Errorf("got %v, %v; want %d increments", stored, err, increments.Load())
 	}
 	checkTransfersAcrossConnections(t, grpcFront.addr, storage)

@@ -2,7 +2,6 @@ package commands
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +14,6 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/graph"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 type exportFlags struct {

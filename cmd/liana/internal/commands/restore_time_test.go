@@ -242,7 +242,7 @@ func listBackups(t *testing.T, location string) (infos []backupInfo) {
 	return infos
 }
 
-func awaitArchive(t *testing.T, location string, commitTime int64) {
+func awaitArchived(t *testing.T, location string, commitTime int64) {
 	t.Helper()
 	eventually(t, "the changes are archived", func() bool {
 		return slices.ContainsFunc(listBackups(t, location),
@@ -250,7 +250,7 @@ func awaitArchive(t *testing.T, location string, commitTime int64) {
 	})
 }
 
-func exportedEdges(t *testing.T, conn *grpc.ClientConn) map[historyEdge]string {
+func exportedHistory(t *testing.T, conn *grpc.ClientConn) map[historyEdge]string {
 	edges := map[historyEdge]string{}
 	err := cli.Receive(t.Context(), time.Minute, lianav1.NewAdminClient(conn).ExportEdges,
 		&lianav1.ExportEdgesRequest{}, func(resp *lianav1.ExportEdgesResponse) error {
@@ -269,7 +269,7 @@ func exportedEdges(t *testing.T, conn *grpc.ClientConn) map[historyEdge]string {
 // compare checks the edges, the counts of incoming edges and labels, and all counters of a node.
 func (m historyModel) compare(n *schemaNode, conn *grpc.ClientConn) {
 	n.t.Helper()
-	want, got := m.visibleEdges(), exportedEdges(n.t, conn)
+	want, got := m.visibleEdges(), exportedHistory(n.t, conn)
 	for _, e := range slices.Concat(slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(got))) {
 		if got[e] != want[e] {
 			n.t.Fatalf("edge %v is %q, want %q", e, got[e], want[e])
@@ -323,7 +323,7 @@ func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location stri
 	for e := range m.unfollowed {
 		n.want(fmt.Sprintf("edge add %s follow %s --time %d", e.src, e.dst, firstEdgeTime), "")
 	}
-	if got := exportedEdges(n.t, conn); !maps.Equal(got, m.edges) {
+	if got := exportedHistory(n.t, conn); !maps.Equal(got, m.edges) {
 		n.t.Fatalf("after unhiding and late adds, the edges are\n%v, want\n%v", got, m.edges)
 	}
 	n.want("check", "clean")
@@ -380,7 +380,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	w.write(30)
 	checkpoint()
 
-	awaitArchive(t, location, w.time)
+	awaitArchived(t, location, w.time)
 	kill()
 	w.write(30)
 	first.retry("cluster split 1") // The archiver must find the new shard's first changes in its parent's log.
@@ -391,7 +391,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	checkpoint()
 
 	startArchiveProcess(t, addrs, location)
-	awaitArchive(t, location, w.time)
+	awaitArchived(t, location, w.time)
 	killSecond := startArchiveProcess(t, first.addr, location)
 	w.job("delete", "note:4")
 	first.retry("backup create " + location)
@@ -402,7 +402,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	maps.DeleteFunc(w.edges, func(e historyEdge, _ string) bool { return e.src == "user:5" && e.edgeType == "like" })
 	checkpoint()
 	first.retry("edge add user:200 seen note:200") // No restore may include this edge.
-	awaitArchive(t, location, commitTime(t, conn))
+	awaitArchived(t, location, commitTime(t, conn))
 	broker.Replay(t, func(c *sinktest.Copy) error {
 		if _, ok := c.Edges[sinktest.EdgeKey{Src: "user:200", Type: "seen", Dst: "note:200"}]; !ok {
 			return errors.New("the last edge is missing")
@@ -512,20 +512,20 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 		}
 		n.want("import edges --mode online --duplicates last "+testenv.WriteFile(t, "likes.jsonl", rows.String()), "")
 	}
-	at, want := commitTime(t, conn), exportedEdges(t, conn)
+	at, want := commitTime(t, conn), exportedHistory(t, conn)
 	ctx, stop := context.WithCancel(t.Context())
 	exited := make(chan int)
 	go func() {
 		args := []string{"--addr", n.Info().GRPCAddr, "backup", "archive", location}
 		exited <- Run(ctx, args, Config{Stdout: io.Discard, Stderr: t.Output()})
 	}()
-	awaitArchive(t, location, at)
+	awaitArchived(t, location, at)
 	if stop(); <-exited != 0 {
 		t.Error("the archiver failed when it was stopped")
 	}
 	restore := fmt.Sprintf("restore %s --yes --scratch %s --to-time %d", location, t.TempDir(), at)
 	n.want(restore, "restored")
-	if got := exportedEdges(t, conn); len(got) != edges || !maps.Equal(got, want) {
+	if got := exportedHistory(t, conn); len(got) != edges || !maps.Equal(got, want) {
 		t.Errorf("the %d restored edges differ from the %d original ones", len(got), len(want))
 	}
 

@@ -50,10 +50,10 @@ func startCommand(t *testing.T, args ...string) (stop func()) {
 // likingApp is an application with its likes in MySQL. want is what its users must see, whatever the
 // operator does.
 type likingApp struct {
-	t     *testing.T
-	db    *debeziumtest.MySQL
-	rng   *rand.Rand
-	want  sinktest.Data
+	t    *testing.T
+	db   *debeziumtest.MySQL
+	rng  *rand.Rand
+	want sinktest.Data
 }
 
 func likeKey(user, note int) sinktest.EdgeKey {
