@@ -114,7 +114,8 @@ func admitRequest(caller *auth.Caller, req any) error {
 	if unknown := req.(proto.Message).ProtoReflect().GetUnknown(); len(unknown) > 0 {
 		number, _, _ := protowire.ConsumeTag(unknown)
 		return graph.Invalidf("request", "the fields of this server's version",
-			"it or a message in it has the unknown field number %d; upgrade the server or do not set that field", number)
+			"it or a message in it has the unknown field number %d; upgrade the server or do not set that field",
+			number)
 	}
 	return caller.AdmitRequest()
 }

@@ -54,6 +54,8 @@ type Change struct {
 	OldLabels []string
 	// Expired is true if Kind is EdgeDeleted and the edge reached its ExpireAt.
 	Expired bool
+	// ByJob is true if Kind is EdgeDeleted because a vertex of the edge was deleted or its list was cleared.
+	ByJob bool
 	// These fields describe the new state of a counter. Delta is Value minus the previous value.
 	Counter      Counter
 	Value, Delta int64
@@ -70,7 +72,7 @@ func fromChange(c *pb.Change) Change {
 	return Change{
 		Kind: ChangeKind(c.Kind), CommitTime: fromMicros(c.CommitTime),
 		Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime), OldProperties: c.OldProperties,
-		OldLabels: c.OldLabels, Expired: c.Expired,
+		OldLabels: c.OldLabels, Expired: c.Expired, ByJob: c.ByJob,
 		Counter: Counter{fromVertex(c.Counter.GetVertex()), c.Counter.GetMetric(), c.Counter.GetKey()},
 		Value:   c.Value, Delta: c.Delta, Deleted: c.Deleted, ExpireAt: fromMicros(c.ExpireAt),
 		Slot: c.Slot, Position: c.Position,

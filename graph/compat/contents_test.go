@@ -164,7 +164,8 @@ func (s *server) export() *contents {
 	for _, m := range receiveAll(s.t, call(s, s.admin.ExportCounters, &pb.ExportCountersRequest{})) {
 		for _, e := range m.Counters {
 			if !isDerived(e.Metric) {
-				c.counters[counterName(e.Vertex, e.Metric, e.Key+string(e.BinaryKey))] = counterValue{e.Value, e.ExpireAt}
+				name := counterName(e.Vertex, e.Metric, e.Key+string(e.BinaryKey))
+				c.counters[name] = counterValue{e.Value, e.ExpireAt}
 			}
 		}
 	}
@@ -201,7 +202,8 @@ func (s *server) diffLists(want *contents) (text string) {
 		}
 		for _, label := range append([]string{""}, e.Labels...) {
 			for _, l := range []list{
-				{vertexName(e.Src), e.Type, pb.Direction_OUT, label}, {vertexName(e.Dst), e.Type, pb.Direction_IN, label},
+				{vertexName(e.Src), e.Type, pb.Direction_OUT, label},
+				{vertexName(e.Dst), e.Type, pb.Direction_IN, label},
 			} {
 				lists[l] = append(lists[l], describeEdge(e))
 			}

@@ -124,7 +124,8 @@ func (s *server) checkRestored(want *contents, rounds int) {
 func (f fixture) checkTokens(s *server, want *contents) {
 	for _, token := range []string{f.OldToken, f.NewToken, f.OldToken + "." + f.NewToken} {
 		resp := call(s, s.graph.HasEdge, &pb.HasEdgeRequest{
-			Src: vertex("user:101"), Type: "like", Dst: vertex("comment:101"), Consistency: &pb.Consistency{Token: token},
+			Src: vertex("user:101"), Type: "like", Dst: vertex("comment:101"),
+			Consistency: &pb.Consistency{Token: token},
 		})
 		if !resp.Exists {
 			s.t.Errorf("a read with the token %s does not find the edge", token)
@@ -147,7 +148,8 @@ func (f fixture) checkTokens(s *server, want *contents) {
 // checkResumeToken applies the changes after round 1 to the contents of that round.
 func (f fixture) checkResumeToken(s *server, want *contents) {
 	c := readContents(s.t, f.dir, 1)
-	watch := call(s, pb.NewChangesClient(s.conn).Watch, &pb.WatchRequest{ResumeToken: f.ResumeToken, UntilCaughtUp: true})
+	watch := call(s, pb.NewChangesClient(s.conn).Watch,
+		&pb.WatchRequest{ResumeToken: f.ResumeToken, UntilCaughtUp: true})
 	for _, m := range receiveAll(s.t, watch) {
 		for _, change := range m.Changes {
 			ref := change.Counter
@@ -195,7 +197,8 @@ func (r round) checkQuotas() {
 	share := r.increment("note:$01/shares", 1)
 	share.Quota = dailyQuota(5)
 	_, counterErr := r.counters.IncrBy(r.ctx, &pb.IncrByRequest{Increment: share})
-	_, edgeErr := r.graph.AddEdge(r.ctx, &pb.AddEdgeRequest{Edge: r.edge("user:$08 like note:9", 0), Quota: dailyQuota(1)})
+	_, edgeErr := r.graph.AddEdge(r.ctx,
+		&pb.AddEdgeRequest{Edge: r.edge("user:$08 like note:9", 0), Quota: dailyQuota(1)})
 	if reason(counterErr) != "QUOTA_EXCEEDED" || reason(edgeErr) != "QUOTA_EXCEEDED" {
 		r.t.Errorf("round %d: writes beyond their quotas return %v and %v", r.number, counterErr, edgeErr)
 	}

@@ -31,7 +31,7 @@ func TestReceiptsAreErasedWithTheirOwners(t *testing.T) {
 	t.Parallel()
 	schema, err := graph.ParseSchema([]byte(receiptSchema))
 	graphtest.Must(t, err)
-	node := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = schema })
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards = schema, 1 })
 	quota := &graph.Quota{Name: "q", Limit: 9, PeriodSeconds: 86400} // Its rows precede the receipts.
 	want := map[graph.CounterRef]bool{}
 	for id := range uint64(200) {
@@ -70,7 +70,8 @@ func TestReceiptsAreErasedWithTheirOwners(t *testing.T) {
 	if got := exportAll(node, 1, snapshot.ExportQuery{Counters: true}).Counters; len(got) != len(want) {
 		t.Errorf("exported %d counters, want %d", len(got), len(want))
 	}
-	node.SplitRandomShard(rand.New(rand.NewSource(1)), 4)
+	node.SplitRandomShard(rand.New(rand.NewSource(1)), 1)
+	node.Config.Owners, node.Config.Replicas = node.Store.Meta().Owners(), []uint32{0, 1}
 	node.Reopen()
 	add(graph.ErrConditionFailed)
 

@@ -176,8 +176,9 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 	}
 }
 
-// Watch and the cache learn of changes only from the change log.
-func TestQuotasAndRequestIDsAreNotLogged(t *testing.T) {
+// Watch and the cache learn of changes only from the change log. The usage of a quota has a position in it,
+// but only the change archive reads that record.
+func TestQuotasAndRequestIDsAreNotChanges(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	user, note := crossShardPair(node)
 	slot := graph.SlotOf(graph.Vertex{Type: 1, ID: user})
@@ -189,8 +190,12 @@ func TestQuotasAndRequestIDsAreNotLogged(t *testing.T) {
 	}
 	node.Mutate(add)
 	node.Mutate(add)
-	if changes := lastChange(node, slot) - before; changes != 1 {
-		t.Errorf("got %d changes, want 1", changes)
+	var changes []graph.Position
+	_, err := readChanges(node, node.Store.Meta().ShardOf(slot), before,
+		func(c *graph.Change) { changes = append(changes, c.Position) })
+	graphtest.Must(t, err)
+	if last := lastChange(node, slot); len(changes) != 1 || changes[0] != last {
+		t.Errorf("got changes at the positions %v, want one at %d", changes, last)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/url"
 	"path"
 	"regexp"
 	"slices"
@@ -57,10 +56,10 @@ func (s SegmentInfo) name() string {
 	if s.More {
 		name += "_more"
 	}
-	return path.Join(ChangesDir, url.PathEscape(s.ClusterID), name)
+	return path.Join(ChangesDir, s.ClusterID, name)
 }
 
-var segmentName = regexp.MustCompile(`^` + ChangesDir + `/([^/]+)/([^_]+)_([0-9a-f]{16})_([0-9a-f]{16})?(_more)?$`)
+var segmentName = regexp.MustCompile(`^` + ChangesDir + `/([\w-]+)/([^_]+)_([0-9a-f]{16})_([0-9a-f]{16})?(_more)?$`)
 
 // parseSegmentName reports whether name is exactly where PutSegment stores a segment.
 func parseSegmentName(name string) (s SegmentInfo, ok bool) {
@@ -68,9 +67,8 @@ func parseSegmentName(name string) (s SegmentInfo, ok bool) {
 	if match == nil {
 		return s, false
 	}
-	cluster, _ := url.PathUnescape(match[1]) // After an error, the names differ.
-	t, _ := time.Parse(segmentTimeLayout, match[2])
-	s = SegmentInfo{ClusterID: cluster, ID: match[3], Parent: match[4], Time: t.UnixMicro(), More: match[5] != ""}
+	t, _ := time.Parse(segmentTimeLayout, match[2]) // After an error, the names differ.
+	s = SegmentInfo{ClusterID: match[1], ID: match[3], Parent: match[4], Time: t.UnixMicro(), More: match[5] != ""}
 	return s, s.name() == name
 }
 
@@ -102,7 +100,11 @@ func decodeSegment(content []byte) (*Segment, error) {
 // PutSegment sets s.ID and stores s durably.
 func (r *Repository) PutSegment(ctx context.Context, s *Segment) error {
 	content, err := s.encode()
-	if s.ID = segmentID(content); err == nil {
+	s.ID = segmentID(content)
+	if info, ok := parseSegmentName(s.name()); !ok || info != s.SegmentInfo {
+		return fmt.Errorf("change archive: the cluster ID %q cannot be part of a file name", s.ClusterID)
+	}
+	if err == nil {
 		err = r.storage.Write(ctx, s.name(), r.codec.encode(content))
 	}
 	if err != nil {

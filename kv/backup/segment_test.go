@@ -16,7 +16,7 @@ import (
 func TestGoldenSegment(t *testing.T) {
 	want := &Segment{
 		SegmentInfo: SegmentInfo{
-			ClusterID: "c/d", Parent: "0123456789abcdef", Time: 1_797_487_262_000_001, More: true,
+			ClusterID: "c-d", Parent: "0123456789abcdef", Time: 1_797_487_262_000_001, More: true,
 		},
 		FeatureLevel: 7, Start: []LogPosition{{0, 4095, 3, 4}}, End: []LogPosition{{0, 9, 3, 5}, {10, 4095, 3, 6}},
 		Rows: [][]byte{{1, 2}, {3}},

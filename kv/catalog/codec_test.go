@@ -33,6 +33,7 @@ func TestGoldenFormat(t *testing.T) {
 func fullSample() *Map {
 	m := withKeys()
 	m.Bootstrapping, m.LastBackup, m.DeletionVersion = true, 1_797_487_262, 840
+	m.ArchiveTime = 1_797_487_300
 	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}
 	m.Shards[1].Splitting, m.Shards[1].Version = &Split{At: 1500, New: 10}, 2
 	return m

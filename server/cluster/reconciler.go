@@ -122,8 +122,8 @@ func (l *reconciler) runRound(ctx context.Context) {
 	}
 	l.warnings.set(warnings)
 	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
-		l.proposeEdits(ctx, mp, slices.Concat(
-			correctiveEdits(mp, groups, status), plannedEdits(mp, status), l.gatewayEdits(mp, now), l.levelEdits(mp, now)))
+		l.proposeEdits(ctx, mp, slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status),
+			l.gatewayEdits(mp, now), l.levelEdits(mp, now)))
 		l.balanceLeaders(ctx, mp, reports, groups, status)
 	}
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {

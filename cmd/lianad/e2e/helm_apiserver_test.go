@@ -47,7 +47,8 @@ current-context: test
 		"--tls-cert-file", ca.file("server.pem"), "--tls-private-key-file", ca.file("server.key"),
 		"--token-auth-file", testenv.WriteFile(t, "tokens.csv", "secret,test,test,system:masters\n"),
 		"--authorization-mode", "RBAC", "--service-account-issuer", "https://kubernetes.default.svc",
-		"--service-account-key-file", ca.file("server.pem"), "--service-account-signing-key-file", ca.file("server.key"))
+		"--service-account-key-file", ca.file("server.pem"),
+		"--service-account-signing-key-file", ca.file("server.key"))
 	c.await("kubectl get --raw /readyz", "ok")
 	c.start("kube-controller-manager", "--kubeconfig", kubeconfig, "--leader-elect=false", "--secure-port", "0",
 		"--controllers", "statefulset,deployment,replicaset,job,garbagecollector,persistentvolume-binder,disruption",

@@ -145,7 +145,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	if err := os.WriteFile(identity, []byte(other), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, startArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that created it")
+	launch(t, startArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that wrote it")
 
 	// Combine the identity file of one node with the data of another.
 	if err := os.Remove(identity); err != nil {

@@ -287,7 +287,8 @@ func TestRollingUpgradeUnderLoad(t *testing.T) {
 	}
 	roll(newer)
 	roll(older) // The default delay leaves time for this.
-	roll(newer, "--config", testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("cluster: {feature_level_delay: %v}", delay)))
+	roll(newer, "--config",
+		testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("cluster: {feature_level_delay: %v}", delay)))
 	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == newer })
 	// The leader measures the delay from its last look at the cluster map, which can be one round old.
 	if elapsed := time.Since(lastStart); elapsed < delay-2*time.Second {

@@ -82,7 +82,9 @@ const (
 	flagProps   = 0x20
 	flagKey     = 0x80
 
-	flagExpired = 0x40 // only in a RecDelete
+	// Only a RecDelete has these flags.
+	flagExpired = 0x40
+	flagByJob   = flagKey
 
 	// Only counter records have these flags, so they reuse the bits of edge records.
 	flagExpires = flagProps
@@ -102,6 +104,7 @@ type Record struct {
 	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
 	Expired  bool   // for RecDelete in a change log, the edge reached its expiry
+	ByJob    bool   // for RecDelete in a change log, a job deleted the edge
 
 	Metric   graph.Metric
 	Key      string // free-form counter
@@ -189,7 +192,7 @@ func (w *RowWriter) Add(r *Record) {
 	if len(r.Props) > 0 {
 		head |= flagProps
 	}
-	if r.Key != "" {
+	if r.Key != "" || r.ByJob {
 		head |= flagKey
 	}
 	if r.ExpireAt != 0 {
@@ -293,7 +296,7 @@ func (r *RowReader) Next() bool {
 	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
 		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
 		rec.List.Type = graph.EdgeType(in.Uint16())
-		rec.Neighbor, rec.Expired = in.Uvarint(), head&flagExpired != 0
+		rec.Neighbor, rec.Expired, rec.ByJob = in.Uvarint(), head&flagExpired != 0, head&flagByJob != 0
 		rec.Time = r.time + in.Varint()
 		r.time = rec.Time
 		if rec.Kind == RecUpdate {
@@ -362,7 +365,7 @@ func changeOf(r *Record) (graph.Change, error) {
 			RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated,
 		}[r.Kind]
 		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
-		if c.OldProps, c.Expired = r.OldProps, r.Expired; r.Kind == RecDelete {
+		if c.OldProps, c.Expired, c.ByJob = r.OldProps, r.Expired, r.ByJob; r.Kind == RecDelete {
 			c.Edge.Props, c.OldProps = nil, r.Props
 		}
 	case RecSync:

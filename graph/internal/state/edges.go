@@ -80,8 +80,8 @@ func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, err
 type deletion struct {
 	// time is when the delete happened, for a type that resolves conflicts by time. A deleted edge's own time
 	// counts if it is later.
-	time    int64
-	expired bool
+	time           int64
+	expired, byJob bool
 }
 
 // delete deletes a forward edge, whether it is visible or hidden.
@@ -95,8 +95,9 @@ func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 	case err != nil:
 		return 0, l.wrap(err)
 	case found:
-		rec := codec.Record{Kind: codec.RecDelete, Time: old.Time, Props: onlyLabels(old.Props), Expired: d.expired}
-		err = ew.logAndSend(f, l, rec)
+		err = ew.logAndSend(f, l, codec.Record{
+			Kind: codec.RecDelete, Time: old.Time, Props: onlyLabels(old.Props), Expired: d.expired, ByJob: d.byJob,
+		})
 	default:
 		old, found, err = ew.deleteHidden(f)
 	}
@@ -135,7 +136,7 @@ func (ew *edgeWriter) logRecord(rec *codec.Record) graph.Position {
 func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 	rec.List, rec.Neighbor, rec.OldProps = f.inverseList(), f.src, nil
 	if rec.Kind == codec.RecDelete {
-		rec.Props, rec.Expired = nil, false
+		rec.Props, rec.Expired, rec.ByJob = nil, false, false
 	}
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
 	if local {

@@ -106,7 +106,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	case state == graph.VertexDeleting:
 		// Delete the edge now instead of hiding it. The job that deletes the vertex scans hidden edges
 		// first, so it could miss an edge that is hidden after that scan.
-		_, err := ew.delete(f, deletion{time: ew.marks.byVertex[f.list().Vertex].StartTime})
+		_, err := ew.delete(f, deletion{time: ew.marks.byVertex[f.list().Vertex].StartTime, byJob: true})
 		return err
 	case state.HidesEdges():
 		set, unset = set|codec.HiddenBySource, unset&^codec.HiddenBySource
@@ -295,6 +295,6 @@ func (ew *edgeWriter) changeOnBehalfOf(bit byte, request *codec.Record, f forwar
 			return err
 		}
 	}
-	_, err := ew.delete(f, deletion{time: request.Time})
+	_, err := ew.delete(f, deletion{time: request.Time, byJob: true})
 	return err
 }

@@ -32,8 +32,8 @@ func newJobCluster(t *testing.T, numShards int) *jobCluster {
 		testCluster: newTestCluster(t, numShards), states: map[graph.Vertex]graph.VertexState{},
 		uncertain: map[graphtest.EdgeKey]bool{},
 	}
-	for _, m := range s.machines {
-		s.apply(m, true, codec.EncodeInit(77, graphtest.WithFriends(), numShards))
+	for _, id := range s.ids() {
+		s.apply(s.machines[id], true, codec.EncodeInit(77, graphtest.WithFriends(), numShards))
 	}
 	return s
 }

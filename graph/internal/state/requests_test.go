@@ -139,6 +139,7 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 	for i, change := range []func(e *graph.CounterEdit){
 		func(e *graph.CounterEdit) { e.Counter.Key = sameSlot },
 		func(e *graph.CounterEdit) { e.Value = 2 },
+		func(e *graph.CounterEdit) { e.Receipt = "r" },
 		func(e *graph.CounterEdit) { e.Kind = counter.Put },
 		func(e *graph.CounterEdit) { e.If = counter.IfPresent },
 		func(e *graph.CounterEdit) { e.ExpireAt++ },
@@ -148,7 +149,6 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 		func(e *graph.CounterEdit) { e.Bounds.HasMax = false },
 		func(e *graph.CounterEdit) { e.Bounds.HasMin = true },
 		func(e *graph.CounterEdit) { e.Quota = &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 1} },
-		func(e *graph.CounterEdit) { e.Receipt = "r" },
 	} {
 		other := first
 		change(&other)

@@ -390,7 +390,10 @@ type Change struct {
 	// For EDGE_UPDATED and EDGE_DELETED, the previous labels of the edge.
 	OldLabels []string `protobuf:"bytes,13,rep,name=old_labels,json=oldLabels,proto3" json:"old_labels,omitempty"`
 	// For EDGE_DELETED, true if the edge reached its expire_at.
-	Expired       bool `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
+	Expired bool `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
+	// For EDGE_DELETED, true if the edge was deleted because one of its vertices was deleted or its list was
+	// cleared, and not by a write to this edge.
+	ByJob         bool `protobuf:"varint,15,opt,name=by_job,json=byJob,proto3" json:"by_job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -523,6 +526,13 @@ func (x *Change) GetExpired() bool {
 	return false
 }
 
+func (x *Change) GetByJob() bool {
+	if x != nil {
+		return x.ByJob
+	}
+	return false
+}
+
 var File_liana_v1_changes_proto protoreflect.FileDescriptor
 
 const file_liana_v1_changes_proto_rawDesc = "" +
@@ -544,7 +554,7 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x04rows\x18\x02 \x03(\fR\x04rows\"^\n" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\x9c\x04\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xb3\x04\n" +
 	"\x06Change\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.ChangeKindR\x04kind\x12\"\n" +
 	"\x04edge\x18\x02 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x19\n" +
@@ -562,7 +572,8 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x0eold_properties\x18\f \x03(\v2#.liana.v1.Change.OldPropertiesEntryR\roldProperties\x12\x1d\n" +
 	"\n" +
 	"old_labels\x18\r \x03(\tR\toldLabels\x12\x18\n" +
-	"\aexpired\x18\x0e \x01(\bR\aexpired\x1a@\n" +
+	"\aexpired\x18\x0e \x01(\bR\aexpired\x12\x15\n" +
+	"\x06by_job\x18\x0f \x01(\bR\x05byJob\x1a@\n" +
 	"\x12OldPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*r\n" +

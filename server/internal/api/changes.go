@@ -265,7 +265,8 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 		return nil, err
 	}
 	def, _ := sc.EdgeTypeByID(c.List.Type)
-	out.OldTime, out.OldProperties, out.OldLabels, out.Expired = c.OldTime, old.Properties, old.Labels, c.Expired
+	out.OldTime, out.OldProperties, out.OldLabels = c.OldTime, old.Properties, old.Labels
+	out.Expired, out.ByJob = c.Expired, c.ByJob
 	out.Edge = &pb.Edge{
 		Type: def.Name, Time: c.Edge.Time,
 		Src: sc.encodeChangedVertex(c.List.Vertex, c.StringID),

@@ -131,9 +131,10 @@ const importRecoveredHelp = `Add edges that were deleted by mistake back to the 
 a scratch cluster that was restored to the time of --after. See docs/undo.md for the whole procedure.
 
 --after and --until give the period of the mistake, as "liana vertex jobs --finished" prints it. The
-first delete of an edge in that period counts as the mistake's, so keep the period short. For a dropped
-type, give the same time twice. An edge is skipped if it has been changed in any other way, so later
-likes and unlikes remain, and it is safe to run the command again.
+command undoes the deletes that "liana vertex delete" and "liana edge clear" made in that period. With
+--by-client, it undoes those of clients instead, including users' own, so keep the period short. For a
+dropped type, give the same time twice. An edge is skipped if it has been changed in any other way, so
+later likes and unlikes remain, and it is safe to run the command again.
 
 Select the edges with the same flags as for the export. The command reads their history from the change
 log, and also from the change archive in --archive LOCATION. It imports nothing unless that history
@@ -175,19 +176,7 @@ func newImportRecoveredCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			err = env.Out.Value(s, func(w io.Writer) {
-				fmt.Fprintf(w, "recovered %d, skipped %d, rejected %d\n", s.Recovered, s.Skipped, s.Rejected)
-				if s.Retimed > 0 {
-					fmt.Fprintln(w, "the edges of types with conflicts.by_time have the time just after --until")
-				}
-				if opts.DryRun {
-					fmt.Fprintln(w, "dry run: nothing was imported")
-				}
-			})
-			if err == nil && s.Rejected > 0 {
-				return &cli.ExitError{Code: exitPartial}
-			}
-			return err
+			return printRecovered(env, s, opts.DryRun)
 		},
 	}
 	flags := cmd.Flags()
@@ -195,10 +184,27 @@ func newImportRecoveredCommand(env *cli.Env) *cobra.Command {
 	flags.StringVar(&until, "until", "", "the time at which the mistake had deleted its last edge (required)")
 	flags.StringVar(&location, "archive", "", "the `LOCATION` of the live cluster's backups and change archive")
 	flags.StringVar(&opts.EdgeType, "type", "", "recover the edges of this type")
+	flags.BoolVar(&opts.ByClient, "by-client", false, "undo the deletes of single edges instead of those of a job")
 	flags.BoolVar(&opts.DryRun, "dry-run", false, "count the edges that would be sent, and import nothing")
 	addFilterFlags(cmd, "recover the edges from and to")
 	cmd.MarkFlagsOneRequired("vertex", "vertex-type", "type")
 	return withLocation(cmd)
+}
+
+func printRecovered(env *cli.Env, s undo.Summary, dryRun bool) error {
+	err := env.Out.Value(s, func(w io.Writer) {
+		fmt.Fprintf(w, "recovered %d, skipped %d, rejected %d\n", s.Recovered, s.Skipped, s.Rejected)
+		if s.Retimed > 0 {
+			fmt.Fprintln(w, "the edges of types with conflicts.by_time have the time just after --until")
+		}
+		if dryRun {
+			fmt.Fprintln(w, "dry run: nothing was imported")
+		}
+	})
+	if err == nil && s.Rejected > 0 {
+		return &cli.ExitError{Code: exitPartial}
+	}
+	return err
 }
 
 // readOwnArchive implements undo.Options.Archive. It starts at the last backup before the given time,

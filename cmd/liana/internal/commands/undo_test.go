@@ -258,8 +258,8 @@ func TestRecoveryKeepsConcurrentWrites(t *testing.T) {
 	var log strings.Builder
 	conn := s.dial()
 	got, err := undo.Import(t.Context(), strings.NewReader(file), undo.Options{
-		Admin: lianav1.NewAdminClient(conn), Changes: lianav1.NewChangesClient(conn), Console: cli.Console{Stderr: &log},
-		EdgeType: "like", After: after, Until: until,
+		Admin: lianav1.NewAdminClient(conn), Changes: lianav1.NewChangesClient(conn),
+		Console: cli.Console{Stderr: &log}, EdgeType: "like", After: after, Until: until,
 		Graph: &racingGraph{lianav1.NewGraphClient(conn), func() {
 			for _, user := range []int{1, 2, likes - 1, likes - 2} {
 				s.run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
@@ -384,4 +384,31 @@ func TestRecoveryNeedsCompleteHistory(t *testing.T) {
 		flood()
 		return refused(" --dry-run --archive " + location)
 	})
+}
+
+// The period of a mistake can also contain deletes that must remain.
+func TestRecoveryTellsJobsFromClients(t *testing.T) {
+	t.Parallel()
+	s := startLianad(t)
+	for user := range 3 {
+		s.run(fmt.Sprintf("edge add user:%d like note:7", user))
+	}
+	file := filepath.Join(t.TempDir(), "note.jsonl")
+	s.run("export edges --vertex note:7 --output " + file)
+	after := time.Now().UnixMicro()
+	s.run("edge delete user:0 like note:7")
+	s.run("vertex delete note:7 --wait")
+	line := fmt.Sprintf("--addr %s import recovered %s --vertex note:7 --after %d --until %d",
+		s.addr, file, after, time.Now().UnixMicro())
+
+	r := liana(strings.Fields(line + " --by-client --dry-run")...)
+	if !strings.HasPrefix(r.stdout, "recovered 1, skipped 2") || !strings.Contains(r.stderr, "2 other deletes") {
+		t.Errorf("with --by-client, got %+v", r)
+	}
+	r = liana(strings.Fields(line)...)
+	edges := exportedData(s).Edges
+	_, revived := edges[likeKey(0, 7)]
+	if revived || len(edges) != 2 || !strings.Contains(r.stderr, "1 other deletes") {
+		t.Errorf("got %+v and the edges %v, want those of users 1 and 2", r, edges)
+	}
 }

@@ -28,6 +28,8 @@ type history struct {
 	// overlaps with the archive.
 	positions [graph.NumSlots]uint64
 	watch     *lianav1.WatchRequest
+	// otherDeletes counts the deletes in the period of the mistake that are not part of it.
+	otherDeletes int
 }
 
 type edgeHistory struct {
@@ -53,7 +55,8 @@ func (h *history) load(ctx context.Context) (err error) {
 	}
 	if h.EdgeType != "" {
 		if _, ok := h.schema.EdgeType(h.EdgeType); !ok {
-			return cli.Usagef("--type: the schema has no edge type %q; if it was dropped, add it again first", h.EdgeType)
+			return cli.Usagef("--type: the schema has no edge type %q; if it was dropped, add it again first",
+				h.EdgeType)
 		}
 		h.watch.EdgeTypes = []string{h.EdgeType}
 	}
@@ -98,7 +101,10 @@ func (h *history) apply(c *lianav1.Change) error {
 	key := h.edgeKey(c.Edge)
 	e := h.edges[key]
 	deleted := c.Kind == lianav1.ChangeKind_EDGE_DELETED
-	e.lost = deleted && !c.Expired && !e.hit && c.CommitTime > h.After && c.CommitTime <= h.Until
+	inPeriod := deleted && !c.Expired && c.CommitTime > h.After && c.CommitTime <= h.Until
+	if e.lost = inPeriod && !e.hit && c.ByJob != h.ByClient; inPeriod && !e.lost {
+		h.otherDeletes++
+	}
 	e.readded, e.deletedByUser = e.deletedByUser && !deleted, deleted && !e.lost
 	if e.hit = e.hit || e.lost; !deleted {
 		e.version = c.Edge

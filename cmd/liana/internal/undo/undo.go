@@ -5,12 +5,12 @@
 // change logs of the live cluster, and from its change archive if the logs no longer reach back to the
 // mistake. Without a complete history, [Import] writes nothing.
 //
-// A change does not record who made it, so the caller gives the period of the mistake. The first
-// delete of an edge in that period counts as the mistake's, and every other change as a user's. An edge
-// is added if its last change is the mistake's delete, or if it is in the export and has no changes,
-// as after a dropped type. The last version in the history takes precedence over the export, which
-// recovers edges that were written between the export's time and their deletion. The import's own
-// adds are changes too, so repeating it has no effect.
+// A delete records only whether a job or a client made it. The caller says which of the two made the
+// mistake, and in which period. The first such delete of an edge counts as the mistake's, and every
+// other change as a user's. An edge is added if its last change is the mistake's delete, or if it is in
+// the export and has no changes, as after a dropped type. The last version in the history takes
+// precedence over the export, which recovers edges that were written between the export's time and
+// their deletion. The import's own adds are changes too, so repeating it has no effect.
 //
 // An add never replaces an edge that a user has just created. But a user can add and delete an edge
 // after the import has read the history and before it writes. The import therefore reads the history
@@ -52,6 +52,8 @@ type Options struct {
 	EdgeType string
 	// The mistake's deletes were committed in the period (After, Until], in Unix microseconds.
 	After, Until int64
+	// ByClient says that a client made the mistake by deleting single edges. Otherwise a job made it.
+	ByClient bool
 	// Archive, if non-nil, passes the rows of the live cluster's change archive to visit, starting no later
 	// than After. It returns the commit time up to which they are complete.
 	Archive func(visit func(rows [][]byte) error) (end int64, err error)
@@ -82,6 +84,10 @@ func Import(ctx context.Context, file io.Reader, opts Options) (Summary, error) 
 	defer im.bar.Clear()
 	if err := im.load(ctx); err != nil {
 		return im.Summary, err
+	}
+	if im.otherDeletes > 0 {
+		opts.Console.Logf("%d other deletes in the period are not undone; "+
+			"set --by-client only if a program made the mistake by deleting single edges", im.otherDeletes)
 	}
 	lines := bufio.NewScanner(file)
 	for n := 1; lines.Scan(); n++ {
