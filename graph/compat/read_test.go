@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -153,7 +154,8 @@ func (f fixture) checkResumeToken(s *server, want *contents) {
 	for _, m := range receiveAll(s.t, watch) {
 		for _, change := range m.Changes {
 			ref := change.Counter
-			name := counterName(ref.GetVertex(), ref.GetMetric(), ref.GetKey()+string(ref.GetBinaryKey()))
+			key := strings.ReplaceAll(ref.GetKey(), "\uFFFD", "\xff") // Watch replaces invalid UTF-8.
+			name := counterName(ref.GetVertex(), ref.GetMetric(), key)
 			switch {
 			case change.Kind == pb.ChangeKind_EDGE_DELETED:
 				delete(c.edges, edgeName(change.Edge))

@@ -22,9 +22,9 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			Shard: r.GetShard(), After: graph.Position(r.GetAfter()), Wait: wait, Tick: r.GetTick(),
 		})
 		out := &peerv1.ChangeRowsResponse{
-			Time:     rows.Time,
 			Timeline: uint64(rows.Timeline), Owners: mapSlice(rows.Owners, descriptorToProto),
 			Floor: uint64(rows.Floor), FloorTime: rows.FloorTime, Through: uint64(rows.Through), Rows: rows.Rows,
+			Time: rows.Time,
 		}
 		if rows.Origin != nil {
 			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: uint64(rows.Origin.Base)}
@@ -93,10 +93,9 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 	}
 	rows := res.GetChangeRows()
 	out := graph.ChangeRows{
-		Time:     rows.GetTime(),
 		Timeline: graph.Timeline(rows.GetTimeline()), Owners: mapSlice(rows.GetOwners(), descriptorFromProto),
 		Floor: graph.Position(rows.GetFloor()), Through: graph.Position(rows.GetThrough()), Rows: rows.GetRows(),
-		FloorTime: rows.GetFloorTime(),
+		FloorTime: rows.GetFloorTime(), Time: rows.GetTime(),
 	}
 	if b := rows.GetOrigin(); b != nil {
 		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: graph.Position(b.GetBase())}

@@ -103,7 +103,7 @@ func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (g
 	return graph.ChangeRows{
 		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
 		Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
-		Floor:  5, Through: 9, Rows: [][]byte{{1, 2}},
+		Floor:  5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, FloorTime: 12,
 	}, e.record(ctx, []any{want})
 }
 
@@ -376,9 +376,9 @@ func TestCallsRoundTrip(t *testing.T) {
 		}, []any{
 			graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second, Tick: true},
 		}, []any{graph.ChangeRows{
-			Time: 11, Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
+			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
 			Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
-			Floor:  5, Through: 9, Rows: [][]byte{{1, 2}},
+			Floor:  5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, FloorTime: 12,
 		}}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)

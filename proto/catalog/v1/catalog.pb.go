@@ -39,12 +39,12 @@ type Map struct {
 	KeysVersion     uint64                 `protobuf:"varint,9,opt,name=keys_version,json=keysVersion,proto3" json:"keys_version,omitempty"`
 	Keys            []byte                 `protobuf:"bytes,10,opt,name=keys,proto3" json:"keys,omitempty"`
 	LastBackup      int64                  `protobuf:"varint,11,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
-	ArchiveTime     int64                  `protobuf:"varint,16,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
 	DeletionVersion uint64                 `protobuf:"varint,12,opt,name=deletion_version,json=deletionVersion,proto3" json:"deletion_version,omitempty"`
 	Level           uint32                 `protobuf:"varint,13,opt,name=level,proto3" json:"level,omitempty"`
 	Nodes           []*Node                `protobuf:"bytes,14,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The catalog's own group comes first, if it is included.
 	Shards        []*Shard `protobuf:"bytes,15,rep,name=shards,proto3" json:"shards,omitempty"`
+	ArchiveTime   int64    `protobuf:"varint,16,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,13 +156,6 @@ func (x *Map) GetLastBackup() int64 {
 	return 0
 }
 
-func (x *Map) GetArchiveTime() int64 {
-	if x != nil {
-		return x.ArchiveTime
-	}
-	return 0
-}
-
 func (x *Map) GetDeletionVersion() uint64 {
 	if x != nil {
 		return x.DeletionVersion
@@ -189,6 +182,13 @@ func (x *Map) GetShards() []*Shard {
 		return x.Shards
 	}
 	return nil
+}
+
+func (x *Map) GetArchiveTime() int64 {
+	if x != nil {
+		return x.ArchiveTime
+	}
+	return 0
 }
 
 type Node struct {
@@ -1863,12 +1863,12 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x04keys\x18\n" +
 	" \x01(\fR\x04keys\x12\x1f\n" +
 	"\vlast_backup\x18\v \x01(\x03R\n" +
-	"lastBackup\x12!\n" +
-	"\farchive_time\x18\x10 \x01(\x03R\varchiveTime\x12)\n" +
+	"lastBackup\x12)\n" +
 	"\x10deletion_version\x18\f \x01(\x04R\x0fdeletionVersion\x12\x14\n" +
 	"\x05level\x18\r \x01(\rR\x05level\x12&\n" +
 	"\x05nodes\x18\x0e \x03(\v2\x10.catalog.v1.NodeR\x05nodes\x12)\n" +
-	"\x06shards\x18\x0f \x03(\v2\x11.catalog.v1.ShardR\x06shards\"\xde\x01\n" +
+	"\x06shards\x18\x0f \x03(\v2\x11.catalog.v1.ShardR\x06shards\x12!\n" +
+	"\farchive_time\x18\x10 \x01(\x03R\varchiveTime\"\xde\x01\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +

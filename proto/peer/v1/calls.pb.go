@@ -2680,9 +2680,7 @@ func (x *ChangeRowsRequest) GetTick() bool {
 type ChangeRowsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Timeline uint64                 `protobuf:"varint,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	// See graph.ChangeRows.Time.
-	Time   int64              `protobuf:"varint,8,opt,name=time,proto3" json:"time,omitempty"`
-	Owners []*ShardDescriptor `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
+	Owners   []*ShardDescriptor     `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
 	// Set if the shard was created by a split.
 	Origin  *SplitOrigin `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`
 	Floor   uint64       `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
@@ -2690,7 +2688,9 @@ type ChangeRowsResponse struct {
 	// Change log rows in their storage encoding.
 	Rows [][]byte `protobuf:"bytes,6,rep,name=rows,proto3" json:"rows,omitempty"`
 	// See graph.ChangeRows.FloorTime.
-	FloorTime     int64 `protobuf:"varint,7,opt,name=floor_time,json=floorTime,proto3" json:"floor_time,omitempty"`
+	FloorTime int64 `protobuf:"varint,7,opt,name=floor_time,json=floorTime,proto3" json:"floor_time,omitempty"`
+	// See graph.ChangeRows.Time.
+	Time          int64 `protobuf:"varint,8,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2728,13 +2728,6 @@ func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
 	if x != nil {
 		return x.Timeline
-	}
-	return 0
-}
-
-func (x *ChangeRowsResponse) GetTime() int64 {
-	if x != nil {
-		return x.Time
 	}
 	return 0
 }
@@ -2777,6 +2770,13 @@ func (x *ChangeRowsResponse) GetRows() [][]byte {
 func (x *ChangeRowsResponse) GetFloorTime() int64 {
 	if x != nil {
 		return x.FloorTime
+	}
+	return 0
+}
+
+func (x *ChangeRowsResponse) GetTime() int64 {
+	if x != nil {
+		return x.Time
 	}
 	return 0
 }
@@ -4729,15 +4729,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04wait\x18\x03 \x01(\x04R\x04wait\x12\x12\n" +
 	"\x04tick\x18\x04 \x01(\bR\x04tick\"\x87\x02\n" +
 	"\x12ChangeRowsResponse\x12\x1a\n" +
-	"\btimeline\x18\x01 \x01(\x04R\btimeline\x12\x12\n" +
-	"\x04time\x18\b \x01(\x03R\x04time\x120\n" +
+	"\btimeline\x18\x01 \x01(\x04R\btimeline\x120\n" +
 	"\x06owners\x18\x02 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12,\n" +
 	"\x06origin\x18\x03 \x01(\v2\x14.peer.v1.SplitOriginR\x06origin\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12\x12\n" +
 	"\x04rows\x18\x06 \x03(\fR\x04rows\x12\x1d\n" +
 	"\n" +
-	"floor_time\x18\a \x01(\x03R\tfloorTime\"9\n" +
+	"floor_time\x18\a \x01(\x03R\tfloorTime\x12\x12\n" +
+	"\x04time\x18\b \x01(\x03R\x04time\"9\n" +
 	"\vSplitOrigin\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\rR\x06parent\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x04R\x04base\"q\n" +
