@@ -45,6 +45,7 @@ const (
 	pollTimeout = 100 * time.Millisecond
 	// sessionTimeout is how long the partitions of a killed process remain unassigned.
 	sessionTimeout = 10 * time.Second
+	retryTimeout   = time.Minute
 	// MaxRecheckAfter limits the number of events that wait in memory.
 	MaxRecheckAfter = 2 * time.Minute
 )
@@ -103,19 +104,25 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 		defer c.rejects.Close()
 	}
 	c.client, err = kgo.NewClient(append(c.Kafka.ConnectOptions(), kgo.ConsumerGroup(c.Group),
-		kgo.ConsumeTopics(c.Kafka.Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.DisableAutoCommit(),
-		kgo.KeepControlRecords(), kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(time.Second))...)
+		kgo.ConsumeTopics(c.Kafka.Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()),
+		kgo.DisableAutoCommit(), kgo.KeepControlRecords(), kgo.SessionTimeout(sessionTimeout),
+		kgo.HeartbeatInterval(time.Second))...)
 	if err != nil {
 		return c.status, err
 	}
 	defer c.client.Close()
 	defer c.commit()
+	// Kafka has no coordinator for a moment when its first group appears, and after a broker has failed.
+	retry := cli.RetryPolicy{Timeout: retryTimeout, Retryable: func(err error) bool {
+		return kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
+	}}
 	for next := (time.Time{}); err == nil; {
 		if time.Now().Before(next) {
 			err = c.step(ctx)
 			continue
 		}
-		err, next = c.report(ctx, next.IsZero()), time.Now().Add(c.StatusInterval)
+		err = retry.Do(ctx, func() error { return c.report(ctx, next.IsZero()) })
+		next = time.Now().Add(c.StatusInterval)
 		if c.commit(); c.UntilCaughtUp && c.status.Lag == 0 && len(c.queue) == 0 {
 			break
 		}
