@@ -36,6 +36,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/sink/kafkasink"
 )
 
@@ -46,7 +47,9 @@ const (
 	// sessionTimeout is how long the partitions of a killed process remain unassigned.
 	sessionTimeout = 10 * time.Second
 	retryTimeout   = time.Minute
-	// MaxRecheckAfter limits the number of events that wait in memory.
+	// maxQueue is the number of events in memory at which reading pauses.
+	maxQueue = 1 << 20
+	// MaxRecheckAfter is the upper limit of Options.RecheckAfter.
 	MaxRecheckAfter = 2 * time.Minute
 )
 
@@ -89,6 +92,7 @@ type consumer struct {
 	queue    []event // ordered by due
 	lastDue  time.Time
 	lastRead time.Time
+	retryAt  time.Time // when to finish events again; zero unless they wait for the deletion of a vertex
 	// read holds the next offset of each partition, and done its last finished record since the last commit.
 	read map[int32]int64
 	done map[int32]*kgo.Record
@@ -136,14 +140,25 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 // step finishes a batch of the events that are due. Unless more are due, it then reads a new batch.
 func (c *consumer) step(ctx context.Context) error {
 	due := 0
-	for due < min(len(c.queue), batchEvents) && time.Until(c.queue[due].due) <= 0 {
+	for due < min(len(c.queue), batchEvents) && time.Until(c.queue[due].due) <= 0 && time.Until(c.retryAt) <= 0 {
 		due++
 	}
-	if err := c.finish(ctx, c.queue[:due]); err != nil {
+	switch err := c.finish(ctx, c.queue[:due]); {
+	case errors.Is(err, migrate.ErrVertexDeleting): // New events still get their first comparison.
+		if c.retryAt.IsZero() {
+			c.env.Logf("%v; its edges will be added again when the deletion has finished", err)
+		}
+		due, c.retryAt = 0, time.Now().Add(time.Second)
+	case err != nil:
 		return err
+	case due > 0:
+		c.retryAt = time.Time{}
 	}
 	if c.queue = c.queue[due:]; due == batchEvents {
 		return nil
+	}
+	if len(c.queue) >= maxQueue {
+		return wait.Sleep(ctx, pollTimeout)
 	}
 	pollCtx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()

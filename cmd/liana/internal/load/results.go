@@ -85,6 +85,7 @@ func (t *batchTally) record(
 		case lianav1.Outcome_OUTCOME_UNKNOWN, lianav1.Outcome_FAILED:
 			if outcome == lianav1.Outcome_FAILED && failure != nil && !failure.GetRetryable() {
 				t.reject(indexes[i], failure.GetMessage())
+				t.Deleting = t.Deleting || failure.GetReason() == "VERTEX_DELETING"
 				continue
 			}
 			resend = append(resend, indexes[i])

@@ -20,6 +20,9 @@ import (
 // difference can also recur because the application keeps toggling the row.
 const maxRepeats = 10
 
+// ErrVertexDeleting means that some edges cannot be written until the deletion of a vertex has finished.
+var ErrVertexDeleting = errors.New("a vertex that has rows in the table is being deleted")
+
 // RowKey holds the text of the src, dst and dst_type columns of a row. Several rows may have the same key.
 type RowKey [3]string
 
@@ -112,7 +115,8 @@ func (f *Follower) identify(key RowKey) (id edgeID, ok bool) {
 // it could not. Unless final is set, it makes one attempt and does not check the result.
 //
 // If final is set, it compares an edge again after each write. The last action for an edge is then
-// a comparison, so a write that raced with that of another process cannot be the one that remains.
+// a comparison, so a write that raced with that of another process cannot be the one that remains. The
+// caller must repeat the call after ErrVertexDeleting.
 func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[RowKey]string, error) {
 	edges, problems := make(map[edgeID]RowKey), make(map[RowKey]string)
 	for _, key := range keys {
@@ -143,6 +147,9 @@ func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[Row
 		result, err := load.Write(ctx, f.v.target.Graph, batch)
 		if f.Changed += result.Created; err != nil || !final {
 			return nil, err
+		}
+		if result.Deleting {
+			return nil, ErrVertexDeleting
 		}
 		for _, row := range result.Rejected {
 			problems[edges[mismatches[row.Number].id]] = row.Reason
