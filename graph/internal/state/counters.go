@@ -113,6 +113,15 @@ func (cs *counterSet) removeVertex(v graph.Vertex) error {
 			return fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
 		}
 	}
+	// Dropping a metric leaves its quota usage until the period ends.
+	for m := graph.Metric(1); m <= counter.MaxFields; m++ {
+		if !cs.meta.schema.MetricDropped(v.Type, m) {
+			continue
+		}
+		if err := cs.deleteQuotas(codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m})); err != nil {
+			return fmt.Errorf("counter %v dropped metric %d: %w", v, m, err)
+		}
+	}
 	return errors.Join(cs.deleteQuotas(edgeQuotaOwner(v)),
 		cs.state.DeleteRows(uint16(graph.SlotOf(v)), codec.ReceiptPrefix(v)))
 }

@@ -235,6 +235,28 @@ func TestQuotaOfIncrements(t *testing.T) {
 	}
 }
 
+// A quota's name often identifies a user, and its key has the vertex's ID.
+func TestVertexDeletionRemovesQuotasOfDroppedMetrics(t *testing.T) {
+	ed, note := newEditor(t), graph.Vertex{Type: 2, ID: 1}
+	quota := &graph.Quota{Name: "user:42", Limit: 5, PeriodSeconds: 86400}
+	for metric := graph.Metric(1); metric <= 2; metric++ {
+		c := graph.CounterRef{Vertex: note, Metric: metric}
+		ed.want("1", "", graph.CounterEdit{Counter: c, Kind: counter.Add, Value: 1, Quota: quota})
+	}
+	file, err := graph.ParseSchema([]byte("vertices: [{name: user}, {name: note, metrics: [{name: views}]}]\n" +
+		"edges: [{name: follow, from: user, to: user}]"))
+	graphtest.Must(t, err)
+	onlyViews, err := graph.DefaultSchema().Successor(file)
+	graphtest.Must(t, err)
+	ed.apply(codec.EncodeInit(77, onlyViews, 1))
+	ed.apply(codec.MarkCommand{Op: graph.VertexDelete, Vertex: note}.Encode())
+	for _, row := range ed.rows(codec.AppendSlotRowPrefix(nil, uint16(graph.SlotOf(note)))) {
+		if strings.Contains(row, hex.EncodeToString([]byte(quota.Name))) {
+			t.Errorf("the row %s remains", row)
+		}
+	}
+}
+
 func withMaxViews(t *testing.T, limit int) *graph.Schema {
 	old := graph.DefaultSchema()
 	text := regexp.MustCompile(`(?m)^( *)(- )?name: views$`).ReplaceAllStringFunc(old.YAML(), func(line string) string {
