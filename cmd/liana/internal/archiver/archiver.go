@@ -206,7 +206,7 @@ func (a *Archiver) isRecoverable(ctx context.Context) (ok bool, _ error) {
 		break
 	}
 	if !a.warned {
-		a.Logf(`warning: the archived changes cannot be restored until you run "liana backup create"`)
+		a.Logf(`warning: the newest changes cannot be restored until you run "liana backup create"`)
 	}
 	a.warned = true
 	return ok, nil

@@ -172,15 +172,15 @@ leaves a gap in the archive. The recoverable range then resumes at the next back
 		},
 	}
 	cmd.Flags().DurationVar(&interval, "interval", 10*time.Second,
-		"time between writes to LOCATION; a cluster with many changes is archived more often")
+		"time between writes to LOCATION, 100ms to 30s; a cluster with many changes is archived more often")
 	cmd.Flags().BoolVar(&once, "once", false, "archive the changes up to now, and then exit")
 	return withLocation(cmd)
 }
 
 // printTotals prints the totals that a full verification has counted.
 func (i backupInfo) printTotals(w io.Writer) {
-	fmt.Fprintf(w, "lists\t%d\nedges\t%d (forward and inverse edges count separately)\ncounters\t%d\n",
-		i.Lists, i.Edges, i.Counters)
+	fmt.Fprintf(w, "lists\t%d\nedges\t%d (forward and inverse edges count separately)\n", i.Lists, i.Edges)
+	fmt.Fprintf(w, "counters\t%d (all metrics of a vertex count as one)\n", i.Counters)
 }
 
 func formatSize(n int64) string {

@@ -121,7 +121,7 @@ func migrationTarget(env *cli.Env) migrate.Target {
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {
-	return newGroup("import", "Import data from a file, MySQL, PostgreSQL or Redis",
+	return newGroup("import", "Import data from a file, MySQL, PostgreSQL, Redis or Debezium",
 		newImportEdgesCommand(env), newImportCountersCommand(env), newImportRecoveredCommand(env),
 		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
 		newImportDebeziumCommand(env), newImportStatusCommand(env), newImportAbortCommand(env))
@@ -188,6 +188,7 @@ func newImportRecoveredCommand(env *cli.Env) *cobra.Command {
 	flags.BoolVar(&opts.DryRun, "dry-run", false, "count the edges that would be sent, and import nothing")
 	addFilterFlags(cmd, "recover the edges from and to")
 	cmd.MarkFlagsOneRequired("vertex", "vertex-type", "type")
+	_, _ = cmd.MarkFlagRequired("after"), cmd.MarkFlagRequired("until")
 	return withLocation(cmd)
 }
 
@@ -218,7 +219,7 @@ func readOwnArchive(
 		return 0, err
 	}
 	defer repo.Close()
-	p, err := findRestorePoint(ctx, repo, nil, cli.FormatTime(after))
+	p, err := findRestorePoint(ctx, repo, nil, "--after", cli.FormatTime(after))
 	if err != nil {
 		return 0, err
 	}

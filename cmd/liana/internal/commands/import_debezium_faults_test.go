@@ -273,7 +273,7 @@ func testFollowSecurely(t *testing.T, db *databaseServer) {
 
 func TestDebeziumUsageErrors(t *testing.T) {
 	for flags, text := range map[string]string{
-		"--topic=":                                "--brokers and --topic",
+		"--topic=":                                "--brokers and --topic are required",
 		"--brokers user:secret@kafka:9092":        "without a password",
 		"--kafka-sasl PLAIN":                      "kafka-username",
 		"--kafka-sasl PLAIN --kafka-username app": "LIANA_KAFKA_PASSWORD",

@@ -148,10 +148,12 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 			"--vertex-type", "note"}, strings.Fields(flags)...)...)
 	}
 	check := func(when string) { t.Helper(); want.check(t, when, mustRun(t, "export", "counters", "--addr", addr)) }
+	run("import", columns+" --vertex-type=").expect(t, exitUsage, "--vertex-type is required")
 	run("import", "--columns vertex_id=id").expect(t, exitUsage, "metric:views=view_count")
 	run("import", "--columns vertex_id=id,metric:views=viewnum,time=id").expect(t, exitUsage, "for counters")
 	run("import", columns+" --type like").expect(t, exitUsage, "only to edges")
-	run("import", "--columns vertex_id=id,metric:viewnum=viewnum").expect(t, exitFailed, `metric "viewnum"`)
+	run("import", "--columns vertex_id=id,metric:viewnum=viewnum").expect(t, exitFailed, `metric "viewnum"`,
+		"as in metric:views=view_count")
 	run("import", "--columns vertex_id=author,metric:views=viewnum").expect(t, exitFailed, "have the same author")
 	run("verify", columns).expect(t, exitUsage, "--full")
 	run("import", columns+" --dry-run --add a").prints(t, 0, "note:1 views += 8589934592", "note:1 shares += 1")

@@ -225,8 +225,10 @@ func (f *debeziumFlags) compile() (err error) {
 	}
 	mechanisms := []string{kafkasink.Plain, kafkasink.ScramSHA256, kafkasink.ScramSHA512}
 	switch {
-	case len(k.Brokers) == 0 || k.Topic == "" || strings.ContainsAny(strings.Join(k.Brokers, ""), "@=/"):
-		return cli.Usagef("--brokers and --topic: want host:port without a password, and the name of a topic")
+	case len(k.Brokers) == 0 || k.Topic == "":
+		return cli.Usagef("--brokers and --topic are required, as in --brokers kafka:9092 --topic db1.shop.likes")
+	case strings.ContainsAny(strings.Join(k.Brokers, ""), "@=/"):
+		return cli.Usagef("--brokers: want host:port without a password or a scheme")
 	case k.Mechanism != "" && (!slices.Contains(mechanisms, k.Mechanism) || k.Password == ""):
 		return cli.Usagef("--kafka-sasl: want one of %s, and a password in --kafka-password-file or "+
 			"LIANA_KAFKA_PASSWORD", mechanisms)

@@ -74,7 +74,7 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 			}
 			point := restorePoint{Manifest: m}
 			if cmd.Flags().Changed("to-time") {
-				if point, err = findRestorePoint(cmd.Context(), repo, args[1:], toTime); err != nil {
+				if point, err = findRestorePoint(cmd.Context(), repo, args[1:], "--to-time", toTime); err != nil {
 					return err
 				}
 				m = point.Manifest
@@ -134,11 +134,11 @@ type restorePoint struct {
 }
 
 // findRestorePoint returns the newest of the named backups whose recoverable range includes toTime. Without
-// names, it considers all backups.
+// names, it considers all backups. Errors attribute toTime to flag.
 func findRestorePoint(
-	ctx context.Context, repo *backup.Repository, names []string, toTime string,
+	ctx context.Context, repo *backup.Repository, names []string, flag, toTime string,
 ) (p restorePoint, err error) {
-	if p.time, err = cli.ParseEdgeTime("--to-time", toTime, time.Now()); err == nil && len(names) == 0 {
+	if p.time, err = cli.ParseEdgeTime(flag, toTime, time.Now()); err == nil && len(names) == 0 {
 		names, err = repo.Names(ctx)
 	}
 	if err != nil {
@@ -165,9 +165,9 @@ func findRestorePoint(
 			return p, checkLevel("backup "+name, p.FeatureLevel)
 		}
 	}
-	return p, fmt.Errorf("--to-time: %s is not in a recoverable range, so nothing was changed. "+
+	return p, fmt.Errorf("%s: %s is not in a recoverable range, so nothing was changed. "+
 		"If the time is recent, wait for \"liana backup archive\" and try again. The range of each backup is:%s",
-		cli.FormatTime(p.time), &ranges)
+		flag, cli.FormatTime(p.time), &ranges)
 }
 
 // checkSingleCluster returns an error if repo has backups of several clusters. The newest backup may

@@ -297,6 +297,7 @@ func TestRecoveryReportsBadInput(t *testing.T) {
 			fmt.Sprintf("--addr %s import recovered --after %s --until %s %s", s.addr, after, until, flags))...)
 	}
 	run(file).expect(t, exitUsage, "vertex-type")
+	liana("import", "recovered", file, "--vertex", "note:7").expect(t, exitUsage, `required flag(s) "after", "until"`)
 	run(file+" --vertex note:7 --until +1h").expect(t, exitUsage, "--until")
 	run(file+" --vertex note:7 --until -1h").expect(t, exitUsage, "--until")
 	run(file+" --type love").expect(t, exitUsage, `no edge type "love"`)
@@ -354,6 +355,8 @@ func TestRecoveryNeedsCompleteHistory(t *testing.T) {
 		r := liana(strings.Fields("--addr " + s.addr + " " + line + flags)...)
 		return r.code == exitFailed && strings.Contains(r.stderr, "nothing was imported")
 	}
+	liana(strings.Fields("--addr "+s.addr+" "+line+" --after 2020 --archive "+location)...).
+		expect(t, exitFailed, "--after: 2020-01-01T00:00:00Z is not in a recoverable range")
 	// flood makes other changes, fewer than a change log holds.
 	flood := func() {
 		request := new(lianav1.IncrByBatchRequest)

@@ -29,8 +29,12 @@ func checkMetrics(schema *graph.Schema, metrics []metricMapping, write bool) err
 		t, _ := schema.VertexType(m.vertex)
 		switch def, ok := schema.Metric(t, m.metric); {
 		case !ok:
+			example := "views=viewnum"
+			if m.flag == "--columns" {
+				example = "metric:views=view_count"
+			}
 			return fmt.Errorf(`%s: the schema has no vertex type %q with a metric %q; see "liana schema show", `+
-				"and put the metric before the name in the source, as in views=viewnum", m.flag, m.vertex, m.metric)
+				"and put the metric before the name in the source, as in %s", m.flag, m.vertex, m.metric, example)
 		case write && def.Derived:
 			return fmt.Errorf("%s: Liana computes %s:%s from the edges, so it cannot be imported; "+
 				`omit it here, and compare it with "liana verify"`, m.flag, m.vertex, m.metric)
@@ -65,7 +69,10 @@ func (o *TableOptions) compileCounters(roles []string) error {
 	if m := &o.Mapping; m.Type+m.From+m.To+m.Label != "" {
 		return cli.Usagef("--type, --from, --to and --label apply only to edges; import the counters separately")
 	}
-	if o.VertexType == "" || len(ids) != 1 || len(values) == 0 || len(values) != len(roles)-1 {
+	if o.VertexType == "" {
+		return cli.Usagef("--vertex-type is required for counters, as in --vertex-type note")
+	}
+	if len(ids) != 1 || len(values) == 0 || len(values) != len(roles)-1 {
 		return cli.Usagef("--columns: for counters, want vertex_id and each metric once, as in "+
 			"--vertex-type note --columns vertex_id=id,metric:views=view_count; got %q", strings.Join(o.Columns, ","))
 	}
