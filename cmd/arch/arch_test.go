@@ -543,7 +543,7 @@ func TestTopLevelIsFixed(t *testing.T) {
 	}
 	for _, e := range entries {
 		if name := e.Name(); !strings.HasPrefix(name, ".") && !slices.Contains(topLevel, name) {
-			t.Errorf("%s does not belong at the top of the tree", name)
+			t.Errorf("%s does not belong at the top of the tree; if a guide created it, move or delete it", name)
 		}
 	}
 }

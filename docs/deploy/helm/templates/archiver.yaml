@@ -5,7 +5,7 @@ kind: Deployment
 metadata:
   {{- include "liana.metadata" (list . "-archiver") | nindent 2 }}
 spec:
-  # Only one archiver may write to a location.
+  # A second archiver would store every change twice.
   replicas: 1
   strategy: {type: Recreate}
   selector:
