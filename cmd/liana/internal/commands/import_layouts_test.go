@@ -85,6 +85,10 @@ func TestChunkedBitmaps(t *testing.T) {
 	run("import", keys).expect(t, 0)
 	wantEdges(t, addr, "follow", []string{"2999999>go:1", "3>7"})
 	run("verify", keys).prints(t, 0, "no differences")
+
+	// A lookup cannot find this key, so its missing edge would appear to have been deleted from Redis.
+	s.run("SETBIT t:01:{7} 3 1")
+	run("verify", keys+" --full").expect(t, 2, `"t:01:{7}"`, "leading zeros")
 }
 
 func TestHashFieldsAsMetrics(t *testing.T) {

@@ -79,7 +79,12 @@ func (v *keyScan) addChunkOffset(p *Pattern) error {
 		return fmt.Errorf("--chunk-size: key %q has bit %d set, so its chunks are larger than %d bits; "+
 			"use the size by which the application divides the IDs", v.key, last, p.ChunkSize)
 	}
-	chunk, err := strconv.ParseUint(p.chunk(v.key), 10, 64)
+	number := p.chunk(v.key)
+	if len(number) > 1 && number[0] == '0' { // A lookup would miss the key, so verify would overlook its edges.
+		return fmt.Errorf("the chunk number of key %q has leading zeros; rename such keys in a copy of the database",
+			v.key)
+	}
+	chunk, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || chunk > (math.MaxUint64-last)/p.ChunkSize {
 		v.err = errors.New("the chunk number is too large for a 64-bit ID")
 	}
