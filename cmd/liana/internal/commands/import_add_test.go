@@ -201,7 +201,10 @@ func TestImportAddOptions(t *testing.T) {
 		"--addr", n.Info().GRPCAddr).expect(t, exitUsage, "standard input")
 
 	// A rejected value leaves no receipt, so a later run can add it.
-	n.want(add+"b --policy skip", "(?s)rejected 1.*outside the metric's min and max")
+	out := n.want(add+"b --policy skip", "error:.*note:1 views would be outside the metric's min and max")
+	if !strings.Contains(out, "rejected 1") {
+		t.Errorf("got %q, want one rejected row", out)
+	}
 	n.want("counter set note:1 views 1", "")
 	n.want(add+"b", "created 1 . existing 1")
 	want["note:1,views,"], want["note:2,views,"] = 16, 6

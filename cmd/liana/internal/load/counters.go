@@ -191,8 +191,8 @@ func (c *CounterSync) increment(
 		case result.GetErrorReason() != "":
 			t.Rejected = append(t.Rejected, rows[i].rejected(result.GetErrorMessage()))
 		case !result.GetChanged():
-			t.Rejected = append(t.Rejected,
-				rows[i].rejected("the value is outside the metric's min and max in the schema"))
+			t.Rejected = append(t.Rejected, rows[i].rejected(
+				cli.FormatCounter(rows[i].Ref)+" would be outside the metric's min and max in the schema"))
 		default:
 			t.Created++
 		}

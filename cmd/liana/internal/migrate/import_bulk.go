@@ -44,7 +44,7 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*upload.S
 	}
 	if edgeType == "" {
 		if len(r.source.mappings) != 1 || r.source.readCounters != nil {
-			return nil, cli.Usagef("--mode: a bulk load can read only a file or an SQL table; use --mode online")
+			return nil, cli.Usagef("--mode: a bulk load reads only edges from a file or a table; use --mode online")
 		}
 		edgeType = r.source.mappings[0].Type
 	}
