@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
@@ -116,6 +117,7 @@ func TestDebeziumWithScriptedEvents(t *testing.T) {
 		"bad events": testBadEvents, "late commit": testLateCommit, "deleted events": testDeletedEvents,
 		"restore": testFollowerDetectsRestore, "hidden vertex": testFollowHiddenVertex, "by time": testFollowByTime,
 		"labels": testFollowLabels, "symmetric": testFollowSymmetric, "TLS and SASL": testFollowSecurely,
+		"vertex jobs": testFollowVertexJobs, "empty table": testFollowEmptyTable,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, db) })
 	}
@@ -219,6 +221,40 @@ func testFollowHiddenVertex(t *testing.T, db *databaseServer) {
 	s.want("b>1", "c>1")
 }
 
+// Jobs are slow on this node, so each event arrives before its vertex is active again.
+func testFollowVertexJobs(t *testing.T, db *databaseServer) {
+	s := newScriptedTable(t, db, "like")
+	s.addr = startSchemaNode(t, func(c *node.Config) {
+		c.Schema, c.Storage.JobEdgesPerSecond = writeTempFile(t, followSchema), 4
+	}).Info().GRPCAddr
+	s.args = append(s.args, "--addr", s.addr)
+	pairs := []string{"a,1", "b,1", "c,1", "d,1", "e,1", "f,1"}
+	s.insert(pairs...)
+	s.run(0)
+	mustRun(t, "vertex", "hide", "note:1", "--wait", "--addr", s.addr)
+	s.exec("UPDATE %s SET at = at + 60", pairs...)
+	mustRun(t, "vertex", "restore", "note:1", "--addr", s.addr)
+	s.run(0)
+	s.want("a>1", "b>1", "c>1", "d>1", "e>1", "f>1")
+
+	s.exec("DELETE FROM %s")
+	s.insert("g,1")
+	mustRun(t, "vertex", "delete", "note:1", "--addr", s.addr)
+	s.run(0)
+	s.want("g>1")
+}
+
+func testFollowEmptyTable(t *testing.T, db *databaseServer) {
+	s := newScriptedTable(t, db, "like")
+	s.insert("a,1")
+	s.run(0)
+	s.exec("DELETE FROM %s", "a,1")
+	catchUp(s.args, "--group", s.name).expect(t, 1, "matches nothing")
+	s.want("a>1")
+	s.run(0)
+	s.want()
+}
+
 func testFollowByTime(t *testing.T, db *databaseServer) {
 	s, at := newScriptedTable(t, db, "timed"), time.Now().Unix()-60
 	s.insert("b,1") // Its time is older than the window.
@@ -269,6 +305,22 @@ func testFollowSecurely(t *testing.T, db *databaseServer) {
 	}
 	eventually(t, "the permissions are in effect", func() bool { return catchUp(args).code == 0 })
 	s.want("a>1")
+}
+
+// The test kills the shared broker, so it is not parallel.
+func TestDebeziumSurvivesKafkaRestart(t *testing.T) {
+	s := newScriptedTable(t, startPostgres(t), "like")
+	s.insert("a,1")
+	follower := startFollower(t, append(s.args, "--recheck-after", "0s", "--status-interval", "50ms")...)
+	eventually(t, "the event has been read", func() bool { return follower.status().Events == 1 })
+	s.broker.Kill()
+	defer s.broker.Restart(t)
+	eventually(t, "the follower has missed Kafka", func() bool {
+		return strings.Contains(testenv.LogTail(follower.stderr), "reading ")
+	})
+	s.broker.Restart(t)
+	s.insert("a,2")
+	eventually(t, "the next event has been read", func() bool { return follower.status().Events >= 2 })
 }
 
 func TestDebeziumUsageErrors(t *testing.T) {

@@ -92,7 +92,7 @@ type consumer struct {
 	queue    []event // ordered by due
 	lastDue  time.Time
 	lastRead time.Time
-	retryAt  time.Time // when to finish events again; zero unless they wait for the deletion of a vertex
+	retryAt  time.Time // when to finish events again; zero unless they wait for the job of a vertex
 	// read holds the next offset of each partition, and done its last finished record since the last commit.
 	read map[int32]int64
 	done map[int32]*kgo.Record
@@ -116,11 +116,14 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	}
 	defer c.client.Close()
 	defer c.commit()
-	// Kafka has no coordinator for a moment when its first group appears, and after a broker has failed.
+	var next time.Time // of the next report
+	// At the start, most errors mean that a flag is wrong. However, Kafka has no coordinator for a moment
+	// when its first group appears.
 	retry := cli.RetryPolicy{Timeout: retryTimeout, Retryable: func(err error) bool {
-		return kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
-	}}
-	for next := (time.Time{}); err == nil; {
+		_, outdated := errors.AsType[migrate.OutdatedError](err)
+		return !outdated && !next.IsZero() || kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
+	}, OnFirstRetry: func(err error) { env.Logf("%v; retrying for up to %s", err, retryTimeout) }}
+	for err == nil {
 		if time.Now().Before(next) {
 			err = c.step(ctx)
 			continue
@@ -144,9 +147,9 @@ func (c *consumer) step(ctx context.Context) error {
 		due++
 	}
 	switch err := c.finish(ctx, c.queue[:due]); {
-	case errors.Is(err, migrate.ErrVertexDeleting): // New events still get their first comparison.
+	case errors.Is(err, migrate.ErrVertexBusy): // New events still get their first comparison.
 		if c.retryAt.IsZero() {
-			c.env.Logf("%v; its edges will be added again when the deletion has finished", err)
+			c.env.Logf("%v; its rows will be applied when that has finished", err)
 		}
 		due, c.retryAt = 0, time.Now().Add(time.Second)
 	case err != nil:
@@ -176,7 +179,7 @@ func (c *consumer) step(ctx context.Context) error {
 	}
 	var recent []migrate.RowKey
 	for r := range fetches.RecordsAll() {
-		if e := c.enqueue(r); time.Until(e.due) > 0 {
+		if e := c.enqueue(r); time.Until(e.due) > 0 || !c.retryAt.IsZero() {
 			recent = append(recent, e.keys...)
 		}
 	}
@@ -274,6 +277,9 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 	committed, err := admin.FetchOffsets(ctx, c.Group)
 	if err = cmp.Or(endsErr, ends.Error(), committed.Error(), err); err != nil {
 		return fmt.Errorf("reading the offsets of group %s: %w", c.Group, err)
+	}
+	if first && len(committed[topic]) == 0 && c.table.Doubt != nil {
+		return c.table.Doubt
 	}
 	s, checkpoints := &c.status, map[string]bool{c.table.Checkpoint: true}
 	s.Changed, s.Lag, s.LagSeconds = c.table.Changed, 0, 0

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -20,8 +21,8 @@ import (
 // difference can also recur because the application keeps toggling the row.
 const maxRepeats = 10
 
-// ErrVertexDeleting means that some edges cannot be written until the deletion of a vertex has finished.
-var ErrVertexDeleting = errors.New("a vertex that has rows in the table is being deleted")
+// ErrVertexBusy means that some edges cannot be written until the job of a vertex has finished.
+var ErrVertexBusy = errors.New("a vertex that has rows in the table is being deleted or unhidden")
 
 // RowKey holds the text of the src, dst and dst_type columns of a row. Several rows may have the same key.
 type RowKey [3]string
@@ -37,6 +38,9 @@ type Follower struct {
 	Checkpoint string
 	// Changed counts the writes that changed an edge.
 	Changed uint64
+	// Doubt is non-nil if the table had no selected row at the start. The flags or the database may
+	// then be wrong, unless there is a checkpoint from an earlier run.
+	Doubt error
 
 	v       *verifier
 	source  *tableSource
@@ -44,7 +48,7 @@ type Follower struct {
 	columns []int // the index in a row of each element of Names
 }
 
-// NewFollower checks a source from OpenTable as Import does. duplicates is "first" or "last".
+// NewFollower checks a source from OpenTable as Import does, except for Doubt. duplicates is "first" or "last".
 func NewFollower(
 	ctx context.Context, source LiveSource, target Target, duplicates string, console cli.Console,
 ) (*Follower, error) {
@@ -70,6 +74,14 @@ func NewFollower(
 	}
 	settings, _ := json.Marshal([]any{source.info().settings, duplicates}) // They are all strings.
 	f.Checkpoint = fmt.Sprintf("%.8x %s", sha256.Sum256(settings), resp.GetToken())
+	first, err := table.Page(ctx, nil, 1)
+	if err != nil {
+		return nil, err
+	}
+	if len(first) == 0 {
+		f.Doubt = doubtError(ctx, source, sample{}.doubt(table.part()))
+		table.mayBeEmpty = true
+	}
 	console.HideProgress = true
 	f.v, err = newVerifier(ctx, source, target, VerifyOptions{Duplicates: duplicates}, console)
 	return f, err
@@ -116,7 +128,7 @@ func (f *Follower) identify(key RowKey) (id edgeID, ok bool) {
 //
 // If final is set, it compares an edge again after each write. The last action for an edge is then
 // a comparison, so a write that raced with that of another process cannot be the one that remains. The
-// caller must repeat the call after ErrVertexDeleting.
+// caller must repeat the call after ErrVertexBusy.
 func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[RowKey]string, error) {
 	edges, problems := make(map[edgeID]RowKey), make(map[RowKey]string)
 	for _, key := range keys {
@@ -135,6 +147,11 @@ func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[Row
 		}
 		batch := new(load.Batch)
 		for i, d := range mismatches {
+			if d.Kind == "missing" && repeats[d.Difference] == 1 {
+				if err := f.checkNotUnhiding(ctx, d.id); err != nil {
+					return nil, err
+				}
+			}
 			if repeats[d.Difference]++; d.repair != nil && (d.Kind == "" || repeats[d.Difference] <= maxRepeats) {
 				batch.Mutations = append(batch.Mutations, d.repair)
 				batch.RowNumbers = append(batch.RowNumbers, uint64(i))
@@ -149,7 +166,7 @@ func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[Row
 			return nil, err
 		}
 		if result.Deleting {
-			return nil, ErrVertexDeleting
+			return nil, ErrVertexBusy
 		}
 		for _, row := range result.Rejected {
 			problems[edges[mismatches[row.Number].id]] = row.Reason
@@ -162,6 +179,19 @@ func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[Row
 		}
 	}
 	return problems, f.findInvalidRows(ctx, keys, problems)
+}
+
+// checkNotUnhiding returns ErrVertexBusy if a vertex of the edge is being unhidden. Until the job reaches
+// the edge, Liana neither shows it nor lets an add change it.
+func (f *Follower) checkNotUnhiding(ctx context.Context, id edgeID) error {
+	for _, v := range f.v.endpoints(id) {
+		job, err := f.v.target.Graph.GetVertexJob(ctx,
+			&lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
+		if err != nil || job.GetState() == lianav1.VertexState_VERTEX_RESTORING {
+			return cmp.Or(err, ErrVertexBusy)
+		}
+	}
+	return nil
 }
 
 func (f *Follower) compare(ctx context.Context, ids []edgeID) (all []mismatch, err error) {

@@ -87,6 +87,8 @@ type tableSource struct {
 	database *sqltable.Database
 	opts     *TableOptions
 	address  string
+	// mayBeEmpty disables the doubt about a selection without valid rows.
+	mayBeEmpty bool
 }
 
 // OpenTable opens a table in the database at a URL. The scheme is "mysql" or "postgres". The
@@ -141,6 +143,9 @@ func (s *tableSource) part() sourcePart {
 	}}
 	if s.opts.Where != "" {
 		part.name += fmt.Sprintf(" --where %q", s.opts.Where)
+	}
+	if s.mayBeEmpty {
+		part.name = ""
 	}
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
 	if i := slices.IndexFunc(roles, isTimeRole); i >= 0 {
