@@ -149,6 +149,13 @@ func verifyArchive(
 	if err != nil {
 		return nil, err
 	}
+	for _, c := range chains[m.ClusterID] {
+		// A segment after a gap has no parent, and prune removes no segment that is newer than a backup.
+		if c[0].Parent != "" && c[0].Time > max(chain.End(), m.Time()) {
+			return nil, fmt.Errorf("change archive: segment %s from before %s is missing; "+
+				"copy it to the location, or create a new backup", c[0].Parent, cli.FormatTime(c[0].Time))
+		}
+	}
 	return chain, readChain(ctx, env, repo, chain, func(*backup.Segment) error { return nil })
 }
 

@@ -539,3 +539,22 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	n.want(restore, "error:(?s).*nothing was changed.*checksum mismatch")
 	n.want("backup verify --quick "+location, "error:.*is intact, but the changes after it.*checksum mismatch")
 }
+
+// An incomplete copy of a location must not pass for an archive that ends early.
+func TestVerifyReportsMissingSegment(t *testing.T) {
+	t.Parallel()
+	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	n.want("backup create "+location, "")
+	for i := range 3 {
+		n.want(fmt.Sprintf("edge add user:%d like note:1", i), "")
+		n.want("backup archive --once "+location, "")
+	}
+	n.want("backup verify --quick "+location, "clean")
+	segments, _ := filepath.Glob(filepath.Join(location, "changes", "*", "*"))
+	if err := os.Remove(segments[1]); err != nil {
+		t.Fatal(err)
+	}
+	n.want("backup verify --quick "+location, "error:.*is intact, but.*is missing")
+	n.want("backup create "+location, "")
+	n.want("backup verify --quick "+location, "clean")
+}
