@@ -42,7 +42,7 @@ type Change struct {
 	OldTime  int64         // set for EdgeUpdated
 	OldProps []byte        // for a forward edge, the former Props if EdgeUpdated, and only the labels if EdgeDeleted
 	Expired  bool          // set for EdgeDeleted of a forward edge that reached its expiry
-	ByJob    bool          // set for EdgeDeleted of a forward edge if its vertex was deleted or its list cleared
+	ByJob    bool          // set for EdgeDeleted of a forward edge that a vertex job has deleted or hidden
 
 	Counter CounterRef
 	Value   int64

@@ -54,7 +54,7 @@ type Change struct {
 	OldLabels []string
 	// Expired is true if Kind is EdgeDeleted and the edge reached its ExpireAt.
 	Expired bool
-	// ByJob is true if Kind is EdgeDeleted because a vertex of the edge was deleted or its list was cleared.
+	// ByJob is true if Kind is EdgeDeleted because a vertex was deleted or hidden, or a list was cleared.
 	ByJob bool
 	// These fields describe the new state of a counter. Delta is Value minus the previous value.
 	Counter      Counter

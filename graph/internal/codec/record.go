@@ -104,7 +104,7 @@ type Record struct {
 	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
 	Expired  bool   // for RecDelete in a change log, the edge reached its expiry
-	ByJob    bool   // for RecDelete in a change log, a job deleted the edge
+	ByJob    bool   // for RecDelete in a change log, a job deleted or hid the edge
 
 	Metric   graph.Metric
 	Key      string // free-form counter

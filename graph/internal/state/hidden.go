@@ -183,7 +183,7 @@ func (ew *edgeWriter) move(
 	from, to, hiddenChange := visible, hidden, codec.RecAdd
 	change := codec.Record{Kind: codec.RecDelete, Neighbor: e.Neighbor, Time: e.Time}
 	if kind == codec.RecHide && hiddenDir == graph.HiddenOut {
-		change.Props = onlyLabels(withoutHiddenBits(e).Props)
+		change.Props, change.ByJob = onlyLabels(withoutHiddenBits(e).Props), true
 	} else if kind == codec.RecShow {
 		from, to, hiddenChange = hidden, visible, codec.RecDelete
 		change.Kind, change.Props = codec.RecAdd, e.Props

@@ -391,8 +391,8 @@ type Change struct {
 	OldLabels []string `protobuf:"bytes,13,rep,name=old_labels,json=oldLabels,proto3" json:"old_labels,omitempty"`
 	// For EDGE_DELETED, true if the edge reached its expire_at.
 	Expired bool `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
-	// For EDGE_DELETED, true if the edge was deleted because one of its vertices was deleted or its list was
-	// cleared, and not by a write to this edge.
+	// For EDGE_DELETED, true if the cause is that a vertex of the edge was deleted or hidden, or that its list
+	// was cleared, and not a write to this edge.
 	ByJob         bool `protobuf:"varint,15,opt,name=by_job,json=byJob,proto3" json:"by_job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -415,3 +415,19 @@ func TestRecoveryTellsJobsFromClients(t *testing.T) {
 		t.Errorf("got %+v and the edges %v, want those of users 1 and 2", r, edges)
 	}
 }
+
+// The change log reports the hiding of an edge as a delete, and does not report the delete of a hidden edge.
+func TestRecoveryOfHiddenVertex(t *testing.T) {
+	t.Parallel()
+	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
+	s.awaitReady()
+	m, file := newUndoModel(s), filepath.Join(t.TempDir(), "star.jsonl")
+	m.write(100)
+	s.run("export edges --vertex user:star --output " + file)
+	s.run("vertex hide user:star --wait")
+	after, until := m.deleteStar()
+	m.write(30)
+	line := fmt.Sprintf("import recovered %s --vertex user:star --after %s --until %s", file, after, until)
+	m.recover(line)
+	m.recover(line)
+}

@@ -101,6 +101,11 @@ func (h *history) apply(c *lianav1.Change) error {
 	key := h.edgeKey(c.Edge)
 	e := h.edges[key]
 	deleted := c.Kind == lianav1.ChangeKind_EDGE_DELETED
+	if c.ByJob && c.CommitTime <= h.After {
+		// The job may have only hidden the edge. If it deleted the edge, the export does not have it.
+		delete(h.edges, key)
+		return nil
+	}
 	inPeriod := deleted && !c.Expired && c.CommitTime > h.After && c.CommitTime <= h.Until
 	if e.lost = inPeriod && !e.hit && c.ByJob != h.ByClient; inPeriod && !e.lost {
 		h.otherDeletes++

@@ -8,9 +8,10 @@
 // A delete records only whether a job or a client made it. The caller says which of the two made the
 // mistake, and in which period. The first such delete of an edge counts as the mistake's, and every
 // other change as a user's. An edge is added if its last change is the mistake's delete, or if it is in
-// the export and has no changes, as after a dropped type. The last version in the history takes
-// precedence over the export, which recovers edges that were written between the export's time and
-// their deletion. The import's own adds are changes too, so repeating it has no effect.
+// the export and has no changes, as after the drop of a type or the deletion of a hidden vertex. The
+// last version in the history takes precedence over the export, which recovers edges that were written
+// between the export's time and their deletion. The import's own adds are changes too, so repeating it
+// has no effect.
 //
 // An add never replaces an edge that a user has just created. But a user can add and delete an edge
 // after the import has read the history and before it writes. The import therefore reads the history
@@ -133,7 +134,20 @@ func (im *importer) add(ctx context.Context, e *lianav1.Edge) error {
 		im.Skipped++
 		return nil
 	}
-	if def, ok := im.schema.EdgeType(e.Type); ok && def.ConflictWindow > 0 && past.lost {
+	def, ok := im.schema.EdgeType(e.Type)
+	byTime := ok && def.ConflictWindow > 0
+	if byTime && !changed && im.Filter.Vertex != nil && im.Until > im.After {
+		// The delete of a hidden edge leaves a tombstone, but no change.
+		resp, err := im.Graph.HasEdge(ctx, &lianav1.HasEdgeRequest{
+			Src: e.Src, Type: e.Type, Dst: e.Dst,
+			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+		})
+		if err != nil {
+			return err
+		}
+		past.lost = !resp.Exists
+	}
+	if byTime && past.lost {
 		e.Time = max(e.Time, im.Until) + 1
 		im.Retimed++
 	}
