@@ -17,7 +17,7 @@ PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -build
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 # The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
-RACE_FLAGS := -race -gcflags=all=-d=checkptr=0
+RACE_FLAGS := -race -trimpath -gcflags=all=-d=checkptr=0
 
 # cmd/arch only reads the sources, so it does not need the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
@@ -137,7 +137,7 @@ test: ## Run the tests that need only Go (TEST_FLAGS)
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
 	@.ci/deps
-	@$(MAKE) --no-print-directory -k -j 3 test-race test-system
+	@$(MAKE) --no-print-directory -k -j 3 test-race test-system test-dist
 
 .PHONY: test-race
 test-race:
@@ -149,16 +149,18 @@ test-race:
 # the memory of the liana command, so they need the default settings of the garbage collector.
 SYSTEM_TEST = GOGC= GOMEMLIMIT= $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
 
-.PHONY: test-system test-whole-system test-e2e-1 test-e2e-2 test-tools
-test-system: test-e2e-1 test-e2e-2 test-whole-system test-tools ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
+.PHONY: test-system test-whole-system test-e2e-1 test-e2e-2 test-cli test-lianabench
+test-system: test-cli test-e2e-1 test-e2e-2 test-whole-system test-lianabench ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
 test-whole-system:
 	$(SYSTEM_TEST) -tags invariants -run '^TestWholeSystem$$' $(E2E_PKG)
 test-e2e-1:
 	$(SYSTEM_TEST) -run '^Test[A-Q]' $(E2E_PKG)
 test-e2e-2:
 	$(SYSTEM_TEST) -skip '^Test([A-Q]|WholeSystem$$)' $(E2E_PKG)
-test-tools:
-	$(SYSTEM_TEST) -p 1 $(CLI_PKG) $(BENCH_PKGS)
+test-cli:
+	$(SYSTEM_TEST) $(CLI_PKG)
+test-lianabench:
+	$(SYSTEM_TEST) -p 1 $(BENCH_PKGS)
 
 .PHONY: test-clients
 test-clients: export LIANAD = $(CURDIR)/bin/lianad

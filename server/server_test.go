@@ -212,6 +212,28 @@ func TestEdgesRoundTrip(t *testing.T) {
 	}
 }
 
+func TestHasEdgesIncludesDetails(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	first, second := like(1, 10), like(2, 11)
+	first.Time, second.Time, second.Properties = likeTime, likeTime+1, map[string]string{"client": "web"}
+	for _, e := range []*pb.Edge{first, second} {
+		if _, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	req := &pb.HasEdgesRequest{
+		Type: "like", SrcIds: []string{"2", "2", "1"}, DstIds: []string{"11", "10", "10"}, IncludeDetails: true,
+	}
+	resp, err := r.graph.HasEdges(ctx, req)
+	if d := resp.GetDetails(); err != nil || len(d) != 2 || resp.Exists[1] || d[0].Time != second.Time ||
+		d[0].Properties["client"] != "web" || d[1].Time != first.Time || len(d[1].Properties) != 0 {
+		t.Errorf("HasEdges = %v, %v; want the second edge and then the first", resp, err)
+	}
+	req.SrcIds, req.DstIds = []string{"1"}, pb.FormatIDs(make([]uint64, 1001))
+	_, err = r.graph.HasEdges(ctx, req)
+	wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", "dst_ids")
+}
+
 func TestReadsSeeBothDirections(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	for _, e := range []*pb.Edge{like(1, 10), like(1, 11), like(2, 10)} {

@@ -1776,9 +1776,11 @@ type HasEdgesRequest struct {
 	PackedDstIds []uint64 `protobuf:"fixed64,7,rep,packed,name=packed_dst_ids,json=packedDstIds,proto3" json:"packed_dst_ids,omitempty"`
 	// The vertex type of the source. If type is an inverse name, this field selects from the `to` list
 	// instead of dst_type.
-	SrcType       string `protobuf:"bytes,8,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SrcType string `protobuf:"bytes,8,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
+	// Also returns the details of the edges that exist. The request may then have at most 1,000 destinations.
+	IncludeDetails bool `protobuf:"varint,9,opt,name=include_details,json=includeDetails,proto3" json:"include_details,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HasEdgesRequest) Reset() {
@@ -1867,12 +1869,22 @@ func (x *HasEdgesRequest) GetSrcType() string {
 	return ""
 }
 
+func (x *HasEdgesRequest) GetIncludeDetails() bool {
+	if x != nil {
+		return x.IncludeDetails
+	}
+	return false
+}
+
 type HasEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per element of dst_ids, in request order.
 	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// With include_details, one element for each true element of exists, in the same order. It has the
+	// time, properties, labels and expiry of the edge, but not its type or vertices.
+	Details       []*Edge `protobuf:"bytes,3,rep,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1919,6 +1931,13 @@ func (x *HasEdgesResponse) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *HasEdgesResponse) GetDetails() []*Edge {
+	if x != nil {
+		return x.Details
+	}
+	return nil
 }
 
 type GetEdgeRequest struct {
@@ -3599,7 +3618,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"?\n" +
 	"\x0fHasEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x92\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xbb\x02\n" +
 	"\x0fHasEdgesRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x17\n" +
 	"\asrc_ids\x18\x02 \x03(\tR\x06srcIds\x12\x17\n" +
@@ -3608,10 +3627,12 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\bdst_type\x18\x05 \x01(\tR\adstType\x12$\n" +
 	"\x0epacked_src_ids\x18\x06 \x03(\x06R\fpackedSrcIds\x12$\n" +
 	"\x0epacked_dst_ids\x18\a \x03(\x06R\fpackedDstIds\x12\x19\n" +
-	"\bsrc_type\x18\b \x01(\tR\asrcType\"@\n" +
+	"\bsrc_type\x18\b \x01(\tR\asrcType\x12'\n" +
+	"\x0finclude_details\x18\t \x01(\bR\x0eincludeDetails\"j\n" +
 	"\x10HasEdgesResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x03(\bR\x06exists\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xa5\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12(\n" +
+	"\adetails\x18\x03 \x03(\v2\x0e.liana.v1.EdgeR\adetails\"\xa5\x01\n" +
 	"\x0eGetEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -3916,97 +3937,98 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	52,  // 40: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
 	53,  // 41: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
 	53,  // 42: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	52,  // 43: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 44: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	53,  // 45: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 46: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	52,  // 47: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	54,  // 48: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	55,  // 49: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	53,  // 50: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	56,  // 51: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
-	54,  // 52: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	57,  // 53: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	25,  // 54: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	55,  // 55: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	53,  // 56: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	52,  // 57: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	54,  // 58: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	58,  // 59: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	55,  // 60: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	53,  // 61: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 62: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	30,  // 63: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	57,  // 64: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	25,  // 65: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	52,  // 66: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	53,  // 67: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	32,  // 68: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	32,  // 69: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	25,  // 70: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	34,  // 71: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	34,  // 72: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	38,  // 73: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	35,  // 74: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	36,  // 75: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	56,  // 76: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
-	37,  // 77: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	52,  // 78: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	39,  // 79: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	46,  // 80: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	42,  // 81: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	52,  // 82: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	3,   // 83: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,   // 84: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,   // 85: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,   // 86: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13,  // 87: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15,  // 88: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21,  // 89: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17,  // 90: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19,  // 91: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28,  // 92: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23,  // 93: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26,  // 94: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	31,  // 95: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	40,  // 96: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	59,  // 97: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	60,  // 98: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	61,  // 99: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	62,  // 100: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	63,  // 101: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	64,  // 102: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	65,  // 103: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	66,  // 104: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	67,  // 105: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,   // 106: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,   // 107: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,   // 108: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10,  // 109: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14,  // 110: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16,  // 111: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22,  // 112: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18,  // 113: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20,  // 114: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29,  // 115: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24,  // 116: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27,  // 117: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	33,  // 118: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	41,  // 119: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	68,  // 120: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	68,  // 121: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	68,  // 122: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	68,  // 123: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	68,  // 124: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	69,  // 125: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	70,  // 126: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	71,  // 127: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	72,  // 128: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	106, // [106:129] is the sub-list for method output_type
-	83,  // [83:106] is the sub-list for method input_type
-	83,  // [83:83] is the sub-list for extension type_name
-	83,  // [83:83] is the sub-list for extension extendee
-	0,   // [0:83] is the sub-list for field type_name
+	47,  // 43: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
+	52,  // 44: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 45: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	53,  // 46: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	47,  // 47: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	52,  // 48: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	54,  // 49: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	55,  // 50: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	53,  // 51: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	56,  // 52: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	54,  // 53: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	57,  // 54: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	25,  // 55: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	55,  // 56: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	53,  // 57: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	52,  // 58: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	54,  // 59: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	58,  // 60: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	55,  // 61: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	53,  // 62: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	47,  // 63: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	30,  // 64: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	57,  // 65: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	25,  // 66: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	52,  // 67: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	53,  // 68: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	32,  // 69: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	32,  // 70: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	25,  // 71: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	34,  // 72: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	34,  // 73: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	38,  // 74: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	35,  // 75: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	36,  // 76: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	56,  // 77: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
+	37,  // 78: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	52,  // 79: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	39,  // 80: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	46,  // 81: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	42,  // 82: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	52,  // 83: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	3,   // 84: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,   // 85: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,   // 86: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,   // 87: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13,  // 88: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15,  // 89: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21,  // 90: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17,  // 91: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19,  // 92: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28,  // 93: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23,  // 94: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26,  // 95: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	31,  // 96: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	40,  // 97: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	59,  // 98: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	60,  // 99: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	61,  // 100: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	62,  // 101: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	63,  // 102: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	64,  // 103: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	65,  // 104: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	66,  // 105: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	67,  // 106: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,   // 107: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,   // 108: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,   // 109: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10,  // 110: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14,  // 111: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16,  // 112: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22,  // 113: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18,  // 114: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20,  // 115: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29,  // 116: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24,  // 117: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27,  // 118: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	33,  // 119: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	41,  // 120: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	68,  // 121: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	68,  // 122: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	68,  // 123: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	68,  // 124: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	68,  // 125: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	69,  // 126: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	70,  // 127: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	71,  // 128: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	72,  // 129: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	107, // [107:130] is the sub-list for method output_type
+	84,  // [84:107] is the sub-list for method input_type
+	84,  // [84:84] is the sub-list for extension type_name
+	84,  // [84:84] is the sub-list for extension extendee
+	0,   // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }

@@ -37,7 +37,14 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (_
 	}, func(results []graph.LookupResult) error {
 		resp.Exists = make([]bool, len(results))
 		for i := range results {
-			resp.Exists[i] = results[i].Found
+			if resp.Exists[i] = results[i].Found; !results[i].Found || !req.GetIncludeDetails() {
+				continue
+			}
+			edge := &pb.Edge{Time: results[i].Time}
+			if err := setAttributes(edge, results[i].Props); err != nil {
+				return err
+			}
+			resp.Details = append(resp.Details, edge)
 		}
 		return nil
 	})
@@ -54,6 +61,13 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 	if n == 0 || n > graph.MaxBatch {
 		return batchSizeError("dst_ids", n)
 	}
+	kind := graph.LookupExists
+	if req.GetIncludeDetails() {
+		if kind = graph.LookupEdge; n > maxDetailedEdges {
+			return graph.Invalidf("dst_ids", fmt.Sprintf("1 to %d IDs with include_details", maxDetailedEdges),
+				"the list has %d IDs; divide it among several calls", n)
+		}
+	}
 	if k := max(len(req.GetSrcIds()), len(req.GetPackedSrcIds())); k != 1 && k != n {
 		return graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "the list has %d IDs", k)
 	}
@@ -67,10 +81,13 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 		if dir == graph.In {
 			src, dst = dst, src
 		}
-		b.addEdge(graph.LookupExists, def, src, dst)
+		b.addEdge(kind, def, src, dst)
 	}
 	return err
 }
+
+// maxDetailedEdges keeps the response of HasEdges below a client's default limit of 4 MiB.
+const maxDetailedEdges = 1000
 
 func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (_ *pb.GetEdgeResponse, err error) {
 	var def *graph.EdgeTypeDef

@@ -83,7 +83,8 @@ func Capture(t testing.TB, broker string, source Source, table string, propertie
 		"database.hostname=" + host, "database.port=" + port, "database.user=" + source.User,
 		"database.password=" + source.Password, "table.include.list=" + schema + "." + table,
 		"offset.storage=org.apache.kafka.connect.storage.MemoryOffsetBackingStore",
-		// MySQL uses these settings.
+		// MySQL uses these settings. TLS is slow without Java's optimizing compiler, which the tests disable.
+		"database.ssl.mode=disabled", "driver.allowPublicKeyRetrieval=true",
 		fmt.Sprint("database.server.id=", 2+crc32.ChecksumIEEE([]byte(name))/2), "include.schema.changes=false",
 		"schema.history.internal=io.debezium.relational.history.MemorySchemaHistory",
 		// PostgreSQL uses these settings.

@@ -241,7 +241,10 @@ func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*l
 	resp := &lianav1.HasEdgesResponse{Token: f.token()}
 	for i, dst := range r.GetDstIds() {
 		src := r.GetSrcIds()[i%len(r.GetSrcIds())]
-		resp.Exists = append(resp.Exists, f.edges[edgeKey{r.GetType(), lianav1.IntID(src), lianav1.IntID(dst)}] != nil)
+		e := f.edges[edgeKey{r.GetType(), lianav1.IntID(src), lianav1.IntID(dst)}]
+		if resp.Exists = append(resp.Exists, e != nil); e != nil && r.GetIncludeDetails() {
+			resp.Details = append(resp.Details, e)
+		}
 	}
 	return resp, nil
 }

@@ -314,7 +314,8 @@ func BenchmarkDebezium(b *testing.B) {
 		"--columns", "src=user_id,dst=note_id,time=created_at", "--where", "deleted_at IS NULL",
 		"--type", "like", "--from", "user", "--to", "note",
 	}
-	startFollower(b, followArgs(broker, debeziumtest.Capture(b, broker.Addr, db.Source, "likes"), table)...)
+	topic := debeziumtest.Capture(b, broker.Addr, db.Source, "likes", "converter.schemas.enable=false")
+	startFollower(b, followArgs(broker, topic, table)...)
 	awaitEqual := func() {
 		err := retryFor(time.Minute, func() error {
 			if r := liana(slices.Concat([]string{"verify", "mysql"}, table, []string{"--full"})...); r.code != 0 {
@@ -365,7 +366,14 @@ func BenchmarkDebezium(b *testing.B) {
 		})
 	}
 	group.Wait()
+	// A verify that starts earlier only takes CPU time from the connector and the follower.
+	db.Exec(b, "INSERT INTO likes VALUES (-1, 1000000, 1, NOW(6), NULL)")
 	stop := time.Now()
+	eventually(b, "the last row has arrived", func() bool {
+		time.Sleep(100 * time.Millisecond)
+		return strings.HasSuffix(nodes[0].retry("edge has user:1000000 like note:1"), "yes\n")
+	})
+	b.ReportMetric(time.Since(stop).Seconds(), "s-until-last-row")
 	awaitEqual()
 	b.ReportMetric(time.Since(stop).Seconds(), "s-until-verified")
 	b.ReportMetric(rate*seconds/stop.Sub(start).Seconds(), "changes/s")

@@ -60,7 +60,8 @@ type historyModel struct {
 	counters   map[string]int         // by "VERTEX METRIC" or "--key KEY"
 	hidden     map[string]bool
 	unfollowed map[historyEdge]bool
-	claps      int // usage of a quota
+	claps      int    // usage of a quota
+	legacyFile string // a file of counters, which is added under a new name whenever claps changes
 	changed    bool
 	time       int64
 }
@@ -173,6 +174,7 @@ func (w *historyWriter) write(n int) {
 	w.claps += 10
 	w.counters["--key claps"] = w.claps
 	w.run(fmt.Sprintf("counter incr --key claps 10 %s --request-id claps%d", historyQuota, w.claps))
+	w.run(fmt.Sprintf("import counters %s --add legacy%d", w.legacyFile, w.claps))
 }
 
 // job runs a vertex job.
@@ -316,6 +318,9 @@ func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location stri
 	m.compare(n, conn)
 	n.want(fmt.Sprintf("counter incr --key claps %d %s", 101-m.claps, historyQuota), "error:.*quota")
 	n.want(fmt.Sprintf("counter incr --key claps %d %s", 100-m.claps, historyQuota), `\b100\b`)
+	n.want(fmt.Sprintf("import counters %s --add legacy%d", m.legacyFile, m.claps), "created 0 . existing 1")
+	n.want(fmt.Sprintf("import counters %s --add legacy%d", m.legacyFile, m.claps+10), "created 1")
+	n.want("counter get --key legacy --linearizable", fmt.Sprintf(`\b%d\b`, m.claps+10))
 	for vertex := range m.hidden {
 		n.want("vertex show "+vertex, "hidden")
 		n.want("vertex restore --wait "+vertex, "")
@@ -361,7 +366,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	w := historyWriter{
 		historyModel: historyModel{
 			edges: map[historyEdge]string{}, counters: map[string]int{}, hidden: map[string]bool{},
-			unfollowed: map[historyEdge]bool{},
+			unfollowed: map[historyEdge]bool{}, legacyFile: writeTempFile(t, "key,value\nlegacy,10\n"),
 		},
 		rng: rand.New(rand.NewPCG(seed, 0)), run: first.retry, clock: firstEdgeTime,
 	}

@@ -92,6 +92,7 @@ type consumer struct {
 	queue    []event // ordered by due
 	lastDue  time.Time
 	lastRead time.Time
+	inBurst  bool      // whether the last poll returned many recent events
 	retryAt  time.Time // when to finish events again; zero unless they wait for the job of a vertex
 	// read holds the next offset of each partition, and done its last finished record since the last commit.
 	read map[int32]int64
@@ -140,8 +141,23 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	return c.status, err
 }
 
-// step finishes a batch of the events that are due. Unless more are due, it then reads a new batch.
+// step finishes a batch of the events that are due. Unless more are due, it then reads a new batch. During a
+// burst it only reads, because a first comparison makes Liana current and a second one rarely changes it.
 func (c *consumer) step(ctx context.Context) error {
+	full := len(c.queue) >= maxQueue
+	if !c.inBurst || full {
+		if more, err := c.finishDue(ctx); more || err != nil {
+			return err
+		}
+	}
+	if full {
+		return wait.Sleep(ctx, pollTimeout)
+	}
+	return c.poll(ctx)
+}
+
+// finishDue finishes up to one batch of the events that are due, and reports whether there may be more.
+func (c *consumer) finishDue(ctx context.Context) (more bool, _ error) {
 	due := 0
 	for due < min(len(c.queue), batchEvents) && time.Until(c.queue[due].due) <= 0 && time.Until(c.retryAt) <= 0 {
 		due++
@@ -153,16 +169,16 @@ func (c *consumer) step(ctx context.Context) error {
 		}
 		due, c.retryAt = 0, time.Now().Add(time.Second)
 	case err != nil:
-		return err
+		return false, err
 	case due > 0:
 		c.retryAt = time.Time{}
 	}
-	if c.queue = c.queue[due:]; due == batchEvents {
-		return nil
-	}
-	if len(c.queue) >= maxQueue {
-		return wait.Sleep(ctx, pollTimeout)
-	}
+	c.queue = c.queue[due:]
+	return due == batchEvents, nil
+}
+
+// poll reads a batch of events, and makes the first comparison for those that cannot be finished yet.
+func (c *consumer) poll(ctx context.Context) error {
 	pollCtx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	fetches := c.client.PollRecords(pollCtx, batchEvents)
@@ -183,6 +199,7 @@ func (c *consumer) step(ctx context.Context) error {
 			recent = append(recent, e.keys...)
 		}
 	}
+	c.inBurst = len(recent) >= batchEvents/2
 	_, err := c.table.Sync(ctx, recent, false)
 	return err
 }

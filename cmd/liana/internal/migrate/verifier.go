@@ -9,10 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
@@ -406,22 +402,16 @@ func (v *verifier) addDifference(d Difference) {
 
 // compareEdges reads the given edges from the source and from Liana, and returns those that differ.
 func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
-	stored := make([]*lianav1.Edge, len(ids))
-	workers, groupCtx := errgroup.WithContext(ctx)
-	workers.SetLimit(lookupConcurrency)
-	for i, id := range ids {
-		workers.Go(func() (err error) { stored[i], err = v.getEdge(groupCtx, id); return err })
-	}
-	if err := workers.Wait(); err != nil {
-		return nil, err
-	}
 	// These rows may already have been counted as rejected, so undo any change to that count on return.
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
-	source := make(map[edgeID][]sourceEdge)
+	source, stored := make(map[edgeID][]sourceEdge), make(map[edgeID]*lianav1.Edge)
 	for typeIndex, m := range v.types {
 		ofType := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.typeIndex != typeIndex })
 		if len(ofType) == 0 {
 			continue
+		}
+		if err := v.getEdges(ctx, m, ofType, stored); err != nil {
+			return nil, err
 		}
 		if m.def.Symmetric {
 			for _, id := range slices.Clone(ofType) {
@@ -443,10 +433,10 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 		}
 	}
 	var out []mismatch
-	for i, id := range ids {
-		row := v.mergeRows(source[id], stored[i])
-		if d := v.describeDifference(id, row, stored[i]); d != nil {
-			out = append(out, mismatch{*d, id, stored[i], v.repairMutation(id, row, stored[i])})
+	for _, id := range ids {
+		row := v.mergeRows(source[id], stored[id])
+		if d := v.describeDifference(id, row, stored[id]); d != nil {
+			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id])})
 		} else if v.deleteHidden && row == nil && !v.seenInSource[id] && v.types[id.typeIndex].def.ConflictWindow == 0 {
 			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
 		}
@@ -454,20 +444,28 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	return out, nil
 }
 
-// getEdge reads an edge from Liana. It returns nil if the edge does not exist or is overdue.
-func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
-	m := v.types[id.typeIndex]
-	resp, err := v.target.Graph.GetEdge(ctx, &lianav1.GetEdgeRequest{
-		Src: &lianav1.Vertex{Type: m.from.name, Id: id.src}, Type: m.name,
-		Dst:         &lianav1.Vertex{Type: m.to.name, Id: id.dst},
-		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
-	if status.Code(err) == codes.NotFound || hasExpired(&m.def, 0, resp.GetEdge().GetExpireAt()) {
-		return nil, nil
+// getEdges reads edges of type m from Liana into stored. It omits those that do not exist or are overdue.
+func (v *verifier) getEdges(ctx context.Context, m comparedType, ids []edgeID, stored map[edgeID]*lianav1.Edge) error {
+	req := &lianav1.HasEdgesRequest{
+		Type: m.name, DstType: m.to.name, IncludeDetails: true,
+		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 	}
-	if err != nil {
-		return nil, err
+	for _, id := range ids {
+		req.SrcIds, req.DstIds = append(req.SrcIds, id.src), append(req.DstIds, id.dst)
 	}
-	return resp.GetEdge(), nil
+	resp, err := v.target.Graph.HasEdges(ctx, req)
+	details := resp.GetDetails()
+	for i, exists := range resp.GetExists() {
+		if !exists {
+			continue
+		}
+		e, id := details[0], ids[i]
+		e.Src, e.Dst = &lianav1.Vertex{Type: m.from.name, Id: id.src}, &lianav1.Vertex{Type: m.to.name, Id: id.dst}
+		if e.Type, details = m.name, details[1:]; !hasExpired(&m.def, 0, e.ExpireAt) {
+			stored[id] = e
+		}
+	}
+	return err
 }
 
 func (v *verifier) formatEdge(id edgeID) string {
