@@ -24,9 +24,13 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// afterDataLoss lists the kinds that only a recovery or a repair of damaged data writes. No fixture has
-// them, so each names the line of graph/internal/state/testdata/formats.txt that fixes its encoding.
-var afterDataLoss = map[string]string{
+// onlyInGoldenFile lists the kinds that need several nodes, damaged data or a finished split, which applies
+// the earlier commands. No fixture has them, so each names the line of
+// graph/internal/state/testdata/formats.txt that fixes its encoding.
+var onlyInGoldenFile = map[string]string{
+	"CmdCheckpoint":    "cmd checkpoint",
+	"CmdSetOwners":     "cmd set owners",
+	"CmdStreamEnd":     "cmd stream end",
 	"CmdRecover":       "cmd recover",
 	"CmdSkip":          "cmd skip",
 	"CmdRepairInverse": "cmd repair inverse",
@@ -58,7 +62,7 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 	declared := declaredKinds(t)
 	declared[kind{"prefix", 0xfff1}], declared[kind{"prefix", 0xfff2}] = "catalog rows", "ranking checkpoints"
 	for k, name := range declared {
-		if line, ok := afterDataLoss[name]; ok {
+		if line, ok := onlyInGoldenFile[name]; ok {
 			if !bytes.Contains(golden, []byte("\n"+line+" ")) {
 				t.Errorf("the golden file has no line %q for %s", line, name)
 			}
@@ -107,9 +111,9 @@ func (s kindSet) addDirectory(t *testing.T, dir string) {
 	must(t, err)
 	defer log.Close()
 	must(t, kv.ForEach(state, kv.Span{}, s.addRow))
-	// The key of a log entry is 0x01 | shard [4] | index [8].
+	// The key of a log entry is 0x01 | shard [4] | replica [8] | index [8].
 	must(t, kv.ForEach(log, kv.PrefixSpan([]byte{1}), func(key, value []byte) error {
-		id, index := binary.BigEndian.Uint32(key[1:]), binary.BigEndian.Uint64(key[5:])
+		id, index := binary.BigEndian.Uint32(key[1:]), binary.BigEndian.Uint64(key[13:])
 		applied, err := shard.ReadApplied(state, id)
 		if err != nil || id >= graph.MaxShards || index <= applied.Index {
 			return err

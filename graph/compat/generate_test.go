@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -69,6 +70,8 @@ type generator struct {
 	data, backups string
 	clock         shard.Clock
 	disk          sync.RWMutex // locking it stops the writes of the storage engines
+	tables        sync.RWMutex // locking it stops the flushes of the state store
+	flushing      atomic.Bool  // whether the state store has begun to write a table
 	derived       []string     // the derived metrics in the schema
 	issued        issued
 }
@@ -108,12 +111,13 @@ func generate(t *testing.T, dir string) {
 	must(t, g.Close())
 
 	g.start(t, 100)
+	g.tables.Lock() // The next commands must remain unapplied, and the unfinished work must remain stored.
+	defer g.tables.Unlock()
 	call(g.server, pb.NewUploadsClient(g.conn).AbortUpload, &pb.AbortUploadRequest{Upload: restore})
 	g.awaitJobs()
 	g.writeRound(3)
 	g.liana("check", "--cluster")
 	g.liana("backup", "create", t.TempDir())
-	g.liana("cluster", "split", "1")
 	data := g.crashDuringJob()
 
 	values, err := json.MarshalIndent(g.issued, "", "  ")
@@ -133,7 +137,12 @@ func (g *generator) start(t *testing.T, jobRate int, configure ...func(*node.Con
 		// With small pages, a few dozen edges make a tree of three levels.
 		cfg.Host.Lists = edgelist.DefaultOptions()
 		cfg.Host.Lists.SplitEntries, cfg.Host.Lists.MaxChildren = 8, 4
-		cfg.Host.FS = pebbletest.HookedFS(func(string) error {
+		cfg.Host.FS = pebbletest.HookedFS(func(path string) error {
+			if filepath.Base(filepath.Dir(path)) == "state" && filepath.Ext(path) == ".sst" {
+				g.flushing.Store(true)
+				g.tables.RLock()
+				defer g.tables.RUnlock()
+			}
 			g.disk.RLock()
 			defer g.disk.RUnlock()
 			return nil
@@ -384,16 +393,30 @@ func (g *generator) leaveWorkUnfinished() *pb.UploadId {
 	return restore.Upload
 }
 
-// crashDuringJob returns the files that a crash in the middle of a vertex job would leave behind.
+// crashDuringJob returns the files that a crash in the middle of a vertex job and a split would leave behind.
 func (g *generator) crashDuringJob() []byte {
 	r := round{g.server, 3}
-	r.addMany(40, 99, "like note:$07")
+	r.addMany(40, 49, "like note:$07")
+	call(g.server, g.graph.HideVertex, &pb.HideVertexRequest{Vertex: r.vertex("note:$07")})
+	g.awaitJobs()
+	call(g.server, g.graph.RestoreVertex, &pb.RestoreVertexRequest{Vertex: r.vertex("note:$07")})
+	g.awaitJobs()
+	r.addMany(50, 99, "like note:$07")
 	call(g.server, g.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$07")})
 	var job *pb.VertexJob
 	eventually(g.t, func() string {
 		job = call(g.server, g.graph.GetVertexJob, &pb.GetVertexJobRequest{Vertex: r.vertex("note:$07")})
 		if job.State == pb.VertexState_VERTEX_DELETING && job.Done == 0 {
 			return "the job makes no progress"
+		}
+		return ""
+	})
+	// The new shard flushes the state store when it starts, so the split cannot finish.
+	g.flushing.Store(false)
+	go func() { _, _ = pb.NewClusterClient(g.conn).SplitShard(g.ctx, &pb.SplitShardRequest{Shard: 1}) }()
+	eventually(g.t, func() string {
+		if !g.flushing.Load() {
+			return "the new shard does not start"
 		}
 		return ""
 	})
