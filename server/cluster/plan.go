@@ -107,12 +107,18 @@ func hasReplicas(mp *catalog.Map, node string) bool {
 // levelEdits returns the edit that raises the cluster's feature level, once all nodes have supported a higher
 // one for l.levelDelay. Until then, an operator can roll back the upgrade.
 func (l *reconciler) levelEdits(mp *catalog.Map, now time.Time) []catalog.Edit {
-	if lowest := mp.LowestLevel(); lowest <= mp.Level {
-		l.upgradedSince = now
-	} else if now.Sub(l.upgradedSince) >= l.levelDelay {
-		return []catalog.Edit{&catalogv1.RaiseLevel{Level: lowest}}
+	lowest := mp.LowestLevel()
+	if lowest <= mp.Level {
+		l.upgradedSince = time.Time{}
+		return nil
 	}
-	return nil
+	if l.upgradedSince.IsZero() { // The previous round may have been long before the last upgrade.
+		l.upgradedSince = now
+	}
+	if now.Sub(l.upgradedSince) < l.levelDelay {
+		return nil
+	}
+	return []catalog.Edit{&catalogv1.RaiseLevel{Level: lowest}}
 }
 
 // maintenanceEdits returns the cluster map edits that remove the departing nodes that have no replicas.

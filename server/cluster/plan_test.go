@@ -259,17 +259,19 @@ func TestMaintenanceEdits(t *testing.T) {
 func TestLevelRisesAfterDelay(t *testing.T) {
 	const old, next = catalog.CurrentLevel, catalog.CurrentLevel + 1
 	m, start := testMap(t, 3), time.Now()
-	l := &reconciler{levelDelay: time.Hour, upgradedSince: start}
+	l := &reconciler{levelDelay: time.Hour}
 	for _, step := range []struct {
 		minute int
 		levels [3]uint32
 		raise  bool
 	}{
 		{100, [3]uint32{next, next, old}, false},
-		{159, [3]uint32{next, next, next}, false},
-		{160, [3]uint32{old, next, next}, false}, // A rollback restarts the delay.
-		{219, [3]uint32{next, next, next}, false},
-		{220, [3]uint32{next, next, next}, true},
+		{170, [3]uint32{next, next, next}, false}, // The time since the previous round does not count.
+		{229, [3]uint32{next, next, next}, false},
+		{230, [3]uint32{old, next, next}, false}, // A rollback restarts the delay.
+		{231, [3]uint32{next, next, next}, false},
+		{290, [3]uint32{next, next, next}, false},
+		{291, [3]uint32{next, next, next}, true},
 	} {
 		for i, level := range step.levels {
 			m.Nodes[i].Level = level

@@ -86,7 +86,7 @@ func (l *reconciler) checkLeadership() bool {
 	}
 	if leading && !l.wasLeader {
 		l.leaderSince = time.Now()
-		l.upgradedSince = l.leaderSince
+		l.upgradedSince = time.Time{}
 		l.lastSeen, l.missingSince = map[string]time.Time{}, map[string]time.Time{}
 		l.listedSince, l.failures = map[string]time.Time{}, failureTracker{}
 		l.leaderPolicy = catalog.LeaderPolicy{}

@@ -290,9 +290,8 @@ func TestRollingUpgradeUnderLoad(t *testing.T) {
 	roll(newer, "--config",
 		testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("cluster: {feature_level_delay: %v}", delay)))
 	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == newer })
-	// The leader measures the delay from its last look at the cluster map, which can be one round old.
-	if elapsed := time.Since(lastStart); elapsed < delay-2*time.Second {
-		t.Errorf("the level rose %v after the last upgrade, want about %v", elapsed, delay)
+	if elapsed := time.Since(lastStart); elapsed < delay {
+		t.Errorf("the level rose %v after the last upgrade, want at least %v", elapsed, delay)
 	}
 	l.stopAndVerify()
 
