@@ -13,7 +13,7 @@ import (
 )
 
 // checkModule checks that "go install PACKAGE@VERSION" accepts the module, and that the programs
-// report that version. The go command compiles each version of a module anew, which is slow. Without
+// report that version. The go command compiles each version of a module again, which is slow. Without
 // LIANA_LONG, the test therefore runs "go install" in the repository, where the tag gives the version.
 func checkModule(t *testing.T, repo string) {
 	goMod := []byte(readFile(t, repo, "go.mod"))

@@ -139,7 +139,7 @@ func (r *Round) skipGap(c *Cursor) error {
 // Read calls emit with batches of change log rows until all cursors have reached the end of the round.
 // During each call, Cursors covers exactly the rows that have been emitted. The rows hold only the records
 // that a restore replays, and each slot's records are in order. Read alternates between the shards, so that
-// none of them trims its log while another one is being read.
+// a long backlog in one shard does not delay the others until they have trimmed their unread changes.
 func (r *Round) Read(ctx context.Context, emit func(rows [][]byte) error) error {
 	for more := true; more; {
 		more = false

@@ -79,7 +79,8 @@ func TestChunkedBitmaps(t *testing.T) {
 	run("verify", keys+" --full --repair --save-dir "+t.TempDir()).prints(t, 0, "2 repaired, 0 left", "1 invalid")
 	wantEdges(t, addr, "like", likes)
 
-	// The chunk number comes first, the IDs end in digits, and a chunk takes several reads.
+	// In these keys, the chunk number precedes an ID that contains digits. One chunk is so large that the
+	// import reads it with several Redis commands.
 	s.run("SETBIT t:2:{go:1} 999999 1", "SETBIT t:0:{7} 3 1", "SETBIT t:x:{7} 4 1")
 	keys = "--bitmap t:{chunk}:{{tag}}=user:follow:tag --chunk-size 1000000"
 	run("import", keys).expect(t, 0)

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -334,18 +333,6 @@ func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location stri
 	n.want("check", "clean")
 }
 
-// startArchiveProcess runs `liana backup archive` in another process, and returns a function that kills it.
-func startArchiveProcess(t *testing.T, addr, location string) (kill func()) {
-	command := exec.Command(os.Args[0], "--addr", addr, "backup", "archive", location, "--interval", "200ms")
-	command.Env, command.Stderr = append(os.Environ(), runAsCommandEnv+"=1"), t.Output()
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
-	kill = func() { _, _ = command.Process.Kill(), command.Wait() }
-	t.Cleanup(kill)
-	return kill
-}
-
 func TestRestoreToTimeMatchesModel(t *testing.T) {
 	testenv.Integration(t)
 	seed, err := strconv.ParseUint(os.Getenv("LIANA_SEED"), 10, 64)
@@ -380,7 +367,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	w.job("hide", "user:1")
 	first.retry("backup create " + location)
 	w.write(30) // The archiver starts late.
-	kill := startArchiveProcess(t, addrs, location)
+	kill := startArchiver(t, addrs, location)
 	w.job("hide", "note:2")
 	w.write(30)
 	checkpoint()
@@ -395,9 +382,9 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	w.write(40)
 	checkpoint()
 
-	startArchiveProcess(t, addrs, location)
+	startArchiver(t, addrs, location)
 	awaitArchived(t, location, w.time)
-	killSecond := startArchiveProcess(t, first.addr, location)
+	killSecond := startArchiver(t, first.addr, location)
 	w.job("delete", "note:4")
 	first.retry("backup create " + location)
 	killSecond()

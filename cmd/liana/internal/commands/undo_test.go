@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -324,10 +323,7 @@ func startArchiver(t *testing.T, addr, location string) (stop func()) {
 func awaitArchive(t *testing.T, location string, at time.Time) {
 	t.Helper()
 	eventually(t, "the archive has caught up", func() bool {
-		var backups []backupInfo
-		if err := json.Unmarshal([]byte(mustRun(t, "backup", "list", location, "-o", "json")), &backups); err != nil {
-			t.Fatal(err)
-		}
+		backups := listBackups(t, location)
 		return backups[len(backups)-1].RecoverableTo.After(at)
 	})
 }
