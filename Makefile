@@ -96,10 +96,12 @@ run: build ## Build and start a single-node server (DATA_DIR, RUN_FLAGS)
 	@exec bin/lianad start --data-dir $(DATA_DIR) $(RUN_FLAGS)
 
 # node N: the addresses of node N of `make cluster`.
-node = --data-dir $(DATA_DIR)/node$(1) --grpc-addr 127.0.0.1:74$(1)0 --http-addr 127.0.0.1:74$(1)1 --resp-addr 127.0.0.1:74$(1)2 --peer-addr 127.0.0.1:74$(1)3
+node = --data-dir $(DATA_DIR)/node$(1) --grpc-addr 127.0.0.1:74$(1)0 --http-addr 127.0.0.1:74$(1)1 --resp-addr 127.0.0.1:74$(1)2 --peer-addr 127.0.0.1:74$(1)3 $(RUN_FLAGS)
 
 .PHONY: cluster
-cluster: build ## Build and start three nodes on this machine (DATA_DIR)
+# The cluster has its own directory, because `make run` rejects a directory that holds other files.
+cluster: DATA_DIR = ./liana-cluster
+cluster: build ## Build and start three nodes on this machine (DATA_DIR, RUN_FLAGS)
 	@mkdir -p $(DATA_DIR)
 	@echo
 	@echo 'Three nodes on the ports 7410, 7420 and 7430, their logs in $(DATA_DIR)/node*.log; Ctrl-C stops them.'
