@@ -213,14 +213,22 @@ func loseMaster(w *redisFaultEnv, rng *rand.Rand) {
 	s.start()
 }
 
-// reshard moves hash slots from one master to another.
+// reshard moves hash slots from one master to another. The failover of an earlier fault can complete
+// at any time and makes redis-cli give up, so reshard repairs the cluster and tries again.
 func reshard(w *redisFaultEnv, rng *rand.Rand) {
-	w.cluster.waitForSlotAgreement()
-	masters, _ := w.roles()
-	order := rng.Perm(len(masters))
-	from, to := masters[order[0]].id(), masters[order[1]].id()
-	w.cluster.cli("reshard", masters[0].addr, "--cluster-from", from, "--cluster-to", to, "--cluster-slots",
-		fmt.Sprint(100+rng.Intn(300)))
+	slots := fmt.Sprint(100 + rng.Intn(300))
+	waitFor(w.cluster.t, "redis-cli has moved the slots", func() bool {
+		w.cluster.waitForSlotAgreement()
+		masters, _ := w.roles()
+		order := rng.Perm(len(masters))
+		from, to := masters[order[0]].id(), masters[order[1]].id()
+		out, err := clusterCLI("reshard", masters[0].addr, "--cluster-from", from, "--cluster-to", to,
+			"--cluster-slots", slots)
+		if err != nil {
+			w.cluster.t.Logf("redis-cli --cluster reshard: %v: %s", err, out[max(0, len(out)-200):])
+		}
+		return err == nil
+	})
 }
 
 // id returns the server's Redis Cluster node ID.
