@@ -163,7 +163,8 @@ type systemModel struct {
 	hidden   map[vertexName]bool
 	visible  map[modelEdge]revisions[edgeValue] // edge histories; edges of hidden vertices count as absent
 	counters map[counterName]revisions[counterValue]
-	quotas   map[quotaName]int64             // the amounts used
+	quotas   map[quotaName]int64 // the amounts used
+	receipts map[receiptName]bool
 	expiring map[counterName]expiringCounter // lacks the counters whose state is unknown
 	// deletedAt holds the time of the latest delete of the edges whose type resolves conflicts by time.
 	// clearedAt holds the same for deletes of whole lists.
@@ -180,6 +181,12 @@ type quotaName struct {
 	name  string
 }
 
+// receiptName identifies the receipt of an increment.
+type receiptName struct {
+	counter counterName
+	name    string
+}
+
 // clientIDRange is the size of the ID range of a client.
 const clientIDRange = 100
 
@@ -187,7 +194,7 @@ func newSystemModel(base uint64) *systemModel {
 	m := &systemModel{
 		ids: map[string][]uint64{}, stored: map[modelEdge]edgeValue{}, hidden: map[vertexName]bool{},
 		visible: map[modelEdge]revisions[edgeValue]{}, counters: map[counterName]revisions[counterValue]{},
-		quotas: map[quotaName]int64{}, expiring: map[counterName]expiringCounter{},
+		quotas: map[quotaName]int64{}, expiring: map[counterName]expiringCounter{}, receipts: map[receiptName]bool{},
 		deletedAt: map[modelEdge]int64{}, clearedAt: map[modelList]int64{}, expiringEdges: map[modelEdge]edgeValue{},
 	}
 	// Use few vertices so that operations collide, but more than the 32 that fit in a consistency token.
@@ -324,6 +331,7 @@ func (m *systemModel) changeVertex(op vertexOp, v vertexName) (edges []modelEdge
 			delete(m.quotas, q)
 		}
 	}
+	maps.DeleteFunc(m.receipts, func(r receiptName, _ bool) bool { return op == vertexDelete && r.counter.vertex == v })
 	return edges
 }
 
@@ -342,8 +350,9 @@ func (m *systemModel) snapshot() (restore func()) {
 	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters),
 		maps.Clone(m.quotas)
 	deletedAt, clearedAt, expiringEdges := maps.Clone(m.deletedAt), maps.Clone(m.clearedAt), maps.Clone(m.expiringEdges)
+	receipts := maps.Clone(m.receipts)
 	return func() {
-		m.hidden, m.quotas = maps.Clone(hidden), maps.Clone(quotas)
+		m.hidden, m.quotas, m.receipts = maps.Clone(hidden), maps.Clone(quotas), maps.Clone(receipts)
 		m.deletedAt, m.clearedAt = maps.Clone(deletedAt), maps.Clone(clearedAt)
 		clear(m.expiring)
 		clear(m.expiringEdges)

@@ -88,13 +88,19 @@ func (c *systemClient) hasEdges() error {
 	} else if !e.kind.symmetric && c.rng.Intn(2) == 0 {
 		req = &pb.HasEdgesRequest{Type: e.kind.inverse(), SrcType: e.kind.to, SrcIds: req.DstIds, DstIds: req.SrcIds}
 	}
+	req.IncludeDetails = e.dst%2 == 0
 	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency
 		resp, err := d.graph.HasEdges(ctx, req)
+		details := resp.GetDetails()
 		for i := 0; i < len(edges) && err == nil; i++ {
-			err = v.checkExists(edges[i], resp.GetExists()[i])
+			e, exists := edges[i], resp.GetExists()[i]
+			if err = v.checkExists(e, exists); err == nil && exists && req.IncludeDetails {
+				err = checkOneOf(e, edgeValueOf(details[0]), v.edgeValues(e.lists()[0], e.destination(), nil)...)
+				details = details[1:]
+			}
 		}
-		return err
+		return cmp.Or(err, checkOneOf(req, len(details), 0))
 	})
 }
 

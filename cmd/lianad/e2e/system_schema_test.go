@@ -258,6 +258,16 @@ func (m *systemModel) setSchema(next modelSchema) {
 			m.setCounter(n, counterValue{})
 		}
 	}
+	for r := range maps.Clone(m.receipts) {
+		switch moved := r; r.counter.metric {
+		case old.renamed():
+			moved.counter.metric = next.renamed()
+			m.receipts[moved] = true
+			fallthrough
+		case old.dropped():
+			delete(m.receipts, r)
+		}
+	}
 }
 
 func (s *systemRun) extendSchema(rng *rand.Rand) error {

@@ -190,9 +190,11 @@ func (c *systemClient) increment() error {
 			Counter: n.ref(), Delta: drawFrom[int64](c.rng, -7, -1, 1, 2, 6), ExpireAt: c.drawExpiry(),
 			Min: drawFrom(c.rng, nil, nil, proto.Int64(-5)), Max: drawFrom(c.rng, nil, nil, proto.Int64(5)),
 		})
-		if in := req.Increments[len(keys)-1]; in.Delta > 0 && isPermanent(n.metric) {
+		in := req.Increments[len(keys)-1]
+		if in.Delta > 0 && isPermanent(n.metric) {
 			in.Quota = c.drawQuota(10)
 		}
+		in.Receipt = map[int64]string{-7: "other", -1: "import", 2: "import"}[in.Delta]
 	}
 	c.logf("  %v", req)
 	var resp *pb.IncrByBatchResponse
@@ -221,7 +223,7 @@ func (c *systemClient) sendIncrements(
 		resp, err := d.counters.IncrBy(ctx,
 			&pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId, Token: c.token})
 		result := &pb.IncrementResult{Value: resp.GetValue(), Changed: resp.GetChanged()}
-		if reason, _ := reasonOf(err); isLimitReason(reason) {
+		if reason, _ := reasonOf(err); isRejection(reason) {
 			result.ErrorReason, err = reason, nil
 		}
 		return &pb.IncrByBatchResponse{Results: []*pb.IncrementResult{result}, Token: resp.GetToken()}, err
@@ -229,7 +231,7 @@ func (c *systemClient) sendIncrements(
 	req.Token = c.token
 	resp, err := d.counters.IncrByBatch(ctx, req)
 	for _, r := range resp.GetResults() {
-		if r.ErrorReason != "" && !isLimitReason(r.ErrorReason) {
+		if r.ErrorReason != "" && !isRejection(r.ErrorReason) {
 			err = fmt.Errorf("%w: %v", errTransient, r)
 		}
 		r.ErrorMessage = "" // The wording may differ in a replay.
@@ -239,6 +241,12 @@ func (c *systemClient) sendIncrements(
 
 // applyIncrement applies an increment to the model and compares its result with the response.
 func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.IncrementResult) error {
+	receipt := receiptName{n, in.Receipt}
+	if c.model.receipts[receipt] {
+		c.s.count("repeated receipt")
+		delete(c.covered, n)
+		return checkOneOf(receipt, got.ErrorReason, "CONDITION_FAILED")
+	}
 	want, changed := c.model.incremented(n, in)
 	// If the increment exceeds both a bound and its quota, the server may report either.
 	if c.model.exceedsQuota(n, in.Quota, in.Delta) && (changed || got.ErrorReason != "") {
@@ -248,6 +256,9 @@ func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.I
 	}
 	if c.model.setCounter(n, want); changed {
 		c.model.consumeQuota(n, in.Quota, in.Delta)
+		if in.Receipt != "" {
+			c.model.receipts[receipt] = true
+		}
 	}
 	return errors.Join(checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, want.value),
 		checkOneOf(n, got.Changed, changed))
