@@ -368,7 +368,7 @@ var unreachable = []struct {
 var topLevel = []string{
 	"cmd", "graph", "edgelist", "kv", "cache", "server", "proto", // the code
 	"docs", "LICENSE", "README.md", "Makefile", "go.mod", "go.sum",
-	"bin", "bench-out", "dist", "liana-data", // ignored by Git
+	"bin", "bench-out", "dist", "liana-data", "liana-cluster", // ignored by Git
 }
 
 // listedPackage is a package in the output of `go list -json`.
@@ -551,7 +551,7 @@ func TestTopLevelIsFixed(t *testing.T) {
 // sourceFiles calls f with each hand-written file. Paths are relative to the repository root.
 func sourceFiles(t *testing.T, f func(path string, content []byte)) {
 	t.Helper()
-	skipped := []string{".git", "bin", "bench-out", "liana-data", "testdata", "node_modules", ".venv"}
+	skipped := []string{".git", "bin", "bench-out", "liana-data", "liana-cluster", "testdata", "node_modules", ".venv"}
 	err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
 		if err != nil {
 			return err
