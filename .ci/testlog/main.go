@@ -1,6 +1,7 @@
 // Command testlog makes CI fail if a test never runs.
 //
 //	testlog run LOG ARGS...     runs "go test ARGS..." and appends the result of each test to LOG
+//	testlog failures LOG        prints the start of the output of each test that failed
 //	testlog check LOG ALLOWED   fails if a test was only ever skipped and is not listed in ALLOWED
 //
 // CI runs the tests in several steps, and a test that one step skips often runs in another. Only the
@@ -23,6 +24,10 @@ import (
 
 const module = "github.com/lianadb/liana/"
 
+// summaryLines is how much of a failed test's output is repeated at the end. The cause is at the start of
+// that output, and the logs of servers and other tests often push it out of a CI system's excerpt.
+const summaryLines = 10
+
 // event is a line of "go test -json". See "go doc cmd/test2json".
 type event struct {
 	Action, Package, Test, Output string
@@ -32,10 +37,12 @@ type event struct {
 func (e event) name() string { return strings.TrimPrefix(e.Package, module) + "." + e.Test }
 
 func main() {
-	err := errors.New("usage: testlog run LOG ARGS... | testlog check LOG ALLOWED")
+	err := errors.New("usage: testlog run LOG ARGS... | testlog failures LOG | testlog check LOG ALLOWED")
 	switch args := os.Args[1:]; {
 	case len(args) >= 2 && args[0] == "run":
 		err = run(args[1], args[2:])
+	case len(args) == 2 && args[0] == "failures":
+		err = readLog(args[1], printFailure)
 	case len(args) == 3 && args[0] == "check":
 		err = check(args[1], args[2])
 	}
@@ -86,8 +93,9 @@ func report(events io.Reader, log *json.Encoder) error {
 		case e.Test != "" && e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
 			running[e.Test] = append(running[e.Test], e.Output)
 		case e.Test != "" && done:
-			if e.Action == "fail" {
-				fmt.Print(strings.Join(running[e.Test], ""))
+			if lines := running[e.Test]; e.Action == "fail" {
+				fmt.Print(strings.Join(lines, ""))
+				e.Output = strings.Join(lines[:min(len(lines), summaryLines)], "")
 			} else if e.Action == "skip" {
 				e.Output = strings.Join(running[e.Test], "")
 			}
@@ -100,27 +108,48 @@ func report(events io.Reader, log *json.Encoder) error {
 	return nil
 }
 
-func check(logPath, allowedPath string) error {
-	allowed, err := readPatterns(allowedPath)
-	if err != nil {
-		return err
-	}
-	log, err := os.Open(logPath)
+// readLog calls visit with each result in a log.
+func readLog(path string, visit func(event)) error {
+	log, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	ran, skipped := map[string]bool{}, map[string]string{}
 	for decoder := json.NewDecoder(log); decoder.More(); {
 		var e event
 		if err := decoder.Decode(&e); err != nil {
 			return err
 		}
+		visit(e)
+	}
+	return nil
+}
+
+func printFailure(e event) {
+	if e.Action != "fail" {
+		return
+	}
+	fmt.Println("failed:", e.name())
+	for line := range strings.Lines(e.Output) {
+		fmt.Printf("%.400s\n", strings.TrimSuffix(line, "\n"))
+	}
+}
+
+func check(logPath, allowedPath string) error {
+	allowed, err := readPatterns(allowedPath)
+	if err != nil {
+		return err
+	}
+	ran, skipped := map[string]bool{}, map[string]string{}
+	err = readLog(logPath, func(e event) {
 		if e.Action == "skip" {
 			skipped[e.name()] = e.Output
 		} else {
 			ran[e.name()] = true
 		}
+	})
+	if err != nil {
+		return err
 	}
 	unexpected := 0
 	for _, name := range slices.Sorted(maps.Keys(skipped)) {
