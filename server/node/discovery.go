@@ -85,6 +85,10 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 	if err := cluster.CheckMembership(m, d.self.ID, d.self.Level); err != nil {
 		return err
 	}
+	if len(m.Nodes) == 1 && len(d.seeds) > 0 && d.joinedMap == nil && !m.Bootstrapping {
+		d.log.Warn("this node is the only member of its own cluster and will not join another; " +
+			"only a node with an empty data directory can join the nodes in cluster.join")
+	}
 	d.maps.Apply(m.Since(0))
 	return nil
 }

@@ -1,8 +1,10 @@
 package node_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -127,4 +129,24 @@ func TestStartReturnsConfigError(t *testing.T) {
 		}
 	}
 	increment(t, startNode(t, valid), "first", 1)
+}
+
+// A node that first ran without --join has its own cluster, and adding --join later does not move it.
+func TestStandaloneNodeWarnsThatJoinHasNoEffect(t *testing.T) {
+	cfg := testConfig(t)
+	for _, test := range []struct {
+		join string
+		want bool
+	}{{"", false}, {"127.0.0.1:1", true}, {"", false}} {
+		var log bytes.Buffer
+		cfg.Cluster.Join, cfg.Host.Logger = test.join, node.NewLogger(cfg, &log)
+		n := startNode(t, cfg)
+		if err := n.WaitReady(testContext(t)); err != nil {
+			t.Fatal(err)
+		}
+		closeNode(t, n)
+		if got := strings.Contains(log.String(), "will not join"); got != test.want {
+			t.Errorf("--join %q: warning = %v, want %v; log:\n%s", test.join, got, test.want, &log)
+		}
+	}
 }
