@@ -44,8 +44,8 @@ func newSchemaPutCommand(env *cli.Env) *cobra.Command {
 Types and metrics that FILE omits are dropped, which needs --yes if they may have data.
 To rename one and keep its data, change its name and add "renamed_from: OLD_NAME".
 
-A sink publishes no events for a rename or a drop. Once all nodes have the new schema, run
-"liana sink resume --all" to correct the data that its consumers have stored.`,
+After a rename or a drop, a sink automatically publishes all data again. With "sink.start: now",
+it publishes a GAP event instead.`,
 		Example: `  liana schema show > schema.yaml
   liana schema put schema.yaml --dry-run
   liana schema put schema.yaml
