@@ -27,7 +27,8 @@ type StateMachine interface {
 	Restore() error
 	// SetLeader is called with true once this replica is the leader and has applied an entry of its
 	// own term, so that its state includes every acknowledged write. It is called with false when
-	// the leadership ends. The first call may happen before StartShard returns.
+	// the leadership ends. The first call may happen before StartShard returns. When it is called
+	// with true, the shard already accepts proposals and linearizable reads.
 	SetLeader(leading bool)
 }
 

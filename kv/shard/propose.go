@@ -39,15 +39,16 @@ type proposer struct {
 
 	// lock is a semaphore that guards the fields below. A worker holds it from taking commands until
 	// Raft has accepted them, which keeps them in order.
-	lock        chan struct{}
-	leadership  uint64       // incremented on each leadership change
-	isLeader    bool         // whether Raft last reported this replica as the leader
-	termClock   *leaderClock // set when the leader proposes the term's first entry
-	open        bool         // whether the term's first entry has been applied
-	currentTerm uint64       // the Raft term; valid once its first entry has been applied
-	retry       *time.Timer  // schedules another attempt to commit the term's first entry
+	lock       chan struct{}
+	leadership uint64       // incremented on each leadership change
+	isLeader   bool         // whether Raft last reported this replica as the leader
+	termClock  *leaderClock // set when the leader proposes the term's first entry
+	retry      *time.Timer  // schedules another attempt to commit the term's first entry
 
-	openTerm atomic.Uint64 // term in which proposals are accepted, or 0; read concurrently
+	// Both terms are 0 until the leader has applied the first entry of its term. They are written under
+	// lock and read concurrently. They differ only while the state machine is told of the leadership.
+	servingTerm atomic.Uint64 // term in which proposals and linearizable reads are accepted
+	openTerm    atomic.Uint64 // term in which the replica reports itself as the leader
 
 	inflight []atomic.Pointer[inflightEntry] // the current entry of each worker
 	awaiting sync.WaitGroup
@@ -93,7 +94,7 @@ func (p *proposer) run() {
 		case result := <-p.opened:
 			p.locked(func() { p.handleOpenTerm(result) })
 		case <-p.retry.C:
-			if p.isLeader && !p.open { // Only this goroutine changes these fields.
+			if p.isLeader && p.openTerm.Load() == 0 { // Only this goroutine changes these fields.
 				p.locked(p.becomeLeader)
 			}
 		case <-p.stop:
@@ -112,11 +113,11 @@ func (p *proposer) locked(do func()) {
 // becomeLeader handles this replica's election. It starts querying the voters' clocks, because the
 // timestamp of the term's first log entry depends on them.
 func (p *proposer) becomeLeader() {
-	if p.open {
+	if p.openTerm.Load() != 0 {
 		p.stepDown() // The queue must be closed while there is no term clock.
 	}
 	p.leadership++
-	p.isLeader, p.open, p.termClock = true, false, nil
+	p.isLeader, p.termClock = true, nil
 	p.startClockSample()
 }
 
@@ -181,16 +182,19 @@ func (p *proposer) handleOpenTerm(result openTermResult) {
 		return
 	}
 	p.termClock.advanceTo(result.now)
-	p.open, p.currentTerm = true, result.term
-	p.fsm.setLeader(true)
+	// Callers learn of the leadership from the state machine or from openTerm, so requests must be accepted
+	// before either changes. The workers need p.lock, so no command is applied before SetLeader returns.
+	p.servingTerm.Store(result.term)
 	p.queue.open()
-	p.openTerm.Store(result.term) // Set openTerm last, as it signals that the queue accepts proposals.
+	p.fsm.setLeader(true)
+	p.openTerm.Store(result.term)
 }
 
 func (p *proposer) stepDown() {
 	p.leadership++
-	p.isLeader, p.termClock, p.open = false, nil, false
+	p.isLeader, p.termClock = false, nil
 	p.openTerm.Store(0)
+	p.servingTerm.Store(0)
 	p.queue.close(kv.ErrNotLeader)
 	p.fsm.setLeader(false)
 }
@@ -230,7 +234,7 @@ func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
 // if no log entry is needed. The caller must hold p.lock.
 func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture {
 	f := &inflightEntry{proposals: p.queue.take(nil, p.limits.EntryCommands, p.limits.EntryBytes)}
-	e := logEntry{kind: kindTick, term: p.currentTerm, commands: make([][]byte, 0, len(f.proposals))}
+	e := logEntry{kind: kindTick, term: p.servingTerm.Load(), commands: make([][]byte, 0, len(f.proposals))}
 	tick := false
 	for i, c := range f.proposals {
 		cmd := c.cmd

@@ -100,7 +100,7 @@ func (s *Shard) checkLeadership() error {
 	if err := s.fault.get(); err != nil {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)
 	}
-	term := s.proposer.openTerm.Load()
+	term := s.proposer.servingTerm.Load()
 	if term == 0 {
 		return kv.ErrNotLeader
 	}

@@ -117,3 +117,47 @@ func TestReadIndexOnIdleGroup(t *testing.T) {
 		tc.must(l.ReadIndex(ctx(t)))
 	})
 }
+
+// pausingMachine calls pause when it is told that its replica leads.
+type pausingMachine struct {
+	*counterMachine
+	pause func()
+}
+
+func (m pausingMachine) SetLeader(leading bool) {
+	m.counterMachine.SetLeader(leading)
+	if leading {
+		m.pause()
+	}
+}
+
+// Callers learn from the state machine that their node leads, so the shard must already serve them
+// while SetLeader is running.
+func TestLeaderServesAsSoonAsItsMachineKnows(t *testing.T) {
+	r := newMemNode(t, nil)
+	r.open()
+	told, resume := make(chan struct{}), make(chan struct{})
+	m := pausingMachine{newCounterMachine(t, r.state, 1), sync.OnceFunc(func() { close(told); <-resume })}
+	s, err := r.node.StartShard(Config{ID: 1, Machine: m})
+	if err != nil {
+		t.Fatal(err)
+	}
+	<-told
+	readErr := s.ReadIndex(ctx(t))
+	p, err := s.ProposeAsync([]byte("likes"), Client)
+	applied := m.get("likes")
+	close(resume)
+
+	if readErr != nil {
+		t.Errorf("ReadIndex: %v", readErr)
+	}
+	if err != nil {
+		t.Fatalf("ProposeAsync: %v", err)
+	}
+	if applied != 0 {
+		t.Error("the command was applied before SetLeader returned")
+	}
+	if got, err := p.Wait(ctx(t)); err != nil || got != int64(1) {
+		t.Errorf("Wait = %v, %v; want 1, nil", got, err)
+	}
+}
