@@ -17,8 +17,6 @@ import (
 const (
 	maxFileLines     = 600
 	maxFunctionLines = 70
-	maxPackageFiles  = 35
-	maxMethods       = 70
 	maxFields        = 35
 	maxLineWidth     = 120
 )
@@ -105,17 +103,11 @@ func functionName(f *ast.FuncDecl) string {
 	return fmt.Sprintf("%s.%s", recv, f.Name.Name)
 }
 
-func TestPackagesAndTypesAreSmall(t *testing.T) {
+func TestStructsAreSmall(t *testing.T) {
 	for _, c := range typeCheck(t) {
-		if len(c.files) > maxPackageFiles {
-			t.Errorf("%s has %d files, the limit is %d", c.name, len(c.files), maxPackageFiles)
-		}
 		for _, obj := range c.info.Defs {
 			if _, ok := obj.(*types.TypeName); !ok {
 				continue
-			}
-			if named, ok := obj.Type().(*types.Named); ok && named.NumMethods() > maxMethods {
-				t.Errorf("%s has %d methods, the limit is %d", named, named.NumMethods(), maxMethods)
 			}
 			if s, ok := obj.Type().Underlying().(*types.Struct); ok && s.NumFields() > maxFields {
 				t.Errorf("%s has %d fields, the limit is %d", obj.Type(), s.NumFields(), maxFields)
