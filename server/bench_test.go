@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -19,7 +20,7 @@ import (
 // benchClient starts a server with a fake backend and connects to it.
 func benchClient(b *testing.B) (*Server, pb.GraphClient) {
 	b.Helper()
-	s, err := Listen(testConfig(), slog.New(slog.DiscardHandler))
+	s, err := Listen(net.Listen, testConfig(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -55,7 +56,7 @@ func TestHTTPOperationalEndpoints(t *testing.T) {
 // Dashboards and alerts depend on metric names. List changes to the golden file in the changelog.
 func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	cfg := testConfig()
-	s, err := Listen(cfg, slog.New(slog.DiscardHandler))
+	s, err := Listen(net.Listen, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

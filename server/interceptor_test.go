@@ -243,7 +243,7 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 }
 
 func TestStartingServerIsLiveButNotReady(t *testing.T) {
-	s, err := Listen(testConfig(), slog.New(slog.DiscardHandler))
+	s, err := Listen(net.Listen, testConfig(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,7 +306,8 @@ func TestListenFailureReleasesOtherPorts(t *testing.T) {
 	cfg := testConfig()
 	cfg.HTTPAddr = busy.Addr().String()
 	cfg.GRPCAddr = freeport.Addr()
-	if _, err := Listen(cfg, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "http_addr") {
+	_, err = Listen(net.Listen, cfg, slog.New(slog.DiscardHandler))
+	if err == nil || !strings.Contains(err.Error(), "http_addr") {
 		t.Fatalf("unexpected error: %v", err)
 	}
 	again, err := net.Listen("tcp", cfg.GRPCAddr)

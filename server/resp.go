@@ -15,8 +15,8 @@ import (
 )
 
 // listenRESP binds the Redis-protocol port.
-func (s *Server) listenRESP() (*resp.Server, error) {
-	p, err := resp.Listen(s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
+func (s *Server) listenRESP(listen ListenFunc) (*resp.Server, error) {
+	p, err := resp.Listen(listen, s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
 		Backend: s.respBackend, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
 		Dictionary: func() *dictionary.Dictionary { return s.attached.Load().Dictionary },
 		FormatError: func(err error) string {

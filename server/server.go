@@ -58,9 +58,12 @@ type Server struct {
 	background sync.WaitGroup // tracks the goroutines started by Server.serve
 }
 
+// ListenFunc binds a port, like net.Listen.
+type ListenFunc func(network, addr string) (net.Listener, error)
+
 // Listen binds the client ports and starts serving. Requests fail with NOT_READY until Attach is
 // called. If Listen fails, no port stays bound.
-func Listen(cfg Config, log *slog.Logger) (*Server, error) {
+func Listen(listen ListenFunc, cfg Config, log *slog.Logger) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -73,7 +76,7 @@ func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := bind(cfg, certs, c, reg, log)
+	s, err := bind(listen, cfg, certs, c, reg, log)
 	if err != nil {
 		c.audit.close()
 	}
@@ -81,13 +84,13 @@ func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 }
 
 func bind(
-	cfg Config, certs *auth.Certificates, c *interceptor, reg *prometheus.Registry, log *slog.Logger,
+	listen ListenFunc, cfg Config, certs *auth.Certificates, c *interceptor, reg *prometheus.Registry, log *slog.Logger,
 ) (*Server, error) {
-	grpcListener, err := listen("grpc_addr", cfg.GRPCAddr, cfg.Limits.MaxConnections)
+	grpcListener, err := bindPort(listen, "grpc_addr", cfg.GRPCAddr, cfg.Limits.MaxConnections)
 	if err != nil {
 		return nil, err
 	}
-	httpListener, err := listen("http_addr", cfg.HTTPAddr, cfg.Limits.MaxConnections)
+	httpListener, err := bindPort(listen, "http_addr", cfg.HTTPAddr, cfg.Limits.MaxConnections)
 	if err != nil {
 		return nil, errors.Join(err, grpcListener.Close())
 	}
@@ -106,7 +109,7 @@ func bind(
 	if err != nil {
 		return nil, errors.Join(err, grpcListener.Close(), httpListener.Close())
 	}
-	if s.resp, err = s.listenRESP(); err != nil {
+	if s.resp, err = s.listenRESP(listen); err != nil {
 		return nil, errors.Join(err, grpcListener.Close(), httpListener.Close())
 	}
 	if s.tracer != nil {
@@ -120,8 +123,8 @@ func bind(
 	return s, nil
 }
 
-func listen(field, addr string, limit int) (*connlimit.Listener, error) {
-	l, err := net.Listen("tcp", addr)
+func bindPort(listen ListenFunc, field, addr string, limit int) (*connlimit.Listener, error) {
+	l, err := listen("tcp", addr)
 	if err != nil {
 		return nil, bindError(field, err)
 	}

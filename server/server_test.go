@@ -63,7 +63,7 @@ func serveBackend(t *testing.T, b Backend, change func(*Config)) *testEnv {
 	if change != nil {
 		change(&cfg)
 	}
-	s, err := Listen(cfg, slog.New(slog.NewTextHandler(testWriter{t}, nil)))
+	s, err := Listen(net.Listen, cfg, slog.New(slog.NewTextHandler(testWriter{t}, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -234,6 +234,7 @@ var layers = []layer{
 	{"cmd/arch", nil},
 	{"server/node/...", []string{"..."}},
 	{"server/lianatest", []string{"graph/client", "server/node"}},
+	{"server/simtest", []string{"graph/client", "kv/pebblekv/...", "kv/shard", "server/node"}},
 	{"cmd/lianad/...", []string{"..."}},
 	{"cmd/liana/...", []string{"..."}},
 	{"cmd/lianabench/...", []string{"..."}},

@@ -61,6 +61,7 @@ const (
 type channel struct {
 	*grpc.ClientConn
 	loopbackOnly bool
+	connect      func(ctx context.Context, addr string) (net.Conn, error)
 	calls        atomic.Int64 // calls and streams in flight
 	idleTicks    atomic.Int64 // ticks since a call was in flight
 
@@ -70,7 +71,10 @@ type channel struct {
 }
 
 func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
-	ch := &channel{loopbackOnly: cfg.loopbackOnly(), sockets: map[*socket]struct{}{}}
+	ch := &channel{loopbackOnly: cfg.loopbackOnly(), connect: cfg.Dial, sockets: map[*socket]struct{}{}}
+	if ch.connect == nil {
+		ch.connect = dialTCP
+	}
 	creds := insecure.NewCredentials()
 	if cfg.TLS != nil {
 		creds = credentials.NewTLS(cfg.TLS)
@@ -114,8 +118,12 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 	return ch, nil
 }
 
+func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
 func (ch *channel) dial(ctx context.Context, addr string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	conn, err := ch.connect(ctx, addr)
 	if err != nil {
 		return nil, err
 	}

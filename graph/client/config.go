@@ -44,8 +44,10 @@ type Config struct {
 	OnRetry func(error)
 	// DialOptions holds additional gRPC options, for example for tracing. Setting it disables
 	// multiplexing, so that interceptors and stats handlers see every attempt.
-	// Replacing the dialer disables the detection of unresponsive nodes.
+	// Replacing the dialer here disables the detection of unresponsive nodes, so use Dial for that.
 	DialOptions []grpc.DialOption
+	// Dial, if non-nil, opens the connection to a node's resolved address. The default uses TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
 func (c *Config) validate() error {

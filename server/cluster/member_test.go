@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,7 +23,7 @@ func memberWithPeers(t *testing.T, mp *catalog.Map, others ...peer.Services) *Me
 	t.Helper()
 	addrs := map[string]string{}
 	for _, s := range others {
-		p, err := peer.Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
+		p, err := peer.Listen(net.Listen, "127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

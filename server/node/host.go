@@ -2,12 +2,14 @@ package node
 
 import (
 	"log/slog"
+	"net"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -27,6 +29,7 @@ type Host struct {
 
 	Clock        shard.Clock
 	FS           pebblekv.FS
+	Listen       server.ListenFunc
 	Dial         peer.DialFunc // connects to peers and to Redis
 	DiskFree     func(dir string) (bytes uint64, err error)
 	FeatureLevel uint32                                     // simulates an older or newer binary
@@ -42,4 +45,11 @@ func (h Host) wallClock() func() time.Time {
 		wall, _ := h.Clock()
 		return wall
 	}
+}
+
+func (h Host) listen(network, addr string) (net.Listener, error) {
+	if h.Listen == nil {
+		return net.Listen(network, addr)
+	}
+	return h.Listen(network, addr)
 }

@@ -80,7 +80,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := fitConnectionLimits(&n.cfg.Config, n.log); err != nil {
 		return nil, err
 	}
-	if n.server, err = server.Listen(n.cfg.Config, n.log); err != nil {
+	if n.server, err = server.Listen(cfg.Host.listen, n.cfg.Config, n.log); err != nil {
 		return nil, err
 	}
 	n.lifetime, n.cancel = context.WithCancelCause(context.Background())

@@ -81,7 +81,7 @@ func (n *Node) listenForPeers() error {
 		Level:   cmp.Or(n.cfg.Host.FeatureLevel, catalog.CurrentLevel),
 		Gateway: n.cfg.Cluster.HasRole(RoleGateway), Storage: n.cfg.Cluster.HasRole(RoleStorage),
 	}
-	switch n.peerPort, err = peer.Listen(n.cfg.PeerAddr, certs.ServerConfig(), n.log); {
+	switch n.peerPort, err = peer.Listen(n.cfg.Host.listen, n.cfg.PeerAddr, certs.ServerConfig(), n.log); {
 	case err == nil:
 		self.PeerAddr = advertisedAddr(n.cfg.PeerAddr, n.peerPort.Addr())
 	case n.cfg.expectsPeers() || n.cfg.PeerAddr != server.Defaults().PeerAddr:

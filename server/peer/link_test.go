@@ -34,7 +34,7 @@ func newTestMesh(t *testing.T, nodes []string, blocked ...string) *testMesh {
 	config := mustConfig(t, newTestCA(t).files("node", CertificateName, time.Now().Add(time.Hour)))
 	addrs, ids := map[string]string{}, map[string]string{}
 	for _, id := range nodes {
-		server, err := Listen("127.0.0.1:0", config, log)
+		server, err := Listen(net.Listen, "127.0.0.1:0", config, log)
 		if err != nil {
 			t.Fatal(err)
 		}

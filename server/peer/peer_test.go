@@ -195,7 +195,7 @@ type noCluster struct {
 // serve starts a server and returns it with a client.
 func serve(t *testing.T, local Local, streams func(net.Conn)) (*Server, *Client) {
 	t.Helper()
-	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
+	p, err := Listen(net.Listen, "127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,7 +253,7 @@ func (staticMap) WatchMap(_ *peerv1.WatchMapRequest, stream peerv1.Cluster_Watch
 }
 
 func TestStopEndsMapWatches(t *testing.T) {
-	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
+	p, err := Listen(net.Listen, "127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -495,7 +495,7 @@ func TestErrorsRoundTrip(t *testing.T) {
 // MaxReads limits both batched and unary reads, but not writes.
 func TestConcurrentReadsAreLimited(t *testing.T) {
 	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 8)}
-	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
+	p, err := Listen(net.Listen, "127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

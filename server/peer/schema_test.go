@@ -3,6 +3,7 @@ package peer
 import (
 	"errors"
 	"log/slog"
+	"net"
 	"testing"
 	"time"
 
@@ -19,7 +20,7 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 			metas[i] = graph.NewMetadata(77, graph.InitialOwners(1), nil, time.Now)
 			metas[i].ObserveSchema(s)
 		}
-		p, listenErr := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
+		p, listenErr := Listen(net.Listen, "127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 		if listenErr != nil {
 			t.Fatal(listenErr)
 		}

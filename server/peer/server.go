@@ -89,8 +89,10 @@ type Services struct {
 
 // Listen opens the peer port. A nil config disables TLS. No connection is accepted before Serve
 // or ServeWaiting.
-func Listen(addr string, config *tls.Config, log *slog.Logger) (*Server, error) {
-	l, err := net.Listen("tcp", addr)
+func Listen(
+	listen func(network, addr string) (net.Listener, error), addr string, config *tls.Config, log *slog.Logger,
+) (*Server, error) {
+	l, err := listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("peer port: %w", err)
 	}

@@ -98,7 +98,7 @@ func TestTLSRequiresNodeCertificate(t *testing.T) {
 	soon := time.Now().Add(time.Hour)
 	node := mustConfig(t, ours.files("node", CertificateName, soon))
 	streams := make(chan string, 16)
-	p, err := Listen("127.0.0.1:0", node, slog.New(slog.DiscardHandler))
+	p, err := Listen(net.Listen, "127.0.0.1:0", node, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func TestTLSRequiresNodeCertificate(t *testing.T) {
 
 func serveWith(t *testing.T, config *tls.Config) (*Server, *fakeNode) {
 	t.Helper()
-	p, err := Listen("127.0.0.1:0", config, slog.New(slog.DiscardHandler))
+	p, err := Listen(net.Listen, "127.0.0.1:0", config, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -369,7 +369,7 @@ func (d *daemon) get(path string) string {
 		d.t.Fatal(err)
 	}
 	addDefaultKey(req)
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := newHTTPClient().Do(req)
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -378,7 +378,6 @@ func (d *daemon) get(path string) string {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	http.DefaultClient.CloseIdleConnections()
 	return string(b)
 }
 

@@ -39,7 +39,9 @@ func TestEveryNodeServesEveryShard(t *testing.T) {
 	}
 }
 
-func TestShardsFailOver(t *testing.T) {
+func TestShardsFailOver(t *testing.T) { simulate(t, testShardsFailOver) }
+
+func testShardsFailOver(t *testing.T) {
 	tc := startThreeNodes(t)
 	at := tc.busiestLeader()
 	tc.node(at).addLike(1, 1)

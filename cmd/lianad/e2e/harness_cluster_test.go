@@ -19,9 +19,10 @@ import (
 )
 
 // testCluster is a cluster of lianad processes that connect to each other through a fault proxy.
+// Inside simulate, it is a cluster of simulated nodes.
 type testCluster struct {
 	t          *testing.T
-	proxy      *faultProxy
+	proxy      faultController
 	nodes      []*clusterNode
 	commonArgs []string
 	forgotten  int // number of nodes that the forget method has dropped
@@ -50,7 +51,9 @@ func startCluster(t *testing.T, nodes int, args ...string) *testCluster {
 
 func startClusterWithReplication(t *testing.T, nodes, replication int, args ...string) *testCluster {
 	t.Helper()
-	testenv.Integration(t)
+	if simulation == nil {
+		testenv.Integration(t)
+	}
 	tc := newEmptyCluster(t, args...)
 	tc.addNode("--replication", fmt.Sprint(replication), "--shards", "4")
 	for range nodes - 1 {
@@ -64,12 +67,30 @@ func startClusterWithReplication(t *testing.T, nodes, replication int, args ...s
 // say otherwise, leaders are spread, so that forwards and deliveries cross the network.
 func newEmptyCluster(t *testing.T, args ...string) *testCluster {
 	t.Helper()
+	return &testCluster{t: t, proxy: newFaultController(t), commonArgs: append([]string{"--spread-leaders"}, args...)}
+}
+
+// faultController injects faults into the links and hosts of named nodes. See faultProxy for the methods.
+type faultController interface {
+	env(name string) []string
+	register(name, addr string)
+	set(from, to string, f linkFault)
+	heal()
+	reset(one, other string)
+	setHostFaults(name string, change func(*hostFaults))
+}
+
+func newFaultController(t *testing.T) faultController {
+	t.Helper()
+	if simulation != nil {
+		return simulatedFaults{t}
+	}
 	proxy, err := newFaultProxy()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(proxy.close)
-	return &testCluster{t: t, proxy: proxy, commonArgs: append([]string{"--spread-leaders"}, args...)}
+	return proxy
 }
 
 func startThreeNodes(t *testing.T, args ...string) *testCluster {

@@ -50,23 +50,28 @@ func TestMain(m *testing.M) {
 	if os.Getenv(daemonEnv) != "" {
 		h := faultyHost()
 		h.FS = withPowerCuts(h.FS)
-		if os.Getenv(simulateDiskEnv) != "" {
-			h.DiskFree = simulatedDiskFree
-		}
-		if level, err := strconv.ParseUint(os.Getenv(featureLevelEnv), 10, 32); err == nil {
-			h.FeatureLevel = uint32(level)
-		}
-		if os.Getenv(smallPagesEnv) != "" {
-			h.Lists = edgelist.DefaultOptions()
-			h.Lists.SplitEntries, h.Lists.MaxChildren, h.Lists.MaxDeltas = 4, 4, 2
-		}
-		h.Version = "devel"
+		configureHost(&h, os.Getenv)
 		os.Exit(command.Run(h, os.Args[1:], os.Stdout, os.Stderr))
 	}
 	goleak.VerifyTestMain(m)
 }
 
-// process is a running lianad.
+// configureHost applies the environment variables of a process under test.
+func configureHost(h *node.Host, getenv func(string) string) {
+	if getenv(simulateDiskEnv) != "" {
+		h.DiskFree = simulatedDiskFree
+	}
+	if level, err := strconv.ParseUint(getenv(featureLevelEnv), 10, 32); err == nil {
+		h.FeatureLevel = uint32(level)
+	}
+	if getenv(smallPagesEnv) != "" {
+		h.Lists = edgelist.DefaultOptions()
+		h.Lists.SplitEntries, h.Lists.MaxChildren, h.Lists.MaxDeltas = 4, 4, 2
+	}
+	h.Version = "devel"
+}
+
+// process is a running lianad, or a simulated node.
 type process struct {
 	t      *testing.T
 	cmd    *exec.Cmd
@@ -74,6 +79,12 @@ type process struct {
 	stderr *lockedBuffer
 	exited chan struct{} // closed after code is set
 	code   int
+
+	simulated *simulatedProcess // replaces cmd in a simulation
+}
+
+func newProcess(t *testing.T) *process {
+	return &process{t: t, lines: make(chan string, 16), stderr: &lockedBuffer{}, exited: make(chan struct{})}
 }
 
 type lockedBuffer struct {
@@ -102,13 +113,17 @@ func launch(t *testing.T, args ...string) *process {
 // launchWith is launch with additional environment variables.
 func launchWith(t *testing.T, env []string, args ...string) *process {
 	t.Helper()
+	if simulation != nil {
+		return launchSimulated(t, env, args)
+	}
 	return launchCommand(t, env, exec.Command(os.Args[0], args...))
 }
 
 // launchCommand is launchWith for any command that executes the test binary.
 func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	t.Helper()
-	p := &process{t: t, cmd: cmd, lines: make(chan string, 16), stderr: &lockedBuffer{}, exited: make(chan struct{})}
+	p := newProcess(t)
+	p.cmd = cmd
 	p.cmd.Env = append(append(os.Environ(), daemonEnv+"=1"), env...)
 	p.cmd.Stderr = p.stderr
 	out, err := p.cmd.StdoutPipe()
@@ -129,14 +144,18 @@ func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 		}
 		close(p.exited)
 	}()
-	t.Cleanup(func() {
-		_ = p.cmd.Process.Kill()
+	p.killAtCleanup(cmd.Args[1:])
+	return p
+}
+
+func (p *process) killAtCleanup(args []string) {
+	p.t.Cleanup(func() {
+		_ = p.trySignal(syscall.SIGKILL)
 		<-p.exited
-		if t.Failed() {
-			t.Logf("standard error of %v:\n%s", cmd.Args[1:], p.stderr)
+		if p.t.Failed() {
+			p.t.Logf("standard error of %v:\n%s", args, p.stderr)
 		}
 	})
-	return p
 }
 
 // startArgs returns the arguments that start a node on free ports.
@@ -198,7 +217,7 @@ func (p *process) daemon() *daemon {
 		t.Fatal("timed out waiting for the startup line")
 	}
 	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithPerRPCCredentials(defaultKeyCredentials{}))
+		grpc.WithPerRPCCredentials(defaultKeyCredentials{}), grpc.WithContextDialer(dialNode))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,14 +232,24 @@ func (p *process) daemon() *daemon {
 
 func (p *process) signal(s syscall.Signal) {
 	p.t.Helper()
-	if err := p.cmd.Process.Signal(s); err != nil {
+	if err := p.trySignal(s); err != nil {
 		p.t.Fatal(err)
 	}
+}
+
+func (p *process) trySignal(s syscall.Signal) error {
+	if p.simulated != nil {
+		return p.simulated.signal(s)
+	}
+	return p.cmd.Process.Signal(s)
 }
 
 // pause suspends the process until it receives SIGCONT.
 func (p *process) pause() {
 	p.t.Helper()
+	if p.simulated != nil {
+		p.t.Fatal("cannot pause a simulated node")
+	}
 	testenv.Pause(p.t, p.cmd.Process)
 }
 

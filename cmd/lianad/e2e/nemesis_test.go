@@ -132,7 +132,7 @@ func (tc *testCluster) transfer(s *pb.ClusterShard, replica string) error {
 			addr = n.GetPeerAddr()
 		}
 	}
-	c, err := peer.DialClient(addr, nil, nil)
+	c, err := peer.DialClient(addr, dialNode, nil)
 	if err != nil {
 		return err
 	}

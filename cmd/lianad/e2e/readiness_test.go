@@ -149,7 +149,7 @@ func (l *readinessProbe) get(ctx context.Context, path string) (int, []byte) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := newHTTPClient().Do(req)
 	if err != nil {
 		l.t.Errorf("%s: %v", path, err)
 		return 0, nil

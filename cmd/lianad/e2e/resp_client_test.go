@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -30,7 +31,9 @@ func dialRESP(t *testing.T, addr string) *respClient {
 }
 
 func openRESP(addr string) (*respClient, error) {
-	n, err := net.DialTimeout("tcp", addr, 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	n, err := dialNode(ctx, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"math/rand"
 	"net"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -95,7 +94,7 @@ func (c *systemClient) connect() (err error) {
 		c.disconnect()
 		c.connAddrs = addrs
 		c.conn, err = client.Dial(client.Config{
-			Addrs: addrs, APIKey: defaultKey(), OnRetry: func(error) { c.connRetries++ },
+			Addrs: addrs, APIKey: defaultKey(), Dial: dialNode, OnRetry: func(error) { c.connRetries++ },
 		})
 	}
 	return err
@@ -301,9 +300,8 @@ func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ..
 			path, body = path+"?"+query.Encode(), nil
 		}
 		deadline, _ := ctx.Deadline()
-		client := &http.Client{
-			Timeout: max(time.Until(deadline), 1), Transport: &http.Transport{DisableKeepAlives: true},
-		}
+		client := newHTTPClient()
+		client.Timeout = max(time.Until(deadline), 1)
 		return jsonAPI{j.base, client}.do(strings.ToUpper(string(verb.Name())), path, body, resp.(proto.Message))
 	}
 	return fmt.Errorf("no HTTP route of %s matches %v", method, req)

@@ -34,6 +34,19 @@ func (c crashable) ReuseForWrite(old, name string, category vfs.DiskWriteCategor
 // NewCrashFS returns an empty file system.
 func NewCrashFS() *CrashFS { return &CrashFS{mem: vfs.NewCrashableMem()} }
 
+// LoadCrashFS returns a file system whose directory dir is an unsynced copy of the operating system's
+// directory source. If source does not exist, dir is empty.
+func LoadCrashFS(source, dir string) (*CrashFS, error) {
+	c := NewCrashFS()
+	if err := c.mem.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	return c, copyTree(vfs.Default, source, c.mem, dir)
+}
+
+// Save copies the directory dir to the operating system's directory target.
+func (c *CrashFS) Save(dir, target string) error { return copyTree(c.mem, dir, vfs.Default, target) }
+
 // FS returns c as a value for pebblekv.Options.FS.
 func (c *CrashFS) FS() vfs.FS { return crashable{c.mem, c} }
 

@@ -45,7 +45,7 @@ func (p *PowerCutFS) FS() vfs.FS { return &mirroredFS{p.disk, p.mirror.mem, &p.p
 // CrashFS.PowerLoss for the other arguments. The caller must end the process and replace dir with image.
 func (p *PowerCutFS) Cut(dir, image string, seed uint64, keepPercent int) error {
 	p.power.Lock()
-	return copyTree(p.mirror.PowerLoss(seed, keepPercent).mem, dir, vfs.Default, image)
+	return p.mirror.PowerLoss(seed, keepPercent).Save(dir, image)
 }
 
 // copyTree copies a file or a directory, if it exists.

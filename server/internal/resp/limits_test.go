@@ -285,7 +285,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 func TestRejectingTLSConnectionDoesNotBlock(t *testing.T) {
 	cfg := Defaults()
 	cfg.MaxConnections = 0
-	s, err := Listen("127.0.0.1:0", cfg, Host{TLS: &tls.Config{}, Log: slog.New(slog.DiscardHandler)})
+	s, err := Listen(net.Listen, "127.0.0.1:0", cfg, Host{TLS: &tls.Config{}, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -77,8 +77,10 @@ type Server struct {
 var errStopping = errors.New("the server is stopping")
 
 // Listen binds addr. Call Serve to accept connections.
-func Listen(addr string, cfg Config, host Host) (*Server, error) {
-	l, err := net.Listen("tcp", addr)
+func Listen(
+	listen func(network, addr string) (net.Listener, error), addr string, cfg Config, host Host,
+) (*Server, error) {
+	l, err := listen("tcp", addr)
 	if err != nil {
 		return nil, err
 	}

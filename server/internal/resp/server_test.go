@@ -156,7 +156,7 @@ func newTestServer(t testing.TB, change func(*Config)) *testServer {
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	s, err := Listen("127.0.0.1:0", cfg, Host{
+	s, err := Listen(net.Listen, "127.0.0.1:0", cfg, Host{
 		Backend: func() Backend {
 			if r.starting {
 				return nil

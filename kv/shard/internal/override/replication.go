@@ -106,6 +106,9 @@ type pipeline struct {
 	follower   *follower
 	quiescer   *quiescer
 	sentCommit uint64 // commit index that the follower has been sent
+
+	lastSkip   time.Time
+	rapidSkips int // consecutive requests that were skipped right after the previous one
 }
 
 // AppendEntries sends req, unless req carries nothing new for the follower. For a skipped request
@@ -121,12 +124,30 @@ func (p *pipeline) AppendEntries(
 			return req.PrevLogEntry == p.sentCommit && last == p.sentCommit && !p.mustSend(req.Term)
 		})
 		if !p.mustSend(req.Term) {
+			p.slowDownBusyWait()
 			return nil, nil
 		}
 	}
+	p.rapidSkips = 0
 	p.follower.needsAppend.Store(false)
 	p.sentCommit = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
 	return p.AppendPipeline.AppendEntries(req, resp)
+}
+
+// slowDownBusyWait pauses the replication goroutine if it keeps sending requests with nothing new.
+//
+// CPU cost: during a leadership transfer, hashicorp/raft triggers replication in a tight loop until the
+// target has acknowledged the last entry. The loop would also keep a fake clock from advancing.
+func (p *pipeline) slowDownBusyWait() {
+	const rapid, maxRapidSkips = 50 * time.Microsecond, 4
+	p.rapidSkips++
+	if time.Since(p.lastSkip) > rapid {
+		p.rapidSkips = 0
+	}
+	if p.rapidSkips >= maxRapidSkips {
+		time.Sleep(time.Millisecond)
+	}
+	p.lastSkip = time.Now()
 }
 
 // mustSend reports whether to send an append even if it carries nothing new. For example, a deposed leader
