@@ -15,6 +15,7 @@ type Metadata struct {
 	schema        atomic.Pointer[Schema]
 	owners        atomic.Pointer[Owners]
 	timeline      atomic.Uint64
+	featureLevel  atomic.Uint32
 	firstTimeline Timeline // the timeline before any restore
 	pageKey       []byte
 	clock         func() time.Time

@@ -42,6 +42,9 @@ func (a Attributes) Encode() ([]byte, error) {
 
 // DecodeAttributes is the inverse of Attributes.Encode. It returns kv.ErrCorruption for malformed input.
 func DecodeAttributes(props []byte) (Attributes, error) {
+	if err := edgelist.CheckAttributes(props); err != nil {
+		return Attributes{}, kv.Corruptionf("%w", err)
+	}
 	a := edgelist.ParseAttributes(props)
 	properties, err := DecodeProps(a.Data)
 	return Attributes{Properties: properties, Labels: a.Labels, ExpireAt: a.ExpireAt}, err

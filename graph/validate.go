@@ -139,6 +139,10 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 			}
 		}
 	}
+	// Another node may have encoded the attributes. In the log, unknown ones would stop every replica.
+	if err := edgelist.CheckAttributes(m.Props); err != nil {
+		return Invalidf(field("properties"), "attributes that this version supports", "%v", err)
+	}
 	switch m.Op {
 	case OpAdd, OpUpdate, OpUpsert, OpToggle:
 	case OpDelete:

@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 
@@ -21,7 +22,7 @@ func TestCommandsAfterRejectedCommandAreNotProposed(t *testing.T) {
 	for i := range ms {
 		ms[i] = graph.Mutation{
 			Op: graph.OpAdd, Type: node.EdgeType("like"), Src: 1, Dst: uint64(i + 1), Time: 1,
-			Props: make([]byte, 1000),
+			Props: bytes.Repeat([]byte("p"), 1000),
 		}
 	}
 	var wait func() []graph.MutationResult

@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -236,7 +237,7 @@ func TestInvalidMutationsAreRejected(t *testing.T) {
 		"unknown type":             {"type", func(m *graph.Mutation) { m.Type = 99 }},
 		"unknown op":               {"op", func(m *graph.Mutation) { m.Op = 9 }},
 		"properties": {"properties", func(m *graph.Mutation) {
-			m.Props = make([]byte, graph.MaxProps+1)
+			m.Props = bytes.Repeat([]byte("p"), graph.MaxProps+1)
 		}},
 	}
 	for name, c := range bad {

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -110,7 +111,9 @@ func TestLargeRequest(t *testing.T) {
 	openStream(t, c)
 	ms := make([]graph.Mutation, 1000)
 	for i := range ms {
-		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: uint64(i + 1), Props: make([]byte, 200)}
+		ms[i] = graph.Mutation{
+			Op: graph.OpAdd, Type: 1, Src: 1, Dst: uint64(i + 1), Props: bytes.Repeat([]byte("p"), 200),
+		}
 	}
 	res, token, err := c.Mutate(testCtx(t), ms, graph.WaitBoth)
 	if err != nil || len(res) != len(ms) || token.Timeline != 1 {

@@ -218,13 +218,6 @@ const (
 	editFlagsEnd
 )
 
-func flagIf(set bool, flag byte) byte {
-	if set {
-		return flag
-	}
-	return 0
-}
-
 // EncodeEdits returns a command with the edits at the given indexes, in that order. The result of the
 // command is a []graph.EditResult.
 //
@@ -241,7 +234,7 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
 			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt)
-		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), uint64(flags))
+		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), flags)
 		b = binary.AppendVarint(b, e.Value)
 		for bit, v := range [...]int64{e.Bounds.Min, e.Bounds.Max, e.ExpireAt} { // in the order of their flags
 			if flags&(1<<bit) != 0 {
@@ -264,7 +257,7 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 // DecodeEdit reads one edit of a CmdEdit after its write ID. It leaves the ID field zero.
 func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte())}
-	flags := d.Uvarint()
+	flags := decodeFlags(d, "counter edit", editFlagsEnd-1)
 	optional := func(flag uint64) int64 {
 		if flags&flag == 0 {
 			return 0
@@ -284,8 +277,8 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	if flags&editHasReceipt != 0 {
 		e.Receipt = string(d.Bytes())
 	}
-	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags >= editFlagsEnd {
-		d.Failf("counter edit has unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
+	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
+		d.Failf("counter edit has unknown kind %d or condition %#x", e.Kind, byte(e.If))
 	}
 	return e
 }
@@ -298,16 +291,27 @@ type EditEffect struct {
 	QuotaResetAt int64
 }
 
-// Append appends: outcome [1] | changed [1] | existed [1] | ±value | ±old value | ±old expiry | ±reset time.
+// These are the flags of a saved EditEffect.
+const (
+	editEffectChanged = 1 << iota
+	editEffectExisted
+	editEffectFlagsEnd
+)
+
+// Append appends: outcome [1] | flags | ±value | ±old value | ±old expiry | ±reset time.
 func (e *EditEffect) Append(b []byte) []byte {
-	b = append(b, byte(e.Outcome), flagIf(e.Changed, 1), flagIf(e.Before.Exists, 1))
+	b = append(b, byte(e.Outcome))
+	b = binary.AppendUvarint(b, flagIf(e.Changed, editEffectChanged)|flagIf(e.Before.Exists, editEffectExisted))
 	return appendVarints(b, e.Value, e.Before.Value, e.Before.ExpireAt, e.QuotaResetAt)
 }
 
 // DecodeEditEffect is the inverse of EditEffect.Append.
 func DecodeEditEffect(b []byte) (e EditEffect, err error) {
 	d := wire.Decoder{Rest: b}
-	e.Outcome, e.Changed, e.Before.Exists = counter.Outcome(d.Byte()), d.Byte() != 0, d.Byte() != 0
+	e.Outcome = counter.Outcome(d.Byte())
+	flags := decodeFlags(&d, "saved result of a counter edit", editEffectFlagsEnd-1)
+	e.Changed = flags&editEffectChanged != 0
+	e.Before.Exists = flags&editEffectExisted != 0
 	e.Value, e.Before.Value, e.Before.ExpireAt, e.QuotaResetAt = d.Varint(), d.Varint(), d.Varint(), d.Varint()
 	return e, d.Finish()
 }

@@ -8,14 +8,21 @@
 // # Field encoding
 //
 // Commands and rows that are not on the path of a client's read or write have no encoder of their
-// own. They are encoded as the fields of a Go value, in order: an integer as a uvarint, a bool as
-// one byte, a string or []byte as "x", any other slice as its length and its elements, and an array
-// or struct as its elements. A value has exactly one encoding, which replica checksums rely on.
-// Decode rejects trailing bytes and integers that do not fit their field.
+// own. They are encoded as a Go value: an integer as a uvarint, a bool as one byte, a string or []byte
+// as "x", any other slice as its length and its elements, and an array as its elements. A struct is
+// encoded as a number n and its first n fields, which leaves out the trailing fields that are zero or
+// empty. A value has exactly one encoding, which replica checksums rely on. Decode rejects trailing
+// bytes, unknown fields and integers that do not fit their field.
 //
-// Adding, removing or reordering a field of such a type therefore changes a stored format, and so
-// does a change to a type that it contains. The golden file in package state detects this.
-// Released formats must stay readable, so define a new type instead. See docs/compatibility.md.
+// The table in layout.go gives the stored fields of each struct and their order. A golden file pins
+// that table and the types of the fields.
+//
+// # Extending a format
+//
+// Records, mutations, edits and saved results have a uvarint of flags, and a struct can gain fields at
+// its end. A value that does not use a new flag or field keeps its bytes, so one decoder reads both the
+// old and the new values. Decoders reject the kinds, flags and fields that they do not know, so nothing may
+// use a new one before the shard has its feature level. See docs/compatibility.md.
 //
 // # Keys
 //

@@ -49,7 +49,9 @@ func appendValue(b []byte, v reflect.Value) []byte {
 	case reflect.Pointer:
 		return appendValue(b, v.Elem())
 	case reflect.Struct:
-		for i := range v.NumField() {
+		fields := trimEmpty(v, storedFields(v.Type()))
+		b = binary.AppendUvarint(b, uint64(len(fields)))
+		for _, i := range fields {
 			b = appendValue(b, v.Field(i))
 		}
 	case reflect.Slice:
@@ -68,6 +70,45 @@ func appendValue(b []byte, v reflect.Value) []byte {
 	return b
 }
 
+// trimEmpty returns fields without the trailing ones that are empty in the struct v.
+func trimEmpty(v reflect.Value, fields []int) []int {
+	for len(fields) > 0 && isEmpty(v.Field(fields[len(fields)-1])) {
+		fields = fields[:len(fields)-1]
+	}
+	return fields
+}
+
+// isEmpty reports whether v has the same encoding as the zero value. Unlike IsZero, it does not distinguish
+// an empty slice from nil, because replicas can differ in which of the two they hold.
+func isEmpty(v reflect.Value) bool {
+	switch v.Kind() {
+	case reflect.Slice:
+		return v.Len() == 0
+	case reflect.Struct:
+		return len(trimEmpty(v, storedFields(v.Type()))) == 0
+	case reflect.Array:
+		for i := range v.Len() {
+			if !isEmpty(v.Index(i)) {
+				return false
+			}
+		}
+		return true
+	}
+	return v.IsZero()
+}
+
+func readStruct(d *wire.Decoder, v reflect.Value) {
+	fields := storedFields(v.Type())
+	n := d.Count()
+	if n > len(fields) {
+		d.Failf("%v has %d fields, but this version of Liana knows only %d", v.Type(), n, len(fields))
+		return
+	}
+	for _, i := range fields[:n] {
+		readValue(d, v.Field(i))
+	}
+}
+
 func readValue(d *wire.Decoder, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Bool:
@@ -80,9 +121,7 @@ func readValue(d *wire.Decoder, v reflect.Value) {
 		v.Set(reflect.New(v.Type().Elem()))
 		readValue(d, v.Elem())
 	case reflect.Struct:
-		for i := range v.NumField() {
-			readValue(d, v.Field(i))
-		}
+		readStruct(d, v)
 	case reflect.Slice:
 		if v.Type() == reflect.TypeFor[[]byte]() {
 			v.SetBytes(d.Bytes())
@@ -100,7 +139,8 @@ func readValue(d *wire.Decoder, v reflect.Value) {
 		}
 	default:
 		n := d.Uvarint()
-		if v.OverflowUint(n) || v.Type() == reflect.TypeFor[graph.Slot]() && n >= graph.NumSlots {
+		invalidSlot := v.Type() == reflect.TypeFor[graph.Slot]() && n >= graph.NumSlots
+		if invalidSlot || v.OverflowUint(n) {
 			d.Failf("%d is not a valid %v", n, v.Type())
 		}
 		v.SetUint(n)

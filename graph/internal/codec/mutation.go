@@ -7,23 +7,25 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// The first byte of a mutation holds its operation and these flags.
+// These flags of a mutation announce its optional fields and hold its Boolean fields. The values are stored,
+// so a new flag goes directly before mutationFlagsEnd.
 const (
-	mutationOpMask        = 0x07
-	mutationHasConditions = 0x08
-	mutationHasQuota      = 0x10
-	mutationHasDstState   = 0x20
-	mutationTimeAssigned  = 0x40
-	mutationAllowOld      = 0x80
+	mutationTimeAssigned = 1 << iota
+	mutationAllowOld
+	mutationHasProps
+	mutationHasQuota
+	mutationHasDstState
+	mutationHasConditions
+	mutationFlagsEnd
 )
 
 // EncodeMutate returns a command with the mutations at the given indexes, in that order. The result of
 // the command is a []MutationEffect.
 //
-//	mutation = operation and flags [1] | edge type | src | dst | ±time | "properties"
+//	mutation = operation [1] | flags | edge type | src | dst | ±time | "properties"
 //	           | quota | destination state [1] | n | n × (edge type | reverse [1] | absent [1])
 //
-// The quota, the state and the conditions are present only if their flags are set.
+// The fields after the time are present only if their flags are set.
 func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
 	b := binary.AppendUvarint(append(make([]byte, 0, 32+48*len(indexes)), CmdMutate), uint64(len(indexes)))
 	prev := new(graph.WriteID)
@@ -33,21 +35,30 @@ func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
 	return b
 }
 
+func mutationFlags(m *graph.Mutation) uint64 {
+	return flagIf(m.TimeAssigned, mutationTimeAssigned) |
+		flagIf(m.AllowOld, mutationAllowOld) |
+		flagIf(len(m.Props) > 0, mutationHasProps) |
+		flagIf(m.Quota != nil, mutationHasQuota) |
+		flagIf(m.DstState != graph.VertexActive, mutationHasDstState) |
+		flagIf(len(m.Conditions) > 0, mutationHasConditions)
+}
+
 func appendMutation(b []byte, m *graph.Mutation) []byte {
-	start := len(b)
-	b = appendUvarints(append(b, byte(m.Op)), uint64(m.Type), m.Src, m.Dst)
-	b = wire.AppendBytes(binary.AppendVarint(b, m.Time), m.Props)
-	b[start] |= flagIf(m.TimeAssigned, mutationTimeAssigned) | flagIf(m.AllowOld, mutationAllowOld)
-	if m.Quota != nil {
-		b[start] |= mutationHasQuota
+	flags := mutationFlags(m)
+	b = append(b, byte(m.Op))
+	b = appendUvarints(b, flags, uint64(m.Type), m.Src, m.Dst)
+	b = binary.AppendVarint(b, m.Time)
+	if flags&mutationHasProps != 0 {
+		b = wire.AppendBytes(b, m.Props)
+	}
+	if flags&mutationHasQuota != 0 {
 		b = appendQuota(b, m.Quota)
 	}
-	if m.DstState != graph.VertexActive {
-		b[start] |= mutationHasDstState
+	if flags&mutationHasDstState != 0 {
 		b = append(b, byte(m.DstState))
 	}
-	if len(m.Conditions) > 0 {
-		b[start] |= mutationHasConditions
+	if flags&mutationHasConditions != 0 {
 		b = appendUvarints(b, uint64(len(m.Conditions)))
 		for _, c := range m.Conditions {
 			b = wire.AppendBool(wire.AppendBool(appendUvarints(b, uint64(c.Type)), c.Reverse), c.Absent)
@@ -68,23 +79,25 @@ func AppendMutationArgs(b []byte, m graph.Mutation) []byte {
 
 // DecodeMutation reads one mutation of a CmdMutate after its write ID. It leaves the ID field zero.
 func DecodeMutation(d *wire.Decoder) graph.Mutation {
-	first := d.Byte()
-	m := graph.Mutation{
-		Op: graph.Op(first & mutationOpMask), TimeAssigned: first&mutationTimeAssigned != 0,
-		AllowOld: first&mutationAllowOld != 0,
-	}
+	m := graph.Mutation{Op: graph.Op(d.Byte())}
 	if m.Op < graph.OpAdd || m.Op > graph.OpToggle {
 		d.Failf("edge mutation has unknown operation %d", m.Op)
 	}
+	flags := decodeFlags(d, "edge mutation", mutationFlagsEnd-1)
+	m.TimeAssigned = flags&mutationTimeAssigned != 0
+	m.AllowOld = flags&mutationAllowOld != 0
 	m.Type, m.Src, m.Dst = graph.EdgeType(d.Uint16()), d.Uvarint(), d.Uvarint()
-	m.Time, m.Props = d.Varint(), d.Bytes()
-	if first&mutationHasQuota != 0 {
+	m.Time = d.Varint()
+	if flags&mutationHasProps != 0 {
+		m.Props = decodeProps(d)
+	}
+	if flags&mutationHasQuota != 0 {
 		m.Quota = decodeQuota(d)
 	}
-	if first&mutationHasDstState != 0 {
+	if flags&mutationHasDstState != 0 {
 		m.DstState = graph.VertexState(d.Byte())
 	}
-	if first&mutationHasConditions != 0 {
+	if flags&mutationHasConditions != 0 {
 		for n := d.Count(); n > 0 && d.Err == nil; n-- {
 			c := graph.Condition{Type: graph.EdgeType(d.Uint16()), Reverse: d.Bool(), Absent: d.Bool()}
 			m.Conditions = append(m.Conditions, c)
@@ -109,16 +122,42 @@ type MutationEffect struct {
 	Inverse StreamPosition
 }
 
-// Append appends the form in which e is saved for retries: outcome [1] | created [1] | ±detail |
-// previous label.
+// These are the flags of a saved MutationEffect.
+const (
+	effectCreated = 1 << iota
+	effectHasDetail
+	effectHasPreviousLabel
+	effectFlagsEnd
+)
+
+// Append appends the form in which e is saved for retries: outcome [1] | flags | ±detail |
+// "previous label". The fields after the flags are present only if their flags are set.
 func (e *MutationEffect) Append(b []byte) []byte {
-	return append(binary.AppendVarint(append(b, byte(e.Outcome), flagIf(e.Created, 1)), e.Detail), e.PreviousLabel...)
+	flags := flagIf(e.Created, effectCreated) |
+		flagIf(e.Detail != 0, effectHasDetail) |
+		flagIf(e.PreviousLabel != "", effectHasPreviousLabel)
+	b = append(b, byte(e.Outcome))
+	b = binary.AppendUvarint(b, flags)
+	if flags&effectHasDetail != 0 {
+		b = binary.AppendVarint(b, e.Detail)
+	}
+	if flags&effectHasPreviousLabel != 0 {
+		b = wire.AppendBytes(b, e.PreviousLabel)
+	}
+	return b
 }
 
 // DecodeMutationEffect is the inverse of MutationEffect.Append.
 func DecodeMutationEffect(b []byte) (MutationEffect, error) {
 	d := wire.Decoder{Rest: b}
-	e := MutationEffect{Outcome: graph.Outcome(d.Byte()), Created: d.Byte() != 0, Detail: d.Varint()}
-	e.PreviousLabel = string(d.Rest)
-	return e, d.Err
+	e := MutationEffect{Outcome: graph.Outcome(d.Byte())}
+	flags := decodeFlags(&d, "saved result of an edge mutation", effectFlagsEnd-1)
+	e.Created = flags&effectCreated != 0
+	if flags&effectHasDetail != 0 {
+		e.Detail = d.Varint()
+	}
+	if flags&effectHasPreviousLabel != 0 {
+		e.PreviousLabel = string(d.Bytes())
+	}
+	return e, d.Finish()
 }

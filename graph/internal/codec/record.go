@@ -2,6 +2,7 @@ package codec
 
 import (
 	"encoding/binary"
+	"math"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -13,7 +14,8 @@ import (
 // than a row per record, and replicas write identical rows however they batch entries.
 //
 //	row    = version [1] | first position | ±commit time, in a change log | repeated record
-//	record = kind and flags [1] | position delta | vertex type | vertex ID | edge, value or state
+//	record = head | flags if headHasFlags | position delta | vertex type | vertex ID | edge, value or state
+//	head   = kind × 4 + headHasFlags + headIn
 //	edge   = edge type | neighbor | ±time delta
 //	         | ±(old time - time)                  if RecUpdate
 //	         | "old properties"                    if RecUpdate, in a change log
@@ -35,7 +37,7 @@ const (
 // RecordKind is the type of a Record.
 type RecordKind uint8
 
-// Record kinds. The values are stored and must fit in recKindMask.
+// Record kinds. The values are stored. The head of a record takes one byte for kinds up to 31.
 const (
 	RecAdd RecordKind = iota + 1
 	RecDelete
@@ -70,26 +72,54 @@ const (
 	RecState
 )
 
-func (k RecordKind) isEdge() bool {
-	return k <= RecUpdate || k >= RecRequestDelete && k <= RecDeleteHidden || k == RecSync || k == RecRepaired
+// recordBody identifies the part of a record's layout that depends on its kind.
+type recordBody uint8
+
+const (
+	unknownBody recordBody = iota
+	edgeBody
+	valueBody
+	stateBody
+)
+
+func (k RecordKind) body() recordBody {
+	switch k {
+	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
+		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
+		return edgeBody
+	case RecCounter, RecDerived, RecSplit:
+		return valueBody
+	case RecState:
+		return stateBody
+	}
+	return unknownBody
 }
 
 func (k RecordKind) hasBits() bool { return k == RecHide || k == RecSync || k == RecRequestDelete }
 
+// These bits share the head with the kind, so that the record of a plain edge or metric needs no flags.
 const (
-	recKindMask = 0x0f
-	flagIn      = 0x10
-	flagProps   = 0x20
-	flagKey     = 0x80
-
-	// Only a RecDelete has these flags.
-	flagExpired = 0x40
-	flagByJob   = flagKey
-
-	// Only counter records have these flags, so they reuse the bits of edge records.
-	flagExpires = flagProps
-	flagDeleted = flagExpired
+	headIn        = 1 // the list has the direction graph.In
+	headHasFlags  = 2
+	headKindShift = 2
 )
+
+// These are the flags of a record. The values are stored, and each has one meaning.
+const (
+	flagProps = 1 << iota
+	flagExpired
+	flagByJob
+	flagKey
+	flagExpires
+	flagDeleted
+)
+
+// bodyFlags holds the flags that a record with each body may have.
+var bodyFlags = [...]uint64{
+	edgeBody:  flagProps | flagExpired | flagByJob,
+	valueBody: flagKey | flagExpires | flagDeleted,
+	stateBody: 0,
+}
 
 // Record describes one change of an edge or counter. In a change log, List is the list that
 // changed. In an outbox, List is the list that the receiving shard must change.
@@ -113,6 +143,15 @@ type Record struct {
 	Bits     byte   // HiddenBy flags for RecHide, a Sync constant for RecSync, or a Delete constant
 	Deleted  bool   // for RecCounter, the counter was removed
 	ExpireAt int64  // for RecCounter, in Unix microseconds; 0 if the counter does not expire
+}
+
+func (r *Record) flags() uint64 {
+	return flagIf(len(r.Props) > 0, flagProps) |
+		flagIf(r.Expired, flagExpired) |
+		flagIf(r.ByJob, flagByJob) |
+		flagIf(r.Key != "", flagKey) |
+		flagIf(r.ExpireAt != 0, flagExpires) |
+		flagIf(r.Deleted, flagDeleted)
 }
 
 // Slot returns the slot of the changed data. It is graph.NumSlots or more for a schema change.
@@ -185,46 +224,42 @@ func (w *RowWriter) Add(r *Record) {
 	if w.Empty() {
 		w.appendHeader(r.Position)
 	}
-	head := byte(r.Kind)
-	if r.List.Dir == graph.In {
-		head |= flagIn
+	body := r.Kind.body()
+	flags := r.flags() & bodyFlags[body]
+	head := uint64(r.Kind)<<headKindShift | flagIf(flags != 0, headHasFlags) | flagIf(r.List.Dir == graph.In, headIn)
+	b := binary.AppendUvarint(w.Buf, head)
+	if flags != 0 {
+		b = binary.AppendUvarint(b, flags)
 	}
-	if len(r.Props) > 0 {
-		head |= flagProps
-	}
-	if r.Key != "" || r.ByJob {
-		head |= flagKey
-	}
-	if r.ExpireAt != 0 {
-		head |= flagExpires
-	}
-	if r.Deleted || r.Expired {
-		head |= flagDeleted
-	}
-	b := append(w.Buf, head)
 	b = binary.AppendUvarint(b, uint64(r.Position-w.Position))
 	b = binary.AppendUvarint(b, uint64(r.List.Vertex.Type))
 	b = binary.AppendUvarint(b, r.List.Vertex.ID)
 	w.Position = r.Position
-	if r.Kind.isEdge() {
-		w.Buf = w.appendEdge(b, r, head)
-		return
+	switch body {
+	case edgeBody:
+		b = w.appendEdge(b, r, flags)
+	case valueBody:
+		b = appendValueBody(b, r, flags)
+	case stateBody:
+		b = wire.AppendBytes(b, r.Key)
+		b = wire.AppendBytes(b, r.Props)
 	}
-	if r.Kind == RecState {
-		w.Buf = wire.AppendBytes(wire.AppendBytes(b, r.Key), r.Props)
-		return
-	}
+	w.Buf = b
+}
+
+func appendValueBody(b []byte, r *Record, flags uint64) []byte {
 	b = binary.AppendUvarint(b, uint64(r.Metric))
-	if head&flagKey != 0 {
+	if flags&flagKey != 0 {
 		b = wire.AppendBytes(b, r.Key)
 	}
-	w.Buf = binary.AppendVarint(b, r.Value)
+	b = binary.AppendVarint(b, r.Value)
 	if r.Kind == RecCounter {
-		w.Buf = binary.AppendVarint(w.Buf, r.Delta)
+		b = binary.AppendVarint(b, r.Delta)
 	}
-	if head&flagExpires != 0 {
-		w.Buf = binary.AppendVarint(w.Buf, r.ExpireAt)
+	if flags&flagExpires != 0 {
+		b = binary.AppendVarint(b, r.ExpireAt)
 	}
+	return b
 }
 
 func (w *RowWriter) appendHeader(first graph.Position) {
@@ -237,7 +272,7 @@ func (w *RowWriter) appendHeader(first graph.Position) {
 	w.Buf = binary.AppendVarint(w.Buf, w.CommitTime)
 }
 
-func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
+func (w *RowWriter) appendEdge(b []byte, r *Record, flags uint64) []byte {
 	b = binary.AppendUvarint(b, uint64(r.List.Type))
 	b = binary.AppendUvarint(b, r.Neighbor)
 	b = binary.AppendVarint(b, r.Time-w.time)
@@ -251,7 +286,7 @@ func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
 	if r.Kind.hasBits() {
 		b = binary.AppendUvarint(b, uint64(r.Bits))
 	}
-	if head&flagProps != 0 {
+	if flags&flagProps != 0 {
 		b = wire.AppendBytes(b, r.Props)
 	}
 	return b
@@ -285,54 +320,74 @@ func (r *RowReader) Next() bool {
 	if r.in.Err != nil || len(r.in.Rest) == 0 {
 		return false
 	}
-	in := &r.in
-	head := in.Byte()
-	rec := Record{Kind: RecordKind(head & recKindMask), Position: r.Rec.Position + graph.Position(in.Uvarint())}
-	rec.List.Vertex = graph.Vertex{Type: graph.VertexType(in.Uint16()), ID: in.Uvarint()}
-	if head&flagIn != 0 {
+	in, rec := &r.in, &r.Rec
+	head := in.Uvarint()
+	kind := head >> headKindShift
+	body := RecordKind(kind).body()
+	if kind > math.MaxUint8 || body == unknownBody {
+		in.Failf("change log or outbox row has unknown record kind %d", kind)
+		return false
+	}
+	var flags uint64
+	if head&headHasFlags != 0 {
+		flags = decodeFlags(in, "change log or outbox record", bodyFlags[body])
+	}
+	*rec = Record{Kind: RecordKind(kind), Position: rec.Position + graph.Position(in.Uvarint())}
+	rec.List.Vertex = decodeVertex(in)
+	if head&headIn != 0 {
 		rec.List.Dir = graph.In
 	}
-	switch rec.Kind {
-	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
-		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
-		rec.List.Type = graph.EdgeType(in.Uint16())
-		rec.Neighbor, rec.Expired, rec.ByJob = in.Uvarint(), head&flagExpired != 0, head&flagByJob != 0
-		rec.Time = r.time + in.Varint()
-		r.time = rec.Time
-		if rec.Kind == RecUpdate {
-			rec.OldTime = rec.Time + in.Varint()
-			if r.changeLog {
-				rec.OldProps = in.Bytes()
-			}
-		}
-		if rec.Kind.hasBits() {
-			rec.Bits = byte(in.Uint16())
-		}
-		if head&flagProps != 0 {
-			rec.Props = in.Bytes()
-		}
-	case RecCounter, RecDerived, RecSplit:
-		rec.Deleted = head&flagDeleted != 0
-		rec.Metric = graph.Metric(in.Uint16())
-		if head&flagKey != 0 {
-			rec.Key = string(in.Bytes())
-		}
-		rec.Value = in.Varint()
-		if rec.Kind == RecCounter {
-			rec.Delta = in.Varint()
-		}
-		if head&flagExpires != 0 {
-			rec.ExpireAt = in.Varint()
-		}
-	case RecState:
-		if rec.Key, rec.Props = string(in.Bytes()), in.Bytes(); len(rec.Key) < 2 {
+	switch body {
+	case edgeBody:
+		r.readEdge(flags)
+	case valueBody:
+		r.readValue(flags)
+	case stateBody:
+		rec.Key = string(in.Bytes())
+		rec.Props = in.Bytes()
+		if len(rec.Key) < 2 {
 			in.Failf("change log record has a key of %d bytes", len(rec.Key))
 		}
-	default:
-		in.Failf("change log or outbox row has unknown record kind %d", rec.Kind)
 	}
-	r.Rec = rec
 	return in.Err == nil
+}
+
+func (r *RowReader) readEdge(flags uint64) {
+	in, rec := &r.in, &r.Rec
+	rec.Expired = flags&flagExpired != 0
+	rec.ByJob = flags&flagByJob != 0
+	rec.List.Type = graph.EdgeType(in.Uint16())
+	rec.Neighbor = in.Uvarint()
+	rec.Time = r.time + in.Varint()
+	r.time = rec.Time
+	if rec.Kind == RecUpdate {
+		rec.OldTime = rec.Time + in.Varint()
+		if r.changeLog {
+			rec.OldProps = decodeProps(in)
+		}
+	}
+	if rec.Kind.hasBits() {
+		rec.Bits = byte(in.Uint16())
+	}
+	if flags&flagProps != 0 {
+		rec.Props = decodeProps(in)
+	}
+}
+
+func (r *RowReader) readValue(flags uint64) {
+	in, rec := &r.in, &r.Rec
+	rec.Deleted = flags&flagDeleted != 0
+	rec.Metric = graph.Metric(in.Uint16())
+	if flags&flagKey != 0 {
+		rec.Key = string(in.Bytes())
+	}
+	rec.Value = in.Varint()
+	if rec.Kind == RecCounter {
+		rec.Delta = in.Varint()
+	}
+	if flags&flagExpires != 0 {
+		rec.ExpireAt = in.Varint()
+	}
 }
 
 // Err returns the decoding error that stopped Next, if any.
@@ -365,7 +420,8 @@ func changeOf(r *Record) (graph.Change, error) {
 			RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated,
 		}[r.Kind]
 		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
-		if c.OldProps, c.Expired, c.ByJob = r.OldProps, r.Expired, r.ByJob; r.Kind == RecDelete {
+		c.OldProps, c.Expired, c.ByJob = r.OldProps, r.Expired, r.ByJob
+		if r.Kind == RecDelete {
 			c.Edge.Props, c.OldProps = nil, r.Props
 		}
 	case RecSync:

@@ -109,9 +109,7 @@ func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
 const retentionVersion = 2
 
 // Encode returns the encoded row value. It omits r.Written, which is stored in the Meta row.
-func (r *LogRetention) Encode() []byte {
-	return encode(retentionVersion, LogRetention{Bounds: r.Bounds, Marks: r.Marks})
-}
+func (r *LogRetention) Encode() []byte { return encode(retentionVersion, r) }
 
 // DecodeLogRetention decodes a row written by LogRetention.Encode.
 func DecodeLogRetention(row []byte) (LogRetention, error) {

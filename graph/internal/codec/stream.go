@@ -107,6 +107,7 @@ type Delivery struct {
 	UpTo          graph.Position // if not 0, the stream has no other records up to this position
 	Predecessor   Predecessor
 	SchemaVersion uint64 // minimum schema version needed to apply the rows
+	FeatureLevel  uint32 // the sender's level, to which the receiver raises its own
 	Rows          [][]byte
 }
 
@@ -115,7 +116,7 @@ func (v *Delivery) Encode() []byte { return v.AppendTo([]byte{CmdDeliver}) }
 
 // AppendTo appends v to a CmdDeliver.
 func (v *Delivery) AppendTo(cmd []byte) []byte {
-	cmd = appendUvarints(cmd,
+	cmd = appendUvarints(cmd, uint64(v.FeatureLevel),
 		v.SchemaVersion, uint64(v.From), uint64(v.Epoch), uint64(v.After), uint64(v.UpTo), uint64(v.Predecessor.Shard),
 		uint64(v.Predecessor.Base), uint64(len(v.Rows)))
 	for _, r := range v.Rows {
@@ -133,6 +134,7 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 	}
 	d, v := wire.Decoder{Rest: b}, &buf.Delivery
 	for v.Rows = buf.rows[:0]; ; v.Rows = v.Rows[:0] {
+		v.FeatureLevel = d.Uint32()
 		v.SchemaVersion = d.Uvarint()
 		v.From = d.Uint32()
 		v.Epoch = Epoch(d.Uvarint())

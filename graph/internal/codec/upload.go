@@ -32,6 +32,8 @@ type UploadCommand struct {
 	Types    []graph.EdgeType // for a bulk load
 	Position graph.Position   // for a restore: the highest position in the backup
 	Schema   []byte           // for a restore: the schema to install with the rows
+	// FeatureLevel is the highest level whose formats the rows may use. UploadOpBegin raises the shard to it.
+	FeatureLevel uint32
 
 	Part graph.UploadPart // for UploadOpStage
 }
@@ -47,7 +49,10 @@ func (c UploadCommand) validate() error {
 }
 
 // IsUploadPart reports whether the valid command cmd stages rows.
-func IsUploadPart(cmd []byte) bool { return cmd[0] == CmdUpload && UploadOp(cmd[1]) == UploadOpStage }
+func IsUploadPart(cmd []byte) bool {
+	const opOffset = 2 // Op follows the command's kind and its number of fields.
+	return cmd[0] == CmdUpload && UploadOp(cmd[opOffset]) == UploadOpStage
+}
 
 // EncodeUploadStatus returns the DeliverResult.Detail of a CmdUpload. Decode is its inverse.
 func EncodeUploadStatus(s graph.UploadShard) []byte { return encode(0, s)[1:] }

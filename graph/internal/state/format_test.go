@@ -69,6 +69,11 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("mutation arguments", codec.AppendMutationArgs(nil, toggle))
 	line("mutation effect",
 		(&codec.MutationEffect{Outcome: graph.RejectedDegree, Created: true, Detail: 3}).Append(nil))
+	line("mutation effect with label",
+		(&codec.MutationEffect{Outcome: graph.Changed, PreviousLabel: "a"}).Append(nil))
+	line("cmd mutate with conditions", graphtest.MutateCommand(graph.Mutation{
+		Op: graph.OpAdd, Type: 1, AllowOld: true, Conditions: []graph.Condition{{Type: 2, Absent: true}},
+	}))
 	edited := counter.EditResult{
 		Before: counter.Counter{Value: 1, Exists: true, ExpireAt: 2}, Value: 3, Outcome: counter.Capped,
 	}
@@ -79,7 +84,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd increment with receipt", graphtest.EditCommand("", clap))
 	line("key receipt", codec.ReceiptRef(&graph.CounterRef{Vertex: user, Metric: 2}, "r").Row)
 	line("key receipt of free-form counter", codec.ReceiptRef(&clap.Counter, "r").Row)
-	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, Rows: [][]byte{{1, 2}, {3}}}
+	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, FeatureLevel: 5, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{
 		From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4,
@@ -178,6 +183,8 @@ func sampleRecords() []codec.Record {
 	return []codec.Record{
 		{Position: 1000, Kind: codec.RecAdd, List: l, Neighbor: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
 		{Position: 1001, Kind: codec.RecDelete, List: l, Neighbor: 1 << 63, Time: 1_700_000_000_000_005},
+		{Position: 1002, Kind: codec.RecDelete, List: l, Neighbor: 1, Expired: true},
+		{Position: 1003, Kind: codec.RecDelete, List: l, Neighbor: 2, ByJob: true},
 		{
 			Position: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2},
 			Neighbor: 3, Time: 5, OldTime: -9, OldProps: []byte("o"),
@@ -202,8 +209,8 @@ func sampleRecords() []codec.Record {
 func sampleUploadCommand() codec.UploadCommand {
 	return codec.UploadCommand{
 		Op: codec.UploadOpStage, UploadID: loadID(1), Source: 5, Types: []graph.EdgeType{3, 4}, Position: 300,
-		Schema: []byte("s"),
-		Part:   graph.UploadPart{Shard: 6, Index: 7, Last: true, Digest: 8, Rows: []byte{9}},
+		Schema: []byte("s"), FeatureLevel: 2,
+		Part: graph.UploadPart{Shard: 6, Index: 7, Last: true, Digest: 8, Rows: []byte{9}},
 	}
 }
 

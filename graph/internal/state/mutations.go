@@ -7,6 +7,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/dedupe"
 	"github.com/lianadb/liana/kv/wire"
 )
@@ -97,7 +98,14 @@ func (ew *edgeWriter) find(w *write) (err error) {
 		_, w.old, w.hidden, err = ew.getHidden(w.forwardEdge)
 		w.old = withoutHiddenBits(w.old)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	// The rules encode the stored attributes again, which would drop unknown ones.
+	if err := edgelist.CheckAttributes(w.old.Props); err != nil {
+		return kv.Corruptionf("list %v: %w", w.list(), err)
+	}
+	return nil
 }
 
 func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.MutationEffect, err error) {

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"bytes"
 	"math/rand"
 	"testing"
 	"time"
@@ -49,7 +50,8 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 				for j := range ms {
 					n++
 					ms[j] = graph.Mutation{
-						Op: graph.OpAdd, Type: 1, Src: 1 + n%50, Dst: n, Time: 1, Props: make([]byte, rng.Intn(50)),
+						Op: graph.OpAdd, Type: 1, Src: 1 + n%50, Dst: n, Time: 1,
+						Props: bytes.Repeat([]byte("p"), rng.Intn(50)),
 					}
 				}
 				written := m.Applied().Retention.Written

@@ -186,7 +186,9 @@ func TestUnchangedListsCountAgainstMemory(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
 	add := func(src, dst uint64) {
-		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 1, Props: make([]byte, propBytes)}
+		mu := graph.Mutation{
+			Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 1, Props: bytes.Repeat([]byte("p"), propBytes),
+		}
 		_, err := graphtest.ApplyCommands(m, 1, graphtest.MutateCommand(mu))
 		graphtest.Must(t, err)
 	}

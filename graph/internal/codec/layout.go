@@ -1,0 +1,107 @@
+package codec
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// layouts lists the fields of each struct in the field encoding, in their stored order. The order of the
+// Go declaration does not matter. Add a new field at the end of its list, or list it as "-Name" if it is not
+// stored. Never remove or move a stored field.
+var layouts = indexLayouts(
+	layoutOf[Adjustment]("ID Counter Delta Type TotalDeltas"),
+	layoutOf[BackfillCursor]("DerivedName UpTo"),
+	layoutOf[BackfillStep]("DerivedName From To"),
+	layoutOf[ClearList]("List"),
+	layoutOf[CounterState]("Value ExpireAt"),
+	layoutOf[DerivedName]("Vertex Metric Over"),
+	layoutOf[initCommand]("Timeline Schema Shards"),
+	layoutOf[JobCursor]("Type Dir Next Time"),
+	layoutOf[JobEnd]("Vertex Job"),
+	layoutOf[JobStep]("Vertex Job From Edges"),
+	layoutOf[Lineage]("Root First Last Base"),
+	layoutOf[LoadProgress]("FencePosition NextSlot Totals"),
+	layoutOf[LogMark]("Position Time Written"),
+	layoutOf[LogRetention]("Bounds Marks -Written"),
+	layoutOf[Mark]("State Scanned Job StartTime Total Done LastRequest Cursor Clear"),
+	layoutOf[MarkCommand]("Op Vertex Clear"),
+	layoutOf[Meta]("Timeline Position ChangeFloor ChangeBytes"),
+	layoutOf[Purge]("Job Since Next"),
+	layoutOf[PurgeStep]("Job From To Keys"),
+	layoutOf[RankingCheckpoint]("RankingPosition First Slots"),
+	layoutOf[RankingPosition]("Position Since"),
+	layoutOf[RankingSlot]("Known Entries Rest"),
+	layoutOf[RestoreProgress]("Epoch Position Schema LastKey LastActive"),
+	layoutOf[SetRetention]("Bounds"),
+	layoutOf[Skip]("From Epoch Cursor To"),
+	layoutOf[Split]("Child At"),
+	layoutOf[StreamPosition]("Shard Position"),
+	layoutOf[Total]("Type Edges"),
+	layoutOf[Trim]("Epoch UpTo Acked"),
+	layoutOf[UploadCommand]("Op UploadID Source Types Position Schema Part FeatureLevel"),
+	layoutOf[UploadState]("Upload Restore Load"),
+
+	layoutOf[graph.Clear]("Type Dir Before"),
+	layoutOf[graph.CounterRef]("Vertex Metric Key"),
+	layoutOf[graph.EdgeName]("Type Src Dst Hidden"),
+	layoutOf[graph.ListKey]("Vertex Type Dir"),
+	layoutOf[graph.RankedVertex]("ID Count"),
+	layoutOf[graph.Retention]("Entries Bytes Age"),
+	layoutOf[graph.ShardDescriptor]("First Last Shard Version"),
+	layoutOf[graph.SplitOrigin]("Parent Base"),
+	layoutOf[graph.Upload]("UploadID Phase Active Types Source Time Parts Digest LastCommitted"),
+	layoutOf[graph.UploadID]("Kind ID"),
+	layoutOf[graph.UploadPart]("Shard Index Last Digest Rows"),
+	layoutOf[graph.UploadShard]("ShardDescriptor Upload Draining Backfilling"),
+	layoutOf[graph.Vertex]("Type ID"),
+)
+
+// A layout holds the indexes of a struct's stored fields, in their stored order.
+type layout struct {
+	typ    reflect.Type
+	fields []int
+}
+
+// layoutOf resolves the space-separated names of T's fields. It panics unless they name each field once,
+// so a field that is added to T is neither stored nor dropped without a decision.
+func layoutOf[T any](names string) layout {
+	l := layout{typ: reflect.TypeFor[T]()}
+	var declared, listed []string
+	for i := range l.typ.NumField() {
+		declared = append(declared, l.typ.Field(i).Name)
+	}
+	for entry := range strings.FieldsSeq(names) {
+		name, omitted := strings.CutPrefix(entry, "-")
+		listed = append(listed, name)
+		if !omitted {
+			l.fields = append(l.fields, slices.Index(declared, name))
+		}
+	}
+	slices.Sort(declared)
+	slices.Sort(listed)
+	if !slices.Equal(declared, listed) {
+		panic(fmt.Sprintf("bug: %v has the fields %v, but its entry in layouts lists %v", l.typ, declared, listed))
+	}
+	return l
+}
+
+func indexLayouts(all ...layout) map[reflect.Type][]int {
+	byType := map[reflect.Type][]int{}
+	for _, l := range all {
+		byType[l.typ] = l.fields
+	}
+	return byType
+}
+
+// storedFields returns the indexes of the stored fields of the struct type t.
+func storedFields(t reflect.Type) []int {
+	fields, ok := layouts[t]
+	if !ok {
+		panic(fmt.Sprintf("bug: %v has no entry in layouts", t))
+	}
+	return fields
+}
