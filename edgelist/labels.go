@@ -25,6 +25,14 @@ func LabelHash(label []byte) [3]uint64 {
 	return [3]uint64{order.Uint64(sum[:]), order.Uint64(sum[8:]), order.Uint64(sum[16:])}
 }
 
+// NumLabels returns the number of the edge's labels without allocating.
+func (e Edge) NumLabels() (n int) {
+	for range labelsOf(e.Props).all {
+		n++
+	}
+	return n
+}
+
 // firstKey returns the lowest directory key that label can have.
 func firstKey(label []byte) uint64 { return LabelHash(label)[0] >> collisionBits << collisionBits }
 

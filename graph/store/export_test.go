@@ -50,6 +50,16 @@ func (w *Writer) StartMutate(ctx context.Context, mutations []graph.Mutation) fu
 	}
 }
 
+// StartCommand proposes a client's command and returns a function that waits until it has been applied.
+func (w *Writer) StartCommand(ctx context.Context, id uint32, cmd []byte) func() error {
+	b := shardBatch{shard: id}
+	b.propose(ctx, w.replicas, func() []byte { return cmd })
+	return func() error {
+		_, err := b.wait(ctx, w.replicas)
+		return err
+	}
+}
+
 // OpenWithoutRaft returns a store whose only replica, shard 0, is initialized but has no Raft group.
 func OpenWithoutRaft(t *testing.T, shards uint32, transport outbox.Transport) *Store {
 	db := kvtest.NewMem(graph.Merger())

@@ -69,10 +69,12 @@ func (w *Writer) errNotOwned(id uint32, slot graph.Slot) error {
 	return rejected
 }
 
-// shardBatch is the part of a request that is sent to one shard as a single command.
+// shardBatch is the part of a request that is sent to one shard.
 type shardBatch struct {
 	shard    uint32
 	indexes  []int // indexes of the batch's items in the request, in ascending order
+	group    *shard.Shard
+	command  []byte
 	proposal *shard.Proposal
 	err      error
 }
@@ -81,15 +83,21 @@ type shardBatch struct {
 func (b *shardBatch) propose(ctx context.Context, replicas *replica.Set, encode func() []byte) {
 	group, err := replicas.InitializedGroup(b.shard)
 	if err == nil {
-		b.proposal, err = group.Submit(ctx, codec.Guard(graph.SchemaRevisionFrom(ctx), encode()), shard.Client)
+		b.group = group
+		b.command = codec.Guard(graph.SchemaRevisionFrom(ctx), encode())
+		b.proposal, err = group.Submit(ctx, b.command, shard.Client)
 	}
 	b.err = err
 }
 
-// wait returns the result of the command, or the error from proposing or applying it.
+// wait returns the result of the command, or the error from proposing or applying it. It proposes a
+// postponed command again.
 func (b *shardBatch) wait(ctx context.Context, replicas *replica.Set) (res any, err error) {
 	if err = b.err; err == nil {
 		res, err = b.proposal.Wait(ctx)
+	}
+	for res == (codec.Postponed{}) {
+		res, err = b.group.Propose(ctx, b.command)
 	}
 	if _, rejected := res.(codec.GuardRejected); rejected {
 		return nil, graph.ErrSchemaChanged

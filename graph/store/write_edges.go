@@ -18,6 +18,8 @@ const (
 	// maxCommandBytes is the size at which a request is split into several commands. It keeps each
 	// command small enough to share a Raft log entry with others.
 	maxCommandBytes = 512 << 10
+	// minContinuation is the lowest limit on the mutations of a command that continues an earlier one.
+	minContinuation = 256
 	// mutationOverheadBytes is the estimated size of an encoded mutation without its properties.
 	mutationOverheadBytes = 40
 	// maxClockLeadMicros is how far assigned timestamps may run ahead of the wall clock.
@@ -110,7 +112,7 @@ type pendingWrite struct {
 	mutations []graph.Mutation
 	results   []graph.MutationResult
 	inverses  []inverseEdge // one for each mutation
-	batches   []shardBatch
+	batches   []shardBatch  // the mutations of each shard that have no result yet
 
 	// single provides the backing arrays of the slices above if there is only one mutation. That
 	// saves five allocations.
@@ -139,22 +141,17 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 	p.results, p.inverses = make([]graph.MutationResult, len(mutations)), make([]inverseEdge, len(mutations))
 	shards := min(len(w.meta.Owners()), len(mutations))
 	p.batches = make([]shardBatch, 0, shards)
-	open := make(map[uint32]struct{ index, bytes int }, shards) // last batch of each shard
+	byShard := make(map[uint32]int, shards) // index in p.batches
 	for i := range mutations {
 		from := p.route(i)
-		last, ok := open[from]
-		if !ok || last.bytes > maxCommandBytes {
-			last.index, last.bytes = len(p.batches), 0
+		at, ok := byShard[from]
+		if !ok {
+			at = len(p.batches)
+			byShard[from] = at
 			p.batches = append(p.batches,
 				shardBatch{shard: from, indexes: make([]int, 0, len(mutations)*3/2/max(shards, 1))})
 		}
-		b := &p.batches[last.index]
-		b.indexes = append(b.indexes, i)
-		last.bytes += mutationOverheadBytes + len(mutations[i].Props)
-		if q := mutations[i].Quota; q != nil {
-			last.bytes += mutationOverheadBytes + len(q.Name)
-		}
-		open[from] = last
+		p.batches[at].indexes = append(p.batches[at].indexes, i)
 	}
 	return p
 }
@@ -173,31 +170,42 @@ func (p *pendingWrite) slots(i int) (src, dst graph.Slot) {
 	return graph.SlotOf(def.ForwardList(m.Src).Vertex), graph.SlotOf(def.InverseList(m.Dst).Vertex)
 }
 
-// propose submits the commands. If a shard rejects one, its later commands fail too, because a retry
-// would otherwise apply the mutations of a source vertex out of order.
+// propose submits the first command of each shard. A shard may apply only the start of a command, so the
+// next one must wait for its result. Otherwise the mutations of a source vertex could apply out of order.
 func (p *pendingWrite) propose(ctx context.Context) {
-	rejections := map[uint32]error{} // by shard
 	for i := range p.batches {
-		b := &p.batches[i]
-		if b.err = rejections[b.shard]; b.err != nil {
-			continue
-		}
-		b.propose(ctx, p.writer.replicas, func() []byte { return codec.EncodeMutate(p.mutations, b.indexes) })
-		if b.err != nil {
-			rejections[b.shard] = b.err
-		}
+		p.proposeNext(ctx, &p.batches[i], graph.MaxBatch)
 	}
 }
 
-// collectResults waits until the source shards have applied the forward edges.
-func (p *pendingWrite) collectResults(ctx context.Context) {
-	for i := range p.batches {
-		b := &p.batches[i]
-		res, err := b.wait(ctx, p.writer.replicas)
-		if err == nil {
-			p.recordResult(b, res.([]codec.MutationEffect))
-			continue
+// proposeNext submits up to limit of b's remaining mutations as one command.
+func (p *pendingWrite) proposeNext(ctx context.Context, b *shardBatch, limit int) {
+	n := 0
+	for size := 0; n < min(limit, len(b.indexes)) && size <= maxCommandBytes; n++ {
+		m := &p.mutations[b.indexes[n]]
+		size += mutationOverheadBytes + len(m.Props)
+		if m.Quota != nil {
+			size += mutationOverheadBytes + len(m.Quota.Name)
 		}
+	}
+	b.propose(ctx, p.writer.replicas, func() []byte { return codec.EncodeMutate(p.mutations, b.indexes[:n]) })
+}
+
+// collectResults proposes the remaining commands, and waits until the source shards have applied the forward edges.
+func (p *pendingWrite) collectResults(ctx context.Context) {
+	for len(p.batches) > 0 {
+		for i := range p.batches {
+			p.advance(ctx, &p.batches[i])
+		}
+		p.batches = slices.DeleteFunc(p.batches, func(b shardBatch) bool { return len(b.indexes) == 0 })
+	}
+}
+
+// advance waits for b's command, removes the mutations that have a result, and proposes the next command. If a
+// command fails, all remaining mutations get its error, so that a retry keeps their order.
+func (p *pendingWrite) advance(ctx context.Context, b *shardBatch) {
+	res, err := b.wait(ctx, p.writer.replicas)
+	if err != nil {
 		outcome := graph.Failed
 		if errors.Is(err, kv.ErrOutcomeUnknown) {
 			outcome = graph.Unknown
@@ -205,12 +213,21 @@ func (p *pendingWrite) collectResults(ctx context.Context) {
 		for _, index := range b.indexes {
 			p.results[index] = graph.MutationResult{Outcome: outcome, Err: err}
 		}
+		b.indexes = nil
+		return
+	}
+	effects := res.([]codec.MutationEffect)
+	p.recordResult(b, effects)
+	b.indexes = b.indexes[len(effects):]
+	if len(b.indexes) > 0 {
+		// The limit keeps a batch of costly mutations from being written to the Raft log many times over.
+		p.proposeNext(ctx, b, max(minContinuation, 2*len(effects)))
 	}
 }
 
 func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffect) {
-	for j, i := range b.indexes {
-		effect := effects[j]
+	for j, effect := range effects {
+		i := b.indexes[j]
 		if effect.Outcome == graph.RejectedExpired {
 			p.results[i] = graph.MutationResult{Outcome: graph.Unknown, Err: graph.ErrCallExpired}
 			continue

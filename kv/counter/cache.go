@@ -94,19 +94,25 @@ func (c *rowCache) read(key []byte, into *record) error {
 	return fmt.Errorf("counter row %x: %w", key, err)
 }
 
-// keysWithPrefix returns the sorted keys of the stored and the modified rows that have a prefix.
-func (c *rowCache) keysWithPrefix(prefix []byte) (keys []string, err error) {
+// keysWithPrefix returns the first limit keys that have a prefix, in order. The result does not depend on which
+// changes have been written.
+func (c *rowCache) keysWithPrefix(prefix []byte, limit int) (keys []string, err error) {
+	it, err := c.view.NewIter(kv.PrefixSpan(prefix))
+	if err != nil {
+		return nil, err
+	}
+	for ok := it.First(); ok && len(keys) < limit; ok = it.Next() {
+		if r := c.young[string(it.Key())]; r == nil || !r.dirty {
+			keys = append(keys, string(it.Key()))
+		}
+	}
 	for _, r := range c.dirty {
-		if strings.HasPrefix(r.key, string(prefix)) {
+		if r.present != 0 && strings.HasPrefix(r.key, string(prefix)) {
 			keys = append(keys, r.key)
 		}
 	}
-	err = kv.ForEach(c.view, kv.PrefixSpan(prefix), func(key, _ []byte) error {
-		keys = append(keys, string(key))
-		return nil
-	})
 	slices.Sort(keys)
-	return slices.Compact(keys), err
+	return keys[:min(limit, len(keys))], errors.Join(it.Error(), it.Close())
 }
 
 func (c *rowCache) hasRows(prefixes [][]byte) (bool, error) {

@@ -57,7 +57,7 @@ func TestReadErrorsArePropagated(t *testing.T) {
 			if _, err := add(s, Edit{Ref: ref(1, 0), Value: 1}, 2); err != nil {
 				return err
 			}
-			if err := s.DeleteRows(1, ref(33, 0).Row); err != nil {
+			if _, err := s.DeleteRows(1, ref(33, 0).Row, 10); err != nil {
 				return err
 			}
 			if _, err := set(s, Edit{Ref: ref(17, 0)}, late); err != nil {

@@ -45,18 +45,22 @@ func Open(cfg Config, view kv.Reader) (s *State, err error) {
 	return s, err
 }
 
-// DeleteRows removes the first field of each row of slot whose key has the given prefix.
-func (s *State) DeleteRows(slot uint16, prefix []byte) error {
-	keys, err := s.rows.keysWithPrefix(prefix)
+// DeleteRows removes the first limit rows of slot whose keys have the given prefix, and returns their number. The
+// rows must use only their first field.
+func (s *State) DeleteRows(slot uint16, prefix []byte, limit int) (int, error) {
+	keys, err := s.rows.keysWithPrefix(prefix, limit)
+	if err != nil {
+		return 0, err
+	}
 	for _, key := range keys {
 		ref := Ref{Slot: slot, Row: []byte(key)}
 		row, err := s.load(ref)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		s.remove(row, ref)
 	}
-	return err
+	return len(keys), nil
 }
 
 // HasRows reports whether the key of any row has one of the prefixes, which must be in ascending order.

@@ -140,6 +140,11 @@ func (q *Queue) Sweep(until int64, limit int) (removed int, err error) {
 	return removed, err
 }
 
+// SweepSlot is like Sweep, but removes only entries of one slot.
+func (q *Queue) SweepSlot(slot uint16, until int64, limit int) (removed int, err error) {
+	return q.pop(slot, until, until, limit)
+}
+
 // Next returns a time before which no entry is due. The result may be Never.
 func (q *Queue) Next() int64 {
 	if !q.lowestKnown {

@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// A change log or outbox row holds the records of one Raft log entry. That needs far fewer inserts
-// than a row per record, and replicas write identical rows however they batch entries.
+// A change log or outbox row holds the records of one Raft log entry, up to FullRowBytes. That needs far
+// fewer inserts than a row per record, and replicas write identical rows however they batch entries.
 //
 //	row    = version [1] | first position | ±commit time, in a change log | repeated record
 //	record = head | flags if headHasFlags | position delta | vertex type | vertex ID | edge, value or state
@@ -201,6 +201,11 @@ const (
 	DeleteUpToTime      // the edge's time must not be after Record.Time
 	DeleteAtTime        // the edge's time must equal Record.Time
 )
+
+// FullRowBytes is the size at which a change log row or a shared outbox row ends, and the entry's records continue
+// in a new row. Readers handle whole rows, so this limits their messages. Only the last record can exceed it, by
+// less than 3 KiB unless it holds a schema. All rows of an entry have the same commit time.
+const FullRowBytes = 64 << 10
 
 // RowWriter encodes records into a row. The zero value is ready to use.
 type RowWriter struct {

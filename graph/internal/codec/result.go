@@ -8,6 +8,10 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
+// Postponed is the result of a command that was not applied, because earlier commands have used up the work budget
+// of its log entry. The proposer must submit it again.
+type Postponed struct{}
+
 // ExpireResult is the result of CmdExpire.
 type ExpireResult struct {
 	More  bool // the command reached one of its work limits
@@ -23,7 +27,7 @@ type StreamPosition struct {
 
 // DeliverResult is the result of a command sent by another shard or node. Cursor is the position
 // up to which the receiver has applied the sender's records. Rejected, if not empty, says
-// why nothing was applied.
+// why the command, or the part of a delivery after Cursor, was not applied.
 //
 // Cursor covers only the slots that the receiver owns. A receiver that has been split therefore sets
 // Owners in the first result of every CmdDeliver.

@@ -209,8 +209,9 @@ func TestCommandsAndRowsDoNotGrowWithPairsOfShards(t *testing.T) {
 func TestStalledShardDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		const rows = 5
-		for range rows {
+		const rounds = 5
+		const rows = 6 * rounds // The records of a round for the stalled shard span six rows.
+		for range rounds {
 			c.toggle(0, 701, 1, 2) // Together, the rows overflow the queues.
 			c.toggle(0, 1, 1)
 		}

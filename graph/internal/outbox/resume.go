@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
@@ -85,29 +84,10 @@ func (r *storeRead) run(views *view.Publisher) error {
 			return false, nil
 		}
 		r.backlog.add(last, len(row), r.since)
-		switch {
-		case r.queue.bytes >= MaxDeliveryBytes:
+		if r.queue.bytes >= MaxDeliveryBytes {
 			return r.recount, nil
-		case len(row) > MaxQueueBytes:
-			row, last, err = sliceRow(row, r.after, MaxQueueBytes)
-		default:
-			row = bytes.Clone(row)
 		}
-		r.queue.push(last, row)
-		return true, err
+		r.queue.push(last, bytes.Clone(row))
+		return true, nil
 	})
-}
-
-// sliceRow extracts about maxBytes of records with positions > after from row. It also
-// returns the last position included. Slicing is needed because a row can exceed the maximum
-// command size if one log entry unhides many edges with properties.
-func sliceRow(row []byte, after graph.Position, maxBytes int) (part []byte, last graph.Position, err error) {
-	var w codec.RowWriter
-	r := codec.ReadRow(row)
-	for len(w.Buf) < maxBytes && r.Next() {
-		if r.Rec.Position > after {
-			w.Add(&r.Rec)
-		}
-	}
-	return w.Buf, w.Position, r.Err()
 }

@@ -142,6 +142,9 @@ func (s *Stream) handleResult(r *codec.DeliverResult, now time.Time) {
 		s.handleLostRecords(r.Cursor)
 		return
 	}
+	if r.Cursor > s.acked {
+		s.backoff = 0 // A receiver that runs out of its work budget rejects only the rest of a delivery.
+	}
 	s.ack(r.Cursor, now)
 	if r.Rejected == "" {
 		if len(r.Changes) > 0 {

@@ -21,7 +21,7 @@ type changeLog struct {
 	floor     graph.Position     // changes up to this position are trimmed
 	retention codec.LogRetention // Marks is nil until the leader has proposed limits
 
-	records        codec.RowWriter // records of the current entry
+	records        codec.RowWriter // records of the current row
 	unwritten      []view.LogRow   // shared with views, so rows are only appended
 	unwrittenBytes int
 	unpublished    []graph.SlotPosition
@@ -104,14 +104,21 @@ func (l *changeLog) touch(slot graph.Slot) {
 // append logs a change to data in the given slot and returns the change's position.
 func (l *changeLog) append(slot graph.Slot, rec codec.Record) graph.Position {
 	rec.Position = l.next(slot, graph.HotKey{Vertex: rec.List.Vertex, Key: rec.Key})
-	l.records.Add(&rec)
+	l.add(&rec)
 	return rec.Position
+}
+
+func (l *changeLog) add(rec *codec.Record) {
+	l.records.Add(rec)
+	if len(l.records.Buf) >= codec.FullRowBytes {
+		l.finishRow()
+	}
 }
 
 // appendForArchive logs a change that only the change archive reads. It marks no slot as changed.
 func (l *changeLog) appendForArchive(rec codec.Record) {
 	rec.Position = l.reserve()
-	l.records.Add(&rec)
+	l.add(&rec)
 }
 
 // appendState logs the new value of a row. See codec.RecState.

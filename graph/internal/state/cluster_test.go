@@ -29,6 +29,7 @@ type testCluster struct {
 	model       graphtest.Model
 	smallPages  bool  // whether lists become trees after a few edges
 	clockOffset int64 // microseconds added to the log time
+	workLimit   int   // replaces the soft limit of the work budget, unless it is 0
 	// onApply, if non-nil, is called after each entry is applied.
 	onApply func(id uint32, e kv.LogEntry, res []any)
 }
@@ -56,6 +57,7 @@ func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any
 	s.index++
 	now := int64(s.index) + s.clockOffset
 	e := kv.LogEntry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
+	m.SetWorkLimit(s.workLimit)
 	res, err := m.Apply(e)
 	graphtest.Must(s.t, err)
 	if s.onApply != nil {

@@ -33,6 +33,9 @@ const (
 	droppedBeforeInit
 	// fromPeers makes decoded set command.remote.
 	fromPeers
+	// fromClients means that the clients' account of the workBudget pays for the command, and that its result may
+	// be codec.Postponed.
+	fromClients
 )
 
 // commands describes the log commands, indexed by kind. CmdGuard is absent because it only wraps
@@ -59,15 +62,15 @@ var commands = [256]command{
 	},
 	codec.CmdMutate: {
 		apply: func(m *Machine, b []byte) (any, error) { return m.edges.applyMutate(b) },
-		flags: deferrable,
+		flags: deferrable | fromClients,
 	},
 	codec.CmdIntern: {
 		apply: func(m *Machine, b []byte) (any, error) { return m.ids.applyIntern(b) },
-		flags: deferrable,
+		flags: deferrable | fromClients,
 	},
 	codec.CmdEdit: {
 		apply: func(m *Machine, b []byte) (any, error) { return m.counters.applyEdits(b) },
-		flags: deferrable,
+		flags: deferrable | fromClients,
 	},
 	codec.CmdExpire: {
 		apply: func(m *Machine, b []byte) (any, error) { return m.applyExpire(b) },
@@ -96,7 +99,7 @@ var commands = [256]command{
 	codec.CmdPurge: decoded(droppedInRestore, func(m *Machine, c codec.PurgeStep) (any, error) {
 		return nil, m.purge.applyStep(c)
 	}),
-	codec.CmdMark: decoded(0, func(m *Machine, c codec.MarkCommand) (any, error) {
+	codec.CmdMark: decoded(fromClients, func(m *Machine, c codec.MarkCommand) (any, error) {
 		return m.jobs.applyMark(c)
 	}),
 	codec.CmdJobStep: decoded(droppedInRestore, func(m *Machine, c codec.JobStep) (any, error) {
@@ -176,5 +179,16 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	case c.apply == nil:
 		return nil, codec.ErrUnknownCommand(kind)
 	}
-	return c.apply(m, cmd[1:])
+	m.work.account = backgroundAccount
+	if c.flags&fromClients != 0 {
+		m.work.account = clientAccount
+		if !m.work.allows(0) {
+			return codec.Postponed{}, nil
+		}
+	}
+	result, err := c.apply(m, cmd[1:])
+	if err != nil {
+		return nil, err
+	}
+	return result, m.derived.finishCommand()
 }

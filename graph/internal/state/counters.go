@@ -26,13 +26,14 @@ type counterSet struct {
 	views       *view.Publisher
 	meta        *metadata
 	log         *changeLog
+	work        *workBudget
 
-	state     *counter.State   // nil until the shard owns slots
-	requests  *dedupe.Table    // nil if state is nil
-	edgeQueue *expiry.Queue    // nil if state is nil
-	changed   []changedCounter // counters that the current entry has changed; may contain duplicates
-	entries   uint64           // number of entries applied; lets finishEntry skip duplicates in changed
-	dueEdges  [][]byte         // names of the entries that the current sweep has removed
+	state     *counter.State     // nil until the shard owns slots
+	requests  *dedupe.Table      // nil if state is nil
+	edgeQueue *expiry.Queue      // nil if state is nil
+	changed   []changedCounter   // counters that the current entry has changed; may contain duplicates
+	entries   uint64             // number of entries applied; lets finishEntry skip duplicates in changed
+	dueEdges  []codec.EdgeExpiry // entries that the current sweep has removed
 	keyBuf    []byte
 	dedupeBuf []byte
 }
@@ -99,39 +100,46 @@ func (cs *counterSet) markChanged(c graph.CounterRef, before int64) {
 
 // removeVertex removes a vertex's client-writable counters, their receipts, and the quota usage of those
 // counters and of its edges. It skips derived counters, which decrease as the vertex's edges are deleted.
-func (cs *counterSet) removeVertex(v graph.Vertex) error {
+//
+// A vertex can have any number of receipts and quotas. removeVertex removes at most limit of those, and returns
+// false if some may remain.
+func (cs *counterSet) removeVertex(v graph.Vertex, limit int) (finished bool, err error) {
+	prefixes := [][]byte{codec.QuotaPrefix(edgeQuotaOwner(v))}
 	for _, def := range cs.meta.schema.Metrics(v.Type) {
 		if def.Derived {
 			continue
 		}
 		c := graph.CounterRef{Vertex: v, Metric: def.ID}
-		_, err := cs.edit(&graph.CounterEdit{Counter: c, Kind: counter.Remove}, counter.Bounds{})
-		if err == nil {
-			err = cs.deleteQuotas(codec.CounterRowRef(&c))
+		if _, err := cs.edit(&graph.CounterEdit{Counter: c, Kind: counter.Remove}, counter.Bounds{}); err != nil {
+			return false, fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
 		}
-		if err != nil {
-			return fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
-		}
+		prefixes = append(prefixes, codec.QuotaPrefix(codec.CounterRowRef(&c)))
 	}
 	// Dropping a metric leaves its quota usage until the period ends.
 	for m := graph.Metric(1); m <= counter.MaxFields; m++ {
-		if !cs.meta.schema.MetricDropped(v.Type, m) {
-			continue
-		}
-		if err := cs.deleteQuotas(codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m})); err != nil {
-			return fmt.Errorf("counter %v dropped metric %d: %w", v, m, err)
+		if cs.meta.schema.MetricDropped(v.Type, m) {
+			prefixes = append(prefixes, codec.QuotaPrefix(codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m})))
 		}
 	}
-	return errors.Join(cs.deleteQuotas(edgeQuotaOwner(v)),
-		cs.state.DeleteRows(uint16(graph.SlotOf(v)), codec.ReceiptPrefix(v)))
+	for _, prefix := range append(prefixes, codec.ReceiptPrefix(v)) {
+		n, err := cs.state.DeleteRows(uint16(graph.SlotOf(v)), prefix, limit)
+		if err != nil {
+			return false, fmt.Errorf("quotas and receipts of %v: %w", v, err)
+		}
+		cs.work.charge(scanWork + n*seekWork)
+		limit -= n
+	}
+	return limit > 0, nil
 }
 
 // applyEdits applies a CmdEdit. An edit's result is zero if the shard does not serve the counter's
-// slot, or if the schema does not allow the edit.
+// slot, or if the schema does not allow the edit. No other write may come between the edits, so they are
+// one item of the work budget.
 func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 	d := wire.Decoder{Rest: body}
 	n, id := d.Count(), graph.WriteID{}
 	results := make([]graph.EditResult, n)
+	cs.work.charge(n * seekWork)
 	for i := range results {
 		codec.DecodeWriteID(&d, &id)
 		rest := d.Rest
@@ -236,7 +244,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		cs.markChanged(e.Counter, effect.Before.Value)
 		if e.Receipt != "" {
 			_, err = cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put}, now)
-			// The record shares its log row with the new value, so a restore to a time has both or neither.
+			// The record shares its commit time with the new value, so a restore to a time has both or neither.
 			cs.log.appendState(receipt.Row, codec.EncodeCounterState(codec.CounterState{}))
 		}
 	}

@@ -24,18 +24,24 @@ func (m *Machine) applyDeliver(body []byte) ([]codec.DeliverResult, error) {
 }
 
 // applyDelivery applies a batch of records from another shard, skipping those that are already
-// applied. It rejects the batch if earlier records are missing. The result always carries the last
-// applied position, from which the sender resumes.
+// applied. It rejects the batch if earlier records are missing, and the rest of it if the work budget is
+// used up. The result always carries the last applied position, from which the sender resumes.
 func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) {
 	s := m.streams.get(d.From)
 	if res, err := m.validateDelivery(d, s); err != nil || res.Rejected != "" {
 		return res, err
 	}
+	applied := 0
 	for _, row := range d.Rows {
 		for r := codec.ReadRow(row); r.Next(); {
 			if r.Rec.Position <= s.Cursor {
 				continue
 			}
+			if !m.work.allows(applied) {
+				return codec.DeliverResult{Cursor: s.Cursor, Rejected: "the log entry has reached its work limit"}, nil
+			}
+			applied++
+			m.work.charge(1)
 			if err := m.applyRecord(&r.Rec); err != nil {
 				return codec.DeliverResult{}, err
 			}
@@ -88,6 +94,7 @@ func (m *Machine) applyRecord(rec *codec.Record) error {
 	case codec.RecRequestDelete, codec.RecRequestHide, codec.RecRequestShow:
 		return m.edges.applyRequest(rec)
 	case codec.RecDerived:
+		m.work.charge(seekWork)
 		return m.counters.addDerived(graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric}, rec.Value)
 	}
 	return kv.Corruptionf("unexpected record kind %d in a delivery", rec.Kind)

@@ -26,6 +26,7 @@ type derivedCounters struct {
 	streams  *streamSet
 	lists    *listSet
 	counters *counterSet
+	work     *workBudget
 
 	backfills      codec.BackfillCursors // shared with views, so it is replaced and never modified
 	backfillsDirty bool
@@ -34,7 +35,20 @@ type derivedCounters struct {
 	// the order in which they first changed.
 	deltas map[graph.CounterRef]int64
 	order  []graph.CounterRef
+
+	// unsent holds the changes of edge counts in the current command that are not in deltas yet. A command thus
+	// visits the owners of a vertex once, however many of its edges it changes. unsentOrder lists the keys.
+	unsent      map[summand]int64
+	unsentOrder []summand
 }
+
+// A summand is a vertex whose edge count is part of the derived counters of its owners.
+type summand struct {
+	def    *graph.Derived
+	vertex graph.Vertex
+}
+
+func (s summand) owners() graph.ListKey { return inList(s.vertex, s.def.Over) }
 
 func inList(v graph.Vertex, t graph.EdgeType) graph.ListKey {
 	return graph.ListKey{Vertex: v, Type: t, Dir: graph.In}
@@ -76,9 +90,14 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 		}
 	}
 	for _, d := range dc.meta.schema.DerivedByOver(l.Type) {
+		// The counter of a former owner lacks the unsent change, and a new owner gets it from finishCommand.
+		if unsent := dc.unsent[summand{d, l.Vertex}]; unsent != 0 {
+			dc.add(d, neighbor, -delta*unsent)
+		}
 		if !dc.lists.mayHave(d.Sum, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
 			continue
 		}
+		dc.work.charge(seekWork)
 		n, err := dc.lists.count(inList(l.Vertex, d.Sum))
 		if err := dc.lists.tolerate(inList(l.Vertex, d.Sum), err); err != nil {
 			return err
@@ -90,14 +109,41 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 	return nil
 }
 
+// addToOwners arranges for finishCommand to add delta to the counter of each owner of v.
 func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta int64) error {
-	owners, err := dc.lists.open(inList(v, d.Over))
+	s := summand{d, v}
+	if _, ok := dc.unsent[s]; !ok {
+		owners, err := dc.lists.count(s.owners())
+		if err != nil || owners == 0 {
+			return err
+		}
+		dc.work.charge(int(owners))
+		dc.unsentOrder = append(dc.unsentOrder, s)
+	}
+	dc.unsent[s] += delta
+	return nil
+}
+
+// finishCommand passes the command's changes of edge counts on to the owners.
+func (dc *derivedCounters) finishCommand() error {
+	for _, s := range dc.unsentOrder {
+		if err := dc.lists.tolerate(s.owners(), dc.visitOwners(s, dc.unsent[s])); err != nil {
+			return err
+		}
+		delete(dc.unsent, s)
+	}
+	reset(&dc.unsentOrder)
+	return nil
+}
+
+func (dc *derivedCounters) visitOwners(s summand, delta int64) error {
+	owners, err := dc.lists.open(s.owners())
 	if err != nil {
 		return err
 	}
 	it := owners.w.Iter(edgelist.Query{Order: edgelist.ByID})
 	for it.Next() {
-		dc.add(d, it.Edge().Neighbor, delta)
+		dc.add(s.def, it.Edge().Neighbor, delta)
 	}
 	return owners.wrap(it.Err())
 }
@@ -186,7 +232,7 @@ func (dc *derivedCounters) addBackfills(next codec.BackfillCursors, counters []*
 // the previous one ended is a duplicate and is ignored.
 func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 	i := dc.backfills.Find(step.DerivedName)
-	if i < 0 || dc.meta.own == nil || dc.backfills[i].UpTo != step.From {
+	if i < 0 || dc.meta.own == nil || dc.backfills[i].UpTo != step.From || !dc.work.allows(0) {
 		return nil
 	}
 	end := codec.AfterSlot(dc.meta.own.Last)
@@ -195,9 +241,11 @@ func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 	}
 	advances := step.To.Compare(step.From) > 0
 	if advances {
-		if err := dc.sendSums(step); err != nil {
+		reached, err := dc.sendSums(step)
+		if err != nil {
 			return err
 		}
+		step.To = reached
 	}
 	next := slices.Clone(dc.backfills)
 	if next[i].UpTo = step.To; step.To == end || !advances {
@@ -223,11 +271,12 @@ func (dc *derivedCounters) reportIfBackfilled(name codec.DerivedName) {
 
 // sendSums adds the edge count of each vertex in the step's range to the derived counters that
 // include it. For example, it adds a note's like count to the counter of each of its authors.
-func (dc *derivedCounters) sendSums(step codec.BackfillStep) error {
+// It returns the end of the range, or an earlier point if the work budget runs out.
+func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.VertexPrefix, err error) {
 	d := codec.FindDerivedCounter(dc.meta.schema, step.DerivedName)
 	vertices, err := dc.ownedVertices(d, step.From.ClampTo(dc.meta.own), step.To)
 	if err != nil {
-		return err
+		return reached, err
 	}
 	for _, v := range vertices {
 		n, err := dc.lists.count(inList(v, d.Sum))
@@ -235,10 +284,14 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) error {
 			err = dc.addToOwners(d, v, int64(n))
 		}
 		if err != nil {
-			return err
+			return reached, err
+		}
+		// Only vertices that have owners count as items, because replicas differ in which others they visit.
+		if !dc.work.allows(len(dc.unsentOrder)) {
+			return codec.PrefixOf(v), nil
 		}
 	}
-	return nil
+	return step.To, nil
 }
 
 // ownedVertices returns the vertices in (from, to] that may have an incoming edge of type d.Over,

@@ -12,6 +12,7 @@ type dictionary struct {
 	store kv.Reader
 	meta  *metadata
 	log   *changeLog
+	work  *workBudget
 	lists *listSet // owns the buffer that makes unwritten IDs visible to readers
 }
 
@@ -20,6 +21,7 @@ func (d *dictionary) applyIntern(body []byte) (res codec.InternResult, err error
 	if err != nil {
 		return res, err
 	}
+	d.work.charge(len(ids) * seekWork)
 	for _, id := range ids {
 		if !d.meta.serves(id.Slot()) || !d.meta.schema.StringIDs(id.Type) {
 			break

@@ -38,6 +38,11 @@
 // different times, so the result of a command must not depend on which changes are already in the
 // store.
 //
+// # Bounded work
+//
+// The cost of a command depends on the stored data, so the Machine counts the work of each entry and postpones
+// what exceeds a limit; see workBudget. A loop over stored data must have a constant limit or ask that budget.
+//
 // # Avoiding reads
 //
 // One goroutine applies all entries, so a read from disk delays every write of the shard. Most adds

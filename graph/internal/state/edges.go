@@ -17,6 +17,7 @@ type edgeWriter struct {
 	marks    *markSet
 	counters *counterSet
 	derived  *derivedCounters
+	work     *workBudget
 	// replaying disables requests and tombstones, because the change archive already has their effects.
 	replaying bool
 }
@@ -128,6 +129,9 @@ func (ew *edgeWriter) logChange(l *openList, rec codec.Record) graph.Position {
 // logRecord logs a change, updates the shard's edge counts and returns the change's position
 // in this shard.
 func (ew *edgeWriter) logRecord(rec *codec.Record) graph.Position {
+	ew.work.charge(1)
+	ew.work.chargeAttributes(rec.Props)
+	ew.work.chargeAttributes(rec.OldProps)
 	ew.lists.totals.Add(rec.List, rec.Kind)
 	return ew.log.append(graph.SlotOf(rec.List.Vertex), *rec)
 }
@@ -191,6 +195,7 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	if err != nil {
 		return false, err
 	}
+	var old edgelist.Edge
 	switch rec.Kind {
 	case codec.RecAdd:
 		matched, err = l.w.Insert(edgeOf(rec))
@@ -202,11 +207,12 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 			matched = true
 		}
 	case codec.RecUpdate:
-		_, matched, err = l.w.Update(edgeOf(rec))
+		old, matched, err = l.w.Update(edgeOf(rec))
 	case codec.RecDelete:
-		_, matched, err = l.w.Delete(rec.Neighbor)
+		old, matched, err = l.w.Delete(rec.Neighbor)
 	}
 	if err == nil && matched {
+		ew.work.chargeAttributes(old.Props)
 		ew.logChange(l, *rec)
 	}
 	return matched, l.wrap(err)

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bytes"
 	"cmp"
 
 	"github.com/lianadb/liana/edgelist"
@@ -37,10 +36,11 @@ func (ew *edgeWriter) moveExpiry(f forwardEdge, from, to int64) {
 // collectDue receives the edges' entries during a sweep. Deleting an edge modifies the queue, so that has
 // to wait until the sweep has returned.
 func (cs *counterSet) collectDue(_ uint16, time int64, name []byte) error {
-	if _, ok := codec.ParseEdgeExpiry(time, name); !ok {
+	x, ok := codec.ParseEdgeExpiry(time, name)
+	if !ok {
 		return kv.Corruptionf("invalid edge expiry entry %x", name)
 	}
-	cs.dueEdges = append(cs.dueEdges, bytes.Clone(name))
+	cs.dueEdges = append(cs.dueEdges, x)
 	return nil
 }
 
@@ -52,17 +52,39 @@ func (cs *counterSet) isLoading(name []byte) bool {
 }
 
 func (m *Machine) applyExpire(body []byte) (codec.ExpireResult, error) {
-	defer reset(&m.counters.dueEdges)
 	res, err := m.counters.sweep(len(body) > 0 && body[0] == codec.ExpireSkipEdges)
+	if err != nil {
+		return res, err
+	}
 	m.prefetchDue(m.counters.dueEdges)
-	for _, name := range m.counters.dueEdges {
-		x, _ := codec.ParseEdgeExpiry(0, name)
-		// The type is unknown if it has been dropped.
-		if f, ok := m.edges.resolve(x.List.Type, x.List.Vertex.ID, x.Neighbor); ok && err == nil {
-			err = m.edges.expire(f)
-		}
+	finished, err := m.edges.expireDue()
+	if !finished {
+		res = codec.ExpireResult{More: true, Edges: true}
 	}
 	return res, err
+}
+
+// expireDue deletes the edges whose entries a sweep has removed. If the work budget runs out, it puts the
+// remaining entries back and returns false.
+func (ew *edgeWriter) expireDue() (finished bool, err error) {
+	defer reset(&ew.counters.dueEdges)
+	finished = true
+	for i, x := range ew.counters.dueEdges {
+		if !ew.work.allows(i) {
+			ew.counters.edgeQueue.Add(x.Slot(), x.Time, x.Name())
+			finished = false
+			continue
+		}
+		ew.work.charge(seekWork)
+		f, ok := ew.resolve(x.List.Type, x.List.Vertex.ID, x.Neighbor)
+		if !ok {
+			continue // The type has been dropped.
+		}
+		if err := ew.expire(f); err != nil {
+			return false, err
+		}
+	}
+	return finished, nil
 }
 
 func (ew *edgeWriter) mayBeOverdue(f forwardEdge) bool {
@@ -83,21 +105,32 @@ func (ew *edgeWriter) expire(f forwardEdge) error {
 	return err
 }
 
-// expireSome deletes up to limit overdue edges of a forward list and returns the rest of the limit. It starts
-// with the oldest edge, which is the first to expire under a ttl.
-func (ew *edgeWriter) expireSome(def *graph.EdgeTypeDef, l *openList, limit uint64) (uint64, error) {
-	var overdue []uint64
-	it := l.w.Iter(edgelist.Query{Order: edgelist.ByTime})
-	for uint64(len(overdue)) < limit && it.Next() {
-		if x, _ := codec.ExpiryOf(def, l.key, it.Edge()); ew.isOverdue(x.Time) {
-			overdue = append(overdue, x.Neighbor)
+// makeRoom reports whether f's source has fewer than limit edges of f's type that are not overdue. If the source
+// is at the limit, makeRoom sweeps its slot until there is room or nothing is due. A search of the source's lists
+// would be repeated by every rejected write, whereas a sweep only does the work of a later CmdExpire.
+// makeRoom returns errPostponed if the work budget runs out first.
+func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
+	slot := uint16(graph.SlotOf(f.list().Vertex))
+	for sweeps := 0; ; sweeps++ {
+		degree, err := ew.outDegree(f)
+		if err != nil {
+			return false, err
 		}
+		if degree < limit {
+			return true, nil
+		}
+		if !ew.work.allows(sweeps) {
+			return false, errPostponed
+		}
+		due, err := ew.counters.edgeQueue.SweepSlot(slot, ew.meta.clock.Now, maxExpiredRows)
+		if err != nil || due == 0 {
+			return false, err
+		}
+		if _, err := ew.expireDue(); err != nil {
+			return false, err
+		}
+		ew.work.charge(scanWork)
 	}
-	err := l.wrap(it.Err())
-	for i := 0; i < len(overdue) && err == nil; i++ {
-		err = ew.expire(forwardEdge{def, l.key.Vertex.ID, overdue[i]})
-	}
-	return limit - uint64(len(overdue)), err
 }
 
 // ReconcileExpiry removes the queue entries of the edges that ReplaceList has left out of a list. Call it

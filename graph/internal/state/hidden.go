@@ -85,6 +85,7 @@ func (ew *edgeWriter) setHiddenProps(f forwardEdge, props []byte) error {
 
 // logHidden logs the new state of a hidden forward edge, whose properties start with the HiddenBy bits.
 func (ew *edgeWriter) logHidden(f forwardEdge, e edgelist.Edge) {
+	ew.work.charge(1 + len(e.Props)/bytesPerUnit)
 	ew.log.appendForArchive(codec.Record{
 		Kind: codec.RecHide, List: f.list(), Neighbor: f.dst, Time: e.Time, Bits: e.Props[0], Props: e.Props[1:],
 	})
@@ -202,10 +203,11 @@ func (ew *edgeWriter) move(
 
 // moveInverse hides or unhides an inverse edge, or deletes a hidden one.
 func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
-	_, _, isVisible, err := ew.lists.get(rec.List, rec.Neighbor)
+	_, old, isVisible, err := ew.lists.get(rec.List, rec.Neighbor)
 	if err != nil {
 		return err
 	}
+	ew.work.chargeAttributes(old.Props)
 	hidden, _, isHidden, err := ew.lists.get(rec.List.WithDir(graph.HiddenIn), rec.Neighbor)
 	if err != nil {
 		return err

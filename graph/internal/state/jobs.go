@@ -12,6 +12,7 @@ import (
 
 const (
 	maxStepEdges   = 512  // edges that one step of a job processes
+	maxStepRows    = 4096 // receipts and quotas of a deleted vertex that one command removes
 	maxRunningJobs = 1000 // per shard
 )
 
@@ -30,6 +31,7 @@ type jobRunner struct {
 	marks    *markSet
 	counters *counterSet
 	edges    *edgeWriter
+	work     *workBudget
 }
 
 // applyMark starts a job that deletes, hides, unhides or clears the edges of a vertex. It does nothing
@@ -70,7 +72,8 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 	case clearing:
 		err = jr.startClear(v, def, cmd.Clear, &old, &mark)
 	case next == graph.VertexDeleting:
-		err = cmp.Or(jr.counters.removeVertex(v), jr.rememberJob(v, &mark, mark.StartTime))
+		_, err = jr.counters.removeVertex(v, maxStepRows) // applyEnd removes the rest.
+		err = cmp.Or(err, jr.rememberJob(v, &mark, mark.StartTime))
 	}
 	if err != nil {
 		return res, err
@@ -147,6 +150,7 @@ func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64,
 		if err != nil {
 			return 0, err
 		}
+		jr.work.charge(seekWork)
 		n := l.w.Count()
 		if mark.Clearing() {
 			if n, err = l.w.CountWindow(0, mark.Clear.Before); err != nil {
@@ -202,7 +206,8 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	if !ok || mark.Job != step.Job || mark.Cursor != step.From || mark.Scanned || !mark.Running() {
 		return nil
 	}
-	remaining, start := int(min(step.Edges, maxStepEdges)), jr.log.pos
+	limit, start := int(min(step.Edges, maxStepEdges)), jr.log.pos
+	done := 0
 	mark.Scanned = true
 	for _, l := range listsToScan(jr.meta.schema, step.Vertex, &mark) {
 		if !mark.Cursor.HasNotPassed(l) {
@@ -211,18 +216,23 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 		if mark.Cursor.Type != l.Type || mark.Cursor.Dir != l.Dir {
 			mark.Cursor = codec.JobCursor{Type: l.Type, Dir: l.Dir}
 		}
-		edges, err := jr.readEdges(l, jobQuery(&mark), remaining)
+		edges, err := jr.readEdges(l, jobQuery(&mark), limit-done)
 		if err != nil {
 			return err
 		}
 		for _, e := range edges {
+			if !jr.work.allows(done) {
+				mark.Scanned = false
+				break
+			}
+			done++
 			if err := jr.processEdge(l, e.ID, jobRequest(&mark)); err != nil {
 				return fmt.Errorf("list %v, neighbor %d: %w", l, e.ID, err)
 			}
 			mark.Cursor.Next, mark.Cursor.Time = e.ID+1, e.Time
 			mark.Done++
 		}
-		if remaining -= len(edges); remaining == 0 {
+		if done == limit || !mark.Scanned {
 			mark.Scanned = false
 			break
 		}
@@ -277,6 +287,7 @@ func jobRequest(mark *codec.Mark) codec.Record {
 }
 
 func (jr *jobRunner) processEdge(l graph.ListKey, neighbor uint64, request codec.Record) error {
+	jr.work.charge(1)
 	def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
 	// For a symmetric edge type, the vertex with the smaller ID stores the authoritative copy of the edge.
 	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= neighbor {
@@ -287,10 +298,13 @@ func (jr *jobRunner) processEdge(l graph.ListKey, neighbor uint64, request codec
 
 // applyEnd ends a vertex's job if the work is complete. A delete job is complete only if the vertex
 // has no edges left, and a hide job only if it has no visible ones.
-func (jr *jobRunner) applyEnd(cmd codec.JobEnd) (err error) {
+func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 	mark, ok := jr.marks.byVertex[cmd.Vertex]
 	if !ok || mark.Job != cmd.Job || !mark.Running() || !mark.Scanned || !jr.streams.trimmedUpTo(mark.LastRequest) {
 		return nil
+	}
+	if !jr.work.allows(0) {
+		return nil // The leader repeats the command until the job has ended.
 	}
 	if mark.Clearing() {
 		return jr.endClear(cmd.Vertex, mark)
@@ -299,6 +313,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) (err error) {
 		if mark.State != graph.VertexDeleting && l.Dir > graph.In {
 			continue
 		}
+		jr.work.charge(seekWork)
 		if n, err := jr.lists.count(l); err != nil || n > 0 {
 			return err
 		}
@@ -308,15 +323,16 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) (err error) {
 	case graph.VertexHiding:
 		finished.Kind, mark.State = graph.JobHideVertex, graph.VertexHidden
 	case graph.VertexDeleting:
-		finished.Kind, mark, err = graph.JobDeleteVertex, codec.Mark{}, jr.counters.removeVertex(cmd.Vertex)
+		if removed, err := jr.counters.removeVertex(cmd.Vertex, maxStepRows); !removed || err != nil {
+			return err
+		}
+		finished.Kind, mark = graph.JobDeleteVertex, codec.Mark{}
 	default:
 		finished.Kind, mark = graph.JobRestoreVertex, codec.Mark{}
 	}
 	jr.setAndLog(cmd.Vertex, mark)
-	if err == nil {
-		jr.log.reportFinished(finished, jr.meta.clock.Now)
-	}
-	return err
+	jr.log.reportFinished(finished, jr.meta.clock.Now)
+	return nil
 }
 
 // endClear ends a clear job, unless edges that it covers have been added, hidden or unhidden behind its

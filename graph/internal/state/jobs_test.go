@@ -276,6 +276,7 @@ func runRandomJobs(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	s := newJobCluster(t, 1+rng.Intn(3))
 	s.smallPages = seed%2 == 0
+	s.workLimit = int(seed%3) * 3 // Deliveries, job steps and sweeps often stop early.
 	for _, m := range s.machines {
 		s.configurePages(m)
 	}

@@ -79,6 +79,7 @@ type Machine struct {
 	purge    *purger
 	bulk     *bulkLoader
 
+	work           workBudget
 	entry          entryState
 	batch          batchState
 	overlayVersion uint64 // number of views that were published without a write
@@ -114,7 +115,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.Memory == nil {
 		cfg.Memory = NewMemory(0)
 	}
-	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}}
+	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}, work: workBudget{limit: entryWork}}
 	m.views = view.NewPublisher(cfg.ID, cache, cfg.CounterCache, cfg.Activity, cfg.OnCorrupt)
 	m.prefetcher = prefetch.New(m.views)
 	if err := m.load(dedupe.Clock{}); err != nil {
@@ -139,22 +140,22 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	defer m.loadedLists.Store(m.lists)
 	ids := m.prefetcher.Reader(prefetch.IDs, rows.store)
 	m.marks = newMarkSet()
-	m.ids = &dictionary{store: ids, meta: m.meta, log: m.log, lists: m.lists}
+	m.ids = &dictionary{work: &m.work, store: ids, meta: m.meta, log: m.log, lists: m.lists}
 	m.counters = &counterSet{
 		store: m.prefetcher.Reader(prefetch.Counters, rows.store), requestRows: ids, cacheRows: m.cfg.CounterRows,
-		views: m.views, meta: m.meta, log: m.log,
+		views: m.views, meta: m.meta, log: m.log, work: &m.work,
 	}
 	m.derived = &derivedCounters{
 		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
-		deltas: map[graph.CounterRef]int64{},
+		work: &m.work, deltas: map[graph.CounterRef]int64{}, unsent: map[summand]int64{},
 	}
 	m.edges = &edgeWriter{
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
-		derived: m.derived, replaying: m.cfg.Replay,
+		derived: m.derived, work: &m.work, replaying: m.cfg.Replay,
 	}
 	m.jobs = &jobRunner{
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
-		edges: m.edges,
+		edges: m.edges, work: &m.work,
 	}
 	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
 	m.bulk = &bulkLoader{
@@ -211,6 +212,7 @@ func (m *Machine) SetLeader(leader bool) {
 func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 	m.meta.clock, m.entry = dedupe.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
 	m.log.startEntry(e.Now)
+	m.work.startEntry()
 	results := make([]any, len(e.Commands))
 	for i, cmd := range e.Commands {
 		var err error
@@ -271,7 +273,7 @@ func (m *Machine) finishEntry() error {
 		return err
 	}
 	m.log.finishEntry(m.meta.clock.Now)
-	m.streams.finishEntry()
+	m.streams.finishRow()
 	m.bulk.finishEntry()
 	m.prefetcher.FinishEntry()
 	// Write the batch now if this entry requested a checksum or advanced a restore. Both the checksum

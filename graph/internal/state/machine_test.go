@@ -105,12 +105,12 @@ func deliveryEnd(cmd []byte) (last graph.Position) {
 	return last
 }
 
-// The outbox row of one log entry can exceed the maximum command size, so it must be split across
-// deliveries.
+// The records of one log entry are split across deliveries, even if they exceed the maximum command size.
 func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	a, b := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 1, 2)
 	defer a.Close()
 	defer b.Close()
+	a.SetWorkLimit(1 << 20)
 	src, dst := graphtest.CrossShardPair()
 	props, err := graph.EncodeProps(map[string]string{"about": strings.Repeat("x", 1000)})
 	graphtest.Must(t, err)
@@ -139,7 +139,7 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	for ; sent < st.Last; parts++ {
 		cmd := <-commands
 		last := deliveryEnd(cmd)
-		if len(cmd) > 2*outbox.MaxQueueBytes || last <= sent {
+		if len(cmd) > 2*outbox.MaxDeliveryBytes || last <= sent {
 			t.Fatalf("delivery is too large or makes no progress: %d bytes, positions %d to %d", len(cmd), sent, last)
 		}
 		for range 2 { // Send it twice, as if the first response were lost.

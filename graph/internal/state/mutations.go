@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -16,11 +17,19 @@ import (
 // outgoing edge. They are therefore updated atomically with the edge, and a shard split never
 // separates them from it. Writers belong to the whole shard, and a split copies them.
 
+// errPostponed means that a mutation has not been applied, because the work budget ran out during its preparation.
+var errPostponed = errors.New("the mutation is postponed to a later log entry")
+
+// applyMutate applies the leading mutations of a CmdMutate that fit in the work budget, and returns one effect
+// for each of those. The proposer must submit the others again.
 func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 	d := wire.Decoder{Rest: body}
 	n, id := d.Count(), graph.WriteID{}
 	res := make([]codec.MutationEffect, n)
 	for i := range n {
+		if !ew.work.allows(i) {
+			return res[:i], nil
+		}
 		codec.DecodeWriteID(&d, &id)
 		mu := codec.DecodeMutation(&d)
 		if mu.ID = id; d.Err != nil {
@@ -31,8 +40,13 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 			res[i].Outcome = graph.Failed
 			continue
 		}
+		ew.work.charge(1 + len(mu.Conditions))
 		var err error
-		if res[i], err = ew.mutateOnce(f, &mu); err != nil {
+		res[i], err = ew.mutateOnce(f, &mu)
+		if errors.Is(err, errPostponed) {
+			return res[:i], nil
+		}
+		if err != nil {
 			return nil, err
 		}
 		// Even if the mutation changed nothing, the caller must wait for pending updates to reach the
@@ -74,8 +88,11 @@ func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.Mutat
 		return codec.DecodeMutationEffect(saved)
 	}
 	effect, err := ew.mutate(f, mu)
+	if err != nil {
+		return effect, err
+	}
 	requests.Save(req, ew.meta.clock, effect.Append((*buf)[:0]))
-	return effect, err
+	return effect, nil
 }
 
 func effectOf(outcome graph.Outcome, err error) (codec.MutationEffect, error) {
@@ -215,11 +232,7 @@ func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bo
 // that a rejected write never consumes quota.
 func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
 	if limit := uint64(f.def.MaxOutDegree); limit > 0 {
-		degree, err := ew.outDegree(f, 0)
-		if degree >= limit && ew.mayBeOverdue(f) {
-			degree, err = ew.outDegree(f, degree-limit+1)
-		}
-		if degree >= limit || err != nil {
+		if ok, err := ew.makeRoom(f, limit); !ok || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, err
 		}
 	}
@@ -234,21 +247,18 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 
 // outDegree counts the source vertex's outgoing edges of f's edge type, across all destination
 // vertex types. It includes hidden edges, so that unhiding them later cannot exceed max_out_degree.
-// It first deletes up to excess overdue edges.
-func (ew *edgeWriter) outDegree(f forwardEdge, excess uint64) (degree uint64, err error) {
+func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {
 	for _, def := range f.def.Variants() {
 		for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
 			if !ew.lists.mayHave(def.ID, dir) {
 				continue
 			}
-			l, err := ew.lists.open(def.ForwardList(f.src).WithDir(dir))
-			if err == nil && excess > 0 {
-				excess, err = ew.expireSome(def, l, excess)
-			}
+			n, err := ew.lists.count(def.ForwardList(f.src).WithDir(dir))
 			if err != nil {
 				return 0, err
 			}
-			degree += l.w.Count()
+			ew.work.charge(1)
+			degree += n
 		}
 	}
 	return degree, nil

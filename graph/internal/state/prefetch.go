@@ -24,7 +24,11 @@ func (m *Machine) Prefetch(commands [][]byte) (wait func()) {
 
 // prefetchDue reads in parallel what is needed to delete the edges with the given expiry entries. Only a
 // sweep finds those edges, so Prefetch cannot do this in advance.
-func (m *Machine) prefetchDue(names [][]byte) {
+func (m *Machine) prefetchDue(due []codec.EdgeExpiry) {
+	names := make([][]byte, len(due))
+	for i, x := range due {
+		names[i] = x.Name()
+	}
 	wait := m.prefetcher.Start(names, func(job *prefetch.Job, name []byte) {
 		if x, _ := codec.ParseEdgeExpiry(0, name); job.View.Schema != nil {
 			mu := graph.Mutation{Op: graph.OpDelete, Type: x.List.Type, Src: x.List.Vertex.ID, Dst: x.Neighbor}

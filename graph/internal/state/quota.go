@@ -24,6 +24,7 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 	local := now + q.UTCOffsetSeconds*microsPerSecond
 	periodEnd := now + period - (local%period+period)%period
 	key := codec.QuotaKey(owner, q)
+	cs.work.charge(seekWork)
 	res, err := cs.state.Edit(counter.Edit{
 		Ref: counter.Ref{Slot: owner.Slot, Row: key}, Kind: counter.Add, Value: cost,
 		Bounds: counter.Bounds{Max: q.Limit, HasMax: true}, ExpireAt: periodEnd,
@@ -34,9 +35,4 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 	}
 	cs.log.appendState(key, codec.EncodeCounterState(codec.CounterState{Value: res.Value, ExpireAt: resetAt}))
 	return 0, err
-}
-
-// deleteQuotas deletes an owner's usage of all quotas.
-func (cs *counterSet) deleteQuotas(owner counter.Ref) error {
-	return cs.state.DeleteRows(owner.Slot, codec.QuotaPrefix(owner))
 }

@@ -170,6 +170,8 @@ func (ew *edgeWriter) syncList(key graph.ListKey, e edgelist.Edge, want bool) (c
 	default:
 		return false, nil
 	}
+	ew.work.chargeAttributes(old.Props)
+	ew.work.chargeAttributes(e.Props)
 	l.w.SetVersion(uint64(ew.log.pos + 1)) // syncInverse logs the change at this position.
 	return true, l.wrap(err)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -33,6 +34,9 @@ func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
 		if err != nil {
 			return fmt.Errorf("replaying change %d of slot %d: %w", records[i].Position, records[i].Slot(), err)
 		}
+	}
+	if err := m.derived.finishCommand(); err != nil {
+		return err
 	}
 	if err := m.finishEntry(); err != nil {
 		return err
@@ -108,7 +112,7 @@ func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 	}
 	// A deletion removes the vertex's quota usage when it starts and when it ends, without logging that.
 	if err == nil && (mark.State == graph.VertexDeleting || jr.marks.state(v) == graph.VertexDeleting) {
-		err = jr.counters.removeVertex(v)
+		_, err = jr.counters.removeVertex(v, math.MaxInt)
 	}
 	mark.LastRequest = 0 // The position belongs to the archived cluster.
 	jr.marks.set(v, mark)

@@ -49,6 +49,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	numShards := 1 + rng.Intn(3)
 	s := newJobCluster(t, numShards)
+	s.workLimit = int(seed%3) * 3 // Replicas must stop at the same item.
 	var log []appliedEntry
 	s.onApply = func(id uint32, e kv.LogEntry, res []any) {
 		log = append(log, appliedEntry{shard: id, entry: e, results: res})
@@ -77,6 +78,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 			jobCluster: newJobCluster(t, numShards), rng: rng, counterRows: 1 + rng.Intn(50),
 			unwritten: map[uint32][]*appliedEntry{},
 		}
+		r.workLimit = s.workLimit
 		r.smallPages = rng.Intn(2) == 0
 		for _, id := range r.ids() {
 			r.restart(id)
@@ -148,6 +150,7 @@ func (r *replica) apply(a *appliedEntry) {
 			m.EvictList(l)
 		}
 	}
+	m.SetWorkLimit(r.workLimit)
 	got, err := m.Apply(a.entry)
 	graphtest.Must(r.t, err)
 	if !reflect.DeepEqual(got, a.results) {

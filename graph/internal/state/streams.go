@@ -42,7 +42,9 @@ type streamSet struct {
 	rows    shardRows
 	streams map[uint32]*stream // by remote shard
 
-	sending  []*stream // streams that have records in the current entry
+	sending      []*stream // streams that have records in the current row
+	sendingBytes int       // size of those records
+
 	received []*stream // streams whose cursors are not published yet
 	rerouted []*stream // streams that the listener must read from the store again
 	unsent   [][]byte  // shared rows that the listener has not seen
@@ -60,7 +62,7 @@ type streamSet struct {
 
 type stream struct {
 	codec.Stream
-	records         codec.RowWriter // outgoing records of the current entry
+	records         codec.RowWriter // outgoing records of the current row
 	dirty, received bool            // whether the stream is in the streamSet's list of that name
 }
 
@@ -123,7 +125,7 @@ func (ss *streamSet) extendTo(remote uint32, pos graph.Position) *stream {
 	return s
 }
 
-// send queues a record for delivery to the given shard.
+// send queues a record for delivery to the given shard. Positions must increase across all streams.
 func (ss *streamSet) send(remote uint32, rec *codec.Record) {
 	s := ss.get(remote)
 	if s.records.Empty() {
@@ -131,20 +133,22 @@ func (ss *streamSet) send(remote uint32, rec *codec.Record) {
 		ss.markDirty(s)
 	}
 	s.Last = rec.Position
+	before := len(s.records.Buf)
 	s.records.Add(rec)
+	ss.sendingBytes += len(s.records.Buf) - before
+	if ss.sendingBytes >= codec.FullRowBytes {
+		ss.finishRow()
+	}
 }
 
-// finishEntry combines the entry's outgoing records into one shared row.
-func (ss *streamSet) finishEntry() {
+// finishRow combines the pending outgoing records into one shared row.
+func (ss *streamSet) finishRow() {
 	if len(ss.sending) == 0 {
 		return
 	}
 	const headerBytes = 10 // typical size of the header of one destination's part
-	size := 0
-	for _, s := range ss.sending {
-		size += headerBytes + len(s.records.Buf)
-	}
-	row := codec.SharedRow{Value: make([]byte, 0, size)}
+	row := codec.SharedRow{Value: make([]byte, 0, ss.sendingBytes+headerBytes*len(ss.sending))}
+	ss.sendingBytes = 0
 	for _, s := range ss.sending {
 		row.Value = codec.OutboxRow{To: s.Remote, Last: s.records.Position, Records: s.records.Buf}.AppendTo(row.Value)
 		row.Last = max(row.Last, s.records.Position)
