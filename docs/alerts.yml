@@ -108,6 +108,13 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.instance }} is slow or stalled.'
           description: 'Run liana status for details.'
+      - alert: LianaApplySlow
+        expr: 'liana_health_problems{condition="apply_slow"} > 0'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has been applying one log entry for more than 30 s.'
+          description: 'Run liana status for details.'
       - alert: LianaNotServing
         expr: 'liana_health_problems{condition="not_serving"} > 0'
         for: 5m

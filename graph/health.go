@@ -19,6 +19,8 @@ type ReplicaHealth struct {
 	LostLeader bool
 	// SlowDisk describes the problem if the disk is slow or stalled, and is empty otherwise.
 	SlowDisk string
+	// SlowApply describes a log entry that the replica has been applying for too long, and is empty otherwise.
+	SlowApply string
 	// Stuck describes a queue of updates that this replica is failing to deliver to another shard, or
 	// is nil if there is none.
 	Stuck *StuckOutbox

@@ -109,12 +109,20 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 			out = append(out, graph.ReplicaHealth{
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
 				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
+				SlowApply: r.applyProblem(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
 		}
 	}
 	return out
+}
+
+func (r *Replica) applyProblem() string {
+	if group := r.Group(); group != nil {
+		return group.ApplyProblem()
+	}
+	return ""
 }
 
 // ExpiryLag returns how far the deletion of expired edges is behind schedule. It is 0 on a follower.

@@ -25,7 +25,7 @@ type diskTransfers struct {
 }
 
 // watchDisk transfers the leadership of all shards to other nodes while this node's disk is
-// unhealthy. It includes idle shards, because their next write would stall.
+// unhealthy. It includes idle shards, because their next write would stall. It also watches for slow applies.
 func (n *Node) watchDisk() {
 	ticker := time.NewTicker(n.disk.CheckInterval())
 	defer ticker.Stop()
@@ -47,12 +47,33 @@ func (n *Node) watchDisk() {
 		case problem == "" && previous != "":
 			n.cfg.Logger.Info("disk has recovered", "problem", previous)
 		}
-		if problem != "" {
-			for _, s := range shards {
-				n.wg.Go(func() { s.transferForDisk(problem, stalled) })
+		for _, s := range shards {
+			slowApply := s.checkApply()
+			switch {
+			case problem != "":
+				n.wg.Go(func() {
+					if s.transferBecause(problem, stalled) {
+						s.diskTransfers.count.Add(1)
+					}
+				})
+			case slowApply != "": // Another replica may have finished the entry.
+				n.wg.Go(func() { s.transferBecause(slowApply, true) })
 			}
 		}
 	}
+}
+
+// ApplyProblem describes a log entry that the replica has been applying for too long, or returns "".
+func (s *Shard) ApplyProblem() string { return s.fsm.timers.ApplyProblem() }
+
+// checkApply returns ApplyProblem, and logs it once per entry. Only watchDisk calls it.
+func (s *Shard) checkApply() string {
+	problem := s.ApplyProblem()
+	if next := s.fsm.AppliedIndex() + 1; problem != "" && next != s.slowEntry {
+		s.slowEntry = next
+		s.logger.Error("applying a log entry is slow; writes are waiting", "entry", next, "problem", problem)
+	}
+	return problem
 }
 
 // DiskProblem describes why the disk is considered slow or stalled, or returns "" if the disk is healthy.
@@ -61,32 +82,32 @@ func (n *Node) DiskProblem() string {
 	return problem
 }
 
-// transferForDisk responds to a disk problem by transferring leadership, if this replica is the
-// leader and another voter can take over.
-func (s *Shard) transferForDisk(problem string, stalled bool) {
+// transferBecause responds to a slow disk or a slow apply by transferring leadership, if this replica is the
+// leader and another voter can take over. It reports whether it did.
+func (s *Shard) transferBecause(problem string, stalled bool) bool {
 	transfers := &s.diskTransfers
 	if s.raft().State() != raft.Leader || s.fault.get() != nil || !transfers.mu.TryLock() {
-		return
+		return false
 	}
 	defer transfers.mu.Unlock()
 	now := s.node.disk.Now()
 	switch {
 	case stalled && (s.fsm.timers.Log.Running() || s.fsm.timers.Stable.Running()):
-		return // Raft is blocked in a store call. The replica fails if that call times out.
+		return false // Raft is blocked in a store call. The replica fails if that call times out.
 	case !stalled && transfers.last > 0 && now-transfers.last < int64(slowDiskCooldown*s.storeTimeout()):
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.storeTimeout())
 	defer cancel()
 	target := s.pickSuccessor(ctx)
 	if target == "" || s.checkTransferTarget(ctx, target) != nil {
-		return
+		return false
 	}
 	if err := await(ctx, s.raft().TransferTo(target)); err != nil {
-		s.logger.Warn("failed to transfer leadership away from a slow disk", "problem", problem, "error", err)
-		return
+		s.logger.Warn("failed to transfer leadership away from a slow replica", "problem", problem, "error", err)
+		return false
 	}
 	transfers.last = now
-	transfers.count.Add(1)
-	s.logger.Warn("transferred leadership away from a slow disk", "problem", problem)
+	s.logger.Warn("transferred leadership away from a slow replica", "problem", problem)
+	return true
 }

@@ -60,8 +60,11 @@ func TestSlowApplyIsNotASlowDisk(t *testing.T) {
 			t.Errorf("a slow apply is reported as a disk fault: %s", reason)
 		}
 		time.Sleep(2 * timeout)
-		if reason, stalled := d.Check(s.fsm.timers); !stalled || !strings.Contains(reason, "applying") {
-			t.Errorf("an apply that hangs is reported as %q, stalled %v", reason, stalled)
+		if problem := s.node.DiskProblem(); problem != "" {
+			t.Errorf("an apply that hangs is reported as a disk fault: %s", problem)
+		}
+		if problem := s.ApplyProblem(); !strings.Contains(problem, "applying") {
+			t.Errorf("an apply that hangs is reported as %q", problem)
 		}
 	})
 }

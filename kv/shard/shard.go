@@ -47,6 +47,7 @@ type Shard struct {
 
 	durable       atomic.Pointer[cachedDurableIndex]
 	diskTransfers diskTransfers
+	slowEntry     uint64 // index of the last entry that checkApply has logged
 
 	restartAt      chan uint64   // requests a Raft restart after the snapshot at this index
 	closing        chan struct{} // closed by Close

@@ -164,6 +164,8 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 		setFault(rep, st.Fault)
 	case st.DiskProblem != "":
 		rep.Fault = "unhealthy disk: " + st.DiskProblem
+	default:
+		rep.Fault = g.ApplyProblem()
 	}
 	if !st.IsLeader {
 		return

@@ -53,6 +53,7 @@ const (
 	LinkBroken         Condition = "link_broken"
 	UnderReplicated    Condition = "under_replicated"
 	DiskSlow           Condition = "disk_slow"
+	ApplySlow          Condition = "apply_slow"
 	SinkLagging        Condition = "sink_lagging"
 	ExpiryLagging      Condition = "expiry_lagging"
 	NotServing         Condition = "not_serving"
@@ -63,7 +64,8 @@ const (
 func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, Unconfirmed,
-		NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, ExpiryLagging, NotServing, BulkLoad,
+		NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow,
+		SinkLagging, ExpiryLagging, NotServing, BulkLoad,
 	}
 }
 
@@ -73,7 +75,8 @@ func (c Condition) State() State {
 	switch c {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped:
 		return Unhealthy
-	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, SinkLagging, ExpiryLagging, NotServing, BulkLoad:
+	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow,
+		SinkLagging, ExpiryLagging, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown

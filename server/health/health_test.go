@@ -84,6 +84,7 @@ func TestEvaluate(t *testing.T) {
 			n.Replicas[0].ExpiryLag = time.Hour
 		}, Degraded, true, "[expiry_lagging]"},
 		{"bulk load", func(n *Node, _ *Cluster) { n.Replicas[0].BulkLoad = "load" }, Degraded, true, "[bulk_load]"},
+		{"slow apply", func(n *Node, _ *Cluster) { n.Replicas[0].SlowApply = "slow" }, Degraded, true, "[apply_slow]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},
 		{"stopped sink", func(n *Node, _ *Cluster) {
 			n.Sinks[0] = Sink{Stalled: time.Minute, Err: cause}

@@ -84,6 +84,9 @@ func (n Node) Problems() []Problem {
 			add(ExpiryLagging, &r.Shard, false,
 				fmt.Sprintf("expired edges are deleted %v late", r.ExpiryLag.Round(time.Second)))
 		}
+		if r.SlowApply != "" {
+			add(ApplySlow, &r.Shard, false, r.SlowApply)
+		}
 		if r.SlowDisk != "" {
 			slowDisk = r.SlowDisk
 		}

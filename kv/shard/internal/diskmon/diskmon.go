@@ -19,8 +19,8 @@ const (
 	// A write counts as stalled after timeout/stallDivisor. At the full timeout, the replica that issued the
 	// write fails. Detecting the stall earlier gives the node's other shards time to transfer leadership.
 	stallDivisor = 2
-	// Applying Raft entries counts as stalled after applyFactor*timeout. The limit is generous
-	// because applying is mostly CPU work; it is meant to catch only a disk read that hangs.
+	// Applying Raft entries counts as stalled after applyFactor*timeout. Applying is mostly CPU work, so
+	// that is not evidence of a disk problem.
 	applyFactor = 3
 	// A sync is slow if it takes at least timeout/slowDivisor. The disk counts as slow once its syncs
 	// have been slow for a full timeout period.
@@ -80,7 +80,7 @@ func (m *Monitor) recordSync(start int64) {
 func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
 	now, longest := m.Now(), time.Duration(0)
 	for _, r := range replicas {
-		for _, t := range []*Timer{&r.Log, &r.Stable, &r.Commit, &r.Apply} {
+		for _, t := range []*Timer{&r.Log, &r.Stable, &r.Commit} {
 			if start := t.start.Load(); start > 0 && time.Duration(now-start) >= max(longest, t.limit) {
 				longest = time.Duration(now - start)
 				problem = fmt.Sprintf("%s has not returned for %v", t.name, longest.Round(time.Millisecond))
@@ -106,6 +106,20 @@ type Timers struct {
 	Log, Stable, Commit, Apply Timer
 }
 
+// ApplyProblem describes a log entry that the replica has been applying for too long, or returns "". Time in
+// which the replica waits for a write to the store is left to Monitor.Check.
+func (r *Timers) ApplyProblem() string {
+	start := r.Apply.start.Load()
+	if start == 0 || r.Commit.Running() {
+		return ""
+	}
+	elapsed := time.Duration(r.Apply.monitor.Now() - start)
+	if elapsed < r.Apply.limit {
+		return ""
+	}
+	return fmt.Sprintf("%s has taken %v so far", r.Apply.name, elapsed.Round(time.Millisecond))
+}
+
 // NewTimers returns the timers for a replica of shard.
 func (m *Monitor) NewTimers(shard uint32) *Timers {
 	limit, suffix := m.timeout/stallDivisor, " of shard "+kv.ShardName(shard).String()
@@ -113,7 +127,7 @@ func (m *Monitor) NewTimers(shard uint32) *Timers {
 		Log:    Timer{monitor: m, limit: limit, name: "storing log entries" + suffix, samplesSyncs: true},
 		Stable: Timer{monitor: m, limit: limit, name: "storing a term or vote" + suffix},
 		Commit: Timer{monitor: m, limit: limit, name: "writing the state after applying entries" + suffix},
-		Apply:  Timer{monitor: m, limit: applyFactor * m.timeout, name: "applying an entry" + suffix},
+		Apply:  Timer{monitor: m, limit: applyFactor * m.timeout, name: "applying a log entry"},
 	}
 }
 
