@@ -151,6 +151,12 @@ func (l *List) WithLabel(label string) (*List, error) {
 	return &List{head: head, parent: l}, nil
 }
 
+// WindowCost is what TopLabels charges for a label whose edges it must count in a time window.
+const WindowCost = 4
+
+// ErrBudget means that the lists have more distinct labels than the budget of TopLabels allows.
+var ErrBudget = errors.New("edgelist: too many distinct labels")
+
 // LabelCount is the number of edges that have a label.
 type LabelCount struct {
 	Label string
@@ -163,14 +169,17 @@ type LabelCount struct {
 //
 // For a tree, TopLabels reads one directory entry per distinct label, and O(log n) pages per label if
 // the window excludes an edge. Its memory does not depend on the number of labels in trees.
-func TopLabels(lists []*List, n int, since, until int64) (top []LabelCount, other uint64, err error) {
+//
+// It subtracts 1 from *budget for each directory entry, or WindowCost if it must count the entry's edges. It
+// returns ErrBudget as soon as *budget is negative.
+func TopLabels(lists []*List, n int, since, until int64, budget *int) (top []LabelCount, other uint64, err error) {
 	r := labelRanking{n: n, since: since, until: until, packed: map[string]uint64{}}
 	for _, l := range lists {
 		if err := r.addList(l); err != nil {
 			return nil, 0, err
 		}
 	}
-	if err := r.mergeDirectories(); err != nil {
+	if err := r.mergeDirectories(budget); err != nil {
 		return nil, 0, err
 	}
 	for label, count := range r.packed { // any order: truncate sorts the labels
@@ -217,11 +226,19 @@ func (r *labelRanking) addList(l *List) error {
 
 // mergeDirectories adds the labels of all trees. The directories are sorted by the same hash, so the
 // count of a label is complete as soon as the merge reaches another hash.
-func (r *labelRanking) mergeDirectories() error {
+func (r *labelRanking) mergeDirectories(budget *int) error {
 	var group []LabelCount // labels that have the hash of the previous entry
 	var previous uint64
 	it := Merge(r.directories, Query{OmitProps: true}, 0)
 	for it.Next() {
+		cost := 1
+		if r.partial[it.Tag()] {
+			cost = WindowCost
+		}
+		*budget -= cost
+		if *budget < 0 {
+			return ErrBudget
+		}
 		e, err := parseLabelEntry(it.Edge())
 		if err == nil && r.partial[it.Tag()] {
 			var list *List

@@ -105,7 +105,7 @@ func checkTopLabels(t testing.TB, g *edgeGenerator, lists []*List, models ...mod
 			wantOther += counts[label]
 		}
 	}
-	got, other, err := TopLabels(lists, n, since, until)
+	got, other, err := TopLabels(lists, n, since, until, new(math.MaxInt))
 	if err != nil || !slices.Equal(got, want) || other != wantOther {
 		t.Fatalf("top %d in [%d,%d): got %.20v + %d, %v; want %.20v + %d",
 			n, since, until, got, other, err, want, wantOther)
@@ -288,12 +288,12 @@ func TestLabelCostIsLogarithmic(t *testing.T) {
 	var directory TreeStats
 	must(t, l.directory().countPages(ByID, l.head.tree.labels, &directory))
 	src.ids = nil
-	top, other, err := TopLabels([]*List{l}, 2, 0, math.MaxInt64)
+	top, other, err := TopLabels([]*List{l}, 2, 0, math.MaxInt64, new(math.MaxInt))
 	if !slices.Equal(top, []LabelCount{{"b", n / 2}, {"a", n / 4}}) || other != rare {
 		t.Errorf("got top labels %v and %d others", top, other)
 	}
 	wantLoads("TopLabels", path+directory.Leaves+directory.Branches, err)
-	_, _, err = TopLabels([]*List{l}, 2, 100, 5000)
+	_, _, err = TopLabels([]*List{l}, 2, 100, 5000, new(math.MaxInt))
 	wantLoads("TopLabels with a window", 3*2*path+directory.Leaves+directory.Branches, err)
 	if _, err := a.WithLabel("b"); err == nil {
 		t.Error("WithLabel accepted a filtered list")
@@ -378,7 +378,7 @@ func FuzzLabelEntry(f *testing.F) {
 		if requireKnownError(t, err); err == nil {
 			readAll(t, filtered)
 		}
-		_, _, err = TopLabels([]*List{&w.List}, 1, 2, 9)
+		_, _, err = TopLabels([]*List{&w.List}, 1, 2, 9, new(math.MaxInt))
 		requireKnownError(t, err)
 		_, err = Check(pages, nil)
 		requireKnownError(t, err)

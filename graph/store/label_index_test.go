@@ -1,8 +1,10 @@
 package store_test
 
 import (
+	"errors"
 	"fmt"
 	"math/rand"
+	"slices"
 	"testing"
 	"time"
 
@@ -96,4 +98,29 @@ func TestLabelIndexSurvivesLoadRestartAndRestore(t *testing.T) {
 		node.Check()
 	}
 	verify("hiding and restoring a note")
+}
+
+func TestLabelsThatOneReadRanksAreLimited(t *testing.T) {
+	schema, err := graph.ParseSchema(
+		[]byte("{vertices: [{name: user}], edges: [{name: tag, from: user, to: user, labels: many}]}"))
+	graphtest.Must(t, err)
+	def, _ := schema.EdgeType("tag")
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards = schema, 1 })
+	ms := make([]graph.Mutation, 2000)
+	for i := range ms {
+		props := edgelist.Attributes{Labels: []string{fmt.Sprint(i)}}.Encode()
+		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: def.ID, Src: 1, Dst: uint64(i), Props: props}
+	}
+	node.Mutate(ms...)
+	rank := func(lists int) error {
+		qs := slices.Repeat([]graph.Lookup{{Kind: graph.LookupTopLabels, List: def.ForwardList(1), Limit: 1}}, lists)
+		results := make([]graph.LookupResult, lists)
+		_, err := node.Store.Lookup(t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results)
+		return err
+	}
+	graphtest.Must(t, rank(500))
+	err = rank(501)
+	if invalid, ok := errors.AsType[*graph.InvalidError](err); !ok || invalid.Field != "top_labels" {
+		t.Errorf("ranking more than a million labels returned %v", err)
+	}
 }

@@ -95,6 +95,7 @@ type readTxn struct {
 	// untilSample is the number of reads until the next one that counts toward the activity of its slot,
 	// or 0 if all of them count. Large batches are sampled, because all cores share the counters.
 	untilSample int
+	labelBudget int // distinct labels that the lookups may still visit
 }
 
 // heldView is a view that a readTxn has acquired.

@@ -3,12 +3,24 @@ package store
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/view"
 )
+
+// maxVisitedLabels limits the distinct labels that one Lookup call ranks, summed over its lists.
+const maxVisitedLabels = 1_000_000
+
+func errTooManyLabels() error {
+	limit := fmt.Sprintf("lists with %d distinct labels in total, or %d with a time window",
+		maxVisitedLabels, maxVisitedLabels/edgelist.WindowCost)
+	return graph.Invalidf("top_labels", limit,
+		"the lists have too many distinct labels; request fewer vertices, or count single labels with the field label")
+}
 
 // Lookup stores the result of qs[i] in results[i]. The time window applies only to edge and label counts.
 // Lookups in the same list are cheaper if they are adjacent in qs.
@@ -33,6 +45,7 @@ func (tx *readTxn) lookup(
 ) (_ *graph.Token, err error) {
 	schema := tx.reader.meta.Schema()
 	clear(results)
+	tx.labelBudget = maxVisitedLabels
 	if len(qs) >= view.SampleInterval {
 		tx.untilSample = 1 + rand.IntN(view.SampleInterval)
 	}
@@ -103,6 +116,9 @@ func (tx *readTxn) lookupInList(
 				return 0, err
 			}
 			err = tx.lookupTopLabels(v, list, q, window, result)
+			if errors.Is(err, edgelist.ErrBudget) {
+				return 0, errTooManyLabels()
+			}
 		default:
 			return 0, graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
 		}
@@ -166,7 +182,7 @@ func (tx *readTxn) lookupTopLabels(
 		}
 		result.Value += count
 	}
-	top, other, err := edgelist.TopLabels(lists, int(q.Limit), window.Since, window.Until)
+	top, other, err := edgelist.TopLabels(lists, int(q.Limit), window.Since, window.Until, &tx.labelBudget)
 	result.SetTopLabels(top, other)
 	return err
 }
