@@ -165,6 +165,48 @@ func TestMachineFailureAffectsOnlyItsShard(t *testing.T) {
 	}
 }
 
+// fixedMachine is a version of counterMachine that can apply the command "corrupt".
+type fixedMachine struct{ *counterMachine }
+
+func (m fixedMachine) Apply(e kv.LogEntry) ([]any, error) {
+	if len(e.Commands) == 1 && string(e.Commands[0]) == "corrupt" {
+		e.Commands = [][]byte{[]byte("fixed")}
+	}
+	return m.counterMachine.Apply(e)
+}
+
+func TestFixedVersionContinuesAfterApplyFailed(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, nil).bootstrap()
+		tc.add("a")
+		if _, err := tc.leader().Propose(ctx(t), []byte("corrupt")); !errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Fatalf("the command returned %v", err)
+		}
+		// The last replica may never learn that the entry is committed.
+		eventually(t, "a majority to fail", func() bool {
+			failed := 0
+			for _, r := range tc.nodes {
+				if r.shards[1].Fault() != nil {
+					failed++
+				}
+			}
+			return failed >= 2
+		})
+		for _, r := range tc.nodes {
+			tc.close(r)
+			tc.open(r)
+			m := newCounterMachine(t, r.state, 1)
+			s, err := r.node.StartShard(Config{ID: 1, Machine: fixedMachine{m}})
+			tc.must(err)
+			r.shards[1], r.machines[1] = s, m
+		}
+		if a, fixed := tc.add("a"), tc.add("fixed"); a != 2 || fixed != 2 {
+			t.Errorf("the counters are %d and %d, want 2 and 2", a, fixed)
+		}
+		tc.waitForConvergence()
+	})
+}
+
 func TestMismatchedStoresAreRejected(t *testing.T) {
 	a, b := newMemNode(t, nil).start(1), newMemNode(t, nil).start(1)
 	a.add(1, "a")
