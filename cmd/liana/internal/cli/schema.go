@@ -45,7 +45,7 @@ func CanonicalID(id string, stringIDs bool) (string, error) {
 	case len(id) > maxIDBytes:
 		return "", fmt.Errorf("the id is %d bytes long; the limit is %d", len(id), maxIDBytes)
 	case !utf8.ValidString(id):
-		return "", fmt.Errorf("id %q is not valid UTF-8", id)
+		return "", fmt.Errorf("id %q is not valid UTF-8; convert it to UTF-8, or to hexadecimal if it is binary", id)
 	}
 	return id, nil
 }

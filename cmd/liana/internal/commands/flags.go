@@ -113,6 +113,11 @@ func addAllow1970Flag(allow *bool, cmd *cobra.Command) {
 	cmd.Flags().BoolVar(allow, "allow-1970", false, "accept times before 1971, which usually result from a wrong unit")
 }
 
+func addAllowDamagedFlag(allow *bool, cmd *cobra.Command) {
+	cmd.Flags().BoolVar(allow, "allow-damaged", false,
+		"accept text that looks as if another tool had damaged it, such as the string ID 1.31164E+18")
+}
+
 func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {
 	cmd.Flags().IntVar(&f.BatchSize, "batch", 1000, "edges per request, 1 to 10000")
 	cmd.Flags().IntVar(&f.InFlight, "in-flight", 16,

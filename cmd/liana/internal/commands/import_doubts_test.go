@@ -249,7 +249,7 @@ var oddTexts = []string{
 	`"`, `""`, `"a"`, `'`, `\`, `a\`, `\\`, `\n`, `\.`, "#", "# a", "%", "sep=;", "{", `{"a":1}`, "[", "<",
 	"\x00", "a\x00b\x00", "\x1a", "\x7f", "\ufeff",
 	"\ufeffa", "\ufffd", "\u2028", "\u0085", "é", "e\u0301", "\U0001f600", "\U0010ffff", "user:7", "tag:",
-	"src", "src,type,dst,time,properties",
+	"1.31164E+18", "#NAME?", `\ud83d`, "src", "src,type,dst,time,properties",
 	"PAR1", "=1+1", "a.b", strings.Repeat("é", 128), strings.Repeat("\x00", 256), strings.Repeat(`"`, 256),
 	strings.Repeat("\r", 256),
 }

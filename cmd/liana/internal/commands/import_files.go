@@ -35,6 +35,7 @@ func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (fin
 		"read only the rows with COLUMN=VALUE or COLUMN!=VALUE; may be repeated; without a header, "+
 			"COLUMN is a number starting at 1")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
+	addAllowDamagedFlag(&f.AllowDamaged, cmd)
 	return func() {
 		if flags.Changed("header") {
 			f.Header = header

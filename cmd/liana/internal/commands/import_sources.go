@@ -54,6 +54,7 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 		"unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
 	addAllow1970Flag(&f.Allow1970, cmd)
+	addAllowDamagedFlag(&f.AllowDamaged, cmd)
 	flags.StringVar(&f.Expiring, "expiring", "keep",
 		"what to do with edges in keys that have a TTL: keep (the edges do not get it) or skip; "+
 			"counters keep their TTL")
@@ -119,6 +120,7 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02",
 		`time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
 	addAllow1970Flag(&f.Allow1970, cmd)
+	addAllowDamagedFlag(&f.AllowDamaged, cmd)
 }
 
 // addCounterTableFlags adds the flags of a table that may hold either edges or counters.

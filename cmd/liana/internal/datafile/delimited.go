@@ -27,12 +27,15 @@ type delimitedReader struct {
 func newDelimitedReader(
 	data io.Reader, d dialect, s Selection, at Bookmark, in *input, names []string,
 ) *delimitedReader {
+	checkText := in.encoding != ""
 	if s.Verbatim {
 		d.nulls, d.unknownEscapes = nil, false
+	} else if !utf8.Valid(in.head) {
+		checkText = true
 	}
 	return &delimitedReader{
 		records: newRecordReader(data, d, at), selection: s, skipHeader: s.Header && at.Line == 0, names: names,
-		encoding: in.encoding, checkText: !s.Verbatim && (in.encoding != "" || !utf8.Valid(in.head)),
+		encoding: in.encoding, checkText: checkText,
 		fields: make([][]byte, len(s.Columns)),
 	}
 }

@@ -100,7 +100,7 @@ type Selection struct {
 	Width int
 	// Header skips the first record, and rejects later records that repeat it.
 	Header bool
-	// Verbatim disables NULL markers and the checks for a wrong encoding or quoting.
+	// Verbatim disables NULL markers and the checks for invalid UTF-8 and a wrong quoting style.
 	Verbatim bool
 }
 

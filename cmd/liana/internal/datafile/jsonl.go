@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
 // maxNameDepth limits how many levels of nested keys File.Names lists.
@@ -101,10 +100,8 @@ func (r *jsonReader) parse(out *Record) error {
 			if err := json.Unmarshal(value, &text); err != nil {
 				return Rejectf("%s: %v", column.Name, err)
 			}
-			// Package json replaces half of a surrogate pair with U+FFFD, which could merge two IDs.
-			if strings.ContainsRune(text, utf8.RuneError) && !bytes.ContainsRune(value, utf8.RuneError) &&
-				!bytes.Contains(bytes.ToLower(value), []byte(`\ufffd`)) {
-				return Rejectf("%s: the string has an unpaired UTF-16 surrogate", column.Name)
+			if err := CheckJSONText(value); err != nil {
+				return Rejectf("%s: %v", column.Name, err)
 			}
 			value = []byte(text)
 		case (value[0] == '{' || value[0] == '[') && !column.Nested:

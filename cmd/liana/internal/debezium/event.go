@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
@@ -81,6 +82,9 @@ func decodeValue(value json.RawMessage, sqlType string) (text string, err error)
 	case json.Unmarshal(value, &text) != nil:
 		return "", fmt.Errorf("want an integer or a string, got %.80s; decimal.handling.mode must not be double, "+
 			"which rounds IDs", value)
+	}
+	if err := datafile.CheckJSONText(value); err != nil {
+		return "", err
 	}
 	// A decimal is either digits or its two's complement in Base64, which starts with a letter if it is positive.
 	isDecimal := decimalType.MatchString(sqlType) && !literal.MatchString(text)

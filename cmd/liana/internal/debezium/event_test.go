@@ -29,6 +29,8 @@ func TestDecodeValueIsExact(t *testing.T) {
 		{"NUMERIC", `{"scale": 2, "value": "BNI="}`, "error"},
 		{"NUMERIC", `"1.5"`, "error"},
 		{"BYTEA", `"?"`, "error"},
+		{"TEXT", `"\ud83d"`, "error"},
+		{"TEXT", "\"\xe9\"", "error"},
 		{"TEXT", `[1]`, "error"},
 		{"TEXT", `{}`, "error"},
 	} {

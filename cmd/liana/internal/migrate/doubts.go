@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,7 @@ type sourcePart struct {
 // sample describes the first rows of a sourcePart.
 type sample struct {
 	rows, valid int
+	firstError  error // the reason that the first invalid row was rejected
 	// times counts the rows that have a time of their own, and early those whose time is in 1970.
 	times, early int
 	earlyTime    int64
@@ -65,6 +67,7 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 			return s, err
 		}
 		s.rows++
+		s.firstError = cmp.Or(s.firstError, err)
 		if err != nil || r.vanished {
 			continue
 		}
@@ -78,6 +81,7 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 			s.times, s.early, s.earlyTime = s.times+1, s.early+1, early.micros
 		}
 		if err != nil {
+			s.firstError = cmp.Or(s.firstError, err)
 			continue
 		}
 		if m.Time == r.mapping.defaultTime {
@@ -112,8 +116,12 @@ func (s sample) doubt(part sourcePart) string {
 	case s.rows == 0:
 		return part.name + " matches nothing; check it for a typo, and check the address of the source"
 	}
-	return fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
+	doubt := fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
 		part.name, cli.Plural(s.rows, "row"))
+	if s.firstError != nil {
+		doubt += fmt.Sprintf(" (%v)", s.firstError)
+	}
+	return doubt
 }
 
 // inspection is what prepare learned about a source.

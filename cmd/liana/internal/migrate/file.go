@@ -25,6 +25,8 @@ type FileOptions struct {
 	TimeZone string
 	// Where lists conditions of the form COLUMN=VALUE or COLUMN!=VALUE. A row must satisfy all of them.
 	Where []string
+	// AllowDamaged accepts text that looks as if another tool had damaged it. An export implies it.
+	AllowDamaged bool `json:",omitempty"`
 }
 
 // dataFile is an open file whose columns have been resolved.

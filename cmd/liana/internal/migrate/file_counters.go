@@ -8,7 +8,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -159,9 +158,14 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !r.source.opts.AllowDamaged && !r.source.columns.isExport {
+		if err := rejectDamagedCounter(ref); err != nil {
+			return nil, err
+		}
+	}
 	out := &load.CounterRow{Ref: ref, Key: string(truncateRow(r.record.Text))}
-	if out.Value, err = strconv.ParseInt(r.field("value"), 10, 64); err != nil {
-		return nil, rejectf("value: %q is not a 64-bit integer", r.field("value"))
+	if out.Value, err = parseCounterValue(r.field("value")); err != nil {
+		return nil, rejectf("value: %v", err)
 	}
 	if sum, ok := r.source.choice.sums[r.record.Number]; ok {
 		out.Value = sum
@@ -240,7 +244,7 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 	if def.Derived {
 		return nil, errDerived
 	}
-	id, err = cli.CanonicalID(id, schema.StringIDs(t))
+	id, err = parseSourceID(id, schema.StringIDs(t))
 	if err != nil {
 		return nil, rejectf("vertex: %v", err)
 	}

@@ -88,6 +88,7 @@ func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mappin
 	m.Label = s.opts.Mapping.Label
 	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
 	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
+	m.allowDamaged = s.opts.AllowDamaged || s.columns.isExport
 	return m, m.compile(now)
 }
 

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -33,6 +34,8 @@ type Mapping struct {
 	Label   string `json:"label,omitempty"` // the label of every row
 
 	zone *time.Location // see timeParser.zone
+	// allowDamaged accepts text that looks as if another tool had damaged it.
+	allowDamaged bool
 	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
 	allow1970   bool
 	defaultTime int64
@@ -184,8 +187,8 @@ func propertiesColumn(m *lianav1.Mutation, field []byte) error {
 	if len(field) == 0 {
 		return nil
 	}
-	if !utf8.Valid(field) {
-		return rejectf("properties: not valid UTF-8")
+	if err := datafile.CheckJSONText(field); err != nil {
+		return rejectf("properties: %v", err)
 	}
 	var properties map[string]string
 	if err := json.Unmarshal(field, &properties); err != nil {
@@ -211,7 +214,7 @@ func propertyColumn(name string) columnParser {
 
 func setProperty(m *lianav1.Mutation, name, value string) error {
 	if !utf8.ValidString(value) {
-		return rejectf("property %s: not valid UTF-8", name)
+		return rejectf("property %s: not valid UTF-8; export the original data as UTF-8", name)
 	}
 	if m.Properties == nil {
 		m.Properties = make(map[string]string)
@@ -247,6 +250,11 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	}
 	if size > maxPropertyBytes {
 		return rejectf("the properties are %d bytes long; the limit is %d", size, maxPropertyBytes)
+	}
+	if !m.allowDamaged {
+		if err := m.rejectDamagedEdge(mutation); err != nil {
+			return err
+		}
 	}
 	return m.applyOptions(mutation)
 }

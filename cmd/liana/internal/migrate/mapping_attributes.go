@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -46,7 +46,10 @@ func labelColumn(m *lianav1.Mutation, field []byte) error {
 
 // labelsColumn parses a JSON array of strings. An empty field sets no labels.
 func labelsColumn(m *lianav1.Mutation, field []byte) error {
-	if len(field) > 0 && (!utf8.Valid(field) || json.Unmarshal(field, &m.Labels) != nil) {
+	if err := datafile.CheckJSONText(field); err != nil {
+		return rejectf("labels: %v", err)
+	}
+	if len(field) > 0 && json.Unmarshal(field, &m.Labels) != nil {
 		return rejectf("labels: want a JSON array of strings, got %.80q; a single label has the role label", field)
 	}
 	return nil

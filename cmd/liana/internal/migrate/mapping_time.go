@@ -74,6 +74,9 @@ func (p *timeParser) parse(field []byte) (int64, error) {
 	if t, ok := p.parseDate(text, p.layout); ok {
 		return t.UnixMicro(), nil
 	}
+	if scientificNumber.MatchString(text) {
+		return 0, fmt.Errorf("%q %s", text, floatDamage)
+	}
 	if p.zone == nil {
 		return 0, fmt.Errorf("%q is neither RFC 3339 nor a number of %s since 1970", text, p.unit.name)
 	}

@@ -29,7 +29,7 @@ func TestTimeFormats(t *testing.T) {
 			"03/02/2022 04:05":                       "day or the month",
 			"2022-02-30 04:05:06":                    "neither a date",
 			"2022-02-03T04:05[Europe/Paris]":         "neither a date",
-			"1.5E+15":                                "neither a date",
+			"1.5E+15":                                "floating-point",
 			"1500000001250000":                       "2017-07-14T02:40:01.25Z",
 			"18446744073709551616001500000001250000": "out of range",
 		}},

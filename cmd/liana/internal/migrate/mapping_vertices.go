@@ -34,7 +34,7 @@ func (e endpoint) parseID(text string, prefixed bool) (string, error) {
 		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)",
 			e.name, text)
 	}
-	return cli.CanonicalID(text, e.stringIDs)
+	return parseSourceID(text, e.stringIDs)
 }
 
 // looksPrefixed reports whether an ID begins with "type:".
@@ -52,6 +52,8 @@ type vertexColumns struct {
 	prefixed bool
 	// hasSrcType is true if the types have their own columns, so a prefix must be part of the ID.
 	hasSrcType bool
+	// hasStringIDs is true if any endpoint has string IDs.
+	hasStringIDs bool
 }
 
 // newVertexColumns parses --from and --to. roles must contain "src" and "dst".
@@ -174,6 +176,8 @@ func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
 	for i, to := range m.vertices.to {
 		m.vertices.to[i].stringIDs = cli.HasStringIDs(schema, to.name)
 	}
+	m.vertices.hasStringIDs = m.vertices.from.stringIDs ||
+		slices.ContainsFunc(m.vertices.to, func(e endpoint) bool { return e.stringIDs })
 }
 
 // CheckEdgeType verifies that the server's schema allows edgeType between the two vertex types. Mutations

@@ -23,7 +23,7 @@ type RedisOptions struct {
 	Credentials
 	Sets, SortedSets, Hashes, Bitmaps, Counters []string
 	ScoreUnit, NoTime, Expiring                 string
-	Allow1970                                   bool
+	Allow1970, AllowDamaged                     bool
 	ChunkSize                                   uint64
 
 	// The remaining fields are set by Compile.
@@ -92,6 +92,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	for _, key := range o.keys {
 		if key.edges != nil {
 			key.edges.allow1970, key.edges.defaultTime = o.Allow1970, o.defaultTime
+			key.edges.allowDamaged = o.AllowDamaged
 		}
 	}
 	return err
@@ -238,6 +239,9 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			return out, nil
 		case key.edges == nil:
 			out.counter, err = key.counter(item)
+			if err == nil && !r.opts.AllowDamaged {
+				err = rejectDamagedCounter(out.counter.Ref)
+			}
 			return out, err
 		}
 		r.fillEdge(&out, key, item)
@@ -279,7 +283,7 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 		}
 		return out, nil
 	}
-	id, err := cli.CanonicalID(item.ID, k.AnyText)
+	id, err := parseSourceID(item.ID, k.AnyText)
 	if err != nil {
 		return nil, rejectf("%s: %v", item.Key, err)
 	}

@@ -22,15 +22,16 @@ import (
 // correspond to the flags of "liana import mysql".
 type TableOptions struct {
 	Credentials
-	Mapping    Mapping
-	Table      string
-	Columns    []string
-	Where      string
-	KeyColumns []string
-	TimeZone   string
-	NoTime     string
-	Allow1970  bool
-	VertexType string
+	Mapping      Mapping
+	Table        string
+	Columns      []string
+	Where        string
+	KeyColumns   []string
+	TimeZone     string
+	NoTime       string
+	Allow1970    bool
+	AllowDamaged bool
+	VertexType   string
 
 	// metrics is empty if the rows are edges. Otherwise sqlColumns holds the vertex ID and then the
 	// column of each metric.
@@ -79,6 +80,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 		}
 	}
 	o.Mapping.allow1970, o.Mapping.defaultTime = o.Allow1970, o.defaultTime
+	o.Mapping.allowDamaged = o.AllowDamaged
 	return o.Mapping.compile(now)
 }
 

@@ -45,6 +45,9 @@ func checkMetrics(schema *graph.Schema, metrics []metricMapping, write bool) err
 
 func parseCounterValue(text string) (int64, error) {
 	value, err := strconv.ParseInt(text, 10, 64)
+	if err != nil && looksLikeFloat(text) {
+		return 0, fmt.Errorf("%q %s", text, floatDamage)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("%q is not a 64-bit integer", text)
 	}
@@ -146,11 +149,16 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 	if r.left = r.left[1:]; len(r.left) > 0 { // A resumed import must read the remaining metrics.
 		out.after = r.before
 	}
-	id, err := cli.CanonicalID(text, r.source.stringIDs)
+	id, err := parseSourceID(text, r.source.stringIDs)
 	if err != nil {
 		return out, rejectf("vertex_id: %v", err)
 	}
 	ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: m.vertex, Id: id}, Metric: m.metric}
+	if !r.source.opts.AllowDamaged {
+		if err := rejectDamagedCounter(ref); err != nil {
+			return out, err
+		}
+	}
 	out.counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field}
 	return out, nil
 }

@@ -135,18 +135,23 @@ func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, sta
 		return err
 	}
 	defer rows.Close()
-	columns, err := rows.Columns()
+	columns, err := rows.ColumnTypes()
 	if err != nil {
 		return err
 	}
 	dest := make([]any, len(columns))
+	scanned := make([]textValue, len(columns))
+	for i, column := range columns {
+		scanned[i].isFloat32 = column.DatabaseTypeName() == "FLOAT4"
+		dest[i] = &scanned[i]
+	}
 	for rows.Next() {
-		values := make([][]byte, len(columns))
-		for i := range values {
-			dest[i] = (*textValue)(&values[i])
-		}
 		if err := rows.Scan(dest...); err != nil {
 			return err
+		}
+		values := make([][]byte, len(columns))
+		for i := range values {
+			values[i] = scanned[i].text
 		}
 		if err := each(values); err != nil {
 			return err
@@ -156,17 +161,25 @@ func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, sta
 }
 
 // textValue scans any value as text, and NULL as nil.
-type textValue []byte
+type textValue struct {
+	text []byte
+	// isFloat32 is true for PostgreSQL's REAL, which the driver returns as a float64.
+	isFloat32 bool
+}
 
 // Scan implements sql.Scanner. Package sql would format a large float, such as a Unix time, with an
-// exponent. Scan does so only from 2^53 upward, where the float may be a rounded integer.
+// exponent. Scan does so only from the magnitude at which the float may be a rounded integer.
 func (v *textValue) Scan(src any) error {
-	if f, ok := src.(float64); ok && math.Abs(f) < 1<<53 {
-		*v = strconv.AppendFloat(nil, f, 'f', -1, 64)
+	exactBelow := float64(1 << 53)
+	if v.isFloat32 {
+		exactBelow = 1 << 24
+	}
+	if f, ok := src.(float64); ok && math.Abs(f) < exactBelow {
+		v.text = strconv.AppendFloat(nil, f, 'f', -1, 64)
 		return nil
 	}
 	var text sql.Null[[]byte]
 	err := text.Scan(src)
-	*v = text.V
+	v.text = text.V
 	return err
 }
