@@ -32,7 +32,7 @@ const (
 // EdgeOptions are the optional features of an edge type.
 type EdgeOptions struct {
 	Labels LabelMode
-	// AllowedLabels, if not empty, lists the only labels that a write may set.
+	// AllowedLabels, if not empty, lists the only labels that a write may add to an edge.
 	AllowedLabels []string
 	// TTL, if not 0, is how long after its time an edge expires, unless the write gives an expiry.
 	TTL time.Duration
@@ -144,7 +144,8 @@ func (d *EdgeTypeDef) TooOldError() error {
 
 // ValidateAttributes checks the labels, expiry and properties of an add with the given time and Props.
 func (d *EdgeTypeDef) ValidateAttributes(edgeTime int64, props []byte) error {
-	return validateAttributes(func(name string) string { return name }, d, &Mutation{Time: edgeTime, Props: props})
+	add := Mutation{Op: OpAdd, Time: edgeTime, Props: props}
+	return validateAttributes(func(name string) string { return name }, d, &add)
 }
 
 // validateAttributes checks the labels, expiry and properties of m against its edge type.
@@ -161,14 +162,29 @@ func validateAttributes(field func(string) string, def *EdgeTypeDef, m *Mutation
 			"declare `labels: one` or `labels: many` in the schema", def.Name)
 	case len(a.Labels) > 1 && (def.Labels == OneLabel || m.Op == OpToggle):
 		return Invalidf(field("labels"), "one label in a toggle or with `labels: one`", "got %d labels", len(a.Labels))
-	case m.Op != OpDelete && len(def.AllowedLabels) > 0: // A label that is no longer allowed can be deleted.
-		for _, label := range a.Labels {
-			if !slices.Contains(def.AllowedLabels, label) {
-				return Invalidf(field("labels"), strings.Join(def.AllowedLabels, ", "), "unknown label %q", label)
-			}
+	case m.Op == OpAdd: // The shard checks other writes, because they may keep or remove a stored label.
+		if i := def.IndexUnknownLabel(a.Labels, nil); i >= 0 {
+			return def.UnknownLabelError(field("labels"), a.Labels[i])
 		}
 	}
 	return nil
+}
+
+// IndexUnknownLabel returns the index of the first label of a write that is neither allowed nor among the
+// edge's stored labels, or -1. An edge may keep a label that has been removed from AllowedLabels.
+func (o *EdgeOptions) IndexUnknownLabel(labels, stored []string) int {
+	if len(o.AllowedLabels) == 0 {
+		return -1
+	}
+	return slices.IndexFunc(labels, func(label string) bool {
+		return !slices.Contains(o.AllowedLabels, label) && !slices.Contains(stored, label)
+	})
+}
+
+// UnknownLabelError returns the *InvalidError for a label that is not in AllowedLabels.
+func (o *EdgeOptions) UnknownLabelError(field, label string) error {
+	return Invalidf(field, strings.Join(o.AllowedLabels, ", "),
+		"unknown label %q; to write it, add it to allowed_labels in the schema", label)
 }
 
 // validateConflicts rejects the writes whose result would depend on the order of arrival, if the edge type

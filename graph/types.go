@@ -135,6 +135,7 @@ const (
 	RejectedLabels     // reported to clients as ErrLabelLimit
 	RejectedTooOld     // reported to clients as ErrWriteTooOld
 	RejectedPastExpiry // reported to clients as an InvalidError
+	RejectedNewLabel   // reported to clients as an InvalidError
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or

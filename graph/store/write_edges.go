@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -266,6 +267,8 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 		return conditionError(p.schema, m, effect.Detail)
 	case graph.RejectedLabels:
 		return graph.ErrLabelLimit
+	case graph.RejectedNewLabel:
+		return unknownLabelError(p.schema, m, effect.Detail)
 	case graph.RejectedTooOld:
 		def, _ := p.schema.EdgeTypeByID(m.Type)
 		return def.TooOldError()
@@ -276,6 +279,17 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 		return p.writer.errNotOwned(shard, src)
 	}
 	return nil
+}
+
+// unknownLabelError returns the error for label i of m, which the schema does not allow.
+func unknownLabelError(schema *graph.Schema, m *graph.Mutation, i int64) error {
+	labels := edgelist.ParseAttributes(m.Props).Labels
+	var label string
+	if i < int64(len(labels)) { // The shard may have returned the result of an earlier write with m's ID.
+		label = labels[i]
+	}
+	def, _ := schema.EdgeTypeByID(m.Type)
+	return def.UnknownLabelError("labels", label)
 }
 
 // conditionError returns an ErrConditionFailed that describes condition i of m.

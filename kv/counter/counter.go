@@ -61,6 +61,13 @@ func (b Bounds) Intersect(c Bounds) Bounds {
 	return b
 }
 
+// including returns the narrowest bounds that contain both b and v.
+func (b Bounds) including(v int64) Bounds {
+	b.Min = min(b.Min, v)
+	b.Max = max(b.Max, v)
+	return b
+}
+
 // add returns value + delta. If the addition is rejected, it returns the unchanged value and the reason. An
 // int64 overflow is reported as Capped if b has a bound in the direction of the overflow.
 func (b Bounds) add(value, delta int64) (int64, Outcome) {

@@ -46,6 +46,9 @@ type Edit struct {
 	If     Condition
 	Value  int64  // for Add and Put
 	Bounds Bounds // limits the new value of Add and Put
+	// Limits are like Bounds, except that a counter that is already outside them may keep its value or
+	// move toward them. Limits that were tightened after the counter was written thus cannot freeze it.
+	Limits Bounds
 	// ExpireAt is the new expiry time in Unix microseconds, or 0 for none. If it is not in the future,
 	// Add is rejected with ExpiryInPast, whereas Put and Expire delete the counter.
 	ExpireAt int64
@@ -82,15 +85,16 @@ func (i Condition) holds(c Counter, expireAt int64) bool {
 // after the edit. It changes nothing.
 func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
 	next, outcome := old, Applied
+	bounds := e.Bounds.Intersect(e.Limits.including(old.Value))
 	switch {
 	case e.ExpireAt != 0 && e.ExpireAt <= now && (e.Kind == Add || e.RejectPastExpiry):
 		outcome = ExpiryInPast
 	case !e.If.holds(old, e.ExpireAt), e.Kind == Expire && !old.Exists:
 		outcome = ConditionFailed
 	case e.Kind == Add:
-		next.Value, outcome = e.Bounds.add(old.Value, e.Value)
+		next.Value, outcome = bounds.add(old.Value, e.Value)
 		next.Exists, next.ExpireAt = true, cmp.Or(old.ExpireAt, e.ExpireAt)
-	case e.Kind == Put && !e.Bounds.Contains(e.Value):
+	case e.Kind == Put && !bounds.Contains(e.Value):
 		outcome = Capped
 	case e.Kind == Put:
 		if next.Value, next.Exists = e.Value, true; !e.KeepExpiry {

@@ -24,6 +24,17 @@ func (m *model) at(r Ref, now int64) *Counter {
 	return c
 }
 
+// movesAway reports whether a change rises to above the maximum or falls to below the minimum.
+func movesAway(limits Bounds, from int64, to *big.Int) bool {
+	switch to.Cmp(big.NewInt(from)) {
+	case 1:
+		return limits.HasMax && to.Cmp(big.NewInt(limits.Max)) > 0
+	case -1:
+		return limits.HasMin && to.Cmp(big.NewInt(limits.Min)) < 0
+	}
+	return false
+}
+
 func (m *model) add(in Edit, now int64) EditResult {
 	c := m.at(in.Ref, now)
 	before := *c
@@ -32,6 +43,9 @@ func (m *model) add(in Edit, now int64) EditResult {
 	}
 	sum := new(big.Int).Add(big.NewInt(c.Value), big.NewInt(in.Value))
 	if b := in.Bounds; b.HasMin && sum.Cmp(big.NewInt(b.Min)) < 0 || b.HasMax && sum.Cmp(big.NewInt(b.Max)) > 0 {
+		return EditResult{Before: before, Value: c.Value, Outcome: Capped}
+	}
+	if movesAway(in.Limits, c.Value, sum) {
 		return EditResult{Before: before, Value: c.Value, Outcome: Capped}
 	}
 	if !sum.IsInt64() {
@@ -49,6 +63,8 @@ func (m *model) set(a Edit, clk int64) Outcome {
 	case a.ExpireAt != 0 && a.ExpireAt <= clk:
 		return ExpiryInPast
 	case a.Bounds.HasMin && a.Value < a.Bounds.Min, a.Bounds.HasMax && a.Value > a.Bounds.Max:
+		return Capped
+	case movesAway(a.Limits, m.at(a.Ref, clk).Value, big.NewInt(a.Value)):
 		return Capped
 	}
 	*m.at(a.Ref, clk) = Counter{Value: a.Value, Exists: true, ExpireAt: a.ExpireAt}
@@ -106,7 +122,7 @@ func randomOps(rng *rand.Rand, n int) []op {
 			o.in.Bounds = Bounds{Max: rng.Int64N(12), HasMax: true, Min: -2, HasMin: rng.IntN(2) == 0}
 		}
 		if rng.IntN(4) == 0 {
-			o.in.Bounds = o.in.Bounds.Intersect(atMost(8))
+			o.in.Limits = Bounds{Max: rng.Int64N(9), HasMax: true, Min: -1, HasMin: rng.IntN(2) == 0}
 		}
 		if rng.IntN(3) == 0 {
 			o.in.ExpireAt = max(0, clk+(rng.Int64N(500)-40)*tick)
@@ -121,15 +137,17 @@ func randomOps(rng *rand.Rand, n int) []op {
 
 func (o op) String() string {
 	in := o.in
-	return fmt.Sprintf("kind %d at %d: %v delta %d bounds %+v expire %d value %d",
-		o.kind, o.clk, in.Ref, in.Value, in.Bounds, in.ExpireAt, o.value)
+	return fmt.Sprintf("kind %d at %d: %v delta %d bounds %+v limits %+v expire %d value %d",
+		o.kind, o.clk, in.Ref, in.Value, in.Bounds, in.Limits, in.ExpireAt, o.value)
 }
 
 // apply runs o and returns its formatted result.
 func (o op) apply(s *State) (string, error) {
 	switch o.kind {
 	case opSet:
-		got, err := set(s, Edit{Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, ExpireAt: o.in.ExpireAt}, o.clk)
+		got, err := set(s, Edit{
+			Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, Limits: o.in.Limits, ExpireAt: o.in.ExpireAt,
+		}, o.clk)
 		return fmt.Sprint(got), err
 	case opDelete:
 		got, err := remove(s, o.in.Ref, o.clk)
@@ -152,7 +170,7 @@ func (o op) expect(m *model) string {
 	switch o.kind {
 	case opSet:
 		return fmt.Sprint(m.set(Edit{
-			Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, ExpireAt: o.in.ExpireAt,
+			Ref: o.in.Ref, Value: o.value, Bounds: o.in.Bounds, Limits: o.in.Limits, ExpireAt: o.in.ExpireAt,
 		}, o.clk))
 	case opDelete:
 		return fmt.Sprint(m.delete(o.in.Ref, o.clk))

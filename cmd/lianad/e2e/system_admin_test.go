@@ -49,7 +49,7 @@ func systemAdminOps() []adminOp {
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
-		{name: "raise the limits", run: (*s).raiseLimits},
+		{name: "change the limits", run: (*s).changeLimits},
 		{name: "restore into a new cluster", after: (*s).restoreIntoNewCluster},
 		{name: "import", run: forToolEdgeTypes((*s).importEdges)},
 		bulkLoadOp(),

@@ -292,7 +292,12 @@ func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue
 	old := m.counters[n].latest()
 	sum := old.value + in.GetDelta()
 	for _, metric := range m.schema.metrics() {
-		if metric.name == n.metric && metric.limit > 0 && max(sum, -sum) > metric.limit {
+		if metric.name != n.metric || metric.limit == 0 {
+			continue
+		}
+		risesAbove := sum > old.value && sum > metric.limit
+		fallsBelow := sum < old.value && sum < -metric.limit
+		if risesAbove || fallsBelow {
 			return old, false
 		}
 	}

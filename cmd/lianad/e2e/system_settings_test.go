@@ -19,11 +19,15 @@ func linearizableCount(edgeType string) *pb.CountEdgesRequest {
 	}
 }
 
-// raiseLimits changes only settings. The nodes' --schema file keeps the old ones. The clients expect
-// the new limits as soon as the call has returned.
-func (s *systemRun) raiseLimits(rng *rand.Rand) error {
+// changeLimits alternately tightens and loosens the limits. The nodes' --schema file keeps the old ones.
+// The clients expect the new limits as soon as the call has returned.
+func (s *systemRun) changeLimits(rng *rand.Rand) error {
 	defer s.pauseClients()()
-	s.schema.slack++
+	if s.schema.slack < 0 {
+		s.schema.slack = 5
+	} else {
+		s.schema.slack = -1 // The values that setCounter writes remain within the bounds.
+	}
 	for _, c := range s.clients {
 		c.model.schema.slack = s.schema.slack
 	}

@@ -219,7 +219,7 @@ func editResult(e *graph.CounterEdit, effect codec.EditEffect) graph.EditResult 
 func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect codec.EditEffect, err error) {
 	now := cs.meta.clock.Now
 	edit := counter.Edit{
-		Ref: cs.ref(&e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds.Intersect(bounds),
+		Ref: cs.ref(&e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds, Limits: bounds,
 		ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
 	}
 	cs.log.activity.AddOperation(graph.Slot(edit.Ref.Slot))

@@ -26,6 +26,16 @@ func (w *write) previousLabel() string {
 	return ""
 }
 
+// indexUnknownLabel returns the index of a label that w would add although the schema does not allow it, or -1.
+func (w *write) indexUnknownLabel() int {
+	if w.op == graph.OpDelete || len(w.def.AllowedLabels) == 0 {
+		return -1
+	}
+	given := edgelist.ParseAttributes(w.edge.Props).Labels
+	stored := edgelist.ParseAttributes(w.old.Props).Labels
+	return w.def.IndexUnknownLabel(given, stored)
+}
+
 // mergeLabels turns a write of some labels of an existing edge into a write of the whole edge. It returns
 // 0 if w must be applied, and otherwise the outcome.
 func (w *write) mergeLabels() graph.Outcome {

@@ -149,6 +149,9 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 			return effect, err
 		}
 	}
+	if i := w.indexUnknownLabel(); i >= 0 {
+		return codec.MutationEffect{Outcome: graph.RejectedNewLabel, Detail: int64(i)}, nil
+	}
 	var previous string
 	if f.def.Labels != graph.NoLabels {
 		previous = w.previousLabel()

@@ -207,6 +207,8 @@ type BeginRestoreResponse struct {
 	SchemaChanges []string `protobuf:"bytes,3,rep,name=schema_changes,json=schemaChanges,proto3" json:"schema_changes,omitempty"`
 	// One line of text for each edge type to which an API key loses access when the restore is committed.
 	RevokedGrants []string `protobuf:"bytes,4,rep,name=revoked_grants,json=revokedGrants,proto3" json:"revoked_grants,omitempty"`
+	// The size in bytes at which the client must end a part, so that the request fits the server's limit.
+	PartBytes     uint32 `protobuf:"varint,5,opt,name=part_bytes,json=partBytes,proto3" json:"part_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +269,13 @@ func (x *BeginRestoreResponse) GetRevokedGrants() []string {
 		return x.RevokedGrants
 	}
 	return nil
+}
+
+func (x *BeginRestoreResponse) GetPartBytes() uint32 {
+	if x != nil {
+		return x.PartBytes
+	}
+	return 0
 }
 
 type BeginLoadRequest struct {
@@ -1046,12 +1055,14 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1d\n" +
 	"\n" +
-	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"\xbf\x01\n" +
+	"slot_bytes\x18\x04 \x03(\x04R\tslotBytes\"\xde\x01\n" +
 	"\x14BeginRestoreResponse\x12*\n" +
 	"\x06upload\x18\x01 \x01(\v2\x12.liana.v1.UploadIdR\x06upload\x12-\n" +
 	"\x06shards\x18\x02 \x03(\v2\x15.liana.v1.UploadShardR\x06shards\x12%\n" +
 	"\x0eschema_changes\x18\x03 \x03(\tR\rschemaChanges\x12%\n" +
-	"\x0erevoked_grants\x18\x04 \x03(\tR\rrevokedGrants\"V\n" +
+	"\x0erevoked_grants\x18\x04 \x03(\tR\rrevokedGrants\x12\x1d\n" +
+	"\n" +
+	"part_bytes\x18\x05 \x01(\rR\tpartBytes\"V\n" +
 	"\x10BeginLoadRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\x06R\x06source\x12\x16\n" +

@@ -21,9 +21,9 @@ type Uploader interface {
 	Status(ctx context.Context, kind graph.UploadKind) ([]graph.UploadShard, error)
 }
 
-// loadPartHeadroom is the space that a request needs beyond the target size of a part. A part can
+// partHeadroom is the space that a request needs beyond the target size of a part. A part can
 // exceed its target by one page, and the request has other fields.
-const loadPartHeadroom = 32 << 10
+const partHeadroom = 32 << 10
 
 // uploadService implements liana.v1.Uploads.
 type uploadService struct {
@@ -45,7 +45,13 @@ func (s *uploadService) BeginRestore(
 	}
 	res.Upload, res.Shards = &pb.UploadId{Kind: pb.UploadKind_UPLOAD_RESTORE, Id: shards[0].ID}, s.encodeShards(shards)
 	res.SchemaChanges = abbreviate(res.GetSchemaChanges(), maxListedChanges)
+	res.PartBytes = s.partBytes()
 	return res, nil
+}
+
+// partBytes returns the largest target size of a part.
+func (s *uploadService) partBytes() uint32 {
+	return uint32(min(s.maxMessageBytes, graph.MaxUploadPartBytes) - partHeadroom)
 }
 
 func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest) (*pb.BeginLoadResponse, error) {
@@ -69,7 +75,7 @@ func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest)
 	return &pb.BeginLoadResponse{
 		Upload: &pb.UploadId{Kind: pb.UploadKind_UPLOAD_BULK_LOAD, Id: shards[0].ID}, Shards: s.encodeShards(shards),
 		Schema: sc.Encode(), StartTime: shards[0].Time, Now: time.Now().UnixMicro(),
-		PartBytes: uint32(min(s.maxMessageBytes, graph.MaxUploadPartBytes) - loadPartHeadroom),
+		PartBytes: s.partBytes(),
 	}, nil
 }
 

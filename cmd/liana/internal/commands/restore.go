@@ -200,7 +200,7 @@ func checkSingleCluster(ctx context.Context, repo *backup.Repository, location s
 }
 
 const (
-	// stageBytes is the approximate size of each upload, well below the server's message limit.
+	// stageBytes is the approximate size of each part, unless the server requires smaller ones.
 	stageBytes        = 1 << 20
 	restoreRetryDelay = 200 * time.Millisecond
 	// restoreKeepAliveInterval is the time between keepalives for the shards that are not receiving
@@ -239,7 +239,7 @@ func completeRestore(
 	u := upload.Upload{Client: env.Uploads(), ID: started.GetUpload()}
 	// A failure to discard the upload is harmless, because the next restore replaces it.
 	discard := func() { _ = u.Abort(context.WithoutCancel(ctx)) }
-	if err := stageBackup(ctx, env, u, a, started.GetShards()); err != nil {
+	if err := stageBackup(ctx, env, u, a, started); err != nil {
 		discard()
 		return fmt.Errorf("uploading the backup failed, and nothing was changed: %w", err)
 	}
@@ -261,12 +261,13 @@ func completeRestore(
 
 // stageBackup sends the rows of a backup to the shards.
 func stageBackup(
-	ctx context.Context, env *cli.Env, u upload.Upload, a *unpackedBackup, shards []*lianav1.UploadShard,
+	ctx context.Context, env *cli.Env, u upload.Upload, a *unpackedBackup, started *lianav1.BeginRestoreResponse,
 ) error {
+	partBytes := min(stageBytes, int(started.GetPartBytes()))
 	bar := env.NewProgress("MiB")
 	defer bar.Clear()
 	sent, lastKeepAlive := 0, time.Now()
-	for _, sh := range shards {
+	for _, sh := range started.GetShards() {
 		var b backup.Builder
 		var index uint64
 		send := func(last bool) error {
@@ -282,7 +283,8 @@ func stageBackup(
 			return err
 		}
 		err := a.Rows(graph.Slot(sh.GetFirstSlot()), graph.Slot(sh.GetLastSlot()), func(key, value []byte) error {
-			if b.Add(key, value); len(b.Content) < stageBytes {
+			b.Add(key, value)
+			if len(b.Content) < partBytes {
 				return nil
 			}
 			return send(false)

@@ -135,6 +135,14 @@ func (im *importer) add(ctx context.Context, e *lianav1.Edge) error {
 		return nil
 	}
 	def, ok := im.schema.EdgeType(e.Type)
+	if ok {
+		// The server would reject the whole batch.
+		if i := def.IndexUnknownLabel(e.Labels, nil); i >= 0 {
+			im.Rejected++
+			im.Console.Logf("cannot ADD %s: %v", formatEdge(e), def.UnknownLabelError("labels", e.Labels[i]))
+			return nil
+		}
+	}
 	byTime := ok && def.ConflictWindow > 0
 	if byTime && !changed && im.Filter.Vertex != nil && im.Until > im.After {
 		// The delete of a hidden edge leaves a tombstone, but no change.
