@@ -93,7 +93,9 @@ func (md *Metadata) RequireTimeline(t Timeline) error {
 // Owners returns the latest slot-to-shard table that this node knows. The caller must not modify it.
 func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 
-// ShardOf returns the shard that owns a slot, as far as this node knows.
+// ShardOf returns the shard that owns a slot, as far as this node knows. To group the writes of a
+// batch, call Owners once instead. A split between two calls of ShardOf would send the writes of one
+// vertex to two shards, and the new shard would apply the later ones first.
 func (md *Metadata) ShardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).Shard }
 
 // ObserveOwners merges o into the node's slot-to-shard table. Unlike ObserveDescriptors, it returns

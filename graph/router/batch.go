@@ -30,14 +30,15 @@ type nodeBatch struct {
 // returns the merged consistency token. If retries run out, remaining holds the indexes of the
 // unfinished items, and err is set if a request to a node failed in the last attempt. If err is set
 // and remaining is empty, the whole batch has failed.
-func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32, call batchFunc,
+func (r *Router) routeBatch(
+	ctx context.Context, n int, kind requestKind, slotAt func(i int) graph.Slot, call batchFunc,
 ) (token *graph.Token, remaining []int, err error) {
 	permit, err := r.admit(ctx, kind, n, false)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer permit.Release()
-	return r.routeItems(ctx, permit, allIndexes(n), nil, kind, shardOf, call)
+	return r.routeItems(ctx, permit, allIndexes(n), nil, kind, slotAt, call)
 }
 
 func allIndexes(n int) []int {
@@ -52,11 +53,11 @@ func allIndexes(n int) []int {
 // the consistency tokens of the items that are already finished.
 func (r *Router) routeItems(
 	ctx context.Context, permit *admission.Permit, remaining []int, tokens []*graph.Token, kind requestKind,
-	shardOf func(i int) uint32, call batchFunc,
+	slotAt func(i int) graph.Slot, call batchFunc,
 ) (_ *graph.Token, _ []int, err error) {
 	retries := newRetrier(r.cfg.Timeout)
 	for {
-		batches := r.groupByNode(remaining, retries.attempt, kind, shardOf)
+		batches := r.groupByNode(remaining, retries.attempt, kind, slotAt)
 		r.sendAll(ctx, batches, kind, call)
 		// Release the admission permit after the first attempt. Otherwise, retries that wait for a
 		// leader would block writes to healthy shards.
@@ -77,7 +78,7 @@ func (r *Router) routeItems(
 				tokens = append(tokens, s.token)
 				remaining = append(remaining, s.retry...)
 				for _, i := range s.retry {
-					r.leaders[shardOf(i)].Store(nil)
+					r.leaders[r.meta.ShardOf(slotAt(i))].Store(nil)
 				}
 			}
 		}
@@ -107,8 +108,8 @@ func routeReads[I, R any](
 	ctx context.Context, r *Router, kind requestKind, items []I, results []R, slotOf func(*I) graph.Slot,
 	read func(context.Context, Service, []I, []R) (*graph.Token, error),
 ) (*graph.Token, error) {
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(&items[i])) }
-	token, _, err := r.routeBatch(ctx, len(items), kind, shardOf,
+	slotAt := func(i int) graph.Slot { return slotOf(&items[i]) }
+	token, _, err := r.routeBatch(ctx, len(items), kind, slotAt,
 		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 			if len(indexes) == len(items) {
 				clear(results) // A failed attempt may have stored some.
@@ -125,11 +126,12 @@ func routeReads[I, R any](
 	return token, err
 }
 
-func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf func(i int) uint32) []nodeBatch {
+func (r *Router) groupByNode(items []int, attempt int, kind requestKind, slotAt func(i int) graph.Slot) []nodeBatch {
+	owners := r.meta.Owners()
 	var batches []nodeBatch
 	batchOf := map[uint32]int{} // maps a shard ID to its index in batches plus one
 	for _, i := range items {
-		id := shardOf(i)
+		id := owners.OfSlot(slotAt(i)).Shard
 		if batchOf[id] == 0 {
 			node := r.chooseNode(id, attempt, kind)
 			at := slices.IndexFunc(batches, func(s nodeBatch) bool { return s.node == node })

@@ -54,8 +54,8 @@ func routeDictionary[I, R any](ctx context.Context, r *Router, kind requestKind,
 	call func(context.Context, Service, []I, []R) (graph.Timeline, error),
 ) ([]R, error) {
 	results := make([]R, len(items))
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(items[i])) }
-	_, _, err := r.routeBatch(ctx, len(items), kind, shardOf,
+	slotAt := func(i int) graph.Slot { return slotOf(items[i]) }
+	_, _, err := r.routeBatch(ctx, len(items), kind, slotAt,
 		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 			part := make([]R, len(indexes))
 			timeline, err := call(ctx, s, selectItems(items, indexes), part)

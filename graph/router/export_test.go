@@ -24,7 +24,12 @@ func (r *Router) AssumeLocalLeader(shard uint32)   { r.leaders[shard].Store(&r.c
 func (r *Router) WriteToShardZero(
 	ctx context.Context, items int, call func(context.Context, Service, []int) (*graph.Token, []int, error),
 ) (*graph.Token, []int, error) {
-	return r.routeBatch(ctx, items, kindWrite, func(int) uint32 { return 0 }, call)
+	return r.routeBatch(ctx, items, kindWrite, func(int) graph.Slot { return 0 }, call)
+}
+
+// CountNodesForWrites returns the number of nodes among which a batch of writes is divided.
+func (r *Router) CountNodesForWrites(items int, slotAt func(int) graph.Slot) int {
+	return len(r.groupByNode(allIndexes(items), 0, kindWrite, slotAt))
 }
 
 // SetNoMarksLease makes a shard's lease due for renewal, and lets it end after d.

@@ -169,8 +169,8 @@ func (r *Router) vertexStates(
 		return resolved, nil
 	}
 	states := make([]graph.VertexState, len(vs))
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(vs[i])) }
-	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf,
+	slotAt := func(i int) graph.Slot { return graph.SlotOf(vs[i]) }
+	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, slotAt,
 		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 			got := make([]graph.VertexState, len(indexes))
 			asked := time.Since(r.started) // The answer may be outdated by the time that it arrives.
@@ -183,7 +183,7 @@ func (r *Router) vertexStates(
 			}
 			var retry []int
 			for j, i := range indexes {
-				id := shardOf(i)
+				id := r.meta.ShardOf(slotAt(i))
 				switch {
 				case got[j] == graph.VertexNotLocal:
 					retry = append(retry, i)

@@ -167,8 +167,8 @@ func (b *writeBatch[I, R]) route(
 	if first != nil {
 		pending, tokens = b.record(pending, first), append(tokens, firstToken)
 	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(b.kind.slot(&b.items[i])) }
-	token, remaining, err := r.routeItems(ctx, permit, pending, tokens, kindWrite, shardOf, b.send)
+	slotAt := func(i int) graph.Slot { return b.kind.slot(&b.items[i]) }
+	token, remaining, err := r.routeItems(ctx, permit, pending, tokens, kindWrite, slotAt, b.send)
 	switch {
 	case err == nil:
 	case !b.mayBeApplied.Load() && (len(remaining) == 0 || len(remaining) == len(b.items)):

@@ -164,3 +164,17 @@ func TestSingleMutationsGetTheirOwnTokens(t *testing.T) {
 		}
 	}
 }
+
+// Two nodes would apply the writes of one vertex in any order.
+func TestSplitDoesNotDivideWritesOfOneSlot(t *testing.T) {
+	pair := storetest.NewPair(t)
+	nodes := pair.Routers[0].CountNodesForWrites(2, func(i int) graph.Slot {
+		if i == 1 {
+			pair.Nodes[0].Store.Meta().ObserveOwners(graph.Owners{{First: 3000, Last: 3071, Shard: 5, Version: 1}})
+		}
+		return 3000
+	})
+	if nodes != 1 {
+		t.Errorf("the writes go to %d nodes, want 1", nodes)
+	}
+}

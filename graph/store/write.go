@@ -37,9 +37,10 @@ func (w *Writer) admit(ctx context.Context, deleting bool) error {
 func (w *Writer) proposeByShard(
 	ctx context.Context, n int, slotOf func(i int) graph.Slot, encode func(indexes []int) []byte,
 ) (batches []shardBatch) {
+	owners := w.meta.Owners()
 	byShard := map[uint32]int{} // index in batches
 	for i := range n {
-		id := w.meta.ShardOf(slotOf(i))
+		id := owners.OfSlot(slotOf(i)).Shard
 		at, ok := byShard[id]
 		if !ok {
 			at, byShard[id] = len(batches), len(batches)

@@ -109,6 +109,7 @@ func (c *edgeClock) next(now int64) int64 {
 type pendingWrite struct {
 	writer    *Writer
 	schema    *graph.Schema
+	owners    graph.Owners // read once, so that all mutations of a source vertex go to one shard
 	wait      graph.Wait
 	mutations []graph.Mutation
 	results   []graph.MutationResult
@@ -129,7 +130,7 @@ type pendingWrite struct {
 // newPendingWrite groups the mutations by shard. It copies them, because the caller may retry the
 // originals on another node.
 func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *pendingWrite {
-	p := &pendingWrite{writer: w, schema: schema, wait: wait}
+	p := &pendingWrite{writer: w, schema: schema, owners: w.meta.Owners(), wait: wait}
 	if s := &p.single; len(mutations) == 1 {
 		p.mutations = append(s.mutation[:0], mutations...)
 		p.results = s.result[:]
@@ -160,7 +161,7 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 // route records the shards of mutation i and returns the shard of its source vertex.
 func (p *pendingWrite) route(i int) uint32 {
 	src, dst := p.slots(i)
-	p.inverses[i] = inverseEdge{from: p.writer.meta.ShardOf(src), to: p.writer.meta.ShardOf(dst)}
+	p.inverses[i] = inverseEdge{from: p.owners.OfSlot(src).Shard, to: p.owners.OfSlot(dst).Shard}
 	return p.inverses[i].from
 }
 

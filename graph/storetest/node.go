@@ -49,6 +49,8 @@ type Node struct {
 	Store      *store.Store
 
 	flushed atomic.Pointer[shard.Node] // atomic copy of the Raft field for Pebble's flush callback
+
+	children []uint32 // the shards that SplitRandomShard has created since the node was opened
 }
 
 // NewNode opens a node in memory or on Pebble, and closes it when the test ends. configure may be nil.
@@ -151,6 +153,10 @@ func (n *Node) WaitReady() {
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
+	// Store.Ready ignores new shards, because a split must not take a node out of service.
+	for _, child := range n.children {
+		Eventually(n.T, "the new shard has a leader", func() bool { return n.Store.IsLeader(child) })
+	}
 }
 
 // Close closes the node if it is open. The data is kept.
@@ -159,6 +165,7 @@ func (n *Node) Close() {
 		return
 	}
 	n.Store.Close()
+	n.children = nil
 	n.Store = nil
 	n.closeStores()
 }
@@ -236,6 +243,7 @@ func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
 			continue
 		}
 		graphtest.Must(n.T, err)
+		n.children = append(n.children, child)
 		return
 	}
 }
