@@ -99,6 +99,18 @@ func (a *Archive) Schema() (schema []byte, last graph.Position, err error) {
 	return schema, last, nil
 }
 
+// FeatureLevel returns the highest feature level of any shard. A cluster needs that level to restore the rows.
+func (a *Archive) FeatureLevel() (highest uint32, _ error) {
+	for id := range a.shards { // any order: computes a maximum
+		level, err := codec.ReadFeatureLevel(a.store, id)
+		if err != nil {
+			return 0, err
+		}
+		highest = max(highest, level)
+	}
+	return highest, nil
+}
+
 // Rows calls fn in key order with the rows to restore for the slots from first to last, inclusive.
 func (a *Archive) Rows(first, last graph.Slot, fn func(key, value []byte) error) error {
 	span := codec.DataSpan(&graph.ShardDescriptor{First: first, Last: last})

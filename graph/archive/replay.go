@@ -67,7 +67,11 @@ func (r *replayer) addRow(ctx context.Context, row []byte) (err error) {
 	for err == nil && in.Next() {
 		late := in.CommitTime > r.until
 		switch rec := &in.Rec; {
-		case rec.IsSchemaChange():
+		case rec.LocalFamily() == codec.LocalLevel:
+			if !late {
+				err = r.raiseLevel(rec.Props)
+			}
+		case rec.LocalFamily() == codec.LocalSchema:
 			if !late {
 				err = r.setSchema(rec.Props)
 			}
@@ -114,6 +118,18 @@ func (r *replayer) setSchema(encoded []byte) error {
 	r.schema = s
 	return r.forEachShard(func(_ uint32, replica *replica) error {
 		_, err := r.apply(replica, codec.EncodeInit(0, s, 1)) // An initialized shard uses only the schema.
+		return err
+	})
+}
+
+// raiseLevel raises all shards, because the record may come from a shard that was split off after the backup.
+func (r *replayer) raiseLevel(encoded []byte) error {
+	level, err := codec.DecodeFeatureLevel(encoded)
+	if err != nil {
+		return err
+	}
+	return r.forEachShard(func(_ uint32, replica *replica) error {
+		_, err := r.apply(replica, codec.EncodeRaiseLevel(level))
 		return err
 	})
 }

@@ -174,7 +174,7 @@ func (r *Round) readBatch(ctx context.Context, c *Cursor) (rows [][]byte, err er
 		out := codec.RowWriter{ChangeLog: true, CommitTime: in.CommitTime}
 		for in.Next() {
 			if rec := &in.Rec; rec.Position > b.After && rec.Position <= c.After && rec.IsArchived() &&
-				(rec.IsSchemaChange() || c.Covers(rec.Slot())) {
+				(rec.LocalFamily() != 0 || c.Covers(rec.Slot())) {
 				out.Add(rec)
 			}
 		}

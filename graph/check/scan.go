@@ -161,6 +161,9 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		return err
 	}
 	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
+		if err := codec.CheckStoredProps(l, e.Props); err != nil {
+			s.report.Faultf("%s: the edge to ID %d is unreadable: %v", listName(v.Schema, l), e.Neighbor, err)
+		}
 		s.report.Edges++
 		counted.Of(l.Type).Edges[l.Dir]++
 		if s.views.of(def.OppositeList(l, e.Neighbor).Vertex) == nil {

@@ -24,8 +24,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// onlyInGoldenFile lists the kinds that need several nodes, damaged data or a finished split, which applies
-// the earlier commands. No fixture has them, so each names the line of
+// onlyInGoldenFile lists the kinds that need several nodes, damaged data, an upgrade or a finished split,
+// which applies the earlier commands. No fixture has them, so each names the line of
 // graph/internal/state/testdata/formats.txt that fixes its encoding.
 var onlyInGoldenFile = map[string]string{
 	"CmdCheckpoint":    "cmd checkpoint",
@@ -36,6 +36,8 @@ var onlyInGoldenFile = map[string]string{
 	"CmdRepairInverse": "cmd repair inverse",
 	"CmdAdjust":        "cmd adjust",
 	"CmdClearList":     "cmd clear list",
+	"CmdRaiseLevel":    "cmd raise level",
+	"LocalLevel":       "feature level",
 	"LocalRecoveries":  "recoveries",
 	"RecSync":          "row of repairs",
 	"RecRepaired":      "row of repairs",

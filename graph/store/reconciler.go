@@ -48,6 +48,7 @@ func (c *reconciler) run(ctx context.Context) {
 		ready := c.replicas.StartChildren(ctx)
 		for _, r := range c.replicas.All() {
 			ready = c.syncSchema(ctx, r) && ready
+			c.syncFeatureLevel(r)
 			if r.Views.IsLeader() {
 				c.syncOwners(r)
 				c.syncRetention(r)
@@ -82,6 +83,18 @@ func (c *reconciler) syncSchema(ctx context.Context, r *replica.Replica) bool {
 	}
 	_, err := group.Propose(ctx, codec.EncodeInit(c.initialTimeline, c.meta.Schema(), c.initialShards))
 	return err == nil
+}
+
+// syncFeatureLevel raises the lower of the node's and the shard's feature level to the higher one.
+func (c *reconciler) syncFeatureLevel(r *replica.Replica) {
+	v := r.Views.Peek()
+	if v == nil || v.Schema == nil {
+		return
+	}
+	c.meta.ObserveFeatureLevel(v.FeatureLevel)
+	if level := c.meta.FeatureLevel(); level > v.FeatureLevel && r.Views.IsLeader() {
+		_, _ = r.Propose(codec.EncodeRaiseLevel(level))
+	}
 }
 
 func (c *reconciler) syncOwners(r *replica.Replica) {

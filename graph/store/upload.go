@@ -64,6 +64,7 @@ func (u *Uploader) BeginLoad(ctx context.Context, def *graph.EdgeTypeDef, source
 func (u *Uploader) begin(
 	ctx context.Context, kind graph.UploadKind, cmd codec.UploadCommand,
 ) ([]graph.UploadShard, error) {
+	cmd.FeatureLevel = u.meta.FeatureLevel()
 	// Check all shards before changing any. Otherwise a mistaken attempt to load an edge type that is
 	// in use would interrupt the application.
 	cmd.Op, cmd.Kind = codec.UploadOpCheck, kind

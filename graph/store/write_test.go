@@ -236,6 +236,7 @@ func TestInvalidMutationsAreRejected(t *testing.T) {
 		"destination 2^64-1":       {"dst_id", func(m *graph.Mutation) { m.Dst = math.MaxUint64 }},
 		"unknown type":             {"type", func(m *graph.Mutation) { m.Type = 99 }},
 		"unknown op":               {"op", func(m *graph.Mutation) { m.Op = 9 }},
+		"unknown attribute":        {"properties", func(m *graph.Mutation) { m.Props = []byte{0, 0x40} }},
 		"properties": {"properties", func(m *graph.Mutation) {
 			m.Props = bytes.Repeat([]byte("p"), graph.MaxProps+1)
 		}},

@@ -202,6 +202,7 @@ func (m *Member) Start(local Local) {
 	m.startRegistering(ctx)
 	m.wg.Go(func() { watchForExpulsion(ctx, m.catalog, cfg.Self, cfg.OnExpelled) })
 	m.wg.Go(func() { m.api.schemaManager.run(ctx) })
+	m.wg.Go(func() { syncFeatureLevel(ctx, m.catalog.maps, m.shards, m.catalog.edit, cfg.Log) })
 	if cfg.Schema != nil {
 		m.wg.Go(func() { m.api.reportDifferences(ctx, cfg.Schema) })
 	}

@@ -162,10 +162,10 @@ func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 
 func TestCheckMembershipComparesFeatureLevels(t *testing.T) {
 	for level, want := range map[uint32]string{
-		catalog.CurrentLevel:     "<nil>",
-		catalog.CurrentLevel + 1: "upgrade the node",
+		graph.CurrentFeatureLevel:     "<nil>",
+		graph.CurrentFeatureLevel + 1: "upgrade the node",
 	} {
-		err := CheckMembership(&catalog.Map{Version: 1, Level: level}, "a", catalog.CurrentLevel)
+		err := CheckMembership(&catalog.Map{Version: 1, Level: level}, "a", graph.CurrentFeatureLevel)
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("cluster at level %d: got %v, want %q", level, err, want)
 		}

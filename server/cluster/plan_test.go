@@ -33,7 +33,7 @@ func testMapWithReplication(t *testing.T, n, replication int) *catalog.Map {
 	}
 	for i := range n {
 		m.Nodes = append(m.Nodes, catalog.Node{
-			ID: fmt.Sprintf("n%02d", i), Storage: true, State: catalog.Active, Level: catalog.CurrentLevel,
+			ID: fmt.Sprintf("n%02d", i), Storage: true, State: catalog.Active, Level: graph.CurrentFeatureLevel,
 		})
 		s := catalog.Shard{ID: uint32(i), Replicas: replicas(i)}
 		s.First, s.Last = catalog.SlotRange(i, n)
@@ -112,7 +112,7 @@ func TestDrainingNodesDoNotCountTowardMaxDead(t *testing.T) {
 	m.Nodes[0].State, m.Nodes[1].State = catalog.Leaving, catalog.Draining
 	// Has no replicas.
 	m.Nodes = append(m.Nodes, catalog.Node{
-		ID: "n99", Storage: true, State: catalog.Active, Level: catalog.CurrentLevel, Changed: 1,
+		ID: "n99", Storage: true, State: catalog.Active, Level: graph.CurrentFeatureLevel, Changed: 1,
 	})
 	l := testReconciler(m, now, 0, 0, 1, 2, 3, 8)
 	status := l.clusterStatus(m, nil, now)
@@ -257,7 +257,7 @@ func TestMaintenanceEdits(t *testing.T) {
 }
 
 func TestLevelRisesAfterDelay(t *testing.T) {
-	const old, next = catalog.CurrentLevel, catalog.CurrentLevel + 1
+	const old, next = graph.CurrentFeatureLevel, graph.CurrentFeatureLevel + 1
 	m, start := testMap(t, 3), time.Now()
 	l := &reconciler{levelDelay: time.Hour}
 	for _, step := range []struct {
@@ -288,7 +288,7 @@ func TestLevelRisesAfterDelay(t *testing.T) {
 
 func TestEditRequiresFeatureLevel(t *testing.T) {
 	m := testMap(t, 3)
-	m.Level = catalog.CurrentLevel - 1
+	m.Level = graph.CurrentFeatureLevel - 1
 	client := &catalogClient{maps: catalog.NewMapCache(m)}
 	err := client.edit(t.Context(), catalog.AnyVersion, &catalogv1.FinishSplit{Shard: 0, At: 5, New: 9})
 	if err == nil || !strings.Contains(err.Error(), "upgrade all nodes first") {

@@ -24,6 +24,7 @@ type Shards interface {
 	DestroyReplica(id uint32, replica string) error
 	Fault(id uint32) error
 	Group(id uint32) (*shard.Shard, error)
+	FeatureLevel() uint32
 	ObserveSchema(*graph.Schema)
 	ObserveDescriptors(claims []graph.ShardDescriptor) error
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error

@@ -32,7 +32,6 @@ type Host struct {
 	Listen       server.ListenFunc
 	Dial         peer.DialFunc // connects to peers and to Redis
 	DiskFree     func(dir string) (bytes uint64, err error)
-	FeatureLevel uint32                                     // simulates an older or newer binary
 	Lists        edgelist.Options                           // page sizes of edge lists
 	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions
 }

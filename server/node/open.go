@@ -78,7 +78,7 @@ func (n *Node) listenForPeers() error {
 	n.peerCerts = certs
 	self := catalog.Node{
 		GRPCAddr: n.server.GRPCAddr(), Zone: n.cfg.Cluster.Zone,
-		Level:   cmp.Or(n.cfg.Host.FeatureLevel, catalog.CurrentLevel),
+		Level:   graph.CurrentFeatureLevel,
 		Gateway: n.cfg.Cluster.HasRole(RoleGateway), Storage: n.cfg.Cluster.HasRole(RoleStorage),
 	}
 	switch n.peerPort, err = peer.Listen(n.cfg.Host.listen, n.cfg.PeerAddr, certs.ServerConfig(), n.log); {

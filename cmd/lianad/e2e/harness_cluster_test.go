@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,7 +26,8 @@ type testCluster struct {
 	proxy      faultController
 	nodes      []*clusterNode
 	commonArgs []string
-	forgotten  int // number of nodes that the forget method has dropped
+	binary     string // if set, nodes start with this lianad, which has no fault injection
+	forgotten  int    // number of nodes that the forget method has dropped
 
 	mu       sync.Mutex
 	launched []*process // includes processes that have exited
@@ -144,8 +146,13 @@ func (p *clusterNode) start(args ...string) {
 
 func (p *clusterNode) launch(args ...string) *process {
 	p.cluster.t.Helper()
-	launched := launchWith(p.cluster.t, p.cluster.proxy.env(p.name),
-		startArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)...)
+	args = startArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)
+	var launched *process
+	if p.cluster.binary == "" {
+		launched = launchWith(p.cluster.t, p.cluster.proxy.env(p.name), args...)
+	} else {
+		launched = launchCommand(p.cluster.t, nil, exec.Command(p.cluster.binary, args...))
+	}
 	p.cluster.mu.Lock()
 	defer p.cluster.mu.Unlock()
 	p.cluster.launched = append(p.cluster.launched, launched)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -40,9 +39,6 @@ const (
 // file locks and crashes.
 const daemonEnv = "LIANAD_TEST_AS_DAEMON"
 
-// featureLevelEnv overrides the feature level of a process under test.
-const featureLevelEnv = "LIANAD_TEST_AT_LEVEL"
-
 // smallPagesEnv makes a process under test split even short edge lists into trees.
 const smallPagesEnv = "LIANAD_TEST_SMALL_PAGES"
 
@@ -60,9 +56,6 @@ func TestMain(m *testing.M) {
 func configureHost(h *node.Host, getenv func(string) string) {
 	if getenv(simulateDiskEnv) != "" {
 		h.DiskFree = simulatedDiskFree
-	}
-	if level, err := strconv.ParseUint(getenv(featureLevelEnv), 10, 32); err == nil {
-		h.FeatureLevel = uint32(level)
 	}
 	if getenv(smallPagesEnv) != "" {
 		h.Lists = edgelist.DefaultOptions()
@@ -119,7 +112,7 @@ func launchWith(t *testing.T, env []string, args ...string) *process {
 	return launchCommand(t, env, exec.Command(os.Args[0], args...))
 }
 
-// launchCommand is launchWith for any command that executes the test binary.
+// launchCommand is launchWith for any command that executes the test binary or lianad.
 func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	t.Helper()
 	p := newProcess(t)

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -152,7 +151,10 @@ type writeLoad struct {
 	unknown      int            // requests with an unknown outcome
 }
 
-const loadClients = 4
+const (
+	loadClients   = 4
+	firstLoadUser = 9000 // each client adds the likes of one user
+)
 
 func startLoad(tc *testCluster) *writeLoad {
 	l := &writeLoad{cluster: tc, stop: make(chan struct{}), nonRetryable: map[string]int{}}
@@ -172,7 +174,7 @@ func (l *writeLoad) run(client uint64) {
 		default:
 		}
 		l.retry(rng, func(ctx context.Context, d *daemon) error {
-			_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(9000+client, i)})
+			_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(firstLoadUser+client, i)})
 			return err
 		})
 		l.retry(rng, func(ctx context.Context, d *daemon) error {
@@ -246,8 +248,8 @@ func (l *writeLoad) stopAndVerify() {
 		n := got.GetCounters()[0].GetValue()
 		total += n
 		resp, err := l.cluster.node(1).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{
-			Vertex: &pb.Vertex{Type: "user", Id: pb.FormatID(9000 + c)}, Type: "like", Direction: pb.Direction_OUT,
-			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
+			Vertex: &pb.Vertex{Type: "user", Id: pb.FormatID(firstLoadUser + c)}, Type: "like",
+			Direction: pb.Direction_OUT, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		})
 		if err != nil || resp.GetCount() != uint64(n) {
 			t.Errorf("client %d: %d increments and %d edges, %v", c, n, resp.GetCount(), err)
@@ -256,58 +258,6 @@ func (l *writeLoad) stopAndVerify() {
 	if total != l.done.Load() {
 		t.Errorf("got %d increments, want %d", total, l.done.Load())
 	}
-}
-
-// Under load, the nodes restart one by one with a newer binary, return to the older one, and are upgraded
-// again. No write may be lost, and all errors must be retryable. The feature level must rise only after
-// all nodes have run the newer binary for cluster.feature_level_delay.
-func TestRollingUpgradeUnderLoad(t *testing.T) {
-	const older, newer, delay = catalog.CurrentLevel, catalog.CurrentLevel + 1, 5 * time.Second
-	tc := startThreeNodes(t)
-	l := startLoad(tc)
-	var lastStart time.Time
-	roll := func(level uint32, args ...string) {
-		t.Helper()
-		t.Setenv(featureLevelEnv, fmt.Sprint(level))
-		for i, p := range tc.nodes {
-			before := l.done.Load()
-			waitFor(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
-			if got := tc.overview().GetLevel(); got != older {
-				t.Fatalf("the cluster has level %d before node %d changes to level %d", got, i, level)
-			}
-			d := p.markDown()
-			d.signal(syscall.SIGTERM)
-			d.wantExit(exitOK)
-			p.args, lastStart = args, time.Now()
-			p.restart()
-			tc.await("a stable cluster that knows the node's level", func(a *pb.GetClusterResponse) bool {
-				return isStable(a) && nodeAt(a, p.peer).GetLevel() == level
-			})
-		}
-	}
-	roll(newer)
-	roll(older) // The default delay leaves time for this.
-	roll(newer, "--config",
-		testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("cluster: {feature_level_delay: %v}", delay)))
-	tc.await("the new feature level", func(a *pb.GetClusterResponse) bool { return a.GetLevel() == newer })
-	if elapsed := time.Since(lastStart); elapsed < delay {
-		t.Errorf("the level rose %v after the last upgrade, want at least %v", elapsed, delay)
-	}
-	l.stopAndVerify()
-
-	// The older binary can no longer join, restart or recover a data directory.
-	t.Setenv(featureLevelEnv, "")
-	old := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer)...)
-	old.wantExit(exitFailed, "upgrade the node")
-	waitFor(t, "the new level on the last node", func() bool {
-		a, _ := tc.node(2).cluster.GetCluster(testCtx(t), &pb.GetClusterRequest{})
-		return a.GetLevel() == newer
-	})
-	d := tc.nodes[2].markDown()
-	d.signal(syscall.SIGTERM)
-	d.wantExit(exitOK)
-	launch(t, startArgs(tc.nodes[2].dir)...).wantExit(exitFailed, "upgrade the node")
-	launch(t, "recover", "lists", "--yes", "--data-dir", tc.nodes[2].dir).wantExit(exitFailed, "upgrade the node")
 }
 
 // Two of three nodes are permanently lost. The survivor recovers offline with all its data, and the

@@ -25,6 +25,7 @@ const (
 	CmdExpire        byte = 0x08 // empty, or ExpireSkipEdges [1]
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // Split
+	CmdRaiseLevel    byte = 0x0c // feature level
 	CmdRecover       byte = 0x20 // empty, or RecoverLogIntact [1]
 	CmdSkip          byte = 0x21 // Skip
 	CmdSetRetention  byte = 0x29 // SetRetention

@@ -27,6 +27,7 @@ const (
 	LocalSplitOrigin = 'p' // see EncodeSplitOrigin
 	LocalTotals      = 't' // Totals
 	LocalRecoveries  = 'r' // number of recoveries from a lost quorum
+	LocalLevel       = 'v' // feature level; absent at graph.FirstFeatureLevel
 	LocalRetention   = 'h' // LogRetention
 	LocalBackfills   = 'k' // BackfillCursors
 	LocalPurge       = 'g' // Purge
@@ -44,7 +45,7 @@ const (
 // a hash slot.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
-	LocalPurge, LocalLoad, LocalWriters,
+	LocalPurge, LocalLoad, LocalWriters, LocalLevel,
 	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreams,
 }
 

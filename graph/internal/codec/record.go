@@ -67,8 +67,8 @@ const (
 	RecRepaired // in a change log, records that an inverse list was corrected
 
 	// RecState logs a row that is neither an edge nor a client's counter, for the change archive. Key is
-	// the row's key. Props holds the encoded schema, a string ID, a Mark (empty if it was removed), or the
-	// result of EncodeCounterState for a tombstone, a receipt or the usage of a quota.
+	// the row's key. Props holds the encoded schema or feature level, a string ID, a Mark (empty if it was
+	// removed), or the result of EncodeCounterState for a tombstone, a receipt or the usage of a quota.
 	RecState
 )
 
@@ -154,7 +154,7 @@ func (r *Record) flags() uint64 {
 		flagIf(r.Deleted, flagDeleted)
 }
 
-// Slot returns the slot of the changed data. It is graph.NumSlots or more for a schema change.
+// Slot returns the slot of the changed data. It is graph.NumSlots or more for a shard-local row.
 func (r *Record) Slot() graph.Slot {
 	switch {
 	case r.Kind == RecState:
@@ -165,8 +165,15 @@ func (r *Record) Slot() graph.Slot {
 	return graph.SlotOf(r.List.Vertex)
 }
 
-// IsSchemaChange reports whether r holds a new schema.
-func (r *Record) IsSchemaChange() bool { return r.Kind == RecState && r.Slot() == LocalPrefix }
+// LocalFamily returns LocalSchema or LocalLevel if r holds a new value of that row. It returns 0 if r
+// belongs to a slot.
+func (r *Record) LocalFamily() byte {
+	const familyOffset = 2 + 4
+	if r.Kind != RecState || r.Slot() != LocalPrefix || len(r.Key) <= familyOffset {
+		return 0
+	}
+	return r.Key[familyOffset]
+}
 
 // IsArchived reports whether the change archive needs r, a record of a change log. Inverse edges are
 // rebuilt from forward edges, and repairs change no forward edge.

@@ -70,7 +70,7 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 		if s.ready = false; !s.canSend() {
 			s.advance()
 		} else if v := s.views.Peek(); v != nil {
-			cmd = s.appendDelivery(cmd, v.Schema.Version)
+			cmd = s.appendDelivery(cmd, v.Schema.Version, v.FeatureLevel)
 			s.awaitsResult = !ordered
 			c.deliveries = append(c.deliveries, sentDelivery{s, s.attempt})
 		}

@@ -116,9 +116,10 @@ func (s *Stream) advance() {
 
 // appendDelivery appends the stream's next delivery to cmd. cmd must be shorter than
 // MaxDeliveryBytes.
-func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64) []byte {
+func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel uint32) []byte {
 	d := codec.Delivery{
 		From: s.views.Shard(), Epoch: s.epoch, After: s.sent, SchemaVersion: schemaVersion, Rows: s.dest.rows[:0],
+		FeatureLevel: featureLevel,
 	}
 	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {
 		r := s.queue.takeUnsent()

@@ -27,9 +27,10 @@ type testCluster struct {
 	acked       map[[2]uint32]graph.Position // acknowledged position by {sender, receiver}
 	index       uint64
 	model       graphtest.Model
-	smallPages  bool  // whether lists become trees after a few edges
-	clockOffset int64 // microseconds added to the log time
-	workLimit   int   // replaces the soft limit of the work budget, unless it is 0
+	smallPages  bool   // whether lists become trees after a few edges
+	clockOffset int64  // microseconds added to the log time
+	workLimit   int    // replaces the soft limit of the work budget, unless it is 0
+	maxLevel    uint32 // for state.Config.MaxFeatureLevel
 	// onApply, if non-nil, is called after each entry is applied.
 	onApply func(id uint32, e kv.LogEntry, res []any)
 }
@@ -77,6 +78,7 @@ func (s *testCluster) open(id uint32) {
 	s.t.Helper()
 	m, err := state.Open(state.Config{
 		ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), OnMismatch: func(err error) { s.t.Error(err) },
+		MaxFeatureLevel: s.maxLevel,
 	}, pagecache.New(1<<20))
 	graphtest.Must(s.t, err)
 	s.machines[id] = m
@@ -146,6 +148,7 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 	rows := graphtest.OutboxAfter(s.t, m, to, acked)
 	d := &codec.Delivery{
 		From: from, Epoch: m.Epoch(), After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows,
+		FeatureLevel: m.Applied().FeatureLevel,
 	}
 	if len(rows) > n {
 		d.Rows = rows[:n]

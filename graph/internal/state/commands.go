@@ -53,6 +53,9 @@ var commands = [256]command{
 		m.log.setRetention(c.Bounds, m.meta.clock.Now)
 		return nil, nil
 	}),
+	codec.CmdRaiseLevel: decoded(0, func(m *Machine, level uint32) (any, error) {
+		return nil, m.raiseLevel(level)
+	}),
 	codec.CmdSplit: decoded(0, func(m *Machine, c codec.Split) (any, error) {
 		return m.applySplit(c), nil
 	}),

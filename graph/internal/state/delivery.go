@@ -27,6 +27,9 @@ func (m *Machine) applyDeliver(body []byte) ([]codec.DeliverResult, error) {
 // applied. It rejects the batch if earlier records are missing, and the rest of it if the work budget is
 // used up. The result always carries the last applied position, from which the sender resumes.
 func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) {
+	if err := m.raiseLevel(d.FeatureLevel); err != nil {
+		return codec.DeliverResult{}, err
+	}
 	s := m.streams.get(d.From)
 	if res, err := m.validateDelivery(d, s); err != nil || res.Rejected != "" {
 		return res, err

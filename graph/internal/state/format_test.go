@@ -155,6 +155,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd upload", sampleUploadCommand().Encode())
 	line("upload", sampleUploadState().Encode())
 	line("split origin", codec.EncodeSplitOrigin(graph.SplitOrigin{Parent: 1, Base: 300}))
+	line("cmd raise level", codec.EncodeRaiseLevel(2))
+	line("feature level", codec.EncodeFeatureLevel(2))
 	line("recoveries", codec.EncodeRecoveries(300))
 	line("cmd clear list", codec.EncodeClearList(l))
 	line("cmd guard", codec.Guard(1<<48|2, codec.EncodeCheckpoint(300)))

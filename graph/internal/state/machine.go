@@ -31,6 +31,8 @@ type Config struct {
 	Activity *view.Activity
 	// Replay prepares the Machine for Machine.Replay. It must not be set for a replica.
 	Replay bool
+	// MaxFeatureLevel is the highest level that the Machine accepts. Zero selects graph.CurrentFeatureLevel.
+	MaxFeatureLevel uint32
 
 	// OnOwnersChanged is called after a change to the slot-to-shard assignment becomes visible to readers.
 	OnOwnersChanged func(graph.Owners)
@@ -115,6 +117,9 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.Memory == nil {
 		cfg.Memory = NewMemory(0)
 	}
+	if cfg.MaxFeatureLevel == 0 {
+		cfg.MaxFeatureLevel = graph.CurrentFeatureLevel
+	}
 	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}, work: workBudget{limit: entryWork}}
 	m.views = view.NewPublisher(cfg.ID, cache, cfg.CounterCache, cfg.Activity, cfg.OnCorrupt)
 	m.prefetcher = prefetch.New(m.views)
@@ -161,6 +166,9 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	m.bulk = &bulkLoader{
 		upload: upload{rows: rows}, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, derived: m.derived,
 		counters: m.counters,
+	}
+	if err := m.loadLevel(); err != nil {
+		return err
 	}
 	if found, err := m.log.load(); err != nil || !found {
 		return err

@@ -28,6 +28,8 @@ type metadata struct {
 	origin     *graph.SplitOrigin // nil if the shard was created at bootstrap
 	recoveries uint64             // number of recoveries from a lost quorum
 
+	featureLevel uint32 // see feature_level.go
+
 	dirty           bool
 	ownersPublished bool
 }
@@ -60,6 +62,9 @@ func (md *metadata) write(b kv.Batch) error {
 	}
 	if md.origin != nil {
 		rows = append(rows, md.rows.row(codec.LocalSplitOrigin, codec.EncodeSplitOrigin(*md.origin)))
+	}
+	if md.featureLevel > graph.FirstFeatureLevel {
+		rows = append(rows, md.rows.row(codec.LocalLevel, codec.EncodeFeatureLevel(md.featureLevel)))
 	}
 	if md.recoveries > 0 {
 		rows = append(rows, md.rows.row(codec.LocalRecoveries, codec.EncodeRecoveries(md.recoveries)))
@@ -126,6 +131,6 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, to
 	lineage.Base = totals
 	return &metadata{
 		rows: child, schema: md.schema, owners: md.owners, lineage: &lineage, recoveries: md.recoveries,
-		origin: &graph.SplitOrigin{Parent: own.Shard, Base: pos}, dirty: true,
+		origin: &graph.SplitOrigin{Parent: own.Shard, Base: pos}, featureLevel: md.featureLevel, dirty: true,
 	}
 }

@@ -130,8 +130,8 @@ func (m *Machine) RenewView() error {
 func (m *Machine) newView() *view.View {
 	v := &view.View{
 		Restoring: m.restore.closed(), Restore: m.restore.shared(), Load: m.meta.bulk,
-		RestoreIdleAt: m.restore.idleAt(),
-		Schema:        m.meta.schema, Owners: m.meta.owners, Descriptor: m.meta.own,
+		RestoreIdleAt: m.restore.idleAt(), FeatureLevel: m.meta.featureLevel,
+		Schema: m.meta.schema, Owners: m.meta.owners, Descriptor: m.meta.own,
 		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
 		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills, Purge: m.purge.running,

@@ -132,6 +132,8 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2),
 		codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))
+	s.upgrade()
+	s.apply(s.machines[0], true, codec.EncodeRaiseLevel(nextLevel))
 	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
 	s.apply(s.machines[0], true, (&codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}).Encode())
 	s.split(1, 2, graphtest.ThreeQuarterSlot)

@@ -53,6 +53,11 @@ func (u *upload) shared() *graph.Upload {
 
 // applyUpload applies one step of a restore or bulk load and returns the shard's status.
 func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
+	if cmd.Op == codec.UploadOpBegin {
+		if err := m.raiseLevel(cmd.FeatureLevel); err != nil {
+			return nil, err
+		}
+	}
 	var res codec.DeliverResult
 	u := &m.bulk.upload
 	switch {

@@ -58,6 +58,9 @@ type View struct {
 	// Outbox holds the outbox rows that are not yet in Snapshot.
 	Outbox []codec.SharedRow
 
+	// FeatureLevel is the shard's level. A command that is proposed later may use the formats of that level.
+	FeatureLevel uint32
+
 	Schema   *graph.Schema
 	Timeline graph.Timeline
 	refs     atomic.Int64 // includes the publisher's reference

@@ -12,6 +12,7 @@ import (
 	"io"
 	"log/slog"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/shard"
@@ -41,7 +42,7 @@ func Open(cfg node.Config, out io.Writer) (*Dir, error) {
 	}
 	lastMap, err := catalog.NewFile(dir.MapPath()).Load()
 	if err == nil { // A recovery must not modify data that a newer version has written.
-		err = cluster.CheckMembership(lastMap, "", catalog.CurrentLevel)
+		err = cluster.CheckMembership(lastMap, "", graph.CurrentFeatureLevel)
 	}
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())

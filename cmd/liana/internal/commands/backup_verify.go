@@ -15,7 +15,6 @@ import (
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
@@ -115,9 +114,9 @@ func openBackup(cmd *cobra.Command, env *cli.Env, args []string) (*backup.Reposi
 }
 
 func checkLevel(what string, level uint32) error {
-	if level > catalog.CurrentLevel {
+	if level > graph.CurrentFeatureLevel {
 		return fmt.Errorf("%s requires feature level %d, but this binary supports level %d; upgrade liana",
-			what, level, catalog.CurrentLevel)
+			what, level, graph.CurrentFeatureLevel)
 	}
 	return nil
 }
@@ -222,7 +221,6 @@ func (a *unpackedBackup) close() error {
 func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint) error {
 	return a.Replay(ctx, p.time, func(add func(row []byte) error) error {
 		return readChain(ctx, env, repo, p.chain, func(s *backup.Segment) (err error) {
-			a.level = max(a.level, s.FeatureLevel)
 			for i := 0; i < len(s.Rows) && err == nil; i++ {
 				err = add(s.Rows[i])
 			}
@@ -236,7 +234,7 @@ func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.
 func unpackBackup(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, scratch string,
 ) (a *unpackedBackup, err error) {
-	a = &unpackedBackup{level: m.FeatureLevel}
+	a = &unpackedBackup{}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, a.close())
@@ -268,6 +266,10 @@ func unpackBackup(
 		err = a.replay(ctx, env, repo, m)
 	}
 	if err != nil {
+		return a, err
+	}
+	// The level in a manifest comes from one node's cluster map, which can lag behind the shards.
+	if a.level, err = a.FeatureLevel(); err != nil {
 		return a, err
 	}
 	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make

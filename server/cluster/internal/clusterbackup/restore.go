@@ -16,6 +16,7 @@ import (
 // Restorer begins a restore in all shards.
 type Restorer interface {
 	Schema() *graph.Schema
+	ObserveFeatureLevel(level uint32)
 	BeginRestore(ctx context.Context, position graph.Position, schema []byte) ([]graph.UploadShard, error)
 }
 
@@ -31,6 +32,7 @@ func (c *Coordinator) BeginRestore(
 			"%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			graph.ErrRestore, need, have)
 	}
+	c.shards.ObserveFeatureLevel(req.GetLevel()) // The shards must have the level before they get the rows.
 	backupSchema, err := graph.DecodeSchema(req.GetSchema())
 	if err != nil {
 		return nil, nil, err

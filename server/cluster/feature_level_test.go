@@ -1,0 +1,40 @@
+package cluster
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+)
+
+func TestFeatureLevelPassesBetweenMapAndShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		maps := catalog.NewMapCache(&catalog.Map{Version: 1, Level: 2})
+		shards := graph.NewMetadata(1, nil, nil, time.Now)
+		proposed := make(chan uint32, 10)
+		edit := func(_ context.Context, _ uint64, e catalog.Edit) error {
+			proposed <- e.(*catalogv1.RaiseLevel).GetLevel()
+			return nil
+		}
+		go syncFeatureLevel(t.Context(), maps, shards, edit, slog.New(slog.DiscardHandler))
+		synctest.Wait()
+		if got := shards.FeatureLevel(); got != 2 || len(proposed) > 0 {
+			t.Fatalf("got level %d and %d edits, want level 2 and none", got, len(proposed))
+		}
+
+		shards.ObserveFeatureLevel(3) // A shard has kept a level that the recovered catalog has lost.
+		select {
+		case level := <-proposed:
+			if level != 3 {
+				t.Errorf("proposed level %d, want 3", level)
+			}
+		case <-time.After(time.Minute):
+			t.Error("the shard's level was not proposed to the catalog")
+		}
+	})
+}
