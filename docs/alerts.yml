@@ -73,6 +73,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} deletes expired edges more than a minute late, so reads still return them.'
           description: 'See liana_shard_expiry_lag_seconds. Look for a burst of expiries or an unavailable shard.'
+      - alert: LianaClockOffset
+        expr: 'liana_health_problems{condition="clock_offset"} > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} is more than a second from the cluster time.'
+          description: 'See liana_clock_offset_seconds, and check the time synchronization of the machine.'
+      - alert: LianaLogTimeAhead
+        expr: 'liana_health_problems{condition="log_time_ahead"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A shard on {{ $labels.instance }} has a log time that is ahead of the clocks, so expiry is paused.'
+          description: 'Correct the clocks, and run liana cluster reset-clock.'
       - alert: LianaHealthUnknown
         expr: 'liana_health_problems{condition="unconfirmed"} > 0'
         for: 5m

@@ -75,6 +75,30 @@ tests:
             exp_annotations:
               summary: 'A certificate from node.pem on a has expired.'
               description: 'New connections that depend on it fail. Renew it as security.md describes.'
+  - name: a wrong clock causes a warning, and a log that is ahead is critical
+    interval: 5m
+    input_series:
+      - series: 'liana_health_problems{job="liana",instance="a",condition="clock_offset"}'
+        values: '0 1 1 1 0'
+      - series: 'liana_health_problems{job="liana",instance="a",condition="log_time_ahead"}'
+        values: '0 1 1 1 0'
+    alert_rule_test:
+      - {eval_time: 5m, alertname: LianaClockOffset, exp_alerts: []}
+      - eval_time: 15m
+        alertname: LianaClockOffset
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, condition: clock_offset, severity: warning}
+            exp_annotations:
+              summary: 'The clock of a is more than a second from the cluster time.'
+              description: 'See liana_clock_offset_seconds, and check the time synchronization of the machine.'
+      - eval_time: 15m
+        alertname: LianaLogTimeAhead
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, condition: log_time_ahead, severity: critical}
+            exp_annotations:
+              summary: 'A shard on a has a log time that is ahead of the clocks, so expiry is paused.'
+              description: 'Correct the clocks, and run liana cluster reset-clock.'
+      - {eval_time: 20m, alertname: LianaLogTimeAhead, exp_alerts: []}
   - name: a lasting expiry lag causes a warning, until the shard has caught up
     interval: 5m
     input_series:

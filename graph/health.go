@@ -28,6 +28,8 @@ type ReplicaHealth struct {
 	BulkLoad string
 	// ExpiryLag is how far the deletion of expired edges is behind schedule. It is 0 on a follower.
 	ExpiryLag time.Duration
+	// LogAhead is how far the log time is ahead of the cluster time. It is 0 on a follower, and for a small lead.
+	LogAhead time.Duration
 }
 
 // StuckOutbox describes a queue of updates that are not reaching their destination shard. That

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/kv"
 )
 
 // Metadata is what a node knows about the cluster as a whole: the schema, the timeline, the owners
@@ -19,10 +20,11 @@ type Metadata struct {
 	firstTimeline Timeline // the timeline before any restore
 	pageKey       []byte
 	clock         func() time.Time
+	checkClock    func() error // may be nil
 }
 
 // NewMetadata returns a Metadata that has no schema yet. timeline is the one with which the cluster
-// was created. The clock is used to validate client timestamps.
+// was created. The clock returns the cluster time.
 func NewMetadata(timeline Timeline, o Owners, pageKey []byte, clock func() time.Time) *Metadata {
 	md := &Metadata{firstTimeline: timeline, pageKey: pageKey, clock: clock}
 	md.timeline.Store(uint64(timeline))
@@ -122,5 +124,20 @@ func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
 // PageKey returns the key that signs pagination tokens.
 func (md *Metadata) PageKey() []byte { return md.pageKey }
 
-// NowMicros returns the node's clock in Unix microseconds.
+// NowMicros returns the cluster time in Unix microseconds.
 func (md *Metadata) NowMicros() int64 { return md.clock().UnixMicro() }
+
+// SetClockCheck sets the function that reports whether the clock can be trusted yet. Call it before md is shared.
+func (md *Metadata) SetClockCheck(check func() error) { md.checkClock = check }
+
+// CheckClock returns a retryable error if NowMicros may be wrong, because the node has just started. Such a node
+// leads no shard, so the error matches kv.ErrNotLeader.
+func (md *Metadata) CheckClock() error {
+	if md.checkClock == nil {
+		return nil
+	}
+	if err := md.checkClock(); err != nil {
+		return fmt.Errorf("%w%.0w", err, kv.ErrNotLeader)
+	}
+	return nil
+}

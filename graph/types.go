@@ -77,7 +77,7 @@ type Mutation struct {
 	Op       Op
 	Type     EdgeType
 	Src, Dst uint64
-	Time     int64  // Unix microseconds; 0 uses the leader's clock
+	Time     int64  // Unix microseconds; 0 uses the shard's log time
 	Props    []byte // encoded Attributes; a delete may have only labels, and then removes only those
 	Quota    *Quota // if non-nil, charged 1 when the edge is created
 
@@ -95,8 +95,7 @@ type Mutation struct {
 	ReturnCount bool
 
 	// The server sets the remaining fields. Their values may change when a request is retried.
-	TimeAssigned bool        // Time comes from the leader's clock
-	DstState     VertexState // state of the destination according to the router
+	DstState VertexState // state of the destination according to the router
 }
 
 // Wait selects when a write is acknowledged.

@@ -73,6 +73,9 @@ func validateExpiry(field string, at, now int64, hasID bool) error {
 // NormalizeMutations validates mutations in place. It orders the endpoints of symmetric edges so
 // that Src is the smaller ID, and clears the fields that a delete ignores.
 func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
+	if err := md.CheckClock(); err != nil {
+		return err
+	}
 	now := md.NowMicros()
 	return validateWrites("mutations", len(ms), func(i int) *WriteID { return &ms[i].ID },
 		func(i int, field func(string) string) error { return normalizeMutation(s, field, &ms[i], now) })
@@ -227,6 +230,9 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 
 // ValidateEdits validates a batch of counter edits.
 func (md *Metadata) ValidateEdits(es []CounterEdit) error {
+	if err := md.CheckClock(); err != nil {
+		return err
+	}
 	s, now := md.Schema(), md.NowMicros()
 	return validateWrites("edits", len(es), func(i int) *WriteID { return &es[i].ID },
 		func(i int, field func(string) string) error { return validateEdit(s, field, &es[i], now) })
@@ -335,6 +341,9 @@ func (md *Metadata) ValidateJobRequest(req JobRequest) error {
 		return Invalidf("before", "microseconds since 1970, in 1971 or later, or 0 for now",
 			"%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000", c.Before)
 	default:
+		if err := md.CheckClock(); err != nil {
+			return err
+		}
 		if err := validateTime("before", c.Before, md.NowMicros()); err != nil {
 			return err
 		}

@@ -70,8 +70,10 @@ type KeyValidator interface {
 type LogEntry struct {
 	Index, Term uint64
 	// Now is the timestamp that the leader assigned to the entry, in microseconds since the Unix
-	// epoch. It never decreases from one entry to the next.
+	// epoch. It decreases only in an entry with RewoundFrom.
 	Now int64
+	// RewoundFrom is the previous entry's Now if an operator has set the time back with this entry, or 0.
+	RewoundFrom int64
 	// Elapsed is the total time during which the shard has had a leader, in microseconds. It is used
 	// to expire the request IDs that deduplicate retries. It ignores wall clocks and never runs
 	// faster than real time.

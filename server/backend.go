@@ -7,6 +7,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/clock"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
@@ -48,6 +49,7 @@ type Attachment struct {
 	Node     Node
 	Stores   []Store
 	Disk     *diskspace.Monitor // may be nil
+	Clock    *clock.Clock       // may be nil
 	Cluster  backend.Cluster
 	Cache    backend.Cache // may be nil
 	Backup   backend.Backup

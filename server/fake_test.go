@@ -250,7 +250,9 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 	return out, nil
 }
 
-func (f *fakeBackend) Owners() graph.Owners     { return graph.InitialOwners(2) }
+func (f *fakeBackend) Owners() graph.Owners { return graph.InitialOwners(2) }
+func (f *fakeBackend) NowMicros() int64     { return time.Now().UnixMicro() }
+
 func (f *fakeBackend) Timeline() graph.Timeline { return 7 }
 
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }

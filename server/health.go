@@ -14,6 +14,9 @@ func (a *Attachment) NodeHealth() health.Node {
 		free, level := a.Disk.State()
 		n.DiskLow, n.DiskFree = level != diskspace.OK, free
 	}
+	if a.Clock != nil {
+		n.ClockProblem = a.Clock.Problem()
+	}
 	if a.BrokenLinks != nil {
 		n.BrokenLinks = a.BrokenLinks()
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/goldentest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/diskspace"
@@ -63,7 +64,10 @@ func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	defer stop(t, s)
 	monitor := diskspace.NewMonitor(t.TempDir(), 1, slog.New(slog.DiscardHandler))
 	defer monitor.Close()
+	now := clock.New(clock.System(), "n")
+	now.Observe(nil, 0)
 	s.Attach(Attachment{Cluster: fakeCluster{}, Backend: newFakeBackend(), Node: Node{Version: "v"}, Disk: monitor,
+		Clock:  now,
 		Stores: []Store{{Name: "state", Stats: func() kv.Stats { return kv.Stats{DiskBytes: 77} }}}})
 	conn := dial(t, s)
 	if _, err := pb.NewGraphClient(conn).HasEdge(testCtx(t), hasRequest); err != nil {

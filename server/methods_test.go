@@ -32,7 +32,8 @@ func TestMethodTable(t *testing.T) {
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
-			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
+			Cluster/SplitShard Cluster/SetReplication Cluster/ResetClock
+			Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
 			Backup/ReadChangeLogs Changes/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
 			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,
 	} {

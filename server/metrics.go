@@ -148,6 +148,10 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		expiries = append(expiries, a.Certificates()...)
 	}
 	emit.certificates(expiries)
+	if a.Clock != nil && a.Clock.Check() == nil {
+		emit.gauge("liana_clock_offset_seconds", "How far the node's wall clock is ahead of the cluster time.",
+			a.Clock.Reading().Offset().Round(time.Millisecond).Seconds())
+	}
 	if a.Disk != nil {
 		free, level := a.Disk.State()
 		emit.gauge("liana_disk_free_bytes", "Free space on the file system of the data directory.", float64(free))

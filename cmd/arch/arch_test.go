@@ -23,7 +23,7 @@ const (
 // includes all sub-packages.
 type layer struct {
 	pkg     string
-	imports []string // Every package may also import kv/wait, and tests may import any package.
+	imports []string // Every package may also import kv/wait and kv/clock. Tests may import any package.
 }
 
 // layers is the import table, from the lowest layer up. It must cover every package.
@@ -33,6 +33,7 @@ var layers = []layer{
 	{"kv", []string{"kv/wire"}},
 	{"kv/invariants", nil},
 	{"kv/wait", nil},
+	{"kv/clock", nil},
 	{"kv/extsort", nil},
 	{"kv/goldentest", nil},
 	{"kv/expiry", []string{"kv"}},
@@ -503,7 +504,7 @@ func checkImport(t *testing.T, name string, allowed []string, imp string, inTest
 		target := strings.TrimPrefix(imp, module+"/")
 		if within(target, "cmd") && command(target) != command(name) {
 			t.Errorf("%s imports %s, part of another command", name, target)
-		} else if !inTest && target != "kv/wait" && !matches(allowed, target) {
+		} else if !inTest && target != "kv/wait" && target != "kv/clock" && !matches(allowed, target) {
 			t.Errorf("%s imports %s; it may import %v", name, target, allowed)
 		}
 		return

@@ -109,7 +109,7 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 			out = append(out, graph.ReplicaHealth{
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
 				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
-				SlowApply: r.applyProblem(),
+				SlowApply: r.applyProblem(), LogAhead: r.LogAhead(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
@@ -127,6 +127,14 @@ func (r *Replica) applyProblem() string {
 
 // ExpiryLag returns how far the deletion of expired edges is behind schedule. It is 0 on a follower.
 func (r *Replica) ExpiryLag() time.Duration { return time.Duration(r.expiryLag.Load()) }
+
+// LogAhead returns shard.Shard.LogAhead, or 0 if the replica has not started.
+func (r *Replica) LogAhead() time.Duration {
+	if group := r.Group(); group != nil {
+		return group.LogAhead()
+	}
+	return 0
+}
 
 // RecordSweep updates ExpiryLag after a round of sweeps, which began at now in Unix microseconds. The lag is
 // the age of the oldest due entry. It grows by at most the length of a round, because an imported or restored

@@ -47,7 +47,7 @@ func (s *Set) UploadInProgress() string {
 		case v == nil || !r.Views.IsLeader():
 		case v.Load.InProgress():
 			return "a bulk load"
-		case v.Restoring || v.Restore != nil && time.Now().UnixMicro() < v.RestoreIdleAt:
+		case v.Restoring, v.Restore != nil && s.cfg.Meta.NowMicros() < v.RestoreIdleAt:
 			return "a restore"
 		}
 	}

@@ -41,6 +41,9 @@ func (r *Router) Ranking(ctx context.Context, def *graph.RankingDef, limit int) 
 // mergeRankings merges the rankings of all shards. It starts over if a shard has split, or if the clock of a
 // shard has already advanced the window. A shard can advance its window on request, but cannot move it back.
 func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit int) (graph.Ranking, error) {
+	if err := r.meta.CheckClock(); err != nil {
+		return graph.Ranking{}, err
+	}
 	since := def.Since(r.meta.NowMicros())
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		owners := r.meta.Owners()

@@ -1,26 +1,52 @@
-package store
+package store_test
 
-import "testing"
+import (
+	"testing"
+	"time"
 
-// Timestamps keep increasing across small backward steps of the clock, but follow large
-// corrections.
-func TestEdgeClock(t *testing.T) {
-	const now, hour = int64(1_700_000_000_000_000), int64(3_600_000_000)
-	var clock edgeClock
-	for _, c := range []struct{ now, want int64 }{
-		{now, now},
-		{now, now + 1},           // the clock has not advanced
-		{now - 500_000, now + 2}, // the clock steps back by half a second
-		{now + 10, now + 10},     // the clock advances again
-		{now + hour, now + hour}, // the clock jumps an hour ahead
-		{now + 20, now + 20},     // the clock is corrected
-		{now + 20, now + 21},     // timestamps keep increasing after the correction
-		{now - hour, now - hour}, // the clock jumps an hour back
-		{now + 30, now + 30},     // the clock is corrected
-		{now + 30 - maxClockLeadMicros, now + 30 - maxClockLeadMicros},
-	} {
-		if got := clock.next(c.now); got != c.want {
-			t.Errorf("at %d: %d, want %d", c.now-now, got-now, c.want-now)
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+)
+
+// A clear is ordered with the writes of another shard, whichever of the two has the later log time.
+func TestClearAcrossShardsWithDifferentLogTimes(t *testing.T) {
+	t.Parallel()
+	schema, err := graph.ParseSchema([]byte(`
+vertices: [{name: user, id: 1}]
+edges: [{name: follow, id: 1, from: user, to: user, conflicts: {by_time: 7d}}]
+`))
+	graphtest.Must(t, err)
+	start := time.Now()
+	for source := range 2 {
+		pair := storetest.NewPair(t, func(node int, c *store.Config) {
+			c.Schema = schema
+			c.Now = func() time.Time { return start.Add(time.Duration(node) * 30 * time.Second) }
+		})
+		router := pair.Routers[0]
+		fan, star := pair.UserOn(source), graph.Vertex{Type: 1, ID: pair.UserOn(1 - source)}
+		followAndClear := func(before int64) (follows bool) {
+			add := []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: fan, Dst: star.ID}}
+			_, _, err := router.Mutate(t.Context(), add, graph.WaitBoth)
+			graphtest.Must(t, err)
+			list := graph.Clear{Type: 1, Dir: graph.In, Before: before}
+			_, err = router.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexClear, Vertex: star, Clear: list})
+			graphtest.Must(t, err)
+			storetest.Eventually(t, "the clear has ended", func() bool {
+				job, err := router.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: star})
+				return err == nil && !job.Clearing
+			})
+			return pair.Nodes[source].Has(1, fan, star.ID)
+		}
+		if followAndClear(0) {
+			t.Errorf("source on node %d: a follow has survived a later clear", source)
+		}
+		// This follower has no tombstone of its own. The second clear only waits for all deliveries.
+		home := pair.Nodes[source].Store.Meta().Owners().OfShard(uint32(source))
+		fan = graphtest.IDInSlots(1, home.First, home.Last, 10)
+		if !followAndClear(start.Add(-time.Hour).UnixMicro()) {
+			t.Errorf("source on node %d: an earlier clear has removed a follow", source)
 		}
 	}
 }

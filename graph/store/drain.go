@@ -27,6 +27,7 @@ type drainer struct {
 	started, finished, wanted int                    // numbers of rounds
 	pending                   []codec.StreamPosition // shards that the current round still waits for
 	pausedUntil               time.Time
+	edgeTime                  int64 // the next round advances the clock of every shard to this time
 }
 
 // request asks for n rounds that have not started yet, and returns the number of the last one.
@@ -34,6 +35,9 @@ func (d *drainer) request(n int) int {
 	d.wanted = max(d.wanted, d.started+n)
 	return d.started + n
 }
+
+// announce makes the next round ensure that all shards assign only times after edgeTime.
+func (d *drainer) announce(edgeTime int64) { d.edgeTime = max(d.edgeTime, edgeTime) }
 
 // advance starts or continues a round if one is wanted. It does not wait for deliveries.
 func (d *drainer) advance(ctx context.Context) {
@@ -66,6 +70,7 @@ func (d *drainer) startRound(ctx context.Context) bool {
 		d.pending = append(d.pending, codec.StreamPosition{Shard: desc.Shard, Position: res.Cursor})
 	}
 	d.started++
+	d.edgeTime = 0
 	return true
 }
 
@@ -82,5 +87,5 @@ func (d *drainer) poll(ctx context.Context) error {
 func (d *drainer) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
 	defer cancel()
-	return d.execute(ctx, shard, codec.EncodeDrain(pos))
+	return d.execute(ctx, shard, codec.Drain{Position: pos, EdgeTime: d.edgeTime}.Encode())
 }

@@ -22,7 +22,7 @@ type fakeOutboxes struct {
 func (f *fakeOutboxes) execute(_ context.Context, shard uint32, cmd []byte) (codec.DeliverResult, error) {
 	f.queries, f.clock = f.queries+1, f.clock.Add(time.Second)
 	res := codec.DeliverResult{Cursor: f.position[shard], Owners: f.owners}
-	if pos, _ := codec.Decode[uint64](cmd[1:]); graph.Position(pos) > f.drained[shard] {
+	if drain, _ := codec.Decode[codec.Drain](cmd[1:]); drain.Position > f.drained[shard] {
 		res.Rejected = "records remain"
 	}
 	return res, f.err

@@ -57,6 +57,8 @@ type jobID struct {
 type jobWait struct {
 	since time.Time // when the worker first saw the job
 	pass  int       // the last pass in which it saw the job
+	// edgeTime covers the tombstones of the job. Once it has ended, all shards must assign later times.
+	edgeTime int64
 	// round is the drain round that a deletion or clear waits for, or 0. It is valid while the job's
 	// codec.Mark.LastRequest equals lastRequest.
 	round       int
@@ -67,7 +69,7 @@ func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, tran
 	return &jobWorker{
 		replicas: replicas, edgesPerSecond: cfg.JobEdgesPerSecond, log: cfg.Logger, waits: map[jobID]*jobWait{},
 		hasPeers: cfg.HasPeers, markDelay: max(graph.NoMarksTTL, cfg.MaxStaleness) + markDelayMargin,
-		drainer: drainer{meta: meta, execute: transport.Execute, now: cfg.Now},
+		drainer: drainer{meta: meta, execute: transport.Execute, now: time.Now},
 	}
 }
 
@@ -115,7 +117,7 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	for _, job := range v.Jobs {
 		id := jobID{r.ID, job.Job}
 		if w.waits[id] == nil {
-			w.waits[id] = &jobWait{since: time.Now()}
+			w.waits[id] = &jobWait{since: time.Now(), edgeTime: v.EdgeTime}
 		}
 		w.waits[id].pass = w.pass
 	}
@@ -241,6 +243,7 @@ func (w *jobWorker) canEnd(job *codec.RunningJob, wait *jobWait) bool {
 		return true // A late edge to a hidden vertex is hidden on arrival.
 	}
 	if wait.round == 0 || wait.lastRequest != job.LastRequest {
+		w.drainer.announce(wait.edgeTime)
 		wait.round, wait.lastRequest = w.drainer.request(rounds), job.LastRequest
 	}
 	return w.drainer.finished >= wait.round

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// readCounter reads one counter. If the counter has expired by this node's clock but not by the
+// readCounter reads one counter. If the counter has expired by the cluster time but not by the
 // shard's replicated clock, readCounter first advances the replicated clock through Raft. Otherwise
 // the expired counter could reappear under a leader with a slower clock.
 func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (counter.Counter, error) {

@@ -130,7 +130,8 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 			due := v.NextExpiry <= max(now, v.Now) || v.NextRequestIDExpiry <= v.Elapsed ||
 				v.Retention.NextTrimTime(v.Position) <= now
 			v.Release()
-			if due {
+			// If the log is far ahead, either it or the cluster time is wrong. Deleting can wait for the operator.
+			if due && r.LogAhead() == 0 {
 				sweeps.Go(func() { r.RecordSweep(sweepExpired(ctx, r, next), expiryInterval, now) })
 			} else {
 				r.RecordSweep(false, expiryInterval, now)

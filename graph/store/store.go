@@ -67,7 +67,9 @@ type Config struct {
 	// Admit, if non-nil, may reject a write, for example with graph.ErrDiskFull.
 	Admit  func(deleting bool) error
 	Logger *slog.Logger
-	Now    func() time.Time // the default is time.Now
+	Now    func() time.Time // returns the cluster time; the default is time.Now
+	// CheckClock, if non-nil, returns an error until Now can be trusted.
+	CheckClock func() error
 }
 
 func (c Config) withDefaults() (Config, error) {
@@ -144,6 +146,7 @@ func Open(cfg Config) (*Store, error) {
 // assemble connects the components without starting them.
 func assemble(cfg *Config) *Store {
 	meta := graph.NewMetadata(cfg.Timeline, cfg.Owners, cfg.PageKey, cfg.Now)
+	meta.SetClockCheck(cfg.CheckClock)
 	replicas := replica.NewSet(replica.Config{
 		Node: cfg.Node, Store: cfg.Store, Meta: meta, Lists: cfg.Lists, CacheBytes: cfg.CacheBytes,
 		WriteBufferBytes: cfg.WriteBufferBytes, MaxStaleness: cfg.MaxStaleness, Logger: cfg.Logger,
@@ -218,7 +221,7 @@ func (s *Store) Ready() error {
 	if !s.reconciler.initialized.Load() {
 		return errors.New("shards are starting")
 	}
-	return s.Replicas.CheckServing()
+	return cmp.Or(s.Replicas.CheckServing(), s.meta.CheckClock())
 }
 
 // Meta returns the cluster metadata that the store keeps up to date.

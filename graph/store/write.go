@@ -21,7 +21,6 @@ type Writer struct {
 	checkDisk       func(deleting bool) error
 	maxBacklogBytes int
 	maxBacklogAge   time.Duration
-	clock           edgeClock
 }
 
 // admit blocks while a backup has paused writes. It returns an error if the disk has no space

@@ -18,6 +18,9 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 	if err := w.meta.ValidateEdits(edits); err != nil {
 		return nil, err
 	}
+	if err := w.checkCounterExpiries(edits); err != nil {
+		return nil, err
+	}
 	needsSpace := slices.ContainsFunc(edits, func(e graph.CounterEdit) bool {
 		return e.Kind != counter.Read && e.Kind != counter.Remove
 	})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
@@ -23,8 +22,6 @@ const (
 	minContinuation = 256
 	// mutationOverheadBytes is the estimated size of an encoded mutation without its properties.
 	mutationOverheadBytes = 40
-	// maxClockLeadMicros is how far assigned timestamps may run ahead of the wall clock.
-	maxClockLeadMicros = int64(time.Second / time.Microsecond)
 )
 
 // Mutate applies mutations and returns one result for each, and a consistency token. Mutations with
@@ -42,8 +39,10 @@ func (w *Writer) Mutate(
 	if err := w.meta.NormalizeMutations(schema, mutations); err != nil {
 		return nil, nil, err
 	}
+	if err := w.checkEdgeExpiries(schema, mutations); err != nil {
+		return nil, nil, err
+	}
 	p := w.newPendingWrite(schema, mutations, wait)
-	w.assignTimestamps(schema, p.mutations)
 	onlyDeletes := !slices.ContainsFunc(mutations, func(m graph.Mutation) bool { return m.Op != graph.OpDelete })
 	if err := w.admit(ctx, onlyDeletes); err != nil {
 		return nil, nil, err
@@ -74,35 +73,6 @@ func (w *Writer) Mutate(
 		}
 	}
 	return p.results, nil, nil
-}
-
-// assignTimestamps assigns a time to each edge that has none. This happens on the leader instead of
-// the forwarding node, whose clock could be wrong enough for the leader to reject the time.
-func (w *Writer) assignTimestamps(schema *graph.Schema, mutations []graph.Mutation) {
-	for i := range mutations {
-		m := &mutations[i]
-		if def, _ := schema.EdgeTypeByID(m.Type); m.Time == 0 && (m.Op != graph.OpDelete || def.ConflictWindow > 0) {
-			m.Time, m.TimeAssigned = w.clock.next(w.meta.NowMicros()), true
-		}
-	}
-}
-
-// edgeClock issues increasing timestamps, so that edges keep their order of arrival.
-type edgeClock struct{ last atomic.Int64 }
-
-// next returns now, or the microsecond after the previous timestamp if that is later. If the result would be
-// more than maxClockLeadMicros ahead, next assumes that the wall clock was corrected and returns now.
-func (c *edgeClock) next(now int64) int64 {
-	for {
-		last := c.last.Load()
-		t := max(now, last+1)
-		if t-now > maxClockLeadMicros {
-			t = now
-		}
-		if c.last.CompareAndSwap(last, t) {
-			return t
-		}
-	}
 }
 
 // pendingWrite is the state of one Mutate call.

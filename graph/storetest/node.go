@@ -39,7 +39,7 @@ type Node struct {
 	StoreDir string // directory of the storage engines; the default is Dir
 	InMemory bool
 	Config   store.Config
-	Clock    shard.Clock         // the default is the system clock
+	Clock    shard.Clock         // the default follows Config.Now
 	Limits   shard.Limits        // zero fields select the defaults
 	FS       *pebbletest.CrashFS // the default is the real file system
 
@@ -82,7 +82,7 @@ func (n *Node) TryOpen() error {
 	var err error
 	n.Raft, err = shard.OpenNode(shard.NodeConfig{
 		State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db"), Heartbeat: 20 * time.Millisecond,
-		Clock:  n.Clock,
+		Clock:  n.clock(),
 		Limits: n.Limits,
 	})
 	graphtest.Must(n.T, err)
@@ -94,6 +94,16 @@ func (n *Node) TryOpen() error {
 		n.closeStores()
 	}
 	return err
+}
+
+// clock returns the clock of the Raft logs, or nil for the system clock. Request IDs do not expire on a
+// clock that follows Config.Now.
+func (n *Node) clock() shard.Clock {
+	if n.Clock != nil || n.Config.Now == nil {
+		return n.Clock
+	}
+	now := n.Config.Now
+	return func() (time.Time, time.Duration) { return now(), 0 }
 }
 
 // OpenStores opens only the storage engines.

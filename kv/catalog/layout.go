@@ -20,6 +20,8 @@ type ClusterStatus struct {
 	// LowDisk holds the nodes whose free disk space is below the required minimum. They reject
 	// writes to the shards that they lead.
 	LowDisk map[string]bool
+	// WrongClock holds the nodes whose clocks are far from the cluster time.
+	WrongClock map[string]bool
 	// Leaders maps shard IDs to their leader nodes, if known.
 	Leaders map[uint32]string
 	// ShareLeader holds the shards that should have the same leader if they have the same replicas.

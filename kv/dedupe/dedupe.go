@@ -85,11 +85,21 @@ type Config struct {
 	WriterBytes int
 }
 
-// Clock is the time at which a command is applied, in microseconds. Both fields come from the Raft
-// log and never decrease.
+// Clock is the time at which a command is applied, in microseconds. All fields come from the Raft log.
 type Clock struct {
 	Now     int64 // leader-assigned time since the Unix epoch ("log time")
-	Elapsed int64 // measures Window; never advances faster than real time
+	Elapsed int64 // measures Window; never decreases, and never advances faster than real time
+	// RewoundFrom is the latest value from which Now has been set back, or 0.
+	RewoundFrom int64
+}
+
+// mayHaveForgotten reports whether the record of a request that was created at the given time can have
+// expired. After a rewind, that includes the requests of clients that shared the wrong clock.
+func (c Clock) mayHaveForgotten(created int64) bool {
+	if created < c.Now-Window {
+		return true
+	}
+	return created > c.Now+Window && created <= c.RewoundFrom+Window
 }
 
 // ID identifies a write across its attempts. It has either Request, or Writer and Sequence. A write with
@@ -225,7 +235,7 @@ func (t *Table) Find(req Request, clk Clock) (_ Status, result []byte, err error
 		return Retry, rec.result, nil
 	}
 	// An old request could be a retry whose record has expired, and would then be applied twice.
-	if at, ok := uuidV7Time(req.id.Request); ok && at < clk.Now-Window {
+	if at, ok := uuidV7Time(req.id.Request); ok && clk.mayHaveForgotten(at) {
 		return TooOld, nil, nil
 	}
 	return req.id.unsaved(), nil, nil

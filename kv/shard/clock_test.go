@@ -4,6 +4,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv/clock"
 )
 
 // manualClock is a Clock that the test controls.
@@ -35,64 +37,9 @@ func (c *manualClock) advance(d time.Duration) { c.move(d, d) }
 // jump moves only the wall clock.
 func (c *manualClock) jump(d time.Duration) { c.move(d, 0) }
 
-// logTimeSince returns the current timestamp of c minus from. It first corrects c if a sample is due.
-func logTimeSince(c *leaderClock, from int64) time.Duration {
-	if c.sampleDue() {
-		c.observe(localOffset(c.read))
-	}
-	wall, _ := c.timestamp()
-	return time.Duration(wall-from) * time.Microsecond
-}
-
-func newTestLeaderClock() (*manualClock, *leaderClock, int64) {
-	h := newManualClock()
-	c := newLeaderClock(h.read, localOffset(h.read))
-	from, _ := c.timestamp()
-	return h, c, from
-}
-
-func TestClockIgnoresBriefJump(t *testing.T) {
-	for _, jump := range []time.Duration{time.Hour, -time.Hour, 24 * 365 * time.Hour} {
-		h, c, from := newTestLeaderClock()
-		for i := range 150 {
-			h.jump(jump) // The 150 s loop takes two samples, too few to accept the jump.
-			h.advance(time.Second)
-			if got, want := logTimeSince(c, from), time.Duration(i+1)*time.Second; got != want {
-				t.Fatalf("jump %v: after %v log time had moved %v", jump, want, got)
-			}
-			h.jump(-jump)
-			h.advance(0)
-		}
-	}
-}
-
-func TestClockAcceptsJumpAfterThreeSamples(t *testing.T) {
-	h, c, from := newTestLeaderClock()
-	h.jump(8 * time.Hour) // Simulate a suspended machine.
-	for range 2 {
-		h.advance(time.Minute)
-		if got := logTimeSince(c, from); got > time.Hour {
-			t.Fatalf("log time jumped by %v before the third sample", got)
-		}
-	}
-	h.advance(time.Minute)
-	if got, want := logTimeSince(c, from), 8*time.Hour+3*time.Minute; got != want {
-		t.Fatalf("after three samples: got %v, want %v", got, want)
-	}
-}
-
-func TestClockFollowsSmallCorrections(t *testing.T) {
-	h, c, from := newTestLeaderClock()
-	h.jump(400 * time.Millisecond)
-	h.advance(time.Minute)
-	if got, want := logTimeSince(c, from), time.Minute+400*time.Millisecond; got != want {
-		t.Fatalf("got %v, want %v", got, want)
-	}
-}
-
 func TestLogTimeAheadOfWallTimeRunsAtHalfSpeed(t *testing.T) {
 	h := newManualClock()
-	c := newLeaderClock(h.read, localOffset(h.read))
+	c := newLeaderClock(h.read)
 	now, _ := c.timestamp()
 	ahead := now + time.Hour.Microseconds()
 	c.advanceTo(ahead) // an earlier leader's clock was an hour ahead
@@ -108,7 +55,7 @@ func TestLogTimeAheadOfWallTimeRunsAtHalfSpeed(t *testing.T) {
 
 func TestClockBefore1970ReadsAs1970(t *testing.T) {
 	h := &manualClock{wall: time.UnixMicro(-5), mono: 0}
-	if wall, inTerm := newLeaderClock(h.read, localOffset(h.read)).timestamp(); wall != 0 || inTerm != 0 {
+	if wall, inTerm := newLeaderClock(h.read).timestamp(); wall != 0 || inTerm != 0 {
 		t.Errorf("timestamp = %d, %d; want 0, 0", wall, inTerm)
 	}
 }
@@ -117,9 +64,12 @@ func TestClockBefore1970ReadsAs1970(t *testing.T) {
 // stall.
 func TestBriefClockJumpDoesNotAffectEntries(t *testing.T) {
 	h := newManualClock()
-	r := newMemNode(t, func(c *NodeConfig) { c.Clock = h.read }).start(1)
+	cluster := clock.New(h.read, "n1")
+	cluster.Observe(nil, 0)
+	r := newMemNode(t, func(c *NodeConfig) { c.Clock = cluster.Read }).start(1)
 	r.add(1, "a")
 	h.jump(time.Hour)
+	cluster.Observe(nil, 0)
 	r.add(1, "a")
 	h.jump(-time.Hour)
 	h.advance(5 * time.Second)
@@ -158,43 +108,29 @@ func TestDeduplicationClockIgnoresWrongWallTime(t *testing.T) {
 	}
 }
 
-// Log time follows the majority of the clocks, both at the start of a term and during it.
-func TestWrongLeaderClockIsOutvoted(t *testing.T) {
-	withFakeClock(t, func(t *testing.T) {
-		clocks := map[string]*manualClock{}
-		tc := newCluster(t, 3, func(c *NodeConfig) {
-			h := newManualClock()
-			clocks[c.NodeID] = h
-			c.Clock = h.read
-		})
-		tc.bootstrap()
-		tc.add("a")
-		tc.waitForConvergence()
-		right, _ := clocks["n2"].read()
-		tc.makeFirstLeader()
-		clocks["n1"].jump(time.Hour)
-		pass := func(d time.Duration) {
-			for _, h := range clocks {
-				h.advance(d)
-			}
-			right = right.Add(d)
-		}
-		check := func(when string) {
-			t.Helper()
-			tc.add("a")
-			if got := tc.leader().Status().Now - right.UnixMicro(); got < -5_000_000 || got > 5_000_000 {
-				t.Errorf("%s: log time is %v off", when, time.Duration(got)*time.Microsecond)
-			}
-		}
-		for range 5 { // Take more samples than are needed to accept a clock jump.
-			pass(61 * time.Second)
-			tc.add("a")
-			time.Sleep(20 * time.Millisecond) // Sampling is asynchronous.
-		}
-		check("in the same term")
-		tc.makeLeader(tc.nodes[1].shards[1])
-		check("under another leader")
-		tc.makeFirstLeader()
-		check("after reelection")
-	})
+// A rewind survives a restart, and does not shorten the time for which retries are recognized.
+func TestRewindClockKeepsElapsedTime(t *testing.T) {
+	h := newManualClock()
+	h.jump(time.Hour)
+	r := newMemNode(t, func(c *NodeConfig) { c.Clock = h.read }).start(1)
+	h.advance(5 * time.Second)
+	r.add(1, "a")
+	h.jump(-time.Hour)
+	if got := r.shards[1].LogAhead(); got != time.Hour {
+		t.Errorf("LogAhead = %v, want 1h", got)
+	}
+	if err := r.shards[1].RewindClock(ctx(t)); err != nil {
+		t.Fatal(err)
+	}
+	r.close()
+	history := r.machines[1].history
+	before, rewind := history[len(history)-2], history[len(history)-1]
+	now, _ := h.read()
+	if rewind.Now != now.UnixMicro() || rewind.RewoundFrom != before.Now || rewind.Elapsed != before.Elapsed {
+		t.Errorf("got the entry %+v after %+v", rewind, before)
+	}
+	r.start(1)
+	if got := r.shards[1].LogAhead(); got != 0 {
+		t.Errorf("LogAhead = %v after a restart, want 0", got)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/clock"
 )
 
 // NodeConfig holds the resources and settings that the shards of a node share.
@@ -35,8 +36,11 @@ type NodeConfig struct {
 	Dial func(ctx context.Context, nodeID string) (net.Conn, error)
 	// Logger receives shard and Raft events. By default they are discarded.
 	Logger *slog.Logger
-	// Clock provides the timestamps of Raft log entries. The default is SystemClock.
+	// Clock provides the timestamps of Raft log entries. The default is the system clock.
 	Clock Clock
+	// ConfirmClock, if non-nil, reports whether Clock can be trusted yet. A new leader calls it with the
+	// node IDs of its shard's voters, and accepts no requests until it returns true. It must not block.
+	ConfirmClock func(shard uint32, voters []string) bool
 	// Heartbeat is Raft's heartbeat, election and lease timeout on a standalone node, where Dial is
 	// nil. Such a node's replicas become leaders one to two timeouts after they start. The default is
 	// 50 ms and the minimum 10 ms.
@@ -92,7 +96,7 @@ func setDefault[T comparable](p *T, value T) {
 func (c *NodeConfig) setDefaults() {
 	setDefault(&c.Logger, slog.New(slog.DiscardHandler))
 	if c.Clock == nil {
-		c.Clock = SystemClock()
+		c.Clock = clock.System()
 	}
 	if c.OnFault == nil {
 		c.OnFault = func(uint32, error) {}

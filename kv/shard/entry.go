@@ -24,6 +24,7 @@ const (
 	kindCommands entryKind = 1
 	kindOpenTerm entryKind = 2
 	kindTick     entryKind = 3
+	kindRewind   entryKind = 4 // sets the log time back; may have commands
 )
 
 // logEntry is the decoded payload of a Raft command entry.
@@ -74,7 +75,8 @@ func decodeEntry(b []byte) (logEntry, error) {
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an invalid header", len(b))
 	case e.kind == kindCommands && (count < 1 || count > MaxEntryCommands),
 		(e.kind == kindOpenTerm || e.kind == kindTick) && count != 0,
-		e.kind < kindCommands || e.kind > kindTick:
+		e.kind == kindRewind && count > MaxEntryCommands,
+		e.kind < kindCommands || e.kind > kindRewind:
 		return logEntry{}, kv.Corruptionf("log entry of kind %d cannot have %d commands", e.kind, count)
 	}
 	if count > 0 {

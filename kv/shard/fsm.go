@@ -52,6 +52,7 @@ type fsm struct {
 
 	written      atomic.Pointer[snapshot.Applied]
 	appliedIndex atomic.Uint64 // copy of applied.Index that can be read without mu
+	logTime      atomic.Int64  // applied.Now after the last command entry
 	freshness    freshness
 	entries      atomic.Uint64 // entries applied since startup
 	applyTime    stopwatch     // runs during ApplyBatch
@@ -214,9 +215,13 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 			return applyResult{}, err
 		}
 		advanceClocks(&next, log.Term, e)
-		results, err = s.machine.Apply(kv.LogEntry{
-			Index: log.Index, Term: log.Term, Now: next.Now, Elapsed: next.Elapsed, Commands: e.commands,
-		})
+		entry := kv.LogEntry{Index: log.Index, Term: log.Term, Now: next.Now, Elapsed: next.Elapsed}
+		entry.Commands = e.commands
+		if next.Now < s.applied.Now {
+			entry.RewoundFrom = s.applied.Now
+		}
+		s.logTime.Store(next.Now)
+		results, err = s.machine.Apply(entry)
 		if err != nil {
 			return applyResult{}, err
 		}
@@ -236,7 +241,9 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 // Raft term but appended in another, p.Elapsed does not advance, because e.inTerm counts from the
 // start of the wrong term.
 func advanceClocks(p *snapshot.Applied, term uint64, e logEntry) {
-	p.Now = max(p.Now, e.wall)
+	if e.wall > p.Now || e.kind == kindRewind {
+		p.Now = e.wall
+	}
 	switch {
 	case e.kind == kindOpenTerm:
 		p.TermBase = p.Elapsed

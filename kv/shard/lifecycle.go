@@ -17,9 +17,8 @@ import (
 func (s *Shard) start(row replicaRow) error {
 	s.proposer = &proposer{
 		shard: s.id, limits: s.node.cfg.Limits, raft: s.raft, fsm: s.fsm, log: s.log,
-		queue: s.queue, clock: s.node.cfg.Clock, sampleClocks: s.sampleClocks,
-		notify: make(chan bool, 16), samples: make(chan clockSample),
-		opened: make(chan openTermResult), stop: make(chan struct{}),
+		queue: s.queue, clock: s.node.cfg.Clock, confirmClock: s.confirmClock,
+		notify: make(chan bool, 16), opened: make(chan openTermResult), stop: make(chan struct{}),
 		lock: make(chan struct{}, 1), inflight: make([]atomic.Pointer[inflightEntry], s.node.cfg.Limits.MaxInflight),
 	}
 	if err := s.startRaft(row); err != nil {

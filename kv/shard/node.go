@@ -73,7 +73,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 	}
 	n.host = transport.NewHost(transport.Config{
 		NodeID: own.nodeID, ClusterID: cfg.ClusterID, HeartbeatTimeout: cfg.raftTimeout(),
-		Logger: cfg.Logger, Clock: cfg.Clock, Dial: cfg.Dial, Lookup: n.lookupReplica,
+		Logger: cfg.Logger, Dial: cfg.Dial, Lookup: n.lookupReplica,
 		OnNodeDown: n.notifyAll((*override.Raft).NodeDown), OnNodeSilent: n.notifyAll((*override.Raft).NodeSilent),
 	})
 	n.pauses = newPauseDetector(cfg.PeerHeartbeat / 2)

@@ -30,12 +30,12 @@ type proposer struct {
 	log    *raftlog.Log
 	clock  Clock
 
-	sampleClocks func() (int64, error)
+	confirmClock func() bool
+	rewind       atomic.Bool // the next entry sets the log time back
 
-	notify  chan bool // leadership changes from Raft
-	samples chan clockSample
-	opened  chan openTermResult
-	stop    chan struct{}
+	notify chan bool // leadership changes from Raft
+	opened chan openTermResult
+	stop   chan struct{}
 
 	// lock is a semaphore that guards the fields below. A worker holds it from taking commands until
 	// Raft has accepted them, which keeps them in order.
@@ -89,8 +89,6 @@ func (p *proposer) run() {
 			} else {
 				p.locked(p.stepDown)
 			}
-		case sample := <-p.samples:
-			p.locked(func() { p.handleClockSample(sample) })
 		case result := <-p.opened:
 			p.locked(func() { p.handleOpenTerm(result) })
 		case <-p.retry.C:
@@ -110,46 +108,24 @@ func (p *proposer) locked(do func()) {
 	<-p.lock
 }
 
-// becomeLeader handles this replica's election. It starts querying the voters' clocks, because the
-// timestamp of the term's first log entry depends on them.
+// becomeLeader handles this replica's election. The term opens only once the node's clock is confirmed,
+// because a wrong timestamp would stay in the log.
 func (p *proposer) becomeLeader() {
 	if p.openTerm.Load() != 0 {
 		p.stepDown() // The queue must be closed while there is no term clock.
 	}
 	p.leadership++
 	p.isLeader, p.termClock = true, nil
-	p.startClockSample()
-}
-
-func (p *proposer) startClockSample() {
-	sample := clockSample{leadership: p.leadership}
-	p.awaiting.Go(func() {
-		sample.offset, sample.err = p.sampleClocks()
-		select {
-		case p.samples <- sample:
-		case <-p.stop:
-		}
-	})
-}
-
-// handleClockSample uses a sample of the voters' clocks to timestamp and propose the term's first
-// entry. If that entry was already proposed, it adjusts the leader's clock instead.
-func (p *proposer) handleClockSample(sample clockSample) {
-	switch {
-	case sample.leadership != p.leadership || !p.isLeader:
-	case sample.err != nil && p.termClock == nil:
+	if !p.confirmClock() {
 		p.retry.Reset(openTermRetryDelay)
-	case sample.err != nil: // Ignore the failure. The clocks are sampled again in a minute.
-	case p.termClock != nil:
-		p.termClock.observe(sample.offset)
-	default:
-		p.proposeOpenTerm(sample.offset)
+		return
 	}
+	p.proposeOpenTerm()
 }
 
 // proposeOpenTerm proposes a new leader's first command entry, which is empty. Until that entry is
 // applied, the state may lack acknowledged writes from earlier terms.
-func (p *proposer) proposeOpenTerm(offset int64) {
+func (p *proposer) proposeOpenTerm() {
 	// Raft never completes an entry that is in flight when it shuts down. Count the entry before
 	// checking closing, so that either Shard.drain waits for it or it is not proposed.
 	p.futures.Add(1)
@@ -157,7 +133,7 @@ func (p *proposer) proposeOpenTerm(offset int64) {
 	if p.closing.Load() {
 		return
 	}
-	p.termClock = newLeaderClock(p.clock, offset)
+	p.termClock = newLeaderClock(p.clock)
 	wall, _ := p.termClock.timestamp()
 	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
 	// the FSM does not need the field for a term's first entry.
@@ -255,8 +231,9 @@ func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture
 	if len(e.commands) == 0 && !tick {
 		return nil
 	}
-	if p.termClock.sampleDue() {
-		p.startClockSample()
+	if p.rewind.Swap(false) {
+		e.kind = kindRewind
+		p.termClock.rewind()
 	}
 	e.wall, e.inTerm = p.termClock.timestamp()
 	p.entriesProposed.Add(1)

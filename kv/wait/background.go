@@ -9,8 +9,7 @@ import (
 // Background returns a low-priority context. With that context, Yield sleeps for as long as the
 // caller has worked since the last sleep, so the caller uses at most half a core.
 func Background(ctx context.Context) context.Context {
-	r := &throttle{}
-	r.since.Store(time.Now().UnixNano())
+	r := &throttle{start: time.Now()}
 	return context.WithValue(ctx, throttleKey{}, r)
 }
 
@@ -19,8 +18,11 @@ func IsBackground(ctx context.Context) bool { return ctx.Value(throttleKey{}) !=
 
 type throttleKey struct{}
 
-// throttle holds the end of the last sleep in Unix nanoseconds.
-type throttle struct{ since atomic.Int64 }
+// throttle holds the end of the last sleep on the monotonic clock.
+type throttle struct {
+	start time.Time
+	since atomic.Int64 // nanoseconds after start
+}
 
 // timeSlice is how long background work runs before it sleeps.
 const timeSlice = 2 * time.Millisecond
@@ -32,11 +34,11 @@ func Yield(ctx context.Context) error {
 	if !ok {
 		return ctx.Err()
 	}
-	worked := time.Duration(time.Now().UnixNano() - r.since.Load())
+	worked := time.Since(r.start) - time.Duration(r.since.Load())
 	if worked < timeSlice {
 		return ctx.Err()
 	}
 	err := Sleep(ctx, worked)
-	r.since.Store(time.Now().UnixNano())
+	r.since.Store(int64(time.Since(r.start)))
 	return err
 }

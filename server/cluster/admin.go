@@ -29,7 +29,7 @@ func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 // RecordBackup implements backend.Cluster.
 func (a *admin) RecordBackup(ctx context.Context, archiveTime int64) error {
 	return a.catalog.editForOperator(ctx, catalog.AnyVersion,
-		&catalogv1.RecordBackup{Time: cmp.Or(archiveTime, time.Now().Unix()), Archive: archiveTime != 0})
+		&catalogv1.RecordBackup{Time: cmp.Or(archiveTime, a.nodes.now().Unix()), Archive: archiveTime != 0})
 }
 
 // ArchiveTime implements backend.Cluster.
@@ -69,6 +69,9 @@ func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNo
 		Id: n.ID, PeerAddr: n.PeerAddr, GrpcAddr: n.GRPCAddr, Zone: n.Zone, State: n.State.String(),
 		Reachable: rep != nil,
 		Level:     n.Level,
+	}
+	if reading := ReadingOf(rep); reading.Confirmed {
+		out.ClockOffsetMs = new(reading.Offset().Round(time.Millisecond).Milliseconds())
 	}
 	if n.Gateway {
 		out.Roles = append(out.Roles, "gateway")

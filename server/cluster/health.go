@@ -21,6 +21,8 @@ const (
 	// pollIntervalPerNode is multiplied by the number of nodes to get the poll interval, so that each
 	// node sends at most about 10 requests per second.
 	pollIntervalPerNode = 100 * time.Millisecond
+	// unconfirmedSpeedup shortens the interval while the node cannot serve because its time is not confirmed.
+	unconfirmedSpeedup = 10
 	// pollGrace is how overdue a poll may be before the previous result is discarded.
 	pollGrace = 5 * time.Second
 )
@@ -31,10 +33,12 @@ type pollResult struct {
 	expires time.Time
 }
 
-// healthPoller polls all nodes in the background to collect the input for health checks.
+// healthPoller polls all nodes in the background to collect the input for health checks and for the
+// cluster time.
 type healthPoller struct {
 	catalog  *catalogClient
 	nodes    *nodeClients
+	clocks   *clockSync
 	lastPoll atomic.Pointer[pollResult]
 }
 
@@ -46,13 +50,18 @@ func (h *healthPoller) run(ctx context.Context) {
 	caughtUp := false
 	for interval := firstPollInterval; ctx.Err() == nil; interval *= 2 {
 		mp := h.nodes.Map()
-		reports := h.nodes.Poll(ctx, mp)
+		reports, samples := h.nodes.pollWithClocks(ctx, mp)
+		h.clocks.observe(mp, samples)
 		cluster := clusterHealth(h.nodes.self, mp, reports)
 		if cluster != nil && !caughtUp {
 			cluster.NotCaughtUp = checkCaughtUp(h.nodes.self, mp, reports)
 			caughtUp = cluster.NotCaughtUp == nil
 		}
-		interval = min(interval, max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode))
+		limit := max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode)
+		if h.clocks.clock.Check() != nil {
+			limit /= unconfirmedSpeedup
+		}
+		interval = min(interval, limit)
 		h.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace)})
 		_ = wait.Sleep(ctx, interval)
 	}

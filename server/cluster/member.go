@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -28,6 +29,8 @@ type Config struct {
 	Self  catalog.Node
 	Node  *shard.Node
 	State kv.Store
+	// Clock is the cluster time. The Member keeps it synchronized with the other nodes.
+	Clock *clock.Clock
 	// Disk, if non-nil, provides the free space that this node reports to others.
 	Disk *diskspace.Monitor
 	// Maps holds the latest known cluster map. Initially that is the map loaded from File.
@@ -117,15 +120,18 @@ func (m *Member) Attach(shards Shards) {
 		node: cfg.Node, shards: shards, catalog: m.catalog.replica, createdAt: map[string]time.Time{},
 	}
 	m.shards = shards
-	m.reporter = &reporter{self: cfg.Self.ID, maps: cfg.Maps, replicas: replicas, disk: cfg.Disk, warnings: warnings}
+	m.reporter = &reporter{
+		self: cfg.Self.ID, maps: cfg.Maps, replicas: replicas, disk: cfg.Disk, warnings: warnings, clock: cfg.Clock,
+	}
 	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter}
 	nodes := &nodeClients{self: cfg.Self.ID, maps: cfg.Maps, pool: cfg.Pool, replicas: replicas, reporter: m.reporter}
 	checker := clustercheck.New(nodes, shards)
+	clocks := &clockSync{self: cfg.Self.ID, clock: cfg.Clock, log: cfg.Log}
 	m.api = adminAPI{
 		admin:         &admin{catalog: m.catalog, nodes: nodes},
 		schemaManager: &schemaManager{catalog: m.catalog, shards: shards, log: cfg.Log},
 		keyManager:    &keyManager{catalog: m.catalog, file: cfg.File, auth: cfg.Guard, log: cfg.Log},
-		healthPoller:  &healthPoller{catalog: m.catalog, nodes: nodes},
+		healthPoller:  &healthPoller{catalog: m.catalog, nodes: nodes, clocks: clocks},
 		Checker:       checker,
 		Scrubber:      clustercheck.NewScrubber(checker, cfg.ScrubInterval, m.catalog.replica.isLeader, cfg.Log),
 	}

@@ -3,8 +3,10 @@ package cluster
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/clock"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/cluster/internal/clustercheck"
 	"github.com/lianadb/liana/server/peer"
@@ -25,27 +27,40 @@ func (c *nodeClients) Map() *catalog.Map { return c.maps.Map() }
 // Poll requests a status report from every node and returns the reports keyed by node ID.
 // Unreachable nodes are omitted.
 func (c *nodeClients) Poll(ctx context.Context, mp *catalog.Map) nodeReports {
+	reports, _ := c.pollWithClocks(ctx, mp)
+	return reports
+}
+
+// now returns the cluster time.
+func (c *nodeClients) now() time.Time { return c.reporter.clock.Now() }
+
+// pollWithClocks is like Poll, but also returns a sample of each node's clocks.
+func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (nodeReports, map[string]clock.Sample) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	out := nodeReports{}
+	samples := map[string]clock.Sample{}
 	for _, n := range mp.Nodes {
 		if n.State == catalog.Removed {
 			continue
 		}
 		wg.Go(func() {
+			_, sent := c.reporter.clock.Read()
 			res, err := c.report(ctx, n.ID)
 			if err != nil {
 				return
 			}
+			_, received := c.reporter.clock.Read()
 			mu.Lock()
 			out[n.ID] = res
+			samples[n.ID] = clock.Sample{Reading: ReadingOf(res), Sent: sent, Received: received}
 			mu.Unlock()
 		})
 	}
 	wg.Wait()
-	return out
+	return out, samples
 }
 
 func (c *nodeClients) report(ctx context.Context, node string) (*peerv1.GetReplicasResponse, error) {

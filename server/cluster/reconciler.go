@@ -111,6 +111,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 	groups := raftGroups(reports)
 	status := l.clusterStatus(mp, groups, now)
 	status.LowDisk = lowDiskNodes(reports)
+	status.WrongClock = wrongClockNodes(reports)
 	if !l.spreadLeaders {
 		status.ShareLeader = l.leaderPolicy.ShareLeader(mp, status.Leaders, cpuOf(reports), now)
 	}
@@ -125,6 +126,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 		l.proposeEdits(ctx, mp, slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status),
 			l.gatewayEdits(mp, now), l.levelEdits(mp, now)))
 		l.balanceLeaders(ctx, mp, reports, groups, status)
+		l.resignIfClockIsWrong(ctx, mp, groups[catalogShard], status)
 	}
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
 		group, ok := groups[s.ID]
@@ -216,7 +218,8 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 }
 
 func (l *reconciler) reportFinished(kind graph.JobKind, shard uint32, description string) {
-	l.onFinished(graph.FinishedJob{Kind: kind, Shard: shard, Description: description, EndTime: time.Now().UnixMicro()})
+	now := l.nodes.now().UnixMicro()
+	l.onFinished(graph.FinishedJob{Kind: kind, Shard: shard, Description: description, EndTime: now})
 }
 
 // describeFinishedMove describes the move that was in progress in s. It abbreviates node IDs.
@@ -292,7 +295,7 @@ func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, edits []
 // balanceLeaders transfers shard leadership to the nodes that catalog.PreferredLeaders chooses. It skips
 // shards with a replica move in progress, and never transfers to a replica that has failed or has a
 // slow disk. It makes one transfer per round. Transfers away from a node that is low on disk space
-// are exempt from this limit, because that node rejects writes.
+// or has a wrong clock are exempt from this limit.
 func (l *reconciler) balanceLeaders(
 	ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup,
 	status catalog.ClusterStatus,
@@ -305,7 +308,23 @@ func (l *reconciler) balanceLeaders(
 			continue
 		}
 		l.schedule(ctx, mp, s, group, change{kind: changeTransferLeader, shard: id, node: node, replica: m.replica})
-		if !status.LowDisk[group.leader] {
+		if !status.LowDisk[group.leader] && !status.WrongClock[group.leader] {
+			return
+		}
+	}
+}
+
+// resignIfClockIsWrong transfers the leadership of the catalog away from a node with a wrong clock.
+func (l *reconciler) resignIfClockIsWrong(
+	ctx context.Context, mp *catalog.Map, group raftGroup, status catalog.ClusterStatus,
+) {
+	if !status.WrongClock[group.leader] || mp.Catalog.Moving != nil {
+		return
+	}
+	for _, m := range group.members {
+		if m.canLead() && !status.WrongClock[m.node] {
+			transfer := change{kind: changeTransferLeader, shard: catalogShard, node: m.node, replica: m.replica}
+			l.schedule(ctx, mp, &mp.Catalog, group, transfer)
 			return
 		}
 	}

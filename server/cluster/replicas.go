@@ -160,6 +160,7 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	st := g.Status()
 	rep.Replica, rep.Leader, rep.Applied, rep.Term = st.Replica, st.IsLeader, st.Applied, st.Term
 	rep.LeaderNode, _ = g.Leader()
+	rep.LogAhead = g.LogAhead() > 0
 	switch {
 	case st.Fault != nil:
 		setFault(rep, st.Fault)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/clock"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/diskspace"
@@ -19,6 +20,7 @@ type reporter struct {
 	maps     *catalog.MapCache
 	replicas *localReplicas
 	disk     *diskspace.Monitor // may be nil
+	clock    *clock.Clock
 	warnings *warningList
 	local    Local
 	meter    loadMeter
@@ -26,6 +28,8 @@ type reporter struct {
 }
 
 func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
+	// Read the clock first, so that Replica.LogAhead reflects any correction that the reading shows.
+	reading := r.clock.Reading()
 	replicas, err := r.replicas.report()
 	if err != nil {
 		return nil, err
@@ -40,7 +44,7 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 		Problems: health.Encode(self.Problems()), HasSink: self.HasSink,
 		Upload: shards.UploadInProgress(), HasPinnedSnapshots: shards.HasPinnedSnapshots(),
 		UsedCores: load.cpu.Used, IdleCores: load.cpu.Idle,
-		SpareCores: load.spareCores, AutoSplits: r.splitter.describe(),
+		SpareCores: load.spareCores, AutoSplits: r.splitter.describe(), Clock: encodeReading(reading),
 	}
 	if disk := r.disk; disk != nil {
 		free, level := disk.State()

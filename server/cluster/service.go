@@ -26,6 +26,9 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err := s.catalog.waitForInitialMap(ctx); err != nil {
 		return nil, err
 	}
+	if req.GetClockOnly() {
+		return &peerv1.JoinResponse{Clock: encodeReading(s.reporter.clock.Reading())}, nil
+	}
 	if id := req.GetClusterId(); id == "" || id == s.catalog.maps.Map().ClusterID {
 		if err := s.register(ctx, req); err != nil {
 			return nil, err

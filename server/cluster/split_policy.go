@@ -195,6 +195,9 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 		return "a backup, an export or a sink's snapshot"
 	}
 	for _, p := range health.Evaluate(health.Node{}, clusterHealth("", mp, reports)).Problems {
+		if p.Condition == health.ClockOffset {
+			continue // No shard depends on the wall clock of one node.
+		}
 		// A split can relieve a full disk or a lag, and gateways take no part in it.
 		n, lag := mp.Node(p.Node), p.Condition == health.SinkLagging || p.Condition == health.ExpiryLagging
 		if p.Condition != health.DiskLow && !lag && (n == nil || n.Storage) {

@@ -48,12 +48,14 @@ const (
 	DiskLow            Condition = "disk_low"
 	SinkStopped        Condition = "sink_stopped"
 	SinkResumeRequired Condition = "sink_resume_required"
+	LogTimeAhead       Condition = "log_time_ahead"
 	Unconfirmed        Condition = "unconfirmed"
 	NodeUnreachable    Condition = "node_unreachable"
 	LinkBroken         Condition = "link_broken"
 	UnderReplicated    Condition = "under_replicated"
 	DiskSlow           Condition = "disk_slow"
 	ApplySlow          Condition = "apply_slow"
+	ClockOffset        Condition = "clock_offset"
 	SinkLagging        Condition = "sink_lagging"
 	ExpiryLagging      Condition = "expiry_lagging"
 	NotServing         Condition = "not_serving"
@@ -63,8 +65,8 @@ const (
 // Conditions returns all conditions, the most severe first.
 func Conditions() []Condition {
 	return []Condition{
-		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, Unconfirmed,
-		NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow,
+		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
+		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
 		SinkLagging, ExpiryLagging, NotServing, BulkLoad,
 	}
 }
@@ -73,9 +75,9 @@ func Conditions() []Condition {
 // condition, such as one reported by a node that runs a newer version.
 func (c Condition) State() State {
 	switch c {
-	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped:
+	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
-	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow,
+	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
 		SinkLagging, ExpiryLagging, NotServing, BulkLoad:
 		return Degraded
 	}

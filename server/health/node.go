@@ -21,6 +21,8 @@ type Node struct {
 	DiskLow  bool
 	DiskFree uint64 // bytes
 	Replicas []graph.ReplicaHealth
+	// ClockProblem is the result of clock.Clock.Problem.
+	ClockProblem string
 	// HasSink is true if the node is configured to publish changes.
 	HasSink bool
 	Sinks   []Sink
@@ -54,14 +56,9 @@ const maxExpiryLag = time.Minute
 func (n Node) Problems() []Problem {
 	var out []Problem
 	add := func(c Condition, shard *uint32, blocksReadiness bool, cause any) {
-		message, _, _ := strings.Cut(fmt.Sprint(cause), "\n") // A stack trace may follow.
-		message = strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], "")
-		if shard != nil {
-			prefix := fmt.Sprintf("shard %d: ", *shard)
-			message = prefix + strings.TrimPrefix(message, prefix)
-		}
 		out = append(out, Problem{
-			Condition: c, Node: n.ID, Shard: shard, Message: message, blocksReadiness: blocksReadiness,
+			Condition: c, Node: n.ID, Shard: shard, Message: formatMessage(shard, cause),
+			blocksReadiness: blocksReadiness,
 		})
 	}
 	slowDisk, explained := "", false
@@ -87,6 +84,10 @@ func (n Node) Problems() []Problem {
 		if r.SlowApply != "" {
 			add(ApplySlow, &r.Shard, false, r.SlowApply)
 		}
+		if r.LogAhead > 0 {
+			add(LogTimeAhead, &r.Shard, false, fmt.Sprintf("the log is %v ahead of the cluster time, so expiry is "+
+				"paused; correct the clocks and run `liana cluster reset-clock`", r.LogAhead.Round(time.Second)))
+		}
 		if r.SlowDisk != "" {
 			slowDisk = r.SlowDisk
 		}
@@ -104,6 +105,9 @@ func (n Node) Problems() []Problem {
 	if slowDisk != "" {
 		add(DiskSlow, nil, false, slowDisk)
 	}
+	if n.ClockProblem != "" {
+		add(ClockOffset, nil, false, n.ClockProblem)
+	}
 	if n.DiskLow {
 		add(DiskLow, nil, false,
 			fmt.Sprintf("writes are rejected because only %d bytes are free (see disk.reserve_bytes)", n.DiskFree))
@@ -117,4 +121,15 @@ func (n Node) Problems() []Problem {
 		}
 	}
 	return out
+}
+
+// formatMessage returns Problem.Message for a cause. shard may be nil.
+func formatMessage(shard *uint32, cause any) string {
+	message, _, _ := strings.Cut(fmt.Sprint(cause), "\n") // A stack trace may follow.
+	message = strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], "")
+	if shard == nil {
+		return message
+	}
+	prefix := fmt.Sprintf("shard %d: ", *shard)
+	return prefix + strings.TrimPrefix(message, prefix)
 }

@@ -16,7 +16,7 @@ import (
 func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32, error) {
 	d, id, cfg := n.discovery, n.dir.Identity(), n.cfg.Cluster
 	n.member = cluster.New(cluster.Config{
-		Self: d.self, Node: n.stores.Shards, State: n.stores.State, Disk: n.disk,
+		Self: d.self, Node: n.stores.Shards, State: n.stores.State, Disk: n.disk, Clock: n.clock,
 		Maps: d.maps, File: d.mapFile, Pool: d.pool,
 		DeadAfter: cfg.DeadAfter, GatewayTimeout: cfg.GatewayTimeout, MaxDead: cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval, AutoSplit: cfg.AutoSplit,

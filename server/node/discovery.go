@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/auth"
@@ -30,6 +31,7 @@ type discovery struct {
 	self    catalog.Node // this node; its ID is set once the data directory is open
 	seeds   []string     // cluster.join without this node's own address
 	version string
+	clock   clock.Source
 	dial    func(addr string) (*peer.Client, error)
 	log     *slog.Logger
 
@@ -49,7 +51,7 @@ type addrOverride struct{ actual, stale string }
 
 func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
 	d := &discovery{
-		self: self, version: host.Version, log: log, maps: catalog.NewMapCache(nil),
+		self: self, version: host.Version, clock: host.clock(), log: log, maps: catalog.NewMapCache(nil),
 		overrides: map[string]addrOverride{},
 		seeds:     slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
 		dial: func(addr string) (*peer.Client, error) {

@@ -3,12 +3,11 @@ package node
 import (
 	"log/slog"
 	"net"
-	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/pebblekv"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -27,7 +26,7 @@ type Host struct {
 
 	// The remaining fields override defaults in tests.
 
-	Clock        shard.Clock
+	Clock        clock.Source
 	FS           pebblekv.FS
 	Listen       server.ListenFunc
 	Dial         peer.DialFunc // connects to peers and to Redis
@@ -36,14 +35,12 @@ type Host struct {
 	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions
 }
 
-func (h Host) wallClock() func() time.Time {
+// clock returns the wall clock and the monotonic clock of the machine.
+func (h Host) clock() clock.Source {
 	if h.Clock == nil {
-		return time.Now
+		return clock.System()
 	}
-	return func() time.Time {
-		wall, _ := h.Clock()
-		return wall
-	}
+	return h.Clock
 }
 
 func (h Host) listen(network, addr string) (net.Listener, error) {

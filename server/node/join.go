@@ -162,6 +162,11 @@ func (d *discovery) registerVia(
 		return nil, nil, err
 	}
 	defer client.Close()
+	if req.GetClusterId() == "" {
+		if waiting, err := d.checkClock(ctx, client); waiting != nil || err != nil {
+			return nil, waiting, err
+		}
+	}
 	resp, err := client.Join(ctx, req)
 	if err != nil || resp.GetWaiting() != nil {
 		return nil, resp.GetWaiting(), err

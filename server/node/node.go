@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
@@ -47,6 +48,7 @@ type Node struct {
 	peerCerts *auth.Certificates // nil without cluster.tls
 	discovery *discovery
 	dir       *datadir.Dir
+	clock     *clock.Clock
 	disk      *diskspace.Monitor // nil if the node has no data directory
 	stores    *storage.Stores
 	member    *cluster.Member

@@ -39,6 +39,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	if err := n.openDataDir(ctx); err != nil {
 		return err
 	}
+	n.openClock()
 	if err := n.openStores(); err != nil {
 		return storage.WithRemedy(err, n.dir, n.discovery.maps.Map())
 	}
@@ -151,7 +152,7 @@ func (n *Node) openStores() (err error) {
 		return err
 	}
 	return n.stores.OpenShards(shard.NodeConfig{
-		Dial: n.discovery.pool.Dial, Logger: n.log, Clock: host.Clock,
+		Dial: n.discovery.pool.Dial, Logger: n.log, Clock: n.clock.Read, ConfirmClock: n.confirmClock,
 		Limits: shard.Limits{LogBytes: n.cfg.Storage.RaftLogBytes, TransferBytes: n.cfg.Cluster.moveRate()},
 	})
 }
@@ -172,7 +173,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		CacheBytes: int(n.memory.PageCache), WriteBufferBytes: int(n.memory.WriteBuffer),
 		Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
 		Retention: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
-		Admit:     n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
+		Admit:     n.admitWrite, Logger: n.log, Now: n.clock.Now, CheckClock: n.clock.Check,
 		HasPeers: func() bool { return len(n.discovery.maps.Map().Nodes) != 1 },
 	})
 	if err != nil {
@@ -251,6 +252,7 @@ func (n *Node) attachment() server.Attachment {
 			{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats},
 		},
 		Disk:           n.disk,
+		Clock:          n.clock,
 		Cluster:        n.member.Admin(),
 		ActivityPeers:  peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
 		SinkPeers:      peerClients(n.discovery, func(c *peer.Client) pb.SinkClient { return c.Sink }),

@@ -96,7 +96,7 @@ func (c *Client) checkLen(got, want int) error {
 
 // Join adds the calling node to the remote node's cluster.
 func (c *Client) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
-	return callUnary(ctx, c, true, c.cluster.Join, req)
+	return callUnary(ctx, c, !req.GetClockOnly(), c.cluster.Join, req)
 }
 
 // WatchMap calls apply with each encoded cluster map update that is newer than the given version,
@@ -141,6 +141,11 @@ func (c *Client) ChangeMembers(
 	ctx context.Context, req *peerv1.ChangeMembersRequest,
 ) (*peerv1.ChangeMembersResponse, error) {
 	return callUnary(ctx, c, true, c.cluster.ChangeMembers, req)
+}
+
+// ResetClock makes the node vote for its wall clock, and rewind the logs that are ahead of the cluster time.
+func (c *Client) ResetClock(ctx context.Context) (*peerv1.ResetClockResponse, error) {
+	return callUnary(ctx, c, true, c.cluster.ResetClock, &peerv1.ResetClockRequest{})
 }
 
 // SplitShard splits a shard that the node leads.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -44,8 +44,8 @@ func newMachine(c *Cluster, name string) *Machine {
 // once and outlasts restarts. It does not affect the monotonic clock.
 func (m *Machine) SetClockOffset(offset time.Duration) { m.clockOffset.Store(int64(offset)) }
 
-func (m *Machine) clock() shard.Clock {
-	system := shard.SystemClock()
+func (m *Machine) clock() clock.Source {
+	system := clock.System()
 	return func() (time.Time, time.Duration) {
 		wall, monotonic := system()
 		return wall.Add(time.Duration(m.clockOffset.Load())), monotonic

@@ -25,7 +25,7 @@
 // of the previous attempt is no longer available.
 //
 // A generation number exceeds those of all checkpoints in the destination, so it also increases if a
-// backup is restored into a cluster with different shards. It is at least the wall clock time in
+// backup is restored into a cluster with different shards. It is at least the cluster time in
 // microseconds, so it also increases if the destination has lost its checkpoints.
 //
 // # Exact copies

@@ -118,7 +118,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	if err != nil {
 		return err
 	}
-	a.generation = max(last+1, a.seen+1, Generation(time.Now().UnixMicro()))
+	a.generation = max(last+1, a.seen+1, Generation(a.cfg.Source.NowMicros()))
 	a.position, a.index, a.snapshotBatches = 0, 0, 0
 	pending := Checkpoint{
 		Timeline: a.timeline, Generation: a.generation, Start: start, Pending: true, Schema: schema.Revision(),

@@ -17,6 +17,8 @@ import (
 type Source interface {
 	watch.Annotator
 	Schema() *graph.Schema
+	// NowMicros returns the cluster time in Unix microseconds.
+	NowMicros() int64
 	LeaderShards() []graph.ShardDescriptor
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 }

@@ -162,20 +162,7 @@ func TestFaultsReachANode(t *testing.T) {
 		return err
 	})
 	tc.skew(0, time.Hour)
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		e := like(3, uint64(time.Now().UnixNano()))
-		if _, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: e}); err != nil {
-			t.Fatal(err)
-		}
-		got, err := d.graph.GetEdge(testCtx(t), &pb.GetEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if ahead := time.Until(time.UnixMicro(got.GetEdge().GetTime())); ahead > 55*time.Minute {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the clock is not an hour ahead")
-		}
-	}
+	waitFor(t, "the clock to be an hour ahead", func() bool {
+		return tc.overview().GetNodes()[0].GetClockOffsetMs() > (55 * time.Minute).Milliseconds()
+	})
 }

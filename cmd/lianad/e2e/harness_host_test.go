@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -96,8 +96,8 @@ func (f *faultInjector) apply(line string) {
 }
 
 // clock returns the system clock shifted by the skew.
-func (f *faultInjector) clock() shard.Clock {
-	system := shard.SystemClock()
+func (f *faultInjector) clock() clock.Source {
+	system := clock.System()
 	return func() (time.Time, time.Duration) {
 		wall, monotonic := system()
 		return wall.Add(time.Duration(f.skew.Load())), monotonic

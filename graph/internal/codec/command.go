@@ -35,7 +35,7 @@ const (
 	CmdJobEnd        byte = 0x33 // JobEnd
 	CmdStreamEnd     byte = 0x34 // slot
 	CmdPurge         byte = 0x35 // PurgeStep
-	CmdDrain         byte = 0x36 // position
+	CmdDrain         byte = 0x36 // Drain
 	CmdUpload        byte = 0x38 // UploadCommand
 	CmdRepairInverse byte = 0x40 // []graph.EdgeName
 	CmdAdjust        byte = 0x41 // Adjustment

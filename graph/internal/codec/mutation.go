@@ -10,8 +10,7 @@ import (
 // These flags of a mutation announce its optional fields and hold its Boolean fields. The values are stored,
 // so a new flag goes directly before mutationFlagsEnd.
 const (
-	mutationTimeAssigned = 1 << iota
-	mutationAllowOld
+	mutationAllowOld = 1 << iota
 	mutationHasProps
 	mutationHasQuota
 	mutationHasDstState
@@ -36,8 +35,7 @@ func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
 }
 
 func mutationFlags(m *graph.Mutation) uint64 {
-	return flagIf(m.TimeAssigned, mutationTimeAssigned) |
-		flagIf(m.AllowOld, mutationAllowOld) |
+	return flagIf(m.AllowOld, mutationAllowOld) |
 		flagIf(len(m.Props) > 0, mutationHasProps) |
 		flagIf(m.Quota != nil, mutationHasQuota) |
 		flagIf(m.DstState != graph.VertexActive, mutationHasDstState) |
@@ -70,10 +68,7 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 // AppendMutationArgs appends the fields of m that the client supplied, which must be identical in a
 // retry. It omits the fields that the server sets.
 func AppendMutationArgs(b []byte, m graph.Mutation) []byte {
-	if m.TimeAssigned {
-		m.Time = 0
-	}
-	m.TimeAssigned, m.DstState = false, graph.VertexActive
+	m.DstState = graph.VertexActive
 	return appendMutation(b, &m)
 }
 
@@ -84,7 +79,6 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 		d.Failf("edge mutation has unknown operation %d", m.Op)
 	}
 	flags := decodeFlags(d, "edge mutation", mutationFlagsEnd-1)
-	m.TimeAssigned = flags&mutationTimeAssigned != 0
 	m.AllowOld = flags&mutationAllowOld != 0
 	m.Type, m.Src, m.Dst = graph.EdgeType(d.Uint16()), d.Uvarint(), d.Uvarint()
 	m.Time = d.Varint()

@@ -57,7 +57,14 @@ type Trim struct {
 // Encode returns the command encoded for the Raft log.
 func (t Trim) Encode() []byte { return encode(CmdTrim, t) }
 
-// EncodeDrain returns a command that tests whether a shard has delivered and deleted its outbox
-// records up to pos. It changes nothing. Its result is a DeliverResult that holds the shard's
-// position and slot owners, and that is rejected if such records or rows of dropped types remain.
-func EncodeDrain(pos graph.Position) []byte { return encode(CmdDrain, pos) }
+// Drain is the command that tests whether a shard has delivered and deleted its outbox records up to
+// Position. Its result is a DeliverResult that holds the shard's position and slot owners, and that is
+// rejected if such records or rows of dropped types remain.
+type Drain struct {
+	Position graph.Position
+	// EdgeTime is a time in Unix microseconds. From now on, the shard assigns only later times to writes.
+	EdgeTime int64
+}
+
+// Encode returns the command encoded for the Raft log.
+func (c Drain) Encode() []byte { return encode(CmdDrain, c) }

@@ -137,7 +137,7 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 			t.lastSeen = time.Now()
 		}
 	}
-	if !s.replicas.CanServeStale(r.ID) {
+	if !s.replicas.CanServeStale(r.ID) || s.meta.CheckClock() != nil {
 		return false
 	}
 	now := time.Now()

@@ -38,7 +38,7 @@ type result struct {
 // splitFunc receives the tracker for the slots that a split has moved to a new shard.
 type splitFunc func(child uint32, t *tracker)
 
-// advance makes the bounds valid for the view and the current window. now is the node's clock.
+// advance makes the bounds valid for the view and the current window. now is the cluster time.
 func (t *tracker) advance(
 	ctx context.Context, v *view.View, def *graph.RankingDef, now int64, onSplit splitFunc,
 ) (source, error) {

@@ -174,12 +174,7 @@ func (bl *bulkLoader) commit() {
 		}
 	}
 	bl.derived.restartBackfills(bl.Types)
-	// The change log has no records of the loaded edges. Leave a gap in it, which makes watchers
-	// and caches resynchronize.
-	bl.log.restartAt(bl.log.pos+1, bl.meta.clock.Now)
-	for slot := bl.meta.own.First; slot <= bl.meta.own.Last; slot++ {
-		bl.log.touch(slot)
-	}
+	bl.log.leaveGap(bl.meta.own, bl.meta.clock.Now) // The change log has no records of the loaded edges.
 }
 
 func (bl *bulkLoader) abortStep() {

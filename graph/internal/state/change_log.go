@@ -17,6 +17,7 @@ type changeLog struct {
 	activity *view.Activity
 
 	timeline  graph.Timeline
+	clock     edgeClock
 	pos       graph.Position     // last position assigned
 	floor     graph.Position     // changes up to this position are trimmed
 	retention codec.LogRetention // Marks is nil until the leader has proposed limits
@@ -40,6 +41,7 @@ func (l *changeLog) load() (found bool, err error) {
 		return false, err
 	}
 	l.timeline, l.pos, l.floor, l.storedFloor = meta.Timeline, meta.Position, meta.ChangeFloor, meta.ChangeFloor
+	l.clock = edgeClock{last: meta.EdgeTime, rewoundFrom: meta.RewoundFrom}
 	err = loadRow(l.rows, codec.LocalRetention, &l.retention, codec.DecodeLogRetention)
 	l.retention.Written = meta.ChangeBytes
 	return true, err
@@ -54,7 +56,10 @@ func (l *changeLog) write(b kv.Batch) error {
 		}
 	}
 	l.unwritten, l.unwrittenBytes = nil, 0
-	meta := codec.Meta{Timeline: l.timeline, Position: l.pos, ChangeFloor: l.floor, ChangeBytes: l.retention.Written}
+	meta := codec.Meta{
+		Timeline: l.timeline, Position: l.pos, ChangeFloor: l.floor, ChangeBytes: l.retention.Written,
+		EdgeTime: l.clock.last, RewoundFrom: l.clock.rewoundFrom,
+	}
 	rows := []kv.Row{l.rows.row(codec.LocalMeta, meta.Encode())}
 	if l.retentionDirty {
 		l.retentionDirty = false
@@ -174,12 +179,20 @@ func (l *changeLog) restartAt(pos graph.Position, now int64) {
 	}
 }
 
+// leaveGap discards all logged changes and skips a position, which makes watchers and caches resynchronize.
+func (l *changeLog) leaveGap(own *graph.ShardDescriptor, now int64) {
+	l.restartAt(l.pos+1, now)
+	for slot := own.First; slot <= own.Last; slot++ {
+		l.touch(slot)
+	}
+}
+
 // split logs that slots have moved to a child shard and returns the child's log. The child's
 // positions continue from the parent's, so clients' consistency tokens stay valid.
 func (l *changeLog) split(child shardRows, at graph.Slot, now int64) *changeLog {
 	l.records.Add(&codec.Record{Position: l.reserve(), Kind: codec.RecSplit, Value: int64(child.shard)<<16 | int64(at)})
 	l.finishRow()
-	c := &changeLog{rows: child, timeline: l.timeline, storedFloor: l.pos, retention: l.retention}
+	c := &changeLog{rows: child, timeline: l.timeline, clock: l.clock, storedFloor: l.pos, retention: l.retention}
 	c.retention.Written = 0
 	c.restartAt(l.pos, now)
 	return c

@@ -23,9 +23,16 @@ import (
 // shard accepted at the end of the window, and the difference between their clocks.
 const listTombstoneMargin = time.Hour
 
+// maxTimeLead exceeds the sum of the five minutes by which a client's time may be in the future, and of the
+// difference between the clocks of two shards.
+const maxTimeLead = 10 * time.Minute
+
 // resolveConflict returns 0 if w wins and must be applied, and otherwise its outcome.
 func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, error) {
 	now, exists := ew.meta.clock.Now, w.visible || w.hidden
+	if ew.isFromWrongClock(w.old.Time) {
+		exists = false
+	}
 	switch {
 	case !allowOld && w.edge.Time < now-w.def.ConflictWindow.Microseconds():
 		return graph.RejectedTooOld, nil
@@ -36,14 +43,59 @@ func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, e
 	case exists && graph.CompareAdds(w.edge, w.old) <= 0:
 		return graph.Unchanged, nil
 	}
-	for _, neighbor := range [...]uint64{w.dst, codec.AllNeighbors} {
-		deleted, err := ew.counters.state.Get(codec.TombstoneRef(w.list(), neighbor), now)
-		if err != nil || deleted.Value >= w.edge.Time {
-			return graph.Unchanged, err
-		}
+	deleted, err := ew.lastDelete(w.forwardEdge)
+	if err != nil {
+		return 0, err
+	}
+	if deleted >= w.edge.Time {
+		return graph.Unchanged, nil
 	}
 	w.op = graph.OpUpsert
 	return 0, nil
+}
+
+// lastDelete returns the latest time in the tombstones of an edge and of its source's list, or 0.
+func (ew *edgeWriter) lastDelete(f forwardEdge) (int64, error) {
+	edge, err := ew.tombstone(f.list(), f.dst)
+	if err != nil {
+		return 0, err
+	}
+	list, err := ew.tombstone(f.list(), codec.AllNeighbors)
+	return max(edge, list), err
+}
+
+// tombstone returns the time of the last delete of the edge to neighbor in l, or 0.
+func (ew *edgeWriter) tombstone(l graph.ListKey, neighbor uint64) (int64, error) {
+	deleted, err := ew.counters.state.Get(codec.TombstoneRef(l, neighbor), ew.meta.clock.Now)
+	if ew.isFromWrongClock(deleted.Value) {
+		return 0, err
+	}
+	return deleted.Value, err
+}
+
+// isFromWrongClock reports whether a stored time is later than any that a write can have now. That happens
+// after the log time was set back, and in a backup that was taken with a wrong clock. Such a time wins no
+// conflict, or its edge could not be changed until then.
+func (ew *edgeWriter) isFromWrongClock(t int64) bool {
+	return t > ew.meta.clock.Now+maxTimeLead.Microseconds()
+}
+
+// assignTime gives a time to a write that has none. Such a write happens after all that were applied before
+// it, so it wins against them even if their clients' clocks were ahead.
+func (ew *edgeWriter) assignTime(w *write) error {
+	w.edge.Time = ew.log.clock.next(ew.meta.clock.Now)
+	if w.def.ConflictWindow == 0 {
+		return nil
+	}
+	if !ew.isFromWrongClock(w.old.Time) {
+		w.edge.Time = max(w.edge.Time, w.old.Time+1)
+	}
+	if w.op == graph.OpDelete {
+		return nil
+	}
+	deleted, err := ew.lastDelete(w.forwardEdge)
+	w.edge.Time = max(w.edge.Time, deleted+1)
+	return err
 }
 
 // resolveInverseConflict requests the deletion of a new inverse edge if it loses against the tombstone of its list.
@@ -51,11 +103,11 @@ func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
 	if def, ok := ew.meta.schema.EdgeTypeByID(rec.List.Type); !ok || def.ConflictWindow == 0 {
 		return nil
 	}
-	deleted, err := ew.counters.state.Get(codec.TombstoneRef(rec.List, codec.AllNeighbors), ew.meta.clock.Now)
-	if err != nil || deleted.Value < rec.Time {
+	deleted, err := ew.tombstone(rec.List, codec.AllNeighbors)
+	if err != nil || deleted < rec.Time {
 		return err
 	}
-	return ew.request(deleteRequest(codec.DeleteUpToTime, deleted.Value), rec.List, rec.Neighbor)
+	return ew.request(deleteRequest(codec.DeleteUpToTime, deleted), rec.List, rec.Neighbor)
 }
 
 // rememberDelete leaves a tombstone for the edge to neighbor in l, or for codec.AllNeighbors, if the
@@ -69,8 +121,11 @@ func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, ne
 		period += listTombstoneMargin
 	}
 	ref, now := codec.TombstoneRef(l, neighbor), ew.meta.clock.Now
-	old, err := ew.counters.state.Get(ref, now)
-	if err == nil && old.Value < at {
+	if ew.isFromWrongClock(at) {
+		at = now
+	}
+	old, err := ew.tombstone(l, neighbor)
+	if err == nil && old < at {
 		expireAt := max(at, now) + period.Microseconds() + 1
 		_, err = ew.counters.state.Edit(counter.Edit{Ref: ref, Kind: counter.Put, Value: at, ExpireAt: expireAt}, now)
 		ew.log.appendState(ref.Row, codec.EncodeCounterState(codec.CounterState{Value: at, ExpireAt: expireAt}))

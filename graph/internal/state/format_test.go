@@ -57,7 +57,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -1}
 	toggle := graph.Mutation{
 		Op: graph.OpToggle, Type: 1, Src: 2, Dst: 3, Time: 4, Quota: quota,
-		ID: graph.WriteID{Request: "id", Ordinal: 7}, TimeAssigned: true, DstState: graph.VertexDeleting,
+		ID: graph.WriteID{Request: "id", Ordinal: 7}, DstState: graph.VertexDeleting,
 	}
 	line("cmd mutate with options", graphtest.MutateCommand(toggle))
 	calls := sampleMutations()
@@ -128,7 +128,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	}.Encode())
 	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
 	line("cmd stream end", codec.EncodeStreamEnd(4095))
-	line("cmd drain", codec.EncodeDrain(300))
+	line("cmd drain", codec.Drain{Position: 300, EdgeTime: 7}.Encode())
 	line("key edge expiry", codec.EdgeExpiry{Time: 300, List: graphtest.EdgeDef(1).ForwardList(42), Neighbor: 7}.Key())
 	line("key mark", codec.MarkKey(nil, note))
 	line("mark", sampleMark().Encode())
@@ -520,7 +520,7 @@ func FuzzApply(f *testing.F) {
 		inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover},
 		codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(),
 		codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3),
-		codec.EncodeDrain(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}),
+		codec.Drain{Position: 3}.Encode(), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}),
 		codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}),
 		sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {},
 	} {

@@ -65,12 +65,13 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 			jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
 		return res, nil
 	}
+	now := jr.log.clock.next(jr.meta.clock.Now)
 	mark := codec.Mark{
-		State: next, Job: uint64(jr.log.reserve()), StartTime: jr.meta.clock.Now, LastRequest: old.LastRequest,
+		State: next, Job: uint64(jr.log.reserve()), StartTime: now, LastRequest: old.LastRequest,
 	}
 	switch {
 	case clearing:
-		err = jr.startClear(v, def, cmd.Clear, &old, &mark)
+		err = jr.startClear(v, cmd.Clear, &old, &mark)
 	case next == graph.VertexDeleting:
 		_, err = jr.counters.removeVertex(v, maxStepRows) // applyEnd removes the rest.
 		err = cmp.Or(err, jr.rememberJob(v, &mark, mark.StartTime))
@@ -97,16 +98,21 @@ func (jr *jobRunner) setAndLog(v graph.Vertex, mark codec.Mark) {
 
 // startClear completes the mark of a clear job. If the list is already being cleared, the new job
 // continues the old one with a later bound.
-func (jr *jobRunner) startClear(v graph.Vertex, def *graph.EdgeTypeDef, c graph.Clear, old, mark *codec.Mark) error {
+func (jr *jobRunner) startClear(v graph.Vertex, c graph.Clear, old, mark *codec.Mark) error {
 	mark.Clear = c
-	mark.Clear.Before = max(cmp.Or(c.Before, jr.meta.clock.Now+1), old.Clear.Before)
+	before := cmp.Or(c.Before, mark.StartTime+1)
+	mark.Clear.Before = max(before, old.Clear.Before)
 	if old.Clearing() {
 		mark.StartTime, mark.Done = old.StartTime, old.Done
 	}
-	if c.Before == 0 && def.ConflictWindow == 0 { // Otherwise a newer edge wins against the clear.
-		return jr.clearFutureEdges(v, mark)
+	if err := jr.rememberJob(v, mark, before-1); err != nil {
+		return err
 	}
-	return jr.rememberJob(v, mark, mark.Clear.Before-1)
+	if c.Before != 0 {
+		return nil
+	}
+	// The clock of another shard, or of a client, may have been ahead of this shard's.
+	return jr.clearFutureEdges(v, mark)
 }
 
 // clearFutureEdges deletes the existing edges whose time is beyond the bound of a new clear job. Raising

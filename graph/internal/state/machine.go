@@ -219,6 +219,10 @@ func (m *Machine) SetLeader(leader bool) {
 // Apply implements kv.StateMachine.
 func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 	m.meta.clock, m.entry = dedupe.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
+	if e.RewoundFrom != 0 {
+		m.rewindClock(e.RewoundFrom)
+	}
+	m.meta.clock.RewoundFrom = m.log.clock.rewoundFrom
 	m.log.startEntry(e.Now)
 	m.work.startEntry()
 	results := make([]any, len(e.Commands))

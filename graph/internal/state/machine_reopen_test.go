@@ -224,7 +224,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		}
 	case 14:
 		if rng.Intn(2) == 0 {
-			return codec.EncodeDrain(graph.Position(rng.Uint64()) % (view.Position + 1))
+			return codec.Drain{Position: graph.Position(rng.Uint64()) % (view.Position + 1)}.Encode()
 		}
 		return codec.EncodeStreamEnd(graph.SlotOf(vertex))
 	case 15:

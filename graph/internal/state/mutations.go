@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 
@@ -136,18 +135,23 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 		}
 	}
 	w := write{forwardEdge: f, op: mu.Op}
-	w.edge = edgelist.Edge{Neighbor: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
+	w.edge = edgelist.Edge{Neighbor: f.dst, Time: mu.Time, Props: mu.Props}
+	if needsStoredEdge(f.def, mu) {
+		if err := ew.find(&w); err != nil {
+			return effect, err
+		}
+	}
+	if mu.Time == 0 {
+		if err := ew.assignTime(&w); err != nil {
+			return effect, err
+		}
+	}
 	if expireAt := w.edge.ExpireAt(); expireAt != 0 && expireAt <= w.edge.Time {
 		return effectOf(graph.RejectedPastExpiry, nil)
 	}
 	w.edge.Props = f.def.WithDefaultExpiry(w.edge.Time, mu.Props)
 	if effect, err = ew.checkConditions(f, mu.Conditions); effect.Outcome != 0 || err != nil {
 		return effect, err
-	}
-	if needsStoredEdge(f.def, mu) {
-		if err := ew.find(&w); err != nil {
-			return effect, err
-		}
 	}
 	if i := w.indexUnknownLabel(); i >= 0 {
 		return codec.MutationEffect{Outcome: graph.RejectedNewLabel, Detail: int64(i)}, nil

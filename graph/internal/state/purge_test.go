@@ -97,7 +97,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 				m = graphtest.OpenInitialized(t, store, shard, 1)
 				step := nextPurgeStep(t, m)
 				// The deletion of a vertex must not end while its edges of a dropped type may remain.
-				res, err := m.ApplyCommand(codec.EncodeDrain(0))
+				res, err := m.ApplyCommand(codec.Drain{}.Encode())
 				if graphtest.Must(t, err); (res.(codec.DeliverResult).Rejected != "") != (step != nil) {
 					t.Fatalf("a drain returned %+v, but the purge is running: %t", res, step != nil)
 				}

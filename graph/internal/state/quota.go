@@ -25,10 +25,18 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 	periodEnd := now + period - (local%period+period)%period
 	key := codec.QuotaKey(owner, q)
 	cs.work.charge(seekWork)
-	res, err := cs.state.Edit(counter.Edit{
+	edit := counter.Edit{
 		Ref: counter.Ref{Slot: owner.Slot, Row: key}, Kind: counter.Add, Value: cost,
 		Bounds: counter.Bounds{Max: q.Limit, HasMax: true}, ExpireAt: periodEnd,
-	}, now)
+	}
+	res, err := cs.state.Edit(edit, now)
+	if err == nil && res.Before.ExpireAt > now+period+maxTimeLead.Microseconds() {
+		// The usage comes from a clock that was ahead, and would block its owner until that time.
+		if _, err := cs.state.Edit(counter.Edit{Ref: edit.Ref, Kind: counter.Remove}, now); err != nil {
+			return 0, err
+		}
+		res, err = cs.state.Edit(edit, now)
+	}
 	resetAt = cmp.Or(res.Before.ExpireAt, periodEnd)
 	if !res.Changed {
 		return resetAt, err

@@ -44,7 +44,6 @@ func TestWriterTogglesAcrossSplitsAndRestarts(t *testing.T) {
 			var ms []graph.Mutation
 			for range 8 {
 				a := attempts[len(attempts)-1-rng.Intn(min(len(attempts), 16))]
-				a.Time, a.TimeAssigned = int64(step+1), true
 				sent, ms = append(sent, a), append(ms, a.Mutation)
 			}
 			for _, id := range s.ids() {

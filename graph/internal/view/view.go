@@ -33,6 +33,7 @@ type View struct {
 	Retention   codec.LogRetention
 	Totals      codec.Totals
 	Now         int64 // timestamp of the last log entry, in Unix microseconds
+	EdgeTime    int64 // latest time that was assigned to a write without one
 	Elapsed     int64 // clock for request ID expiry, in microseconds
 	// NextExpiry is the earliest value of Now at which a counter or an edge can expire. NextEdgeExpiry
 	// covers only edges. NextRequestIDExpiry is the earliest value of Elapsed at which a request ID can expire.

@@ -61,8 +61,10 @@ func (*GetSchemaRequest) Descriptor() ([]byte, []int) {
 type GetSchemaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The schema in the YAML format that `lianad start --schema` reads.
-	Yaml          string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
-	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Yaml    string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
+	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// The cluster time, against which ttl and conflicts apply, in microseconds since the Unix epoch.
+	Time          int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -107,6 +109,13 @@ func (x *GetSchemaResponse) GetYaml() string {
 func (x *GetSchemaResponse) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
+	}
+	return 0
+}
+
+func (x *GetSchemaResponse) GetTime() int64 {
+	if x != nil {
+		return x.Time
 	}
 	return 0
 }
@@ -1022,10 +1031,11 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
-	"\x10GetSchemaRequest\"A\n" +
+	"\x10GetSchemaRequest\"U\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"x\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\"x\n" +
 	"\x10PutSchemaRequest\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +

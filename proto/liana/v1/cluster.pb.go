@@ -199,7 +199,9 @@ type ClusterNode struct {
 	// The highest feature level that the node's binary supports.
 	Level uint32 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"`
 	// The state of the node and of the shards that it holds: healthy, degraded, unhealthy or unknown.
-	Health        string `protobuf:"bytes,11,opt,name=health,proto3" json:"health,omitempty"`
+	Health string `protobuf:"bytes,11,opt,name=health,proto3" json:"health,omitempty"`
+	// How far the node's wall clock is ahead of the cluster time, in milliseconds. Absent if unknown.
+	ClockOffsetMs *int64 `protobuf:"varint,12,opt,name=clock_offset_ms,json=clockOffsetMs,proto3,oneof" json:"clock_offset_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -309,6 +311,13 @@ func (x *ClusterNode) GetHealth() string {
 		return x.Health
 	}
 	return ""
+}
+
+func (x *ClusterNode) GetClockOffsetMs() int64 {
+	if x != nil && x.ClockOffsetMs != nil {
+		return *x.ClockOffsetMs
+	}
+	return 0
 }
 
 type ClusterShard struct {
@@ -1079,6 +1088,106 @@ func (*SetReplicationResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
+type ResetClockRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The caller's clock, in microseconds since the Unix epoch. The nodes' clocks must be within a
+	// minute of it, so that a wrong time is not accepted by mistake.
+	CallerTime    int64 `protobuf:"varint,1,opt,name=caller_time,json=callerTime,proto3" json:"caller_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResetClockRequest) Reset() {
+	*x = ResetClockRequest{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResetClockRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResetClockRequest) ProtoMessage() {}
+
+func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResetClockRequest.ProtoReflect.Descriptor instead.
+func (*ResetClockRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ResetClockRequest) GetCallerTime() int64 {
+	if x != nil {
+		return x.CallerTime
+	}
+	return 0
+}
+
+type ResetClockResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The new cluster time, in microseconds since the Unix epoch.
+	Time int64 `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
+	// The shards whose log time this call has set back. Their change logs have a gap.
+	RewoundShards []uint32 `protobuf:"varint,2,rep,packed,name=rewound_shards,json=rewoundShards,proto3" json:"rewound_shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResetClockResponse) Reset() {
+	*x = ResetClockResponse{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResetClockResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResetClockResponse) ProtoMessage() {}
+
+func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResetClockResponse.ProtoReflect.Descriptor instead.
+func (*ResetClockResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ResetClockResponse) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *ResetClockResponse) GetRewoundShards() []uint32 {
+	if x != nil {
+		return x.RewoundShards
+	}
+	return nil
+}
+
 var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_liana_v1_cluster_proto_rawDesc = "" +
@@ -1099,7 +1208,7 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x10last_backup_time\x18\t \x01(\x03R\x0elastBackupTime\x12\x1f\n" +
 	"\vauto_splits\x18\n" +
 	" \x03(\tR\n" +
-	"autoSplits\"\x99\x02\n" +
+	"autoSplits\"\xda\x02\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +
@@ -1112,7 +1221,9 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\aleaders\x18\t \x01(\rR\aleaders\x12\x14\n" +
 	"\x05level\x18\n" +
 	" \x01(\rR\x05level\x12\x16\n" +
-	"\x06health\x18\v \x01(\tR\x06health\"\xca\x02\n" +
+	"\x06health\x18\v \x01(\tR\x06health\x12+\n" +
+	"\x0fclock_offset_ms\x18\f \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01B\x12\n" +
+	"\x10_clock_offset_ms\"\xca\x02\n" +
 	"\fClusterShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -1163,7 +1274,13 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"waitingFor\"3\n" +
 	"\x15SetReplicationRequest\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\"\x18\n" +
-	"\x16SetReplicationResponse2\xf1\x04\n" +
+	"\x16SetReplicationResponse\"4\n" +
+	"\x11ResetClockRequest\x12\x1f\n" +
+	"\vcaller_time\x18\x01 \x01(\x03R\n" +
+	"callerTime\"O\n" +
+	"\x12ResetClockResponse\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12%\n" +
+	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\xc4\x05\n" +
 	"\aCluster\x12d\n" +
 	"\n" +
 	"GetCluster\x12\x1b.liana.v1.GetClusterRequest\x1a\x1c.liana.v1.GetClusterResponse\"\x1b\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12N\n" +
@@ -1174,7 +1291,9 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\tRebalance\x12\x1a.liana.v1.RebalanceRequest\x1a\x1b.liana.v1.RebalanceResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12S\n" +
 	"\n" +
 	"SplitShard\x12\x1b.liana.v1.SplitShardRequest\x1a\x1c.liana.v1.SplitShardResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12]\n" +
-	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B]\n" +
+	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
+	"\n" +
+	"ResetClock\x12\x1b.liana.v1.ResetClockRequest\x1a\x1c.liana.v1.ResetClockResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B]\n" +
 	"\x1aio.github.lianadb.liana.v1B\fClusterProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -1189,7 +1308,7 @@ func file_liana_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_liana_v1_cluster_proto_rawDescData
 }
 
-var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_liana_v1_cluster_proto_goTypes = []any{
 	(*GetClusterRequest)(nil),      // 0: liana.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),     // 1: liana.v1.GetClusterResponse
@@ -1208,12 +1327,14 @@ var file_liana_v1_cluster_proto_goTypes = []any{
 	(*SplitShardResponse)(nil),     // 14: liana.v1.SplitShardResponse
 	(*SetReplicationRequest)(nil),  // 15: liana.v1.SetReplicationRequest
 	(*SetReplicationResponse)(nil), // 16: liana.v1.SetReplicationResponse
-	(*Health)(nil),                 // 17: liana.v1.Health
+	(*ResetClockRequest)(nil),      // 17: liana.v1.ResetClockRequest
+	(*ResetClockResponse)(nil),     // 18: liana.v1.ResetClockResponse
+	(*Health)(nil),                 // 19: liana.v1.Health
 }
 var file_liana_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: liana.v1.GetClusterResponse.nodes:type_name -> liana.v1.ClusterNode
 	3,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
-	17, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
+	19, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
 	4,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
 	0,  // 4: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
 	5,  // 5: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
@@ -1222,15 +1343,17 @@ var file_liana_v1_cluster_proto_depIdxs = []int32{
 	11, // 8: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
 	13, // 9: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
 	15, // 10: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
-	1,  // 11: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
-	6,  // 12: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
-	8,  // 13: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
-	10, // 14: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
-	12, // 15: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
-	14, // 16: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
-	16, // 17: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
-	11, // [11:18] is the sub-list for method output_type
-	4,  // [4:11] is the sub-list for method input_type
+	17, // 11: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
+	1,  // 12: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
+	6,  // 13: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
+	8,  // 14: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
+	10, // 15: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
+	12, // 16: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
+	14, // 17: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
+	16, // 18: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
+	18, // 19: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
+	12, // [12:20] is the sub-list for method output_type
+	4,  // [4:12] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
 	4,  // [4:4] is the sub-list for extension extendee
 	0,  // [0:4] is the sub-list for field type_name
@@ -1243,13 +1366,14 @@ func file_liana_v1_cluster_proto_init() {
 	}
 	file_liana_v1_health_proto_init()
 	file_liana_v1_policy_proto_init()
+	file_liana_v1_cluster_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_cluster_proto_rawDesc), len(file_liana_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	Cluster_Rebalance_FullMethodName      = "/liana.v1.Cluster/Rebalance"
 	Cluster_SplitShard_FullMethodName     = "/liana.v1.Cluster/SplitShard"
 	Cluster_SetReplication_FullMethodName = "/liana.v1.Cluster/SetReplication"
+	Cluster_ResetClock_FullMethodName     = "/liana.v1.Cluster/ResetClock"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -52,6 +53,9 @@ type ClusterClient interface {
 	SplitShard(ctx context.Context, in *SplitShardRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SplitShardResponse], error)
 	// Sets the number of replicas per shard.
 	SetReplication(ctx context.Context, in *SetReplicationRequest, opts ...grpc.CallOption) (*SetReplicationResponse, error)
+	// Sets the cluster time to the wall clocks of the storage nodes, forward or back. It is rejected
+	// unless those agree with each other and with the caller's clock. It is safe to repeat.
+	ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error)
 }
 
 type clusterClient struct {
@@ -150,6 +154,16 @@ func (c *clusterClient) SetReplication(ctx context.Context, in *SetReplicationRe
 	return out, nil
 }
 
+func (c *clusterClient) ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResetClockResponse)
+	err := c.cc.Invoke(ctx, Cluster_ResetClock_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -174,6 +188,9 @@ type ClusterServer interface {
 	SplitShard(*SplitShardRequest, grpc.ServerStreamingServer[SplitShardResponse]) error
 	// Sets the number of replicas per shard.
 	SetReplication(context.Context, *SetReplicationRequest) (*SetReplicationResponse, error)
+	// Sets the cluster time to the wall clocks of the storage nodes, forward or back. It is rejected
+	// unless those agree with each other and with the caller's clock. It is safe to repeat.
+	ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -204,6 +221,9 @@ func (UnimplementedClusterServer) SplitShard(*SplitShardRequest, grpc.ServerStre
 }
 func (UnimplementedClusterServer) SetReplication(context.Context, *SetReplicationRequest) (*SetReplicationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetReplication not implemented")
+}
+func (UnimplementedClusterServer) ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResetClock not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -338,6 +358,24 @@ func _Cluster_SetReplication_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_ResetClock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResetClockRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ResetClock(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ResetClock_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ResetClock(ctx, req.(*ResetClockRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -364,6 +402,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetReplication",
 			Handler:    _Cluster_SetReplication_Handler,
+		},
+		{
+			MethodName: "ResetClock",
+			Handler:    _Cluster_ResetClock_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -350,7 +350,7 @@ type BeginLoadResponse struct {
 	Schema []byte `protobuf:"bytes,3,opt,name=schema,proto3" json:"schema,omitempty"`
 	// When the load first began, in microseconds since the Unix epoch.
 	StartTime int64 `protobuf:"varint,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// The server's clock, in microseconds since the Unix epoch.
+	// The cluster time, in microseconds since the Unix epoch.
 	Now int64 `protobuf:"varint,5,opt,name=now,proto3" json:"now,omitempty"`
 	// The size at which the client should end a part. A part may exceed it by one page.
 	PartBytes     uint32 `protobuf:"varint,6,opt,name=part_bytes,json=partBytes,proto3" json:"part_bytes,omitempty"`

@@ -81,9 +81,11 @@ func (ChangeMembersRequest_Change) EnumDescriptor() ([]byte, []int) {
 type JoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for a new node.
-	ClusterId     string   `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Version       string   `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
-	Node          *v1.Node `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`
+	ClusterId string   `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Version   string   `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	Node      *v1.Node `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`
+	// Do not register the node, and return only the clock or waiting.
+	ClockOnly     bool `protobuf:"varint,11,opt,name=clock_only,json=clockOnly,proto3" json:"clock_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -139,12 +141,21 @@ func (x *JoinRequest) GetNode() *v1.Node {
 	return nil
 }
 
+func (x *JoinRequest) GetClockOnly() bool {
+	if x != nil {
+		return x.ClockOnly
+	}
+	return false
+}
+
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An encoded catalog.Map, which includes the cluster's identity. Empty if waiting is set.
 	Map []byte `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
 	// Set if the responding node has no data and is itself waiting for a cluster.
-	Waiting       *WaitingNode `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting *WaitingNode `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// Set if the request has clock_only.
+	Clock         *ClockReading `protobuf:"bytes,3,opt,name=clock,proto3" json:"clock,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -189,6 +200,13 @@ func (x *JoinResponse) GetMap() []byte {
 func (x *JoinResponse) GetWaiting() *WaitingNode {
 	if x != nil {
 		return x.Waiting
+	}
+	return nil
+}
+
+func (x *JoinResponse) GetClock() *ClockReading {
+	if x != nil {
+		return x.Clock
 	}
 	return nil
 }
@@ -890,8 +908,9 @@ type GetReplicasResponse struct {
 	AutoSplits []string `protobuf:"bytes,22,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
 	// The cores that the process used recently, and the further cores that it could have used. Both are 0 if
 	// they are unknown.
-	UsedCores     float64 `protobuf:"fixed64,10,opt,name=used_cores,json=usedCores,proto3" json:"used_cores,omitempty"`
-	IdleCores     float64 `protobuf:"fixed64,11,opt,name=idle_cores,json=idleCores,proto3" json:"idle_cores,omitempty"`
+	UsedCores     float64       `protobuf:"fixed64,10,opt,name=used_cores,json=usedCores,proto3" json:"used_cores,omitempty"`
+	IdleCores     float64       `protobuf:"fixed64,11,opt,name=idle_cores,json=idleCores,proto3" json:"idle_cores,omitempty"`
+	Clock         *ClockReading `protobuf:"bytes,23,opt,name=clock,proto3" json:"clock,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1031,6 +1050,82 @@ func (x *GetReplicasResponse) GetIdleCores() float64 {
 	return 0
 }
 
+func (x *GetReplicasResponse) GetClock() *ClockReading {
+	if x != nil {
+		return x.Clock
+	}
+	return nil
+}
+
+// See clock.Reading. Times are in microseconds since the Unix epoch.
+type ClockReading struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
+	Wall          int64                  `protobuf:"varint,2,opt,name=wall,proto3" json:"wall,omitempty"`
+	Vote          int64                  `protobuf:"varint,3,opt,name=vote,proto3" json:"vote,omitempty"`
+	Confirmed     bool                   `protobuf:"varint,4,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClockReading) Reset() {
+	*x = ClockReading{}
+	mi := &file_peer_v1_cluster_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClockReading) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClockReading) ProtoMessage() {}
+
+func (x *ClockReading) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_cluster_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClockReading.ProtoReflect.Descriptor instead.
+func (*ClockReading) Descriptor() ([]byte, []int) {
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ClockReading) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *ClockReading) GetWall() int64 {
+	if x != nil {
+		return x.Wall
+	}
+	return 0
+}
+
+func (x *ClockReading) GetVote() int64 {
+	if x != nil {
+		return x.Vote
+	}
+	return 0
+}
+
+func (x *ClockReading) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
+}
+
 type Replica struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Shard      uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -1049,14 +1144,16 @@ type Replica struct {
 	// The stored data is corrupt, so a restart will not help.
 	Corrupt bool `protobuf:"varint,11,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
 	// The time since the replica was created, or 0 if that was before the process started.
-	AgeSeconds    uint32 `protobuf:"varint,12,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`
+	AgeSeconds uint32 `protobuf:"varint,12,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`
+	// The log time is far ahead of the cluster time. Set only by the leader.
+	LogAhead      bool `protobuf:"varint,13,opt,name=log_ahead,json=logAhead,proto3" json:"log_ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[17]
+	mi := &file_peer_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1165,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[17]
+	mi := &file_peer_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1178,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Replica) GetShard() uint32 {
@@ -1168,6 +1265,13 @@ func (x *Replica) GetAgeSeconds() uint32 {
 	return 0
 }
 
+func (x *Replica) GetLogAhead() bool {
+	if x != nil {
+		return x.LogAhead
+	}
+	return false
+}
+
 // ShardLoad describes a replica during the last measurement period.
 type ShardLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1186,7 +1290,7 @@ type ShardLoad struct {
 
 func (x *ShardLoad) Reset() {
 	*x = ShardLoad{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[18]
+	mi := &file_peer_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +1302,7 @@ func (x *ShardLoad) String() string {
 func (*ShardLoad) ProtoMessage() {}
 
 func (x *ShardLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[18]
+	mi := &file_peer_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1211,7 +1315,7 @@ func (x *ShardLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardLoad.ProtoReflect.Descriptor instead.
 func (*ShardLoad) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ShardLoad) GetVersion() uint32 {
@@ -1259,7 +1363,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[19]
+	mi := &file_peer_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1271,7 +1375,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[19]
+	mi := &file_peer_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1284,7 +1388,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Member) GetReplica() string {
@@ -1301,21 +1405,105 @@ func (x *Member) GetVoter() bool {
 	return false
 }
 
+type ResetClockRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResetClockRequest) Reset() {
+	*x = ResetClockRequest{}
+	mi := &file_peer_v1_cluster_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResetClockRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResetClockRequest) ProtoMessage() {}
+
+func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_cluster_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResetClockRequest.ProtoReflect.Descriptor instead.
+func (*ResetClockRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{21}
+}
+
+type ResetClockResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The data shards whose logs were rewound.
+	Shards        []uint32 `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResetClockResponse) Reset() {
+	*x = ResetClockResponse{}
+	mi := &file_peer_v1_cluster_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResetClockResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResetClockResponse) ProtoMessage() {}
+
+func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_cluster_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResetClockResponse.ProtoReflect.Descriptor instead.
+func (*ResetClockResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ResetClockResponse) GetShards() []uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
 var File_peer_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x15peer/v1/cluster.proto\x12\apeer.v1\x1a\x18catalog/v1/catalog.proto\x1a\x15liana/v1/health.proto\"x\n" +
+	"\x15peer/v1/cluster.proto\x12\apeer.v1\x1a\x18catalog/v1/catalog.proto\x1a\x15liana/v1/health.proto\"\x97\x01\n" +
 	"\vJoinRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
 	"\aversion\x18\b \x01(\tR\aversion\x12$\n" +
 	"\x04node\x18\n" +
-	" \x01(\v2\x10.catalog.v1.NodeR\x04nodeJ\x04\b\x02\x10\bJ\x04\b\t\x10\n" +
-	"\"P\n" +
+	" \x01(\v2\x10.catalog.v1.NodeR\x04node\x12\x1d\n" +
+	"\n" +
+	"clock_only\x18\v \x01(\bR\tclockOnlyJ\x04\b\x02\x10\bJ\x04\b\t\x10\n" +
+	"\"}\n" +
 	"\fJoinResponse\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12.\n" +
-	"\awaiting\x18\x02 \x01(\v2\x14.peer.v1.WaitingNodeR\awaiting\"E\n" +
+	"\awaiting\x18\x02 \x01(\v2\x14.peer.v1.WaitingNodeR\awaiting\x12+\n" +
+	"\x05clock\x18\x03 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\"E\n" +
 	"\vWaitingNode\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -1357,7 +1545,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xa4\x04\n" +
+	"\x12GetReplicasRequest\"\xd1\x04\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1379,7 +1567,13 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"used_cores\x18\n" +
 	" \x01(\x01R\tusedCores\x12\x1d\n" +
 	"\n" +
-	"idle_cores\x18\v \x01(\x01R\tidleCores\"\xdc\x02\n" +
+	"idle_cores\x18\v \x01(\x01R\tidleCores\x12+\n" +
+	"\x05clock\x18\x17 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\"h\n" +
+	"\fClockReading\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
+	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +
+	"\x04vote\x18\x03 \x01(\x03R\x04vote\x12\x1c\n" +
+	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xf9\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1395,7 +1589,8 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	" \x01(\bR\x06failed\x12\x18\n" +
 	"\acorrupt\x18\v \x01(\bR\acorrupt\x12\x1f\n" +
 	"\vage_seconds\x18\f \x01(\rR\n" +
-	"ageSeconds\"\x9e\x01\n" +
+	"ageSeconds\x12\x1b\n" +
+	"\tlog_ahead\x18\r \x01(\bR\blogAhead\"\x9e\x01\n" +
 	"\tShardLoad\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -1406,7 +1601,10 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"medianSlot\"8\n" +
 	"\x06Member\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12\x14\n" +
-	"\x05voter\x18\x02 \x01(\bR\x05voter2\xc6\x04\n" +
+	"\x05voter\x18\x02 \x01(\bR\x05voter\"\x13\n" +
+	"\x11ResetClockRequest\",\n" +
+	"\x12ResetClockResponse\x12\x16\n" +
+	"\x06shards\x18\x01 \x03(\rR\x06shards2\x8d\x05\n" +
 	"\aCluster\x123\n" +
 	"\x04Join\x12\x14.peer.v1.JoinRequest\x1a\x15.peer.v1.JoinResponse\x12A\n" +
 	"\bWatchMap\x12\x18.peer.v1.WatchMapRequest\x1a\x19.peer.v1.WatchMapResponse0\x01\x12<\n" +
@@ -1416,7 +1614,9 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\rChangeMembers\x12\x1d.peer.v1.ChangeMembersRequest\x1a\x1e.peer.v1.ChangeMembersResponse\x12E\n" +
 	"\n" +
 	"SplitShard\x12\x1a.peer.v1.SplitShardRequest\x1a\x1b.peer.v1.SplitShardResponse\x12H\n" +
-	"\vGetReplicas\x12\x1b.peer.v1.GetReplicasRequest\x1a\x1c.peer.v1.GetReplicasResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
+	"\vGetReplicas\x12\x1b.peer.v1.GetReplicasRequest\x1a\x1c.peer.v1.GetReplicasResponse\x12E\n" +
+	"\n" +
+	"ResetClock\x12\x1a.peer.v1.ResetClockRequest\x1a\x1b.peer.v1.ResetClockResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
 var (
 	file_peer_v1_cluster_proto_rawDescOnce sync.Once
@@ -1431,7 +1631,7 @@ func file_peer_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_peer_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_peer_v1_cluster_proto_goTypes = []any{
 	(ChangeMembersRequest_Change)(0), // 0: peer.v1.ChangeMembersRequest.Change
 	(*JoinRequest)(nil),              // 1: peer.v1.JoinRequest
@@ -1451,41 +1651,48 @@ var file_peer_v1_cluster_proto_goTypes = []any{
 	(*SplitShardResponse)(nil),       // 15: peer.v1.SplitShardResponse
 	(*GetReplicasRequest)(nil),       // 16: peer.v1.GetReplicasRequest
 	(*GetReplicasResponse)(nil),      // 17: peer.v1.GetReplicasResponse
-	(*Replica)(nil),                  // 18: peer.v1.Replica
-	(*ShardLoad)(nil),                // 19: peer.v1.ShardLoad
-	(*Member)(nil),                   // 20: peer.v1.Member
-	(*v1.Node)(nil),                  // 21: catalog.v1.Node
-	(*v11.HealthProblem)(nil),        // 22: liana.v1.HealthProblem
+	(*ClockReading)(nil),             // 18: peer.v1.ClockReading
+	(*Replica)(nil),                  // 19: peer.v1.Replica
+	(*ShardLoad)(nil),                // 20: peer.v1.ShardLoad
+	(*Member)(nil),                   // 21: peer.v1.Member
+	(*ResetClockRequest)(nil),        // 22: peer.v1.ResetClockRequest
+	(*ResetClockResponse)(nil),       // 23: peer.v1.ResetClockResponse
+	(*v1.Node)(nil),                  // 24: catalog.v1.Node
+	(*v11.HealthProblem)(nil),        // 25: liana.v1.HealthProblem
 }
 var file_peer_v1_cluster_proto_depIdxs = []int32{
-	21, // 0: peer.v1.JoinRequest.node:type_name -> catalog.v1.Node
+	24, // 0: peer.v1.JoinRequest.node:type_name -> catalog.v1.Node
 	3,  // 1: peer.v1.JoinResponse.waiting:type_name -> peer.v1.WaitingNode
-	0,  // 2: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
-	18, // 3: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
-	22, // 4: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
-	20, // 5: peer.v1.Replica.members:type_name -> peer.v1.Member
-	19, // 6: peer.v1.Replica.load:type_name -> peer.v1.ShardLoad
-	1,  // 7: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
-	4,  // 8: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
-	6,  // 9: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
-	8,  // 10: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
-	10, // 11: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
-	12, // 12: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
-	14, // 13: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
-	16, // 14: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
-	2,  // 15: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
-	5,  // 16: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
-	7,  // 17: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
-	9,  // 18: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
-	11, // 19: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
-	13, // 20: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
-	15, // 21: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
-	17, // 22: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
-	15, // [15:23] is the sub-list for method output_type
-	7,  // [7:15] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	18, // 2: peer.v1.JoinResponse.clock:type_name -> peer.v1.ClockReading
+	0,  // 3: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
+	19, // 4: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
+	25, // 5: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
+	18, // 6: peer.v1.GetReplicasResponse.clock:type_name -> peer.v1.ClockReading
+	21, // 7: peer.v1.Replica.members:type_name -> peer.v1.Member
+	20, // 8: peer.v1.Replica.load:type_name -> peer.v1.ShardLoad
+	1,  // 9: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
+	4,  // 10: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
+	6,  // 11: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
+	8,  // 12: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
+	10, // 13: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
+	12, // 14: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
+	14, // 15: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
+	16, // 16: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
+	22, // 17: peer.v1.Cluster.ResetClock:input_type -> peer.v1.ResetClockRequest
+	2,  // 18: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
+	5,  // 19: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
+	7,  // 20: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
+	9,  // 21: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
+	11, // 22: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
+	13, // 23: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
+	15, // 24: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
+	17, // 25: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
+	23, // 26: peer.v1.Cluster.ResetClock:output_type -> peer.v1.ResetClockResponse
+	18, // [18:27] is the sub-list for method output_type
+	9,  // [9:18] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_cluster_proto_init() }
@@ -1499,7 +1706,7 @@ func file_peer_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_cluster_proto_rawDesc), len(file_peer_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

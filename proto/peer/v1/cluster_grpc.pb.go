@@ -27,6 +27,7 @@ const (
 	Cluster_ChangeMembers_FullMethodName  = "/peer.v1.Cluster/ChangeMembers"
 	Cluster_SplitShard_FullMethodName     = "/peer.v1.Cluster/SplitShard"
 	Cluster_GetReplicas_FullMethodName    = "/peer.v1.Cluster/GetReplicas"
+	Cluster_ResetClock_FullMethodName     = "/peer.v1.Cluster/ResetClock"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -52,6 +53,8 @@ type ClusterClient interface {
 	SplitShard(ctx context.Context, in *SplitShardRequest, opts ...grpc.CallOption) (*SplitShardResponse, error)
 	// Returns the status of the node and its replicas.
 	GetReplicas(ctx context.Context, in *GetReplicasRequest, opts ...grpc.CallOption) (*GetReplicasResponse, error)
+	// Accepts a jump of the wall clock, and rewinds the logs that the node leads if they are ahead.
+	ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error)
 }
 
 type clusterClient struct {
@@ -151,6 +154,16 @@ func (c *clusterClient) GetReplicas(ctx context.Context, in *GetReplicasRequest,
 	return out, nil
 }
 
+func (c *clusterClient) ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResetClockResponse)
+	err := c.cc.Invoke(ctx, Cluster_ResetClock_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -174,6 +187,8 @@ type ClusterServer interface {
 	SplitShard(context.Context, *SplitShardRequest) (*SplitShardResponse, error)
 	// Returns the status of the node and its replicas.
 	GetReplicas(context.Context, *GetReplicasRequest) (*GetReplicasResponse, error)
+	// Accepts a jump of the wall clock, and rewinds the logs that the node leads if they are ahead.
+	ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -207,6 +222,9 @@ func (UnimplementedClusterServer) SplitShard(context.Context, *SplitShardRequest
 }
 func (UnimplementedClusterServer) GetReplicas(context.Context, *GetReplicasRequest) (*GetReplicasResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetReplicas not implemented")
+}
+func (UnimplementedClusterServer) ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResetClock not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -366,6 +384,24 @@ func _Cluster_GetReplicas_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_ResetClock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResetClockRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ResetClock(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ResetClock_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ResetClock(ctx, req.(*ResetClockRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -400,6 +436,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetReplicas",
 			Handler:    _Cluster_GetReplicas_Handler,
+		},
+		{
+			MethodName: "ResetClock",
+			Handler:    _Cluster_ResetClock_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

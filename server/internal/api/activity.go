@@ -88,7 +88,7 @@ func (s *activityService) ListFinishedJobs(
 		return nil, err
 	}
 	return &pb.ListFinishedJobsResponse{
-		Jobs: s.local.jobs.Merge(time.Now(), reported), UnreachableNodes: unreachable,
+		Jobs: s.local.mergeJobs(reported), UnreachableNodes: unreachable,
 	}, nil
 }
 

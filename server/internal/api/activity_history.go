@@ -80,7 +80,7 @@ func (s *localActivity) ListFinishedJobs(
 	}
 	// The jobs are taken only once, so a client that disconnects must not interrupt the lookup.
 	enc.flushBestEffort(context.WithoutCancel(ctx))
-	return &pb.ListFinishedJobsResponse{Jobs: s.jobs.Merge(time.Now(), jobs)}, nil
+	return &pb.ListFinishedJobsResponse{Jobs: s.mergeJobs(jobs)}, nil
 }
 
 // CopyPeerActivity copies what the other nodes have recorded since the previous call.
@@ -117,7 +117,7 @@ func (s *localActivity) copyFrom(ctx context.Context, node string, client pb.Act
 		s.peers.UpdateActivity(time.Now(), node, n)
 	}
 	jobs, jobsErr := client.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
-	s.jobs.Merge(time.Now(), jobs.GetJobs())
+	s.mergeJobs(jobs.GetJobs())
 	heat, heatErr := client.GetHeatMap(ctx, &pb.GetHeatMapRequest{Minutes: uint32(minutes)})
 	if heatErr == nil {
 		s.peers.UpdateHeatMap(time.Now(), node, heat)

@@ -53,6 +53,7 @@ type activityDeps struct {
 	recorder *activity.Recorder
 	usage    func() *pb.NodeActivity
 	peers    func() map[string]pb.ActivityClient // may be nil
+	now      func() time.Time                    // returns the cluster time
 }
 
 // otherNodes returns clients for the other nodes by node ID. a may be nil.
@@ -68,6 +69,11 @@ func (s *localActivity) attached() (*activityDeps, error) {
 		return a, nil
 	}
 	return nil, rpcerr.ErrNotReady
+}
+
+// mergeJobs adds finished jobs to those that this node knows, and returns all of them. It requires Attach.
+func (s *localActivity) mergeJobs(jobs []*pb.FinishedJob) []*pb.FinishedJob {
+	return s.jobs.Merge(s.deps.Load().now(), jobs)
 }
 
 func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {

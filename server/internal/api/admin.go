@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -32,6 +33,7 @@ type adminService struct {
 	drops   dropInspector
 	schemas schemaSyncer
 	node    Node
+	now     func() time.Time // returns the cluster time
 	cluster backend.Cluster
 	backup  backend.Backup
 	// scans is a semaphore for consistency checks and exports, each of which reads all data.

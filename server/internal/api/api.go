@@ -54,6 +54,8 @@ type LocalBackend interface {
 	Schema() *graph.Schema
 	// Timeline returns the ID of the data history that consistency tokens refer to. Restoring a backup changes it.
 	Timeline() graph.Timeline
+	// NowMicros returns the cluster time in Unix microseconds.
+	NowMicros() int64
 	replicaInspector
 	activityInspector
 }
@@ -135,6 +137,7 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 // Attach gives each service its dependencies.
 func (s *Services) Attach(d Dependencies) {
 	schema := d.Local.Schema
+	now := func() time.Time { return time.UnixMicro(d.Local.NowMicros()) }
 	ids := idCodec{schema: schema, dict: d.Dictionary}
 	sessions := &sessions{ids: ids, schemas: schemaSource{d.Local, d.Data}, extender: d.Data}
 	lookups := &lookups{backend: d.Data, sessions: sessions}
@@ -151,21 +154,21 @@ func (s *Services) Attach(d Dependencies) {
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{
 		schema: schema, ids: ids, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,
-		drops: d.Data, schemas: d.Data, scans: make(chan struct{}, maxScans),
+		drops: d.Data, schemas: d.Data, scans: make(chan struct{}, maxScans), now: now,
 	}
 	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
 	s.cache = cacheService{ids: ids, cache: d.Cache}
-	s.auth = authService{schema: schema, schemas: d.Data, cluster: d.Cluster, keys: d.Keys}
+	s.auth = authService{schema: schema, schemas: d.Data, cluster: d.Cluster, keys: d.Keys, now: now}
 	s.backup = backupService{
 		backup: d.Backup, cluster: d.Cluster, logs: d.Data, owners: d.Owners, clusterID: d.Node.ClusterID,
 	}
 	s.uploads = uploadService{
 		schema: schema, schemas: d.Data, ids: ids, uploader: d.Uploader, backup: d.Backup,
-		maxMessageBytes: d.MaxMessageBytes,
+		maxMessageBytes: d.MaxMessageBytes, now: now,
 	}
 	s.activity = activityService{local: &s.localActivity}
 	s.localActivity.deps.Store(&activityDeps{
-		ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers,
+		ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers, now: now,
 	})
 	s.sink = sinkService{local: &s.localSink, peers: d.SinkPeers, owners: d.Owners}
 	if d.Sink != nil {

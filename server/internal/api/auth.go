@@ -19,6 +19,7 @@ type authService struct {
 	schemas schemaSyncer
 	cluster backend.Cluster
 	keys    func() []auth.Key
+	now     func() time.Time // returns the cluster time
 }
 
 func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*pb.CreateKeyResponse, error) {
@@ -31,7 +32,7 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 		return nil, err
 	}
 	key, secret := auth.GenerateKey(auth.Key{
-		Name: req.GetName(), Role: role, Grants: grants, Rate: req.GetRate(), Created: time.Now().Unix(),
+		Name: req.GetName(), Role: role, Grants: grants, Rate: req.GetRate(), Created: s.now().Unix(),
 	})
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""

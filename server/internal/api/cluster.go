@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -71,6 +72,16 @@ func (s *clusterService) SetReplication(
 		return nil, graph.Invalidf("replicas", "1, 3, 5 or 7", "%d is not a supported number of replicas", n)
 	}
 	return &pb.SetReplicationResponse{}, s.cluster.SetReplication(ctx, int(n))
+}
+
+func (s *clusterService) ResetClock(ctx context.Context, req *pb.ResetClockRequest) (*pb.ResetClockResponse, error) {
+	if req.GetCallerTime() == 0 {
+		return nil, graph.Invalidf("caller_time", "the current time in microseconds since 1970", "is missing")
+	}
+	if err := graph.ValidateTimeUnit("caller_time", req.GetCallerTime(), true); err != nil {
+		return nil, err
+	}
+	return s.cluster.ResetClock(ctx, time.UnixMicro(req.GetCallerTime()))
 }
 
 // addHealth sets the health of the cluster and of each node in overview.

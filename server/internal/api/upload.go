@@ -34,6 +34,7 @@ type uploadService struct {
 	uploader        Uploader
 	backup          backend.Backup
 	maxMessageBytes int
+	now             func() time.Time // returns the cluster time
 }
 
 func (s *uploadService) BeginRestore(
@@ -74,7 +75,7 @@ func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest)
 	}
 	return &pb.BeginLoadResponse{
 		Upload: &pb.UploadId{Kind: pb.UploadKind_UPLOAD_BULK_LOAD, Id: shards[0].ID}, Shards: s.encodeShards(shards),
-		Schema: sc.Encode(), StartTime: shards[0].Time, Now: time.Now().UnixMicro(),
+		Schema: sc.Encode(), StartTime: shards[0].Time, Now: s.now().UnixMicro(),
 		PartBytes: s.partBytes(),
 	}, nil
 }

@@ -35,6 +35,9 @@ type Cluster interface {
 	// progress from a single goroutine.
 	Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error
 	SetReplication(ctx context.Context, replicas int) error
+	// ResetClock sets the cluster time and the log time of every shard to the wall clocks of the storage
+	// nodes. It returns ErrOperationRejected unless those agree with each other and with callerTime.
+	ResetClock(ctx context.Context, callerTime time.Time) (*pb.ResetClockResponse, error)
 	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
 	// nodes. If repair is set, it also repairs the faults.
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)

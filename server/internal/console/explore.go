@@ -19,8 +19,9 @@ import (
 
 // explorePage shows a ranking, or a vertex and optionally one of its edge lists.
 type explorePage struct {
-	Query    string // the text in the search box
-	Example  string // placeholder for the search box
+	Query    string    // the text in the search box
+	Example  string    // placeholder for the search box
+	now      time.Time // the cluster time
 	Vertex   *pb.Vertex
 	Job      *pb.VertexJob
 	Metrics  []*pb.Counter
@@ -100,6 +101,7 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 	if err != nil {
 		return p, err
 	}
+	p.now = time.UnixMicro(resp.GetTime())
 	schema, err := graph.ParseSchema([]byte(resp.GetYaml()))
 	if err != nil {
 		return p, err
@@ -217,10 +219,9 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 	if err := add(); err != nil {
 		return err
 	}
-	now := time.Now()
 	for _, w := range windows {
 		p.Windows = append(p.Windows, w.name)
-		from := now.Add(-w.length).UnixMicro()
+		from := p.now.Add(-w.length).UnixMicro()
 		req.Window = &pb.Window{Since: &from}
 		if err := add(); err != nil {
 			return err

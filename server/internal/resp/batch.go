@@ -16,6 +16,8 @@ type Backend interface {
 	// Timeline returns an ID that changes whenever a backup is restored. A consistency token is valid
 	// only for the timeline in which it was issued.
 	Timeline() graph.Timeline
+	// NowMicros returns the cluster time in Unix microseconds.
+	NowMicros() int64
 	// Owners returns the assignment of slots to shards, which may be out of date.
 	Owners() graph.Owners
 	// EditCounters applies the edits of each shard atomically and in order. An error means that

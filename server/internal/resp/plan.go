@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -25,7 +24,11 @@ type planner struct {
 }
 
 func newPlanner(c *conn, b *batch) planner {
-	return planner{conn: c, batch: b, schema: b.schema, now: time.Now().UnixMicro()}
+	p := planner{conn: c, batch: b, schema: b.schema}
+	if backend := c.server.host.Backend(); backend != nil {
+		p.now = backend.NowMicros()
+	}
+	return p
 }
 
 // addReply queues the reply to the current command. After the batch runs, render receives the

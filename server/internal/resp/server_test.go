@@ -73,7 +73,7 @@ func refOf(c graph.CounterRef) counter.Ref {
 
 func (s *fakeBackend) SyncSchema(context.Context) error { return nil }
 
-func (s *fakeBackend) now() int64 { return time.Now().UnixMicro() }
+func (s *fakeBackend) NowMicros() int64 { return time.Now().UnixMicro() }
 
 func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	s.mu.Lock()
@@ -83,7 +83,7 @@ func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 		return s.onEdit(es)
 	}
 	out := make([]graph.EditResult, len(es))
-	now := s.now()
+	now := s.NowMicros()
 	for i, e := range es {
 		bounds := counter.Bounds{}
 		if def, ok := s.Schema().MetricByID(e.Counter.Vertex.Type, e.Counter.Metric); ok {
@@ -115,7 +115,7 @@ func (s *fakeBackend) Lookup(
 	s.reads++
 	s.tokens = append(s.tokens, ro.Token.Encode())
 	for i := range qs {
-		c, err := s.state.Get(refOf(qs[i].Counter()), s.now())
+		c, err := s.state.Get(refOf(qs[i].Counter()), s.NowMicros())
 		if err != nil {
 			return nil, err
 		}

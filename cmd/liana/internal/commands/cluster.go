@@ -24,7 +24,7 @@ func newClusterCommand(env *cli.Env) *cobra.Command {
 		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env),
 		newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env),
-		newClusterReplicationCommand(env))
+		newClusterReplicationCommand(env), newResetClockCommand(env))
 }
 
 func newClusterStatusCommand(env *cli.Env) *cobra.Command {
@@ -51,14 +51,15 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, feature level %d\n",
 		resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
 	fmt.Fprintf(w, "health\t%s\n\n", healthState(resp.GetHealth().GetState()))
-	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS")
+	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS\tCLOCK")
 	for _, n := range resp.GetNodes() {
 		state := n.GetState()
 		if !n.GetReachable() && state != "removed" {
 			state += ", UNREACHABLE"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\n", n.GetId(), n.GetPeerAddr(), n.GetGrpcAddr(),
-			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, n.GetReplicas(), n.GetLeaders())
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\n", n.GetId(), n.GetPeerAddr(), n.GetGrpcAddr(),
+			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, n.GetReplicas(), n.GetLeaders(),
+			formatClockOffset(n))
 	}
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
 	for _, s := range resp.GetShards() {

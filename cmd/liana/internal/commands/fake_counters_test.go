@@ -5,6 +5,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -119,7 +120,7 @@ func (f *fakeServer) Delete(
 }
 
 func (f *fakeServer) GetSchema(context.Context, *lianav1.GetSchemaRequest) (*lianav1.GetSchemaResponse, error) {
-	return &lianav1.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML(), Version: 1}, nil
+	return &lianav1.GetSchemaResponse{Yaml: graph.DefaultSchema().YAML(), Version: 1, Time: time.Now().UnixMicro()}, nil
 }
 
 func (f *fakeServer) GetStatus(context.Context, *lianav1.GetStatusRequest) (*lianav1.GetStatusResponse, error) {

@@ -96,6 +96,7 @@ func (s *counterFile) info() sourceInfo {
 	info.duplicates = []string{"first", "last", "sum"}
 	info.resolveDuplicates = s.resolveDuplicates
 	info.staticCounters = true
+	info.countersExpire = slices.Contains(s.columns.roles, "expire_at")
 	if !s.Seekable() { // Only the first of several rows of a counter would be added.
 		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
 	}

@@ -106,6 +106,8 @@ type sourceInfo struct {
 	mappings   []*Mapping
 	// byType is true if each row names its edge type. mappings is then empty.
 	byType bool
+	// countersExpire is true if the source's counters can have expiry times.
+	countersExpire bool
 	// mustImportRows makes it an error if every row is rejected.
 	mustImportRows bool
 	// format describes the format and columns of a file.

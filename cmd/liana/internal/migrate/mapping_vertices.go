@@ -149,6 +149,12 @@ func bindSchema(ctx context.Context, target Target, info sourceInfo) (*graph.Sch
 			return nil, err
 		}
 	}
+	mayExpire := func(m *Mapping) bool { return m.hasExpiry || m.def.TTL > 0 }
+	if info.countersExpire || slices.ContainsFunc(info.mappings, mayExpire) {
+		if err := cli.CheckClock(ctx, target.Admin); err != nil {
+			return nil, err
+		}
+	}
 	if info.bind != nil {
 		info.bind(schema)
 	}

@@ -138,7 +138,7 @@ func (s *redisSource) info() sourceInfo {
 			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime,
 			opts.Expiring, opts.ChunkSize,
 		},
-		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind,
+		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, countersExpire: true,
 		duplicates: []string{"first", "last"},
 		unitAdvice: scoreUnitAdvice,
 	}

@@ -46,6 +46,9 @@ func (h *history) load(ctx context.Context) (err error) {
 	if h.schema, err = cli.FetchSchema(ctx, h.Admin); err != nil {
 		return err
 	}
+	if err := cli.CheckClock(ctx, h.Admin); err != nil {
+		return err
+	}
 	h.edges = make(map[string]edgeHistory)
 	h.watch = &lianav1.WatchRequest{
 		Start: lianav1.WatchStart_OLDEST, CompleteAfter: h.After, UntilCaughtUp: true,

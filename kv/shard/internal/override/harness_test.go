@@ -191,7 +191,6 @@ func (f *fixture) newPeer(id string) *peer {
 	p.state.written.Store(&snapshot.Applied{})
 	p.host = transport.NewHost(transport.Config{
 		NodeID: kv.NodeOf(id), HeartbeatTimeout: testTimeout, Logger: slog.New(slog.DiscardHandler), Dial: f.dial,
-		Clock:      func() (time.Time, time.Duration) { return time.Now(), 0 },
 		OnNodeDown: func(string) {}, OnNodeSilent: func(string) {},
 		Lookup: func(uint32, string) (transport.Replica, error) {
 			if r := p.overridden.Load(); r != nil {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/kv/goldentest"
 )
@@ -28,7 +27,7 @@ func testResults() []HeartbeatResult {
 
 func TestWireFormat(t *testing.T) {
 	goldentest.CheckHex(t, "handshake", handshake{ForSnapshot, "one", 7, "n1-00000000000000ff"}.encode())
-	goldentest.CheckHex(t, "status", testStatus().encode(300, time.UnixMicro(1_700_000_000_000_000)))
+	goldentest.CheckHex(t, "status", testStatus().encode(300))
 	for want, got := range map[string][]byte{
 		"800107ac02046e322e31046e312e390105ac02808080800801000178000000": encodeHeartbeats(128, testHeartbeats()),
 		"800100ac0205010001026e6f0001000001":                             encodeResults(128, testResults()),
@@ -46,9 +45,9 @@ func TestRoundTrip(t *testing.T) {
 		}
 	}
 	want, got := testStatus(), Status{}
-	seq, wall := got.decode([statusBytes]byte(want.encode(5, time.UnixMicro(6))))
-	if seq != 5 || wall != 6 || got != want {
-		t.Errorf("decode = %d, %d, %+v; want 5, 6, %+v", seq, wall, got, want)
+	seq := got.decode([statusBytes]byte(want.encode(5)))
+	if seq != 5 || got != want {
+		t.Errorf("decode = %d, %+v; want 5, %+v", seq, got, want)
 	}
 }
 
@@ -62,16 +61,16 @@ func FuzzReadHandshake(f *testing.F) {
 }
 
 func FuzzDecodeStatus(f *testing.F) {
-	f.Add(testStatus().encode(300, time.UnixMicro(5)))
+	f.Add(testStatus().encode(300))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) != statusBytes {
 			return
 		}
 		var s, s2 Status
-		seq, wall := s.decode([statusBytes]byte(b))
-		seq2, wall2 := s2.decode([statusBytes]byte(s.encode(seq, time.UnixMicro(wall))))
-		if wall < 0 || wall > MaxMicroseconds || s != s2 || seq != seq2 || wall != wall2 {
-			t.Fatalf("%x does not round-trip: %+v at %d", b, s, wall)
+		seq := s.decode([statusBytes]byte(b))
+		seq2 := s2.decode([statusBytes]byte(s.encode(seq)))
+		if s != s2 || seq != seq2 {
+			t.Fatalf("%x does not round-trip: %+v", b, s)
 		}
 	})
 }

@@ -18,7 +18,7 @@
 // # Probes
 //
 //	request:   sequence [8]
-//	response:  sequence | term | open term | applied index | last index | wall time in µs [8 each]
+//	response:  sequence | term | open term | applied index | last index [8 each]
 //
 // # Appends
 //

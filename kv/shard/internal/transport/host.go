@@ -49,7 +49,6 @@ type Config struct {
 	NodeID, ClusterID string
 	HeartbeatTimeout  time.Duration
 	Logger            *slog.Logger
-	Clock             func() (wall time.Time, monotonic time.Duration)
 	// Dial connects to another node. It is nil on a standalone node.
 	Dial func(ctx context.Context, node string) (net.Conn, error)
 	// Lookup finds a running replica. Its error is sent to the remote node.

@@ -16,13 +16,10 @@ import (
 
 const (
 	probeBytes  = 8
-	statusBytes = 48
+	statusBytes = 40
 	// redialDelay is how long to wait before reconnecting after a failed status request (probe).
 	// Probes made during the wait fail immediately.
 	redialDelay = 50 * time.Millisecond
-	// MaxMicroseconds is the largest allowed wall-clock timestamp, around the year 11,000. The limit
-	// ensures that adding timestamps cannot overflow.
-	MaxMicroseconds = 1 << 58
 )
 
 // Status is a replica's response to a probe.
@@ -33,24 +30,23 @@ type Status struct {
 	LastIndex    uint64
 
 	// The remaining fields are not sent by the replica. The local Prober fills them in.
-	Replica     string
-	ClockOffset int64 // remote wall time minus local monotonic time, in µs
-	Err         error
+	Replica string
+	Err     error
 }
 
-func (s Status) encode(seq uint64, wall time.Time) []byte {
+func (s Status) encode(seq uint64) []byte {
 	b := make([]byte, 0, statusBytes)
-	for _, v := range []uint64{seq, s.Term, s.OpenTerm, s.AppliedIndex, s.LastIndex, uint64(max(0, wall.UnixMicro()))} {
+	for _, v := range []uint64{seq, s.Term, s.OpenTerm, s.AppliedIndex, s.LastIndex} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	return b
 }
 
-func (s *Status) decode(b [statusBytes]byte) (seq uint64, wallMicros int64) {
+func (s *Status) decode(b [statusBytes]byte) (seq uint64) {
 	d := wire.Decoder{Rest: b[:]}
 	seq = d.Fixed64()
 	s.Term, s.OpenTerm, s.AppliedIndex, s.LastIndex = d.Fixed64(), d.Fixed64(), d.Fixed64(), d.Fixed64()
-	return seq, int64(min(d.Fixed64(), MaxMicroseconds))
+	return seq
 }
 
 func (h *Host) serveProbes(conn net.Conn, replica Replica) {
@@ -59,8 +55,7 @@ func (h *Host) serveProbes(conn net.Conn, replica Replica) {
 		if _, err := io.ReadFull(conn, req[:]); err != nil {
 			return
 		}
-		wall, _ := h.cfg.Clock()
-		if _, err := conn.Write(replica.Status().encode(binary.BigEndian.Uint64(req[:]), wall)); err != nil {
+		if _, err := conn.Write(replica.Status().encode(binary.BigEndian.Uint64(req[:]))); err != nil {
 			return
 		}
 	}
@@ -77,14 +72,13 @@ type Prober struct {
 
 type probeConfig struct {
 	dial    func(ctx context.Context, replica string, purpose Purpose) (net.Conn, error)
-	clock   func() (time.Time, time.Duration)
 	timeout time.Duration
 }
 
 // NewProber returns a Prober whose requests time out after two heartbeat timeouts.
 func NewProber(c *Conns) *Prober {
 	return &Prober{
-		cfg: probeConfig{c.Dial, c.host.cfg.Clock, 2 * c.host.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{},
+		cfg: probeConfig{c.Dial, 2 * c.host.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{},
 	}
 }
 
@@ -192,7 +186,6 @@ func (c *probeClient) roundTrip(ctx context.Context) (s Status, err error) {
 	}
 	defer interruptOnDone(ctx, c.conn)()
 	c.seq++
-	_, before := c.cfg.clock()
 	var b [statusBytes]byte
 	if _, err := c.conn.Write(binary.BigEndian.AppendUint64(b[:0], c.seq)); err != nil {
 		return s, err
@@ -200,12 +193,10 @@ func (c *probeClient) roundTrip(ctx context.Context) (s Status, err error) {
 	if _, err := io.ReadFull(c.conn, b[:]); err != nil {
 		return s, err
 	}
-	_, after := c.cfg.clock()
-	seq, wall := s.decode(b)
+	seq := s.decode(b)
 	if seq != c.seq {
 		return s, fmt.Errorf("response has sequence number %d, expected %d", seq, c.seq)
 	}
-	s.ClockOffset = wall - (before + (after-before)/2).Microseconds()
 	return s, nil
 }
 

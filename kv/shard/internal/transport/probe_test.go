@@ -35,10 +35,8 @@ func (a fakePeer) respond(t *testing.T, req [probeBytes]byte, term uint64) {
 }
 
 func newTestProber(t *testing.T, dial func(context.Context) (net.Conn, error)) *Prober {
-	start := time.Now()
 	p := &Prober{clients: map[string]*probeClient{}, cfg: probeConfig{
 		dial:    func(ctx context.Context, _ string, _ Purpose) (net.Conn, error) { return dial(ctx) },
-		clock:   func() (time.Time, time.Duration) { return time.Now(), time.Since(start) },
 		timeout: time.Minute,
 	}}
 	t.Cleanup(p.Close)
@@ -119,29 +117,6 @@ func TestProbeTimesOut(t *testing.T) {
 		p.Close()
 		if a := <-p.Probe([]string{"a"}); !errors.Is(a.Err, kv.ErrStopped) {
 			t.Errorf("Probe after Close = %v, want ErrStopped", a.Err)
-		}
-	})
-}
-
-func TestProbeMeasuresClockOffset(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		client, server := net.Pipe()
-		p := newTestProber(t, func(context.Context) (net.Conn, error) { return client, nil })
-		c := p.Probe([]string{"a"})
-		other := fakePeer{server}
-		req := other.readRequest(t)
-		time.Sleep(200 * time.Millisecond) // the round-trip time
-		wall, mono := p.cfg.clock()
-		b := append(append([]byte{}, req[:]...), make([]byte, statusBytes-probeBytes)...)
-		// The peer's clock is an hour ahead and is read halfway through the round trip.
-		theirs := wall.Add(time.Hour - 100*time.Millisecond)
-		binary.BigEndian.PutUint64(b[statusBytes-8:], uint64(theirs.UnixMicro()))
-		if _, err := server.Write(b); err != nil {
-			t.Fatal(err)
-		}
-		want := wall.Add(time.Hour).UnixMicro() - mono.Microseconds()
-		if a := <-c; a.Err != nil || a.ClockOffset != want {
-			t.Errorf("offset %d, want %d (%v)", a.ClockOffset, want, a.Err)
 		}
 	})
 }

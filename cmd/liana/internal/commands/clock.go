@@ -1,0 +1,70 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const resetClockHelp = `Set the cluster time to the clocks of the storage nodes, forward or back. Use it after all
+clocks were wrong, or the clock of a single node was. Correct the clocks first: they must agree
+with each other within a second, and with this machine within a minute.
+
+Retries are still applied only once. If the time moves forward, everything that is due expires.
+
+` + resetClockLimits
+
+const resetClockLimits = `Setting the time back cannot repair these:
+  - Edges and counters that have expired early are gone. Restore them from a backup.
+  - Edges and expiry times that were assigned a time in the future keep it. Write them again.
+  - The change log gets a gap. Resume the sink, and take a new backup in a new location.`
+
+func newResetClockCommand(env *cli.Env) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:     "reset-clock",
+		Short:   "Set the cluster time to the nodes' clocks after they were wrong",
+		Long:    resetClockHelp,
+		Example: `  liana cluster reset-clock`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !yes {
+				question := fmt.Sprintf("Set the time of the cluster at %s to about %s?",
+					env.Conn.Addr, time.Now().UTC().Format(time.RFC3339))
+				if err := env.Confirm(cmd.Context(), question); err != nil {
+					return err
+				}
+			}
+			req := &lianav1.ResetClockRequest{CallerTime: time.Now().UnixMicro()}
+			resp, err := env.Cluster().ResetClock(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintf(w, "the cluster time is %s\n", cli.FormatTime(resp.GetTime()))
+				if shards := resp.GetRewoundShards(); len(shards) > 0 {
+					fmt.Fprintf(w, "set back the logs of shards %v\n\n%s\n", shards, resetClockLimits)
+				}
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation on a terminal")
+	return cmd
+}
+
+// formatClockOffset formats how far a node's clock is ahead of the cluster time.
+func formatClockOffset(n *lianav1.ClusterNode) string {
+	if n.ClockOffsetMs == nil {
+		return "unknown"
+	}
+	offset := time.Duration(n.GetClockOffsetMs()) * time.Millisecond
+	if offset > 0 {
+		return "+" + offset.String()
+	}
+	return offset.String()
+}
