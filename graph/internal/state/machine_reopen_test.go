@@ -216,6 +216,9 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 			return codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: 4}.Encode()
 		}
 	case 12:
+		if rng.Intn(4) == 0 {
+			return codec.EncodeRaiseLevel(graph.CurrentFeatureLevel)
+		}
 		return codec.EncodeInit(77, r.grow(view.Schema), 2)
 	case 13:
 		step, ok, err := view.NextBackfill(2, 100)
