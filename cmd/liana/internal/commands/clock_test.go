@@ -1,0 +1,34 @@
+package commands
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/kv/clock"
+	"github.com/lianadb/liana/server/node"
+)
+
+func TestResetClock(t *testing.T) {
+	t.Parallel()
+	var offset atomic.Int64
+	offset.Store(int64(48 * time.Hour))
+	system := clock.System()
+	n := startSchemaNode(t, func(c *node.Config) {
+		c.Host.Clock = func() (time.Time, time.Duration) {
+			wall, monotonic := system()
+			return wall.Add(time.Duration(offset.Load())), monotonic
+		}
+	})
+	tomorrow := time.Now().Add(24 * time.Hour).UTC().Format(time.RFC3339)
+	importCounter := "import counters " + writeTempFile(t, "key,value,expire_at\nk,57,"+tomorrow+"\n")
+	n.want(importCounter, "error:.*clock is 4[78]h.* behind the cluster time")
+	n.want("cluster reset-clock", "error:.*ahead of yours")
+
+	offset.Store(0)
+	n.want("cluster reset-clock", `(?s)set back the logs of shards \[0 1\].*cannot repair`)
+	n.want("cluster reset-clock", `^the cluster time is \S+\n$`)
+	n.want("cluster status", `CLOCK\n.* 0s\n`)
+	n.want(importCounter, "")
+	n.want("counter get --key k", `\b57\b`)
+}
