@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv"
 )
 
 // wantBootstrapping verifies that a node is not ready and rejects data writes.
@@ -33,7 +32,10 @@ func wantBootstrapping(t *testing.T, d *daemon) {
 }
 
 func TestNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
-	testenv.Integration(t)
+	simulate(t, testNewClusterRejectsWritesUntilItIsReplicated)
+}
+
+func testNewClusterRejectsWritesUntilItIsReplicated(t *testing.T) {
 	tc := newEmptyCluster(t)
 	first := tc.addNode("--replication", "3", "--shards", "2")
 	wantBootstrapping(t, first.daemon())

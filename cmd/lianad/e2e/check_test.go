@@ -123,6 +123,11 @@ func expectFindings(t *testing.T, r *pb.CheckResponse, wantTexts ...string) {
 
 // The check finds a list that is missing from one replica.
 func TestClusterCheckComparesReplicas(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testClusterCheckComparesReplicas)
+}
+
+func testClusterCheckComparesReplicas(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(60) {
 		tc.node(0).addLike(i+1, i%7+1)
@@ -139,6 +144,11 @@ func TestClusterCheckComparesReplicas(t *testing.T) {
 
 // The check compares a forward edge with its inverse even if no node holds both.
 func TestClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testClusterCheckFindsMissingInverseOnAnotherNode)
+}
+
+func testClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 	tc := startClusterWithReplication(t, 3, 1)
 	for i := range uint64(200) {
 		tc.node(0).addLike(i+1, i%11+1)
@@ -178,6 +188,7 @@ func (tc *testCluster) repairUnderLoad() {
 	writer.Go(func() {
 		for ctx := testCtx(t); likes == 0 || !stop.Load(); likes++ {
 			for ctx.Err() == nil {
+				time.Sleep(5 * time.Millisecond)
 				_, err := tc.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(10_000+likes, 500)})
 				if err == nil {
 					break
@@ -201,7 +212,9 @@ func (tc *testCluster) repairUnderLoad() {
 	}
 }
 
-func TestScrubRepairsCorruption(t *testing.T) {
+func TestScrubRepairsCorruption(t *testing.T) { simulate(t, testScrubRepairsCorruption) }
+
+func testScrubRepairsCorruption(t *testing.T) {
 	conf := testenv.WriteFile(t, "scrub.yaml", "cluster: {scrub_interval: 1s}\n")
 	tc := startClusterWithReplication(t, 1, 1, "--config", conf)
 	for i := range uint64(30) {

@@ -10,7 +10,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func TestEveryNodeServesEveryShard(t *testing.T) {
+func TestEveryNodeServesEveryShard(t *testing.T) { simulate(t, testEveryNodeServesEveryShard) }
+
+func testEveryNodeServesEveryShard(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(60) {
 		tc.node(int(i%3)).addLike(i+1, i%7+1)

@@ -168,6 +168,10 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 
 func TestLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 	testenv.Integration(t)
+	simulate(t, testLowDiskNodeGivesUpItsLeaderships)
+}
+
+func testLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 	t.Setenv(simulateDiskEnv, "1")
 	tc := startThreeNodes(t)
 	low := tc.busiestLeader()
@@ -183,9 +187,10 @@ func TestLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 	// The writes span several rounds of the balancer and go through every node.
 	for i, deadline := uint64(1), time.Now().Add(3*time.Second); i < 50 || time.Now().Before(deadline); i++ {
 		_, err := tc.node(int(i%3)).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(i, i)})
-		if back := leads(id); (err != nil || back) && !tc.leaderLostQuorum() {
+		if back := leads(id); err != nil || back {
 			t.Fatalf("write %d: error %v, the node leads again: %t", i, err, back)
 		}
+		time.Sleep(20 * time.Millisecond)
 	}
 	setDiskFree(t, tc.nodes[low].dir, 1<<40)
 	waitFor(t, "the node leads again", func() bool { return leads(id) })

@@ -70,6 +70,9 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 		t.Fatalf("cannot simulate lianad %v: %v %s", args, err, stderr)
 	}
 	configureHost(&cfg.Host, getenv)
+	if diskFree := cfg.Host.DiskFree; diskFree != nil { // The node runs in a copy of its data directory.
+		cfg.Host.DiskFree = func(string) (uint64, error) { return diskFree(cfg.DataDir) }
+	}
 	p := newProcess(t)
 	m := simulation.Machine(cmp.Or(getenv(proxyNameEnv), cfg.DataDir))
 	m.Config, m.Log = cfg, p.stderr

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // awaitHealth waits until all of the node's health endpoints report the state and, if not empty, the condition.
@@ -31,6 +32,11 @@ func (d *daemon) awaitHealth(t *testing.T, state, condition string, ready bool) 
 }
 
 func TestQuorumLossIsReported(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testQuorumLossIsReported)
+}
+
+func testQuorumLossIsReported(t *testing.T) {
 	tc := startThreeNodes(t)
 	d := tc.node(0)
 	d.awaitHealth(t, "healthy", "", true)
@@ -63,6 +69,11 @@ func TestQuorumLossIsReported(t *testing.T) {
 // A partition between the only two storage nodes keeps inverse edges undelivered, because gateways do not
 // relay. A gateway reaches both nodes and runs the check.
 func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testStuckOutboxFailsRepairAndStatus)
+}
+
+func testStuckOutboxFailsRepairAndStatus(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	waitFor(t, "every node leads a shard", func() bool {
 		a := tc.overview()

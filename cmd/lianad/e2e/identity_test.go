@@ -16,6 +16,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // stopAll shuts down all nodes concurrently.
@@ -49,6 +50,11 @@ func (tc *testCluster) startAll(args func(i int) []string) {
 // All nodes restart at new addresses and find each other through --join. Then one node moves again
 // without --join.
 func TestAllAddressesChange(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testAllAddressesChange)
+}
+
+func testAllAddressesChange(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(30) {
 		tc.node(0).addLike(i+1, i%3+1)
@@ -86,6 +92,10 @@ func TestAllAddressesChange(t *testing.T) {
 // A node changes its address and crashes before it saves the new cluster map. When it returns to the
 // first address, its saved map looks current, but it must still update its address in the catalog.
 func TestNodeReturnsToPreviousAddress(t *testing.T) {
+	simulate(t, testNodeReturnsToPreviousAddress)
+}
+
+func testNodeReturnsToPreviousAddress(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	p, grpc := tc.nodes[1], freeport.Addr()
 	first, second := p.peer, freeport.Addr()
@@ -122,7 +132,11 @@ func overwriteFile(t *testing.T, path string, b []byte) {
 // With --join set, --replication must never create a second cluster, whether the node has data, is
 // new or was wiped.
 func TestLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
-	t.Parallel() // The test mostly waits.
+	testenv.Integration(t)
+	simulate(t, testLeftoverFlagsDoNotBootstrapAgain)
+}
+
+func testLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 	tc := startThreeNodes(t)
 	tc.node(0).addLike(1, 1)
 	dir := filepath.Join(t.TempDir(), "data")
@@ -174,7 +188,7 @@ func TestLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 		t.Errorf("a node that cannot join printed %q", line)
 	default:
 	}
-	_ = lost.cmd.Process.Kill() // It may have given up already.
+	_ = lost.trySignal(syscall.SIGKILL) // It may have given up already.
 	lost.wait()
 	if _, err := os.Stat(filepath.Join(dir, "LIANA")); err == nil {
 		t.Error("a node that cannot join created an identity file")
@@ -193,7 +207,11 @@ func (d *daemon) overview(t *testing.T) *pb.GetClusterResponse {
 // A wiped node at its old address has forgotten its votes and its log, so it must not act as the
 // old voter.
 func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
-	t.Parallel() // The test mostly waits.
+	testenv.Integration(t)
+	simulate(t, testWipedNodeDoesNotCountTowardQuorum)
+}
+
+func testWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(30) {
 		tc.node(0).addLike(i+1, i%3+1)
@@ -203,12 +221,12 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	tc.nodes[2].destroy()
 	// The wiped node joins under a new ID while the other two have a majority.
 	tc.nodes[2].start("--peer-addr", tc.nodes[2].peer, "--join", tc.nodes[0].peer)
-	// Pausing a second node leaves one of the three original voters. A shard keeps its quorum only
+	// Isolating a second node leaves one of the three original voters. A shard keeps its quorum only
 	// if the balancer has already moved one of its replicas to the new ID.
-	gone := tc.nodes[1].markDown()
-	gone.pause()
+	tc.nodes[1].markDown()
+	tc.isolate(1)
 	time.Sleep(2 * time.Second) // Let the leader leases expire.
-	for deadline := time.Now().Add(4 * time.Second); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(4 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_, err := tc.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1000, 1)})
 		cancel()
@@ -216,7 +234,7 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 			t.Fatal("a write was acknowledged by one of three voters")
 		}
 	}
-	gone.signal(syscall.SIGCONT)
+	tc.proxy.heal()
 	tc.nodes[1].up = true
 	tc.await("the catalog and all shards have leaders", allHaveLeaders)
 	tc.retryWhileRejected("the lost node is removed", func() error {
@@ -241,6 +259,11 @@ func (tc *testCluster) hasNewVoter(shard uint32, nodes []string) bool {
 }
 
 func TestMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testMovesResumeAfterCatalogLeaderCrash)
+}
+
+func testMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(60) {
 		tc.node(0).addLike(i+1, i%3+1)
@@ -303,7 +326,8 @@ func (tc *testCluster) corruptMap(i int) {
 func (p *clusterNode) waitForReplicaDeletion() {
 	t := p.cluster.t
 	t.Helper()
-	conn, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(dialNode))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -317,6 +341,10 @@ func (p *clusterNode) waitForReplicaDeletion() {
 // The first node loses its saved cluster map after some, and later all, of its replicas have moved
 // away. It must not recreate them as empty shards.
 func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
+	simulate(t, testCorruptMapDoesNotBootstrapAgain)
+}
+
+func testCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	tc.await("each node has two shards", func(a *pb.GetClusterResponse) bool {
 		return isStable(a) && a.GetNodes()[0].GetReplicas() == 2 && a.GetNodes()[1].GetReplicas() == 2

@@ -21,7 +21,8 @@ func withKey(ctx context.Context, secret string) context.Context {
 
 func (d *daemon) auth() pb.AuthClient {
 	d.t.Helper()
-	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(dialNode))
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -53,7 +54,9 @@ func (tc *testCluster) waitForAuthCode(secret string, want codes.Code) {
 }
 
 // Creating and revoking an API key takes effect on all nodes and survives a restart.
-func TestAPIKeysApplyOnEveryNode(t *testing.T) {
+func TestAPIKeysApplyOnEveryNode(t *testing.T) { simulate(t, testAPIKeysApplyOnEveryNode) }
+
+func testAPIKeysApplyOnEveryNode(t *testing.T) {
 	tc := startCluster(t, 3)
 	keys := tc.node(1).auth()
 	create := func(ctx context.Context, name, role string) (*pb.CreateKeyResponse, error) {

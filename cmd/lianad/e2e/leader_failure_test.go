@@ -194,42 +194,39 @@ func (tc *testCluster) count(node int, v *pb.Vertex, dir pb.Direction) uint64 {
 // The peer port rejects new requests while it drains. Shards that the node still led during that
 // time would be unavailable.
 func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
+	simulate(t, testShutdownTransfersLeadershipBeforeClosingPeerPort)
+}
+
+func testShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 	tc := startThreeNodes(t)
-	for try := 1; ; try++ {
-		at := tc.busiestLeader()
-		id, p := tc.id(at), tc.nodes[at]
-		c, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			t.Fatal(err)
-		}
-		// A call whose request is never sent lasts until the port closes its connections.
-		stream, err := c.NewStream(testCtx(t), &grpc.StreamDesc{ClientStreams: true},
-			peerv1.Cluster_GetReplicas_FullMethodName)
-		if err != nil {
-			t.Fatal(err)
-		}
-		// Any response to a later call shows that the node has received the first one.
-		_, _ = peerv1.NewClusterClient(c).GetReplicas(testCtx(t), &peerv1.GetReplicasRequest{})
-		ended := make(chan error, 1)
-		go func() { ended <- stream.RecvMsg(new(peerv1.GetReplicasResponse)) }()
-		d := p.markDown()
-		d.signal(syscall.SIGTERM)
-		tc.await("the other nodes lead all shards", func(a *pb.GetClusterResponse) bool {
-			return allHaveLeaders(a) && !slices.Contains(slices.Collect(maps.Values(leaders(a))), id)
-		})
-		late := len(ended) > 0
-		d.wantExit(exitOK)
-		t.Logf("the long call ended with: %v", <-ended)
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-		if !late {
-			return
-		}
-		if try == 4 {
-			t.Fatal("in every attempt, the peer port closed before the leaders had moved")
-		}
-		tc.restart(at) // Try again, because a busy machine may have polled too late.
-		tc.waitForStable()
+	at := tc.busiestLeader()
+	id, p := tc.id(at), tc.nodes[at]
+	c, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(dialNode))
+	if err != nil {
+		t.Fatal(err)
+	}
+	// A call whose request is never sent lasts until the port closes its connections.
+	stream, err := c.NewStream(testCtx(t), &grpc.StreamDesc{ClientStreams: true},
+		peerv1.Cluster_GetReplicas_FullMethodName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Any response to a later call shows that the node has received the first one.
+	_, _ = peerv1.NewClusterClient(c).GetReplicas(testCtx(t), &peerv1.GetReplicasRequest{})
+	ended := make(chan error, 1)
+	go func() { ended <- stream.RecvMsg(new(peerv1.GetReplicasResponse)) }()
+	d := p.markDown()
+	d.signal(syscall.SIGTERM)
+	tc.await("the other nodes lead all shards", func(a *pb.GetClusterResponse) bool {
+		return allHaveLeaders(a) && !slices.Contains(slices.Collect(maps.Values(leaders(a))), id)
+	})
+	if len(ended) > 0 {
+		t.Error("the peer port closed before the leaders had moved")
+	}
+	d.wantExit(exitOK)
+	t.Logf("the long call ended with: %v", <-ended)
+	if err := c.Close(); err != nil {
+		t.Error(err)
 	}
 }

@@ -65,7 +65,11 @@ func (tc *testCluster) awaitRejection(text string, call func() error) {
 // The cluster first warns about an unreachable node, and rebuilds its replicas after
 // cluster.dead_after.
 func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
-	t.Parallel() // The test mostly waits.
+	testenv.Integration(t)
+	simulate(t, testDeadNodeIsReplacedAfterTimeout)
+}
+
+func testDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	conf := testenv.WriteFile(t, "liana.yaml", "cluster:\n  dead_after: 12s\n")
 	tc := startThreeNodes(t, "--config", conf)
 	for i := range uint64(50) {
@@ -101,6 +105,11 @@ func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 
 // An unreachable node that holds replicas can be removed directly if other nodes can take them.
 func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testLostNodeIsRemovedWithoutDraining)
+}
+
+func testLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	tc := startThreeNodes(t)
 	for i := range uint64(50) {
 		tc.node(0).addLike(i+1, i%5+1)
@@ -130,9 +139,8 @@ func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	}
 	// Without a majority, the request is rejected with an explanation.
 	tc.nodes[1].destroy()
-	tc.node(0).pause()
+	tc.isolate(0)
 	_, err := fourth.cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: nodeAt(a, tc.nodes[1].peer).GetId()})
-	tc.node(0).signal(syscall.SIGCONT)
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "needs 2 to elect a leader") {
 		t.Errorf("RemoveNode without a majority: got %v, want a rejection", err)
 	}

@@ -84,16 +84,14 @@ func (tr *trackedCounter) levels(start time.Time) map[string]struct {
 	}
 }
 
-// Every node upholds the guarantee of each read level.
+// Every node upholds the guarantee of each read level while processes are paused or disks stall.
 func TestReadLevels(t *testing.T) {
 	tc := startThreeNodes(t)
 	for _, c := range []struct {
 		name string
 		run  func(*testing.T, *testCluster)
 	}{
-		{"partitioned node", testReadsOnPartitionedNode},
 		{"paused leader", testReadsOnPausedLeader},
-		{"linearizable reads share rounds", testReadIndexBatching},
 		{"under faults", testReadsUnderFaults},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(t, tc) })
@@ -104,7 +102,10 @@ func TestReadLevels(t *testing.T) {
 
 // A partitioned node must reject reads instead of violating a token, the staleness bound or
 // linearizability. It must serve them again after the partition heals.
-func testReadsOnPartitionedNode(t *testing.T, tc *testCluster) {
+func TestReadsOnPartitionedNode(t *testing.T) { simulate(t, testReadsOnPartitionedNode) }
+
+func testReadsOnPartitionedNode(t *testing.T) {
+	tc := startThreeNodes(t)
 	var counters []*trackedCounter
 	for i := range 8 { // Cover all shards and therefore all leaders.
 		counters = append(counters, &trackedCounter{key: fmt.Sprintf("cut off %d", i)})
@@ -265,7 +266,10 @@ func (tc *testCluster) withShortTimeout(do func(context.Context)) {
 
 // Concurrent linearizable reads share ReadIndex rounds, so together they take only a few round
 // trips.
-func testReadIndexBatching(t *testing.T, tc *testCluster) {
+func TestReadIndexBatching(t *testing.T) { simulate(t, testReadIndexBatching) }
+
+func testReadIndexBatching(t *testing.T) {
+	tc := startThreeNodes(t)
 	const readers, delay = 200, 100 * time.Millisecond
 	tr := &trackedCounter{key: "shared"}
 	const want = 1
@@ -292,7 +296,7 @@ func testReadIndexBatching(t *testing.T, tc *testCluster) {
 		one = time.Since(start)
 		return err == nil
 	})
-	// Retry, because a busy machine can slow down one attempt. Without batching, every attempt is too slow.
+	// Retry, because a leader change can slow down one attempt. Without batching, every attempt is too slow.
 	waitFor(t, "concurrent reads share their quorum rounds", func() bool {
 		start := time.Now()
 		var wg sync.WaitGroup

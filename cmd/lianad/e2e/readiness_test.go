@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // addAll adds edge(0) through edge(n-1) concurrently.
@@ -79,7 +80,8 @@ func newReadinessProbe(t *testing.T, p *process) *readinessProbe {
 			t.Fatal("the node did not log its addresses")
 		}
 	}
-	conn, err := grpc.NewClient(grpcAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(grpcAddr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(dialNode))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,6 +202,11 @@ func (tc *testCluster) appliedIndexes() map[uint32]uint64 {
 // replica may serve only after it has applied everything that was committed before its node
 // started.
 func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testNodeIsReadyOnlyAfterCatchingUp)
+}
+
+func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	likes := uint64(1_000)
 	if isLongRun() {
 		likes = 20_000

@@ -7,11 +7,17 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // A node is removed while it is partitioned. When the partition heals, it must exit without causing
 // elections. With an empty data directory it can join as a new node.
 func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testRemovedNodeDoesNotDisruptLeaders)
+}
+
+func testRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	watched := 10 * time.Second
 	if isLongRun() {
 		watched = time.Minute
@@ -54,18 +60,13 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		return time.Since(since) > 2*time.Second
 	})
 	tc.proxy.heal()
-	lastPoll := time.Now()
 	for deadline := time.Now().Add(watched); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		now := leaders(tc.overview())
-		paused := time.Since(lastPoll) > 700*time.Millisecond // A machine-wide pause also causes elections.
-		lastPoll = time.Now()
 		for id, leader := range now {
 			if before[id] != leader {
-				t.Logf("shard %d: leader is %s, was %s; machine paused: %v", id, leader, before[id], paused)
+				t.Logf("shard %d: leader is %s, was %s", id, leader, before[id])
 				before[id] = leader
-				if !paused {
-					changes++
-				}
+				changes++
 			}
 		}
 	}

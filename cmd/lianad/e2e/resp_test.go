@@ -195,9 +195,11 @@ func TestOverflowIsRejectedOverRESPAndGRPC(t *testing.T) {
 }
 
 func TestRESPOnACluster(t *testing.T) {
-	tc := startThreeNodes(t)
-	t.Run("shared data", func(t *testing.T) { testRESPSharesData(t, tc) })
-	t.Run("failover", func(t *testing.T) { testRESPFailover(t, tc) })
+	simulate(t, func(t *testing.T) {
+		tc := startThreeNodes(t)
+		testRESPSharesData(t, tc)
+		testRESPFailover(t, tc)
+	})
 }
 
 // testRESPSharesData checks that RESP writes, including those to binary keys, are visible on other
@@ -244,8 +246,9 @@ func testRESPSharesData(t *testing.T, tc *testCluster) {
 // respWriter increments one key and tracks its possible values.
 type respWriter struct {
 	key                          string
-	progress                     atomic.Int64 // acknowledged increments; safe to read while the writer runs
-	acked, upperBound            int64        // bounds of the key's value
+	pause                        time.Duration // before each pipeline
+	progress                     atomic.Int64  // acknowledged increments; safe to read while the writer runs
+	acked, upperBound            int64         // bounds of the key's value
 	disconnects, unknownOutcomes int
 }
 
@@ -270,6 +273,7 @@ func (w *respWriter) run(addr func() string, rng *rand.Rand, stop <-chan struct{
 				continue
 			}
 		}
+		time.Sleep(w.pause)
 		n := 1 + rng.Intn(20)
 		w.upperBound += int64(n)
 		if _, err := c.net.Write(bytes.Repeat([]byte(fmt.Sprintf("*2\r\n$4\r\nINCR\r\n$%d\r\n%s\r\n",
@@ -383,6 +387,7 @@ func testRESPFailover(t *testing.T, tc *testCluster) {
 	for i := range writers {
 		w, r := &writers[i], rand.New(rand.NewSource(int64(i)))
 		w.key = fmt.Sprintf("failover:%d", i)
+		w.pause = 5 * time.Millisecond
 		addr := tc.node(i % 2).info["resp"] // Node 2 will be killed.
 		wg.Go(func() {
 			if err := w.run(func() string { return addr }, r, stop); err != nil {

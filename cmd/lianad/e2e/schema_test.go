@@ -60,7 +60,9 @@ func (d *daemon) awaitType(name string) {
 
 // Any node accepts a schema change, and nodes that were down receive it later. Of several
 // conflicting changes, exactly one succeeds.
-func TestSchemaChangeReachesAllNodes(t *testing.T) {
+func TestSchemaChangeReachesAllNodes(t *testing.T) { simulate(t, testSchemaChangeReachesAllNodes) }
+
+func testSchemaChangeReachesAllNodes(t *testing.T) {
 	tc := startThreeNodes(t)
 	tc.node(0).addLike(1, 1)
 	down := tc.nodes[2].markDown()

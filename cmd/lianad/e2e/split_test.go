@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // split splits a shard, retrying on other nodes if the request fails.
@@ -51,6 +52,11 @@ func (d *daemon) split(shard, at uint32) (*pb.SplitShardResponse, error) {
 // Shards are split under load, and one leader is killed during its split. Every acknowledged write
 // must be applied exactly once, and the replicas must stay consistent.
 func TestShardsAreSplitUnderLoad(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testShardsAreSplitUnderLoad)
+}
+
+func testShardsAreSplitUnderLoad(t *testing.T) {
 	tc := startThreeNodes(t)
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
 	stop := make(chan struct{})

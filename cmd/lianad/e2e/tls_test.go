@@ -100,8 +100,11 @@ func (a *testCA) file(name string) string { return filepath.Join(a.dir, name) }
 // Replication, snapshots, forwarded requests and failover work over mutual TLS. A node without a
 // certificate from the cluster's CA cannot join.
 func TestClusterWithMutualTLS(t *testing.T) {
-	t.Parallel() // The test mostly waits.
 	testenv.Integration(t)
+	simulate(t, testClusterWithMutualTLS)
+}
+
+func testClusterWithMutualTLS(t *testing.T) {
 	a := newTestCA(t)
 	tc := newEmptyCluster(t)
 	confs := []string{a.nodeConfig("one"), a.nodeConfig("two"), a.nodeConfig("three")}

@@ -12,7 +12,9 @@ import (
 // A batch read on another node must see the write whose token it passes, even if the written list
 // comes last and the write was too large for the token to list all its slots.
 func TestBatchReadsHonorTokensAcrossNodes(t *testing.T) {
-	t.Run("without cache", func(t *testing.T) { checkBatchReadsHonorTokens(t, startThreeNodes(t)) })
+	t.Run("without cache", func(t *testing.T) {
+		simulate(t, func(t *testing.T) { checkBatchReadsHonorTokens(t, startThreeNodes(t)) })
+	})
 	t.Run("with cache", func(t *testing.T) {
 		checkBatchReadsHonorTokens(t, startThreeNodes(t, "--redis", startRedis(t).addr))
 	})

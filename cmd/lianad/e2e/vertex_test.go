@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // addLikers adds likes from users 1 through n to the two notes with the IDs note and note+1.
@@ -136,6 +137,11 @@ func waitForJobEnd(t *testing.T, d *daemon, note uint64) {
 // A leader is killed while a note is being hidden. Restoring the note must bring back its likes and
 // its author's derived counter.
 func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, testHiddenEdgesSurviveTheLossOfALeader)
+}
+
+func testHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	const note, likers = 7, 3000
 	tc := startThreeNodes(t)
 	tc.waitForStable()
