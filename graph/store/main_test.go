@@ -46,7 +46,10 @@ func waitForDeliveries(t *testing.T, node *storetest.Node) {
 				streams, err := codec.ReadStreams(v.Snapshot, r.ID)
 				v.Release()
 				graphtest.Must(t, err)
-				graphtest.Must(t, stream.WaitAcked(ctx, streams[stream.To()].Last, math.MaxUint64))
+				// WaitAcked fails at once from a slow election until the receiver's next response.
+				storetest.Eventually(t, "the stream is acknowledged", func() bool {
+					return stream.WaitAcked(ctx, streams[stream.To()].Last, math.MaxUint64) == nil
+				})
 			}
 		}
 	}

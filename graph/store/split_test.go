@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -40,6 +41,9 @@ func splitUnderLoad(t *testing.T, seed int64) {
 	const writers, splits = 4, 10
 	models := make([]graphtest.Model, writers)
 	var wg sync.WaitGroup
+	// A write stops waiting for a shard that has had no leader for graph.LeaderTimeout. On a busy machine,
+	// a new shard can take that long to start.
+	var slowElection atomic.Bool
 	stop := make(chan struct{})
 	for i := range writers {
 		models[i] = graphtest.Model{}
@@ -51,7 +55,8 @@ func splitUnderLoad(t *testing.T, seed int64) {
 					return
 				default:
 				}
-				if err := writeAndVerify(r, node.Store.Meta().Schema(), rng, models[i], i, types, step); err != nil {
+				err := writeAndVerify(r, node.Store.Meta().Schema(), rng, models[i], i, types, step, &slowElection)
+				if err != nil {
 					t.Error(err)
 					return
 				}
@@ -60,6 +65,13 @@ func splitUnderLoad(t *testing.T, seed int64) {
 	}
 	rng := rand.New(rand.NewSource(seed))
 	for child := uint32(node.Config.Shards); child < uint32(node.Config.Shards+splits); child++ {
+		isLeader := node.Store.IsLeader
+		timer := time.AfterFunc(graph.LeaderTimeout/2, func() {
+			if !isLeader(child) {
+				slowElection.Store(true)
+			}
+		})
+		defer timer.Stop()
 		node.SplitRandomShard(rng, child)
 		time.Sleep(time.Duration(rng.Intn(40)) * time.Millisecond)
 	}
@@ -86,7 +98,7 @@ func splitUnderLoad(t *testing.T, seed int64) {
 // writeAndVerify applies one random batch and reads it back.
 func writeAndVerify(
 	r *router.Router, schema *graph.Schema, rng *rand.Rand, m graphtest.Model, writer int,
-	types []graph.EdgeType, step int,
+	types []graph.EdgeType, step int, slowElection *atomic.Bool,
 ) error {
 	ms := make([]graph.Mutation, 1+rng.Intn(10))
 	want := make([]graph.Outcome, len(ms))
@@ -100,6 +112,10 @@ func writeAndVerify(
 		return fmt.Errorf("step %d: %w", step, err)
 	}
 	for i := range res {
+		pending := res[i].Outcome == graph.InversePending && slowElection.Load()
+		if pending && res[i].Changed == (want[i] == graph.Changed) {
+			continue // The reads below must still see both directions.
+		}
 		if res[i].Outcome != want[i] || res[i].Err != nil {
 			return fmt.Errorf("step %d, %+v: %+v, want %v", step, ms[i], res[i], want[i])
 		}
