@@ -15,6 +15,13 @@ func wantBootstrapping(t *testing.T, d *daemon) {
 	if body := d.get("/readyz"); !strings.Contains(body, `"ready":false`) {
 		t.Errorf("/readyz: %s", body)
 	}
+	waitFor(t, "the node has confirmed its clock", func() bool { // Until then, writes fail with NO_LEADER.
+		_, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)})
+		if err == nil {
+			t.Fatal("a write was acknowledged")
+		}
+		return reason(err) != "NO_LEADER"
+	})
 	for _, command := range []string{"INCR k", "SET k 1", "DEL k"} {
 		reply, err := dialRESP(t, d.info["resp"]).do(strings.Fields(command)...)
 		if err != nil || !strings.Contains(reply.String(), "does not accept writes yet") {

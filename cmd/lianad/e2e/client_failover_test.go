@@ -14,7 +14,6 @@ import (
 
 	liana "github.com/lianadb/liana/graph/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv"
 )
 
 // failoverUser is the only writer of its edges and counters, so it can predict every result.
@@ -210,13 +209,14 @@ func TestClientSurvivesNodeFailure(t *testing.T) {
 
 // The client's automatic request IDs must be accepted even if the clocks differ by more than the
 // time for which the server remembers an ID.
-func TestClientWritesDespiteClockSkew(t *testing.T) {
-	testenv.Integration(t)
+func TestClientWritesDespiteClockSkew(t *testing.T) { simulate(t, testClientWritesDespiteClockSkew) }
+
+func testClientWritesDespiteClockSkew(t *testing.T) {
 	tc := startClusterWithReplication(t, 1, 1)
 	tc.skew(0, time.Hour)
 	tc.nodes[0].stop()
 	tc.restart(0) // A new term adopts the clock at once.
-	c, err := liana.New(liana.Config{Addrs: []string{tc.nodes[0].daemon().info["grpc"]}})
+	c, err := liana.New(liana.Config{Addrs: []string{tc.nodes[0].daemon().info["grpc"]}, Dial: dialNode})
 	if err != nil {
 		t.Fatal(err)
 	}
