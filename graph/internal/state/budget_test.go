@@ -165,7 +165,7 @@ func TestOwnersAreVisitedOncePerCommand(t *testing.T) {
 	}
 	s.mutateFully(m, graph.Changed, edges(graph.OpAdd, "published", owners, 25)...)
 	s.mutateFully(m, graph.Changed, edges(graph.OpAdd, "favorite", 1, 25)...)
-	s.workLimit = 330
+	s.workLimit = 1230
 	s.wantCounts("likes of one note", s.mutateFully(m, graph.Changed, edges(graph.OpAdd, "like", 50, 1)...), 50)
 	s.verifyDerivedCounters(1, 1)
 

@@ -117,7 +117,7 @@ func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta i
 		if err != nil || owners == 0 {
 			return err
 		}
-		dc.work.charge(int(owners))
+		dc.work.charge(int(owners) * seekWork)
 		dc.unsentOrder = append(dc.unsentOrder, s)
 	}
 	dc.unsent[s] += delta
