@@ -1,0 +1,402 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/sink/sinktest"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+const largestSchema = `vertices:
+  - {name: user, ids: string}
+  - {name: note, metrics: [{name: views}]}
+rankings:
+  - {name: likers, count: like}
+edges:
+  - {name: like, from: user, to: note, labels: many}
+`
+
+// largestRun sends the largest requests through a gateway, so that they and their changes cross peer
+// connections. Each request goes to one shard. All clients have gRPC's default limit of 4 MiB.
+type largestRun struct {
+	t       *testing.T
+	gateway *daemon
+	storage []*clusterNode
+	user    *pb.Vertex
+	want    sinktest.Data
+	calls   int
+
+	sink        sinkConsumer
+	watched     sinktest.Data
+	resumeToken string
+	backups     string
+}
+
+func TestLargestRequestsReachEveryReader(t *testing.T) {
+	testenv.Integration(t)
+	testenv.Binary(t, "liana") // The build must not count toward the deadline of a step.
+	t.Run("kafka", func(t *testing.T) {
+		broker := sinktest.StartBroker(t)
+		r := startLargestRun(t, broker.Config())
+		consumer := broker.NewConsumer(t)
+		defer consumer.Close()
+		r.sink = sinkConsumer{Copy: consumer.Copy, poll: consumer.Poll}
+		r.addData()
+		r.removeAndRestoreData()
+	})
+	t.Run("redis", func(t *testing.T) {
+		server := startRedis(t)
+		r := startLargestRun(t, "sink: {redis: {addrs: '"+server.addr+"'}}\n")
+		client := server.client()
+		defer client.Close()
+		consumer := sinktest.NewStreamConsumer(client, "liana:changes")
+		r.sink = sinkConsumer{Copy: consumer.Copy, poll: consumer.Poll}
+		r.addData() // These are the largest events, and the other readers do not depend on the sink.
+	})
+}
+
+func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
+	tc := startClusterWithReplication(t, 2, 1, "--redis", startRedis(t).addr,
+		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig),
+		"--schema", testenv.WriteFile(t, "schema.yaml", largestSchema))
+	r := &largestRun{
+		t: t, storage: tc.nodes[:2], gateway: tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon(),
+		user: &pb.Vertex{Type: "user", Id: strings.Repeat("u", graph.MaxStringID)},
+		want: sinktest.NewData(), watched: sinktest.NewData(), backups: t.TempDir(),
+	}
+	r.gateway.untilCLISucceeds("backup", "create", r.backups)
+	return r
+}
+
+func (r *largestRun) addData() {
+	r.putLargestSchema()
+	r.incrementCounters()
+	// JSON needs six bytes for a control character.
+	edge := sinktest.Edge{
+		Time: time.Now().UnixMicro(), Properties: map[string]string{"p": strings.Repeat("\x01abcdefghi", 95)},
+	}
+	r.mutate(&pb.Mutation{Op: pb.MutationOp_ADD, Time: edge.Time, Properties: edge.Properties}, &edge)
+	r.checkReaders("adds")
+
+	// These mutations are small, but each change has the old and the new properties.
+	edge.Labels = strings.Split("0123456789abcdef", "")
+	r.mutate(&pb.Mutation{Op: pb.MutationOp_ADD, Labels: edge.Labels}, &edge)
+	r.checkReaders("labels")
+}
+
+func (r *largestRun) removeAndRestoreData() {
+	labeled := sinktest.Data{Edges: maps.Clone(r.want.Edges), Counters: r.want.Counters}
+	labeledAt := r.gateway.latestRecoverableTime(r.backups)
+
+	r.untilSuccess("hide", func(ctx context.Context) error {
+		_, err := r.gateway.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: r.user})
+		return err
+	})
+	clear(r.want.Edges)
+	r.checkReaders("hiding")
+	r.untilSuccess("unhide", func(ctx context.Context) error {
+		_, err := r.gateway.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: r.user})
+		return err
+	})
+	maps.Copy(r.want.Edges, labeled.Edges)
+	r.checkReaders("unhiding")
+	r.mutate(&pb.Mutation{Op: pb.MutationOp_DELETE}, nil)
+	r.checkReaders("deletes")
+
+	restored := startDaemon(r.t, r.t.TempDir())
+	deletedAt := r.gateway.latestRecoverableTime(r.backups)
+	for at, want := range map[string]sinktest.Data{labeledAt: labeled, deletedAt: r.want} {
+		restored.untilCLISucceeds("restore", r.backups, "--to-time", at, "--yes")
+		r.untilSuccess("restore to "+at, func(ctx context.Context) error { return checkExport(ctx, restored, want) })
+	}
+}
+
+func (r *largestRun) untilSuccess(what string, call func(context.Context) error) {
+	r.t.Helper()
+	r.gateway.untilSuccess(what, call)
+}
+
+// putLargestSchema makes the largest single record of a change log.
+func (r *largestRun) putLargestSchema() {
+	labels := make([]string, 256)
+	for i := range labels {
+		labels[i] = fmt.Sprintf("l%0*d", graph.MaxLabelBytes-1, i)
+	}
+	text := largestSchema
+	for i := range 30 { // One more type would exceed the limit of 512 KiB.
+		text += fmt.Sprintf("  - {name: e%d, from: note, to: note, labels: one, allowed_labels: [%s]}\n",
+			i, strings.Join(labels, ","))
+	}
+	r.gateway.untilCLISucceeds("schema", "put", testenv.WriteFile(r.t, "large.yaml", text))
+}
+
+// fullRequests divides items of equal size among as few requests as possible.
+func fullRequests[T proto.Message](items []T) [][]T {
+	const room, tagBytes = 4<<20 - 100, 3
+	return slices.Collect(slices.Chunk(items, room/(tagBytes+proto.Size(items[len(items)-1]))))
+}
+
+// mutate applies a mutation to each of the user's likes. want is the resulting edge, or nil.
+func (r *largestRun) mutate(template *pb.Mutation, want *sinktest.Edge) {
+	ms := make([]*pb.Mutation, graph.MaxBatch)
+	for i := range ms {
+		m := proto.CloneOf(template)
+		m.Type, m.SrcId, m.DstId = "like", r.user.Id, fmt.Sprint(i)
+		ms[i] = m
+		key := sinktest.EdgeKey{Src: "user:" + m.SrcId, Type: "like", Dst: "note:" + m.DstId}
+		delete(r.want.Edges, key)
+		if want != nil {
+			r.want.Edges[key] = *want
+		}
+	}
+	for _, batch := range fullRequests(ms) {
+		r.calls++
+		req := &pb.MutateEdgesRequest{Mutations: batch, RequestId: fmt.Sprint(r.calls)}
+		r.untilSuccess("MutateEdges", func(ctx context.Context) error {
+			resp, err := r.gateway.graph.MutateEdges(ctx, req)
+			if len(resp.GetErrors()) > 0 {
+				return errors.New(resp.Errors[0].Message)
+			}
+			return err
+		})
+	}
+}
+
+// incrementCounters sends increments that each log a counter, a quota and a receipt.
+func (r *largestRun) incrementCounters() {
+	var increments []*pb.Increment
+	for i := 0; len(increments) < graph.MaxBatch; i++ {
+		key := fmt.Sprintf("%0*d", graph.MaxCounterKey, i)
+		if graph.SlotOfKey(key) < graph.NumSlots/4 {
+			increments = append(increments, &pb.Increment{
+				Counter: &pb.CounterRef{Key: key}, Delta: 1, Receipt: strings.Repeat("r", graph.MaxReceipt),
+				Quota: &pb.Quota{Name: strings.Repeat("q", graph.MaxQuotaName), Limit: 1, PeriodSeconds: 3600},
+			})
+		}
+	}
+	req := &pb.IncrByBatchRequest{Increments: fullRequests(increments)[0], RequestId: "increments"}
+	for _, increment := range req.Increments {
+		r.want.Counters[increment.Counter.Key] = 1
+	}
+	r.untilSuccess("IncrByBatch", func(ctx context.Context) error {
+		resp, err := r.gateway.counters.IncrByBatch(ctx, req)
+		for _, result := range resp.GetResults() {
+			if result.ErrorReason != "" {
+				return errors.New(result.ErrorMessage)
+			}
+		}
+		return err
+	})
+}
+
+func (r *largestRun) checkReaders(after string) {
+	r.untilSuccess("the watch after "+after, r.checkWatch)
+	r.untilSuccess("the ranking after "+after, r.checkRanking)
+	r.untilSuccess("the cache after "+after, r.checkCache)
+	r.untilSuccess("the sink after "+after, func(ctx context.Context) error {
+		return errors.Join(r.sink.poll(ctx), r.sink.Equal(r.want))
+	})
+	r.gateway.untilCLISucceeds("backup", "archive", r.backups, "--once")
+}
+
+func copyEdge(to sinktest.Data, e *pb.Edge) sinktest.EdgeKey {
+	key := sinktest.EdgeKey{Src: "user:" + e.Src.Id, Type: e.Type, Dst: "note:" + e.Dst.Id}
+	to.Edges[key] = sinktest.Edge{Time: e.Time, Properties: e.Properties, Labels: e.Labels}
+	return key
+}
+
+func forEachMessage[T any](stream interface{ Recv() (*T, error) }, visit func(*T)) error {
+	for {
+		message, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		visit(message)
+	}
+}
+
+func (r *largestRun) checkWatch(ctx context.Context) error {
+	stream, err := r.gateway.changes.Watch(ctx,
+		&pb.WatchRequest{Start: pb.WatchStart_OLDEST, ResumeToken: r.resumeToken, UntilCaughtUp: true})
+	if err != nil {
+		return err
+	}
+	err = forEachMessage(stream, func(resp *pb.WatchResponse) {
+		for _, c := range resp.Changes {
+			if c.Kind == pb.ChangeKind_COUNTER_CHANGED {
+				r.watched.Counters[c.Counter.Key] = c.Value
+				continue
+			}
+			key := copyEdge(r.watched, c.Edge)
+			if c.Kind == pb.ChangeKind_EDGE_DELETED {
+				delete(r.watched.Edges, key)
+			}
+		}
+		if resp.ResumeToken != "" {
+			r.resumeToken = resp.ResumeToken
+		}
+	})
+	return errors.Join(err, r.watched.Equal(r.want))
+}
+
+func (r *largestRun) checkRanking(ctx context.Context) error {
+	resp, err := r.gateway.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: "likers"})
+	if err != nil {
+		return err
+	}
+	total := 0
+	for _, e := range resp.Entries {
+		total += int(e.Count)
+	}
+	if total != len(r.want.Edges) {
+		return fmt.Errorf("the ranking counts %d edges, want %d", total, len(r.want.Edges))
+	}
+	return nil
+}
+
+// checkCache requires a correct count from Redis, which serves an entry only if the feeder has caught up.
+func (r *largestRun) checkCache(ctx context.Context) error {
+	before := r.gateway.cacheMetric("redis", "hits_total", "")
+	r.calls++ // The memory tier does not have the next note.
+	for range 2 {
+		resp, err := r.gateway.graph.CountEdges(ctx, &pb.CountEdgesRequest{
+			Vertex: note(uint64(r.calls % 100)), Type: "like", Direction: pb.Direction_IN,
+		})
+		if want := len(r.want.Edges) / graph.MaxBatch; err != nil || int(resp.Count) != want {
+			return fmt.Errorf("got %v and error %v, want the count %d", resp, err, want)
+		}
+	}
+	resp, err := r.gateway.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: r.user, Type: "like"})
+	if err != nil || int(resp.Count) != len(r.want.Edges) {
+		return fmt.Errorf("got %v and error %v, want the count %d", resp, err, len(r.want.Edges))
+	}
+	if r.gateway.cacheMetric("redis", "hits_total", "") == before {
+		return errors.New("no read was served by Redis")
+	}
+	for _, p := range r.storage {
+		if lag := p.daemon().cacheMetric("feeder", "lag_seconds", ""); lag > 1 {
+			return fmt.Errorf("a feeder is %v s behind", lag)
+		}
+	}
+	return nil
+}
+
+func checkExport(ctx context.Context, d *daemon, want sinktest.Data) error {
+	got := sinktest.NewData()
+	edges, err := d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{})
+	if err != nil {
+		return err
+	}
+	err = forEachMessage(edges, func(resp *pb.ExportEdgesResponse) {
+		for _, e := range resp.Edges {
+			copyEdge(got, e)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	counters, err := d.admin.ExportCounters(ctx, &pb.ExportCountersRequest{})
+	if err != nil {
+		return err
+	}
+	err = forEachMessage(counters, func(resp *pb.ExportCountersResponse) {
+		for _, c := range resp.Counters {
+			got.Counters[c.Key] = c.Value
+		}
+	})
+	return errors.Join(err, got.Equal(want))
+}
+
+func (d *daemon) untilSuccess(what string, call func(context.Context) error) {
+	d.t.Helper()
+	ctx := testCtx(d.t)
+	var previous error // The last error may only report the deadline.
+	for err := call(ctx); err != nil; err = call(ctx) {
+		if ctx.Err() != nil {
+			d.t.Fatalf("%s: %.1000v", what, errors.Join(previous, err))
+		}
+		previous = err
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+func (d *daemon) cliOutput(args ...string) (string, error) {
+	out, err := exec.Command(testenv.Binary(d.t, "liana"), append(args, "--addr", d.info["grpc"])...).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = fmt.Errorf("%w: %s", err, exit.Stderr)
+	}
+	return string(out), err
+}
+
+func (d *daemon) untilCLISucceeds(args ...string) (out string) {
+	d.t.Helper()
+	d.untilSuccess(strings.Join(args, " "), func(context.Context) (err error) {
+		out, err = d.cliOutput(args...)
+		return err
+	})
+	return out
+}
+
+// latestRecoverableTime returns the latest time that `liana backup list` shows.
+func (d *daemon) latestRecoverableTime(location string) string {
+	out := d.untilCLISucceeds("backup", "list", location)
+	return out[strings.LastIndex(out, " ")+1 : len(out)-1]
+}
+
+// The test follows the steps of "Apply fails on all replicas" in docs/recovery.md that need no other version.
+func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
+	testenv.Integration(t)
+	tc, backups := startCluster(t, 3), t.TempDir()
+	testenv.Binary(t, "liana") // The build must not count toward the deadline of a step.
+	tc.node(0).addLike(1, 1)
+	tc.node(0).untilCLISucceeds("backup", "create", backups)
+	tc.node(0).addLike(2, 1)
+	tc.node(0).untilCLISucceeds("backup", "archive", backups, "--once")
+
+	// A leader trusts the rows in a delivery from another node. This is a codec.Delivery from shard 1 whose only
+	// row has an unknown version.
+	poison := []byte{0x03, 0, 0, 1, 0, 0, 0, 0, 0, 1, 1, 0xff}
+	tc.node(0).untilSuccess("the failure", func(ctx context.Context) error {
+		var errs []error
+		for _, p := range tc.nodes {
+			client, err := peer.DialClient(p.peer, nil, nil)
+			if err != nil {
+				return err
+			}
+			_, err = client.Deliver(ctx, 0, poison)
+			errs = append(errs, err, client.Close())
+		}
+		out, _ := tc.node(0).cliOutput("status")
+		if strings.Count(out, "replica_failed") < 2 { // The last replica may never learn of the commit.
+			return fmt.Errorf("the deliveries returned %v, and the status is %s", errs, out)
+		}
+		return nil
+	})
+	for _, p := range tc.nodes {
+		p.kill()
+	}
+
+	fresh := startDaemon(t, t.TempDir())
+	fresh.untilCLISucceeds("restore", backups, "--to-time", fresh.latestRecoverableTime(backups), "--yes")
+	fresh.untilCLISucceeds("check")
+	if got := fresh.countLikes(1); got != 2 {
+		t.Errorf("the new cluster has %d likes, want 2", got)
+	}
+}
