@@ -69,6 +69,7 @@ RUN_FLAGS   ?=
 GOTEST      ?= go test
 TEST_FLAGS  ?=
 FUZZTIME    ?= 60s
+FAULTS      ?= 5000
 BENCH_FLAGS ?=
 PKG         ?= ./edgelist
 BENCH       ?= .
@@ -158,7 +159,7 @@ test-whole-system:
 test-e2e-1:
 	$(SYSTEM_TEST) -run '^Test[A-Q]' $(E2E_PKG)
 test-e2e-2:
-	$(SYSTEM_TEST) -skip '^Test([A-Q]|WholeSystem$$)' $(E2E_PKG)
+	$(SYSTEM_TEST) -skip '^Test([A-Q]|WholeSystem$$|Simulation$$)' $(E2E_PKG)
 test-cli:
 	$(SYSTEM_TEST) $(CLI_PKG)
 test-lianabench:
@@ -178,11 +179,22 @@ test-dist: ## Build the artifacts of a release for this machine, and test them (
 	@.ci/deps
 	cd .ci/dist && PLATFORMS='$(PLATFORMS)' $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h $(TEST_FLAGS) .
 
+SIMULATION_TEST = GOGC=400 $(PLAIN) go test -vet=off -count 1 -timeout 0 -v
+
+.PHONY: test-simulation
+test-simulation: ## Check the whole-system model through many faults on a fake clock (FAULTS, LIANA_SEED)
+	LIANA_FAULTS=$(FAULTS) $(SIMULATION_TEST) -run '^TestSimulation$$' $(TEST_FLAGS) $(E2E_PKG)
+
+.PHONY: test-planted-bugs
+test-planted-bugs: ## Check that the simulation catches each of ten planted bugs
+	LIANA_PLANT_BUGS=1 $(SIMULATION_TEST) -run '^TestPlantedBugsAreCaught$$' $(TEST_FLAGS) $(E2E_PKG)
+
 .PHONY: test-long
 test-long: ## Run the long tests, then each fuzz target for FUZZTIME
 	@.ci/deps --long
 	LIANA_LONG=1 $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(ALL_PKGS)
 	LIANA_LONG=1 $(MAKE) --no-print-directory test-dist
+	$(MAKE) --no-print-directory test-simulation test-planted-bugs
 	.ci/fuzz $(FUZZTIME)
 
 .PHONY: tour

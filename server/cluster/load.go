@@ -35,10 +35,10 @@ func (m *loadMeter) load() nodeLoad {
 	return nodeLoad{}
 }
 
-func (m *loadMeter) run(ctx context.Context, shards Shards, period time.Duration) {
-	before := readUsage(shards)
+func (m *loadMeter) run(ctx context.Context, shards Shards, period, operationCost time.Duration) {
+	before := readUsage(shards, operationCost)
 	for wait.Sleep(ctx, period) == nil {
-		after := readUsage(shards)
+		after := readUsage(shards, operationCost)
 		m.latest.Store(new(loadBetween(before, after, runtime.GOMAXPROCS(0))))
 		before = after
 	}
@@ -52,8 +52,14 @@ type nodeUsage struct {
 	processCPU, machineIdle float64
 }
 
-func readUsage(shards Shards) nodeUsage {
+func readUsage(shards Shards, operationCost time.Duration) nodeUsage {
 	u := nodeUsage{shards: shards.Usage(), time: time.Now()}
+	for id, usage := range u.shards { // any order: updates each element
+		for _, operations := range usage.Operations {
+			usage.ApplyTime += time.Duration(operations) * operationCost
+		}
+		u.shards[id] = usage
+	}
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {
 		return u

@@ -52,6 +52,8 @@ type Config struct {
 	// MaxConcurrentMoves limits how many shards change their membership at the same time.
 	MaxConcurrentMoves int
 	AutoSplit          AutoSplitConfig
+	// OperationCost is added to the measured apply time for each write operation. Only simulations set it.
+	OperationCost time.Duration
 	// SpreadLeaders evens out the leaders per node, even if one node could lead all shards of its replica set.
 	SpreadLeaders bool
 	// Guard authenticates clients. The Member updates its API keys from the cluster map.
@@ -214,7 +216,8 @@ func (m *Member) Start(local Local) {
 	}
 	m.wg.Go(func() { m.reconciler.run(ctx) })
 	// The delay of an automatic split spans several measurements, so one burst cannot cause a split.
-	m.wg.Go(func() { m.reporter.meter.run(ctx, m.shards, min(cfg.AutoSplit.Delay/4, maxLoadPeriod)) })
+	loadPeriod := min(cfg.AutoSplit.Delay/4, maxLoadPeriod)
+	m.wg.Go(func() { m.reporter.meter.run(ctx, m.shards, loadPeriod, cfg.OperationCost) })
 	m.wg.Go(func() { m.api.Scrubber.Run(ctx) })
 	m.wg.Go(func() { m.api.healthPoller.run(ctx) })
 }

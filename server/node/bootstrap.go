@@ -21,7 +21,8 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		DeadAfter: cfg.DeadAfter, GatewayTimeout: cfg.GatewayTimeout, MaxDead: cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval, AutoSplit: cfg.AutoSplit,
 		SpreadLeaders: cfg.SpreadLeaders, FeatureLevelDelay: cfg.FeatureLevelDelay,
-		Guard: n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
+		OperationCost: n.cfg.Host.OperationCost,
+		Guard:         n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
 	})
 	stored, err := n.stores.Shards.Replicas()
 	if err != nil {

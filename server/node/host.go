@@ -3,6 +3,7 @@ package node
 import (
 	"log/slog"
 	"net"
+	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -33,6 +34,8 @@ type Host struct {
 	DiskFree     func(dir string) (bytes uint64, err error)
 	Lists        edgelist.Options                           // page sizes of edge lists
 	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions
+	// OperationCost is added to the load of a shard for each write, which takes no time on a fake clock.
+	OperationCost time.Duration
 }
 
 // clock returns the wall clock and the monotonic clock of the machine.

@@ -155,6 +155,7 @@ func (p *clusterNode) launch(args ...string) *process {
 	}
 	p.cluster.mu.Lock()
 	defer p.cluster.mu.Unlock()
+	launched.peer = p.peer
 	p.cluster.launched = append(p.cluster.launched, launched)
 	return launched
 }
@@ -165,7 +166,7 @@ func (p *clusterNode) waitForStart(launched *process) {
 	d := launched.daemon()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	d.clustered = true
+	d.clustered, d.peer = true, d.info["peer"]
 	p.d, p.up, p.peer = d, true, d.info["peer"]
 	p.cluster.proxy.register(p.name, p.peer)
 }
@@ -191,6 +192,13 @@ func (tc *testCluster) leaderLostQuorum() bool {
 	return slices.ContainsFunc(tc.launched, func(p *process) bool {
 		return strings.Contains(p.stderr.String(), "failed to contact quorum of nodes, stepping down")
 	})
+}
+
+// omitLogs keeps a failed test from printing the logs of the processes that have been launched.
+func (tc *testCluster) omitLogs() {
+	for _, p := range tc.launched {
+		p.omitLog = true
+	}
 }
 
 // markDown stops the harness from sending requests to the node, and returns its process.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/simtest"
@@ -73,6 +74,7 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 	if diskFree := cfg.Host.DiskFree; diskFree != nil { // The node runs in a copy of its data directory.
 		cfg.Host.DiskFree = func(string) (uint64, error) { return diskFree(cfg.DataDir) }
 	}
+	cfg.Host.OperationCost = 10 * time.Millisecond // A light load can then cause a split.
 	p := newProcess(t)
 	m := simulation.Machine(cmp.Or(getenv(proxyNameEnv), cfg.DataDir))
 	m.Config, m.Log = cfg, p.stderr
@@ -83,7 +85,7 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 	go func() {
 		err := running.Wait()
 		if err != nil {
-			fmt.Fprintf(p.stderr, "lianad: %v\n", err)
+			fmt.Fprintf(p.stderr, "time=%s lianad: %v\n", time.Now().Format(historyTimeFormat), err)
 		}
 		p.code = exitCodeOf(err)
 		p.simulated.running.Store(nil)

@@ -73,6 +73,8 @@ type process struct {
 	exited chan struct{} // closed after code is set
 	code   int
 
+	peer      string            // the peer address of a cluster node, if it is known
+	omitLog   bool              // do not print stderr if the test fails
 	simulated *simulatedProcess // replaces cmd in a simulation
 }
 
@@ -145,7 +147,7 @@ func (p *process) killAtCleanup(args []string) {
 	p.t.Cleanup(func() {
 		_ = p.trySignal(syscall.SIGKILL)
 		<-p.exited
-		if p.t.Failed() {
+		if p.t.Failed() && !p.omitLog {
 			p.t.Logf("standard error of %v:\n%s", args, p.stderr)
 		}
 	})

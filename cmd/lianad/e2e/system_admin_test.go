@@ -32,6 +32,8 @@ type adminOp struct {
 	run func(*systemRun, *rand.Rand) error
 	// replacesState is true if run replaces all data. Clients start only after it has returned.
 	replacesState bool
+	// usesCLI is true if the operation runs the liana command, which cannot reach a simulated cluster.
+	usesCLI bool
 }
 
 func systemAdminOps() []adminOp {
@@ -39,22 +41,22 @@ func systemAdminOps() []adminOp {
 	cluster := systemConfig{cluster: true}
 	return []adminOp{
 		{
-			name: "backup", run: (*s).backup,
+			name: "backup", run: (*s).backup, usesCLI: true,
 			rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup Backup.ReadChangeLogs",
 		},
 		{
 			name: "restore", rpcs: "Uploads.BeginRestore Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
-			before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true,
+			before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true, usesCLI: true,
 		},
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
 		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
 		{name: "change the limits", run: (*s).changeLimits},
-		{name: "restore into a new cluster", after: (*s).restoreIntoNewCluster},
-		{name: "import", run: forToolEdgeTypes((*s).importEdges)},
+		{name: "restore into a new cluster", after: (*s).restoreIntoNewCluster, usesCLI: true},
+		{name: "import", run: forToolEdgeTypes((*s).importEdges), usesCLI: true},
 		bulkLoadOp(),
 		{name: "idle", run: (*s).idle},
-		{name: "verify --repair", run: forToolEdgeTypes((*s).repairFromSource)},
+		{name: "verify --repair", run: forToolEdgeTypes((*s).repairFromSource), usesCLI: true},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
 		{
 			name: "cache warm and drop", rpcs: "Cache.WarmCache Cache.DropCached", needs: systemConfig{cache: true},
@@ -104,9 +106,11 @@ func (s *systemRun) runCLIOnce(d *daemon, args ...string) error {
 
 // pauseClients waits until all clients are between operations. The caller may use their models
 // until it calls resume. Inverse edges may still be in transit.
-func (s *systemRun) pauseClients() (resume func()) {
-	s.operating.Lock()
-	return s.operating.Unlock
+func (s *systemRun) pauseClients() (resume func()) { return s.holdOperating(systemClients) }
+
+func (s *systemRun) holdOperating(units int64) (release func()) {
+	_ = s.operating.Acquire(context.Background(), units) // Only a canceled context causes an error.
+	return func() { s.operating.Release(units) }
 }
 
 func (s *systemRun) backup(rng *rand.Rand) error {

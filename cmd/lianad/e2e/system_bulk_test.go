@@ -25,7 +25,7 @@ func bulkLoadOp() adminOp {
 	return adminOp{
 		name:   "bulk load",
 		rpcs:   "Uploads.BeginLoad Uploads.InternLoadIds Uploads.StageUpload Uploads.CommitUpload Uploads.GetUpload",
-		before: b.prepare, run: b.load, after: b.resynchronize,
+		before: b.prepare, run: b.load, after: b.resynchronize, usesCLI: true,
 	}
 }
 

@@ -151,8 +151,18 @@ func (c *systemClient) view(level pb.ReadLevel) modelView {
 		v.consistency.Level = pb.ReadLevel_MINIMIZE_LATENCY
 	default:
 		v.consistency.Token, v.covered = c.token, c.covered
+		v.cutoff = c.tokenReadCutoff()
 	}
 	return v
+}
+
+// tokenReadCutoff returns the cutoff for the writes that a read's token does not cover. In a cluster there is
+// none, because any replica that has reached the token may serve the read if the leader is unavailable.
+func (c *systemClient) tokenReadCutoff() time.Time {
+	if len(*c.s.nodes.Load()) > 1 {
+		return time.Time{}
+	}
+	return time.Now().Add(-3 * staleness)
 }
 
 func drawFrom[T any](rng *rand.Rand, from ...T) T { return from[rng.Intn(len(from))] }

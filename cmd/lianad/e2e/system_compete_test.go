@@ -52,6 +52,7 @@ type contest struct {
 	started  time.Time
 
 	mu      sync.Mutex
+	last    int64                 // the last result of now
 	history []porcupine.Operation // the inputs have the type contestOp
 }
 
@@ -143,15 +144,23 @@ func (k *contest) reachableValues(e modelEdge, initial edgeValue) []edgeValue {
 	return values[1:]
 }
 
-// record runs an operation and adds it to the history.
-func (k *contest) record(run func() (contestOp, error)) error {
-	start := time.Since(k.started)
-	op, err := run()
+// now returns the nanoseconds since the start. Its results increase even while a fake clock stands still, because
+// an operation that starts exactly when another ends would count as concurrent with it.
+func (k *contest) now() int64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.history = append(k.history, porcupine.Operation{
-		Input: op, Call: int64(start), Return: int64(time.Since(k.started)),
-	})
+	k.last = max(k.last+1, int64(time.Since(k.started)))
+	return k.last
+}
+
+// record runs an operation and adds it to the history.
+func (k *contest) record(run func() (contestOp, error)) error {
+	start := k.now()
+	op, err := run()
+	end := k.now()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.history = append(k.history, porcupine.Operation{Input: op, Call: start, Return: end})
 	return err
 }
 
@@ -176,7 +185,7 @@ func (k *contest) fork(m *systemModel) *systemModel {
 
 // linearize searches for a valid order of the history, and returns the state after it.
 func (k *contest) linearize(initial *systemModel) (final *systemModel, _ error) {
-	end := int64(time.Since(k.started)) + 1
+	end := k.now()
 	last := contestOp{apply: func(c *systemClient) error {
 		final = c.model
 		return nil

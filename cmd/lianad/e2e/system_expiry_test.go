@@ -71,6 +71,11 @@ func (d *daemon) incrementAt(
 	if probe := resp.Results[len(ins)]; probe.ErrorReason != "QUOTA_EXCEEDED" {
 		return 0, nil, fmt.Errorf("%w: the clock probe returned {%v}", errTransient, probe)
 	}
+	for _, r := range resp.Results {
+		if r.ErrorReason == "OUTCOME_UNKNOWN" {
+			return 0, nil, fmt.Errorf("%w: {%v}", errTransient, r)
+		}
+	}
 	return resp.Results[len(ins)].ResetAt - microsPerSecond, resp.Results[:len(ins)], nil
 }
 

@@ -71,7 +71,15 @@ func (s *systemRun) cutPower(rng *rand.Rand, nodes ...*clusterNode) {
 	for _, p := range nodes {
 		keepPercent := drawFrom(rng, 0, 0, 50, 90)
 		s.logf("  node %s keeps %d%% of its unsynced data", p.peer, keepPercent)
+		if simulation != nil {
+			p.cutSimulatedPower(keepPercent)
+			continue
+		}
 		must(os.WriteFile(p.dir+powerCutArgsSuffix, fmt.Append(nil, rng.Uint64(), keepPercent), 0o600))
+	}
+	if simulation != nil {
+		s.restartNodes(nodes, func(*clusterNode) {})
+		return
 	}
 	for _, p := range nodes {
 		p.markDown().signal(syscall.SIGUSR2)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"math/rand"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -40,6 +41,9 @@ func (s modelSchema) rankings() []modelRanking {
 	if s.extensions > 0 { // This ranking starts from existing edges.
 		rankings = append(rankings,
 			modelRanking{name: "hot_notes", vertex: "note", list: in("like"), window: 24 * time.Hour})
+	}
+	if s.onlyRanking != "" {
+		return slices.DeleteFunc(rankings, func(r modelRanking) bool { return r.name != s.onlyRanking })
 	}
 	return rankings
 }
@@ -125,8 +129,7 @@ func (d *daemon) checkRanking(ctx context.Context, r modelRanking, limit int, vi
 			err = errors.Join(err, fmt.Errorf("{%v} is missing", omitted))
 		}
 	}
-	// The tolerance allows for skewed clocks.
-	if err = errors.Join(err, checkWindowStart(resp.GetSince(), r.window, time.Hour+systemTimeout)); err != nil {
+	if err = errors.Join(err, checkWindowStart(resp.GetSince(), r.window, clockTolerance()+systemTimeout)); err != nil {
 		return fmt.Errorf("the top %d of %s are {%v}: %w", limit, r.name, resp, err)
 	}
 	return nil

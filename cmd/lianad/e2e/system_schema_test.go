@@ -83,6 +83,8 @@ type modelSchema struct {
 	slack int
 	// permanentOnly omits the types that depend on the generation. Clients set it during a change.
 	permanentOnly bool
+	// onlyRanking, if not empty, omits the rankings with other names.
+	onlyRanking string
 }
 
 const (

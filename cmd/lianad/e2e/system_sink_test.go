@@ -27,8 +27,11 @@ type sinkConsumer struct {
 }
 
 // startSink starts a destination and returns the configuration of the nodes. Each group of seeds uses
-// Kafka and Redis with one node and with three, and the next group swaps them.
+// Kafka and Redis with one node and with three, and the next group swaps them. A simulation has no sink.
 func (s *systemRun) startSink(seed int64) (config string) {
+	if simulation != nil {
+		return ""
+	}
 	if (seed+seed/2+seed/4)%2 == 0 {
 		s.sink.redis = startRedis(s.t)
 		config = "sink: {redis: {addrs: '" + s.sink.redis.addr + "'}}\n"
@@ -54,6 +57,9 @@ func (s *systemRun) newSinkConsumer() sinkConsumer {
 // checkSink requires that an old and a new consumer both get an exact copy. It resumes shards only if
 // their status asks for that. In some rounds it first deletes a stream.
 func (s *systemRun) checkSink(rng *rand.Rand) error {
+	if simulation != nil {
+		return nil
+	}
 	if s.sink.redis != nil && rng.Intn(3) == 0 {
 		client := s.sink.redis.client()
 		defer client.Close()

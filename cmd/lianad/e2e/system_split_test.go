@@ -25,13 +25,25 @@ func withAutoSplit(seed int64, config systemConfig, rounds []systemRound) []syst
 	faults := slices.DeleteFunc(systemFaults(), func(f systemFault) bool {
 		return !config.provides(f.needs) || f.name == "split" // A manual split would use up max_shards.
 	})
-	a := new(autoSplitRound)
-	op := adminOp{name: "automatic split", before: a.lowerLimit, run: a.await, after: a.verify}
-	return slices.Insert(rounds, at, systemRound{admin: op, fault: drawFrom(rng, faults...)})
+	return slices.Insert(rounds, at, systemRound{admin: autoSplitOp(splitBySize), fault: drawFrom(rng, faults...)})
 }
 
-// autoSplitRound makes every shard too large and allows one more shard.
+const autoSplitName = "automatic split"
+
+// These settings of cluster.auto_split make every shard too large or too busy.
+const (
+	splitBySize = "shard_bytes: 1, delay: 1s"
+	splitByLoad = "busy_percent: 1, spare_cores: 0, delay: 12s"
+)
+
+func autoSplitOp(limit string) adminOp {
+	a := &autoSplitRound{limit: limit}
+	return adminOp{name: autoSplitName, before: a.lowerLimit, run: a.await, after: a.verify}
+}
+
+// autoSplitRound lowers a limit of automatic splits and allows one more shard.
 type autoSplitRound struct {
+	limit  string
 	shards int // the expected number after the round, without the catalog
 }
 
@@ -49,7 +61,7 @@ func (a *autoSplitRound) lowerLimit(s *systemRun, rng *rand.Rand) error {
 		return err
 	}
 	config = fmt.Appendf(config,
-		"\ncluster: {auto_split: {shard_bytes: 1, delay: 1s, interval: 1s, max_shards: %d}}\n", a.shards)
+		"\ncluster: {auto_split: {%s, interval: 1s, max_shards: %d}}\n", a.limit, a.shards)
 	if err := os.WriteFile(path, config, 0o600); err != nil {
 		return err
 	}
@@ -68,9 +80,12 @@ func (a *autoSplitRound) await(s *systemRun, rng *rand.Rand) error {
 
 // verify requires exactly one split. Nobody has requested one, so it was automatic.
 func (a *autoSplitRound) verify(s *systemRun, rng *rand.Rand) error {
-	s.count("automatic split")
+	s.count(autoSplitName)
 	return s.awaitCluster(rng, "split once and at its shard limit", func(cluster *pb.GetClusterResponse) bool {
-		return isStable(cluster) && len(cluster.GetShards()) == a.shards+1 &&
-			strings.Contains(fmt.Sprint(cluster.GetAutoSplits()), "max_shards")
+		reportsLimit := strings.Contains(fmt.Sprint(cluster.GetAutoSplits()), "max_shards")
+		if a.limit == splitBySize && !reportsLimit { // Unlike the size, the load is gone after the round.
+			return false
+		}
+		return isStable(cluster) && len(cluster.GetShards()) == a.shards+1
 	})
 }

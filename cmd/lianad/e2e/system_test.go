@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 
@@ -28,7 +29,9 @@ func TestWholeSystem(t *testing.T) {
 	var passed []map[string]int // the cases that each successful seed reached
 	runSeed := func(seed int64) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			s := startSystem(t, cli, seed)
+			config, rounds := systemPlan(seed)
+			s := startSystem(t, seed, config, rounds)
+			s.cli, s.source = cli, startRedis(t)
 			if err := s.run(); err != nil {
 				t.Fatal(s.abortOn(err))
 			}
@@ -90,9 +93,11 @@ const (
 	retryInterval = 20 * time.Millisecond
 	// roundSteps is the minimum number of steps of each client in a round.
 	roundSteps = 20
+	// systemClients is the number of clients, without their rivals.
+	systemClients = 2
 )
 
-// systemRun holds the state of one run of TestWholeSystem with one random seed.
+// systemRun holds the state of one run of TestWholeSystem or TestSimulation with one random seed.
 type systemRun struct {
 	t       *testing.T
 	rng     *rand.Rand // used by the test's goroutine only
@@ -104,6 +109,7 @@ type systemRun struct {
 
 	isDefaultSeed bool // the run must be short
 	isLastRound   bool
+	faults        atomic.Int64 // how many faultSequence has injected
 
 	countsMu sync.Mutex
 	counts   map[string]int // how often the run reached cases that depend on chance
@@ -114,7 +120,8 @@ type systemRun struct {
 	source        *redisServer // the Redis server that `liana verify` compares the cluster with
 	cli, dir      string       // the liana command and its working directory
 	clients       []*systemClient
-	operating     sync.RWMutex // held for reading during each client step
+	operating     *semaphore.Weighted // each client holds one unit during a step
+	hurry         chan struct{}       // ends the pause of a client
 	watcher       *systemWatcher
 	sink          systemSink
 	schema        modelSchema
@@ -126,16 +133,19 @@ type systemRun struct {
 	draining      *clusterNode
 }
 
-func startSystem(t *testing.T, cli string, seed int64) *systemRun {
-	config, rounds := systemPlan(seed)
+func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemRound) *systemRun {
 	s := &systemRun{
-		t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, cli: cli, dir: t.TempDir(), source: startRedis(t),
+		t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, dir: t.TempDir(),
+		operating: semaphore.NewWeighted(systemClients), hurry: make(chan struct{}),
 	}
 	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
 	s.isDefaultSeed = seed < int64(len(systemConfigs()))
 	s.ctx, s.abort = context.WithCancelCause(t.Context())
 	t.Cleanup(func() { s.report(seed) })
 
+	if simulation != nil { // Each ranking scans all slots after every crash.
+		s.schema.onlyRanking = drawFrom(s.rng, s.schema.rankings()...).name
+	}
 	t.Setenv(powerCutsEnv, "1")
 	// Small pages turn short lists into trees. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
@@ -160,11 +170,12 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	s.cache.nodes = s.cluster
 	s.publishNodes()
 	s.requireKeys()
-	for i := range 2 {
+	for i := range systemClients {
 		base := uint64(i * clientIDRange * (1 + s.rng.Intn(99))) // The first client owns ID 0.
 		s.clients = append(s.clients, &systemClient{
 			s: s, name: fmt.Sprint("client", i), model: newSystemModel(base), inDoubt: map[any]bool{},
 		})
+		s.clients[i].model.setSchema(s.schema)
 		t.Cleanup(s.clients[i].disconnect)
 	}
 	return s
@@ -175,10 +186,15 @@ func (s *systemRun) run() error {
 		return err
 	}
 	defer func() { s.watcher.stop() }()
-	// The first round creates data and a backup that later rounds can restore.
+	if simulation != nil { // There are hundreds of processes, and the history has their logs.
+		defer s.cluster.omitLogs()
+	}
+	// The first round creates data, and a backup that later rounds can restore.
 	first := systemRound{
-		admin: adminOp{name: "first backup", after: (*systemRun).backup},
-		fault: systemFault{name: "none", inject: func(*systemRun, *rand.Rand) {}},
+		admin: adminOp{name: "first writes"}, fault: systemFault{name: "none", inject: func(*systemRun, *rand.Rand) {}},
+	}
+	if simulation == nil {
+		first.admin.after = (*systemRun).backup
 	}
 	for i, r := range append([]systemRound{first}, s.rounds...) {
 		s.t.Logf("%s round %d: %v", time.Now().Format(time.TimeOnly), i, r)
@@ -260,15 +276,26 @@ func (s *systemRun) runConcurrently(rng *rand.Rand, adminFirst bool, admin, faul
 			adminRunning.Wait()
 		}
 		s.runClients(rng, systemWrites(), func(step int) bool {
-			if step < roundSteps {
-				return true
+			if step >= roundSteps || simulation != nil {
+				s.pauseBetweenSteps()
 			}
-			time.Sleep(retryInterval) // Leave CPU time for recovery.
-			return !ended.Load()
+			return step < roundSteps || !ended.Load()
 		})
 	})
 	sleepBetween(faultDelay, 0, 500)
 	fault()
+}
+
+// pauseBetweenSteps leaves CPU time for recovery, or lets the fake clock advance.
+func (s *systemRun) pauseBetweenSteps() {
+	pause := retryInterval
+	if simulation != nil {
+		pause = time.Duration(rand.Intn(600)) * time.Millisecond
+	}
+	select {
+	case <-time.After(pause):
+	case <-s.hurry:
+	}
 }
 
 // runClients runs steps on all clients concurrently. Each client stops when more(step) returns false.
@@ -287,8 +314,8 @@ func (s *systemRun) runClients(rng *rand.Rand, writes []clientOp, more func(step
 
 // runStep runs a write and two reads.
 func (s *systemRun) runStep(c *systemClient, rng *rand.Rand, writes []clientOp) {
-	s.operating.RLock()
-	defer s.operating.RUnlock()
+	defer s.holdOperating(1)()
+	s.count("step")
 	for _, table := range [][]clientOp{writes, systemReads(), systemReads()} {
 		var weighted []clientOp
 		for _, op := range table {
@@ -375,7 +402,7 @@ func (s *systemRun) abortOn(err error) error {
 // logf records a step, unless the run has already failed.
 func (s *systemRun) logf(format string, args ...any) {
 	if s.ctx.Err() == nil {
-		fmt.Fprintf(&s.steps, "%s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+		fmt.Fprintf(&s.steps, "%s %s\n", time.Now().Format(historyTimeFormat), fmt.Sprintf(format, args...))
 	}
 }
 
@@ -386,18 +413,59 @@ func (s *systemRun) count(name string) {
 	s.counts[name]++
 }
 
-// report prints the last steps of a failed run and saves all of them.
-func (s *systemRun) report(seed int64) {
-	s.t.Logf("cases reached: %v", s.counts)
-	if !s.t.Failed() {
-		return
-	}
-	steps := strings.Split(s.steps.String(), "\n")
-	s.t.Logf("last steps:\n%s", strings.Join(steps[max(0, len(steps)-60):], "\n"))
-	if file, err := os.CreateTemp("", fmt.Sprintf("liana-seed-%d-*.log", seed)); err == nil {
-		if _, err := file.WriteString(s.steps.String()); errors.Join(err, file.Close()) == nil {
-			s.t.Logf("all steps are in %s", file.Name())
+// historyTimeFormat is the format of the nodes' logs, so that the lines of a history can be sorted as text.
+const historyTimeFormat = "2006-01-02T15:04:05.000Z07:00"
+
+// history returns the steps and the logs of all nodes in the order of time.
+func (s *systemRun) history() []string {
+	type entry struct{ time, text string }
+	var entries []entry
+	add := func(source, log string) {
+		at := ""
+		for line := range strings.Lines(log) {
+			first, rest, _ := strings.Cut(strings.TrimPrefix(line, "time="), " ")
+			if _, err := time.Parse(historyTimeFormat, first); err == nil {
+				at, line = first, rest
+			}
+			entries = append(entries, entry{at, source + line})
 		}
 	}
-	s.t.Logf("to repeat: LIANA_SEED=%d go test -tags invariants ./cmd/lianad/e2e -run TestWholeSystem -v", seed)
+	add("", s.steps.String())
+	for _, p := range s.cluster.launched {
+		add("    node "+p.peer+": ", p.stderr.String())
+	}
+	slices.SortStableFunc(entries, func(a, b entry) int { return strings.Compare(a.time, b.time) })
+	var lines []string
+	for _, e := range entries {
+		lines = append(lines, e.time+" "+e.text)
+	}
+	return lines
+}
+
+// report prints the last faults and events before a failure, and saves the whole history.
+func (s *systemRun) report(seed int64) {
+	s.t.Logf("cases reached: %v", s.counts)
+	if !s.t.Failed() || s.cluster == nil {
+		return
+	}
+	history, end := s.history(), 0
+	var faults []string
+	for i, line := range history {
+		_, text, _ := strings.Cut(line, " ")
+		if strings.HasPrefix(text, "fault") {
+			faults = append(faults, line)
+		}
+		if !strings.HasPrefix(text, "    node ") { // The steps end at the failure, but the logs continue.
+			end = i + 1
+		}
+	}
+	s.t.Logf("last faults:\n%s", strings.Join(faults[max(0, len(faults)-20):], ""))
+	s.t.Logf("last steps and log lines:\n%s", strings.Join(history[max(0, end-100):min(end+20, len(history))], ""))
+	if file, err := os.CreateTemp("", fmt.Sprintf("liana-seed-%d-*.log", seed)); err == nil {
+		if _, err := file.WriteString(strings.Join(history, "")); errors.Join(err, file.Close()) == nil {
+			s.t.Logf("the whole history is in %s", file.Name())
+		}
+	}
+	test, _, _ := strings.Cut(s.t.Name(), "/")
+	s.t.Logf("to repeat: LIANA_SEED=%d go test -tags invariants ./cmd/lianad/e2e -run '%s$' -v", seed, test)
 }

@@ -383,10 +383,17 @@ func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
 			return fmt.Errorf("node %s reports %s", p.peer, line)
 		}
 	}
+	return s.checkLogs()
+}
+
+// checkLogs fails if a node has logged corruption or a bug. No fault of this test damages synced data.
+func (s *systemRun) checkLogs() error {
 	for _, p := range s.cluster.launched {
-		for _, text := range []string{"kv: corruption", "DATA RACE", "panic: ", "bug: "} {
-			if strings.Contains(p.stderr.String(), text) {
-				return fmt.Errorf("a node logged %q", text)
+		log := p.stderr.String()
+		for _, text := range []string{"kv: corruption", "replica is corrupt", "DATA RACE", "panic: ", "bug: "} {
+			if _, rest, found := strings.Cut(log, text); found {
+				details, _, _ := strings.Cut(rest, "\n")
+				return fmt.Errorf("node %s logged: %s%s", p.peer, text, details)
 			}
 		}
 	}

@@ -39,6 +39,7 @@ func systemWrites() []clientOp {
 		{"competing writers", 4, (*systemClient).compete},
 		{"competing vertex job", 1, (*systemClient).competeForVertex},
 		{"expiring counter", 4, (*systemClient).useExpiringCounter},
+		{"writes without times", 4, (*systemClient).writeWithoutTimes},
 	}
 }
 

@@ -5,8 +5,10 @@ package inproc
 import (
 	"context"
 	"io"
+	"math"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -22,9 +24,9 @@ type Conn struct {
 	errClosed     error
 	unaryMethods  map[string]unaryMethod
 	streamMethods map[string]streamMethod
-	// Each RPC holds a read lock on running. Close takes the write lock and never releases it. New
-	// RPCs use TryRLock, which fails as soon as Close is waiting.
-	running sync.RWMutex
+	// Each RPC holds one unit of running. Close takes all units and never releases them. New
+	// RPCs use TryAcquire, which fails as soon as Close is waiting.
+	running *semaphore.Weighted
 }
 
 type unaryMethod struct {
@@ -41,7 +43,8 @@ type streamMethod struct {
 // New returns a Conn that runs calls through the interceptors. After Close, calls fail with errClosed.
 func New(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor, errClosed error) *Conn {
 	return &Conn{
-		unary: unary, stream: stream, errClosed: errClosed,
+		running: semaphore.NewWeighted(math.MaxInt64),
+		unary:   unary, stream: stream, errClosed: errClosed,
 		unaryMethods: map[string]unaryMethod{}, streamMethods: map[string]streamMethod{},
 	}
 }
@@ -60,7 +63,7 @@ func (c *Conn) RegisterService(desc *grpc.ServiceDesc, impl any) {
 }
 
 // Close rejects new calls and waits for the running ones. It must be called only once.
-func (c *Conn) Close() { c.running.Lock() }
+func (c *Conn) Close() { _ = c.running.Acquire(context.Background(), math.MaxInt64) }
 
 // Invoke implements grpc.ClientConnInterface.
 func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
@@ -68,10 +71,10 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 	if !ok {
 		return status.Errorf(codes.Unimplemented, "unknown method %s", method)
 	}
-	if !c.running.TryRLock() {
+	if !c.running.TryAcquire(1) {
 		return c.errClosed
 	}
-	defer c.running.RUnlock()
+	defer c.running.Release(1)
 	response, err := m.handle(m.impl, ctx, func(req any) error { return shallowCopy(req, args) }, c.unary)
 	if err != nil {
 		return err
@@ -131,13 +134,13 @@ func (c *clientSide) SendMsg(m any) error {
 
 // CloseSend starts the handler.
 func (c *clientSide) CloseSend() error {
-	if !c.conn.running.TryRLock() {
+	if !c.conn.running.TryAcquire(1) {
 		c.err = c.conn.errClosed
 		close(c.done)
 		return nil // Header and RecvMsg report the errors of a stream.
 	}
 	go func() {
-		defer c.conn.running.RUnlock()
+		defer c.conn.running.Release(1)
 		c.err = c.conn.stream(c.impl, &serverSide{call: c}, c.info, c.handle)
 		close(c.done)
 	}()

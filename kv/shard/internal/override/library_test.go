@@ -392,3 +392,18 @@ func TestIdleHeartbeats(t *testing.T) {
 func TestIdleAppends(t *testing.T) {
 	compare(t, "empty appends", "many", "none", func(f *fixture) string { return idleRate(f, false, 20) })
 }
+
+// A transfer repeats empty appends until its target has caught up. Skipping them must not cause a busy wait, which
+// would stop the fake clock.
+func TestTransferBusyWait(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.startAsLeader()
+		f.must(f.write())
+		time.Sleep(testTimeout) // Replication now uses a pipeline.
+		f.b.onAppend(func(*raft.AppendEntriesRequest) { time.Sleep(testTimeout / 4) })
+		f.must(f.write())
+		if !returnsWithin(3*testTimeout, func() { _ = f.r.TransferTo(idB).Error() }) {
+			f.t.Error("the transfer did not end")
+		}
+	})
+}

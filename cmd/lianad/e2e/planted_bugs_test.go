@@ -1,0 +1,155 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// plantedBugEnv selects the active bug of a binary that was built with plantBugs.
+const plantedBugEnv = "LIANA_PLANTED_BUG"
+
+// sourceEdit replaces the only occurrence of old in a file. In new, $OLD stands for old, and $BUG for a
+// condition that is true if the bug is active.
+type sourceEdit struct{ file, old, new string }
+
+type plantedBug struct {
+	name  string
+	edits []sourceEdit
+}
+
+func plantedBugs() []plantedBug {
+	bug := func(name, file, old, new string) plantedBug { return plantedBug{name, []sourceEdit{{file, old, new}}} }
+	return []plantedBug{
+		bug("unsynced log", "kv/shard/internal/raftlog/committer.go",
+			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),
+		bug("no deduplication", "kv/dedupe/dedupe.go",
+			"Save(req Request, clk Clock, result []byte) {", "$OLD if $BUG { return }"),
+		bug("repeated outbox delivery", "graph/internal/state/delivery.go",
+			"if r.Rec.Position <= s.Cursor", "$OLD && !$BUG"),
+		bug("read ignores its token", "graph/store/read.go",
+			"tx.tokens = append(tx.tokens, t)", "if $BUG { continue }; $OLD"),
+		{"edge times from the local clock", localEdgeTimes()},
+		bug("linearizable read skips ReadIndex", "graph/store/read.go",
+			"case level == graph.Linearizable:", "$OLD if $BUG { return nil }"),
+		bug("write does not wait for its inverse", "graph/store/write_edges.go",
+			"if wait == graph.WaitBoth", "$OLD && !$BUG"),
+		bug("restart forgets writers", "kv/dedupe/writers.go",
+			"w, err := parseWriter(row)", "if $BUG { return nil }; $OLD"),
+		bug("split forgets writers", "kv/dedupe/writers.go",
+			"CopyWriters(b kv.Batch, prefix []byte) error {", "$OLD if $BUG { return nil }"),
+		bug("retry of an expired writer is applied", "kv/dedupe/dedupe.go", "if id.Late", "$OLD && !$BUG"),
+	}
+}
+
+// localEdgeTimes makes the leader give its wall clock's time to writes that have none. A retry keeps the time of
+// the first attempt, because the server would otherwise reject it even if all clocks were right.
+func localEdgeTimes() []sourceEdit {
+	return []sourceEdit{
+		{"graph/store/write.go", "package store", `$OLD; import plantedsync "sync"`},
+		{"graph/store/write.go", "type Writer struct {", "var plantedTimes plantedsync.Map; $OLD Wall func() int64"},
+		{"server/node/open.go", "n.router = router.New(",
+			"n.graph.Wall = func() int64 { wall, _ := n.cfg.Host.Clock(); return wall.UnixMicro() }; $OLD"},
+		{"graph/store/write_edges.go", "p := w.newPendingWrite(schema, mutations, wait)", `$OLD
+			for i, m := range p.mutations {
+				def, _ := schema.EdgeTypeByID(m.Type)
+				needsTime := m.Op != graph.OpDelete || def.ConflictWindow > 0
+				if $BUG && m.Time == 0 && needsTime {
+					first, _ := plantedTimes.LoadOrStore(string(m.ID.AppendName(nil)), w.Wall())
+					p.mutations[i].Time = first.(int64)
+				}
+			}`},
+	}
+}
+
+// plantBugs returns the contents of the source files that the bugs change or add, by absolute path.
+func plantBugs(t *testing.T) map[string]string {
+	sources := map[string]string{}
+	for _, bug := range plantedBugs() {
+		for _, edit := range bug.edits {
+			path, err := filepath.Abs(filepath.Join("../../..", edit.file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if sources[path] == "" {
+				original, err := os.ReadFile(path)
+				if err != nil {
+					t.Fatal(err)
+				}
+				sources[path] = string(original)
+			}
+			if n := strings.Count(sources[path], edit.old); n != 1 {
+				t.Fatalf("%s contains %q %d times, want once; update the bug %q", edit.file, edit.old, n, bug.name)
+			}
+			placeholders := strings.NewReplacer("$OLD", edit.old, "$BUG", fmt.Sprintf("(plantedBug == %q)", bug.name))
+			sources[path] = strings.Replace(sources[path], edit.old, placeholders.Replace(edit.new), 1)
+			dir := filepath.Dir(path)
+			sources[filepath.Join(dir, "planted_bug.go")] = fmt.Sprintf(
+				`package %s; import "os"; var plantedBug = os.Getenv(%q)`, filepath.Base(dir), plantedBugEnv)
+		}
+	}
+	return sources
+}
+
+func TestPlantedBugsMatchTheSources(t *testing.T) { plantBugs(t) }
+
+// buildWithBugs builds the tests of this package with all bugs. It does not change the source tree.
+func buildWithBugs(t *testing.T) (binary string) {
+	replacements := map[string]string{}
+	for path, source := range plantBugs(t) {
+		replacements[path] = testenv.WriteFile(t, filepath.Base(path), source)
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": replacements})
+	if err != nil {
+		t.Fatal(err)
+	}
+	binary = filepath.Join(t.TempDir(), "e2e.test")
+	build := exec.Command("go", "test", "-c", "-vet=off", "-o", binary,
+		"-overlay", testenv.WriteFile(t, "overlay.json", string(overlay)))
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build with the planted bugs: %v\n%s", err, out)
+	}
+	return binary
+}
+
+// TestPlantedBugsAreCaught measures whether TestSimulation is worth trusting. The model or one of its checks must
+// report each bug in time. A crash of the test binary or a failure of the harness does not count.
+func TestPlantedBugsAreCaught(t *testing.T) {
+	if os.Getenv("LIANA_PLANT_BUGS") == "" {
+		t.Skip("run make test-planted-bugs")
+	}
+	const limit = 5 * time.Minute
+	binary := buildWithBugs(t)
+	run := func(env ...string) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		defer cancel()
+		cmd := exec.CommandContext(ctx, binary, "-test.run=^TestSimulation$", "-test.v", "-test.failfast")
+		cmd.Env = append(append(os.Environ(), "TMPDIR="+t.TempDir()), env...)
+		return cmd.CombinedOutput()
+	}
+	t.Run("no bug", func(t *testing.T) {
+		if out, err := run("LIANA_SEED=0", "LIANA_FAULTS=0"); err != nil {
+			t.Fatalf("the simulation fails without a bug: %v\n%s", err, out)
+		}
+	})
+	for _, bug := range plantedBugs() {
+		t.Run(bug.name, func(t *testing.T) {
+			start := time.Now()
+			out, err := run(plantedBugEnv+"="+bug.name, "LIANA_SEED=1", "LIANA_FAULTS=1000000")
+			violation := regexp.MustCompile(violationPrefix + ".*").Find(out)
+			if violation == nil {
+				t.Fatalf("no violation within %v: %v\n%s", limit, err, out)
+			}
+			t.Logf("caught after %v: %.500s", time.Since(start).Round(time.Second), violation)
+		})
+	}
+}

@@ -1,0 +1,151 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand"
+	"os"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// TestSimulation runs the model of TestWholeSystem on simulated clusters, where a fault costs only a
+// fraction of a second. docs/development.md explains how to run and extend it.
+func TestSimulation(t *testing.T) {
+	wanted, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_FAULTS"), "0"))
+	if err != nil {
+		t.Fatalf("LIANA_FAULTS must be a number such as 5000: %v", err)
+	}
+	if wanted == 0 {
+		simulateSeed(t, seedOf(t, 0))
+		return
+	}
+	const maxFailedSeeds = 10
+	faults, failed, started := 0, 0, time.Now()
+	for seed := seedOf(t, rand.Int63n(1e9)); faults < wanted && failed < maxFailedSeeds; seed++ {
+		passed := simulateSeed(t, seed)
+		if passed == 0 {
+			failed++
+			continue
+		}
+		faults += passed
+		t.Logf("%d of %d faults have passed after %v", faults, wanted, time.Since(started).Round(time.Second))
+	}
+}
+
+// simulateSeed returns the number of faults that the seed has injected, or 0 if it did not pass.
+func simulateSeed(t *testing.T, seed int64) (faults int) {
+	passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+		simulate(t, func(t *testing.T) {
+			config, rounds := simulationPlan(seed)
+			s := startSystem(t, seed, config, rounds)
+			defer func() { // If a node does not start, the run ends before its next checks.
+				if err := s.checkLogs(); err != nil {
+					t.Error(violationPrefix, err)
+				}
+			}()
+			if err := s.run(); err != nil {
+				t.Fatal(violationPrefix, s.abortOn(err))
+			}
+			if err := s.checkHealth(s.rng); err != nil {
+				t.Fatal(violationPrefix, s.abortOn(err))
+			}
+			faults = int(s.faults.Load())
+			t.Logf("%d faults in %v of simulated time", faults, time.Since(s.started).Round(time.Second))
+		})
+	})
+	if !passed {
+		return 0
+	}
+	return faults
+}
+
+// violationPrefix distinguishes the failures of the model and its checks from those of the harness.
+const violationPrefix = "violation:"
+
+// simulationPlan returns the configuration and the rounds of a seed. A seed runs some admin operations, and every
+// fault that its configuration allows. The checks after a round are costly, so each round has many faults.
+func simulationPlan(seed int64) (systemConfig, []systemRound) {
+	rng, config := rand.New(rand.NewSource(seed)), systemConfig{cluster: seed%8 != 7}
+	ops := slices.DeleteFunc(systemAdminOps(), func(op adminOp) bool {
+		return op.usesCLI || !config.provides(op.needs)
+	})
+	ops = append(shuffledCopy(rng, ops)[:3], autoSplitOp(drawFrom(rng, splitBySize, splitByLoad)))
+	if seed%8 == 1 {
+		ops[0] = writerExpiryOp()
+	}
+	faultsPerRound := 15
+	if seed == 0 { // The default seed must be short.
+		faultsPerRound = 5
+	}
+	var rounds []systemRound
+	var unused []systemFault
+	for _, op := range shuffledCopy(rng, ops) {
+		var faults []systemFault
+		for len(faults) < faultsPerRound {
+			if len(unused) == 0 {
+				unused = shuffledCopy(rng, simulatedSystemFaults())
+			}
+			f := unused[0]
+			unused = unused[1:]
+			usesUpShardLimit := op.name == autoSplitName && f.name == "split"
+			if config.provides(f.needs) && !usesUpShardLimit {
+				faults = append(faults, f)
+			}
+		}
+		rounds = append(rounds, systemRound{admin: op, fault: faultSequence(faults)})
+	}
+	return config, rounds
+}
+
+// checkHealth requires that the cluster reports no problem, and that all replicas are equal and consistent.
+func (s *systemRun) checkHealth(rng *rand.Rand) error {
+	err := s.awaitCluster(rng, "free of problems", func(cluster *pb.GetClusterResponse) bool {
+		return cluster.GetHealth().GetState() == "healthy"
+	})
+	if err != nil {
+		return err
+	}
+	report := s.cluster.runFullCheck()
+	return checkOneOf(report, report.GetFaults(), 0)
+}
+
+// writerExpiryOp makes a call with a writer ID before a round. After the round, it leaves the cluster idle until
+// all writers have expired. A retry must have no effect, either before or after that.
+func writerExpiryOp() adminOp {
+	const idleTime = 12 * time.Minute
+	counter := counterName{key: expiringPrefix + "writer"}
+	var started time.Time
+	increment := func(ctx context.Context, d *daemon, sequence uint64) error {
+		age := uint32(time.Since(started).Milliseconds())
+		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
+			Increment: &pb.Increment{Counter: counter.ref(), Delta: 1},
+			Writer:    &pb.WriterCall{IdLow: 1, Sequence: sequence, AgeMillis: age},
+		})
+		return cmp.Or(err, checkOneOf(counter, resp.GetValue(), int64(sequence)))
+	}
+	firstCall := func(ctx context.Context, d *daemon) error { return increment(ctx, d, 1) }
+	before := func(s *systemRun, rng *rand.Rand) error {
+		started = time.Now()
+		return s.retry(rng, firstCall)
+	}
+	after := func(s *systemRun, rng *rand.Rand) error {
+		if err := s.retry(rng, firstCall); err != nil {
+			return err
+		}
+		time.Sleep(idleTime)
+		err := firstCall(s.ctx, s.drawNode(rng))
+		if !hasReason(err, "OUTCOME_UNKNOWN") {
+			return fmt.Errorf("a retry after %v: got error %v, want OUTCOME_UNKNOWN", time.Since(started), err)
+		}
+		s.count("writer expired")
+		started = time.Now()
+		return s.retry(rng, func(ctx context.Context, d *daemon) error { return increment(ctx, d, 2) })
+	}
+	return adminOp{name: "idle until writers expire", before: before, after: after}
+}
