@@ -61,6 +61,8 @@ func (r Reading) Offset() time.Duration { return difference(r.Wall, r.Time) }
 // IsOff reports whether the wall clock differs from the cluster time by more than MaxOffset.
 func (r Reading) IsOff() bool { return r.Offset().Abs() > MaxOffset }
 
+func (r Reading) hasJumped() bool { return r.Vote != r.Wall }
+
 // A Sample is the Reading of another node, with the local monotonic times that enclose it.
 type Sample struct {
 	Reading
@@ -171,29 +173,45 @@ func (c *Clock) Observe(samples map[string]Sample, others int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.readLocked()
+	if !c.confirmed.Load() {
+		c.adopt(samples)
+	}
 	c.votes = map[string]interval{}
 	voters := others
 	if c.self != "" {
 		c.votes[c.self] = interval{c.vote, c.vote}
 		voters++
 	}
-	var confirmedTimes []interval
-	for node, s := range samples { // any order: the intervals are sorted where they are used
+	for node, s := range samples {
 		c.votes[node] = s.offsetsOf(s.Vote)
-		if s.Confirmed {
-			confirmedTimes = append(confirmedTimes, s.offsetsOf(s.Time))
-		}
 	}
 	votes := slices.Collect(maps.Values(c.votes))
-	offset := c.offset.Load()
 	if !c.confirmed.Load() {
-		if len(confirmedTimes) == 0 {
-			c.confirmIfAgreed(votes, voters)
-			return
-		}
-		offset = followMajority(offset, confirmedTimes, len(confirmedTimes))
+		c.confirmIfAgreed(votes, voters)
+		return
 	}
-	c.offset.Store(followMajority(offset, votes, voters))
+	c.offset.Store(followMajority(c.offset.Load(), votes, voters))
+}
+
+// adopt takes the time from the nodes that have confirmed it, if there are any.
+func (c *Clock) adopt(samples map[string]Sample) {
+	var times []interval
+	jumped := false
+	for _, s := range samples {
+		if s.Confirmed {
+			times = append(times, s.offsetsOf(s.Time))
+			jumped = jumped || s.hasJumped()
+		}
+	}
+	if len(times) == 0 {
+		return
+	}
+	offset := followMajority(c.offset.Load(), times, len(times))
+	if jumped {
+		// This node may have seen the same jump before it stopped. A rolling restart must not accept it.
+		c.vote = offset
+	}
+	c.offset.Store(offset)
 	c.confirmed.Store(true)
 }
 
@@ -246,9 +264,10 @@ func (c *Clock) Problem() string {
 			MaxCorrection, time.UnixMicro(r.Wall).UTC().Format(time.RFC3339))
 	case !r.IsOff():
 		return ""
-	case r.Vote != r.Wall:
+	case r.hasJumped():
 		return fmt.Sprintf("the clock has jumped and is %s the cluster time; expiry and edge times do not follow "+
-			"the jump; correct the clock, or run `liana cluster reset-clock` if it is right now", Describe(r.Offset()))
+			"the jump; correct the clock before you restart the node, or run `liana cluster reset-clock` if "+
+			"the new time is correct", Describe(r.Offset()))
 	}
 	return fmt.Sprintf("the clock is %s the cluster time, and the limit is %v; correct the clock",
 		Describe(r.Offset()), MaxOffset)

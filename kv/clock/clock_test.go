@@ -125,6 +125,20 @@ func TestLargeJumpNeedsOperator(t *testing.T) {
 	}
 }
 
+func TestRollingRestartDoesNotAcceptJump(t *testing.T) {
+	c := newTestCluster(t, 0, 0, 0)
+	c.run(time.Second)
+	for _, n := range c.nodes {
+		n.skew = year
+	}
+	for i := range c.nodes {
+		c.start(i)
+		c.run(5 * time.Minute)
+		c.expect(0)
+		c.expectProblem(i, "has jumped")
+	}
+}
+
 func TestClockFollowsSmallCorrections(t *testing.T) {
 	c := newTestCluster(t, 0)
 	c.run(time.Second)
