@@ -108,7 +108,7 @@ func (r *Repository) ChainAfter(ctx context.Context, chains map[string][]Chain, 
 		}
 		if rest, readErr := r.after(ctx, c, m); readErr != nil {
 			err = readErr
-		} else if rest != nil {
+		} else if rest != nil && !r.endsBefore(ctx, rest, m) {
 			best = rest
 		}
 	}
@@ -116,6 +116,23 @@ func (r *Repository) ChainAfter(ctx context.Context, chains map[string][]Chain, 
 		return best, nil // A damaged chain does not prevent the use of another one.
 	}
 	return nil, err
+}
+
+// endsBefore reports whether c lacks changes that the backup has, although its times are later. The clock was
+// then set back after c ended. An unreadable segment is left for the reader of the chain to report.
+func (r *Repository) endsBefore(ctx context.Context, c Chain, m *Manifest) bool {
+	last, err := r.ReadSegment(ctx, c.Last())
+	if err != nil {
+		return false
+	}
+	for _, s := range m.Shards {
+		for _, p := range last.End {
+			if p.FirstSlot <= s.LastSlot && s.FirstSlot <= p.LastSlot && p.Position < s.Position {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // pruneSegments removes the segments that are older than all retained backups of their cluster, unless

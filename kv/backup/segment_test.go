@@ -92,6 +92,14 @@ func (f archiveFixture) wantChain(m *Manifest, want ...SegmentInfo) {
 	}
 }
 
+func TestChainFromBeforeClockResetIsIgnored(t *testing.T) {
+	f := newArchiveFixture(t)
+	f.segment(SegmentInfo{}, 9000, 0, 100)
+	m := f.backup("c", 20, 150)
+	f.wantChain(m)
+	f.wantChain(m, f.segment(SegmentInfo{}, 30, 101, 200))
+}
+
 func TestChainsFollowForksAndStopAtGaps(t *testing.T) {
 	f := newArchiveFixture(t)
 	early, m := f.backup("c", 5, 50), f.backup("c", 25, 250)

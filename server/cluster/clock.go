@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/wait"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -114,7 +115,21 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 	for _, node := range clockVoters(mp) {
 		res.Time = max(res.Time, ReadingOf(reports[node]).Time)
 	}
-	return res, nil
+	return res, a.rewindBackupTimes(ctx, time.UnixMicro(res.Time).Unix())
+}
+
+// rewindBackupTimes replaces recorded times that are after now, which is in Unix seconds. They would keep the
+// alerts for a missing backup or archive from firing.
+func (a *admin) rewindBackupTimes(ctx context.Context, now int64) error {
+	if a.LastBackup() > now {
+		if err := a.catalog.editForOperator(ctx, catalog.AnyVersion, &catalogv1.RecordBackup{Time: now}); err != nil {
+			return err
+		}
+	}
+	if a.ArchiveTime() > now {
+		return a.RecordBackup(ctx, now)
+	}
+	return nil
 }
 
 // checkWallClocks returns an error unless the wall clocks of the storage nodes are fit to replace the cluster

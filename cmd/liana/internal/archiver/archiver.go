@@ -148,7 +148,7 @@ func (a *Archiver) store(ctx context.Context, s *backup.Segment, more bool) erro
 	if s.Parent == "" {
 		if a.origin, a.warned = s.Start, false; a.last.ID != "" {
 			a.Logf("warning: the archive has a gap after %s, because of a bulk load, a restore, a recovery, "+
-				"or changes that were trimmed before they were archived", cli.FormatTime(a.last.Time))
+				"a clock reset, or changes that were trimmed before they were archived", cli.FormatTime(a.last.Time))
 		}
 	}
 	s.Rows = nil

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -24,11 +25,19 @@ func TestResetClock(t *testing.T) {
 	importCounter := "import counters " + writeTempFile(t, "key,value,expire_at\nk,57,"+tomorrow+"\n")
 	n.want(importCounter, "error:.*clock is 4[78]h.* behind the cluster time")
 	n.want("cluster reset-clock", "error:.*ahead of yours")
+	if r := liana("--addr", n.Info().GRPCAddr, "cluster", "status"); !strings.Contains(r.stderr, "a clock is wrong") {
+		t.Errorf("cluster status: got %q, want a warning", r.stderr)
+	}
+	n.want("backup create "+t.TempDir(), "")
+	futureBackup := n.lastBackupMetric()
 
 	offset.Store(0)
 	n.want("cluster reset-clock", `(?s)set back the logs of shards \[0 1\].*cannot repair`)
 	n.want("cluster reset-clock", `^the cluster time is \S+\n$`)
 	n.want("cluster status", `CLOCK\n.* 0s\n`)
+	if n.lastBackupMetric() == futureBackup {
+		t.Error("the time of the last backup is still in the future")
+	}
 	n.want(importCounter, "")
 	n.want("counter get --key k", `\b57\b`)
 }

@@ -42,6 +42,10 @@ func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 			if err := env.Out.Message(resp, func(w io.Writer) { printCluster(w, resp) }); err != nil {
 				return err
 			}
+			// The nodes cannot notice that all of their clocks are wrong.
+			if err := cli.CheckClock(cmd.Context(), env.Admin()); errors.Is(err, cli.ErrWrongClock) {
+				env.Logf("warning: %v", err)
+			}
 			return healthExit(resp.GetHealth())
 		},
 	}

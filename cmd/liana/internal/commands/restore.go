@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -160,6 +161,11 @@ func findRestorePoint(
 			fmt.Fprintf(&ranges, "\n  %s: no archived changes follow it", name)
 		case p.time < p.Time() || p.time > p.chain.End():
 			fmt.Fprintf(&ranges, "\n  %s: %s to %s", name, cli.FormatTime(p.Time()), cli.FormatTime(p.chain.End()))
+		case isInFuture(p.chain.Until(p.time).End()):
+			// The clock may have been set back since. The chain then lacks later changes with earlier times.
+			fmt.Fprintf(&ranges, "\n  %s: the archive continues at %s, which is in the future; "+
+				"choose a time before the cluster's clock was wrong, or correct this machine's clock",
+				name, cli.FormatTime(p.chain.Until(p.time).End()))
 		default:
 			p.chain = p.chain.Until(p.time)
 			return p, checkLevel("backup "+name, p.FeatureLevel)
@@ -169,6 +175,8 @@ func findRestorePoint(
 		"If the time is recent, wait for \"liana backup archive\" and try again. The range of each backup is:%s",
 		flag, cli.FormatTime(p.time), &ranges)
 }
+
+func isInFuture(micros int64) bool { return time.Until(time.UnixMicro(micros)) > clock.MaxCorrection }
 
 // checkSingleCluster returns an error if repo has backups of several clusters. The newest backup may
 // then be a scheduled backup of the empty cluster that replaced a lost one.

@@ -52,7 +52,7 @@ func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 	case c.Source != now.Source:
 		return "the " + noun + " has changed"
 	case c.Mapping != now.Mapping:
-		return "the column mapping has changed"
+		return "the column mapping has changed, or a flag that affects how rows are read"
 	case c.Add != now.Add:
 		return "--add has changed"
 	case c.Cluster != now.Cluster:
