@@ -202,11 +202,11 @@ func TestRankingNeedsEveryShardAndOneWindow(t *testing.T) {
 	graphtest.Must(t, err)
 	start, ctx := time.Now().Truncate(time.Minute), context.Background()
 	pair := storetest.NewPair(t, func(node int, c *store.Config) {
-		c.Schema, c.Now = schema, func() time.Time { return start.Add(time.Duration(node) * 3 * time.Minute) }
+		c.Schema, c.Now = schema, func() time.Time { return start.Add(time.Duration(node) * time.Minute) }
 	})
 	var ms []graph.Mutation
 	var want []graph.RankedVertex
-	since := start.Add(-21 * time.Minute).UnixMicro()
+	since := start.Add(-23 * time.Minute).UnixMicro()
 	for id := uint64(1); id <= 20; id++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: id, Time: since},
 			graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 2, Dst: id, Time: since - 1})

@@ -12,8 +12,9 @@
 //   - A remote reading is an interval as wide as its round trip, so a slow response moves nothing.
 //
 // A node that has just started does not trust its wall clock. Its time is confirmed by a node that
-// already has a confirmed time, or by a majority whose clocks agree within [MaxCorrection]. The time
-// for which the nodes were stopped does not matter. A sole node has to believe its own clock.
+// already has a confirmed time, or by a majority whose clocks agree within [MaxOffset], or within
+// [MaxCorrection] if all have voted. The time for which the nodes were stopped does not matter. A sole
+// node has to believe its own clock.
 package clock
 
 import (
@@ -240,10 +241,14 @@ func (c *Clock) confirmIfAgreed(votes []interval, voters int) {
 	if len(votes) < need {
 		return
 	}
+	tolerance := MaxOffset
+	if len(votes) == voters {
+		tolerance = MaxCorrection // No further vote can settle a difference.
+	}
 	slices.SortFunc(votes, interval.compare)
 	for i := 0; i+need <= len(votes); i++ {
 		earliest, latest := votes[i], votes[i+need-1]
-		if difference(latest.low, earliest.high) <= MaxCorrection {
+		if difference(latest.low, earliest.high) <= tolerance {
 			c.offset.Store(followMajority(earliest.clamp(c.vote), votes, voters))
 			c.confirmed.Store(true)
 			return
@@ -261,7 +266,7 @@ func (c *Clock) Problem() string {
 	case !r.Confirmed && c.disputed:
 		return fmt.Sprintf("the clocks of the running nodes differ by more than %v, so no shard starts; "+
 			"this node's clock shows %s; correct the wrong clock, or start more nodes",
-			MaxCorrection, time.UnixMicro(r.Wall).UTC().Format(time.RFC3339))
+			MaxOffset, time.UnixMicro(r.Wall).UTC().Format(time.RFC3339))
 	case !r.IsOff():
 		return ""
 	case r.hasJumped():

@@ -153,7 +153,7 @@ func TestClockFollowsSmallCorrections(t *testing.T) {
 }
 
 func TestStartNeedsAgreement(t *testing.T) {
-	for _, skew := range []time.Duration{year, -48 * time.Hour} {
+	for _, skew := range []time.Duration{year, -48 * time.Hour, -50 * time.Second} {
 		c := newTestCluster(t, skew, 0, 0)
 		c.stop(2)
 		c.run(time.Minute)

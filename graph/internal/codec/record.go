@@ -112,11 +112,12 @@ const (
 	flagKey
 	flagExpires
 	flagDeleted
+	flagNewest
 )
 
 // bodyFlags holds the flags that a record with each body may have.
 var bodyFlags = [...]uint64{
-	edgeBody:  flagProps | flagExpired | flagByJob,
+	edgeBody:  flagProps | flagExpired | flagByJob | flagNewest,
 	valueBody: flagKey | flagExpires | flagDeleted,
 	stateBody: 0,
 }
@@ -135,6 +136,7 @@ type Record struct {
 	OldProps []byte // for RecUpdate in a change log
 	Expired  bool   // for RecDelete in a change log, the edge reached its expiry
 	ByJob    bool   // for RecDelete in a change log, a job deleted or hid the edge
+	Newest   bool   // for RecAdd, the write had no time, so it wins against the tombstone of the list
 
 	Metric   graph.Metric
 	Key      string // free-form counter
@@ -149,6 +151,7 @@ func (r *Record) flags() uint64 {
 	return flagIf(len(r.Props) > 0, flagProps) |
 		flagIf(r.Expired, flagExpired) |
 		flagIf(r.ByJob, flagByJob) |
+		flagIf(r.Newest, flagNewest) |
 		flagIf(r.Key != "", flagKey) |
 		flagIf(r.ExpireAt != 0, flagExpires) |
 		flagIf(r.Deleted, flagDeleted)
@@ -368,6 +371,7 @@ func (r *RowReader) readEdge(flags uint64) {
 	in, rec := &r.in, &r.Rec
 	rec.Expired = flags&flagExpired != 0
 	rec.ByJob = flags&flagByJob != 0
+	rec.Newest = flags&flagNewest != 0
 	rec.List.Type = graph.EdgeType(in.Uint16())
 	rec.Neighbor = in.Uvarint()
 	rec.Time = r.time + in.Varint()

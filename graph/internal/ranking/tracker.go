@@ -10,10 +10,12 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv/clock"
 )
 
-// maxClockSkew is how far another node may advance a window beyond this node's clock.
-const maxClockSkew = 10 * time.Minute
+// maxClockSkew is how far another node may advance a window beyond this node's cluster time. A window
+// that is further ahead is computed again, because the clock has been set back.
+const maxClockSkew = clock.MaxCorrection
 
 // A tracker keeps the index of one ranking up to date with one shard. Readers use only its atomic fields.
 type tracker struct {
@@ -49,7 +51,7 @@ func (t *tracker) advance(
 		t.RankingPosition = codec.RankingPosition{Position: v.Position}
 	}
 	// The change log does not record that a metric has expired.
-	since := max(t.Since, def.Since(now), min(t.wantedSince.Load(), latest))
+	since := max(t.Since, def.Since(now), min(t.wantedSince.Swap(0), latest))
 	if since != t.Since || def.Metric != 0 && v.Now != t.now {
 		t.countsMayHaveFallen()
 	}

@@ -100,6 +100,9 @@ func (ew *edgeWriter) assignTime(w *write) error {
 
 // resolveInverseConflict requests the deletion of a new inverse edge if it loses against the tombstone of its list.
 func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
+	if rec.Newest {
+		return nil // If the add preceded the job, the job waits for its delivery and deletes it.
+	}
 	if def, ok := ew.meta.schema.EdgeTypeByID(rec.List.Type); !ok || def.ConflictWindow == 0 {
 		return nil
 	}

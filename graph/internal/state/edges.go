@@ -43,8 +43,10 @@ func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, b
 	return f, ok && ew.meta.serves(graph.SlotOf(f.list().Vertex))
 }
 
-func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
+// add adds a forward edge unless it exists. See codec.Record.Newest.
+func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool) (graph.Outcome, error) {
 	rec := codec.Record{Kind: codec.RecAdd, List: f.list(), Neighbor: f.dst, Time: e.Time, Props: e.Props}
+	rec.Newest = newest
 	if ew.lists.canAddBlind(&rec) {
 		rec.Position = ew.logRecord(&rec)
 		ew.lists.addBlind(&rec, rec.Position)

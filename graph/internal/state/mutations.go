@@ -200,7 +200,8 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 			return rejection, err
 		}
 	}
-	outcome, err := ew.add(f, w.edge)
+	newest := mu.Time == 0 && f.def.ConflictWindow > 0
+	outcome, err := ew.add(f, w.edge, newest)
 	return codec.MutationEffect{Outcome: outcome, Created: outcome == graph.Changed}, err
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/counter"
 )
 
@@ -30,7 +31,7 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 		Bounds: counter.Bounds{Max: q.Limit, HasMax: true}, ExpireAt: periodEnd,
 	}
 	res, err := cs.state.Edit(edit, now)
-	if err == nil && res.Before.ExpireAt > now+period+maxTimeLead.Microseconds() {
+	if err == nil && res.Before.ExpireAt > now+period+clock.MaxOffset.Microseconds() {
 		// The usage comes from a clock that was ahead, and would block its owner until that time.
 		if _, err := cs.state.Edit(counter.Edit{Ref: edit.Ref, Kind: counter.Remove}, now); err != nil {
 			return 0, err

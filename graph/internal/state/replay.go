@@ -54,7 +54,7 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 	if err != nil || rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden {
 		return err
 	}
-	if _, err := ew.add(f, edgeOf(rec)); err != nil || rec.Kind != codec.RecHide {
+	if _, err := ew.add(f, edgeOf(rec), rec.Newest); err != nil || rec.Kind != codec.RecHide {
 		return err
 	}
 	return ew.hide(f, edgeOf(rec), rec.Bits)
