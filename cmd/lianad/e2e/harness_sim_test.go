@@ -19,6 +19,9 @@ import (
 	"github.com/lianadb/liana/server/simtest"
 )
 
+// costlyWritesEnv makes writes count as load in a simulation, so that a few of them can cause a split.
+const costlyWritesEnv = "LIANAD_TEST_COSTLY_WRITES"
+
 // simulation is set while a test runs inside simulate.
 var simulation *simtest.Cluster
 
@@ -74,7 +77,9 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 	if diskFree := cfg.Host.DiskFree; diskFree != nil { // The node runs in a copy of its data directory.
 		cfg.Host.DiskFree = func(string) (uint64, error) { return diskFree(cfg.DataDir) }
 	}
-	cfg.Host.OperationCost = 10 * time.Millisecond // A light load can then cause a split.
+	if getenv(costlyWritesEnv) != "" {
+		cfg.Host.OperationCost = 10 * time.Millisecond
+	}
 	p := newProcess(t)
 	m := simulation.Machine(cmp.Or(getenv(proxyNameEnv), cfg.DataDir))
 	m.Config, m.Log = cfg, p.stderr

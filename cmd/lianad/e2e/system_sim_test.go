@@ -42,6 +42,7 @@ func TestSimulation(t *testing.T) {
 func simulateSeed(t *testing.T, seed int64) (faults int) {
 	passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 		simulate(t, func(t *testing.T) {
+			t.Setenv(costlyWritesEnv, "1")
 			config, rounds := simulationPlan(seed)
 			s := startSystem(t, seed, config, rounds)
 			defer func() { // If a node does not start, the run ends before its next checks.
