@@ -34,6 +34,8 @@ const (
 	MaxCorrection = time.Minute
 	// correctionDelay is how long a jump between MaxOffset and MaxCorrection must last to be accepted.
 	correctionDelay = 3 * time.Minute
+	// soleVoterDelay is how long the only voter of a shard waits for another node before it believes its own clock.
+	soleVoterDelay = 30 * time.Second
 )
 
 // A Source returns a time of day, and a monotonic reading that changes to the former do not affect.
@@ -89,16 +91,19 @@ type Clock struct {
 	offset    atomic.Int64
 	confirmed atomic.Bool
 
-	mu         sync.Mutex
-	vote       int64
-	lastSteady time.Duration       // monotonic time at which the vote last followed the wall clock
-	votes      map[string]interval // from the last call of Observe, by node ID
-	disputed   bool                // a majority has responded, but its clocks do not agree
+	mu          sync.Mutex
+	vote        int64
+	lastSteady  time.Duration       // monotonic time at which the vote last followed the wall clock
+	votes       map[string]interval // from the last call of Observe, by node ID
+	voters      int                 // the number of storage nodes at that call
+	lastContact time.Duration       // monotonic time of the start, or of the last response of another node
+	disputed    bool                // a majority has responded, but its clocks do not agree
 }
 
 // New returns a Clock that is not confirmed yet. self is the node's ID, or empty unless it is a storage node.
 func New(source Source, self string) *Clock {
 	c := &Clock{source: source, self: self}
+	_, c.lastContact = source()
 	c.readLocked()
 	return c
 }
@@ -183,7 +188,9 @@ func (c *Clock) Observe(samples map[string]Sample, others int) {
 		c.votes[c.self] = interval{c.vote, c.vote}
 		voters++
 	}
+	c.voters = voters
 	for node, s := range samples {
+		c.lastContact = max(c.lastContact, s.Received)
 		c.votes[node] = s.offsetsOf(s.Vote)
 	}
 	votes := slices.Collect(maps.Values(c.votes))
@@ -224,6 +231,10 @@ func (c *Clock) ConfirmWith(nodes []string) bool {
 	if c.confirmed.Load() {
 		return true
 	}
+	if len(nodes) == 1 && c.expectsSecondVote() {
+		c.confirmIfTwoAgree()
+		return c.confirmed.Load()
+	}
 	var votes []interval
 	for _, node := range nodes {
 		if vote, ok := c.votes[node]; ok {
@@ -232,6 +243,21 @@ func (c *Clock) ConfirmWith(nodes []string) bool {
 	}
 	c.confirmIfAgreed(votes, len(nodes))
 	return c.confirmed.Load()
+}
+
+// expectsSecondVote reports whether other nodes could outvote this one, and may still respond.
+func (c *Clock) expectsSecondVote() bool {
+	_, monotonic := c.source()
+	return c.voters >= 3 && monotonic-c.lastContact < soleVoterDelay
+}
+
+// confirmIfTwoAgree confirms the time if any two nodes agree on it. The only voter of a shard must not
+// confirm its own clock, because its log and all nodes that start later would take that time.
+func (c *Clock) confirmIfTwoAgree() {
+	votes := slices.SortedFunc(maps.Values(c.votes), interval.compare)
+	for i := 0; i+2 <= len(votes) && !c.confirmed.Load(); i++ {
+		c.confirmIfAgreed(votes[i:i+2], 3) // Two votes are a majority of three.
+	}
 }
 
 // confirmIfAgreed confirms the time if a majority of the voters agree on it. It starts from the earliest

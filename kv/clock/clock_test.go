@@ -202,3 +202,38 @@ func TestSlowResponsesDoNotMoveTheClock(t *testing.T) {
 	c.run(time.Minute)
 	c.expect(0)
 }
+
+// With one replica per shard, a node is the only voter of its shards.
+func TestSoleVoterNeedsASecondClock(t *testing.T) {
+	c := newTestCluster(t, year, 0, 0, 0, 0)
+	for i := 1; i < 5; i++ {
+		c.stop(i)
+	}
+	c.run(time.Second)
+	if c.nodes[0].ConfirmWith([]string{"0"}) {
+		t.Fatal("a node has confirmed its own time without waiting for the others")
+	}
+	c.start(1)
+	c.run(2 * soleVoterDelay)
+	if c.nodes[0].ConfirmWith([]string{"0"}) {
+		t.Fatal("a node has confirmed a time that another node disputes")
+	}
+	c.expectProblem(0, "start more nodes")
+	c.start(2)
+	c.run(time.Second)
+	if !c.nodes[0].ConfirmWith([]string{"0"}) {
+		t.Fatal("two clocks that agree have not confirmed the time")
+	}
+	c.run(time.Second)
+	c.expect(0)
+}
+
+func TestSoleVoterStartsIfNoOtherNodeResponds(t *testing.T) {
+	c := newTestCluster(t, 0, 0, 0)
+	c.stop(1)
+	c.stop(2)
+	c.run(soleVoterDelay)
+	if !c.nodes[0].ConfirmWith([]string{"0"}) {
+		t.Fatal("the only running node has not confirmed its time")
+	}
+}
