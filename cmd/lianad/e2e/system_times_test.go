@@ -67,8 +67,7 @@ func (e *untimedEdge) add() error {
 	if err := e.send(pb.MutationOp_UPSERT, label); err != nil {
 		return err
 	}
-	// If all nodes restart and only two can talk, they follow the earlier clock unless it is off by a minute.
-	earliest := max(e.lastTime+1, start.Add(-clockTolerance()-time.Minute).UnixMicro())
+	earliest := max(e.lastTime+1, start.Add(-clockTolerance()).UnixMicro())
 	latest := time.Now().Add(clockTolerance()).UnixMicro()
 	err := e.c.call(func(ctx context.Context, d *daemon) (err error) {
 		e.value, err = d.latestEdge(ctx, e.modelEdge)
