@@ -279,3 +279,33 @@ func TestCrashUnderLoad(t *testing.T) {
 	}
 	t.Logf("seed %d: %d images", sc.seed, len(images))
 }
+
+// Opening a store replaces its manifest and its WAL. Any subset of the new directory entries may survive.
+func TestPowerLossAtEveryStepOfOpen(t *testing.T) {
+	disk := pebbletest.NewCrashFS()
+	s, err := Open("db", Options{Profile: State, FS: disk.FS()})
+	noError(t, err)
+	noError(t, errors.Join(setOne(s, "key", kv.Sync), s.Close()))
+
+	var mu sync.Mutex
+	var images []*pebbletest.CrashFS
+	s, err = Open("db", Options{Profile: State, FS: pebbletest.WithHook(disk.FS(), func(string) error {
+		mu.Lock()
+		defer mu.Unlock()
+		for range 10 {
+			images = append(images, disk.PowerLoss(uint64(len(images)), 50))
+		}
+		return nil
+	})})
+	noError(t, err)
+	noError(t, s.Close())
+
+	for i, image := range images {
+		s, err := Open("db", Options{Profile: State, FS: image.FS()})
+		if err != nil {
+			t.Fatalf("image %d of %d: %v", i, len(images), err)
+		}
+		_, err = s.Get(nil, []byte("key"))
+		noError(t, errors.Join(err, s.Close()))
+	}
+}

@@ -42,6 +42,13 @@ func isWAL(name string) bool { return strings.HasSuffix(name, ".log") }
 func (fs *watchFS) Unwrap() vfs.FS { return fs.FS }
 
 func (fs *watchFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	// Pebble creates a manifest and the marker file that names it, and syncs the directory only afterward. If a
+	// power loss kept the marker alone, the store could not be opened.
+	if strings.HasPrefix(fs.PathBase(name), "marker.manifest.") {
+		if err := fs.syncDir(fs.PathDir(name)); err != nil {
+			return nil, err
+		}
+	}
 	f, err := fs.FS.Create(name, c)
 	f, err = fs.watch(isWAL(name), f, err)
 	if err != nil || !isWAL(name) || !fs.zeroFill {
@@ -72,6 +79,14 @@ func (fs *watchFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs
 func (fs *watchFS) OpenDir(name string) (vfs.File, error) {
 	f, err := fs.FS.OpenDir(name)
 	return fs.watch(true, f, err)
+}
+
+func (fs *watchFS) syncDir(name string) error {
+	dir, err := fs.OpenDir(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
 }
 
 func (fs *watchFS) watch(critical bool, f vfs.File, err error) (vfs.File, error) {

@@ -163,7 +163,7 @@ func (p *Process) Wait() error {
 // Stop begins a graceful shutdown, as SIGTERM does.
 func (p *Process) Stop() { p.stop() }
 
-// Kill ends the process at once, as SIGKILL does. Its connections are closed, and all its writes reach the disk.
+// Kill ends the process at once, as SIGKILL does. Its connections are closed, and unsynced data survives.
 func (p *Process) Kill() { p.exit(ErrKilled, false, 100) }
 
 // CutPower ends the process at once. Each block and directory entry that Pebble has not synced survives
