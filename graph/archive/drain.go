@@ -99,6 +99,9 @@ func (n *network) waitUntilDrained(ctx context.Context) error {
 			if err := r.machine.Views().Fault(); err != nil {
 				return err
 			}
+			if err := n.continueFanOut(r); err != nil {
+				return err
+			}
 			drained = drained && r.outbox.AckedUpTo(math.MaxUint64)
 		}
 		switch {
@@ -114,6 +117,18 @@ func (n *network) waitUntilDrained(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// continueFanOut applies a step of one of the shard's fan-outs, if it has any. A restore does not continue them.
+func (n *network) continueFanOut(r *replica) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fanOuts := r.machine.Views().Peek().FanOuts
+	if len(fanOuts) == 0 {
+		return nil
+	}
+	_, err := n.apply(r, codec.EncodeFanOutStep(fanOuts[0].Key))
+	return err
 }
 
 // apply applies and commits one command. r.mu must be held.

@@ -275,16 +275,21 @@ func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn
 func forEachContribution(
 	ctx context.Context, v *view.View, owners graph.ListKey, d *graph.Derived, fn func(DerivedPart),
 ) error {
-	if !v.Backfills.Includes(d, owners.Vertex) {
-		return nil
+	var count int64
+	if v.Backfills.Includes(d, owners.Vertex) {
+		counted, err := openList(v, graph.ListKey{Vertex: owners.Vertex, Type: d.Sum, Dir: graph.In})
+		if err != nil {
+			return err
+		}
+		count = int64(counted.Count())
 	}
-	counted, err := openList(v, graph.ListKey{Vertex: owners.Vertex, Type: d.Sum, Dir: graph.In})
-	if err != nil || counted.Count() == 0 {
-		return err
+	fanOut, running := v.FanOuts.Get(codec.FanOutKey{Counter: codec.DerivedNameOf(d), Vertex: owners.Vertex})
+	if count == 0 && !running {
+		return nil
 	}
 	return forEachInList(ctx, v, owners, func(e *edgelist.Edge) error {
 		fn(DerivedPart{
-			Owner: graph.Vertex{Type: d.Vertex, ID: e.Neighbor}, Metric: d.Metric, Sum: int64(counted.Count()),
+			Owner: graph.Vertex{Type: d.Vertex, ID: e.Neighbor}, Metric: d.Metric, Sum: count - fanOut.Owed(e.Neighbor),
 		})
 		return nil
 	})

@@ -24,7 +24,7 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// onlyInGoldenFile lists the kinds that need several nodes, damaged data, an upgrade or a finished split,
+// onlyInGoldenFile lists the kinds that need several nodes, damaged or large data, an upgrade or a finished split,
 // which applies the earlier commands. No fixture has them, so each names the line of
 // graph/internal/state/testdata/formats.txt that fixes its encoding.
 var onlyInGoldenFile = map[string]string{
@@ -37,6 +37,8 @@ var onlyInGoldenFile = map[string]string{
 	"CmdAdjust":        "cmd adjust",
 	"CmdClearList":     "cmd clear list",
 	"CmdRaiseLevel":    "cmd raise level",
+	"CmdFanOut":        "cmd fan out",
+	"LocalFanOuts":     "fan-outs",
 	"LocalLevel":       "feature level",
 	"LocalRecoveries":  "recoveries",
 	"RecSync":          "row of repairs",

@@ -25,6 +25,7 @@ const (
 	maxJobBacklogBytes   = 256 << 10 // jobs pause if an outbox backlog to or from their shard exceeds this
 	backfillSumsPerStep  = 128       // maximum vertices whose edge counts one backfill step sends
 	backfillScansPerStep = 2048      // maximum vertices that one backfill step scans
+	fanOutStepEdges      = 32        // what one step of a fan-out counts toward the rate limit
 	purgeKeysPerStep     = 128       // maximum lists and rows that one purge step deletes
 	purgeScansPerStep    = 8192      // maximum rows that one purge step scans
 
@@ -99,8 +100,8 @@ func (w *jobWorker) run(ctx context.Context) {
 }
 
 // step does a little of each kind of background work on a shard: deleting the rows of dropped
-// types, one derived counter backfill and one vertex job. It returns the number of edges to charge
-// to the rate limit, and whether work remains.
+// types, one fan-out and one backfill of a derived counter, and one vertex job. It returns the number of
+// edges to charge to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {
 		return 0, false
@@ -111,7 +112,7 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	}
 	defer v.Release()
 	edges = w.purge(ctx, r, v)
-	if len(v.Backfills)+len(v.Jobs) == 0 {
+	if len(v.Backfills)+len(v.FanOuts)+len(v.Jobs) == 0 {
 		return edges, false
 	}
 	for _, job := range v.Jobs {
@@ -123,6 +124,9 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	}
 	if w.isBacklogged(r) {
 		return edges, true
+	}
+	if n := len(v.FanOuts); n > 0 && applyStep(ctx, r, codec.EncodeFanOutStep(v.FanOuts[w.pass%n].Key)) {
+		edges += fanOutStepEdges
 	}
 	backfill, ok, err := v.NextBackfill(backfillSumsPerStep, backfillScansPerStep)
 	if err != nil {

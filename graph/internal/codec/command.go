@@ -36,6 +36,7 @@ const (
 	CmdStreamEnd     byte = 0x34 // slot
 	CmdPurge         byte = 0x35 // PurgeStep
 	CmdDrain         byte = 0x36 // Drain
+	CmdFanOut        byte = 0x37 // FanOutKey
 	CmdUpload        byte = 0x38 // UploadCommand
 	CmdRepairInverse byte = 0x40 // []graph.EdgeName
 	CmdAdjust        byte = 0x41 // Adjustment

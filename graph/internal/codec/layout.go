@@ -20,6 +20,8 @@ var layouts = indexLayouts(
 	layoutOf[CounterState]("Value ExpireAt"),
 	layoutOf[DerivedName]("Vertex Metric Over"),
 	layoutOf[Drain]("Position EdgeTime"),
+	layoutOf[FanOut]("Key Cursor Current Next"),
+	layoutOf[FanOutKey]("Counter Vertex"),
 	layoutOf[initCommand]("Timeline Schema Shards"),
 	layoutOf[JobCursor]("Type Dir Next Time"),
 	layoutOf[JobEnd]("Vertex Job"),

@@ -27,6 +27,16 @@ func (s *testCluster) stepBackfill(m *state.Machine, commit bool, maxOwned, maxS
 	return ok
 }
 
+// stepFanOut continues a random fan-out of m and reports whether there was one.
+func (s *testCluster) stepFanOut(m *state.Machine, rng *rand.Rand) bool {
+	fanOuts := m.Applied().FanOuts
+	if len(fanOuts) == 0 {
+		return false
+	}
+	s.apply(m, rng.Intn(2) == 0, codec.EncodeFanOutStep(fanOuts[rng.Intn(len(fanOuts))].Key))
+	return true
+}
+
 func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Metric) {
 	s.t.Helper()
 	for user := uint64(1); user <= 30; user++ {
@@ -57,6 +67,7 @@ func TestRandomBackfillsMatchModel(t *testing.T) {
 func runRandomBackfill(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	s := newTestCluster(t, 1+rng.Intn(3))
+	s.stepOwners = int(seed % 3)
 	types := []graph.EdgeType{1, 2, 2, 4, 4}
 	for range 80 {
 		s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
@@ -64,6 +75,9 @@ func runRandomBackfill(t *testing.T, seed int64) {
 	newSchemaCmd := codec.EncodeInit(77, graphtest.WithFavorites(t), len(s.machines))
 	pick := func() *state.Machine { ids := s.ids(); return s.machines[ids[rng.Intn(len(ids))]] }
 	for step := range 200 {
+		if rng.Intn(3) == 0 {
+			s.stepFanOut(pick(), rng)
+		}
 		switch n := rng.Intn(20); {
 		case n < 8:
 			s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
@@ -102,6 +116,12 @@ func runRandomBackfill(t *testing.T, seed int64) {
 		}
 		if b := s.machines[id].Applied().Backfills; len(b) > 0 {
 			t.Errorf("shard %d has unfinished backfills: %+v", id, b)
+		}
+	}
+	s.drain()
+	s.verify()
+	for _, id := range s.ids() {
+		for s.stepFanOut(s.machines[id], rng) {
 		}
 	}
 	s.drain()

@@ -8,6 +8,8 @@ import "github.com/lianadb/liana/edgelist"
 const (
 	// entryWork is the soft limit of each account of a workBudget.
 	entryWork = 1 << 16
+	// stepOwners is the number of derived counters that one command updates for one vertex. See fanout.go.
+	stepOwners = 1024
 
 	bytesPerUnit = 64 // of an edge's attributes
 	labelWork    = 3  // updating the index of one label
@@ -29,6 +31,7 @@ const (
 // its pages, on caches, or on which changes are already in the store.
 type workBudget struct {
 	limit   int
+	owners  int // stepOwners, except in tests
 	used    [2]int
 	account workAccount // pays for the current command
 }

@@ -31,6 +31,7 @@ type testCluster struct {
 	clockOffset int64  // microseconds added to the log time
 	workLimit   int    // replaces the soft limit of the work budget, unless it is 0
 	maxLevel    uint32 // for state.Config.MaxFeatureLevel
+	stepOwners  int    // if not 0, replaces the number of owners that a command visits
 	// onApply, if non-nil, is called after each entry is applied.
 	onApply func(id uint32, e kv.LogEntry, res []any)
 }
@@ -59,6 +60,7 @@ func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any
 	now := int64(s.index) + s.clockOffset
 	e := kv.LogEntry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
 	m.SetWorkLimit(s.workLimit)
+	m.SetStepOwners(s.stepOwners)
 	res, err := m.Apply(e)
 	graphtest.Must(s.t, err)
 	if s.onApply != nil {

@@ -100,6 +100,9 @@ var commands = [256]command{
 	codec.CmdBackfill: decoded(droppedInRestore, func(m *Machine, c codec.BackfillStep) (any, error) {
 		return nil, m.derived.applyBackfill(c)
 	}),
+	codec.CmdFanOut: decoded(deferrable|droppedInRestore, func(m *Machine, c codec.FanOutKey) (any, error) {
+		return nil, m.derived.applyFanOut(c)
+	}),
 	codec.CmdPurge: decoded(droppedInRestore, func(m *Machine, c codec.PurgeStep) (any, error) {
 		return nil, m.purge.applyStep(c)
 	}),

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
@@ -30,6 +29,7 @@ type derivedCounters struct {
 
 	backfills      codec.BackfillCursors // shared with views, so it is replaced and never modified
 	backfillsDirty bool
+	fanOuts        fanOutSet
 
 	// deltas holds each counter's net change in the current Raft entry. order lists those counters in
 	// the order in which they first changed.
@@ -55,10 +55,16 @@ func inList(v graph.Vertex, t graph.EdgeType) graph.ListKey {
 }
 
 func (dc *derivedCounters) load() error {
+	if err := loadRow(dc.rows, codec.LocalFanOuts, &dc.fanOuts.list, codec.DecodeFanOuts); err != nil {
+		return err
+	}
 	return loadRow(dc.rows, codec.LocalBackfills, &dc.backfills, codec.DecodeBackfills)
 }
 
 func (dc *derivedCounters) write(b kv.Batch) error {
+	if err := dc.fanOuts.write(b, dc.rows); err != nil {
+		return err
+	}
 	if !dc.backfillsDirty {
 		return nil
 	}
@@ -69,10 +75,10 @@ func (dc *derivedCounters) write(b kv.Batch) error {
 	return b.Set(dc.rows.key(codec.LocalBackfills), dc.backfills.Encode())
 }
 
-// split returns the backfill state for the new shard of a split. Keys are ordered by slot, so both
+// split returns the state for the new shard of a split. Keys are ordered by slot, so both
 // shards can continue from the same backfill cursors.
-func (dc *derivedCounters) split(child shardRows) *derivedCounters {
-	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
+func (dc *derivedCounters) split(child shardRows, at graph.Slot) *derivedCounters {
+	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true, fanOuts: dc.fanOuts.split(at)}
 }
 
 // edgeChanged updates the derived counters after an edge from neighbor was added to list l (delta 1) or
@@ -90,9 +96,8 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 		}
 	}
 	for _, d := range dc.meta.schema.DerivedByOver(l.Type) {
-		// The counter of a former owner lacks the unsent change, and a new owner gets it from finishCommand.
-		if unsent := dc.unsent[summand{d, l.Vertex}]; unsent != 0 {
-			dc.add(d, neighbor, -delta*unsent)
+		if err := dc.ownerChanged(summand{d, l.Vertex}, neighbor, delta); err != nil {
+			return err
 		}
 		if !dc.lists.mayHave(d.Sum, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
 			continue
@@ -117,7 +122,7 @@ func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta i
 		if err != nil || owners == 0 {
 			return err
 		}
-		dc.work.charge(int(owners) * seekWork)
+		dc.work.charge(min(int(owners), dc.work.owners) * seekWork)
 		dc.unsentOrder = append(dc.unsentOrder, s)
 	}
 	dc.unsent[s] += delta
@@ -127,25 +132,13 @@ func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta i
 // finishCommand passes the command's changes of edge counts on to the owners.
 func (dc *derivedCounters) finishCommand() error {
 	for _, s := range dc.unsentOrder {
-		if err := dc.lists.tolerate(s.owners(), dc.visitOwners(s, dc.unsent[s])); err != nil {
+		if err := dc.lists.tolerate(s.owners(), dc.fanOut(s, dc.unsent[s])); err != nil {
 			return err
 		}
 		delete(dc.unsent, s)
 	}
 	reset(&dc.unsentOrder)
 	return nil
-}
-
-func (dc *derivedCounters) visitOwners(s summand, delta int64) error {
-	owners, err := dc.lists.open(s.owners())
-	if err != nil {
-		return err
-	}
-	it := owners.w.Iter(edgelist.Query{Order: edgelist.ByID})
-	for it.Next() {
-		dc.add(s.def, it.Edge().Neighbor, delta)
-	}
-	return owners.wrap(it.Err())
 }
 
 func derivedCounter(d *graph.Derived, owner uint64) graph.CounterRef {

@@ -54,3 +54,10 @@ func (m *Machine) SetWorkLimit(units int) {
 		m.work.limit = units
 	}
 }
+
+// SetStepOwners replaces stepOwners, unless n is 0.
+func (m *Machine) SetStepOwners(n int) {
+	if n != 0 {
+		m.work.owners = n
+	}
+}

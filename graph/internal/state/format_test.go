@@ -155,6 +155,11 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd upload", sampleUploadCommand().Encode())
 	line("upload", sampleUploadState().Encode())
 	line("split origin", codec.EncodeSplitOrigin(graph.SplitOrigin{Parent: 1, Base: 300}))
+	fanOut := codec.FanOutKey{
+		Counter: codec.DerivedName{Vertex: 1, Metric: 2, Over: 4}, Vertex: graph.Vertex{Type: 2, ID: 7},
+	}
+	line("cmd fan out", codec.EncodeFanOutStep(fanOut))
+	line("fan-outs", codec.FanOuts{{Key: fanOut, Cursor: 300, Current: -1, Next: 5}}.Encode())
 	line("cmd raise level", codec.EncodeRaiseLevel(2))
 	line("feature level", codec.EncodeFeatureLevel(2))
 	line("recoveries", codec.EncodeRecoveries(300))

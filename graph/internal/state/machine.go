@@ -120,7 +120,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.MaxFeatureLevel == 0 {
 		cfg.MaxFeatureLevel = graph.CurrentFeatureLevel
 	}
-	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}, work: workBudget{limit: entryWork}}
+	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}, work: workBudget{limit: entryWork, owners: stepOwners}}
 	m.views = view.NewPublisher(cfg.ID, cache, cfg.CounterCache, cfg.Activity, cfg.OnCorrupt)
 	m.prefetcher = prefetch.New(m.views)
 	if err := m.load(dedupe.Clock{}); err != nil {

@@ -221,6 +221,9 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		}
 		return codec.EncodeInit(77, r.grow(view.Schema), 2)
 	case 13:
+		if rng.Intn(4) == 0 {
+			return codec.EncodeFanOutStep(codec.FanOutKey{Vertex: vertex})
+		}
 		step, ok, err := view.NextBackfill(2, 100)
 		if graphtest.Must(r.t, err); ok {
 			return step.Encode()

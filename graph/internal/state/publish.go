@@ -136,7 +136,7 @@ func (m *Machine) newView() *view.View {
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
 		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills, Purge: m.purge.running,
 		MarkCount: m.marks.countInactive(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
-		EdgeTime:   m.log.clock.last,
+		FanOuts: m.derived.fanOuts.share(), EdgeTime: m.log.clock.last,
 		NextExpiry: counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}
 	if counters := m.counters.state; counters != nil {

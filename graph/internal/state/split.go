@@ -66,7 +66,7 @@ func (m *Machine) split(s codec.Split) {
 		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{
 			rows: rows, totals: totals, unwritten: new(view.Unwritten),
 		},
-		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
+		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows, s.At), m.purge.split(rows))
 	m.batch.child, m.batch.lostSlots = child, true
 	m.entry.effects = kv.Effects{Write: true, Split: true, Child: s.Child}
 }

@@ -51,7 +51,9 @@ type View struct {
 	Origin        *graph.SplitOrigin
 	// Backfills lists the new counters that are still being computed from existing edges.
 	Backfills codec.BackfillCursors
-	Purge     *codec.Purge // non-nil while the shard may have rows of dropped types
+	// FanOuts lists the changes of edge counts that have not been sent to all derived counters yet.
+	FanOuts codec.FanOuts
+	Purge   *codec.Purge // non-nil while the shard may have rows of dropped types
 	// MarkCount is the number of vertices that are hidden or are being deleted, hidden or unhidden.
 	MarkCount int
 	Jobs      []codec.RunningJob
