@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Config configures a Set.
@@ -57,7 +58,7 @@ type Set struct {
 	counterRows int
 
 	// mu serializes changes to the following fields. Lookups do not lock.
-	mu      sync.Mutex
+	mu      wait.Mutex // held while a replica closes, which can wait for other nodes
 	byShard [graph.MaxShards]atomic.Pointer[Replica]
 	all     atomic.Pointer[[]*Replica]             // copy-on-write list of the entries in byShard
 	failed  [graph.MaxShards]atomic.Pointer[error] // why a stored replica cannot run

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -20,7 +20,7 @@ type catalogReplica struct {
 	node  *shard.Node
 	store kv.Store
 
-	mu      sync.Mutex
+	mu      wait.Mutex // held while a replica closes, which can wait for other nodes
 	machine *catalog.Machine
 	raft    *shard.Shard
 	failure error // why the stored replica cannot run
