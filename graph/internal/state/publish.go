@@ -134,10 +134,11 @@ func (m *Machine) newView() *view.View {
 		Schema: m.meta.schema, Owners: m.meta.owners, Descriptor: m.meta.own,
 		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
-		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills, Purge: m.purge.running,
+		Totals: slices.Clone(m.lists.totals), Purge: m.purge.running,
 		MarkCount: m.marks.countInactive(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
-		FanOuts: m.derived.fanOuts.share(), EdgeTime: m.log.clock.last,
-		NextExpiry: counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
+		DerivedWork: view.DerivedWork{Backfills: m.derived.backfills, FanOuts: m.derived.fanOuts.share()},
+		EdgeTime:    m.log.clock.last,
+		NextExpiry:  counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}
 	if counters := m.counters.state; counters != nil {
 		v.NextEdgeExpiry, v.NextRequestIDExpiry = m.counters.edgeQueue.Next(), m.counters.requests.NextExpiry()

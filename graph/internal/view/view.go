@@ -49,11 +49,8 @@ type View struct {
 	RestoreIdleAt int64
 	Lineage       *codec.Lineage
 	Origin        *graph.SplitOrigin
-	// Backfills lists the new counters that are still being computed from existing edges.
-	Backfills codec.BackfillCursors
-	// FanOuts lists the changes of edge counts that have not been sent to all derived counters yet.
-	FanOuts codec.FanOuts
-	Purge   *codec.Purge // non-nil while the shard may have rows of dropped types
+	DerivedWork
+	Purge *codec.Purge // non-nil while the shard may have rows of dropped types
 	// MarkCount is the number of vertices that are hidden or are being deleted, hidden or unhidden.
 	MarkCount int
 	Jobs      []codec.RunningJob
@@ -67,6 +64,14 @@ type View struct {
 	Schema   *graph.Schema
 	Timeline graph.Timeline
 	refs     atomic.Int64 // includes the publisher's reference
+}
+
+// DerivedWork is what a shard has yet to add to derived counters.
+type DerivedWork struct {
+	// Backfills lists the new counters that are still being computed from existing edges.
+	Backfills codec.BackfillCursors
+	// FanOuts lists the changes of edge counts that have not been sent to all derived counters yet.
+	FanOuts codec.FanOuts
 }
 
 // Release drops the caller's reference. The view must not be used afterward.
