@@ -129,6 +129,13 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 			Dst: hot, Time: 1,
 		}))
 	}
+	s.stepOwners = 1
+	for _, kind := range []graph.EdgeType{4, 1} { // A second author and a like leave a fan-out.
+		s.apply(s.machines[1], true, graphtest.MutateCommand(graph.Mutation{
+			Op: graph.OpAdd, Type: kind, Src: graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 5000),
+			Dst: hot, Time: 1,
+		}))
+	}
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2),
 		codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))

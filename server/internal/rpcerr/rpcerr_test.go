@@ -69,6 +69,7 @@ var expectedErrors = map[string]struct {
 	"edgelist.ErrCorrupt":       {edgelist.ErrCorrupt, codes.DataLoss, "CORRUPTION", false},
 	"edgelist.ErrPropsTooLarge": {edgelist.ErrPropsTooLarge, codes.InvalidArgument, "INVALID_FIELD", false},
 	"edgelist.ErrFull":          {edgelist.ErrFull, codes.ResourceExhausted, "LIST_FULL", false},
+	"edgelist.ErrBudget":        {edgelist.ErrBudget, codes.Internal, "INTERNAL", false}, // The store replaces it.
 	"kv.ErrNotFound":            {kv.ErrNotFound, codes.Internal, "INTERNAL", false},
 	"kv.ErrClosed":              {kv.ErrClosed, codes.Unavailable, "STOPPING", true},
 	"kv.ErrLocked":              {kv.ErrLocked, codes.Internal, "INTERNAL", false},
