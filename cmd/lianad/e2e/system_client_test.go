@@ -156,10 +156,11 @@ func (c *systemClient) view(level pb.ReadLevel) modelView {
 	return v
 }
 
-// tokenReadCutoff returns the cutoff for the writes that a read's token does not cover. In a cluster there is
-// none, because any replica that has reached the token may serve the read if the leader is unavailable.
+// tokenReadCutoff returns the cutoff for the writes that a read's token does not cover. Any replica that has
+// reached the token may serve the read if the leader is unavailable. The faults of a simulated cluster follow each
+// other closely enough to prolong that, so there is no cutoff.
 func (c *systemClient) tokenReadCutoff() time.Time {
-	if len(*c.s.nodes.Load()) > 1 {
+	if simulation != nil && len(*c.s.nodes.Load()) > 1 {
 		return time.Time{}
 	}
 	return time.Now().Add(-3 * staleness)
