@@ -205,10 +205,10 @@ tour: build ## Run the commands in the README and the guides
 ##@ Speed
 
 BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
-BENCH_RUNS = replicated six-nodes app write batch large cache cache-cold
+BENCH_RUNS = replicated six-nodes app write batch large variants cache cache-cold
 BENCH_ROWS ?= $(BENCH_RUNS) trickle clients
 
-.PHONY: bench bench-trickle $(BENCH_RUNS:%=bench-%)
+.PHONY: bench bench-trickle bench-baseline bench-app-baseline $(BENCH_RUNS:%=bench-%)
 bench: ## Run all bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
 	for row in $(BENCH_ROWS); do $(MAKE) bench-$$row || exit; done
 
@@ -217,11 +217,14 @@ bench-six-nodes: ARGS = --mix write --callers 256 --targets liana-six-nodes,lian
 bench-app: ARGS = --mix app --callers 32 --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
 bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
 bench-batch: ARGS = --mix write --callers 16 --batch 1000 --count 2000 --duration 10m --warmup 0s --targets liana,postgres
-bench-large: ARGS = --mix write --callers 64 --likes 120000000 --targets liana,liana+cold,liana+empty
+bench-large: ARGS = --mix write --likes 120000000 --age 5000000 --targets liana,liana+cold,liana+empty
+bench-variants: ARGS = --mix write,likers --likes 10000000 --notes 100000 --age 500000 --memory-mib 256 --duration 5s --targets liana-uuid,liana-labels,liana-authors,liana
+bench-baseline: ARGS = --mix churn,batch --likes 120000000 --age 5000000 --baseline=$(BASELINE) --targets liana,liana+baseline
+bench-app-baseline: ARGS = --mix app --baseline=$(BASELINE) --targets liana,liana+baseline
 bench-cache: ARGS = --mix app --callers 32 --cache-fill 3m --targets liana-cached,liana-gateway
 bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --cache-fill 15m --targets liana-cached+cold,liana-gateway+cold
 
-$(BENCH_RUNS:%=bench-%): build
+$(BENCH_RUNS:%=bench-%) bench-baseline bench-app-baseline: build
 	@.ci/deps
 	bin/lianabench run $(ARGS) --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
 

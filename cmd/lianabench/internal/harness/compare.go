@@ -60,8 +60,9 @@ type Entry struct {
 	callRates []float64
 	serverCPU []float64 // microseconds per call in each round
 	clientCPU []float64
-	partCPU   [][]float64 // the same for each top-level process
-	issued    int64       // all calls so far, including unmeasured ones
+	partCPU   [][]float64   // the same for each top-level process
+	events    report.Events // sums over the rounds
+	issued    int64         // all calls so far, including unmeasured ones
 }
 
 // IdleTimeout limits the wait for a system's background work before the next measurement.
@@ -69,8 +70,10 @@ const IdleTimeout = time.Minute
 
 // These salts select operations that differ from the measured ones.
 const (
-	verifySalt   = 100 + iota
-	equalizeSalt // plus the round
+	verifySalt   = 100
+	equalizeSalt = 101 // plus the round
+	ageSalt      = 2000
+	filterSalt   = 2001 // plus the burst
 )
 
 // Compare runs every entry once per round, adds the result to the report and closes the pools.
@@ -241,6 +244,10 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	if err := e.System.prepare(ctx); err != nil {
 		return err
 	}
+	eventsBefore, err := e.System.events(ctx)
+	if err != nil {
+		return err
+	}
 	var live atomic.Int64
 	load := c.Load
 	load.Progress = &live
@@ -253,10 +260,11 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 		stopEvicting = keepCold(e.System.Dir)
 	}
 	stop := h.Progress.Track(label, &live, 0)
+	finishProfile := h.startProfile(ctx, c, e, round)
 	before := e.System.cpuTimes()
 	r, client, err := e.run(ctx, load)
 	stop()
-	if err := errors.Join(err, stopEvicting()); err != nil {
+	if err := errors.Join(err, stopEvicting(), finishProfile()); err != nil {
 		return err
 	}
 	if (!c.Timeline || len(c.Entries) > 1) && !measure.WaitIdle(e.System.PIDs(), IdleTimeout) {
@@ -273,6 +281,12 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	e.rates, e.callRates = append(e.rates, r.Rate()), append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())
 	e.issued += r.Issued
 	e.total.Merge(r)
+	eventsAfter, err := e.System.events(ctx)
+	if err != nil {
+		return err
+	}
+	e.events.Add(eventsAfter, 1)
+	e.events.Add(eventsBefore, -1)
 	h.Progress.Logf("%s: %s %s/s, p99 %s, server %s µs per call", label, report.Number(r.Rate()), c.Unit,
 		report.Micros(measure.Micros(r.All(), 99)), report.Number(server))
 	if c.Timeline {
@@ -318,6 +332,7 @@ func (c *Comparison) result() report.Comparison {
 			PositiveShare: e.Pool.positiveShare(), PeakResident: e.System.PeakMemory(),
 			Calls: e.total.Calls, Errors: e.total.Errors, Missed: e.total.Missed, Timeline: e.timeline,
 		}
+		cell.Events.Add(e.events, 1/float64(max(e.total.Issued, 1)))
 		if e.total.FirstError != nil {
 			cell.FirstError = e.total.FirstError.Error()
 		}

@@ -20,14 +20,15 @@ const defaultMemoryMiB = 1024
 
 // Config holds the flags that all commands share.
 type Config struct {
-	Targets  []string
-	IDs      string
-	Seed     uint64
-	WorkDir  string
-	Output   string
-	Quiet    bool
-	PoolSize int    // 0 tries several sizes
-	StoreDir string // keeps prepared data directories; empty to discard them
+	Targets    []string
+	IDs        string
+	Seed       uint64
+	WorkDir    string
+	Output     string
+	Quiet      bool
+	PoolSize   int    // 0 tries several sizes
+	StoreDir   string // keeps prepared data directories; empty to discard them
+	ProfileDir string // receives CPU profiles; empty to take none
 	target.Options
 }
 
@@ -38,6 +39,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	if targets != nil {
 		f.StringSliceVar(&c.Targets, "targets", targets,
 			"systems to measure: "+strings.Join(target.Names(), ", "))
+		f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad and liana binaries of +baseline targets")
 	}
 	f.StringVar(&c.IDs, "ids", "scattered",
 		"distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
@@ -51,6 +53,8 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default)")
 	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", defaultMemoryMiB,
 		"memory limit of each Liana node, and size of PostgreSQL's shared_buffers, in MiB")
+	f.StringVar(&c.ProfileDir, "profile-dir", "",
+		"directory for a CPU profile of each Liana system in the last round of each comparison")
 	f.IntVar(&c.PoolSize, "pool", 0, "connections to PostgreSQL and Redis (0: the fastest number in a short trial)")
 }
 
@@ -78,15 +82,15 @@ func (c *Config) Validate() (workload.IDs, error) {
 		return workload.IDs{}, errors.New("--targets: at least one system is required")
 	}
 	for _, name := range c.Targets {
-		if !slices.Contains(target.Names(), strings.TrimSuffix(strings.TrimSuffix(name, "+cold"), "+empty")) {
-			return workload.IDs{}, fmt.Errorf("--targets: unknown system %q (allowed: %v, with +cold or +empty)",
-				name, target.Names())
+		if err := c.checkTarget(name); err != nil {
+			return workload.IDs{}, err
 		}
 	}
 	if strings.Contains(c.Liana.Addr, "@") {
 		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
 	}
 	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir),
+		datadir.CheckLocalPath("--baseline", c.Baseline), datadir.CheckLocalPath("--profile-dir", c.ProfileDir),
 		datadir.CheckLocalPath("--store-dir", c.StoreDir), datadir.CheckLocalPath("--lianad", c.Liana.Binary))
 	if err != nil {
 		return workload.IDs{}, err
@@ -99,5 +103,30 @@ func (c *Config) Validate() (workload.IDs, error) {
 	if c.WorkDir, err = filepath.Abs(c.WorkDir); err != nil { // Servers run in another directory.
 		return workload.IDs{}, fmt.Errorf("--work-dir: %w", err)
 	}
+	if c.Baseline != "" {
+		if c.Baseline, err = filepath.Abs(c.Baseline); err != nil {
+			return workload.IDs{}, fmt.Errorf("--baseline: %w", err)
+		}
+	}
 	return workload.ParseIDs(c.IDs)
+}
+
+func (c *Config) checkTarget(name string) error {
+	parts := strings.Split(name, "+")
+	if !slices.Contains(target.Names(), parts[0]) {
+		return fmt.Errorf("--targets: unknown system %q (allowed: %v)", parts[0], target.Names())
+	}
+	allowed := []string{"cold", "empty", "unaged"}
+	if strings.HasPrefix(name, "liana") {
+		allowed = append(allowed, "baseline")
+	}
+	for _, option := range parts[1:] {
+		if !slices.Contains(allowed, option) {
+			return fmt.Errorf("--targets: unknown option %q in %q (allowed: %v)", option, name, allowed)
+		}
+	}
+	if target.HasOption(name, "baseline") && c.Baseline == "" {
+		return fmt.Errorf("--targets: %q needs --baseline, the directory of the other build", name)
+	}
+	return nil
 }

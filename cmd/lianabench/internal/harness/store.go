@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -27,25 +26,28 @@ type Dataset struct {
 	target.Data
 	Name string // differs between data sets with different contents
 	Size int    // number of likes
+	// Age is the number of likes from Mix.Writes that follow the bulk load as ordinary writes.
+	Age int
+	Mix *workload.Mix
 }
 
 // StartLoaded starts the named system with the given data. A system with one Liana storage node gets
 // a clone of a prepared data directory. If share is true, the clone shares the immutable files, and
 // therefore their pages in the file cache, with other such clones.
 func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share bool) (*System, error) {
-	kind, _, _ := strings.Cut(name, "+")
-	single := []string{"liana", "liana-unary", "liana-gateway", "liana-cached"}
-	if h.Config.Liana.Addr != "" || !slices.Contains(single, kind) {
+	store, err := h.PrepareStore(ctx, name, d)
+	if err != nil {
+		return nil, err
+	}
+	if store == "" {
 		s, err := h.Start(ctx, name)
 		if err != nil {
 			return nil, err
 		}
-		_, err = h.Load(ctx, s, d)
-		return s, err
-	}
-	store, err := h.preparedStore(ctx, d)
-	if err != nil {
-		return nil, err
+		if _, err := h.Load(ctx, s, d); err != nil {
+			return nil, err
+		}
+		return s, h.age(ctx, s, d)
 	}
 	dir, err := h.NewDir(name)
 	if err != nil {
@@ -91,10 +93,15 @@ func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration
 	return elapsed, nil
 }
 
-// preparedStore returns the data directory of a stopped node that holds d. It creates the directory
-// unless this run or an earlier one has done so.
-func (h *Harness) preparedStore(ctx context.Context, d Dataset) (string, error) {
-	store := filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), fmt.Sprintf("%s-shards-%d", d.Name, h.Config.Liana.Shards))
+// PrepareStore returns the data directory of a stopped node that holds d. It creates the directory
+// unless this run or an earlier one has done so. It returns "" if the named system must be loaded directly.
+func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (string, error) {
+	kind := target.StoreKind(name)
+	if h.Config.Liana.Addr != "" || kind == "" {
+		return "", nil
+	}
+	base := fmt.Sprintf("%s-%s-shards-%d-age-%d", kind, d.Name, h.Config.Liana.Shards, d.Age)
+	store := filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), base)
 	if _, err := os.Stat(store); !errors.Is(err, fs.ErrNotExist) {
 		return store, err
 	}
@@ -104,16 +111,76 @@ func (h *Harness) preparedStore(ctx context.Context, d Dataset) (string, error) 
 	// The loading node gets the default memory, because the limit that is measured would only slow it.
 	defer func(mib int) { h.Config.Liana.MemoryMiB = mib }(h.Config.Liana.MemoryMiB)
 	h.Config.Liana.MemoryMiB = max(h.Config.Liana.MemoryMiB, defaultMemoryMiB)
-	s, err := h.Start(ctx, "liana+prepared")
+	s, err := h.buildStore(ctx, kind+"+prepared", d)
 	if err != nil {
 		return "", err
 	}
-	_, err = h.Load(ctx, s, d)
-	if err := errors.Join(err, s.Stop()); err != nil {
+	if err := s.Stop(); err != nil {
 		return "", err
 	}
 	defer delete(h.systems, s.Name())
 	return store, errors.Join(os.Rename(filepath.Join(s.Dir, "data"), store), h.Stop(s))
+}
+
+// buildStore starts a system and gives it the data d. An aged store starts as a clone of the unaged one.
+func (h *Harness) buildStore(ctx context.Context, name string, d Dataset) (*System, error) {
+	if d.Age == 0 {
+		s, err := h.Start(ctx, name)
+		if err == nil {
+			_, err = h.Load(ctx, s, d)
+		}
+		return s, err
+	}
+	unaged := d
+	unaged.Age = 0
+	s, err := h.StartLoaded(ctx, name, unaged, true)
+	if err != nil {
+		return nil, err
+	}
+	return s, h.age(ctx, s, d)
+}
+
+// age implements Dataset.Age. A bulk load leaves a perfectly compacted store, which no store in use is.
+func (h *Harness) age(ctx context.Context, s *System, d Dataset) error {
+	if d.Age == 0 {
+		return nil
+	}
+	_, elapsed, err := h.Fill(ctx, s, d.Age, d.Mix.Writes(d.Age, ageSalt))
+	if err != nil {
+		return err
+	}
+	measure.WaitIdle(s.PIDs(), loadIdleTimeout)
+	h.Progress.Logf("aged %s in %.1f s", s.Name(), elapsed.Seconds())
+	return nil
+}
+
+// AwaitFilters waits until the Liana nodes of s have built their edge filters. A node builds some of
+// them in the background each time that it stores new likes. AwaitFilters therefore writes bursts of
+// likes until two in a row leave almost no background work.
+func (h *Harness) AwaitFilters(ctx context.Context, s *System, m *workload.Mix) error {
+	const maxBursts = 16
+	if len(target.StorageNodes(s.Server)) == 0 {
+		return nil
+	}
+	likes, quiet := min(50_000, m.Users), 0
+	for burst := range uint64(maxBursts) {
+		if _, _, err := h.Fill(ctx, s, likes, m.Writes(likes, filterSalt+burst)); err != nil {
+			return err
+		}
+		start := time.Now()
+		measure.WaitIdle(s.PIDs(), loadIdleTimeout)
+		busy := time.Since(start)
+		h.Progress.Logf("%s · edge filters: busy for %.1f s after burst %d", s.Name(), busy.Seconds(), burst+1)
+		quiet++
+		if busy > time.Second {
+			quiet = 0
+		}
+		if quiet == 2 {
+			return nil
+		}
+	}
+	h.Notef("%s was still busy after %d bursts of likes, so its edge filters may be incomplete.", s.Name(), maxBursts)
+	return nil
 }
 
 // clone copies a directory tree. If link is true, it creates hard links to SSTables instead, which
@@ -161,11 +228,23 @@ func keepCold(dir string) (stop func() error) {
 }
 
 func evict(dir string) error {
+	return eachFile(dir, func(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })
+}
+
+// CacheFiles reads the system's files into the file cache.
+func (s *System) CacheFiles() error {
+	return eachFile(s.Dir, func(f *os.File) error {
+		_, err := io.Copy(io.Discard, f)
+		return err
+	})
+}
+
+func eachFile(dir string, do func(*os.File) error) error {
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.Type().IsRegular() {
 			var f *os.File
 			if f, err = os.Open(path); err == nil {
-				err = errors.Join(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+				err = errors.Join(do(f), f.Close())
 			}
 		}
 		if errors.Is(err, fs.ErrNotExist) { // A compaction has deleted the file.

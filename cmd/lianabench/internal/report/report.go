@@ -73,6 +73,8 @@ type Cell struct {
 	// and includes the background work that follows a round.
 	ServerCPU measure.Spread `json:"server_cpu_us"`
 	ClientCPU measure.Spread `json:"client_cpu_us"`
+	// Events holds the means per call over all rounds and the background work that follows them.
+	Events Events `json:"events_per_call"`
 	// PositiveShare is the fraction of lookups and writes that found or changed an edge. It is
 	// similar for systems that hold the same data.
 	PositiveShare float64 `json:"positive_share"`
@@ -83,6 +85,27 @@ type Cell struct {
 	Missed        int64   `json:"missed,omitempty"`
 	// Timeline shows how a long run developed over time. Short runs omit it.
 	Timeline []Interval `json:"timeline,omitempty"`
+}
+
+// Events counts the work of a system's storage. Only Liana reports the first four fields, which
+// cover the Pebble stores that hold its state.
+type Events struct {
+	Blocks      float64 `json:"blocks"`
+	FileBlocks  float64 `json:"blocks_from_files"`
+	Flushed     float64 `json:"flushed_bytes"`
+	Compacted   float64 `json:"compacted_bytes"`
+	DiskRead    float64 `json:"disk_read_bytes"`
+	DiskWritten float64 `json:"disk_written_bytes"`
+}
+
+// Add adds the counts of o, multiplied by factor.
+func (e *Events) Add(o Events, factor float64) {
+	e.Blocks += factor * o.Blocks
+	e.FileBlocks += factor * o.FileBlocks
+	e.Flushed += factor * o.Flushed
+	e.Compacted += factor * o.Compacted
+	e.DiskRead += factor * o.DiskRead
+	e.DiskWritten += factor * o.DiskWritten
 }
 
 // Interval holds the throughput, latency and memory usage during one part of a long run.

@@ -88,6 +88,17 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 	t.writeTable("  ratios within each round", "  systems\tthroughput\tserver CPU per call", rows)
 	rows = nil
 	for i := range c.Cells {
+		if e := c.Cells[i].Events; e != (Events{}) {
+			rows = append(rows, strings.Join([]string{
+				"  " + c.Cells[i].Label, Number(e.Blocks), Number(e.FileBlocks), Number(e.Flushed), Number(e.Compacted),
+				Number(e.DiskRead), Number(e.DiskWritten),
+			}, "\t"))
+		}
+	}
+	t.writeTable("  events per call",
+		"  system\tPebble blocks\tfrom files\tbytes flushed\tcompacted\tread from disk\twritten to disk", rows)
+	rows = nil
+	for i := range c.Cells {
 		for _, k := range c.Cells[i].Kinds {
 			rows = append(rows, fmt.Sprintf("  %s\t%s\t%s\t%s\t%s", c.Cells[i].Label, k.Kind, Number(float64(k.Calls)),
 				Micros(k.P50), Micros(k.P99)))

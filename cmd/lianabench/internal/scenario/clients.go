@@ -54,7 +54,7 @@ type clientsConfig struct {
 }
 
 func newClientsCommand() *cobra.Command {
-	c := clientsConfig{runConfig: runConfig{mix: "app", batch: 1}}
+	c := clientsConfig{runConfig: runConfig{mixes: []string{"app"}, batch: 1}}
 	cmd := &cobra.Command{
 		Use:   "clients",
 		Short: "Compare the clients of all languages, their plain stubs and PostgreSQL through JDBC",
@@ -129,12 +129,12 @@ func (c *clientsConfig) command(row clientRow) ([]string, error) {
 
 func (c *clientsConfig) runClients(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	c.setDefaultSizes()
-	mix, err := workload.NewMix(c.mix, c.Seed, c.users, c.notes, ids)
+	mix, err := workload.NewMix(c.mixes[0], c.Seed, c.users, c.notes, ids)
 	if err != nil {
 		return err
 	}
 	comparison := &harness.Comparison{
-		Name: "feed pages", Description: c.description(), Unit: "pages", Rounds: c.rounds,
+		Name: "feed pages", Description: c.description(c.callers, c.batch), Unit: "pages", Rounds: c.rounds,
 		Load: measure.Load{Duration: c.duration}, Pairs: clientPairs(),
 	}
 	systems := map[string]*harness.System{}

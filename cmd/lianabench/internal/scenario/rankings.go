@@ -17,7 +17,7 @@ import (
 const rankingsYAML = "rankings: [{name: day, count: liked_by, window: 24h}, {name: all_time, count: liked_by}]\n"
 
 func newRankingsCommand() *cobra.Command {
-	c := runConfig{mix: "write"}
+	c := runConfig{mixes: []string{"write"}}
 	cmd := &cobra.Command{
 		Use:   "rankings",
 		Short: "Measure what rankings cost writes, and compare a top 100 with a page of 100 edges",
@@ -47,12 +47,12 @@ func (f fixedCall) Run(ctx context.Context) (measure.Outcome, error) {
 
 func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	c.setDefaultSizes()
-	mix, err := workload.NewMix(c.mix, c.Seed, c.users, c.notes, ids)
+	mix, err := workload.NewMix(c.mixes[0], c.Seed, c.users, c.notes, ids)
 	if err != nil {
 		return err
 	}
 	writes := &harness.Comparison{
-		Name: "write", Description: c.description(), Unit: "likes", Rounds: c.rounds,
+		Name: "write", Description: c.description(c.callers, c.batch), Unit: "likes", Rounds: c.rounds,
 		Load: measure.Load{Warmup: c.duration / 10, Duration: c.duration},
 	}
 	for _, name := range []string{"liana+rankings", "liana"} {

@@ -22,18 +22,20 @@ import (
 // runConfig holds the flags of the run command.
 type runConfig struct {
 	harness.Config
-	mix       string
-	likes     int
-	cacheFill time.Duration
-	users     int
-	notes     int
-	callers   int
-	batch     int
-	rounds    int
-	duration  time.Duration
-	warmup    time.Duration
-	count     int64
-	rate      float64
+	mixes      []string
+	age        int
+	likes      int
+	cacheFill  time.Duration
+	users      int
+	notes      int
+	callers    int
+	mixCallers map[string]int // overrides callers for some mixes
+	batch      int
+	rounds     int
+	duration   time.Duration
+	warmup     time.Duration
+	count      int64
+	rate       float64
 }
 
 func newRunCommand() *cobra.Command {
@@ -46,10 +48,16 @@ func newRunCommand() *cobra.Command {
 Mixes:
   app        the tutorial's service: 90% feed pages, 7% list pages, 3% likes and unlikes
   write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
+  batch      the same in batches of 1,000
+  churn      the same in sessions and with return_count; one call in six is an unlike
+  likers     the same as write, but every other call reads a note's 20 newest likers
   hot        adds likes to a single note
   has        100 membership lookups per call; half of the likes exist
   count      like counts of 100 notes per call
   feed       a synthetic feed workload with 97% reads and 3% writes
+
+With --likes, --mix accepts a list. The mixes then run one after the other on the
+same servers. app must be the first, because it checks the data.
 
 Targets:
   liana                one node, through the Go client
@@ -60,14 +68,19 @@ Targets:
   liana-cached         the same with a Redis cache
   liana-unary          one node through plain unary gRPC
   liana-uuid           one node with UUIDs as vertex IDs
+  liana-labels         one node on which each like has one of five labels
+  liana-authors        one node on which each note has an author (requires --likes)
   postgres             PostgreSQL with synchronous commits
   postgres-replicated  the same with two standbys, one of which must confirm each commit
   redis-fsync          Redis with appendfsync always
   redis                Redis without persistence
   redis-bitmap         the same with one bitmap per note (requires --ids dense)
 
-With the suffix +cold, a target's files are dropped from the file cache once per
-second. With the suffix +empty, a target does not get the likes of --likes.
+Suffixes of a target:
+  +cold      its files are dropped from the file cache once per second
+  +empty     it does not get the likes of --likes and --age
+  +unaged    it does not get the likes of --age
+  +baseline  it runs the build of Liana in --baseline
 
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured
@@ -78,18 +91,29 @@ from the scheduled time (open loop).`,
   lianabench run --likes 120000000 --targets liana,liana+cold,liana+empty --store-dir /tmp/stores
   lianabench run --mix feed --rate 2000 -o json`,
 	}
-	bind(cmd, &c.Config, []string{"liana", "redis-fsync", "postgres"}, c.check, c.run)
+	check := func() error {
+		if !cmd.Flags().Changed("callers") {
+			c.mixCallers = map[string]int{"app": 32, "batch": 16}
+		}
+		return c.check()
+	}
+	bind(cmd, &c.Config, []string{"liana", "redis-fsync", "postgres"}, check, c.run)
+	c.addFlags(cmd)
+	return cmd
+}
+
+func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&c.mix, "mix", "write", "workload mix: "+strings.Join(workload.Names(), ", "))
-	f.IntVar(&c.likes, "likes", 0, "number of likes to bulk load first, 24 per user (only with --mix app, "+
-		"where the default is 10,000,000, or --mix write)")
+	f.StringSliceVar(&c.mixes, "mix", []string{"write"}, "workload mix: "+strings.Join(workload.Names(), ", "))
+	f.IntVar(&c.likes, "likes", 0, "number of likes to bulk load first, 24 per user (default for app: 10,000,000)")
+	f.IntVar(&c.age, "age", 0, "number of likes to add with ordinary writes after the bulk load")
 	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
 	f.DurationVar(&c.cacheFill, "cache-fill", time.Minute,
-		"with --mix app, the time limit for reading all notes and users into the cache of liana-cached")
+		"with --mix app, the time limit for reading all notes and users into each cache")
 	f.IntVar(&c.users, "users", 0,
 		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
-	f.IntVar(&c.callers, "callers", 64, "concurrent callers")
+	f.IntVar(&c.callers, "callers", 64, "concurrent callers; without this flag, app has 32 and batch has 16")
 	f.IntVar(&c.batch, "batch", 1, "number of likes per call (only with --mix write or --mix hot)")
 	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each system under test")
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
@@ -97,7 +121,6 @@ from the scheduled time (open loop).`,
 	f.Int64Var(&c.count, "count", 0, "maximum number of calls per round (0: unlimited)")
 	f.Float64Var(&c.rate, "rate", 0,
 		"fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
-	return cmd
 }
 
 func (c *runConfig) check() error {
@@ -112,30 +135,61 @@ func (c *runConfig) check() error {
 		return errors.New("--count and --rate must not be negative")
 	case c.batch < 1 || c.batch > 10_000:
 		return fmt.Errorf("--batch: %d is out of range (allowed: 1 to 10000)", c.batch)
-	case c.batch > 1 && c.mix != "write" && c.mix != "hot":
-		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot)", c.mix)
 	case c.likes != 0 && (c.likes < 1000 || c.likes > 1_000_000_000):
 		return fmt.Errorf("--likes: %d is out of range (allowed: 1000 to 1000000000)", c.likes)
-	case c.likes != 0 && c.mix != "app" && c.mix != "write":
-		return fmt.Errorf("--likes: not supported by mix %q (supported: app, write)", c.mix)
-	case c.users != 0 && (c.likes != 0 || c.mix == "app"):
+	case c.age < 0:
+		return errors.New("--age must not be negative")
+	case c.age > 0 && c.likes == 0:
+		return errors.New("--age needs --likes")
+	case len(c.mixes) == 0:
+		return errors.New("--mix: at least one mix is required")
+	case len(c.mixes) > 1 && c.likes == 0:
+		return errors.New("--mix: a list of mixes needs --likes")
+	case slices.Contains(c.mixes[1:], "app"):
+		return errors.New("--mix: app checks the initial data, so put it first")
+	}
+	for _, mix := range c.mixes {
+		if err := c.checkMix(mix); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *runConfig) checkMix(mix string) error {
+	writes := slices.Contains([]string{"write", "batch", "churn", "likers"}, mix)
+	loads := c.likes != 0 || mix == "app"
+	sessions := mix == "app" || mix == "churn"
+	targets := strings.Join(c.Targets, ",")
+	switch {
+	case c.batch > 1 && mix != "write" && mix != "hot":
+		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot)", mix)
+	case loads && !writes && mix != "app":
+		return fmt.Errorf("--likes: not supported by mix %q (supported: app, write, batch, churn, likers)", mix)
+	case loads && c.users != 0:
 		return errors.New("--users: --likes determines the number of users; remove --users")
-	case c.mix != "write" && strings.Contains(strings.Join(c.Targets, ","), "+empty"):
-		return errors.New("--targets: +empty needs --mix write")
+	case mix == "app" && c.age > 0:
+		return errors.New("--age: the app mix checks the initial data; remove --age")
+	case !writes && strings.Contains(targets, "+empty"):
+		return errors.New("--targets: +empty needs --mix write, batch, churn or likers")
+	case !loads && strings.Contains(targets, "liana-authors"):
+		return errors.New("--targets: liana-authors needs --likes")
+	case sessions && strings.Contains(targets, "liana-labels"):
+		return fmt.Errorf("--targets: mix %q writes no labels; use liana-labels with write, batch or likers", mix)
 	}
 	return nil
 }
 
 // setDefaultSizes applies the selected workload's defaults for --likes, --users and --notes.
 func (c *runConfig) setDefaultSizes() {
-	if c.mix == "app" {
+	if c.mixes[0] == "app" {
 		c.likes = cmp.Or(c.likes, 10_000_000)
 	}
 	if c.likes > 0 {
 		c.users = (c.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
 	}
 	if c.users == 0 {
-		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000}[c.mix]
+		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000}[c.mixes[0]]
 	}
 	if c.users == 0 {
 		c.users = 1_000_000
@@ -148,49 +202,116 @@ func (c *runConfig) setDefaultSizes() {
 // run starts and preloads the systems, and compares them under the selected workload.
 func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	c.setDefaultSizes()
-	mix, err := workload.NewMix(c.mix, c.Seed, c.users, c.notes, ids)
+	return h.RunSteps(ctx, []harness.Step{{Name: strings.Join(c.mixes, ", "), Run: func(ctx context.Context) error {
+		systems := make([]*harness.System, len(c.Targets))
+		for i := range c.mixes {
+			if err := c.runMix(ctx, h, ids, i, systems); err != nil {
+				return err
+			}
+		}
+		return nil
+	}}})
+}
+
+// runMix runs the mix with the given index. The first mix starts the systems.
+func (c *runConfig) runMix(
+	ctx context.Context, h *harness.Harness, ids workload.IDs, index int, systems []*harness.System,
+) error {
+	mix, err := workload.NewMix(c.mixes[index], c.Seed, c.users, c.notes, ids)
 	if err != nil {
 		return err
 	}
 	c.WriteOnly = mix.Graph == nil
 	comparison := &harness.Comparison{
-		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
+		Name: mix.Name, Unit: unitOf(mix.Name), Rounds: c.rounds,
 		Load:     measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate},
-		Equalize: c.WriteOnly && c.likes == 0,
+		Equalize: unitOf(mix.Name) == "likes" && c.likes == 0,
 	}
-	return h.RunSteps(ctx, []harness.Step{{Name: mix.Name, Run: func(ctx context.Context) error {
-		for i, name := range c.Targets {
-			e := &harness.Entry{
-				Label: name, Mix: mix, Callers: c.callers, BatchSize: c.batch, Cold: strings.HasSuffix(name, "+cold"),
-			}
-			if c.Liana.Addr != "" {
-				e.Salt = uint64(i) // The targets can share a server, so each needs different operations.
-			}
-			if err := c.start(ctx, h, e); err != nil {
-				return err
-			}
-			comparison.Entries = append(comparison.Entries, e)
-		}
-		return compareWithHitRates(ctx, h, comparison)
-	}}})
-}
-
-// start starts the system of e, and gives it the initial data.
-func (c *runConfig) start(ctx context.Context, h *harness.Harness, e *harness.Entry) (err error) {
-	if c.likes == 0 || strings.Contains(e.Label, "+empty") {
-		if e.System, err = h.Start(ctx, e.Label); err != nil {
+	if index == 0 {
+		if err := c.startAll(ctx, h, mix, systems); err != nil {
 			return err
 		}
-		return h.Preload(ctx, e.System, e.Mix)
 	}
-	// A warm system needs files of its own, because the cold ones drop theirs from the file cache.
-	if e.System, err = h.StartLoaded(ctx, e.Label, datasetOf(e.Mix), e.Cold); err != nil {
-		return err
+	firstToWrite := index == slices.IndexFunc(c.mixes, func(name string) bool { return name != "app" })
+	for i, name := range c.Targets {
+		e := &harness.Entry{
+			Label: name, System: systems[i], Mix: mix, BatchSize: c.batch, Cold: target.HasOption(name, "cold"),
+			Callers: cmp.Or(c.mixCallers[mix.Name], c.callers),
+			Salt:    uint64(index * len(c.Targets)),
+		}
+		if mix.Name == "batch" {
+			e.BatchSize = 1000
+		}
+		if c.Liana.Addr != "" {
+			e.Salt += uint64(i) // The targets can share a server, so each needs different operations.
+		}
+		if mix.Name == "app" {
+			err = c.fillCaches(ctx, h, e)
+		} else if firstToWrite && c.isLoaded(name) {
+			err = h.AwaitFilters(ctx, e.System, mix)
+		}
+		if err != nil {
+			return err
+		}
+		comparison.Entries = append(comparison.Entries, e)
 	}
-	if strings.HasPrefix(e.Label, "liana-cached") && c.mix == "app" {
-		return c.fillCache(ctx, h, e)
+	comparison.Description = c.description(comparison.Entries[0].Callers, comparison.Entries[0].BatchSize)
+	return compareWithHitRates(ctx, h, comparison)
+}
+
+func (c *runConfig) isLoaded(name string) bool {
+	return c.likes > 0 && !target.HasOption(name, "empty")
+}
+
+// startAll starts the targets with their initial data. It prepares all stores first. Otherwise, the first
+// node could run long enough to begin its background consistency check during the rounds.
+func (c *runConfig) startAll(
+	ctx context.Context, h *harness.Harness, mix *workload.Mix, systems []*harness.System,
+) (err error) {
+	for _, name := range c.Targets {
+		if !c.isLoaded(name) {
+			continue
+		}
+		if _, err := h.PrepareStore(ctx, name, c.dataset(name, mix)); err != nil {
+			return err
+		}
+	}
+	for i, name := range c.Targets {
+		if systems[i], err = c.start(ctx, h, name, mix); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+func (c *runConfig) dataset(name string, mix *workload.Mix) harness.Dataset {
+	d := datasetOf(mix)
+	if !target.HasOption(name, "unaged") {
+		d.Age = c.age
+	}
+	return d
+}
+
+func (c *runConfig) start(
+	ctx context.Context, h *harness.Harness, name string, mix *workload.Mix,
+) (*harness.System, error) {
+	if !c.isLoaded(name) {
+		s, err := h.Start(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		return s, h.Preload(ctx, s, mix)
+	}
+	// A warm system needs files of its own if a cold one would drop the shared ones from the file cache.
+	cold := target.HasOption(name, "cold")
+	evicted := slices.ContainsFunc(c.Targets, func(other string) bool {
+		return target.HasOption(other, "cold") && target.StoreKind(other) == target.StoreKind(name)
+	})
+	s, err := h.StartLoaded(ctx, name, c.dataset(name, mix), cold || !evicted)
+	if err != nil || cold {
+		return s, err
+	}
+	return s, s.CacheFiles()
 }
 
 const storeDirUsage = "directory in which to keep bulk loaded Liana stores for later runs, on the file system of " +
@@ -206,32 +327,48 @@ func datasetOf(m *workload.Mix) harness.Dataset {
 		}
 		return g.Load(m.IDs, emit)
 	}
+	name := "likes"
+	if m.Name == "app" {
+		name = "app"
+	}
 	return harness.Dataset{
-		Data: target.Data{Likes: likes, Totals: m.Totals()}, Size: m.Users * workload.LikesPerUser,
-		Name: fmt.Sprintf("%s-users-%d-notes-%d-%s-seed-%d", m.Name, m.Users, m.Notes, m.IDs, m.Seed),
+		Data: target.Data{Likes: likes, Totals: m.Totals(), Authors: m.Authors()},
+		Size: m.Users * workload.LikesPerUser, Mix: m,
+		Name: fmt.Sprintf("%s-users-%d-notes-%d-%s-seed-%d", name, m.Users, m.Notes, m.IDs, m.Seed),
 	}
 }
 
-// fillCache reads every note and user once, as the traffic of the cache's lifetime would have done.
-func (c *runConfig) fillCache(ctx context.Context, h *harness.Harness, e *harness.Entry) error {
-	sweep, calls := e.Mix.Sweep()
-	pool, err := harness.NewPool(ctx, e.System, sweep, c.callers, 0, 0)
-	if err != nil {
-		return err
+// fillCaches reads every note and user once, as the traffic of a cache's lifetime would have done.
+// Each node of a cluster has its own caches, so each gets all the reads.
+func (c *runConfig) fillCaches(ctx context.Context, h *harness.Harness, e *harness.Entry) error {
+	servers := []target.Server{e.System}
+	if cluster, ok := e.System.Server.(*target.Cluster); ok {
+		servers = target.StorageNodes(cluster)
 	}
+	sweep, calls := e.Mix.Sweep()
 	var live atomic.Int64
-	defer h.Progress.Track("filling the cache", &live, int64(calls))()
-	r, err := measure.Run(ctx, measure.Load{Duration: c.cacheFill, Count: int64(calls), Progress: &live}, pool.Workers)
-	h.Record(e.Label+": users read to fill the cache", "%", min(100, 100*float64(r.Calls)/float64(e.Mix.Users)))
-	return errors.Join(err, pool.Close())
+	defer h.Progress.Track("filling the caches of "+e.Label, &live, int64(calls*len(servers)))()
+	load := measure.Load{Duration: c.cacheFill, Count: int64(calls), Progress: &live}
+	for _, s := range servers {
+		pool, err := harness.NewPool(ctx, s, sweep, e.Callers, 0, 0)
+		if err != nil {
+			return err
+		}
+		r, err := measure.Run(ctx, load, pool.Workers)
+		if err := errors.Join(err, pool.Close()); err != nil {
+			return err
+		}
+		h.Record(s.Name()+": users read to fill the cache", "%", min(100, 100*float64(r.Calls)/float64(e.Mix.Users)))
+	}
+	return nil
 }
 
 // unitOf returns the unit in which the throughput of the named workload is reported.
 func unitOf(mix string) string {
 	switch mix {
-	case "write", "hot":
+	case "write", "batch", "hot":
 		return "likes"
-	case "app":
+	case "app", "churn", "likers":
 		return "operations"
 	case "has":
 		return "lookups"
@@ -239,22 +376,25 @@ func unitOf(mix string) string {
 	return "results"
 }
 
-func (c *runConfig) description() string {
+func (c *runConfig) description(callers, batch int) string {
 	loop := "closed loop"
 	if c.rate > 0 {
 		loop = fmt.Sprintf("open loop at %g calls/s", c.rate)
 	}
 	size := ""
-	if c.batch > 1 {
-		size = fmt.Sprintf(", %d likes per call", c.batch)
+	if batch > 1 {
+		size = fmt.Sprintf(", %d likes per call", batch)
 	}
 	if c.likes > 0 {
 		size += fmt.Sprintf(", %s likes loaded", report.Number(float64(c.users*workload.LikesPerUser)))
 	}
+	if c.age > 0 {
+		size += fmt.Sprintf(", aged with %s", report.Number(float64(c.age)))
+	}
 	if c.count > 0 {
 		size += fmt.Sprintf(", at most %d calls per round", c.count)
 	}
-	return fmt.Sprintf("%d callers, %s%s, %s IDs, %v per round", c.callers, loop, size, c.IDs, c.duration)
+	return fmt.Sprintf("%d callers, %s%s, %s IDs, %v per round", callers, loop, size, c.IDs, c.duration)
 }
 
 // compareWithHitRates runs a comparison, and reports the hit rate of liana-cached. A low

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"sync"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -24,8 +26,10 @@ type BulkLoader interface {
 
 // Data is the initial data of a workload.
 type Data struct {
-	Likes  workload.Source // distinct likes
-	Totals []workload.NoteTotals
+	Likes    workload.Source // distinct likes
+	Totals   []workload.NoteTotals
+	Authors  workload.Source // loaded only by "liana-authors"
+	EdgeType string          // the type under which Liana stores Likes, if it is not "like"
 }
 
 // Loader is implemented by all servers that the benchmark starts.
@@ -34,21 +38,22 @@ type Loader interface {
 	Load(ctx context.Context, d Data) error
 }
 
-// pipeCSV calls load with a reader of the edges in CSV format.
-func pipeCSV(ctx context.Context, edges workload.Source, load func(context.Context, io.Reader) error) error {
+// pipe calls load with a reader of what write writes.
+func pipe(ctx context.Context, write func(io.Writer) error, load func(context.Context, io.Reader) error) error {
 	reader, writer := io.Pipe()
 	var wg sync.WaitGroup
-	wg.Go(func() { writer.CloseWithError(edges.WriteCSV(writer)) })
+	wg.Go(func() { writer.CloseWithError(write(writer)) })
 	defer wg.Wait()
 	return errors.Join(load(ctx, reader), reader.Close())
 }
 
-// Load bulk loads the likes and favorites, and sets the views with batches of increments.
+// Load bulk loads the edges, and sets the views with batches of increments.
 func (s *lianaServer) Load(ctx context.Context, d Data) error {
-	if s.opts.UUIDs {
-		return errors.New("a bulk load of UUIDs is not supported; use --mix feed without --likes")
+	err := s.loadEdges(ctx, cmp.Or(d.EdgeType, likeType), d.Likes)
+	if err == nil && s.opts.Authors {
+		err = s.loadEdges(ctx, publishedType, d.Authors)
 	}
-	if err := pipeCSV(ctx, d.Likes, s.BulkLoad); err != nil || len(d.Totals) == 0 {
+	if err != nil || len(d.Totals) == 0 {
 		return err
 	}
 	var favorites []workload.Edge
@@ -58,7 +63,7 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 		for range t.Favorites {
 			favorites = append(favorites, workload.Edge{Src: uint64(len(favorites) + 1), Dst: t.ID, Time: clock.Next()})
 		}
-		counter := client.V(noteType, idFormat{}.format(t.ID)).Metric(viewsMetric)
+		counter := client.V(noteType, idFormat{s.opts.UUIDs}.format(t.ID)).Metric(viewsMetric)
 		views = append(views, client.Increment{Counter: counter, Delta: t.Views})
 	}
 	for batch := range slices.Chunk(views, 1000) {
@@ -66,18 +71,38 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 			return err
 		}
 	}
-	return pipeCSV(ctx, workload.Repeat(len(favorites), func(i int) workload.Edge { return favorites[i] }),
-		func(ctx context.Context, csv io.Reader) error { return s.importEdges(ctx, favoriteType, csv) })
+	return s.loadEdges(ctx, favoriteType, workload.Repeat(len(favorites), func(i int) workload.Edge {
+		return favorites[i]
+	}))
+}
+
+func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges workload.Source) error {
+	ids, columns := idFormat{s.opts.UUIDs}, "src,dst,time_us"
+	labeled := s.opts.Labels && edgeType == likeType
+	if labeled {
+		columns += ",label"
+	}
+	format := func(line []byte, e workload.Edge) []byte {
+		line = append(ids.append(line, e.Src), ',')
+		line = append(ids.append(line, e.Dst), ',')
+		line = strconv.AppendInt(line, e.Time, 10)
+		if labeled {
+			line = append(append(line, ','), labelOf(e)...)
+		}
+		return line
+	}
+	return pipe(ctx, func(w io.Writer) error { return edges.WriteLines(w, format) },
+		func(ctx context.Context, csv io.Reader) error { return s.importEdges(ctx, edgeType, columns, csv) })
 }
 
 func (s *lianaServer) BulkLoad(ctx context.Context, csv io.Reader) error {
-	return s.importEdges(ctx, likeType, csv)
+	return s.importEdges(ctx, likeType, "src,dst,time", csv)
 }
 
 // importEdges runs "liana import edges". The liana binary must be in the same directory as lianad.
-func (s *lianaServer) importEdges(ctx context.Context, edgeType string, csv io.Reader) error {
+func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string, csv io.Reader) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
-		"--addr", s.addr, "--type", edgeType, "--from", userType, "--to", noteType, "--columns", "src,dst,time",
+		"--addr", s.addr, "--type", edgeType, "--from", userType, "--to", noteType, "--columns", columns,
 		"--mode", "bulk")
 	out := &tailBuffer{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = csv, out, out
@@ -129,7 +154,7 @@ func (p *postgresServer) BulkLoad(ctx context.Context, csv io.Reader) error {
 
 // Load runs BulkLoad, and then adds the favorites and views to the table of counts.
 func (p *postgresServer) Load(ctx context.Context, d Data) error {
-	if err := pipeCSV(ctx, d.Likes, p.BulkLoad); err != nil {
+	if err := pipe(ctx, d.Likes.WriteCSV, p.BulkLoad); err != nil {
 		return err
 	}
 	var ids, favorites, views []int64

@@ -29,6 +29,12 @@ type LianaOptions struct {
 	Unary bool
 	// UUIDs makes sessions use UUIDs as vertex IDs. An external server needs a schema with string IDs.
 	UUIDs bool
+	// Labels gives a label to each like of Load, AddEdge and AddEdges.
+	Labels bool
+	// Authors makes Load give each note an author, so that each like also changes the author's total.
+	Authors bool
+	// EdgeTypes names further edge types from users to notes.
+	EdgeTypes []string
 	// DisableRetries turns off client retries, so that the benchmark sees every rejection by the server.
 	DisableRetries bool
 	// Args holds extra arguments for "lianad start".
@@ -82,9 +88,9 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.opts.Shards != 0 {
 		args = append(args, "--shards", strconv.Itoa(s.opts.Shards))
 	}
-	if s.opts.UUIDs {
+	if schema := s.opts.schema(); schema != "" {
 		path := filepath.Join(s.dir, "schema.yaml")
-		if err := os.WriteFile(path, []byte(uuidSchema), 0o644); err != nil {
+		if err := os.WriteFile(path, []byte(schema), 0o644); err != nil {
 			return err
 		}
 		args = append(args, "--schema", path)

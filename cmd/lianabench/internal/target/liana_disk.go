@@ -126,8 +126,9 @@ func StoreMetrics(ctx context.Context, s Server) (map[string]map[string]float64,
 			break
 		}
 	}
-	if err == nil && stores["state"]["written_bytes_total"] == 0 {
-		err = errors.New("the node reports no writes in the metric liana_store_written_bytes_total")
+	_, found := stores["state"]["written_bytes_total"]
+	if err == nil && !found {
+		err = errors.New("the node does not report the metric liana_store_written_bytes_total")
 	}
 	return stores, err
 }

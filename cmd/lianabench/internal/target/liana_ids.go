@@ -5,7 +5,9 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strconv"
+	"strings"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -21,6 +23,29 @@ edges:
   - {name: follow, from: user, to: user, inverse: followed_by}
   - {name: published, from: user, to: note, inverse: published_by}
 `
+
+// schema returns the schema that the options need, or "" for the default schema.
+func (o *LianaOptions) schema() string {
+	if !o.UUIDs && !o.Labels && len(o.EdgeTypes) == 0 {
+		return ""
+	}
+	schema := uuidSchema
+	if !o.UUIDs {
+		schema = strings.ReplaceAll(schema, ", ids: string", "")
+	}
+	if o.Labels {
+		schema = strings.Replace(schema, "inverse: liked_by", "inverse: liked_by, labels: one", 1)
+	}
+	for _, name := range o.EdgeTypes {
+		schema += fmt.Sprintf("  - {name: %s, from: user, to: note}\n", name)
+	}
+	return schema
+}
+
+// labelOf returns one of five reactions. Half of all likes get the first one.
+func labelOf(e workload.Edge) string {
+	return [...]string{"👍", "👍", "👍", "👍", "😍", "😂", "😮", "😢"}[(e.Src+e.Dst)%8]
+}
 
 // idFormat converts between the integer IDs of a workload and those of the API. The zero value
 // keeps them as integers.
@@ -40,6 +65,13 @@ func (f idFormat) format(id uint64) string {
 		text = hex.AppendEncode(append(text, '-'), group)
 	}
 	return string(text)
+}
+
+func (f idFormat) append(text []byte, id uint64) []byte {
+	if f.uuids {
+		return append(text, f.format(id)...)
+	}
+	return strconv.AppendUint(text, id, 10)
 }
 
 func (f idFormat) parse(id string) (uint64, error) {

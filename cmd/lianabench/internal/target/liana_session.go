@@ -15,8 +15,9 @@ const (
 	noteType = "note"
 	likeType = "like"
 
-	favoriteType = "favorite"
-	viewsMetric  = "views"
+	favoriteType  = "favorite"
+	publishedType = "published"
+	viewsMetric   = "views"
 )
 
 type lianaSession struct {
@@ -25,6 +26,7 @@ type lianaSession struct {
 	notes     []client.Vertex // reused
 	graph     lianav1.GraphClient
 	ids       idFormat
+	labeled   bool
 	mutations []*lianav1.Mutation // reused
 	source    []uint64            // reused for the source ID of HasEdges
 }
@@ -32,7 +34,7 @@ type lianaSession struct {
 func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lianaSession {
 	return &lianaSession{
 		client: c, cookies: cookies, graph: lianav1.NewGraphClient(c.Conn()), ids: idFormat{o.UUIDs},
-		source: make([]uint64, 1),
+		source: make([]uint64, 1), labeled: o.Labels,
 	}
 }
 
@@ -40,7 +42,16 @@ func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lian
 func (s *lianaSession) Close() error { return nil }
 
 func (s *lianaSession) edge(e workload.Edge) *lianav1.Edge {
-	return &lianav1.Edge{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Time: e.Time}
+	return &lianav1.Edge{
+		Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Time: e.Time, Labels: s.labels(e),
+	}
+}
+
+func (s *lianaSession) labels(e workload.Edge) []string {
+	if !s.labeled {
+		return nil
+	}
+	return []string{labelOf(e)}
 }
 
 func (s *lianaSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
@@ -61,6 +72,7 @@ func (s *lianaSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 	batch := s.mutations[:len(edges)]
 	for i, e := range edges {
 		batch[i].SrcId, batch[i].DstId, batch[i].Time = s.ids.format(e.Src), s.ids.format(e.Dst), e.Time
+		batch[i].Labels = s.labels(e)
 	}
 	r, err := s.graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: batch})
 	if err != nil {

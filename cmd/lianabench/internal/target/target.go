@@ -11,6 +11,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -101,24 +103,53 @@ type Neighbor struct {
 type Options struct {
 	// WriteOnly omits the sets that make lookups in Redis faster. Its sorted sets detect duplicates.
 	WriteOnly bool
-	Liana     LianaOptions
+	// Baseline is the directory with the lianad and liana binaries of the targets that end in "+baseline".
+	Baseline string
+	Liana    LianaOptions
 }
 
 // Names returns the system names that Start accepts.
 func Names() []string {
 	return []string{
 		"liana", "liana-replicated", "liana-12-shards", "liana-six-nodes", "liana-gateway", "liana-cached",
-		"liana-unary", "liana-uuid", "postgres", "postgres-replicated", "redis-fsync", "redis", "redis-bitmap",
+		"liana-unary", "liana-uuid", "liana-labels", "liana-authors",
+		"postgres", "postgres-replicated", "redis-fsync", "redis", "redis-bitmap",
 	}
 }
 
-// Start starts the named system with its data in dir, which must exist. A suffix of the name that
-// starts with "+" only distinguishes systems in the report.
+// HasOption reports whether a name such as "liana+baseline+cold" has the given option.
+func HasOption(name, option string) bool {
+	return slices.Contains(strings.Split(name, "+")[1:], option)
+}
+
+// StoreKind returns the name of the system that can prepare the subdirectory "data" for the named
+// system, or "" if the system cannot start from such a copy.
+func StoreKind(name string) string {
+	kind, _, _ := strings.Cut(name, "+")
+	switch kind {
+	case "liana-unary", "liana-gateway", "liana-cached":
+		kind = "liana"
+	case "liana", "liana-uuid", "liana-labels", "liana-authors":
+	default:
+		return ""
+	}
+	if HasOption(name, "baseline") {
+		return kind + "+baseline"
+	}
+	return kind
+}
+
+// Start starts the named system with its data in dir, which must exist. It ignores all options in
+// the name except "+baseline".
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs, o.Liana.Unary = kind == "liana-uuid", kind == "liana-unary"
+	o.Liana.Labels, o.Liana.Authors = kind == "liana-labels", kind == "liana-authors"
+	if HasOption(name, "baseline") {
+		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
+	}
 	switch kind {
-	case "liana", "liana-unary", "liana-uuid":
+	case "liana", "liana-unary", "liana-uuid", "liana-labels", "liana-authors":
 		s, err = startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o.Liana})
 	case "liana-12-shards":
 		o.Liana.Shards = 12

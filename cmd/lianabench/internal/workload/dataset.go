@@ -25,12 +25,19 @@ func Repeat(n int, like func(i int) Edge) Source {
 
 // WriteCSV writes one line per like with the user ID, the note ID and the time in RFC 3339 format.
 func (s Source) WriteCSV(w io.Writer) error {
+	return s.WriteLines(w, func(line []byte, e Edge) []byte {
+		line = append(strconv.AppendUint(line, e.Src, 10), ',')
+		line = append(strconv.AppendUint(line, e.Dst, 10), ',')
+		return time.UnixMicro(e.Time).UTC().AppendFormat(line, time.RFC3339Nano)
+	})
+}
+
+// WriteLines writes one line per like, whose text format appends to its first argument.
+func (s Source) WriteLines(w io.Writer, format func([]byte, Edge) []byte) error {
 	out := bufio.NewWriterSize(w, 1<<16)
 	var line []byte
 	err := s(func(e Edge) error {
-		line = append(strconv.AppendUint(line[:0], e.Src, 10), ',')
-		line = append(strconv.AppendUint(line, e.Dst, 10), ',')
-		line = append(time.UnixMicro(e.Time).UTC().AppendFormat(line, time.RFC3339Nano), '\n')
+		line = append(format(line[:0], e), '\n')
 		_, err := out.Write(line)
 		return err
 	})

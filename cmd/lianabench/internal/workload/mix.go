@@ -33,7 +33,9 @@ type Mix struct {
 }
 
 // Names returns the workload names that NewMix accepts.
-func Names() []string { return []string{"app", "write", "hot", "has", "count", "feed"} }
+func Names() []string {
+	return []string{"app", "write", "batch", "churn", "likers", "hot", "has", "count", "feed"}
+}
 
 // In the "has" and "count" workloads, each user has hasDegree likes and each request looks up
 // hasBatch notes.
@@ -46,6 +48,9 @@ const (
 //
 //	app        the calls of the tutorial's service, on a graph with LikesPerUser likes per user
 //	write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
+//	batch      the same, for callers that combine the likes into batches
+//	churn      the same in sessions and with counts; every sixth call undoes an earlier like
+//	likers     the same as write, but every other call reads the newest likers of a popular note
 //	hot        adds to one note, each from a new user
 //	has        100 lookups for a user with 128 likes; half of the edges exist
 //	count      like counts of 100 notes, chosen by Zipf 0.99
@@ -59,10 +64,12 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	switch name {
 	case "app":
 		m.Graph, m.shares = NewUniformGraph(seed, users, notes, LikesPerUser), appShares()
-		m.popular = NewZipf(notes, notePopularity)
 		m.next = (*Stream).nextApp
-	case "write":
-		m.popular = NewZipf(notes, notePopularity)
+	case "churn":
+		m.next = (*Stream).nextChurn
+	case "likers":
+		m.next = (*Stream).nextLikers
+	case "write", "batch":
 		m.next = (*Stream).nextWrite
 	case "hot":
 		m.next = (*Stream).nextHot
@@ -71,7 +78,6 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.next = (*Stream).nextHas
 	case "count":
 		m.Graph = NewUniformGraph(seed, users, notes, hasDegree)
-		m.popular = NewZipf(notes, notePopularity)
 		m.next = (*Stream).nextCount
 	case "feed":
 		m.setFeed(NewLinkBenchGraph(seed, users, notes))
@@ -84,7 +90,7 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 func newMix(name string, seed uint64, users, notes int, ids IDs) *Mix {
 	return &Mix{
 		Name: name, Users: users, Notes: notes, IDs: ids, Seed: seed, userIDs: ids.Space(users),
-		noteIDs: ids.Space(notes),
+		noteIDs: ids.Space(notes), popular: NewZipf(notes, notePopularity),
 		readers: NewZipf(users, linkReadShape), writers: NewZipf(users, linkWriteShape),
 	}
 }
@@ -92,7 +98,6 @@ func newMix(name string, seed uint64, users, notes int, ids IDs) *Mix {
 // setFeed configures m to generate the "feed" workload on the graph g.
 func (m *Mix) setFeed(g *Graph) {
 	m.Graph, m.shares, m.batch = g, feedShares(), GeometricCDF(feedBatch())
-	m.popular = NewZipf(m.Notes, notePopularity)
 	m.next = (*Stream).nextFeed
 }
 
@@ -103,6 +108,7 @@ type Stream struct {
 	caller  int
 	callers int
 	count   int
+	liked   []Edge // likes that the "churn" workload has not undone, oldest first
 }
 
 // Stream returns the deterministic operation stream of one benchmark client. caller is the client's
@@ -124,6 +130,47 @@ func (s *Stream) Next(op *Op) {
 func (s *Stream) nextWrite(op *Op) {
 	op.Kind = Add
 	op.Edge = s.edge(s.rng.IntN(s.mix.Users), s.mix.popular.Draw(s.rng))
+}
+
+func (s *Stream) nextChurn(op *Op) {
+	if s.count%6 == 5 && len(s.liked) > 0 {
+		op.Kind, op.Edge = Unlike, s.liked[0]
+		s.liked = s.liked[1:]
+		return
+	}
+	s.nextWrite(op)
+	op.Kind = Like
+	s.liked = append(s.liked, op.Edge)
+}
+
+func (s *Stream) nextLikers(op *Op) {
+	if s.count%2 == 0 {
+		s.nextWrite(op)
+		return
+	}
+	op.Kind, op.In, op.Limit = ListNewest, true, PageSize
+	op.Vertex = s.noteID(s.popularNote())
+}
+
+// Writes returns n likes of the "write" workload on the users and notes of m. See Stream for salt.
+func (m *Mix) Writes(n int, salt uint64) Source {
+	return func(emit func(Edge) error) error {
+		var op Op
+		s := m.Stream(0, 1, salt)
+		return Repeat(n, func(int) Edge {
+			s.nextWrite(&op)
+			return op.Edge
+		})(emit)
+	}
+}
+
+// Authors returns an edge to each note from its author. There are ten notes per author, unless
+// there are too few users.
+func (m *Mix) Authors() Source {
+	authors := min(m.Users, m.Notes/10)
+	return Repeat(m.Notes, func(note int) Edge {
+		return Edge{Src: m.userIDs.ID(note % authors), Dst: m.noteIDs.ID(note), Time: yearEnd - int64(note)}
+	})
 }
 
 // nextHot generates a like of one fixed note. Each like comes from a different user, so none is a

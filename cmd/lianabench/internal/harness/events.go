@@ -1,0 +1,61 @@
+package harness
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/kv/wait"
+)
+
+// events returns the system's totals since it started.
+func (s *System) events(ctx context.Context) (report.Events, error) {
+	usage := measure.UsageOf(s.PIDs()...)
+	total := report.Events{DiskRead: float64(usage.DiskRead), DiskWritten: float64(usage.DiskWritten)}
+	for _, node := range target.StorageNodes(s.Server) {
+		stores, err := target.StoreMetrics(ctx, node)
+		if err != nil {
+			return total, err
+		}
+		state := stores["state"]
+		total.Blocks += state["block_cache_hits_total"] + state["block_cache_misses_total"]
+		total.FileBlocks += state["block_cache_misses_total"]
+		total.Flushed += state["flushed_bytes_total"]
+		total.Compacted += state["compacted_bytes_total"]
+	}
+	return total, nil
+}
+
+// startProfile profiles the first storage node of e during the last round, if the configuration asks
+// for that. finish waits until the profile is written.
+func (h *Harness) startProfile(ctx context.Context, c *Comparison, e *Entry, round int) (finish func() error) {
+	nodes := target.StorageNodes(e.System.Server)
+	if h.Config.ProfileDir == "" || len(nodes) == 0 || round < c.Rounds-1 {
+		return func() error { return nil }
+	}
+	name := strings.NewReplacer(" ", "-", "/", "-", ",", "").Replace(c.Name + "-" + e.Label + ".prof")
+	save := func() error {
+		if err := wait.Sleep(ctx, c.Load.Warmup); err != nil {
+			return err
+		}
+		profile, err := target.CPUProfile(ctx, nodes[0], min(c.Load.Duration, maxProfileTime))
+		if err != nil {
+			return err
+		}
+		if err := os.MkdirAll(h.Config.ProfileDir, 0o755); err != nil {
+			return err
+		}
+		return os.WriteFile(filepath.Join(h.Config.ProfileDir, name), profile, 0o644)
+	}
+	done := make(chan error)
+	go func() { done <- save() }()
+	return func() error { return <-done }
+}
+
+// maxProfileTime limits a profile, because a round with a fixed number of calls can end early.
+const maxProfileTime = 10 * time.Second
