@@ -125,14 +125,8 @@ func (r *Repository) endsBefore(ctx context.Context, c Chain, m *Manifest) bool 
 	if err != nil {
 		return false
 	}
-	for _, s := range m.Shards {
-		for _, p := range last.End {
-			if p.FirstSlot <= s.LastSlot && s.FirstSlot <= p.LastSlot && p.Position < s.Position {
-				return true
-			}
-		}
-	}
-	return false
+	_, ahead := m.compare(last.End)
+	return ahead
 }
 
 // pruneSegments removes the segments that are older than all retained backups of their cluster, unless

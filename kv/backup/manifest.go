@@ -130,14 +130,21 @@ func (m *Manifest) Time() (t int64) {
 
 // Follows reports whether the backup has all changes up to the given positions.
 func (m *Manifest) Follows(positions []LogPosition) bool {
+	behind, _ := m.compare(positions)
+	return !behind
+}
+
+// compare reports whether the backup is behind the given positions in any slot, and whether it is ahead in any.
+func (m *Manifest) compare(positions []LogPosition) (behind, ahead bool) {
 	for _, s := range m.Shards {
 		for _, p := range positions {
-			if p.FirstSlot <= s.LastSlot && s.FirstSlot <= p.LastSlot && p.Position > s.Position {
-				return false
+			if p.FirstSlot <= s.LastSlot && s.FirstSlot <= p.LastSlot {
+				behind = behind || s.Position < p.Position
+				ahead = ahead || s.Position > p.Position
 			}
 		}
 	}
-	return true
+	return behind, ahead
 }
 
 // Size returns the total rows, uncompressed bytes and stored bytes. A block that appears several

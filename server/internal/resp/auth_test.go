@@ -135,7 +135,7 @@ func TestPreAuthBatchesAreSmall(t *testing.T) {
 	if !ok || err != nil {
 		t.Fatal(ok, err)
 	}
-	if err := c.planBatch(args); err != nil || len(c.batch.replies) != preAuthMaxArgs {
+	if err := c.planBatch(args, 0); err != nil || len(c.batch.replies) != preAuthMaxArgs {
 		t.Errorf("got a batch of %d commands and error %v, want preAuthMaxArgs commands", len(c.batch.replies), err)
 	}
 }

@@ -237,7 +237,7 @@ func (c *conn) processBatch(args [][]byte) error {
 	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // restoring a backup invalidates the session
 		c.session = graph.NewSession(backend.Timeline())
 	}
-	decodeErr := c.planBatch(args)
+	decodeErr := c.planBatch(args, backend.NowMicros())
 	ctx, end := c.server.host.TraceBatch(c.timeout.get(c.server.ctx, start), start, c.batch.replies[0].cmd.name,
 		c.net.RemoteAddr())
 	commands := len(c.batch.replies)
@@ -281,8 +281,8 @@ func (c *conn) isRetrySafe() bool {
 
 // planBatch adds buffered commands to the batch, stopping if the batch becomes full. If planBatch
 // returns a decoding error, the caller must still execute the commands added so far.
-func (c *conn) planBatch(args [][]byte) (err error) {
-	p := newPlanner(c, c.batch)
+func (c *conn) planBatch(args [][]byte, now int64) (err error) {
+	p := planner{conn: c, batch: c.batch, schema: c.batch.schema, now: now}
 	for ok := true; ok && err == nil; {
 		p.plan(args)
 		if c.batch.isFull() || p.quit || c.caller == nil && len(c.batch.replies) >= preAuthMaxArgs {

@@ -23,14 +23,6 @@ type planner struct {
 	from   int // index of the current command's first edit
 }
 
-func newPlanner(c *conn, b *batch) planner {
-	p := planner{conn: c, batch: b, schema: b.schema}
-	if backend := c.server.host.Backend(); backend != nil {
-		p.now = backend.NowMicros()
-	}
-	return p
-}
-
 // addReply queues the reply to the current command. After the batch runs, render receives the
 // results of the command's counter operations.
 func (p *planner) addReply(render replyFunc) *pendingReply {
