@@ -133,9 +133,19 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 
 ##@ Tests
 
+SHORT_TEST = $(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS)
+
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./...
+	$(SHORT_TEST) ./...
+
+# .ci/run uses these two targets instead of test. They leave out the black-box tests that test-system runs
+# with the same build flags.
+.PHONY: test-packages test-short-simulation
+test-packages:
+	$(SHORT_TEST) $$(go list ./... | grep -vxF "$$(go list $(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS))")
+test-short-simulation:
+	$(SHORT_TEST) -run '^TestSimulation$$' $(E2E_PKG)
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
