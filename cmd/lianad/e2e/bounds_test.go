@@ -39,8 +39,11 @@ type largestRun struct {
 	user    *pb.Vertex
 	want    sinktest.Data
 	calls   int
+	// firstNote is the first of the notes that the last request has changed.
+	firstNote int
 
 	sink        sinkConsumer
+	onlySink    bool
 	watched     sinktest.Data
 	resumeToken string
 	backups     string
@@ -55,6 +58,7 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 		consumer := broker.NewConsumer(t)
 		defer consumer.Close()
 		r.sink = sinkConsumer{Copy: consumer.Copy, poll: consumer.Poll}
+		r.gateway.untilCLISucceeds("backup", "create", r.backups)
 		r.addData()
 		r.removeAndRestoreData()
 	})
@@ -65,35 +69,42 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 		defer client.Close()
 		consumer := sinktest.NewStreamConsumer(client, "liana:changes")
 		r.sink = sinkConsumer{Copy: consumer.Copy, poll: consumer.Poll}
-		r.addData() // These are the largest events, and the other readers do not depend on the sink.
+		r.onlySink = true // The other readers do not depend on the sink.
+		r.addData()       // These are the largest events.
 	})
 }
 
 func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
 	tc := startClusterWithReplication(t, 2, 1, "--redis", startRedis(t).addr,
-		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig),
+		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+"\nstorage: {job_edges_per_second: 1000000}\n"),
 		"--schema", testenv.WriteFile(t, "schema.yaml", largestSchema))
 	r := &largestRun{
 		t: t, storage: tc.nodes[:2], gateway: tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon(),
 		user: &pb.Vertex{Type: "user", Id: strings.Repeat("u", graph.MaxStringID)},
 		want: sinktest.NewData(), watched: sinktest.NewData(), backups: t.TempDir(),
 	}
-	r.gateway.untilCLISucceeds("backup", "create", r.backups)
 	return r
+}
+
+func largestEdge() sinktest.Edge {
+	return sinktest.Edge{
+		Time: time.Now().UnixMicro(), Labels: strings.Split("0123456789abcdef", ""),
+		// JSON needs six bytes for a control character.
+		Properties: map[string]string{"p": strings.Repeat("\x01abcdefghi", 95)},
+	}
 }
 
 func (r *largestRun) addData() {
 	r.putLargestSchema()
 	r.incrementCounters()
-	// JSON needs six bytes for a control character.
-	edge := sinktest.Edge{
-		Time: time.Now().UnixMicro(), Properties: map[string]string{"p": strings.Repeat("\x01abcdefghi", 95)},
-	}
+	r.setCountersOverRESP()
+	edge := largestEdge()
+	edge.Labels = nil
 	r.mutate(&pb.Mutation{Op: pb.MutationOp_ADD, Time: edge.Time, Properties: edge.Properties}, &edge)
 	r.checkReaders("adds")
 
 	// These mutations are small, but each change has the old and the new properties.
-	edge.Labels = strings.Split("0123456789abcdef", "")
+	edge.Labels = largestEdge().Labels
 	r.mutate(&pb.Mutation{Op: pb.MutationOp_ADD, Labels: edge.Labels}, &edge)
 	r.checkReaders("labels")
 }
@@ -116,6 +127,7 @@ func (r *largestRun) removeAndRestoreData() {
 	r.checkReaders("unhiding")
 	r.mutate(&pb.Mutation{Op: pb.MutationOp_DELETE}, nil)
 	r.checkReaders("deletes")
+	r.streamAndRemoveByJobs()
 
 	restored := startDaemon(r.t, r.t.TempDir())
 	deletedAt := r.gateway.latestRecoverableTime(r.backups)
@@ -123,6 +135,64 @@ func (r *largestRun) removeAndRestoreData() {
 		restored.untilCLISucceeds("restore", r.backups, "--to-time", at, "--yes")
 		r.untilSuccess("restore to "+at, func(ctx context.Context) error { return checkExport(ctx, restored, want) })
 	}
+}
+
+// streamAndRemoveByJobs adds likes of other notes, so that the last restore still depends on the earlier deletes.
+// A clear and the deletion of the user then each remove more edges than one message could hold.
+func (r *largestRun) streamAndRemoveByJobs() {
+	edge := largestEdge()
+	middle := edge.Time + graph.MaxBatch/2
+	var ms []*pb.Mutation
+	for i := range graph.MaxBatch {
+		ms = append(ms, &pb.Mutation{
+			Op: pb.MutationOp_ADD, Type: "like", SrcId: r.user.Id, DstId: fmt.Sprint(graph.MaxBatch + i),
+			Time: edge.Time, Properties: edge.Properties, Labels: edge.Labels,
+		})
+		r.want.Edges[r.likeKey(graph.MaxBatch+i)] = edge
+		edge.Time++
+	}
+	r.firstNote = graph.MaxBatch
+	r.untilSuccess("StreamMutations", func(ctx context.Context) error { return r.stream(ctx, ms) })
+	r.checkReaders("streamed adds")
+
+	r.untilSuccess("clear", func(ctx context.Context) error {
+		_, err := r.gateway.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: r.user, Type: "like", Before: middle})
+		return err
+	})
+	maps.DeleteFunc(r.want.Edges, func(_ sinktest.EdgeKey, e sinktest.Edge) bool { return e.Time < middle })
+	r.checkReaders("the clear")
+
+	r.untilSuccess("delete", func(ctx context.Context) error {
+		_, err := r.gateway.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: r.user})
+		return err
+	})
+	clear(r.want.Edges)
+	r.firstNote += graph.MaxBatch / 2
+	r.checkReaders("the deletion")
+}
+
+func (r *largestRun) stream(ctx context.Context, ms []*pb.Mutation) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := r.gateway.graph.StreamMutations(ctx)
+	if err != nil {
+		return err
+	}
+	for _, batch := range fullRequests(ms) {
+		sendErr := stream.Send(&pb.StreamMutationsRequest{Mutations: batch})
+		resp, err := stream.Recv() // If the server has ended the stream, only Recv reports why.
+		if err != nil {
+			return errors.Join(sendErr, err)
+		}
+		if len(resp.Errors) > 0 {
+			return errors.New(resp.Errors[0].Message)
+		}
+	}
+	return nil
+}
+
+func (r *largestRun) likeKey(note int) sinktest.EdgeKey {
+	return sinktest.EdgeKey{Src: "user:" + r.user.Id, Type: "like", Dst: fmt.Sprint("note:", note)}
 }
 
 func (r *largestRun) untilSuccess(what string, call func(context.Context) error) {
@@ -157,7 +227,7 @@ func (r *largestRun) mutate(template *pb.Mutation, want *sinktest.Edge) {
 		m := proto.CloneOf(template)
 		m.Type, m.SrcId, m.DstId = "like", r.user.Id, fmt.Sprint(i)
 		ms[i] = m
-		key := sinktest.EdgeKey{Src: "user:" + m.SrcId, Type: "like", Dst: "note:" + m.DstId}
+		key := r.likeKey(i)
 		delete(r.want.Edges, key)
 		if want != nil {
 			r.want.Edges[key] = *want
@@ -203,13 +273,35 @@ func (r *largestRun) incrementCounters() {
 	})
 }
 
+// setCountersOverRESP sends a command that is just within the limits of 65,536 arguments and 1 MiB.
+func (r *largestRun) setCountersOverRESP() {
+	args := []string{"MSET"}
+	for i := 0; len(args)+2 <= 1<<16; i++ {
+		key := fmt.Sprintf("%018d", i)
+		if graph.SlotOfKey(key) < graph.NumSlots/4 {
+			args = append(args, key, "2")
+			r.want.Counters[key] = 2
+		}
+	}
+	client := dialRESP(r.t, r.gateway.info["resp"])
+	r.untilSuccess("MSET", func(context.Context) error {
+		reply, err := client.do(args...)
+		if err == nil && reply.text != "OK" {
+			return errors.New(reply.text)
+		}
+		return err
+	})
+}
+
 func (r *largestRun) checkReaders(after string) {
+	r.t.Log("checking the readers after", after)
+	r.sink.PollUntil(r.t, r.sink.poll, func(c *sinktest.Copy) error { return c.Equal(r.want) })
+	if r.onlySink {
+		return
+	}
 	r.untilSuccess("the watch after "+after, r.checkWatch)
 	r.untilSuccess("the ranking after "+after, r.checkRanking)
 	r.untilSuccess("the cache after "+after, r.checkCache)
-	r.untilSuccess("the sink after "+after, func(ctx context.Context) error {
-		return errors.Join(r.sink.poll(ctx), r.sink.Equal(r.want))
-	})
 	r.gateway.untilCLISucceeds("backup", "archive", r.backups, "--once")
 }
 
@@ -275,11 +367,15 @@ func (r *largestRun) checkRanking(ctx context.Context) error {
 func (r *largestRun) checkCache(ctx context.Context) error {
 	before := r.gateway.cacheMetric("redis", "hits_total", "")
 	r.calls++ // The memory tier does not have the next note.
+	id, want := r.firstNote+r.calls%100, 0
+	if _, liked := r.want.Edges[r.likeKey(id)]; liked {
+		want = 1
+	}
 	for range 2 {
 		resp, err := r.gateway.graph.CountEdges(ctx, &pb.CountEdgesRequest{
-			Vertex: note(uint64(r.calls % 100)), Type: "like", Direction: pb.Direction_IN,
+			Vertex: note(uint64(id)), Type: "like", Direction: pb.Direction_IN,
 		})
-		if want := len(r.want.Edges) / graph.MaxBatch; err != nil || int(resp.Count) != want {
+		if err != nil || int(resp.Count) != want {
 			return fmt.Errorf("got %v and error %v, want the count %d", resp, err, want)
 		}
 	}
