@@ -114,6 +114,7 @@ type Upload struct {
 	Parts         uint64     // number of staged parts
 	Digest        uint64     // UploadPart.Digest of those parts
 	LastCommitted uint64     // ID of the last upload that the shard has committed or is committing
+	NextDiscard   []byte     // key at which an aborting bulk load continues to delete its rows
 }
 
 // InProgress reports whether the upload is active.

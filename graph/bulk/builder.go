@@ -231,9 +231,10 @@ func (w *listWriter) merge(r *extsort.Record) error {
 
 func (w *listWriter) writeEdge() error {
 	w.written++
-	// The sort is stable, and entries with the same time arrive in key order.
+	// The sort is stable, and entries with the same type and time arrive in key order.
 	if x, ok := codec.ExpiryOf(w.def, w.parts.list, w.edge); ok {
-		if err := w.expiries.Add(extsort.Record{Key: extsort.Key{uint64(x.Time)}, Data: x.Key()}); err != nil {
+		r := extsort.Record{Key: extsort.Key{uint64(x.List.Type), uint64(x.Time)}, Data: x.Key()}
+		if err := w.expiries.Add(r); err != nil {
 			return err
 		}
 	}

@@ -291,12 +291,12 @@ func (s *scan) reportProgress(listsTotal uint64) {
 
 func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
 	cfg := codec.CounterConfig(v.Descriptor)
-	checkEdge := func(_ uint16, time int64, name []byte) error { return s.verifyEdgeExpiry(v, slot, time, name) }
+	checkEdge := func(key, _ []byte) error { return s.verifyEdgeExpiry(v, slot, key) }
 	checkRow := func(key, value []byte) error {
 		return counter.CheckRow(cfg, v.Snapshot, slot, key, value, s.reportFault)
 	}
 	return errors.Join(
-		codec.EdgeExpiryKeys(v.Descriptor).CheckEntries(v.Snapshot, slot, s.reportFault, checkEdge),
+		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotEdgeExpiryPrefix(slot)), checkEdge),
 		counter.CheckSlot(cfg, v.Snapshot, slot, s.reportFault),
 		dedupe.CheckSlot(codec.DedupeConfig(v.Descriptor), v.Snapshot, slot, s.reportFault),
 		kv.ForEach(v.Snapshot, kv.PrefixSpan(codec.SlotQuotaPrefix(slot)), checkRow),
@@ -305,10 +305,10 @@ func (s *scan) verifyCounterSlot(v *view.View, slot uint16) error {
 }
 
 // verifyEdgeExpiry verifies that an entry in a slot's expiry queue matches an edge, which may be hidden.
-func (s *scan) verifyEdgeExpiry(v *view.View, slot uint16, time int64, name []byte) error {
-	x, ok := codec.ParseEdgeExpiry(time, name)
+func (s *scan) verifyEdgeExpiry(v *view.View, slot uint16, key []byte) error {
+	x, ok := codec.ParseEdgeExpiryKey(key)
 	if !ok || x.Slot() != slot {
-		s.report.Faultf("slot %d: invalid edge expiry entry %x", slot, name)
+		s.report.Faultf("slot %d: invalid edge expiry entry %x", slot, key)
 		return nil
 	}
 	def, known := v.Schema.EdgeTypeByID(x.List.Type)
@@ -326,6 +326,6 @@ func (s *scan) verifyEdgeExpiry(v *view.View, slot uint16, time int64, name []by
 		}
 	}
 	s.report.Faultf("%s: the expiry queue has an entry for ID %d at %d, but no such edge expires then",
-		listName(v.Schema, x.List), x.Neighbor, time)
+		listName(v.Schema, x.List), x.Neighbor, x.Time)
 	return nil
 }

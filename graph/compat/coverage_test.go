@@ -38,7 +38,7 @@ var onlyInGoldenFile = map[string]string{
 	"CmdClearList":     "cmd clear list",
 	"CmdRaiseLevel":    "cmd raise level",
 	"CmdFanOut":        "cmd fan out",
-	"LocalFanOuts":     "fan-outs",
+	"slotFanOut":       "key fan-out",
 	"LocalLevel":       "feature level",
 	"LocalRecoveries":  "recoveries",
 	"RecSync":          "row of repairs",

@@ -28,6 +28,7 @@ const (
 	fanOutStepEdges      = 32        // what one step of a fan-out counts toward the rate limit
 	purgeKeysPerStep     = 128       // maximum lists and rows that one purge step deletes
 	purgeScansPerStep    = 8192      // maximum rows that one purge step scans
+	discardScansPerStep  = 8192      // maximum rows that one step of aborting a bulk load scans
 
 	// markDelayMargin is added to the time for which other nodes may miss a new vertex job. It covers
 	// the time until followers learn of a commit, and differences between the speeds of clocks.
@@ -99,9 +100,9 @@ func (w *jobWorker) run(ctx context.Context) {
 	}
 }
 
-// step does a little of each kind of background work on a shard: deleting the rows of dropped
-// types, one fan-out and one backfill of a derived counter, and one vertex job. It returns the number of
-// edges to charge to the rate limit, and whether work remains.
+// step does a little of each kind of background work on a shard: deleting the rows of dropped types and of an
+// aborted bulk load, one fan-out and one backfill of a derived counter, and one vertex job. It returns the
+// number of edges to charge to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {
 		return 0, false
@@ -111,7 +112,7 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		return 0, false // The replica is closed.
 	}
 	defer v.Release()
-	edges = w.purge(ctx, r, v)
+	edges = w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
 	if len(v.Backfills)+len(v.FanOuts)+len(v.Jobs) == 0 {
 		return edges, false
 	}
@@ -159,6 +160,21 @@ func (w *jobWorker) purge(ctx context.Context, r *replica.Replica, v *view.View)
 		w.log.Error("failed to delete the data of dropped types", "shard", r.ID, "error", err)
 	} else if applyStep(ctx, r, step.Encode()) {
 		return max(1, len(step.Keys))
+	}
+	return 0
+}
+
+// discardLoad deletes a batch of the rows of a bulk load that is aborting. It charges only one edge to the rate
+// limit, because the edge type rejects writes until all rows are gone.
+func (w *jobWorker) discardLoad(ctx context.Context, r *replica.Replica, v *view.View) int {
+	if v.Load == nil || v.Load.Phase != graph.UploadAborting || v.Restoring {
+		return 0
+	}
+	step, err := v.NextDiscard(discardScansPerStep)
+	if err != nil {
+		w.log.Error("failed to delete the data of an aborted bulk load", "shard", r.ID, "error", err)
+	} else if applyStep(ctx, r, step.Encode()) {
+		return 1
 	}
 	return 0
 }

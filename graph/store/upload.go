@@ -264,6 +264,9 @@ func (u *Uploader) finish(ctx context.Context, id graph.UploadID, committed bool
 			} else {
 				err = u.step(ctx, s, abort)
 			}
+			if err == nil && s.Phase == graph.UploadAborting {
+				err = wait.Sleep(ctx, uploadPollInterval) // The shard's jobWorker is deleting the rows.
+			}
 		}
 		return err
 	})

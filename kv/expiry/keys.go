@@ -20,7 +20,7 @@ import (
 // Keys locates the queues of the slots in [FirstSlot, EndSlot).
 type Keys struct {
 	// Prefix appends the key prefix of a slot's queue to dst. Prefixes must ascend with the slot, and
-	// must not end in 0xff. No other row may have such a prefix.
+	// must not consist only of 0xff. No other row may have such a prefix.
 	Prefix             func(dst []byte, slot uint16) []byte
 	FirstSlot, EndSlot uint16
 }
@@ -39,6 +39,9 @@ func (k Keys) appendKey(dst []byte, slot uint16, time int64, name ...[]byte) []b
 // appendEnd appends the first key after the queue of slot.
 func (k Keys) appendEnd(dst []byte, slot uint16) []byte {
 	dst = k.Prefix(dst, slot)
+	for dst[len(dst)-1] == 0xff {
+		dst = dst[:len(dst)-1]
+	}
 	dst[len(dst)-1]++
 	return dst
 }

@@ -2,6 +2,7 @@ package expiry
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -31,10 +32,6 @@ type EntryFunc func(slot uint16, time int64, name []byte) error
 // storage read when no entry is due, and lets scans skip the tombstones of removed entries. A Queue
 // is not safe for concurrent use.
 type Queue struct {
-	// Hidden, if non-nil, selects stored entries that CleanUp and Sweep treat as absent. The bounds ignore
-	// such entries, so the Queue must be reopened when one stops being hidden.
-	Hidden func(name []byte) bool
-
 	keys    Keys
 	view    kv.Reader
 	expired EntryFunc
@@ -61,15 +58,20 @@ func Open(keys Keys, view kv.Reader, expired EntryFunc) (*Queue, error) {
 		return nil, fmt.Errorf("the key prefix is nil or the slot range [%d, %d) is empty",
 			keys.FirstSlot, keys.EndSlot)
 	}
-	q := &Queue{
-		keys: keys, view: view, expired: expired,
-		pending: btree.NewG(treeDegree, func(a, b write) bool { return bytes.Compare(a.key, b.key) < 0 }),
-		bounds:  slices.Repeat([]int64{Never}, int(keys.EndSlot-keys.FirstSlot)),
-	}
+	q := New(keys, view, expired)
 	if err := q.loadBounds(); err != nil {
 		return nil, fmt.Errorf("load the expiry queue: %w", err)
 	}
 	return q, nil
+}
+
+// New is like Open for valid keys under which view has no entries. It reads nothing.
+func New(keys Keys, view kv.Reader, expired EntryFunc) *Queue {
+	return &Queue{
+		keys: keys, view: view, expired: expired,
+		pending: btree.NewG(treeDegree, func(a, b write) bool { return bytes.Compare(a.key, b.key) < 0 }),
+		bounds:  slices.Repeat([]int64{Never}, int(keys.EndSlot-keys.FirstSlot)),
+	}
 }
 
 // loadBounds sets q.bounds to the time of each slot's oldest entry. It uses one iterator for all
@@ -126,7 +128,13 @@ func (q *Queue) CleanUp(slot uint16, until int64, limit int) error {
 // Sweep removes up to limit entries whose time is at most until, and returns their number. It starts
 // with the slot that has the oldest entry.
 func (q *Queue) Sweep(until int64, limit int) (removed int, err error) {
-	for removed < limit && err == nil {
+	return SweepAll([]*Queue{q}, until, limit)
+}
+
+// SweepAll is like Queue.Sweep for the slots of several queues. In a tie, the earlier queue goes first.
+func SweepAll(queues []*Queue, until int64, limit int) (removed int, err error) {
+	for len(queues) > 0 && removed < limit && err == nil {
+		q := slices.MinFunc(queues, func(a, b *Queue) int { return cmp.Compare(a.Next(), b.Next()) })
 		bound := q.Next()
 		if bound > until || bound == Never {
 			break
@@ -216,9 +224,6 @@ func (q *Queue) scanView(n int, until int64) (found [][]byte, err error) {
 			return nil, errShortKey(it.Key())
 		}
 		due := q.scannedTime(it.Key()) <= until
-		if due && q.Hidden != nil && q.Hidden(it.Key()[len(q.lower):]) {
-			continue
-		}
 		if found = append(found, bytes.Clone(it.Key())); len(found) == n || !due {
 			break
 		}

@@ -35,7 +35,7 @@
 //	counter row        vertex | 0x20
 //	string ID          vertex | 0x21
 //	vertex mark        slot [2] | 0xFFFD | vertex type [2] | vertex ID [8]
-//	per-slot rows      slot [2] | 0xFFFE | kind [1] | expiry queue entry, request ID, quota, tombstone or receipt
+//	per-slot rows      slot [2] | 0xFFFE | kind [1] | suffix (see AppendSlotRowPrefix)
 //	free-form counter  slot [2] | 0xFFFF | key
 //	shard-local row    0xFFF0 | shard [4] | family [1] | suffix (see LocalPrefix)
 //	catalog row        0xFFF1 | see package catalog

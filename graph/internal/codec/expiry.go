@@ -2,16 +2,19 @@ package codec
 
 import (
 	"encoding/binary"
+	"maps"
+	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/expiry"
 )
 
-// EdgeExpiry is the entry of an edge in the expiry queue of its source's slot. The entry's name follows
-// the time in this key:
+// EdgeExpiry is the entry of an edge in the expiry queue of its type and its source's slot. The entry's name
+// follows the time in this key:
 //
-//	slot [2] | TypeDedupe [2] | slotEdgeExpiry [1] | time [8] | list head key | neighbor [8]
+//	slot [2] | TypeDedupe [2] | slotEdgeExpiry [1] | edge type [2] | time [8] | list head key | neighbor [8]
 type EdgeExpiry struct {
 	Time     int64         // Unix microseconds
 	List     graph.ListKey // the visible forward list, even while the edge is hidden
@@ -19,12 +22,43 @@ type EdgeExpiry struct {
 }
 
 const (
-	expiryPrefixSize   = 2 + 2 + 1
+	expiryPrefixSize   = kindPrefixSize + 2
 	edgeExpiryNameSize = HeadSize + 8
 )
 
-// EdgeExpiryKeys returns the key layout and slot range of the expiry queue of a shard's edges.
-func EdgeExpiryKeys(own *graph.ShardDescriptor) expiry.Keys { return expiryKeys(own, slotEdgeExpiry) }
+// SlotEdgeExpiryPrefix returns the key prefix of the expiry queues of all edge types in a slot.
+func SlotEdgeExpiryPrefix(slot uint16) []byte {
+	return append(AppendSlotRowPrefix(nil, slot), slotEdgeExpiry)
+}
+
+func appendEdgeExpiryPrefix(b []byte, slot uint16, t graph.EdgeType) []byte {
+	return binary.BigEndian.AppendUint16(append(AppendSlotRowPrefix(b, slot), slotEdgeExpiry), uint16(t))
+}
+
+func queueType(key []byte) graph.EdgeType {
+	return graph.EdgeType(binary.BigEndian.Uint16(key[kindPrefixSize:]))
+}
+
+// EdgeExpiryKeys returns the key layout and slot range of a shard's expiry queue for one edge type.
+func EdgeExpiryKeys(own *graph.ShardDescriptor, t graph.EdgeType) expiry.Keys {
+	keys := expiryKeys(own, slotEdgeExpiry)
+	keys.Prefix = func(b []byte, slot uint16) []byte { return appendEdgeExpiryPrefix(b, slot, t) }
+	return keys
+}
+
+// ExpiringTypes returns the edge types whose expiry queues in a shard are not empty, in ascending order.
+func ExpiringTypes(r kv.Reader, own *graph.ShardDescriptor) ([]graph.EdgeType, error) {
+	types := map[graph.EdgeType]bool{}
+	err := visitSlotRows(r, own, slotEdgeExpiry, func(it kv.Iterator) (bool, error) {
+		key := it.Key()
+		if len(key) < expiryPrefixSize {
+			return false, kv.Corruptionf("expiry queue key %x is too short", key)
+		}
+		types[queueType(key)] = true
+		return it.SeekGE(kv.PrefixSpan(key[:expiryPrefixSize]).Upper), nil
+	})
+	return slices.Sorted(maps.Keys(types)), err
+}
 
 // ExpiryOf returns the entry for e, which is stored in l. It returns false if e does not expire or is an
 // inverse edge.
@@ -47,7 +81,7 @@ func (x EdgeExpiry) Name() []byte {
 
 // Key returns the key of the entry's row.
 func (x EdgeExpiry) Key() []byte {
-	prefix := append(AppendSlotRowPrefix(nil, x.Slot()), slotEdgeExpiry)
+	prefix := appendEdgeExpiryPrefix(nil, x.Slot(), x.List.Type)
 	return append(binary.BigEndian.AppendUint64(prefix, uint64(x.Time)), x.Name()...)
 }
 
@@ -66,5 +100,6 @@ func ParseEdgeExpiryKey(key []byte) (EdgeExpiry, bool) {
 		binary.BigEndian.Uint16(key[2:]) != TypeDedupe || key[4] != slotEdgeExpiry {
 		return EdgeExpiry{}, false
 	}
-	return ParseEdgeExpiry(int64(binary.BigEndian.Uint64(key[expiryPrefixSize:])), key[expiryPrefixSize+8:])
+	x, ok := ParseEdgeExpiry(int64(binary.BigEndian.Uint64(key[expiryPrefixSize:])), key[expiryPrefixSize+8:])
+	return x, ok && x.List.Type == queueType(key)
 }

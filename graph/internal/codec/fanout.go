@@ -2,15 +2,33 @@ package codec
 
 import (
 	"cmp"
+	"encoding/binary"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 )
 
 // FanOutKey names a derived counter and a vertex whose edge count is part of it.
 type FanOutKey struct {
 	Counter DerivedName
 	Vertex  graph.Vertex
+}
+
+// RowKey returns the key of the row that holds the FanOut.
+//
+//	slot [2] | TypeDedupe [2] | slotFanOut [1] | vertex ID [8] | edge type Over [2] | metric [2]
+func (k FanOutKey) RowKey() []byte {
+	b := append(AppendSlotRowPrefix(nil, uint16(graph.SlotOf(k.Vertex))), slotFanOut)
+	b = binary.BigEndian.AppendUint64(b, k.Vertex.ID)
+	b = binary.BigEndian.AppendUint16(b, uint16(k.Counter.Over))
+	return binary.BigEndian.AppendUint16(b, uint16(k.Counter.Metric))
+}
+
+func (k FanOutKey) compare(other FanOutKey) int {
+	// The edge type Over determines the types of both vertices.
+	return cmp.Or(cmp.Compare(k.Vertex.ID, other.Vertex.ID), cmp.Compare(k.Counter.Over, other.Counter.Over),
+		cmp.Compare(k.Counter.Metric, other.Counter.Metric))
 }
 
 // EncodeFanOutStep returns the command that continues a FanOut. It has no effect if there is none.
@@ -37,12 +55,7 @@ type FanOuts []FanOut
 
 // Search returns the index at which the fan-out with the given key is or belongs.
 func (fs FanOuts) Search(key FanOutKey) (index int, found bool) {
-	return slices.BinarySearchFunc(fs, key, func(f FanOut, b FanOutKey) int {
-		a := f.Key
-		// The edge type Over determines the types of both vertices.
-		return cmp.Or(cmp.Compare(a.Vertex.ID, b.Vertex.ID), cmp.Compare(a.Counter.Over, b.Counter.Over),
-			cmp.Compare(a.Counter.Metric, b.Counter.Metric))
-	})
+	return slices.BinarySearchFunc(fs, key, func(f FanOut, key FanOutKey) int { return f.Key.compare(key) })
 }
 
 // Get returns the fan-out with the given key. If there is none, the result owes nothing.
@@ -56,7 +69,19 @@ func (fs FanOuts) Get(key FanOutKey) (_ FanOut, found bool) {
 const fanOutVersion = 1
 
 // Encode returns the encoded row value.
-func (fs FanOuts) Encode() []byte { return encode(fanOutVersion, fs) }
+func (f FanOut) Encode() []byte { return encode(fanOutVersion, f) }
 
-// DecodeFanOuts decodes a row written by FanOuts.Encode.
-func DecodeFanOuts(row []byte) (FanOuts, error) { return decodeRow[FanOuts](fanOutVersion, row) }
+// ReadFanOuts returns the stored fan-outs of a shard's slots.
+func ReadFanOuts(r kv.Reader, own *graph.ShardDescriptor) (fs FanOuts, err error) {
+	err = visitSlotRows(r, own, slotFanOut, func(it kv.Iterator) (bool, error) {
+		row, err := it.Value()
+		if err != nil {
+			return false, err
+		}
+		f, err := decodeRow[FanOut](fanOutVersion, row)
+		fs = append(fs, f)
+		return it.Next(), err
+	})
+	slices.SortFunc(fs, func(a, b FanOut) int { return a.Key.compare(b.Key) })
+	return fs, err
+}

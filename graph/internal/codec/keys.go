@@ -30,7 +30,6 @@ const (
 	LocalLevel       = 'v' // feature level; absent at graph.FirstFeatureLevel
 	LocalRetention   = 'h' // LogRetention
 	LocalBackfills   = 'k' // BackfillCursors
-	LocalFanOuts     = 'u' // FanOuts
 	LocalPurge       = 'g' // Purge
 	LocalLoad        = 'l' // UploadState of the current or last bulk load
 	LocalRestore     = 'x' // UploadState of the current or last restore
@@ -46,7 +45,7 @@ const (
 // a hash slot.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
-	LocalPurge, LocalLoad, LocalWriters, LocalLevel, LocalFanOuts,
+	LocalPurge, LocalLoad, LocalWriters, LocalLevel,
 	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreams,
 }
 

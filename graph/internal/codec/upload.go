@@ -17,8 +17,9 @@ const (
 	UploadOpStage            // stages one part
 	UploadOpPrepare          // promises not to abort
 	UploadOpCommit           // commits, or continues to do so
-	UploadOpAbort            // aborts, or continues to do so
+	UploadOpAbort            // aborts, or starts to do so
 	UploadOpRelease          // makes the upload inactive
+	UploadOpDiscard          // deletes some rows of a bulk load that is aborting
 )
 
 // UploadCommand is one step of an upload. Retrying it is safe. Its result is a DeliverResult whose
@@ -35,14 +36,15 @@ type UploadCommand struct {
 	// FeatureLevel is the highest level whose formats the rows may use. UploadOpBegin raises the shard to it.
 	FeatureLevel uint32
 
-	Part graph.UploadPart // for UploadOpStage
+	Part  graph.UploadPart // for UploadOpStage
+	Until []byte           // for UploadOpDiscard: the key before which it stops
 }
 
 // Encode returns the command encoded for the Raft log.
 func (c UploadCommand) Encode() []byte { return encode(CmdUpload, c) }
 
 func (c UploadCommand) validate() error {
-	if c.Op > UploadOpRelease || c.Kind != graph.UploadRestore && c.Kind != graph.UploadLoad {
+	if c.Op > UploadOpDiscard || c.Kind != graph.UploadRestore && c.Kind != graph.UploadLoad {
 		return kv.Corruptionf("upload command has an unknown operation %d or kind %d", c.Op, c.Kind)
 	}
 	return nil
@@ -76,11 +78,10 @@ type RestoreProgress struct {
 // LoadProgress is the part of an UploadState that only bulk loads use.
 type LoadProgress struct {
 	FencePosition graph.Position // the shard's position when it was fenced
-	NextSlot      uint16         // first slot whose staged rows an abort has not deleted yet, or one past the last
 	Totals        Totals         // edges in the staged parts
 }
 
-const uploadVersion = 3
+const uploadVersion = 4
 
 // Encode returns the encoded row value.
 func (s UploadState) Encode() []byte { return encode(uploadVersion, s) }

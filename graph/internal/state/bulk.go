@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -10,11 +11,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
 )
-
-// abortStepSlots is the number of slots that one command clears when a bulk load is aborted. The
-// limit counts slots instead of rows, because replicas may divide a list into different pages. A
-// limit on rows would make them stop at different points.
-const abortStepSlots = 4
 
 // bulkLoader is the uploadTarget of bulk loads. See graph.UploadLoad.
 //
@@ -33,7 +29,7 @@ type bulkLoader struct {
 	newTrees   []graph.ListKey // ingested inverse lists that have several pages
 	clearing   []kv.Span       // ranges from which to delete the ingested rows
 	staleCache bool            // cached pages of the edge type are out of date
-	released   bool            // the expiry queue must be reopened, because it no longer hides the loaded edges
+	released   bool            // the expiry queues must be reopened, so that they include the loaded edges
 }
 
 func (bl *bulkLoader) load() error {
@@ -128,7 +124,7 @@ func (bl *bulkLoader) begin(cmd *codec.UploadCommand) (rejected string) {
 		return "another bulk load is in progress; wait for it or run `liana import abort`"
 	}
 	bl.reset(cmd, graph.UploadDraining, bl.meta.clock.Now)
-	bl.Load = codec.LoadProgress{FencePosition: bl.log.pos, NextSlot: uint16(bl.meta.own.First)}
+	bl.Load = codec.LoadProgress{FencePosition: bl.log.pos}
 	bl.meta.bulk = bl.shared()
 	return ""
 }
@@ -177,20 +173,40 @@ func (bl *bulkLoader) commit() {
 	bl.log.leaveGap(bl.meta.own, bl.meta.clock.Now) // The change log has no records of the loaded edges.
 }
 
+// abortStep leaves the staged rows to discard.
 func (bl *bulkLoader) abortStep() {
-	mayHaveRows := bl.Parts > 0 || bl.Phase == graph.UploadAborting // See abortIfPartsMayBeLost.
-	bl.setPhase(graph.UploadAborted)
-	if !mayHaveRows {
+	switch {
+	case bl.Phase == graph.UploadAborting: // There may be rows even without parts; see abortIfPartsMayBeLost.
+	case bl.Parts > 0:
+		bl.setPhase(graph.UploadAborting)
+	default:
+		bl.setPhase(graph.UploadAborted)
+	}
+}
+
+// discard deletes the staged rows before the given key, and ignores a step that it has already taken.
+//
+// The staged rows lie between those of other types, so a step must also limit the rows that it passes over.
+// Replicas cannot agree on that number, because they differ in their pages and in what they have written. The
+// leader therefore chooses the key; see View.NextDiscard.
+func (bl *bulkLoader) discard(until []byte) {
+	span := codec.DataSpan(bl.meta.own)
+	if len(bl.NextDiscard) > 0 {
+		span.Lower = bl.NextDiscard
+	}
+	if bytes.Compare(until, span.Lower) <= 0 {
 		return
 	}
-	first := graph.Slot(bl.Load.NextSlot)
-	slots := graph.ShardDescriptor{First: first, Last: min(first+abortStepSlots-1, bl.meta.own.Last)}
-	bl.clearing, bl.newTrees = append(bl.clearing, codec.DataSpan(&slots)), nil
-	if bl.Load.NextSlot = uint16(slots.Last + 1); slots.Last < bl.meta.own.Last {
-		bl.Phase = graph.UploadAborting
+	if bytes.Compare(until, span.Upper) < 0 {
+		span.Upper = bytes.Clone(until)
 	} else {
+		bl.setPhase(graph.UploadAborted)
 		bl.staleCache = true
 	}
+	bl.NextDiscard = span.Upper
+	bl.clearing = append(bl.clearing, span)
+	bl.newTrees = nil
+	bl.dirty = true
 }
 
 func (bl *bulkLoader) write(b kv.Batch) (err error) {

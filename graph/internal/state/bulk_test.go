@@ -18,6 +18,21 @@ func (s *testCluster) loadStep(op codec.UploadOp, part graph.UploadPart) (reject
 	return s.apply(s.machines[0], true, cmd.Encode())[0].(codec.DeliverResult).Rejected
 }
 
+// nextDiscard plans a step of an aborting load, as the shard's leader does.
+func (s *testCluster) nextDiscard(shard uint32, rows int) codec.UploadCommand {
+	step, err := s.machines[shard].Views().Peek().NextDiscard(rows)
+	graphtest.Must(s.t, err)
+	return step
+}
+
+// abortLoad aborts the load in shard 0 and deletes its rows.
+func (s *testCluster) abortLoad() {
+	s.loadStep(codec.UploadOpAbort, graph.UploadPart{})
+	for s.machines[0].Applied().Load.Phase < graph.UploadAborted {
+		s.apply(s.machines[0], true, s.nextDiscard(0, 1).Encode())
+	}
+}
+
 // onlyPart returns the part that loads one like into a cluster with a single shard.
 func (s *testCluster) onlyPart(user, note uint64) (part graph.UploadPart) {
 	b := bulk.NewBuilder(bulk.Config{
@@ -54,9 +69,7 @@ func newClusterWithLostPart(t *testing.T, recovery ...byte) *testCluster {
 
 func TestAbortDeletesPartLostInRecovery(t *testing.T) {
 	s := newClusterWithLostPart(t, codec.CmdRecover)
-	for s.machines[0].Applied().Load.Phase < graph.UploadAborted {
-		s.loadStep(codec.UploadOpAbort, graph.UploadPart{})
-	}
+	s.abortLoad()
 	s.loadStep(codec.UploadOpRelease, graph.UploadPart{})
 	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 0 || err != nil {
 		t.Errorf("got %d likes and error %v after the abort, want none", n, err)

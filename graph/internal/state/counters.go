@@ -18,7 +18,7 @@ import (
 const maxExpiredRows = 256
 
 // counterSet applies counter commands and logs their changes. It also holds the request IDs, writers
-// and quota usage of all writes, and the expiry queue of edges.
+// and quota usage of all writes, and the expiry queues of edges.
 type counterSet struct {
 	store       kv.Reader
 	requestRows kv.Reader // like store, but for request IDs
@@ -28,14 +28,14 @@ type counterSet struct {
 	log         *changeLog
 	work        *workBudget
 
-	state     *counter.State     // nil until the shard owns slots
-	requests  *dedupe.Table      // nil if state is nil
-	edgeQueue *expiry.Queue      // nil if state is nil
-	changed   []changedCounter   // counters that the current entry has changed; may contain duplicates
-	entries   uint64             // number of entries applied; lets finishEntry skip duplicates in changed
-	dueEdges  []codec.EdgeExpiry // entries that the current sweep has removed
-	keyBuf    []byte
-	dedupeBuf []byte
+	state      *counter.State     // nil until the shard owns slots
+	requests   *dedupe.Table      // nil if state is nil
+	edgeQueues *edgeQueues        // nil if state is nil
+	changed    []changedCounter   // counters that the current entry has changed; may contain duplicates
+	entries    uint64             // number of entries applied; lets finishEntry skip duplicates in changed
+	dueEdges   []codec.EdgeExpiry // entries that the current sweep has removed
+	keyBuf     []byte
+	dedupeBuf  []byte
 }
 
 // changedCounter is a counter that a command changed, with its value before that command.
@@ -51,10 +51,9 @@ func (cs *counterSet) open() (err error) {
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}
-	if cs.edgeQueue, err = expiry.Open(codec.EdgeExpiryKeys(cs.meta.own), cs.store, cs.collectDue); err != nil {
+	if cs.edgeQueues, err = openEdgeQueues(cs.store, cs.meta, cs.collectDue); err != nil {
 		return fmt.Errorf("open expiring edges: %w", err)
 	}
-	cs.edgeQueue.Hidden = cs.isLoading
 	if cs.requests, err = dedupe.Open(codec.DedupeConfig(cs.meta.own), cs.requestRows); err != nil {
 		return fmt.Errorf("open request IDs and writers: %w", err)
 	}
@@ -65,7 +64,7 @@ func (cs *counterSet) write(b kv.Batch) error {
 	if cs.state == nil {
 		return nil
 	}
-	return errors.Join(cs.state.WriteBatch(b), cs.requests.WriteBatch(b), cs.edgeQueue.WriteBatch(b))
+	return errors.Join(cs.state.WriteBatch(b), cs.requests.WriteBatch(b), cs.edgeQueues.write(b))
 }
 
 // pendingRows returns the number of rows that the next batch will write.
@@ -73,13 +72,13 @@ func (cs *counterSet) pendingRows() int {
 	if cs.state == nil {
 		return 0
 	}
-	return cs.state.PendingRows() + cs.requests.PendingRows() + cs.edgeQueue.PendingRows()
+	return cs.state.PendingRows() + cs.requests.PendingRows() + cs.edgeQueues.pendingRows()
 }
 
 func (cs *counterSet) committed() {
 	if cs.state != nil {
 		cs.state.BatchCommitted(cs.store)
-		cs.edgeQueue.BatchCommitted(cs.store)
+		cs.edgeQueues.committed()
 		cs.requests.BatchCommitted(cs.requestRows)
 	}
 }
@@ -254,7 +253,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 // sweep removes due entries from each queue. The caller must delete the edges in cs.dueEdges.
 func (cs *counterSet) sweep(skipEdges bool) (res codec.ExpireResult, err error) {
 	if !skipEdges {
-		_, err = cs.edgeQueue.Sweep(cs.meta.clock.Now, maxExpiredRows)
+		_, err = expiry.SweepAll(cs.edgeQueues.active(), cs.meta.clock.Now, maxExpiredRows)
 	}
 	counters, countersErr := cs.state.Sweep(cs.meta.clock.Now, maxExpiredRows)
 	requests, requestsErr := cs.requests.Sweep(cs.meta.clock, maxExpiredRows)

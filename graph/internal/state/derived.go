@@ -55,14 +55,11 @@ func inList(v graph.Vertex, t graph.EdgeType) graph.ListKey {
 }
 
 func (dc *derivedCounters) load() error {
-	if err := loadRow(dc.rows, codec.LocalFanOuts, &dc.fanOuts.list, codec.DecodeFanOuts); err != nil {
-		return err
-	}
 	return loadRow(dc.rows, codec.LocalBackfills, &dc.backfills, codec.DecodeBackfills)
 }
 
 func (dc *derivedCounters) write(b kv.Batch) error {
-	if err := dc.fanOuts.write(b, dc.rows); err != nil {
+	if err := dc.fanOuts.write(b); err != nil {
 		return err
 	}
 	if !dc.backfillsDirty {
@@ -77,8 +74,8 @@ func (dc *derivedCounters) write(b kv.Batch) error {
 
 // split returns the state for the new shard of a split. Keys are ordered by slot, so both
 // shards can continue from the same backfill cursors.
-func (dc *derivedCounters) split(child shardRows, at graph.Slot) *derivedCounters {
-	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true, fanOuts: dc.fanOuts.split(at)}
+func (dc *derivedCounters) split(child shardRows) *derivedCounters {
+	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
 }
 
 // edgeChanged updates the derived counters after an edge from neighbor was added to list l (delta 1) or

@@ -24,12 +24,11 @@ func (ew *edgeWriter) moveExpiry(f forwardEdge, from, to int64) {
 	if from == to {
 		return
 	}
-	queue, x := ew.counters.edgeQueue, codec.EdgeExpiry{List: f.list(), Neighbor: f.dst}
 	if from != 0 {
-		queue.Remove(x.Slot(), from, x.Name())
+		ew.counters.edgeQueues.remove(codec.EdgeExpiry{Time: from, List: f.list(), Neighbor: f.dst})
 	}
 	if to != 0 {
-		queue.Add(x.Slot(), to, x.Name())
+		ew.counters.edgeQueues.add(codec.EdgeExpiry{Time: to, List: f.list(), Neighbor: f.dst})
 	}
 }
 
@@ -42,13 +41,6 @@ func (cs *counterSet) collectDue(_ uint16, time int64, name []byte) error {
 	}
 	cs.dueEdges = append(cs.dueEdges, x)
 	return nil
-}
-
-// isLoading reports whether a queue entry belongs to a bulk load that has not been released. Such an
-// edge must wait, because other shards may not have its inverse yet.
-func (cs *counterSet) isLoading(name []byte) bool {
-	x, ok := codec.ParseEdgeExpiry(0, name)
-	return ok && cs.meta.bulk.Fences(x.List.Type)
 }
 
 func (m *Machine) applyExpire(body []byte) (codec.ExpireResult, error) {
@@ -71,7 +63,7 @@ func (ew *edgeWriter) expireDue() (finished bool, err error) {
 	finished = true
 	for i, x := range ew.counters.dueEdges {
 		if !ew.work.allows(i) {
-			ew.counters.edgeQueue.Add(x.Slot(), x.Time, x.Name())
+			ew.counters.edgeQueues.add(x)
 			finished = false
 			continue
 		}
@@ -88,7 +80,7 @@ func (ew *edgeWriter) expireDue() (finished bool, err error) {
 }
 
 func (ew *edgeWriter) mayBeOverdue(f forwardEdge) bool {
-	return ew.counters.edgeQueue.MayBeDue(uint16(graph.SlotOf(f.list().Vertex)), ew.meta.clock.Now)
+	return ew.counters.edgeQueues.mayBeDue(f.def.ID, uint16(graph.SlotOf(f.list().Vertex)))
 }
 
 func (ew *edgeWriter) isOverdue(expireAt int64) bool {
@@ -122,7 +114,7 @@ func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
 		if !ew.work.allows(sweeps) {
 			return false, errPostponed
 		}
-		due, err := ew.counters.edgeQueue.SweepSlot(slot, ew.meta.clock.Now, maxExpiredRows)
+		due, err := ew.counters.edgeQueues.sweepSlot(slot)
 		if err != nil || due == 0 {
 			return false, err
 		}
@@ -137,7 +129,7 @@ func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
 // after all lists have been replaced. A hidden edge is rebuilt without its properties, so it takes its
 // expiry time from its entry.
 func (m *Machine) ReconcileExpiry(key graph.ListKey) error {
-	slot, keys := uint16(graph.SlotOf(key.Vertex)), codec.EdgeExpiryKeys(m.meta.own)
+	slot, keys := uint16(graph.SlotOf(key.Vertex)), codec.EdgeExpiryKeys(m.meta.own, key.Type)
 	return keys.CheckEntries(m.cfg.Store, slot, func(error) {}, func(_ uint16, time int64, name []byte) error {
 		x, ok := codec.ParseEdgeExpiry(time, name)
 		if !ok || x.List != key.WithDir(graph.Out) {

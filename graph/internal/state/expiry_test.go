@@ -193,10 +193,7 @@ func TestLoadedEdgesExpireAfterRelease(t *testing.T) {
 func TestAbortDeletesQueueEntriesOfLoad(t *testing.T) {
 	s := newTestCluster(t, 1)
 	s.loadLikes(10)
-	abort := codec.UploadCommand{Op: codec.UploadOpAbort, UploadID: loadID(1)}.Encode()
-	for s.machines[0].Applied().Load.Phase < graph.UploadAborted {
-		s.apply(s.machines[0], true, slices.Repeat([][]byte{abort}, 64)...)
-	}
+	s.abortLoad()
 	s.loadStep(codec.UploadOpRelease, graph.UploadPart{})
 	s.wantEdgesAndEntries(0, 0)
 }

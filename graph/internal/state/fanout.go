@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -14,11 +15,19 @@ import (
 //
 // Invariant: after every command, each owner has been sent the vertex's edge count minus FanOut.Owed.
 
-// fanOutSet holds the unfinished fan-outs of a shard.
+// fanOutSet holds the unfinished fan-outs of a shard. Each has a row in the slot of its vertex, so a batch writes
+// only those that have changed, and a split moves none.
 type fanOutSet struct {
 	list    codec.FanOuts
 	private bool // no view refers to list
-	dirty   bool
+	dirty   map[codec.FanOutKey]bool
+}
+
+// load reads the fan-outs of the shard's slots. There must be no unwritten changes.
+func (s *fanOutSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
+	list, err := codec.ReadFanOuts(r, own)
+	*s = fanOutSet{list: list}
+	return err
 }
 
 // share returns the fan-outs for a view.
@@ -27,16 +36,19 @@ func (s *fanOutSet) share() codec.FanOuts {
 	return s.list
 }
 
-func (s *fanOutSet) beginChange() {
+func (s *fanOutSet) beginChange(key codec.FanOutKey) {
 	if !s.private {
 		s.list = slices.Clone(s.list)
 	}
 	s.private = true
-	s.dirty = true
+	if s.dirty == nil {
+		s.dirty = map[codec.FanOutKey]bool{}
+	}
+	s.dirty[key] = true
 }
 
 func (s *fanOutSet) put(f codec.FanOut) {
-	s.beginChange()
+	s.beginChange(f.Key)
 	if i, found := s.list.Search(f.Key); found {
 		s.list[i] = f
 	} else {
@@ -46,34 +58,21 @@ func (s *fanOutSet) put(f codec.FanOut) {
 
 func (s *fanOutSet) remove(key codec.FanOutKey) {
 	if i, found := s.list.Search(key); found {
-		s.beginChange()
+		s.beginChange(key)
 		s.list = slices.Delete(s.list, i, i+1)
 	}
 }
 
-// split removes and returns the fan-outs of the slots from at on.
-func (s *fanOutSet) split(at graph.Slot) fanOutSet {
-	parent, child := fanOutSet{dirty: true}, fanOutSet{dirty: true}
-	for _, f := range s.list {
-		if graph.SlotOf(f.Key.Vertex) < at {
-			parent.list = append(parent.list, f)
+func (s *fanOutSet) write(b kv.Batch) (err error) {
+	for key := range s.dirty { // any order: the keys are distinct
+		if f, found := s.list.Get(key); found {
+			err = cmp.Or(err, b.Set(key.RowKey(), f.Encode()))
 		} else {
-			child.list = append(child.list, f)
+			err = cmp.Or(err, b.Delete(key.RowKey()))
 		}
 	}
-	*s = parent
-	return child
-}
-
-func (s *fanOutSet) write(b kv.Batch, rows shardRows) error {
-	if !s.dirty {
-		return nil
-	}
-	s.dirty = false
-	if len(s.list) == 0 {
-		return b.Delete(rows.key(codec.LocalFanOuts))
-	}
-	return b.Set(rows.key(codec.LocalFanOuts), s.list.Encode())
+	clear(s.dirty)
+	return err
 }
 
 func (s summand) key() codec.FanOutKey {

@@ -159,7 +159,9 @@ func TestFormatsMatchGolden(t *testing.T) {
 		Counter: codec.DerivedName{Vertex: 1, Metric: 2, Over: 4}, Vertex: graph.Vertex{Type: 2, ID: 7},
 	}
 	line("cmd fan out", codec.EncodeFanOutStep(fanOut))
-	line("fan-outs", codec.FanOuts{{Key: fanOut, Cursor: 300, Current: -1, Next: 5}}.Encode())
+	line("key fan-out", fanOut.RowKey())
+	line("fan-out", codec.FanOut{Key: fanOut, Cursor: 300, Current: -1, Next: 5}.Encode())
+	line("cmd discard", codec.UploadCommand{Op: codec.UploadOpDiscard, UploadID: loadID(1), Until: []byte{7}}.Encode())
 	line("cmd raise level", codec.EncodeRaiseLevel(2))
 	line("feature level", codec.EncodeFeatureLevel(2))
 	line("recoveries", codec.EncodeRecoveries(300))
@@ -225,13 +227,13 @@ func sampleUploadState() codec.UploadState {
 	return codec.UploadState{
 		Upload: graph.Upload{
 			UploadID: restoreID(2), Phase: graph.UploadCommitting, Active: true, Types: []graph.EdgeType{3, 4},
-			Source: 5, Time: 6, Parts: 7, Digest: 8, LastCommitted: 9,
+			Source: 5, Time: 6, Parts: 7, Digest: 8, LastCommitted: 9, NextDiscard: []byte("d"),
 		},
 		Restore: codec.RestoreProgress{
 			Epoch: 10, Position: 11, Schema: []byte("s"), LastKey: []byte("k"), LastActive: 12,
 		},
 		Load: codec.LoadProgress{
-			FencePosition: 13, NextSlot: graph.NumSlots, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
+			FencePosition: 13, Totals: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}},
 		},
 	}
 }

@@ -178,7 +178,7 @@ func (ls *listSet) count(key graph.ListKey) (uint64, error) {
 	return l.w.Count(), nil
 }
 
-// openEmpty replaces a list with an empty one. It does not decode the stored pages, which may be corrupt.
+// openEmpty replaces a list with an empty one. It does not read the stored pages, which may be corrupt.
 func (ls *listSet) openEmpty(key graph.ListKey) (l *openList, err error) {
 	l = &openList{key: key, cleared: true}
 	if l.wasTree, err = codec.HasTreeRow(ls.rows.store, ls.rows.shard, key); err != nil {
@@ -188,14 +188,10 @@ func (ls *listSet) openEmpty(key graph.ListKey) (l *openList, err error) {
 		return nil, err
 	}
 	ls.opened[headKey(&key)] = l
-	return l, ls.rows.scan(codec.ListSpan(key), func(it kv.Iterator) error {
-		var id edgelist.PageID
-		if suffix := it.Key()[codec.HeadSize:]; len(suffix) == codec.PageSuffix {
-			id = edgelist.PageID{Order: edgelist.Order(suffix[0]), Num: binary.BigEndian.Uint32(suffix[1:])}
-		}
-		ls.stalePages = append(ls.stalePages, pagecache.MakeKey(&key, id))
-		return nil
-	})
+	// The other pages can stay in the cache. The new head leads only to pages that are written from now on, and
+	// writing a page replaces its cache entry.
+	ls.stalePages = append(ls.stalePages, headKey(&key))
+	return l, nil
 }
 
 // noPages is an edgelist.Source for a list that has no stored pages.

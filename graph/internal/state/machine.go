@@ -190,7 +190,7 @@ func (m *Machine) openSlots() error {
 	for s := own.First; s <= own.Last; s++ {
 		m.views.SetLastChange(s, m.log.pos)
 	}
-	return errors.Join(m.counters.open(), m.marks.load(m.cfg.Store, own))
+	return errors.Join(m.counters.open(), m.marks.load(m.cfg.Store, own), m.derived.fanOuts.load(m.cfg.Store, own))
 }
 
 // Views returns the Publisher from which readers get snapshots of the shard.

@@ -323,6 +323,7 @@ func (r *reopenTest) bulkLoad(commit bool) {
 	for _, id := range s.ids() {
 		for s.machines[id].Applied().Load.Phase < graph.UploadAborted {
 			step(id, codec.UploadCommand{Op: codec.UploadOpAbort})
+			step(id, s.nextDiscard(id, 1+r.rng.Intn(20)))
 		}
 	}
 	phase(codec.UploadOpRelease)

@@ -141,7 +141,7 @@ func (m *Machine) newView() *view.View {
 		NextExpiry:  counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}
 	if counters := m.counters.state; counters != nil {
-		v.NextEdgeExpiry, v.NextRequestIDExpiry = m.counters.edgeQueue.Next(), m.counters.requests.NextExpiry()
+		v.NextEdgeExpiry, v.NextRequestIDExpiry = m.counters.edgeQueues.next(), m.counters.requests.NextExpiry()
 		v.NextExpiry = min(counters.NextExpiry(), v.NextEdgeExpiry)
 	}
 	return v

@@ -70,7 +70,7 @@ func (p *purger) applyStep(step codec.PurgeStep) error {
 				return err
 			}
 		} else if x, ok := codec.ParseEdgeExpiryKey(key); ok && p.meta.serves(graph.Slot(x.Slot())) {
-			p.counters.edgeQueue.Remove(x.Slot(), x.Time, x.Name())
+			p.counters.edgeQueues.remove(x)
 		} else if c, ok := codec.ParseReceiptKey(key); ok && p.meta.serves(c.Slot()) {
 			remove := counter.Edit{Ref: counter.Ref{Slot: uint16(c.Slot()), Row: key}, Kind: counter.Remove}
 			if _, err := p.counters.state.Edit(remove, p.meta.clock.Now); err != nil {

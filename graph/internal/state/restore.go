@@ -111,7 +111,7 @@ func (m *Machine) deleteOldData() {
 	m.streams.discard()
 	m.lists.totals = nil
 	m.derived.setBackfills(nil)
-	m.derived.fanOuts = fanOutSet{dirty: true}
+	m.derived.fanOuts = fanOutSet{}
 	m.purge.set(nil)
 	m.bulk.cancel()
 	// Continue numbering changes above the highest position of both the old data and the

@@ -66,7 +66,7 @@ func (m *Machine) split(s codec.Split) {
 		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{
 			rows: rows, totals: totals, unwritten: new(view.Unwritten),
 		},
-		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows, s.At), m.purge.split(rows))
+		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
 	m.batch.child, m.batch.lostSlots = child, true
 	m.entry.effects = kv.Effects{Write: true, Split: true, Child: s.Child}
 }
@@ -96,6 +96,9 @@ func (m *Machine) finishSplit() error {
 	m.lists.filter.SetSlots(m.meta.own)
 	m.marks.retain(m.meta.own)
 	if err := m.counters.open(); err != nil {
+		return err
+	}
+	if err := m.derived.fanOuts.load(m.cfg.Store, m.meta.own); err != nil {
 		return err
 	}
 	if m.batch.child != nil && m.cfg.OnSplit != nil {

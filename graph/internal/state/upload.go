@@ -69,6 +69,8 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 		res.Rejected = "a backup is being restored"
 	case cmd.Op == codec.UploadOpStart && cmd.ID == u.ID && u.Phase == graph.UploadDraining:
 		res.Rejected, err = m.bulk.start()
+	case cmd.Op == codec.UploadOpDiscard && cmd.ID == u.ID && u.Phase == graph.UploadAborting:
+		m.bulk.discard(cmd.Until)
 	default:
 		res.Rejected, err = u.step(&cmd, m.bulk)
 	}

@@ -19,6 +19,30 @@ func (v *View) NextPurge(maxKeys, maxScanned int) (step codec.PurgeStep, err err
 	return step, err
 }
 
+// NextDiscard plans the next step of deleting the rows of v.Load, which must be aborting. The step visits about
+// maxScanned rows, and at most two of each list.
+func (v *View) NextDiscard(maxScanned int) (codec.UploadCommand, error) {
+	span := codec.DataSpan(v.Descriptor)
+	step := codec.UploadCommand{Op: codec.UploadOpDiscard, UploadID: v.Load.UploadID, Until: span.Upper}
+	it, err := v.Snapshot.NewIter(span)
+	if err != nil {
+		return step, err
+	}
+	defer it.Close()
+	ok := it.SeekGE(v.Load.NextDiscard)
+	for ; ok && maxScanned > 0; maxScanned-- {
+		if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
+			ok = it.SeekGE(codec.ListSpan(l).Upper)
+		} else {
+			ok = it.Next()
+		}
+	}
+	if ok {
+		step.Until = bytes.Clone(it.Key())
+	}
+	return step, it.Error()
+}
+
 // PurgeProgress returns the progress of deleting the rows of dropped types.
 func (v *View) PurgeProgress() (p graph.PurgeProgress) {
 	if v.Purge == nil {
