@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"os/exec"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -52,6 +53,9 @@ type largestRun struct {
 func TestLargestRequestsReachEveryReader(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Binary(t, "liana") // The build must not count toward the deadline of a step.
+	// The consumers and the liana command decode hundreds of megabytes. lianad ignores the variable.
+	t.Setenv("GOGC", "400")
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	t.Run("kafka", func(t *testing.T) {
 		broker := sinktest.StartBroker(t)
 		r := startLargestRun(t, broker.Config())
@@ -86,9 +90,9 @@ func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
 	return r
 }
 
-func largestEdge() sinktest.Edge {
+func largeEdge() sinktest.Edge {
 	return sinktest.Edge{
-		Time: time.Now().UnixMicro(), Labels: strings.Split("0123456789abcdef", ""),
+		Time: time.Now().UnixMicro(),
 		// JSON needs six bytes for a control character.
 		Properties: map[string]string{"p": strings.Repeat("\x01abcdefghi", 95)},
 	}
@@ -98,13 +102,12 @@ func (r *largestRun) addData() {
 	r.putLargestSchema()
 	r.incrementCounters()
 	r.setCountersOverRESP()
-	edge := largestEdge()
-	edge.Labels = nil
+	edge := largeEdge()
 	r.mutate(&pb.Mutation{Op: pb.MutationOp_ADD, Time: edge.Time, Properties: edge.Properties}, &edge)
 	r.checkReaders("adds")
 
 	// These mutations are small, but each change has the old and the new properties.
-	edge.Labels = largestEdge().Labels
+	edge.Labels = strings.Split("0123456789abcdef", "")
 	r.mutate(&pb.Mutation{Op: pb.MutationOp_ADD, Labels: edge.Labels}, &edge)
 	r.checkReaders("labels")
 }
@@ -140,13 +143,13 @@ func (r *largestRun) removeAndRestoreData() {
 // streamAndRemoveByJobs adds likes of other notes, so that the last restore still depends on the earlier deletes.
 // A clear and the deletion of the user then each remove more edges than one message could hold.
 func (r *largestRun) streamAndRemoveByJobs() {
-	edge := largestEdge()
+	edge := largeEdge()
 	middle := edge.Time + graph.MaxBatch/2
 	var ms []*pb.Mutation
 	for i := range graph.MaxBatch {
 		ms = append(ms, &pb.Mutation{
 			Op: pb.MutationOp_ADD, Type: "like", SrcId: r.user.Id, DstId: fmt.Sprint(graph.MaxBatch + i),
-			Time: edge.Time, Properties: edge.Properties, Labels: edge.Labels,
+			Time: edge.Time, Properties: edge.Properties,
 		})
 		r.want.Edges[r.likeKey(graph.MaxBatch+i)] = edge
 		edge.Time++
