@@ -13,4 +13,4 @@ plugins:
   - local: ["go", "run", "github.com/planetscale/vtprotobuf/cmd/protoc-gen-go-vtproto@v0.6.1-0.20240319094008-0393e58bdf10"]
     out: .
     opt: [paths=source_relative, features=marshal+unmarshal+size]
-    types: [liana.v1.Graph, liana.v1.Counters, peer.v1.Request, peer.v1.Response]
+    types: [liana.v1.Graph, liana.v1.Counters, liana.v1.CallFrame, peer.v1.Request, peer.v1.Response]
