@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
@@ -91,8 +92,8 @@ func errNotInitialized(id uint32) error {
 // Activity returns the access statistics that the replicas share.
 func (s *Set) Activity() *view.Activity { return &s.activity }
 
-// TouchCounts speeds up the first lookups of qs and returns their number. See pagecache.Cache.Touch.
-func (s *Set) TouchCounts(qs []graph.Lookup) int { return s.cache.Touch(qs) }
+// PageCache returns the cache that the replicas share.
+func (s *Set) PageCache() *pagecache.Cache { return s.cache }
 
 // LastChange returns the position of the last change to slot in this node's replica of shard
 // id. It returns 0 if the node has no such replica.

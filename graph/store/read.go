@@ -90,12 +90,13 @@ type readTxn struct {
 	confirmed   []uint32                 // shards whose leadership reachFloor has confirmed
 	releasedErr error                    // validation errors of views that were released early
 	observed    graph.Token
-	// observedSlots is a bitmap of the slots whose position in observed covers the held view.
-	observedSlots [graph.NumSlots / 64]uint64
+	unobserved  []slotSource // slots that were read but are not in observed yet
+	rows        []checkedRow // the first rows of the last column
 	// untilSample is the number of reads until the next one that counts toward the activity of its slot,
 	// or 0 if all of them count. Large batches are sampled, because all cores share the counters.
-	untilSample int
-	labelBudget int // distinct labels that the lookups may still visit
+	untilSample    int
+	sampleInterval int // reads that one sample stands for
+	labelBudget    int // distinct labels that the lookups may still visit
 }
 
 // heldView is a view that a readTxn has acquired.
@@ -144,10 +145,11 @@ func (tx *readTxn) close() {
 	}
 	clear(tx.views)
 	clear(tx.tokens)
+	clear(tx.unobserved)
 	r := tx.reader
 	*tx = readTxn{
-		tokens: tx.tokens[:0], views: tx.views[:0], viewIndex: tx.viewIndex,
-		observed: graph.Token{Seen: tx.observed.Seen[:0]},
+		tokens: tx.tokens[:0], views: tx.views[:0], viewIndex: tx.viewIndex, rows: tx.rows[:0],
+		observed: graph.Token{Seen: tx.observed.Seen[:0]}, unobserved: tx.unobserved[:0],
 	}
 	r.txns.Put(tx)
 }
@@ -155,6 +157,7 @@ func (tx *readTxn) close() {
 // finish returns the consistency token of the read. It fails if a replica's state was replaced
 // during the read, because the read may then have missed rows.
 func (tx *readTxn) finish() (*graph.Token, error) {
+	tx.loadPositions() // This precedes Validate, because replacing a replica's state also resets its positions.
 	err := tx.releasedErr
 	for _, v := range tx.views {
 		err = errors.Join(err, v.Validate())
@@ -169,6 +172,37 @@ func (tx *readTxn) finish() (*graph.Token, error) {
 	return t, nil
 }
 
+// slotSource is a slot and the replica from which it was read.
+type slotSource struct {
+	replica *view.Publisher
+	slot    graph.Slot
+}
+
+// observe adds a slot to the token of the read. Its position is loaded later, which can only raise it.
+func (tx *readTxn) observe(replica *view.Publisher, slot graph.Slot) {
+	if tx.observed.Overflow {
+		return
+	}
+	tx.unobserved = append(tx.unobserved, slotSource{replica, slot})
+	if len(tx.unobserved) == graph.MaxTokenSlots {
+		tx.loadPositions()
+	}
+}
+
+// loadPositions completes tx.observed. The positions are rarely in the CPU's cache, so it loads them in a
+// short loop, in which the CPU waits for all of them at once.
+func (tx *readTxn) loadPositions() {
+	var positions [graph.MaxTokenSlots]graph.Position
+	for i, s := range tx.unobserved {
+		positions[i] = s.replica.LastChange(s.slot)
+	}
+	for i, s := range tx.unobserved {
+		tx.observed.Observe(s.slot, positions[i])
+	}
+	clear(tx.unobserved)
+	tx.unobserved = tx.unobserved[:0]
+}
+
 // vertexView returns a sufficiently fresh view of the shard that owns a vertex.
 func (tx *readTxn) vertexView(ctx context.Context, vertex graph.Vertex) (*view.View, error) {
 	return tx.slotView(ctx, graph.SlotOf(vertex), graph.HotKey{Vertex: vertex})
@@ -177,44 +211,54 @@ func (tx *readTxn) vertexView(ctx context.Context, vertex graph.Vertex) (*view.V
 // slotView returns a sufficiently fresh view of the shard that owns slot. It counts a read of key,
 // which may be the zero value.
 func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot, key graph.HotKey) (*view.View, error) {
+	i, err := tx.admit(ctx, slot)
+	if err != nil {
+		return nil, err
+	}
+	tx.countRead(slot, key)
+	tx.views[i].reads++
+	return tx.views[i].View, nil
+}
+
+// admit returns the index in tx.views of a view that serves slot and is sufficiently fresh. It adds the
+// slot to the token of the read. The index is valid until releaseView is called.
+func (tx *readTxn) admit(ctx context.Context, slot graph.Slot) (uint16, error) {
 	r := tx.reader
 	for {
 		id := r.meta.ShardOf(slot)
 		v, err := tx.shardView(ctx, id, slot)
 		if err != nil {
-			return nil, err
+			return 0, err
 		}
 		if v.Serves(slot) {
 			if v.Timeline != tx.observed.Timeline {
-				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, graph.ErrNotFresh)
+				return 0, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, graph.ErrNotFresh)
 			}
-			tx.countRead(slot, key)
-			tx.views[tx.viewIndex[id]-1].reads++
-			if word, bit := &tx.observedSlots[slot/64], uint64(1)<<(slot%64); *word&bit == 0 && !tx.observed.Overflow {
-				*word |= bit
-				tx.observed.Observe(slot, v.Publisher().LastChange(slot))
-			}
-			return v, nil
+			tx.observe(v.Publisher(), slot)
+			return tx.viewIndex[id] - 1, nil
 		}
 		// The shard may know of a split that this node's metadata lacks. Update the metadata and look
 		// up the slot's owner again.
 		r.meta.ObserveOwners(v.Owners)
 		if r.meta.ShardOf(slot) == id {
-			return nil, r.errNotServed(v, slot)
+			return 0, r.errNotServed(v, slot)
 		}
 	}
 }
 
-func (tx *readTxn) countRead(slot graph.Slot, key graph.HotKey) {
+// countRead counts a read toward the activity of its slot. It returns false if sampling has skipped the read.
+func (tx *readTxn) countRead(slot graph.Slot, key graph.HotKey) (sampled bool) {
 	switch tx.untilSample {
 	case 0:
 		tx.reader.replicas.Activity().AddRead(slot, key)
 	case 1:
-		tx.reader.replicas.Activity().AddSampledRead(slot, key)
-		tx.untilSample = view.SampleInterval
+		tx.reader.replicas.Activity().AddSampledRead(slot, key, uint64(tx.sampleInterval))
+		tx.untilSample = tx.sampleInterval
 	default:
 		tx.untilSample--
+		return false
 	}
+	return true
 }
 
 // shardView returns a view of a shard that is fresh enough to read slot. It reuses a view held by tx if possible.
@@ -321,11 +365,12 @@ func (tx *readTxn) releaseView(id uint32) {
 	if at == 0 {
 		return
 	}
+	tx.loadPositions()
 	v, last := tx.views[at-1], len(tx.views)-1
 	tx.views[at-1], tx.viewIndex[tx.views[last].Shard] = tx.views[last], at
 	tx.views, tx.viewIndex[id] = slices.Delete(tx.views, last, last+1), 0
 	tx.releasedErr = errors.Join(tx.releasedErr, v.Validate())
-	clear(tx.observedSlots[:]) // The next view may have later changes.
+	tx.rows = tx.rows[:0] // The next view may have later changes, and may own fewer slots.
 	v.release()
 }
 

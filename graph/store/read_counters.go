@@ -17,7 +17,7 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 			return counter.Counter{}, err
 		}
 		value, err := v.Counter(ref)
-		if err != nil || value.ExpireAt == 0 || value.ExpireAt > tx.reader.meta.NowMicros() || attempt == 2 {
+		if err != nil || !tx.hasExpired(value) || attempt == 2 {
 			return value, err
 		}
 		group, err := tx.reader.replicas.Group(v.Shard)
@@ -29,4 +29,16 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 		}
 		tx.releaseView(v.Shard)
 	}
+}
+
+// hasExpired reports whether c has expired by the cluster time.
+func (tx *readTxn) hasExpired(c counter.Counter) bool {
+	return c.ExpireAt != 0 && c.ExpireAt <= tx.reader.meta.NowMicros()
+}
+
+func validateCounter(schema *graph.Schema, ref *graph.CounterRef) error {
+	if graph.ValidateCounter(schema, "", ref, false) == nil { // Build the field path only on failure.
+		return nil
+	}
+	return graph.ValidateCounter(schema, "counter", ref, false)
 }

@@ -15,6 +15,9 @@ import (
 // maxVisitedLabels limits the distinct labels that one Lookup call ranks, summed over its lists.
 const maxVisitedLabels = 1_000_000
 
+// maxSampleInterval is the most reads of a batch that one activity sample stands for.
+const maxSampleInterval = 64
+
 func errTooManyLabels() error {
 	limit := fmt.Sprintf("lists with %d distinct labels in total, or %d with a time window",
 		maxVisitedLabels, maxVisitedLabels/edgelist.WindowCost)
@@ -23,7 +26,7 @@ func errTooManyLabels() error {
 }
 
 // Lookup stores the result of qs[i] in results[i]. The time window applies only to edge and label counts.
-// Lookups in the same list are cheaper if they are adjacent in qs.
+// Lookups are cheaper if those in the same list, or those of the same count or metric, are adjacent in qs.
 func (r *Reader) Lookup(
 	ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
@@ -47,15 +50,22 @@ func (tx *readTxn) lookup(
 	clear(results)
 	tx.labelBudget = maxVisitedLabels
 	if len(qs) >= view.SampleInterval {
-		tx.untilSample = 1 + rand.IntN(view.SampleInterval)
+		tx.sampleInterval = min(len(qs), maxSampleInterval)
+		tx.untilSample = 1 + rand.IntN(tx.sampleInterval)
 	}
 	for i, n, touched := 0, 0, 0; i < len(qs); i += n {
-		if i >= touched && len(qs)-i > 1 {
-			touched = i + tx.reader.replicas.TouchCounts(qs[i:])
+		n = columnLen(qs[i:], window)
+		for touched = max(touched, i); touched < i+n; {
+			touched += tx.reader.replicas.PageCache().Touch(qs[touched:])
 		}
-		if qs[i].Kind == graph.LookupCounter {
-			n, err = 1, tx.lookupCounter(ctx, schema, qs[i].Counter(), &results[i])
-		} else {
+		switch q := &qs[i]; {
+		case n > 0 && q.Kind == graph.LookupCount:
+			err = tx.lookupCounts(ctx, schema, qs[i:i+n], results[i:])
+		case n > 0:
+			err = tx.lookupMetrics(ctx, schema, qs[i:i+n], results[i:])
+		case q.Kind == graph.LookupCounter:
+			n, err = 1, tx.lookupKeyedCounter(ctx, schema, q.Counter(), &results[i])
+		default:
 			n, err = tx.lookupInList(ctx, schema, qs[i:], window, results[i:])
 		}
 		if err != nil {
@@ -65,19 +75,18 @@ func (tx *readTxn) lookup(
 	return tx.finish()
 }
 
-func (tx *readTxn) lookupCounter(
+func (tx *readTxn) lookupKeyedCounter(
 	ctx context.Context, schema *graph.Schema, ref graph.CounterRef, result *graph.LookupResult,
 ) error {
-	if graph.ValidateCounter(schema, "", &ref, false) != nil { // Build the field path only on failure.
-		return graph.ValidateCounter(schema, "counter", &ref, false)
+	if err := validateCounter(schema, &ref); err != nil {
+		return err
 	}
 	c, err := tx.readCounter(ctx, &ref)
 	result.Found, result.Value, result.Time = c.Exists, c.Value, c.ExpireAt
 	return err
 }
 
-// lookupInList executes qs[0] and, if that opens a list, the following lookups in the same list. It
-// returns their number.
+// lookupInList executes qs[0] and the following lookups in the same list. It returns their number.
 func (tx *readTxn) lookupInList(
 	ctx context.Context, schema *graph.Schema, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
 ) (n int, err error) {
@@ -89,11 +98,6 @@ func (tx *readTxn) lookupInList(
 	v, err := tx.vertexView(ctx, key.Vertex)
 	if err != nil {
 		return 0, err
-	}
-	if qs[0].Kind == graph.LookupCount && window.IsAll() && qs[0].Key == "" { // Counts have a cache of their own.
-		count, err := v.Count(key)
-		results[0].Value = int64(count)
-		return 1, err
 	}
 	list, err := v.List(key)
 	if err != nil {

@@ -1,6 +1,7 @@
 package counter
 
 import (
+	"hash/maphash"
 	"sync"
 	"sync/atomic"
 )
@@ -9,10 +10,42 @@ import (
 // every published version of each row, so each reader sees a stable snapshot. A new Overlay is
 // started after each batch commit. An Overlay is safe for concurrent use.
 type Overlay struct {
-	used atomic.Bool // lets readers skip the lock until a counter changes
-	mu   sync.RWMutex
-	rows map[string]*overlayRow
+	changed atomic.Pointer[keyFilter] // nil until a counter changes
+	mu      sync.RWMutex
+	rows    map[string]*overlayRow
 }
+
+// keyFilter is a bitmap that is indexed by the hash of a key. It lets most readers of unchanged rows
+// skip the lock, for which they would compete with each other and with the writer.
+type keyFilter struct {
+	seed  maphash.Seed
+	words [1023]atomic.Uint64 // with the seed, 8 KiB
+}
+
+func (f *keyFilter) bit(hash uint64) (word *atomic.Uint64, mask uint64) {
+	return &f.words[hash/64%uint64(len(f.words))], 1 << (hash % 64)
+}
+
+func (o *Overlay) markChanged(key string) {
+	if o.IsEmpty() {
+		o.changed.Store(&keyFilter{seed: maphash.MakeSeed()})
+	}
+	f := o.changed.Load()
+	word, mask := f.bit(maphash.String(f.seed, key))
+	word.Or(mask)
+}
+
+func (o *Overlay) mayHave(key []byte) bool {
+	if o.IsEmpty() {
+		return false
+	}
+	f := o.changed.Load()
+	word, mask := f.bit(maphash.Bytes(f.seed, key))
+	return word.Load()&mask != 0
+}
+
+// IsEmpty reports whether o is nil or has no row in any version.
+func (o *Overlay) IsEmpty() bool { return o == nil || o.changed.Load() == nil }
 
 type overlayRow struct{ latest *rowVersion }
 
@@ -27,7 +60,7 @@ type rowVersion struct {
 // caller must read the row from the store. The caller must not modify the result. A nil Overlay is
 // empty.
 func (o *Overlay) Get(key []byte, version uint64) (row []byte, found bool) {
-	if o == nil || !o.used.Load() {
+	if !o.mayHave(key) {
 		return nil, false
 	}
 	o.mu.RLock()
@@ -72,7 +105,7 @@ func (c *rowCache) publishOverlay(version uint64) {
 		if r.overlay == nil {
 			r.overlay = &overlayRow{}
 			c.overlay.rows[r.key] = r.overlay
-			c.overlay.used.Store(true)
+			c.overlay.markChanged(r.key)
 		}
 		v := &rowVersion{version: version, prev: r.overlay.latest}
 		if r.present != 0 {

@@ -1,7 +1,6 @@
 package pagecache
 
 import (
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
@@ -32,9 +31,6 @@ const (
 	// maxRowsPerCell limits the rows that are scanned for each count that a slot has room for.
 	// Without it, scans would read a whole large slot to find a few lists of a rare kind.
 	maxRowsPerCell = 8
-	// hitSample is the number of hits that one sampled hit stands for. If every hit were counted, the
-	// cores would compete for the counters.
-	hitSample = 64
 )
 
 // findKind returns the tables of a kind, or nil if no such count was ever cached.
@@ -104,68 +100,6 @@ func (c *Cache) trimSlot(slot graph.Slot, current *countTable) int {
 			largest.Store(largest.Load().evicted())
 		}
 	}
-}
-
-// Count returns the length of a list for a reader whose snapshot has the given version. head is
-// the key of the list's head page.
-func (c *Cache) Count(head Key, version Version) (n uint64, known bool) {
-	t := c.table(head)
-	if t == nil {
-		return 0, false
-	}
-	if n = t.get(head.vertex()); n == UnknownCount || !t.visible(version) {
-		return 0, false
-	}
-	if rand.Uint32()%hitSample == 0 {
-		c.slots[head.slot()].hits.Add(hitSample)
-	}
-	return n, true
-}
-
-// Touch loads the counts for the first lookups of qs into the CPU's cache, and returns the number of
-// those lookups. Most counts are only in main memory, and Count would wait for them one at a time. Touch
-// follows each level of pointers in a short loop of its own, so that the CPU waits for many loads at once.
-func (c *Cache) Touch(qs []graph.Lookup) int {
-	const batch = 80
-	qs = qs[:min(len(qs), batch)]
-	var refs [batch]*atomic.Pointer[countTable]
-	var tables [batch]*countTable
-	var tags [batch]uint64
-	n := 0
-	for i := range qs {
-		q := &qs[i]
-		key := MakeKey(&q.List, edgelist.PageID{})
-		if q.Kind == graph.LookupCounter {
-			key = MetricKey(q.List.Vertex, q.Metric)
-		} else if q.Kind != graph.LookupCount {
-			continue
-		}
-		if k := c.findKind(key.kind); k != nil {
-			refs[n], tags[n] = &k.tables[key.slot()], tagOf(key.vertex())
-			n++
-		}
-	}
-	for i, ref := range refs[:n] {
-		tables[i] = ref.Load()
-	}
-	for _, t := range tables[:n] {
-		if t != nil { // These fields may be in different cache lines.
-			t.version.Load()
-			t.scanned.Load()
-		}
-	}
-	cells := make([]*atomic.Uint64, 0, 2*batch)
-	for i, t := range tables[:n] {
-		if t != nil {
-			if cells = append(cells, &t.cells[t.home(tags[i], len(t.cells))]); len(t.large) > 0 {
-				cells = append(cells, &t.large[t.home(tags[i], len(t.large))].key)
-			}
-		}
-	}
-	for _, cell := range cells {
-		cell.Load()
-	}
-	return len(qs)
 }
 
 // isAbsent reports whether a scan has shown that a head page does not exist. A cached count of 0 is

@@ -30,10 +30,11 @@ func (a *Activity) AddRead(s graph.Slot, key graph.HotKey) {
 	}
 }
 
-// AddSampledRead counts a read that the caller has chosen to stand for SampleInterval reads.
-func (a *Activity) AddSampledRead(s graph.Slot, key graph.HotKey) {
-	if a.slots[s].reads.Add(SampleInterval); key != (graph.HotKey{}) {
-		a.hot[s%hotBuckets].add(s, key, SampleInterval, 0)
+// AddSampledRead counts a read that the caller has chosen to stand for n reads.
+func (a *Activity) AddSampledRead(s graph.Slot, key graph.HotKey, n uint64) {
+	a.slots[s].reads.Add(n)
+	if key != (graph.HotKey{}) {
+		a.hot[s%hotBuckets].add(s, key, n, 0)
 	}
 }
 
@@ -77,6 +78,9 @@ func (a *Activity) TakeFinishedJobs() (jobs []graph.FinishedJob) {
 func (a *Activity) Slot(s graph.Slot) (reads, writes uint64) {
 	return a.slots[s].reads.Load(), a.slots[s].writes.Load()
 }
+
+// ListCounted records the length of a list that was read.
+func (a *Activity) ListCounted(l graph.ListKey, length uint64) { a.longest.observe(l, length) }
 
 // ListWritten records the new length of a list and the number of bytes that were deleted from it.
 func (a *Activity) ListWritten(l graph.ListKey, length, deletedBytes uint64) {

@@ -16,19 +16,22 @@ import (
 
 // Counter reads a counter as of v.Now. It does not allocate for a cached counter of typical size.
 func (v *View) Counter(c *graph.CounterRef) (counter.Counter, error) {
+	if c.Key == "" {
+		column := NewMetricColumn(v.publisher.cache, c.Vertex.Type, c.Metric)
+		return column.Read(v, c.Vertex.ID)
+	}
 	var keyBuf, rowBuf [96]byte
-	p, ref := v.publisher, codec.AppendCounterRowRef(c, keyBuf[:0])
-	if _, unwritten := v.Overlay.Get(ref.Row, v.OverlayVersion); unwritten || c.Key != "" {
-		row, err := v.counterRow(rowBuf[:0], c, ref.Row)
-		return row.Get(ref.Field, v.Now), err
-	}
+	ref := codec.AppendCounterRowRef(c, keyBuf[:0])
+	row, err := v.counterRow(rowBuf[:0], c, ref.Row)
+	return row.Get(ref.Field, v.Now), err
+}
+
+// loadMetric reads a metric from its row, and caches it as a count if possible. The row must have no
+// unwritten change that v sees.
+func (v *View) loadMetric(c *graph.CounterRef) (counter.Counter, error) {
+	var keyBuf, rowBuf [96]byte
+	ref := codec.AppendCounterRowRef(c, keyBuf[:0])
 	key := pagecache.MetricKey(c.Vertex, c.Metric)
-	if n, known := p.cache.Count(key, v.cacheVersion); known {
-		if invariants.Slow {
-			v.assertMetric(ref, n)
-		}
-		return counter.Counter{Exists: n > 0, Value: int64(max(n, 1) - 1)}, nil
-	}
 	row, err := v.counterRow(rowBuf[:0], c, ref.Row)
 	if field, n := ref.Field, metricCount(row, ref.Field); err == nil && n != pagecache.UnknownCount {
 		v.fillCount(key, c.Vertex, n, func(it kv.Iterator) (uint64, bool) {

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// SampleInterval is the number of accesses that one sample stands for.
+	// SampleInterval is the number of accesses that one sample stands for, except in large batches.
 	SampleInterval = 16
 	// minHotSamples keeps a key that was sampled by chance from being reported as hot.
 	minHotSamples = 3
@@ -22,7 +22,12 @@ const (
 type hotBucket struct {
 	mu   sync.Mutex
 	seed maphash.Seed
-	keys *topk.Table[graph.HotKeyLoad] // nil if nothing was sampled since TakeHotKeys
+	keys *topk.Table[sampledLoad] // nil if nothing was sampled since TakeHotKeys
+}
+
+type sampledLoad struct {
+	graph.HotKeyLoad
+	samples int
 }
 
 // isSampled reports whether the nth access to a slot is sampled. It hashes n so that a periodic
@@ -36,13 +41,15 @@ func (b *hotBucket) add(s graph.Slot, key graph.HotKey, reads, writes uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.keys == nil {
-		b.keys, b.seed = topk.New[graph.HotKeyLoad](1, hotBucketKeys), maphash.MakeSeed()
+		b.keys, b.seed = topk.New[sampledLoad](1, hotBucketKeys), maphash.MakeSeed()
 	}
-	load, isNew := b.keys.Add(maphash.Comparable(b.seed, key.Vertex)^maphash.String(b.seed, key.Key), 1)
+	load, isNew := b.keys.Add(maphash.Comparable(b.seed, key.Vertex)^maphash.String(b.seed, key.Key), reads+writes)
 	if isNew {
 		// The caller's string may be part of a large request buffer.
-		*load = graph.HotKeyLoad{HotKey: graph.HotKey{Vertex: key.Vertex, Key: strings.Clone(key.Key)}, Slot: s}
+		owned := graph.HotKey{Vertex: key.Vertex, Key: strings.Clone(key.Key)}
+		*load = sampledLoad{HotKeyLoad: graph.HotKeyLoad{HotKey: owned, Slot: s}}
 	}
+	load.samples++
 	load.Reads += reads
 	load.Writes += writes
 }
@@ -53,9 +60,9 @@ func (a *Activity) TakeHotKeys() (hot []graph.HotKeyLoad) {
 		b := &a.hot[i]
 		b.mu.Lock()
 		if b.keys != nil {
-			for load, samples := range b.keys.All() {
-				if samples >= minHotSamples {
-					hot = append(hot, load)
+			for load := range b.keys.All() {
+				if load.samples >= minHotSamples {
+					hot = append(hot, load.HotKeyLoad)
 				}
 			}
 		}

@@ -86,12 +86,27 @@ func (p *feedPlan) cell(row, column int) *lookupBatch {
 	return p.batch
 }
 
+// addColumn adds a copy of q for each vertex that has the same type as q's vertex.
+func (p *feedPlan) addColumn(column int, q graph.Lookup) {
+	qs, cells := p.batch.qs, p.batch.cells
+	for row, v := range p.vertices {
+		if v.Type == q.List.Vertex.Type {
+			qs = append(qs, q)
+			qs[len(qs)-1].List.Vertex.ID = v.ID
+			cells = append(cells, feedCell{uint16(row), uint16(column)})
+		}
+	}
+	p.batch.qs, p.batch.cells = qs, cells
+}
+
 // decode builds the storage lookups for req. It orders them by requested field instead of by vertex. This
-// keeps together the lookups that read the same edge list, such as the viewing user's likes.
+// keeps together the lookups that read the same edge list, such as the viewing user's likes, and those
+// that read the same count or metric.
 func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
-	if p.vertices, err = p.sc.decodeVertices(req.GetVertices()); err != nil {
+	if p.vertices, err = p.sc.decodeVertices(p.batch.rows, req.GetVertices()); err != nil {
 		return err
 	}
+	p.batch.rows = p.vertices
 	p.batch.cells = p.batch.cells[:0]
 	var viewer graph.Vertex
 	if req.GetViewer() != nil || len(req.GetViewerEdges()) > 0 {
@@ -159,11 +174,7 @@ func (p *feedPlan) addMetric(column int, name string) error {
 			continue
 		}
 		declared = true
-		for row, v := range p.vertices {
-			if v.Type == t.ID {
-				p.cell(row, column).addCounter(graph.CounterRef{Vertex: v, Metric: def.ID})
-			}
-		}
+		p.addColumn(column, graph.CounterLookup(graph.CounterRef{Vertex: graph.Vertex{Type: t.ID}, Metric: def.ID}))
 	}
 	if declared {
 		return nil
@@ -187,15 +198,10 @@ func (p *feedPlan) addList(column int, req *pb.ListKind, kind graph.LookupKind, 
 		return err
 	}
 	before := len(p.batch.qs)
-	var variants []*graph.EdgeTypeDef
-	for row, v := range p.vertices {
-		if row == 0 || v.Type != p.vertices[row-1].Type {
-			variants = k.def.Select(v.Type, k.dir, k.neighbor)
-		}
-		p.batch.addList(listLookup{kind, k.dir, limit, k.label}, variants, v.ID)
-		for len(p.batch.cells) < len(p.batch.qs) {
-			p.cell(row, column)
-		}
+	if kind == graph.LookupCount {
+		p.addCounts(column, k)
+	} else {
+		p.addTops(column, k, kind, limit)
 	}
 	// The request may select outgoing edges implicitly, by omitting the direction or by combining IN
 	// with the edge type's inverse name. If the vertices can have only incoming edges of this type,
@@ -207,6 +213,27 @@ func (p *feedPlan) addList(column int, req *pb.ListKind, kind graph.LookupKind, 
 			"none of the vertices has outgoing %q edges; use the opposite direction", k.def.Name)
 	}
 	return nil
+}
+
+// addCounts adds the counts one variant after another, so that storage can read each as a column.
+func (p *feedPlan) addCounts(column int, k listKind) {
+	for _, variant := range k.def.Select(0, k.dir, k.neighbor) {
+		list := variant.ForwardList(0)
+		if k.dir == graph.In {
+			list = variant.InverseList(0)
+		}
+		p.addColumn(column, graph.Lookup{Kind: graph.LookupCount, List: list, Key: k.label})
+	}
+}
+
+// addTops adds the lookups one vertex after another, because encodeListTops merges adjacent results.
+func (p *feedPlan) addTops(column int, k listKind, kind graph.LookupKind, limit uint8) {
+	for row, v := range p.vertices {
+		p.batch.addList(listLookup{kind, k.dir, limit, k.label}, k.def.Select(v.Type, k.dir, k.neighbor), v.ID)
+		for len(p.batch.cells) < len(p.batch.qs) {
+			p.cell(row, column)
+		}
+	}
 }
 
 // encode sets the counts, metrics and viewer edges of resp. It allocates the messages and their values in bulk.

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -168,8 +169,9 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 }
 
 // decodeVertices decodes the request field "vertices". The caller must have checked its length.
-func (sc schemaCodec) decodeVertices(b *pb.VertexBatch) (vertices []graph.Vertex, err error) {
-	vertices = make([]graph.Vertex, b.Len())
+// The result reuses buf, which may be nil.
+func (sc schemaCodec) decodeVertices(buf []graph.Vertex, b *pb.VertexBatch) (vertices []graph.Vertex, err error) {
+	vertices = slices.Grow(buf[:0], b.Len())[:b.Len()]
 	switch types := b.GetTypes(); {
 	case len(types) == 1:
 		t, err := sc.decodeVertexType("vertices.types[0]", types[0])

@@ -30,7 +30,8 @@ type lookupBatch struct {
 	qs      []graph.Lookup
 	window  graph.Window // applies to edge counts
 	results []graph.LookupResult
-	cells   []feedCell // for GetVertices, cells[i] receives the result of qs[i]
+	rows    []graph.Vertex // for GetVertices, the buffer of feedPlan.vertices
+	cells   []feedCell     // for GetVertices, cells[i] receives the result of qs[i]
 }
 
 // newBatch returns an empty batch, which the caller must release.

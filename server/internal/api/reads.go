@@ -189,7 +189,7 @@ func decodeLists(sc schemaCodec, batch *pb.VertexBatch, kinds []*pb.ListKind, ad
 	if err != nil {
 		return err
 	}
-	vertices, err := sc.decodeVertices(batch)
+	vertices, err := sc.decodeVertices(nil, batch)
 	if err != nil {
 		return err
 	}

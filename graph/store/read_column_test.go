@@ -1,0 +1,205 @@
+package store_test
+
+import (
+	"errors"
+	"math"
+	"math/rand"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+)
+
+// pageModel compares random pages of lookups with the edges and counters that were written.
+type pageModel struct {
+	*storetest.Node
+	rng      *rand.Rand
+	types    []graph.EdgeType
+	edges    graphtest.Model
+	counters map[graph.CounterRef]graph.LookupResult
+}
+
+func newPageModel(node *storetest.Node) *pageModel {
+	return &pageModel{
+		Node: node, rng: rand.New(rand.NewSource(1)),
+		types: []graph.EdgeType{node.EdgeType("like"), node.EdgeType("favorite"), node.EdgeType("follow")},
+		edges: graphtest.Model{}, counters: map[graph.CounterRef]graph.LookupResult{},
+	}
+}
+
+func noteMetric(id uint64, m int) graph.CounterRef {
+	return graph.CounterRef{Vertex: graphtest.LikesOfNote(id).Vertex, Metric: graph.Metric(m)}
+}
+
+// randomPage returns several columns. Most have the same IDs as the previous one.
+func (m *pageModel) randomPage() (qs []graph.Lookup) {
+	ids := make([]uint64, []int{1, 3, 20, 140}[m.rng.Intn(4)])
+	for i := range ids {
+		ids[i] = uint64(m.rng.Intn(14))
+	}
+	for range 6 {
+		if m.rng.Intn(3) == 0 {
+			ids[m.rng.Intn(len(ids))] = uint64(m.rng.Intn(40))
+		}
+		def := graphtest.EdgeDef(m.types[m.rng.Intn(len(m.types))])
+		kind, metric := m.rng.Intn(4), 1+m.rng.Intn(3)
+		for _, id := range ids {
+			choices := []graph.Lookup{
+				{Kind: graph.LookupCount, List: def.InverseList(id)},
+				{Kind: graph.LookupCount, List: def.ForwardList(id)},
+				graph.CounterLookup(noteMetric(id, metric)),
+				storetest.EdgeLookup(graph.LookupExists, def, ids[0], id),
+			}
+			qs = append(qs, choices[kind])
+		}
+	}
+	return qs
+}
+
+func (m *pageModel) checkPages(token *graph.Token) {
+	m.T.Helper()
+	lengths := map[graph.ListKey]int64{}
+	for k := range m.edges {
+		def := graphtest.EdgeDef(k.Type)
+		lengths[def.ForwardList(k.Src)]++
+		lengths[def.InverseList(k.Dst)]++
+	}
+	for range 4 {
+		qs := m.randomPage()
+		results := make([]graph.LookupResult, len(qs))
+		seen, err := m.Store.Lookup(m.T.Context(), graph.ReadOptions{Token: token}, qs, graph.AllTime(), results)
+		graphtest.Must(m.T, err)
+		for i, q := range qs {
+			var want graph.LookupResult
+			switch q.Kind {
+			case graph.LookupCount:
+				want.Value = lengths[q.List]
+			case graph.LookupCounter:
+				want = m.counters[q.Counter()]
+			default:
+				_, want.Found = m.edges[graphtest.EdgeKey{Type: q.List.Type, Src: q.List.Vertex.ID, Dst: q.Neighbor}]
+			}
+			if got := results[i]; got.Found != want.Found || got.Value != want.Value || got.Time != want.Time {
+				m.T.Fatalf("lookup %d, %+v: got %+v, want %+v", i, q, got, want)
+			}
+			if token != nil && !seen.Overflow && seen.Position(q.Slot()) < token.Position(q.Slot()) {
+				m.T.Fatalf("lookup %d, %+v: the token %+v does not cover the write %+v", i, q, seen, token)
+			}
+		}
+	}
+}
+
+func TestColumnsMatchModel(t *testing.T) {
+	t.Parallel()
+	var ahead atomic.Int64
+	now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	m := newPageModel(storetest.NewNode(t, true, func(c *store.Config) { c.Now = now }))
+	for step := range 120 {
+		ref := noteMetric(uint64(m.rng.Intn(12)), 1+m.rng.Intn(3))
+		c := graph.LookupResult{Found: true, Value: []int64{0, 7, -7, 1 << 40}[m.rng.Intn(4)]}
+		if step%4 == 0 {
+			c.Time = now().Add(time.Hour).UnixMicro()
+		}
+		_, err := storetest.SetCounter(t.Context(), m.Store, ref, c.Value, c.Time)
+		graphtest.Must(t, err)
+		m.counters[ref] = c
+
+		ms := make([]graph.Mutation, 4)
+		for i := range ms {
+			ms[i] = graphtest.RandomMutation(m.rng, m.types)
+			m.edges.Apply(ms[i])
+		}
+		// The pending inverse edges make a read replace its views in the middle of a column.
+		_, token, err := m.Store.Mutate(t.Context(), ms, graph.WaitForward)
+		graphtest.Must(t, err)
+		m.checkPages(token)
+		if len(token.Pending) > 0 {
+			m.awaitInverses(ms, token)
+		}
+
+		switch step % 40 {
+		case 10, 30:
+			m.WrittenState()
+		case 20:
+			m.SplitRandomShard(m.rng, uint32(len(m.Store.Replicas.All())))
+			m.WaitReady()
+		case 35:
+			ahead.Add(int64(2 * time.Hour))
+			for ref, c := range m.counters {
+				if c.Time != 0 {
+					delete(m.counters, ref)
+				}
+			}
+		}
+		m.checkPages(nil)
+	}
+}
+
+// awaitInverses waits for the inverse edges of ms. Unlike waitForDeliveries, it leaves them unwritten.
+func (m *pageModel) awaitInverses(ms []graph.Mutation, token *graph.Token) {
+	for _, mu := range ms {
+		lists := []graph.ListKey{graphtest.EdgeDef(mu.Type).InverseList(mu.Dst)}
+		opts := graph.ReadOptions{Token: token}
+		_, err := storetest.CountEdges(m.T.Context(), m.Store, opts, lists, graph.AllTime(), make([]uint64, 1))
+		graphtest.Must(m.T, err)
+	}
+}
+
+func TestColumnsHideUncommittedLoad(t *testing.T) {
+	t.Parallel()
+	m := newPageModel(storetest.NewNode(t, true, nil))
+	m.types = m.types[:1]
+	m.checkPages(nil)
+	l := beginLoad(m.Node)
+	l.ingest(l.parts)
+	m.checkPages(nil)
+	graphtest.Must(t, l.commit())
+	l.wait()
+	m.edges = l.model
+	m.checkPages(nil)
+}
+
+func TestEveryRowOfColumnIsValidated(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	count := graph.Lookup{Kind: graph.LookupCount, List: graphtest.LikesOfNote(1)}
+	for _, valid := range []graph.Lookup{count, graph.CounterLookup(noteMetric(1, 1))} {
+		for _, x := range []graph.Vertex{{Type: valid.List.Vertex.Type, ID: graph.MaxID + 1}, {Type: 99, ID: 1}} {
+			qs := []graph.Lookup{valid, valid}
+			qs[1].List.Vertex = x
+			results := make([]graph.LookupResult, len(qs))
+			_, err := node.Store.Lookup(t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results)
+			if !errors.Is(err, graph.ErrInvalid) {
+				t.Errorf("%+v: got error %v, want ErrInvalid", qs[1], err)
+			}
+		}
+	}
+}
+
+func TestSampledColumnsEstimateReads(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	const pages, columns = 4000, 3
+	for _, rows := range []uint64{2, 10, 30} {
+		var qs []graph.Lookup
+		for metric := range columns {
+			for id := range rows {
+				qs = append(qs, graph.CounterLookup(noteMetric(100*rows+id, 1+metric)))
+			}
+		}
+		activity, slot := node.Store.Replicas.Activity(), qs[1].Slot()
+		before, _ := activity.Slot(slot)
+		results := make([]graph.LookupResult, len(qs))
+		for range pages {
+			_, err := node.Store.Lookup(t.Context(), graph.ReadOptions{}, qs, graph.AllTime(), results)
+			graphtest.Must(t, err)
+		}
+		after, _ := activity.Slot(slot)
+		// The tolerance is more than six standard deviations.
+		if got := after - before; math.Abs(float64(got)/(pages*columns)-1) > 0.45 {
+			t.Errorf("%d rows: counted %d reads of a slot, want about %d", rows, got, pages*columns)
+		}
+	}
+}
