@@ -5,12 +5,13 @@ import (
 	"slices"
 )
 
-// AppendInsert appends to dst a merge operand that inserts edges into a list and sets the list's version,
-// without reading the list. The caller must ensure that the list is absent or stored in a single page. The
-// list must not already contain any of the edges, because they would be overwritten. The page may grow
-// beyond Options.SplitEntries; it is not split until a Writer next modifies it.
+// AppendInsert appends to dst a merge operand that inserts edges into a list's head page and sets the list's
+// version, without reading the list. The list must not already contain any of the edges: one that is in the head
+// is overwritten, and one that is in the trees makes the list corrupt. The head may grow beyond its limits
+// until a Writer next inserts into a packed list or drains a tail.
 //
-// AppendInsert sorts edges in place.
+// AppendInsert sorts edges in place. If several have the same neighbor, the last one wins, as it would in
+// separate operands.
 func (s *Scratch) AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	s.puts.reset(kindPacked)
 	s.drops.reset(kindPacked)
@@ -19,24 +20,24 @@ func (s *Scratch) AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte
 			return nil, ErrPropsTooLarge
 		}
 	}
-	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
+	slices.SortStableFunc(edges, func(a, b Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
 	for i, e := range edges {
-		if i > 0 && edges[i-1].Neighbor == e.Neighbor {
-			return nil, corruptf("the edge to vertex %d appears twice in one batch of inserts", e.Neighbor)
+		if i+1 < len(edges) && edges[i+1].Neighbor == e.Neighbor {
+			continue
 		}
 		s.puts.append(&row{id: e.Neighbor, time: e.Time, props: e.Props})
 	}
 	return appendOperand(dst, kindPacked, max(1, len(edges)), version, &s.puts, &s.drops), nil
 }
 
-// WithInserts returns the head page that results from inserting edges into a single-page list. The
+// WithInserts returns the head page that results from inserting edges into a list. The
 // result has the same content as head after the merge operand from Scratch.AppendInsert is applied.
 // head is nil if the list does not exist. WithInserts does not modify it.
 func WithInserts(head *Page, version uint64, edges []Edge) (*Page, error) {
 	switch {
 	case head == nil:
 		head = &Page{kind: kindPacked}
-	case head.kind != kindPacked:
+	case !head.kind.isHead():
 		return nil, corruptf("cannot insert edges directly into a head page of kind %d", head.kind)
 	default:
 		head = head.clone()

@@ -54,7 +54,11 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	if _, err := Check(kv, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := new(Scratch).AppendInsert(nil, 1, []Edge{{Neighbor: 1}, {Neighbor: 1}}); err == nil {
-		t.Fatal("AppendInsert accepted a duplicate neighbor")
+	twice, err := new(Scratch).AppendInsert(nil, 1, []Edge{{Neighbor: 1, Time: 9}, {Neighbor: 1, Time: 5}})
+	must(t, err)
+	op, err := decodeOperand(twice)
+	must(t, err)
+	if op.puts.n != 1 || op.puts.rowAt(0).time != 5 {
+		t.Fatal("AppendInsert did not keep exactly the last of two edges to one neighbor")
 	}
 }

@@ -227,8 +227,8 @@ func (b *Builder) Finish(version uint64) error {
 		if err := b.finishTrees(); err != nil {
 			return err
 		}
-		b.head.version = version
-		b.buf = b.head.append(b.buf[:0])
+		b.buf = appendPage(b.buf[:0], 0, version, &table{kind: kindTree})
+		b.buf = b.head.append(b.buf)
 	} else {
 		rows := &b.levels[0].rows
 		rows.kind = kindPacked

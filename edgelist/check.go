@@ -6,6 +6,7 @@ import "fmt"
 type Stats struct {
 	Tree      bool   // whether the list is stored as B+ trees rather than in one page
 	Count     uint64 // number of edges
+	Tail      int    // edges in the tail, which Count includes
 	Version   uint64
 	WithProps uint64 // edges that have properties
 	Pages     int    // number of pages, including the head page and the label index
@@ -23,8 +24,9 @@ type TreeStats struct {
 
 // Check reads a whole list and verifies its invariants: key order, separator bounds, edge counts, property
 // totals, page sizes, and that the ID-ordered and time-ordered B+ trees contain the same edges. It also
-// verifies the label index against the edges. A violation is returned as ErrCorrupt. Check reads the label
-// directory twice and every other page once, and keeps only page IDs in memory.
+// verifies the label index against the edges, and that no edge is both in the tail and in the trees. A violation is
+// returned as ErrCorrupt. Check reads the label directory twice and every other page once, and keeps only page IDs
+// in memory.
 //
 // If pages is non-nil, Check also detects orphaned pages. pages must return the ID of every stored
 // page of the list, but may omit the head page.
@@ -38,11 +40,13 @@ func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 	if err := c.checkPage(PageID{}, l.head); err != nil {
 		return c.stats, err
 	}
-	if l.head.tree == nil {
-		err = c.checkPacked()
-	} else if err = c.checkTrees(); err == nil {
+	if l.IsTree() {
+		if err := c.checkTrees(); err != nil {
+			return c.stats, err
+		}
 		err = c.checkIndex()
 	}
+	c.countHead()
 	if err == nil && pages != nil {
 		err = c.checkOrphans(pages)
 	}
@@ -65,13 +69,9 @@ func (c *checker) checkPage(id PageID, p *Page) error {
 	}
 	c.used[id] = true
 	c.stats.Pages++
-	if p.kind == kindTree {
-		c.stats.Bytes += len(p.tree.append(nil))
-		return nil
-	}
 	rows := decodeRows(p)
 	size := len(appendPage(nil, 0, p.version, rows))
-	c.stats.Bytes += size
+	c.stats.Bytes += size + len(p.tree.append(nil))
 	c.stats.MaxPageBytes = max(c.stats.MaxPageBytes, size)
 	propBytes := rows.propsLen()
 	if i, ok := rows.sorted(); !ok {
@@ -80,6 +80,8 @@ func (c *checker) checkPage(id PageID, p *Page) error {
 	largest := &c.stats.MaxLeafEntries
 	if p.kind.isBranch() {
 		largest = &c.stats.MaxBranchEntries
+	} else if p.kind == kindTree {
+		largest = &c.stats.Tail
 	}
 	*largest = max(*largest, rows.n)
 	switch {
@@ -94,14 +96,13 @@ func (c *checker) checkPage(id PageID, p *Page) error {
 	return nil
 }
 
-func (c *checker) checkPacked() error {
+func (c *checker) countHead() {
 	var r row
 	for cur := c.list.head.first(); cur.next(&r); {
 		if len(r.props) > 0 {
 			c.stats.WithProps++
 		}
 	}
-	return nil
 }
 
 func (c *checker) checkTrees() error {
@@ -149,7 +150,7 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	}
 	if level == 0 {
 		c.countLeaf(o, rows)
-		return uint64(rows.n), nil
+		return uint64(rows.n), c.checkLeafAgainstHead(id, rows)
 	}
 	c.stats.Trees[o].Branches++
 	if rows.n == 0 || o.compare(rows.keyAt(o, 0), lower) != 0 {
@@ -159,6 +160,25 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 		return 0, corruptf("page %s: branch has only one child", id)
 	}
 	return c.checkChildren(o, id, level, rows, upper)
+}
+
+// checkLeafAgainstHead verifies that no edge of a by-id leaf is also in the tail, and that the head's bound on the
+// size of properties holds.
+func (c *checker) checkLeafAgainstHead(id PageID, rows *table) error {
+	if id.Order != ByID {
+		return nil
+	}
+	head := c.list.head
+	for i, neighbor := range rows.cols[colID] {
+		if head.hasNeighbor(neighbor) {
+			return corruptf("the edge to neighbor %d is both in the tail and in page %s", neighbor, id)
+		}
+		if size := rows.propsLenAt(i); uint64(size) > head.tree.maxProps {
+			return corruptf("page %s: the properties of entry %d have %d bytes, but the head's bound is %d",
+				id, i, size, head.tree.maxProps)
+		}
+	}
+	return nil
 }
 
 func (c *checker) checkChildren(o Order, id PageID, level uint8, rows *table, upper *Key) (uint64, error) {
@@ -240,8 +260,8 @@ func (c *checker) checkLabels() (sum uint64, err error) {
 			}
 			index.countLeaf(ByID, rows)
 		}
-		if err == nil && (index.stats.WithProps > 0 || list.hasIndex()) {
-			err = corruptf("the index has properties or labels")
+		if err == nil && (index.stats.WithProps > 0 || list.hasIndex() || list.TailLen() > 0) {
+			err = corruptf("the index has properties or labels, or a tail")
 		}
 		if err != nil {
 			return fmt.Errorf("label %q: %w", e.label, err)
@@ -284,6 +304,9 @@ func (c *checker) checkTreesMatch() error {
 	it := c.list.Iter(Query{OmitProps: true})
 	for it.Next() {
 		e := it.Edge()
+		if c.list.head.hasNeighbor(e.Neighbor) {
+			continue
+		}
 		k := Key{Time: e.Time, ID: e.Neighbor}
 		leaf, err := c.list.findLeaf(ByTime, k)
 		if err != nil {

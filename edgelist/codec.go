@@ -47,10 +47,10 @@ const (
 // columns lists column IDs in stored order. It is a string because a slice cannot be a constant.
 type columns string
 
-// columns returns the columns that a page of kind k stores. It returns none for kindTree and unknown kinds.
+// columns returns the columns that a page of kind k stores. It returns none for unknown kinds.
 func (k kind) columns() columns {
 	switch k {
-	case kindPacked, kindIDLeaf:
+	case kindPacked, kindTree, kindIDLeaf:
 		return "\x00\x01" // id, time
 	case kindTimeLeaf:
 		return "\x01\x00" // time, id
@@ -77,10 +77,21 @@ func (k kind) order() Order {
 	return ByID
 }
 
+func (k kind) isHead() bool { return k == kindPacked || k == kindTree }
+
+// operandKind returns the kind of the merge operands for a page of kind k. Both kinds of head take the same
+// operands, so an edge can be added without knowing the form of its list.
+func (k kind) operandKind() kind {
+	if k.isHead() {
+		return kindPacked
+	}
+	return k
+}
+
 func (k kind) isBranch() bool { return k == kindIDBranch || k == kindTimeBranch }
 
 // hasProps reports whether entries of this kind can have properties.
-func (k kind) hasProps() bool { return k == kindPacked || k == kindIDLeaf }
+func (k kind) hasProps() bool { return k.isHead() || k == kindIDLeaf }
 
 // row is a decoded page entry. Leaves use id, time and props. Branches use child and count, with id
 // and time as the separator key.

@@ -12,7 +12,7 @@
 // Branches store the edge count of each subtree, which supports counting and seeking by rank. Both
 // trees store times, so a delete finds its by-time entry directly.
 //
-//	             head                count, roots, heights
+//	             head                tail, count, roots, heights
 //	          /        \
 //	by-id branch      by-time branch     separator, child, subtree count
 //	   /    \            /    \
@@ -24,6 +24,17 @@
 //
 // A deleted edge leaves nothing behind: every separator except the first of a level is the key of an
 // existing edge, and an empty list has no pages.
+//
+// # Tail
+//
+// The head of a tree also holds edges, in the same form as a packed head. They are called the tail.
+// Every edge is either in the tail, or in both trees and the label index. The tail's edges can have any
+// time, so every read merges them with the trees.
+//
+// [Scratch.AppendInsert] and [Writer.InsertNew] add to the tail without reading the trees, so their
+// caller must know that the edge is new. [Writer.Drain] moves the tail into the trees in one batch. It
+// writes to by-id leaves with merge operands, and reads such a leaf only to split it. An edge in the tail
+// is updated or deleted in place. No result of a read depends on which edges are in the tail.
 //
 // # Label index
 //
@@ -54,7 +65,7 @@
 // Columns use frame-of-reference encoding with a fixed width per page, so they can be searched in
 // place. Integers are little-endian. Pages rely on the storage engine's checksums.
 //
-//	page   := kind [1] | weight uvarint, if flagged | version uvarint, if packed | block
+//	page   := kind [1] | weight uvarint, if flagged | version uvarint, if a head | block
 //	block  := n uvarint | headers | columns | props, if flagged    (ends after n if n = 0)
 //	header := minlen<<4 + width [1] | min [minlen]                 (one per column)
 //	column := n × (value - min) [width]                            (width is 0 to 8)
@@ -62,15 +73,15 @@
 //
 // Each kind has the following columns. Times are signed, and their min is zigzag-encoded.
 //
-//	packed head, by-id leaf   id, time
+//	head, by-id leaf          id, time
 //	by-time leaf              time, id
 //	by-id branch              id, child, count
 //	by-time branch            time, id, child, count
 //
 // The key of a branch entry is a lower bound for its child's keys. The leftmost entry of each level
-// has the minimum key (id 0, time -2^63). The fields of a tree head are uvarints:
+// has the minimum key (id 0, time -2^63). A tree head is a page that holds the tail, followed by uvarints:
 //
-//	tree head := kind [1] | version | count | edges with props | props bytes | next page number |
+//	tree head := page | count | edges with props | props bytes | max props bytes | next page number |
 //	             by-id root | by-id height | by-time root | by-time height |
 //	             directory root | directory height      (both only if an edge has a label)
 //
@@ -78,7 +89,8 @@
 //
 // A small change to a large page is stored as a merge operand, which the storage engine applies
 // with [Scratch.Fold] and [Scratch.Combine]. An operand contains complete entries to put and keys to
-// drop. It never contains increments, so applying it twice is harmless.
+// drop. It never contains increments, so applying it twice is harmless. The operands of both kinds of
+// head have kind 1.
 //
 //	operand := kind|0x80 [1] | weight uvarint, if flagged | version uvarint, if packed |
 //	           block of puts | block of drops (key columns only)

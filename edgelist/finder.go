@@ -16,6 +16,11 @@ func (l *List) Finder() Finder { return Finder{list: l} }
 
 // Time returns the time of the edge to neighbor and whether the edge exists.
 func (f *Finder) Time(neighbor uint64) (int64, bool, error) {
+	if f.list.belongsInHead(neighbor) {
+		head := f.list.head
+		r, ok := head.get(head.find(Key{ID: neighbor}))
+		return r.time, ok, nil
+	}
 	if f.leaf == nil || neighbor < f.lower || f.hasUpper && neighbor >= f.upper {
 		if err := f.descend(neighbor); err != nil {
 			return 0, false, err
@@ -28,13 +33,8 @@ func (f *Finder) Time(neighbor uint64) (int64, bool, error) {
 // descend loads the leaf whose key range contains neighbor.
 func (f *Finder) descend(neighbor uint64) error {
 	f.leaf, f.lower, f.hasUpper = nil, 0, false
-	t := f.list.head.tree
-	if t == nil {
-		f.leaf = f.list.head
-		return nil
-	}
 	k := Key{ID: neighbor}
-	root := t.roots[ByID]
+	root := f.list.head.tree.roots[ByID]
 	p, err := f.list.loadNode(ByID, root.num, root.height)
 	for level := root.height; level > 0 && err == nil; level-- {
 		var r row

@@ -41,9 +41,6 @@ func seedPages(tb testing.TB) (pages, operands [][]byte) {
 
 // exercisePage calls every read method of p, to catch pages that decode but cannot be read.
 func exercisePage(t *testing.T, p *Page) {
-	if p.tree != nil {
-		return
-	}
 	o := p.kind.order()
 	p.MemSize()
 	var r row
@@ -67,9 +64,9 @@ func exercisePage(t *testing.T, p *Page) {
 		c := p.last()
 		total := c.edgesBefore()
 		p.childAtRank(total / 2)
-	} else if p.kind == kindPacked {
+	} else if p.kind.isHead() {
 		p.countWindow(-5, 5)
-		p.timeOrder(gap{key: minKey()}, gap{key: Key{Time: 1 << 40}}, true)
+		p.selectKeys(&Query{Order: ByTime, Descending: true, Until: 1 << 40})
 	}
 }
 

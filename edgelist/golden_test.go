@@ -39,15 +39,15 @@ func goldenBytes(t *testing.T, d *datadriven.TestData) []byte {
 	if name == "label-directory" {
 		return goldenDirectory(t)
 	}
+	var head *treeHead
 	if k == kindTree {
-		head := &treeHead{
-			version: uint64(version), count: 700, withProps: 2, propBytes: 33, nextPage: 9,
+		head = &treeHead{
+			count: 700, withProps: 2, propBytes: 33, maxProps: 20, nextPage: 9,
 			roots: [2]root{{num: 7, height: 1}, {num: 8, height: 2}},
 		}
 		if d.HasArg("labels") {
 			head.labels = root{num: 6, height: 3}
 		}
-		return head.append(nil)
 	}
 	var puts, drops table
 	puts.reset(k)
@@ -64,7 +64,7 @@ func goldenBytes(t *testing.T, d *datadriven.TestData) []byte {
 	if d.Cmd == "operand" {
 		return appendOperand(nil, k, max(weight, 1, puts.n+drops.n), uint64(version), &puts, &drops)
 	}
-	return appendPage(nil, weight, uint64(version), &puts)
+	return head.append(appendPage(nil, weight, uint64(version), &puts))
 }
 
 func parseRow(t *testing.T, args string) row {
@@ -108,11 +108,7 @@ func roundTrip(t *testing.T, d *datadriven.TestData, b []byte) {
 		if err != nil {
 			t.Fatalf("%s: %v", d.Pos, err)
 		}
-		if p.tree != nil {
-			again = p.tree.append(nil)
-		} else {
-			again = appendPage(nil, p.weight, p.version, decodeRows(p))
-		}
+		again = p.tree.append(appendPage(nil, p.weight, p.version, decodeRows(p)))
 	}
 	if string(again) != string(b) {
 		t.Fatalf("%s: round trip = %x, want %x", d.Pos, again, b)

@@ -59,14 +59,22 @@ func (q *Query) bounds() (lo, hi gap) {
 
 // Iterator iterates over the edges of a list, loading pages on demand. An iterator created from a
 // Writer is valid until the writer's next modification.
+//
+// It merges two sorted inputs. One is the leaves of a tree, or a packed head in ByID order. The other is a heap
+// that holds the tail, or a packed head in ByTime order.
 type Iterator struct {
-	list    *List
-	q       Query
-	lo, hi  gap
+	list   *List
+	q      Query
+	lo, hi gap
+
 	path    []cursor // one per branch level, root first, each positioned past the current child
 	leaf    cursor
-	heap    timeHeap // used instead of path and leaf to read a single-page list ByTime
-	packed  bool
+	peeked  bool // next and hasNext are valid
+	hasNext bool
+	next    row // the next edge of the leaves
+
+	heap keyHeap
+
 	started bool
 	done    bool
 	edge    Edge
@@ -77,7 +85,6 @@ type Iterator struct {
 func (l *List) Iter(q Query) *Iterator {
 	it := &Iterator{list: l, q: q}
 	it.lo, it.hi = q.bounds()
-	it.packed = q.Order == ByTime && l.head.tree == nil
 	return it
 }
 
@@ -97,11 +104,12 @@ func (it *Iterator) Next() bool {
 		return false
 	}
 	var ok bool
-	if ok, it.err = it.step(); it.err != nil || !ok {
-		it.done = true
-		return false
+	ok, it.err = it.step()
+	if ok {
+		it.err = it.fetchProps()
 	}
-	return true
+	it.done = !ok || it.err != nil
+	return !it.done
 }
 
 // start positions the iterator before the first edge to return. It seeks by key or, if the query
@@ -112,34 +120,85 @@ func (it *Iterator) start() error {
 		it.done = true
 		return nil
 	}
-	if it.packed {
-		it.heap = it.list.head.timeOrder(it.lo, it.hi, it.q.Descending)
-		for range it.q.Skip {
-			it.heap.pop()
-		}
-		return nil
+	head := it.list.head
+	onlyHeap := head.tree == nil && it.q.Order == ByTime
+	if onlyHeap || it.list.TailLen() > 0 {
+		it.heap = head.selectKeys(&it.q)
 	}
 	from := it.lo
 	if it.q.Descending {
 		from = it.hi
 	}
-	if it.q.Skip == 0 || it.q.Order == ByID && it.q.windowed() {
-		return it.seek(from)
+	// The counts of subtrees include the edges that a time filter excludes from a ByID query.
+	filtered := it.q.Order == ByID && it.q.windowed()
+	skip := it.q.Skip
+	var err error
+	switch {
+	case onlyHeap:
+		it.peeked = true
+	case skip == 0 || filtered:
+		err = it.seek(from)
+	default:
+		skip, err = it.skipByRank(from)
 	}
+	for more := true; more && err == nil && skip > 0; skip-- {
+		more, err = it.step()
+	}
+	return err
+}
+
+// skipByRank applies most of Query.Skip in at most two seeks. It returns the number of edges that remain to be
+// skipped, which is at most the length of the tail.
+func (it *Iterator) skipByRank(from gap) (remaining uint64, err error) {
+	skip := it.q.Skip
 	rank, err := it.list.rank(it.q.Order, from)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	// Skip was checked above to be less than the list's edge count, so the sum cannot overflow.
-	target := rank + it.q.Skip
-	if it.q.Descending {
-		target = rank - it.q.Skip
+	if err := it.seekOffset(rank, skip); err != nil {
+		return 0, err
 	}
-	if it.q.Descending && it.q.Skip >= rank || target >= it.list.Count() && !it.q.Descending {
+	// Only the tail's edges before this point can be among the skipped ones.
+	inTail := uint64(len(it.heap.keys))
+	if it.hasNext {
+		inTail = uint64(it.heap.countBefore(it.next.key(ByTime)))
+	}
+	switch {
+	case inTail == 0:
+		return 0, nil
+	case inTail >= skip:
+		return skip, it.seekOffset(rank, 0)
+	}
+	// The leaves thus have at least skip - inTail of the skipped edges. Skip everything up to the last of those.
+	if err := it.seekOffset(rank, skip-inTail-1); err != nil {
+		return 0, err
+	}
+	if !it.hasNext {
 		it.done = true
+		return 0, nil
+	}
+	it.peeked = false
+	return inTail - uint64(it.heap.removeBefore(it.next.key(ByTime))), nil
+}
+
+// seekOffset moves offset edges of the leaves beyond the given rank, in the direction of the query, and peeks.
+func (it *Iterator) seekOffset(rank, offset uint64) error {
+	// The offset is less than the list's length, so the sum cannot overflow.
+	target := rank + offset
+	exists := target < it.list.Count()-uint64(it.list.TailLen())
+	if it.q.Descending {
+		target = rank - offset
+		exists = offset < rank
+	}
+	if !exists {
+		it.peeked, it.hasNext = true, false
 		return nil
 	}
-	return it.seekRank(target)
+	it.path = it.path[:0]
+	if err := it.seekRank(target); err != nil {
+		return err
+	}
+	return it.peek()
 }
 
 // seek positions the iterator at g.
@@ -162,7 +221,7 @@ func (it *Iterator) seek(g gap) error {
 		return err
 	}
 	it.leaf = p.at(g)
-	return it.skipFiltered()
+	return nil
 }
 
 // seekRank positions the iterator before the edge whose zero-based index in ascending order is rank.
@@ -199,48 +258,55 @@ func (it *Iterator) root() (*Page, uint8, error) {
 	return p, root.height, err
 }
 
-// skipFiltered applies Query.Skip one edge at a time. This is needed for a ByID query with a time filter,
-// because the subtree counts normally used for skipping include edges that the filter excludes.
-func (it *Iterator) skipFiltered() error {
-	for range it.q.Skip {
-		if ok, err := it.step(); err != nil || !ok {
-			it.done = true
+// step moves to the next edge of the query. The edge lacks its properties unless the order is ByID.
+func (it *Iterator) step() (bool, error) {
+	if !it.peeked {
+		if err := it.peek(); err != nil {
+			return false, err
+		}
+	}
+	if it.heapIsNext() {
+		k := it.heap.pop()
+		it.edge = Edge{Neighbor: k.ID, Time: k.Time}
+		if head := it.list.head; it.q.Order == ByID && head.propBytes > 0 {
+			r, _ := head.get(head.find(k))
+			it.edge.Props = r.props
+		}
+		return true, nil
+	}
+	if it.hasNext {
+		it.edge = Edge{Neighbor: it.next.id, Time: it.next.time, Props: it.next.props}
+		it.peeked = false
+	}
+	return it.hasNext, nil
+}
+
+func (it *Iterator) heapIsNext() bool {
+	if len(it.heap.keys) == 0 {
+		return false
+	}
+	return !it.hasNext || it.heap.precedes(it.heap.keys[0], it.next.key(ByTime))
+}
+
+// peek reads the query's next edge in the leaves.
+func (it *Iterator) peek() error {
+	it.peeked, it.hasNext = true, false
+	for !it.hasNext {
+		ok, err := it.nextRow(&it.next)
+		if err != nil || !ok || it.isPastEnd(&it.next) {
 			return err
 		}
+		it.hasNext = it.q.Order == ByTime || it.q.contains(it.next.time)
 	}
 	return nil
 }
 
-// step moves to the next edge of the query.
-func (it *Iterator) step() (bool, error) {
-	if it.packed {
-		k, ok := it.heap.pop()
-		if !ok {
-			return false, nil
-		}
-		it.edge = Edge{Neighbor: k.ID, Time: k.Time}
-		return true, it.fetchProps()
+func (it *Iterator) isPastEnd(r *row) bool {
+	at := gap{key: r.key(it.q.Order)}
+	if it.q.Descending {
+		return at.compare(it.q.Order, it.lo) < 0
 	}
-	var r row
-	for {
-		ok, err := it.nextRow(&r)
-		if err != nil || !ok {
-			return false, err
-		}
-		at := gap{key: r.key(it.q.Order)}
-		if it.q.Descending && at.compare(it.q.Order, it.lo) < 0 ||
-			!it.q.Descending && at.compare(it.q.Order, it.hi) >= 0 {
-			return false, nil
-		}
-		if it.q.Order == ByID && !it.q.contains(r.time) {
-			continue
-		}
-		it.edge = Edge{Neighbor: r.id, Time: r.time, Props: r.props}
-		if it.q.Order == ByTime || it.list.parent != nil {
-			return true, it.fetchProps()
-		}
-		return true, nil
-	}
+	return at.compare(it.q.Order, it.hi) >= 0
 }
 
 // nextRow reads the next entry into r, moving to the adjacent leaf if necessary.
@@ -287,8 +353,8 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 // by-time tree nor the label index stores them.
 func (it *Iterator) fetchProps() (err error) {
 	l := cmp.Or(it.list.parent, it.list)
-	head := l.head
-	if it.q.OmitProps || head.tree == nil && head.propBytes == 0 || head.tree != nil && head.tree.withProps == 0 {
+	fetched := it.q.Order == ByID && it.list.parent == nil
+	if fetched || it.q.OmitProps || l.propBytes() == 0 {
 		return nil
 	}
 	it.edge.Props, err = l.propsOf(it.edge.Neighbor, it.edge.Time)

@@ -134,21 +134,21 @@ func (l *List) WithLabel(label string) (*List, error) {
 	if l.parent != nil {
 		return nil, errFiltered
 	}
-	if l.head.tree != nil {
-		e, err := l.findLabel([]byte(label))
-		if err != nil {
-			return nil, err
-		}
-		return l.labelList(e)
+	e, err := l.findLabel([]byte(label))
+	if err != nil {
+		return nil, err
 	}
-	head := &Page{kind: kindPacked}
+	list, err := l.labelList(e)
+	if err != nil {
+		return nil, err
+	}
 	var r row
-	for c := l.head.first(); c.next(&r); {
+	for c := l.head.first(); c.next(&r); { // The index does not cover the edges in the head.
 		if labelsOf(r.props).has([]byte(label)) {
-			head.put(location{deltaIdx: head.live}, row{id: r.id, time: r.time})
+			list.head.put(list.head.find(Key{ID: r.id}), row{id: r.id, time: r.time})
 		}
 	}
-	return &List{head: head, parent: l}, nil
+	return list, nil
 }
 
 // WindowCost is what TopLabels charges for a label whose edges it must count in a time window.
@@ -193,7 +193,7 @@ func TopLabels(lists []*List, n int, since, until int64, budget *int) (top []Lab
 type labelRanking struct {
 	n            int
 	since, until int64
-	packed       map[string]uint64 // counts in packed lists that are not in top or other yet
+	packed       map[string]uint64 // counts in head pages that are not in top or other yet
 	directories  []Part            // the tag is the index
 	partial      []bool            // for each directory, whether the window excludes an edge of its list
 	top          []LabelCount
@@ -201,27 +201,27 @@ type labelRanking struct {
 }
 
 func (r *labelRanking) addList(l *List) error {
-	switch {
-	case l.parent != nil:
+	if l.parent != nil {
 		return errFiltered
-	case l.hasIndex():
-		n, err := l.CountWindow(r.since, r.until)
-		if n > 0 {
-			r.directories = append(r.directories, Part{l.directory(), uint16(len(r.directories))})
-			r.partial = append(r.partial, n < l.Count())
-		}
-		return err
-	case l.head.tree == nil:
-		var e row
-		for c := l.head.first(); c.next(&e); {
-			if e.time >= r.since && (e.time < r.until || r.until == math.MaxInt64) {
-				for label := range labelsOf(e.props).distinct {
-					r.packed[string(label)]++
-				}
+	}
+	var e row
+	for c := l.head.first(); c.next(&e); {
+		beforeEnd := e.time < r.until || r.until == math.MaxInt64
+		if e.time >= r.since && beforeEnd {
+			for label := range labelsOf(e.props).distinct {
+				r.packed[string(label)]++
 			}
 		}
 	}
-	return nil
+	if !l.hasIndex() {
+		return nil
+	}
+	n, err := l.CountWindow(r.since, r.until)
+	if n > 0 {
+		r.directories = append(r.directories, Part{l.directory(), uint16(len(r.directories))})
+		r.partial = append(r.partial, n < l.Count())
+	}
+	return err
 }
 
 // mergeDirectories adds the labels of all trees. The directories are sorted by the same hash, so the

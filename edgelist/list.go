@@ -36,7 +36,7 @@ func readHead(src Source) (head *Page, stored bool, err error) {
 		return nil, false, fmt.Errorf("edgelist: head page: %w", err)
 	case head == nil:
 		return &Page{kind: kindPacked}, false, nil
-	case head.kind != kindPacked && head.kind != kindTree:
+	case !head.kind.isHead():
 		return nil, false, corruptf("head page has invalid kind %d", head.kind)
 	}
 	return head, true, nil
@@ -45,9 +45,17 @@ func readHead(src Source) (head *Page, stored bool, err error) {
 // Count returns the number of edges.
 func (l *List) Count() uint64 {
 	if t := l.head.tree; t != nil {
-		return t.count
+		return t.count + uint64(l.head.live)
 	}
 	return uint64(l.head.live)
+}
+
+// propBytes returns the total size of the edges' properties.
+func (l *List) propBytes() uint64 {
+	if t := l.head.tree; t != nil {
+		return t.propBytes + uint64(l.head.propBytes)
+	}
+	return uint64(l.head.propBytes)
 }
 
 // CountFromHead returns a list's edge count using only its head page. It returns 0 for a nil page.
@@ -56,7 +64,7 @@ func CountFromHead(head *Page) (n uint64, ok bool) {
 	if head == nil {
 		return 0, true
 	}
-	return (&List{head: head}).Count(), head.kind == kindPacked || head.kind == kindTree
+	return (&List{head: head}).Count(), head.kind.isHead()
 }
 
 // DecodeCount returns the edge count in the header of an encoded head page. It does not decode the
@@ -92,6 +100,9 @@ func DecodeNeighbors(dst []uint64, head []byte) (_ []uint64, isTree bool, err er
 // LoadPaths requests from the Source the pages that are needed to delete the edge to e.Neighbor, or to
 // write e, unless that merges pages. It ignores errors.
 func (l *List) LoadPaths(e Edge) {
+	if l.head.hasNeighbor(e.Neighbor) {
+		return
+	}
 	old, found, _ := l.lookup(e.Neighbor)
 	if found {
 		_, _ = l.findLeaf(ByTime, old.key(ByTime))
@@ -112,16 +123,26 @@ func (l *List) Version() uint64 {
 	if l.parent != nil {
 		return l.parent.Version()
 	}
-	if t := l.head.tree; t != nil {
-		return t.version
-	}
 	return l.head.version
 }
 
 // Has reports whether the list contains an edge to neighbor.
 func (l *List) Has(neighbor uint64) (bool, error) {
-	leaf, err := l.findLeaf(ByID, Key{ID: neighbor})
+	leaf, err := l.pageOf(neighbor)
 	return err == nil && leaf.hasNeighbor(neighbor), err
+}
+
+// pageOf returns the page that holds the edge to neighbor with its properties, if there is such an edge.
+func (l *List) pageOf(neighbor uint64) (*Page, error) {
+	if l.belongsInHead(neighbor) {
+		return l.head, nil
+	}
+	return l.findLeaf(ByID, Key{ID: neighbor})
+}
+
+// belongsInHead reports whether the list is packed or has the edge to neighbor in its tail.
+func (l *List) belongsInHead(neighbor uint64) bool {
+	return l.head.tree == nil || l.head.hasNeighbor(neighbor)
 }
 
 // hasNeighbor reports whether p, which must be sorted by neighbor, contains an edge to neighbor.
@@ -155,7 +176,7 @@ func (l *List) propsOf(neighbor uint64, time int64) ([]byte, error) {
 
 func (l *List) lookup(neighbor uint64) (row, bool, error) {
 	k := Key{ID: neighbor}
-	leaf, err := l.findLeaf(ByID, k)
+	leaf, err := l.pageOf(neighbor)
 	if err != nil {
 		return row{}, false, err
 	}
@@ -169,8 +190,9 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 	if since >= until && until != math.MaxInt64 {
 		return 0, nil
 	}
+	inHead := l.head.countWindow(since, until)
 	if l.head.tree == nil {
-		return l.head.countWindow(since, until), nil
+		return inHead, nil
 	}
 	below, err := l.rank(ByTime, gap{key: Key{Time: since}})
 	if err != nil {
@@ -187,13 +209,18 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 			corruptf("inconsistent counts: the list has only %d edges before time %d, "+
 				"but %d before the earlier time %d", upto, until, below, since)
 	}
-	return upto - below, nil
+	return inHead + upto - below, nil
 }
 
 // CountNeighbors returns the number of edges with first <= neighbor <= last.
 func (l *List) CountNeighbors(first, last uint64) (uint64, error) {
 	if first > last {
 		return 0, nil
+	}
+	from, to := l.head.before(Key{ID: first}), l.head.after(Key{ID: last})
+	inHead := uint64(max(to.rank()-from.rank(), 0))
+	if l.head.tree == nil {
+		return inHead, nil
 	}
 	below, err := l.rank(ByID, gap{key: Key{ID: first}})
 	if err != nil {
@@ -208,7 +235,7 @@ func (l *List) CountNeighbors(first, last uint64) (uint64, error) {
 			corruptf("inconsistent counts: the list has only %d edges with neighbor ID <= %d, "+
 				"but %d with neighbor ID < %d", upto, last, below, first)
 	}
-	return upto - below, nil
+	return inHead + upto - below, nil
 }
 
 // findLeaf returns the leaf whose key range contains k, or the head page if the list has only one page.

@@ -18,10 +18,7 @@ func isLongRun() bool { return os.Getenv("LIANA_LONG") == "1" }
 // watchPage returns a function that fails the test if p has changed since this call.
 func (s *memStore) watchPage(t *testing.T, p *Page) func() {
 	fingerprint := func() string {
-		if p.tree != nil {
-			return fmt.Sprint(*p.tree, p.buf)
-		}
-		return fmt.Sprint(p.kind, p.weight, p.version, p.live, p.propBytes, p.deltas, p.props, p.buf)
+		return fmt.Sprint(p.kind, p.weight, p.version, p.live, p.propBytes, p.deltas, p.props, p.buf, p.tree)
 	}
 	before := fingerprint()
 	return func() {

@@ -154,6 +154,7 @@ type modelRun struct {
 	ver           uint64
 	insertPercent int
 	hasLabels     bool
+	tailPercent   int // share of the new edges that go into the tail
 }
 
 func newModelRun(t testing.TB, seed uint64) *modelRun {
@@ -163,6 +164,7 @@ func newModelRun(t testing.TB, seed uint64) *modelRun {
 		gen:   newEdgeGenerator(rng, []int{10, 100, 1500}[rng.IntN(3)]),
 		store: newStore(seed, []int{0, 50, 100}[rng.IntN(3)]),
 	}
+	r.tailPercent = []int{0, 50, 100}[rng.IntN(3)]
 	r.reopen()
 	return r
 }
@@ -176,9 +178,27 @@ func (r *modelRun) reopen() {
 }
 
 func (r *modelRun) flush() {
-	if err := r.w.Flush(r.store); err != nil {
-		r.t.Fatal(err)
+	if r.w.TailIsFull() {
+		must(r.t, r.w.Drain(r.store))
+		return
 	}
+	must(r.t, r.w.Flush(r.store))
+}
+
+// insert adds e in a random one of the ways that are valid for it.
+func (r *modelRun) insert(e Edge, existed bool) (bool, error) {
+	if existed || r.store.rng.IntN(100) >= r.tailPercent {
+		return r.w.Insert(e)
+	}
+	if !r.w.IsTree() || len(e.Props) > MaxTailProps || r.store.rng.IntN(10) > 0 {
+		return r.w.InsertNew(e)
+	}
+	r.flush()
+	operand, err := new(Scratch).AppendInsert(nil, r.ver, []Edge{e})
+	must(r.t, err)
+	must(r.t, r.store.Merge(PageID{}, nil, operand))
+	r.reopen()
+	return true, nil
 }
 
 // step makes one random change and compares the result with the model.
@@ -190,7 +210,7 @@ func (r *modelRun) step() {
 	var err error
 	switch n := r.gen.rng.IntN(100); {
 	case n < r.insertPercent:
-		ok, err = r.w.Insert(e)
+		ok, err = r.insert(e, existed)
 		if ok == existed {
 			r.t.Fatalf("insert %d: %v, present %v", e.Neighbor, ok, existed)
 		}

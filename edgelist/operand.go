@@ -46,7 +46,9 @@ func decodeOperand(b []byte) (op operand, err error) {
 	}
 	op.kind = kind(b[0] & kindMask)
 	props := b[0]&flagProps != 0
-	if op.kind.columns() == "" || props && !op.kind.hasProps() {
+	known := op.kind.columns() != "" && op.kind == op.kind.operandKind()
+	misplacedProps := props && !op.kind.hasProps()
+	if !known || misplacedProps {
 		return op, corruptf("invalid operand header %#x", b[0])
 	}
 	r := reader{buf: b, off: 1}
@@ -193,17 +195,21 @@ func (s *Scratch) Fold(base []byte, operands [][]byte) ([]byte, error) {
 	if err := all.decode(operands); err != nil {
 		return nil, err
 	}
-	if base != nil && all.kind != p.kind {
+	if base == nil {
+		p.kind = all.kind
+	}
+	if all.kind != p.kind.operandKind() {
 		return nil, corruptf("cannot apply an operand of kind %d to a page of kind %d", all.kind, p.kind)
 	}
 	t := &s.rows
-	t.reset(all.kind)
+	t.reset(p.kind)
 	all.apply(&p.block, t)
 	if i, ok := t.sorted(); !ok {
 		return nil, corruptf("entries %d and %d are out of order", i-1, i)
 	}
 	weight := min(p.weight+all.weight, 1<<30)
 	s.buf = appendPage(s.buf[:0], weight, all.version, t)
+	s.buf = p.tree.append(s.buf)
 	return bytes.Clone(s.buf), nil
 }
 

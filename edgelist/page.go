@@ -18,16 +18,17 @@ type Page struct {
 	live      int       // number of entries after applying deltas
 	propBytes int       // total size of properties after applying deltas
 	weight    int       // number of changes since the page was last rewritten
-	version   uint64    // the list's version; set only if kind is kindPacked
-	tree      *treeHead // set only if kind is kindTree
+	version   uint64    // the list's version; set only in a head
+	tree      *treeHead // set only if kind is kindTree; the page's own entries are then the tail
 }
 
-// treeHead holds the totals and tree roots of a list that is too large for a single page.
+// treeHead holds the totals and tree roots of a list that is too large for a single page. The totals
+// do not include the tail.
 type treeHead struct {
-	version   uint64
 	count     uint64 // number of edges
 	withProps uint64 // edges that have properties
 	propBytes uint64 // total size of properties
+	maxProps  uint64 // upper bound on the size of one edge's properties
 	nextPage  uint64 // next unused page number; 2^32 if they are exhausted
 	roots     [2]root
 	labels    root // root of the label directory; zero if no edge has a label
@@ -87,15 +88,7 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	if first&flagWeight != 0 {
 		p.weight = clampWeight(r.uvarint())
 	}
-	if p.kind == kindTree {
-		if first&flagWeight != 0 {
-			return corruptf("head page of a B+ tree list has the weight flag set, which is invalid for this page kind")
-		}
-		p.block.buf = r.buf
-		p.tree = new(treeHead)
-		return p.tree.decode(r)
-	}
-	if p.kind == kindPacked {
+	if p.kind.isHead() {
 		p.version = r.uvarint()
 	}
 	if r.failed {
@@ -105,6 +98,10 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 		return err
 	}
 	p.live, p.propBytes = p.block.n, p.block.propsLen()
+	if p.kind == kindTree {
+		p.tree = new(treeHead)
+		return p.tree.decode(r)
+	}
 	return nil
 }
 
@@ -112,8 +109,10 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 func clampWeight(v uint64) int { return int(min(v, 1<<30)) }
 
 func (t *treeHead) decode(r *reader) (err error) {
-	t.version, t.count = r.uvarint(), r.uvarint()
-	t.withProps, t.propBytes = r.uvarint(), r.uvarint()
+	t.count = r.uvarint()
+	t.withProps = r.uvarint()
+	t.propBytes = r.uvarint()
+	t.maxProps = min(r.uvarint(), MaxProps)
 	t.nextPage = r.uvarint()
 	for o := range t.roots {
 		if t.roots[o], err = t.decodeRoot(r, Order(o)); err != nil {
@@ -145,9 +144,12 @@ func (r root) append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.num)), uint64(r.height))
 }
 
+// append appends the fields that follow the tail of an encoded tree head. It appends nothing if t is nil.
 func (t *treeHead) append(dst []byte) []byte {
-	dst = append(dst, byte(kindTree))
-	for _, v := range []uint64{t.version, t.count, t.withProps, t.propBytes, t.nextPage} {
+	if t == nil {
+		return dst
+	}
+	for _, v := range []uint64{t.count, t.withProps, t.propBytes, t.maxProps, t.nextPage} {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	dst = t.roots[ByTime].append(t.roots[ByID].append(dst))
@@ -157,7 +159,7 @@ func (t *treeHead) append(dst []byte) []byte {
 	return dst
 }
 
-// appendPage appends the encoding of t as a complete page.
+// appendPage appends the encoding of t as a page. A tree head also needs treeHead.append.
 func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 	propBytes := t.propsLen()
 	first := byte(t.kind)
@@ -171,7 +173,7 @@ func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 	if weight > 0 {
 		dst = binary.AppendUvarint(dst, uint64(weight))
 	}
-	if t.kind == kindPacked {
+	if t.kind.isHead() {
 		dst = binary.AppendUvarint(dst, version)
 	}
 	dst = t.appendTo(dst, t.kind.columns())
@@ -219,16 +221,13 @@ func (p *Page) Equal(q *Page) bool { return bytes.Equal(p.canonical(), q.canonic
 
 // canonical returns an encoding of p that depends only on its content.
 func (p *Page) canonical() []byte {
-	switch {
-	case p == nil:
+	if p == nil {
 		return nil
-	case p.tree != nil:
-		return p.tree.append(nil)
 	}
 	var t table
 	t.reset(p.kind)
 	p.appendRows(&t)
-	return appendPage(nil, 0, p.version, &t)
+	return p.tree.append(appendPage(nil, 0, p.version, &t))
 }
 
 // clone returns a modifiable copy of p. The copy shares p's encoded rows, which are immutable.

@@ -56,7 +56,7 @@ func (b *block) sumTo(i, j int, limit uint64) (sum uint64, stop int) {
 	return sum, i
 }
 
-// rank returns the number of edges before g in order o. For a single-page list, o must be ByID.
+// rank returns the number of edges before g in order o, excluding the tail. For a single-page list, o must be ByID.
 func (l *List) rank(o Order, g gap) (uint64, error) {
 	if l.head.tree == nil {
 		c := l.head.at(g)

@@ -6,9 +6,10 @@ import "math"
 type pathStep struct {
 	num   uint32
 	page  *Page
-	sep   Key  // the page's separator key in its parent
-	first bool // the page is the first of its level
-	last  bool // the page is the last of its level
+	sep   Key    // the page's separator key in its parent
+	count uint64 // the page's edge count in its parent, when the path was found
+	first bool   // the page is the first of its level
+	last  bool   // the page is the last of its level
 }
 
 // splitBias selects where an overfull page is split. Most lists grow at one end, so always
@@ -24,29 +25,43 @@ const (
 // descend fills w.path with the pages from the root of tree o to the leaf for k, and returns the
 // location of k in that leaf.
 func (w *Writer) descend(o Order, k Key) (location, error) {
+	if err := w.descendBranches(o, k); err != nil {
+		return location{}, err
+	}
+	leaf := &w.path[len(w.path)-1]
+	p, err := w.loadNode(o, leaf.num, 0)
+	if err != nil {
+		return location{}, err
+	}
+	leaf.page = p
+	return p.find(k), nil
+}
+
+// descendBranches is like descend, but does not load the leaf.
+func (w *Writer) descendBranches(o Order, k Key) error {
 	root := w.head.tree.roots[o]
-	p, err := w.loadNode(o, root.num, root.height)
-	w.path = append(w.path[:0], pathStep{num: root.num, page: p, first: true, last: true})
-	for level := root.height; level > 0 && err == nil; level-- {
-		parent := w.path[len(w.path)-1]
+	w.path = append(w.path[:0], pathStep{num: root.num, first: true, last: true})
+	for level := root.height; level > 0; level-- {
+		parent := &w.path[len(w.path)-1]
+		p, err := w.loadNode(o, parent.num, level)
+		if err != nil {
+			return err
+		}
+		parent.page = p
 		var r row
 		c := p.after(k)
 		last := c.baseIdx == p.n && c.deltaIdx == len(p.deltas)
 		if !c.prev(&r) {
-			return location{}, corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
+			return corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
 				o, level, k.ID, k.Time)
 		}
-		p, err = w.loadNode(o, r.child, level-1)
 		w.path = append(w.path, pathStep{
-			num: r.child, page: p, sep: r.key(o),
+			num: r.child, sep: r.key(o), count: r.count,
 			first: parent.first && c.baseIdx == 0 && c.deltaIdx == 0,
 			last:  parent.last && last,
 		})
 	}
-	if err != nil {
-		return location{}, err
-	}
-	return p.find(k), nil
+	return nil
 }
 
 // modifyLeaf calls modify on the leaf at the end of w.path, then updates counts and rebalances up
@@ -92,6 +107,12 @@ func (w *Writer) rebalance(o Order, depth, added int, bias splitBias, shrunk boo
 	case added == 0:
 		return nil
 	}
+	return w.addToCount(o, depth, added)
+}
+
+// addToCount updates the edge count of the page at w.path[depth] in its parent.
+func (w *Writer) addToCount(o Order, depth, added int) error {
+	s := &w.path[depth]
 	parent := w.mutablePathPage(o, depth-1)
 	at := parent.find(s.sep)
 	r, ok := parent.get(at)

@@ -21,12 +21,12 @@ func (s *Shape) Pages() int {
 // Shape returns the page structure of l. It reads only the branches, about 1% of the pages, and
 // the label directory.
 func (l *List) Shape() (Shape, error) {
-	s := Shape{Count: l.Count(), PropBytes: uint64(l.head.propBytes)}
+	s := Shape{Count: l.Count(), PropBytes: l.propBytes()}
 	t := l.head.tree
 	if t == nil {
 		return s, nil
 	}
-	s.Tree, s.PropBytes = true, t.propBytes
+	s.Tree = true
 	for o, root := range t.roots {
 		s.Trees[o].Height = int(root.height)
 		if err := l.countPages(Order(o), root, &s.Trees[o]); err != nil {

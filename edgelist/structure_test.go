@@ -146,7 +146,7 @@ func (s *script) show() string {
 		return b.String()
 	}
 	fmt.Fprintf(&b, "tree version=%d count=%d props=%d/%dB next=%d\n",
-		t.version, t.count, t.withProps, t.propBytes, t.nextPage)
+		s.w.Version(), t.count, t.withProps, t.propBytes, t.nextPage)
 	for o := range t.roots {
 		s.draw(&b, Order(o), t.roots[o].num, t.roots[o].height, 1)
 	}

@@ -7,14 +7,7 @@ import (
 
 // treeInsert adds r to the list's by-ID and by-time B+ trees, unless the list already has an edge to r.id.
 func (w *Writer) treeInsert(r row) (bool, error) {
-	at, err := w.descend(ByID, Key{ID: r.id})
-	if err != nil {
-		return false, err
-	}
-	if _, ok := w.path[len(w.path)-1].page.get(at); ok {
-		return false, nil
-	}
-	if err := w.modifyLeaf(ByID, at, 1, func(p *Page) { p.put(at, r) }); err != nil {
+	if inserted, err := w.idInsert(r); err != nil || !inserted {
 		return false, err
 	}
 	if err := w.timeInsert(r); err != nil {
@@ -24,6 +17,17 @@ func (w *Writer) treeInsert(r row) (bool, error) {
 	t.count++
 	t.countProps(nil, r.props)
 	return true, w.reindex(row{}, r)
+}
+
+func (w *Writer) idInsert(r row) (bool, error) {
+	at, err := w.descend(ByID, Key{ID: r.id})
+	if err != nil {
+		return false, err
+	}
+	if _, ok := w.path[len(w.path)-1].page.get(at); ok {
+		return false, nil
+	}
+	return true, w.modifyLeaf(ByID, at, 1, func(p *Page) { p.put(at, r) })
 }
 
 func (w *Writer) timeInsert(r row) error {
@@ -149,6 +153,7 @@ func (t *treeHead) countProps(old, new []byte) {
 	if len(new) > 0 {
 		t.withProps++
 		t.propBytes += uint64(len(new))
+		t.maxProps = max(t.maxProps, uint64(len(new)))
 	}
 }
 
@@ -159,11 +164,11 @@ func (w *Writer) promote() error {
 	var rows table
 	rows.reset(kindIDLeaf)
 	head.appendRows(&rows)
-	t := &treeHead{version: head.version, count: uint64(rows.n), nextPage: 1}
+	t := &treeHead{count: uint64(rows.n), nextPage: 1}
 	for _, b := range rows.props {
 		t.countProps(nil, b)
 	}
-	w.setHead(&Page{kind: kindTree, tree: t})
+	w.setHead(&Page{kind: kindTree, version: head.version, tree: t})
 	if err := w.buildTree(ByID, &rows); err != nil {
 		return err
 	}
@@ -218,29 +223,31 @@ func (w *Writer) buildBranches(o Order, top []row) error {
 
 // demote replaces the list's B+ trees with a single page if its edges fit in half a page.
 func (w *Writer) demote() error {
-	t := w.head.tree
-	if t.count > uint64(w.maxEdges(kindPacked)/2) ||
-		uint64(sizeBound(kindPacked, int(t.count), 0))+t.count*propsRowBytes+
-			t.propBytes > uint64(w.opt.MaxPageBytes/2) {
+	count := w.Count()
+	if !w.IsTree() || count > uint64(w.maxEdges(kindPacked)/2) {
+		return nil
+	}
+	size := uint64(sizeBound(kindPacked, int(count), 0)) + count*propsRowBytes + w.propBytes()
+	if size > uint64(w.opt.MaxPageBytes/2) {
 		return nil
 	}
 	rows := &w.rows
 	rows.reset(kindPacked)
 	it := w.Iter(Query{OmitProps: true}) // This yields only the properties that the by-id tree itself stores.
-	for it.Next() && uint64(rows.n) <= t.count {
+	for it.Next() && uint64(rows.n) <= count {
 		e := it.Edge()
 		rows.append(&row{id: e.Neighbor, time: e.Time, props: e.Props})
 	}
 	if it.Err() != nil {
 		return it.Err()
 	}
-	if uint64(rows.n) != t.count {
-		return corruptf("by-id tree has %d edges, but the head records %d", rows.n, t.count)
+	if uint64(rows.n) != count {
+		return corruptf("the by-id tree and the tail have %d edges, but the head records %d", rows.n, count)
 	}
 	if err := w.removeTrees(&w.List); err != nil {
 		return err
 	}
-	head, err := w.encode(t.version, rows)
+	head, err := w.encode(w.head.version, rows, nil)
 	if err != nil {
 		return err
 	}

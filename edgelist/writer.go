@@ -21,8 +21,9 @@ type Writer struct {
 	changed    []PageID              // tree pages modified since the last Publish or Flush; may contain duplicates
 	headState  pageState
 	headStored bool
-	err        error  // first error; later modifications return it
-	deleted    uint64 // see DeletedBytes
+	storedTree *treeHead // the fields of the stored head, if it is that of a tree
+	err        error     // first error; later modifications return it
+	deleted    uint64    // see DeletedBytes
 	*Scratch
 }
 
@@ -44,6 +45,7 @@ type pageState struct {
 	needsPut bool // the page is new or restructured, so a merge operand cannot be used
 	unstored bool // the page does not exist in the store
 	removed  bool
+	operand  []byte // edges that Drain adds to a leaf without reading it; page is then nil
 }
 
 // OpenWriter opens a list for modification. opt must be valid, or nil for the defaults.
@@ -60,6 +62,7 @@ func (s *Scratch) OpenWriter(src Source, opt *Options) (*Writer, error) {
 		return nil, err
 	}
 	w.src = w
+	w.storedTree = w.head.tree
 	w.headState = pageState{page: w.head, mutable: !w.headStored, needsPut: !w.headStored}
 	return w, nil
 }
@@ -87,19 +90,32 @@ func (w *Writer) Insert(e Edge) (bool, error) {
 		return false, err
 	}
 	r := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
-	if w.head.tree != nil {
+	if !w.belongsInHead(r.id) {
 		ok, err := w.treeInsert(r)
 		return ok, w.fail(err)
 	}
-	at := w.head.find(Key{ID: e.Neighbor})
+	return w.headInsert(r)
+}
+
+func (w *Writer) headInsert(r row) (bool, error) {
+	at := w.head.find(Key{ID: r.id})
 	if _, ok := w.head.get(at); ok {
 		return false, nil
 	}
-	w.mutableHead().put(at, r)
-	if w.isOverfull(w.head) {
-		return true, w.fail(w.promote())
+	return true, w.fail(w.putInHead(at, r))
+}
+
+// putInHead inserts or replaces an edge of the head page.
+func (w *Writer) putInHead(at location, r row) error {
+	head := w.mutableHead()
+	if head.tree != nil {
+		return w.putInTail(at, r)
 	}
-	return true, nil
+	head.put(at, r)
+	if w.isOverfull(head) {
+		return w.promote()
+	}
+	return nil
 }
 
 // Delete removes the edge to neighbor and returns it. If there is no such edge, ok is false.
@@ -108,7 +124,7 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 		return old, false, w.err
 	}
 	var r row
-	if w.head.tree != nil {
+	if !w.belongsInHead(neighbor) {
 		r, ok, err = w.treeDelete(neighbor)
 		w.fail(err)
 	} else {
@@ -116,6 +132,7 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 		at := w.head.find(k)
 		if r, ok = w.head.get(at); ok {
 			w.mutableHead().drop(at, k)
+			err = w.fail(w.demote())
 		}
 	}
 	if err != nil || !ok {
@@ -140,16 +157,13 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	}
 	n := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
 	var r row
-	if w.head.tree != nil {
+	if !w.belongsInHead(n.id) {
 		r, ok, err = w.treeUpdate(n)
 		w.fail(err)
 	} else {
 		at := w.head.find(Key{ID: e.Neighbor})
 		if r, ok = w.head.get(at); ok {
-			w.mutableHead().put(at, n)
-			if w.isOverfull(w.head) {
-				err = w.fail(w.promote())
-			}
+			err = w.fail(w.putInHead(at, n))
 		}
 	}
 	if err != nil || !ok {
@@ -165,12 +179,7 @@ func (w *Writer) SetVersion(v uint64) {
 	if v == w.Version() {
 		return
 	}
-	h := w.mutableHead()
-	if h.tree != nil {
-		h.tree.version = v
-	} else {
-		h.version = v
-	}
+	w.mutableHead().version = v
 }
 
 func (w *Writer) checkEdge(e Edge) error {
@@ -254,7 +263,7 @@ func (w *Writer) track(id PageID, s *pageState) {
 
 // rewrite replaces the content of a tree page with rows.
 func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
-	p, err := w.encode(0, rows)
+	p, err := w.encode(0, rows, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -268,15 +277,19 @@ func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 	return p, nil
 }
 
-// encode builds a fully compacted page from rows.
-func (w *Writer) encode(version uint64, rows *table) (*Page, error) {
+// encode builds a fully compacted page from rows. tree is nil unless the page is the head of a tree.
+func (w *Writer) encode(version uint64, rows *table, tree *treeHead) (*Page, error) {
 	w.buf = appendPage(w.buf[:0], 0, version, rows)
+	w.buf = tree.append(w.buf)
 	p, err := DecodePage(bytes.Clone(w.buf))
 	if err != nil {
 		return nil, fmt.Errorf("edgelist: cannot decode a newly encoded page: %w", err)
 	}
 	return p, nil
 }
+
+// compact returns a page that has the content of p and no deltas.
+func (w *Writer) compact(p *Page) (*Page, error) { return w.encode(p.version, w.loadRows(p), p.tree) }
 
 // remove deletes a tree page.
 func (w *Writer) remove(id PageID) {
@@ -327,7 +340,7 @@ func (w *Writer) freeze(s *pageState) (err error) {
 	s.mutable = false
 	if p := s.page; len(p.deltas) >= w.opt.MaxDeltas {
 		s.needsPut = true
-		s.page, err = w.encode(p.version, w.loadRows(p))
+		s.page, err = w.compact(p)
 	} else if len(p.props) > len(p.deltas) {
 		p.compactProps(len(p.deltas))
 	}
@@ -374,13 +387,8 @@ func (w *Writer) flushHead(sink Sink) error {
 	s := &w.headState
 	switch p := s.page; {
 	case p.tree != nil:
-		value := p.tree.append(nil)
-		p = s.private()
-		p.block.buf = value
-		s.page, w.head = p, p
-		s.mutable, s.dirty, s.needsPut = false, false, false
-		w.headStored = true
-		return sink.Put(PageID{}, p, value)
+		// A merge operand can change only the tail and the version.
+		s.needsPut = s.needsPut || *p.tree != *w.storedTree
 	case p.live == 0:
 		w.head = &Page{kind: kindPacked}
 		w.headState = pageState{page: w.head, mutable: true, needsPut: true}
@@ -393,10 +401,15 @@ func (w *Writer) flushHead(sink Sink) error {
 	w.headStored = true
 	err := w.flushChanged(sink, PageID{}, s)
 	w.head = s.page
+	w.storedTree = w.head.tree
 	return err
 }
 
 func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
+	if s.operand != nil {
+		delete(w.pages, id.pack())
+		return sink.Merge(id, nil, s.operand)
+	}
 	if s.removed {
 		*s = pageState{removed: true, unstored: true}
 		return sink.Remove(id)
@@ -416,7 +429,7 @@ func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
 	*s = pageState{page: p}
 	if !needsPut && p.sizeBound() > smallPage && p.weight+p.countUnflushed() < w.opt.MaxDeltas {
 		weight := w.collectChanges(p)
-		w.buf = appendOperand(w.buf[:0], p.kind, weight, p.version, &w.puts, &w.drops)
+		w.buf = appendOperand(w.buf[:0], p.kind.operandKind(), weight, p.version, &w.puts, &w.drops)
 		if putRatio*len(w.buf) < p.sizeBound() {
 			p = before.private()
 			s.page = p
@@ -425,10 +438,10 @@ func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
 			return sink.Merge(id, p, bytes.Clone(w.buf))
 		}
 	}
-	if needsPut && len(p.deltas) == 0 && p.buf != nil && p.kind != kindPacked {
+	if needsPut && len(p.deltas) == 0 && p.buf != nil && !p.kind.isHead() {
 		return sink.Put(id, p, p.buf)
 	}
-	n, err := w.encode(p.version, w.loadRows(p))
+	n, err := w.compact(p)
 	if err != nil {
 		return err
 	}

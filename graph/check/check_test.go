@@ -176,14 +176,11 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 		"total of outgoing follow edges is too high by 1": func(f *faultFixture) {
 			f.deleteList(graph.ListKey{Vertex: graph.Vertex{Type: f.like.From, ID: 5}, Type: f.follow, Dir: graph.Out})
 		},
-		"marked as a tree": func(f *faultFixture) {
-			l := f.like.InverseList(2)
-			for shard := range uint32(4) {
-				f.write(func(b kv.Batch) {
-					graphtest.Must(f.t,
-						b.Set(codec.AppendHeadKey(codec.AppendLocalKey(nil, shard, codec.LocalTree), l), nil))
-				})
-			}
+		"both in the tail and in page": func(f *faultFixture) {
+			l := f.like.InverseList(1)
+			operand, err := new(edgelist.Scratch).AppendInsert(nil, 1, []edgelist.Edge{{Neighbor: 1, Time: 1}})
+			graphtest.Must(f.t, err)
+			f.write(func(b kv.Batch) { graphtest.Must(f.t, b.Merge(codec.AppendHeadKey(nil, l), operand)) })
 		},
 	} {
 		t.Run(want, func(t *testing.T) {

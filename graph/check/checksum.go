@@ -130,14 +130,14 @@ func (h *hasher) addSpan(ctx context.Context, span kv.Span) (err error) {
 	return it.Error()
 }
 
-// mayDiffer reports whether a row is excluded from the checksum because it describes page layout or
+// mayDiffer reports whether a row is excluded from the checksum because it describes the
 // change history and not the current data.
 func mayDiffer(key []byte) bool {
 	if len(key) <= 6 || binary.BigEndian.Uint16(key) != codec.LocalPrefix {
 		return false
 	}
 	switch key[6] {
-	case codec.LocalTree, codec.LocalChange, codec.LocalRetention:
+	case codec.LocalChange, codec.LocalRetention:
 		return true
 	}
 	return false

@@ -88,6 +88,8 @@ type EntryState struct {
 type Observation struct {
 	Entries        []EntryState              // in request order
 	Sent, Received map[uint32]graph.Position // position of the last outbox record, by remote shard
+	// Incident is nonzero if a recovery may have lost changes since the last clean check. See Checker.MarkVerified.
+	Incident uint64
 }
 
 // SumEdges implements [Source].
@@ -158,6 +160,9 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		return nil, fmt.Errorf("shard %d: %w", shard, err)
 	}
 	obs.Sent, obs.Received = streamPositions(streams)
+	if v.Recoveries.Unverified {
+		obs.Incident = v.Recoveries.Incident
+	}
 	for i, at := range locations {
 		entry, slot := &obs.Entries[i], graph.SlotOf(at.list.Vertex)
 		entry.Moved = entry.Moved || v.Schema == nil || v.Schema.EdgeTypeDropped(at.list.Type) || !v.Serves(slot)

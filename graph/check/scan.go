@@ -140,21 +140,9 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		return fmt.Errorf("%w: found pages without a head page", edgelist.ErrCorrupt)
 	}
 	src := &codec.UncachedSource{Key: l, Rows: v.Snapshot}
-	stats, err := edgelist.Check(src, func() ([]edgelist.PageID, error) { return row.Pages, nil })
+	_, err := edgelist.Check(src, func() ([]edgelist.PageID, error) { return row.Pages, nil })
 	if err != nil {
 		return err
-	}
-	if l.Dir == graph.In {
-		switch marked, err := codec.HasTreeRow(v.Snapshot, v.Shard, l); {
-		case err != nil:
-			return err
-		case marked && !stats.Tree:
-			s.report.Faultf("%s: the shard's metadata has the list marked as a tree, but it is stored in a single page",
-				listName(v.Schema, l))
-		case !marked && stats.Tree:
-			s.report.Faultf("%s: the list is stored as a tree, but not marked as one in the shard's metadata",
-				listName(v.Schema, l))
-		}
 	}
 	list, err := edgelist.Open(src)
 	if err != nil {

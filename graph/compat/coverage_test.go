@@ -31,6 +31,7 @@ var onlyInGoldenFile = map[string]string{
 	"CmdCheckpoint":    "cmd checkpoint",
 	"CmdSetOwners":     "cmd set owners",
 	"CmdStreamEnd":     "cmd stream end",
+	"CmdVerified":      "cmd verified",
 	"CmdRecover":       "cmd recover",
 	"CmdSkip":          "cmd skip",
 	"CmdRepairInverse": "cmd repair inverse",

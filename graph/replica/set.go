@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -144,7 +145,7 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 	r := &Replica{ID: id, joined: join}
 	r.Machine, err = state.Open(state.Config{
 		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, CounterCache: s.counters,
-		Memory: s.memory, Activity: &s.activity,
+		Memory: s.memory, Activity: &s.activity, Seed: rand.Uint64(),
 		OnOwnersChanged: s.cfg.Meta.ObserveOwners,
 		OnTimeline:      s.cfg.Meta.ObserveTimeline,
 		OnSchema:        s.cfg.Meta.ObserveSchema,

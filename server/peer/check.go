@@ -91,6 +91,7 @@ func (a *checkServer) ObserveEdges(
 	}
 	return &peerv1.ObserveEdgesResponse{
 		Sent: convertValues[uint64](seen.Sent), Received: convertValues[uint64](seen.Received),
+		Incident: seen.Incident,
 		Entries: mapSlice(seen.Entries, func(e check.EntryState) *peerv1.EntryState {
 			return &peerv1.EntryState{
 				Hash: e.Hash, Time: e.Time, Before: uint64(e.Before), After: uint64(e.After), Moved: e.Moved,
@@ -174,6 +175,7 @@ func (c *Client) ObserveEdges(
 	}
 	return &check.Observation{
 		Sent: convertValues[graph.Position](r.GetSent()), Received: convertValues[graph.Position](r.GetReceived()),
+		Incident: r.GetIncident(),
 		Entries: mapSlice(r.GetEntries(), func(e *peerv1.EntryState) check.EntryState {
 			return check.EntryState{
 				Hash: e.GetHash(), Time: e.GetTime(), Before: graph.Position(e.GetBefore()),

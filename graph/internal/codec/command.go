@@ -42,6 +42,7 @@ const (
 	CmdAdjust        byte = 0x41 // Adjustment
 	CmdCheckpoint    byte = 0x42 // Checkpoint
 	CmdClearList     byte = 0x43 // ClearList
+	CmdVerified      byte = 0x44 // Recoveries.Incident
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 	CmdGuard         byte = 0x51 // schema revision | another command
 )

@@ -26,7 +26,7 @@ const (
 	LocalLineage     = 'f' // Lineage
 	LocalSplitOrigin = 'p' // see EncodeSplitOrigin
 	LocalTotals      = 't' // Totals
-	LocalRecoveries  = 'r' // number of recoveries from a lost quorum
+	LocalRecoveries  = 'r' // Recoveries
 	LocalLevel       = 'v' // feature level; absent at graph.FirstFeatureLevel
 	LocalRetention   = 'h' // LogRetention
 	LocalBackfills   = 'k' // BackfillCursors
@@ -34,7 +34,6 @@ const (
 	LocalLoad        = 'l' // UploadState of the current or last bulk load
 	LocalRestore     = 'x' // UploadState of the current or last restore
 	LocalStaged      = 'z' // + data key: a row staged for a restore
-	LocalTree        = 'b' // + list head key: marks an In list that is in tree form
 	LocalChange      = 'c' // + last position [8]: a change log row
 	LocalOutbox      = 'o' // + destination shard or SharedOutbox [4] + last position [8]: an outbox row
 	LocalStreams     = 's' // + remote shard / StreamsPerRow [4]: see EncodeStreams
@@ -46,7 +45,7 @@ const (
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
 	LocalPurge, LocalLoad, LocalWriters, LocalLevel,
-	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreams,
+	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalChange, LocalOutbox, LocalStreams,
 }
 
 // AppendVertexKey appends the prefix of all keys of a vertex.

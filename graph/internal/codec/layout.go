@@ -38,6 +38,7 @@ var layouts = indexLayouts(
 	layoutOf[RankingCheckpoint]("RankingPosition First Slots"),
 	layoutOf[RankingPosition]("Position Since"),
 	layoutOf[RankingSlot]("Known Entries Rest"),
+	layoutOf[Recoveries]("Count Unverified Incident"),
 	layoutOf[RestoreProgress]("Epoch Position Schema LastKey LastActive"),
 	layoutOf[SetRetention]("Bounds"),
 	layoutOf[Skip]("From Epoch Cursor To"),

@@ -22,10 +22,20 @@ func (m Meta) Encode() []byte { return encode(metaVersion, m) }
 // DecodeMeta decodes a row written by Meta.Encode.
 func DecodeMeta(row []byte) (*Meta, error) { return decodeRow[*Meta](metaVersion, row) }
 
-const recoveriesVersion = 2
+// Recoveries records how recoveries from a lost quorum have affected a shard.
+type Recoveries struct {
+	Count uint64 // recoveries of this shard
+	// Unverified is true if any shard may have lost changes since the last clean check of the cluster.
+	Unverified bool
+	Incident   uint64 // increases with each event that sets Unverified
+}
 
-// EncodeRecoveries returns the row that counts a shard's recoveries from quorum loss.
-func EncodeRecoveries(n uint64) []byte { return encode(recoveriesVersion, n) }
+const recoveriesVersion = 3
 
-// DecodeRecoveries is the inverse of EncodeRecoveries.
-func DecodeRecoveries(row []byte) (uint64, error) { return decodeRow[uint64](recoveriesVersion, row) }
+// Encode returns the encoded row value.
+func (r Recoveries) Encode() []byte { return encode(recoveriesVersion, r) }
+
+// DecodeRecoveries decodes a row written by Recoveries.Encode.
+func DecodeRecoveries(row []byte) (Recoveries, error) {
+	return decodeRow[Recoveries](recoveriesVersion, row)
+}

@@ -35,15 +35,6 @@ func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
 	return DecodeOwners(row)
 }
 
-// HasTreeRow reports whether the shard has recorded that list l has been split into B-tree pages.
-func HasTreeRow(rows rowGetter, shard uint32, l graph.ListKey) (bool, error) {
-	_, err := rows.Get(nil, AppendHeadKey(AppendLocalKey(nil, shard, LocalTree), l))
-	if errors.Is(err, kv.ErrNotFound) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // ReadPage reads and decodes a list page. It returns nil if the page does not exist.
 func ReadPage(r rowGetter, key []byte) (*edgelist.Page, error) {
 	value, err := r.Get(nil, key)
@@ -93,23 +84,4 @@ func MarkCorruption(err error) error {
 		return fmt.Errorf("%w: %w", kv.ErrCorruption, err)
 	}
 	return err
-}
-
-// OpenHead opens an edge list from its encoded root page. Reading any other page of the list fails.
-func OpenHead(value []byte) (*edgelist.List, error) {
-	head, err := edgelist.DecodePage(value)
-	if err != nil {
-		return nil, err
-	}
-	return edgelist.Open(headOnlySource{head})
-}
-
-type headOnlySource struct{ head *edgelist.Page }
-
-// Page implements edgelist.Source.
-func (h headOnlySource) Page(id edgelist.PageID) (*edgelist.Page, error) {
-	if id == (edgelist.PageID{}) {
-		return h.head, nil
-	}
-	return nil, fmt.Errorf("cannot read page %v: only the head page of the edge list was loaded", id)
 }

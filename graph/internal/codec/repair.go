@@ -10,6 +10,9 @@ import (
 // ordinary writes, so the repair is safe at any time and can be repeated.
 func EncodeRepairInverse(edges []graph.EdgeName) []byte { return encode(CmdRepairInverse, edges) }
 
+// EncodeVerified returns the command that clears Recoveries.Unverified, unless the shard has had another incident.
+func EncodeVerified(incident uint64) []byte { return encode(CmdVerified, incident) }
+
 // ClearList is the command that empties a corrupt inverse list, so that a repair can rebuild it.
 type ClearList struct{ List graph.ListKey }
 

@@ -106,10 +106,6 @@ func HiddenByLoad(load *graph.Upload, key []byte) bool {
 	if x, ok := ParseEdgeExpiryKey(key); ok {
 		return load.Hides(x.List.Type)
 	}
-	const localKeySize = 2 + 4 + 1
-	if len(key) == localKeySize+HeadSize && key[0] == LocalPrefix>>8 && key[localKeySize-1] == LocalTree {
-		key = key[localKeySize:]
-	}
 	l, _, isList := ParseListKey(key)
 	return isList && load.Hides(l.Type)
 }

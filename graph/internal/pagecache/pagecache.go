@@ -159,7 +159,7 @@ func (c *Cache) Get(k Key, version Version) (page *edgelist.Page, known bool) {
 	return c.get(k, version, true)
 }
 
-// GetForWrite is like Get, but does not affect WasRead. It is for the state machine and its prefetches.
+// GetForWrite is like Get, but does not affect WasRead. It is for the state machine, its prefetches and counts.
 func (c *Cache) GetForWrite(k Key, version Version) (page *edgelist.Page, known bool) {
 	return c.get(k, version, false)
 }
@@ -219,13 +219,34 @@ func (c *Cache) Replace(k Key, page *edgelist.Page, version Version) {
 
 // Drop evicts a page. It is used when a page was changed without being read, so its new content is unknown.
 func (c *Cache) Drop(k Key) {
-	p, hash := c.lockPartition(k)
-	p.young.remove(hash)
-	p.old.remove(hash)
-	p.mu.Unlock()
+	c.evict(k)
 	if k.isHead() {
 		c.dropCount(k)
 	}
+}
+
+// AddEdges evicts a head page that has gained n edges at the given version without being read. It keeps the
+// list's count current. Only the shard's state machine calls it.
+func (c *Cache) AddEdges(head Key, n uint64, version Version) {
+	c.evict(head)
+	c.change(head, func(t *countTable) *countTable {
+		if t == nil || !SameRange(Version(t.version.Load()), version) {
+			return nil
+		}
+		old := t.get(head.vertex())
+		if old == UnknownCount {
+			return t
+		}
+		t.advance(version)
+		return t.set(head.vertex(), old+n)
+	})
+}
+
+func (c *Cache) evict(k Key) {
+	p, hash := c.lockPartition(k)
+	defer p.mu.Unlock()
+	p.young.remove(hash)
+	p.old.remove(hash)
 }
 
 // WasRead reports whether the page is cached in the version range of the given version, and a reader has

@@ -54,9 +54,9 @@ func (p *partition) putPage(e entry, hash uint32, page *edgelist.Page, limit int
 	p.put(hash, &e, limit)
 }
 
-// admits reports whether a page may enter the cache. Each add to a large list needs a random leaf of
+// admits reports whether a page may enter the cache. Each delete from a large list needs a random leaf of
 // its by-id tree, which is unlikely to be needed again soon. These leaves would displace the pages that
-// every add to such a list needs. Once the partition has filled up, it admits only a sample of them.
+// every write to such a list needs. Once the partition has filled up, it admits only a sample of them.
 func (p *partition) admits(e *entry, hash uint32, page *edgelist.Page) bool {
 	const sampleInterval = 16
 	if e.wasRead || !page.IsIDLeaf() || p.old.size == 0 {

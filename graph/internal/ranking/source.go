@@ -30,7 +30,7 @@ func (s viewSource) count(id uint64, hot bool) (total int64, err error) {
 		l := graph.ListKey{Vertex: vertex, Type: e.ID, Dir: s.def.Dir}
 		var pages edgelist.Source = &codec.UncachedSource{Key: l, Rows: s.view.Snapshot}
 		if hot {
-			pages = s.view.BackgroundPages(l)
+			pages = s.view.BackgroundPages(s.view.Snapshot, l)
 		}
 		n, err := s.countList(l, pages)
 		if err != nil {

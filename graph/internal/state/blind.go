@@ -2,121 +2,135 @@ package state
 
 import (
 	"cmp"
-	"maps"
-	"sync"
+	"math"
+	"slices"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 )
 
-// blindWrites decides which edges are added without reading their list.
+// A blind add writes an edge as a merge operand of its list's head page, without reading the list. The edge
+// becomes part of a packed list or of the tail of a tree, and a cached count is incremented. The edge must be new:
 //
-// Outbox records are delivered exactly once and in order, so an inverse list cannot already contain
-// an edge that is being added. The shard can therefore skip the read and write the edge as a merge
-// operand (a "blind" add), on two conditions:
+//   - For a forward edge, package edgefilter proves that.
+//   - For an inverse edge, the forward edge was new, and its records arrive exactly once and in order. That argument
+//     fails while the shard is unverified; see recover.go.
 //
-//   - The list must be a single page, because a tree's head accepts no operands. The shard keeps a
-//     row for each inverse list that is a tree.
-//   - The list must be read now and then, so that it is split when it grows. One in readInterval
-//     edges causes a read. A hash of the edge decides, so that a prefetch can predict the read. In case
-//     a client avoids those edges, the list is also read after maxBlindAdds adds without a read.
+// A sample of the adds reads the head, so that a packed list is split and a full tail is drained according to its
+// stored size. A keyed hash of the edge selects the sample. A prefetch can predict it, a client cannot avoid it, and
+// a restart loses nothing. The chance that a head exceeds its limit by k times the sampling interval is about e^-k.
 //
-// A forward edge can be added in the same way if package edgefilter proves that the edge is new and that
-// its list is a single page.
-//
-// As a result, replicas may store a list in different pages. Its content is the same.
-type blindWrites struct {
-	rows    shardRows
-	adds    []uint16               // blind adds since the last read, indexed by the hash of the list
-	changed map[graph.ListKey]bool // lists that the current batch turns into trees (true) or back
-
-	mu    sync.RWMutex      // guards trees; the state machine is the only writer and reads without it
-	trees map[uint64]uint32 // number of trees with each hash
-}
+// Replicas have different keys and caches, so they store a list in different pages. Its content is the same.
 
 const (
-	readInterval   = 256
-	maxBlindAdds   = 4 * readInterval
-	blindTableSize = 1 << 16
+	// maxUnwrittenTail is the length of a tail that forces a write to the store, because only a write drains it.
+	maxUnwrittenTail = 2048
+	// maxDrainedEdges limits the work of one write if many tails are full at once. It is as much as a log entry can
+	// add, so drains keep up with adds.
+	maxDrainedEdges = 2 * entryWork
 )
 
-func newBlindWrites(rows shardRows) blindWrites {
-	return blindWrites{
-		rows: rows, adds: make([]uint16, blindTableSize), trees: map[uint64]uint32{}, changed: map[graph.ListKey]bool{},
+// mustRead reports whether rec needs its list even if its edge is new. It is safe for concurrent use.
+func (ls *listSet) mustRead(rec *codec.Record) bool {
+	// Properties could grow the head far beyond its limit between two samples.
+	if rec.Kind != codec.RecAdd || len(rec.Props) > 0 {
+		return true
 	}
+	const minInterval = 8
+	interval := uint64(max(ls.cfg.Lists.SplitEntries/4, minInterval))
+	list := graph.Mix64(codec.HashList(&rec.List) + ls.cfg.Seed)
+	return graph.Mix64(list^rec.Neighbor)%interval == 0
 }
 
-func treeKey(rows shardRows, l graph.ListKey) []byte {
-	return codec.AppendHeadKey(rows.key(codec.LocalTree), l)
+// mayNeedRead predicts whether applying rec requires its list's pages. It is safe for concurrent use.
+func (ls *listSet) mayNeedRead(rec *codec.Record) bool {
+	if ls.mustRead(rec) {
+		return true
+	}
+	return rec.List.Dir == graph.Out && !ls.filter.Lacks(&rec.List, rec.Neighbor)
 }
 
-// allow reports whether an edge may be added to l without reading the list. If so, allow counts the
-// add toward the limit of maxBlindAdds.
-func (bw *blindWrites) allow(l *graph.ListKey, neighbor uint64) bool {
-	h := codec.HashList(l)
-	n := &bw.adds[h%blindTableSize]
-	if bw.needsRead(h, neighbor) || *n >= maxBlindAdds {
-		*n = 0
+// canAddBlind reports whether a record can be applied to its list without reading the list. It assumes that an
+// incoming edge is new.
+func (ls *listSet) canAddBlind(rec *codec.Record) bool {
+	key := headKey(&rec.List)
+	if ls.mustRead(rec) || ls.opened[key] != nil || ls.discarded[rec.List] {
 		return false
 	}
-	*n++
-	return true
-}
-
-func (bw *blindWrites) needsRead(list, neighbor uint64) bool {
-	return graph.Mix64(list^neighbor)%readInterval == 0 || bw.trees[list] > 0
-}
-
-// mayAllow predicts the result of allow. It is safe for concurrent use.
-func (bw *blindWrites) mayAllow(l *graph.ListKey, neighbor uint64) bool {
-	bw.mu.RLock()
-	defer bw.mu.RUnlock()
-	return !bw.needsRead(codec.HashList(l), neighbor)
-}
-
-func (bw *blindWrites) load() error {
-	return bw.forEachStoredTree(func(l graph.ListKey) { bw.trees[codec.HashList(&l)]++ })
-}
-
-func (bw *blindWrites) forEachStoredTree(fn func(graph.ListKey)) error {
-	prefix := bw.rows.key(codec.LocalTree)
-	return bw.rows.scan(kv.PrefixSpan(prefix), func(it kv.Iterator) error {
-		l, _, ok := codec.ParseListKey(it.Key()[len(prefix):])
-		if !ok {
-			return kv.Corruptionf("invalid key %x in the index of edge lists that are stored as B+ trees", it.Key())
-		}
-		fn(l)
-		return nil
-	})
-}
-
-// setTree records whether a list is now stored as a B-tree of pages or packed into a single page.
-func (bw *blindWrites) setTree(b kv.Batch, l graph.ListKey, isTree bool) error {
-	bw.changed[l] = isTree
-	h := codec.HashList(&l)
-	bw.mu.Lock()
-	defer bw.mu.Unlock()
-	if isTree {
-		bw.trees[h]++
-		return b.Set(treeKey(bw.rows, l), nil)
+	// A blind add evicts the head from the page cache. If readers use the head, it is cheaper to modify it.
+	if ls.cache.WasRead(key, ls.views.CacheVersion()) {
+		return false
 	}
-	if bw.trees[h]--; bw.trees[h] == 0 {
-		delete(bw.trees, h)
-	}
-	return b.Delete(treeKey(bw.rows, l))
+	return rec.List.Dir != graph.Out || ls.filter.AddIfAbsent(&rec.List, rec.Neighbor)
 }
 
-// moveTrees is called during a shard split. For all slots >= at, it moves the rows that record
-// which lists are stored as B-trees to the new shard.
-func (bw *blindWrites) moveTrees(b kv.Batch, child shardRows, at graph.Slot) error {
-	trees := map[graph.ListKey]bool{}
-	err := bw.forEachStoredTree(func(l graph.ListKey) { trees[l] = true })
-	maps.Copy(trees, bw.changed)
-	for l, isTree := range trees { // any order: the keys are distinct
-		if isTree && graph.SlotOf(l.Vertex) >= at {
-			err = cmp.Or(err, b.Delete(treeKey(bw.rows, l)), b.Set(treeKey(child, l), nil))
-		}
+// addBlind adds rec's edge to its list without reading the list, and sets the list's version to
+// pos. Call it only if canAddBlind returned true.
+func (ls *listSet) addBlind(rec *codec.Record, pos graph.Position) {
+	ls.unwritten.Add(view.BlindAdd{List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time, Position: pos})
+}
+
+// blindAdds returns the edges that were added to a list without reading it and are not in the store
+// yet, oldest first. It also returns the list's version. The list must not be open. The edges are valid
+// until the next call.
+func (ls *listSet) blindAdds(key *graph.ListKey) (edges []edgelist.Edge, version graph.Position) {
+	if ls.discarded[*key] {
+		return nil, 0
 	}
+	ls.edges, version = ls.unwritten.AppendAdds(ls.edges[:0], key, math.MaxUint64)
+	return ls.edges, version
+}
+
+// insertNew adds an edge that l should lack. If the edge is found nevertheless, data has been lost without a
+// recovery. The edge is then overwritten, as it is on a replica that adds it blindly.
+func (ls *listSet) insertNew(l *openList, e edgelist.Edge, pos graph.Position) error {
+	inserted, err := l.w.InsertNew(e)
+	if err == nil && !inserted {
+		ls.reportMismatch(&codec.Record{Kind: codec.RecAdd, List: l.key, Neighbor: e.Neighbor, Position: pos})
+		_, _, err = l.w.Update(e)
+	}
+	ls.longestTail = max(ls.longestTail, l.w.TailLen())
 	return err
+}
+
+// writeBlindAdds writes the blind adds of one list, given oldest first, as a merge operand.
+func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
+	adds := ls.unwritten.Adds()
+	ls.edges = ls.edges[:0]
+	for _, ref := range refs {
+		ls.edges = append(ls.edges, edgelist.Edge{Neighbor: adds[ref.add].Neighbor, Time: adds[ref.add].Time})
+	}
+	newest := &adds[refs[len(refs)-1].add]
+	ls.grownHeads = append(ls.grownHeads, grownHead{headKey(&newest.List), len(refs)})
+	ls.buf = refs[0].appendKey(ls.buf[:0])
+	ls.buf, err = ls.scratch.AppendInsert(ls.buf, uint64(newest.Position), ls.edges)
+	if err != nil {
+		return err
+	}
+	return b.Merge(ls.buf[:codec.HeadSize], ls.buf[codec.HeadSize:])
+}
+
+// chooseDrains marks and returns the open lists whose tails the next write drains. It prefers long tails. The
+// others are drained when their lists are next opened.
+func (ls *listSet) chooseDrains() (full []*openList) {
+	for _, l := range ls.opened { // any order: sorted below
+		if l.w.TailIsFull() {
+			full = append(full, l)
+		}
+	}
+	slices.SortFunc(full, func(a, b *openList) int {
+		return cmp.Or(b.w.TailLen()-a.w.TailLen(), codec.CompareLists(&a.key, &b.key))
+	})
+	edges := 0
+	for i, l := range full {
+		if edges >= maxDrainedEdges {
+			return full[:i]
+		}
+		l.drain = true
+		edges += l.w.TailLen()
+	}
+	return full
 }

@@ -26,10 +26,9 @@ type bulkLoader struct {
 	counters *counterSet
 
 	// These fields describe the current entry.
-	newTrees   []graph.ListKey // ingested inverse lists that have several pages
-	clearing   []kv.Span       // ranges from which to delete the ingested rows
-	staleCache bool            // cached pages of the edge type are out of date
-	released   bool            // the expiry queues must be reopened, so that they include the loaded edges
+	clearing   []kv.Span // ranges from which to delete the ingested rows
+	staleCache bool      // cached pages of the edge type are out of date
+	released   bool      // the expiry queues must be reopened, so that they include the loaded edges
 }
 
 func (bl *bulkLoader) load() error {
@@ -55,7 +54,7 @@ func (bl *bulkLoader) finishEntry() {
 // cancel ends the load without deleting its rows, because a restore is deleting all data.
 func (bl *bulkLoader) cancel() {
 	if bl.Active {
-		bl.Active, bl.newTrees, bl.clearing = false, nil, nil
+		bl.Active, bl.clearing = false, nil
 		bl.setPhase(graph.UploadAborted)
 	}
 }
@@ -147,11 +146,11 @@ func (bl *bulkLoader) stage(content []byte) (rejected string, err error) {
 	if slices.ContainsFunc(bl.Types, bl.meta.schema.EdgeTypeDropped) {
 		return "the edge type has been dropped", nil
 	}
-	rows, totals, trees, err := bl.decodePart(content)
+	rows, totals, err := bl.decodePart(content)
 	if err != nil {
 		return err.Error(), nil
 	}
-	bl.Load.Totals, bl.newTrees = totals, append(bl.newTrees, trees...)
+	bl.Load.Totals = totals
 	return "", bl.ingester.ingest(bl.rows.store, rows)
 }
 
@@ -205,7 +204,6 @@ func (bl *bulkLoader) discard(until []byte) {
 	}
 	bl.NextDiscard = span.Upper
 	bl.clearing = append(bl.clearing, span)
-	bl.newTrees = nil
 	bl.dirty = true
 }
 
@@ -213,13 +211,10 @@ func (bl *bulkLoader) write(b kv.Batch) (err error) {
 	if !bl.dirty {
 		return nil
 	}
-	for _, l := range bl.newTrees {
-		err = cmp.Or(err, bl.lists.blind.setTree(b, l, true))
-	}
 	for _, span := range bl.clearing {
 		err = cmp.Or(err, bl.deleteLists(b, span))
 	}
-	bl.dirty, bl.newTrees, bl.clearing = false, nil, nil
+	bl.dirty, bl.clearing = false, nil
 	return cmp.Or(err, b.Set(bl.rows.key(codec.LocalLoad), bl.Encode()))
 }
 
@@ -242,7 +237,7 @@ func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
 			continue
 		}
 		if loaded {
-			err = bl.lists.deleteTree(b, l)
+			err = b.DeleteRange(codec.ListSpan(l))
 		}
 		ok = it.SeekGE(codec.ListSpan(l).Upper)
 	}

@@ -15,14 +15,11 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
-// decodePart validates a part. It returns the rows, the totals of the load including the part, and
-// the part's inverse lists that have several pages.
+// decodePart validates a part. It returns the rows, and the totals of the load including the part.
 //
 // A malformed list would stop every replica at the next write to it. A list that spans several parts
 // is nevertheless verified only page by page, because reading all of it could block the shard for long.
-func (bl *bulkLoader) decodePart(
-	content []byte,
-) (rows []kv.Row, totals codec.Totals, trees []graph.ListKey, err error) {
+func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, err error) {
 	const typicalRowBytes = 80
 	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.Load.Totals)
 	err = backup.EachRow(content, func(key, value []byte) error {
@@ -40,7 +37,7 @@ func (bl *bulkLoader) decodePart(
 		return nil
 	})
 	if err := cmp.Or(err, kv.CheckAscending(rows)); err != nil {
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
 	for start, end := 0, 0; start < len(rows); start = end {
 		for end < len(rows) && bytes.HasPrefix(rows[end].Key, rows[start].Key[:codec.HeadSize]) {
@@ -50,16 +47,13 @@ func (bl *bulkLoader) decodePart(
 		if !isList {
 			continue // The rows are entries of the expiry queue.
 		}
-		count, isTree, err := inspectList(rows[start:end], start == 0, end == len(rows))
+		count, err := inspectList(rows[start:end], start == 0, end == len(rows))
 		if err != nil {
-			return nil, nil, nil, fmt.Errorf("list %v: %w", l, err)
+			return nil, nil, fmt.Errorf("list %v: %w", l, err)
 		}
 		totals.Of(l.Type).Edges[l.Dir] += count
-		if isTree && l.Dir == graph.In {
-			trees = append(trees, l)
-		}
 	}
-	return rows, totals, trees, nil
+	return rows, totals, nil
 }
 
 // accepts reports whether the load may store list l in the given slot.
@@ -69,22 +63,22 @@ func (bl *bulkLoader) accepts(l graph.ListKey, slot graph.Slot) bool {
 }
 
 // inspectList verifies the rows that a part has of one list. If they include the head page, it returns
-// the list's length and whether it is a tree. first and last report whether the rows start and end the part.
+// the list's length. first and last report whether the rows start and end the part.
 //
 // If a list spans several parts, its head is a part by itself, and its other pages start their parts.
-func inspectList(rows []kv.Row, first, last bool) (count uint64, isTree bool, err error) {
+func inspectList(rows []kv.Row, first, last bool) (count uint64, err error) {
 	if len(rows[0].Key) > codec.HeadSize {
 		if !first {
-			return 0, false, errors.New("the head page is missing")
+			return 0, errors.New("the head page is missing")
 		}
 		for i := 0; i < len(rows) && err == nil; i++ {
 			_, _, err = edgelist.InspectPage(treePageID(rows[i].Key), rows[i].Value)
 		}
-		return 0, false, err
+		return 0, err
 	}
-	count, isTree, err = edgelist.InspectPage(edgelist.PageID{}, rows[0].Value)
+	count, isTree, err := edgelist.InspectPage(edgelist.PageID{}, rows[0].Value)
 	if err != nil || len(rows) == 1 && (!isTree || first && last) {
-		return count, isTree, err
+		return count, err
 	}
 	pages, ids := partPages{{}: rows[0].Value}, make([]edgelist.PageID, len(rows)-1)
 	for i, r := range rows[1:] {
@@ -92,7 +86,7 @@ func inspectList(rows []kv.Row, first, last bool) (count uint64, isTree bool, er
 		pages[ids[i]] = r.Value
 	}
 	_, err = edgelist.Check(pages, func() ([]edgelist.PageID, error) { return ids, nil })
-	return count, isTree, err
+	return count, err
 }
 
 // treePageID returns the ID in the key of a page other than the head.

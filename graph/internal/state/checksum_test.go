@@ -6,7 +6,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv/counter"
@@ -79,7 +78,7 @@ func TestChecksumIgnoresPageLayout(t *testing.T) {
 	v, err := tree.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
-	if isTree, err := codec.HasTreeRow(v.Snapshot, v.Shard, in); err != nil || !isTree {
+	if list, err := v.List(in); err != nil || !list.IsTree() {
 		t.Fatalf("list is not stored as a tree (error: %v)", err)
 	}
 	if checksums[0] != checksums[1] {

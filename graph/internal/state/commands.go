@@ -124,6 +124,10 @@ var commands = [256]command{
 	codec.CmdAdjust: decoded(fromPeers, func(m *Machine, c codec.Adjustment) (any, error) {
 		return m.repairResult(m.applyAdjust(c))
 	}),
+	codec.CmdVerified: decoded(fromPeers, func(m *Machine, incident uint64) (any, error) {
+		m.meta.applyVerified(incident)
+		return m.repairResult(nil)
+	}),
 	codec.CmdCheckpoint: decoded(fromPeers, func(m *Machine, c codec.Checkpoint) (any, error) {
 		return m.applyCheckpoint(c), nil
 	}),

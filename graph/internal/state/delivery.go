@@ -45,6 +45,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 			}
 			applied++
 			m.work.charge(1)
+			m.noticeRecovery(max(s.Cursor, d.Predecessor.Base), r.Rec.Position)
 			if err := m.applyRecord(&r.Rec); err != nil {
 				return codec.DeliverResult{}, err
 			}
@@ -52,6 +53,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 		}
 	}
 	if !s.HasCursor || d.UpTo > s.Cursor {
+		m.noticeRecovery(max(s.Cursor, d.Predecessor.Base), d.UpTo)
 		m.streams.setCursor(s, d.UpTo)
 	}
 	return codec.DeliverResult{Cursor: s.Cursor}, nil

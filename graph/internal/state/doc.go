@@ -46,7 +46,7 @@
 // # Avoiding reads
 //
 // One goroutine applies all entries, so a read from disk delays every write of the shard. Most adds
-// therefore do not read their lists; see blindWrites and package edgefilter. Package prefetch makes the
+// therefore do not read their lists; see blind.go and package edgefilter. Package prefetch makes the
 // remaining reads in advance. Both packages use clocks and goroutines, but neither affects a result.
 //
 // # Positions and streams

@@ -164,12 +164,15 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 			return err
 		}
 		return ew.enforceMark(rec)
-	case ew.lists.canAddBlind(rec):
+	case !ew.meta.recoveries.Unverified && ew.lists.canAddBlind(rec):
 		ew.lists.addBlind(rec, ew.logRecord(rec))
 	default:
 		matched, err := ew.writeInverse(rec)
 		if err == nil && !matched {
-			return ew.repairMismatch(rec)
+			if err := ew.repairMismatch(rec); err != nil || rec.Kind != codec.RecAdd {
+				return err
+			}
+			return ew.resolveInverseConflict(rec)
 		}
 		if err != nil {
 			if err := ew.lists.tolerate(rec.List, err); err != nil {
@@ -200,13 +203,10 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	var old edgelist.Edge
 	switch rec.Kind {
 	case codec.RecAdd:
-		matched, err = l.w.Insert(edgeOf(rec))
-		if err == nil && !matched && rec.List.Dir == graph.In && len(rec.Props) == 0 {
-			// The edge already exists. Overwrite it to match any replica that adds the edge without
-			// reading the list first. A repair corrects the edge totals later.
-			ew.lists.reportMismatch(rec)
-			_, _, err = l.w.Update(edgeOf(rec))
-			matched = true
+		if isNewInverse(rec, ew.meta.recoveries) {
+			matched, err = true, ew.lists.insertNew(l, edgeOf(rec), rec.Position)
+		} else {
+			matched, err = l.w.Insert(edgeOf(rec))
 		}
 	case codec.RecUpdate:
 		old, matched, err = l.w.Update(edgeOf(rec))
@@ -218,6 +218,12 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 		ew.logChange(l, *rec)
 	}
 	return matched, l.wrap(err)
+}
+
+// isNewInverse reports whether rec adds an edge that its inverse list cannot have yet. The lists of a symmetric
+// type also hold forward edges, so they are treated as forward lists.
+func isNewInverse(rec *codec.Record, r codec.Recoveries) bool {
+	return rec.Kind == codec.RecAdd && rec.List.Dir == graph.In && !r.Unverified
 }
 
 // visibleDelta returns how a record changes the number of visible edges.

@@ -19,7 +19,7 @@ func (m *Machine) Applied() *view.View                          { return m.newVi
 func (m *Machine) Config() *Config                              { return &m.cfg }
 func (m *Machine) Counters() *counter.State                     { return m.counters.state }
 func (m *Machine) CountList(l graph.ListKey) (uint64, error)    { return m.lists.count(l) }
-func (m *Machine) Recoveries() uint64                           { return m.meta.recoveries }
+func (m *Machine) Recoveries() uint64                           { return m.meta.recoveries.Count }
 func (m *Machine) Owns(s graph.Slot) bool                       { return m.meta.serves(s) }
 func (m *Machine) Stream(remote uint32) *codec.Stream           { return &m.streams.get(remote).Stream }
 func (m *Machine) Streams() []*codec.Stream                     { return m.streams.states() }

@@ -139,6 +139,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("row of hidden edges", w.Buf)
 	line("totals hidden", codec.Totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
+	line("cmd verified", codec.EncodeVerified(7))
 	line("cmd recover", []byte{codec.CmdRecover})
 	line("cmd retain", codec.EncodeSetRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
 	log := codec.LogRetention{
@@ -164,7 +165,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd discard", codec.UploadCommand{Op: codec.UploadOpDiscard, UploadID: loadID(1), Until: []byte{7}}.Encode())
 	line("cmd raise level", codec.EncodeRaiseLevel(2))
 	line("feature level", codec.EncodeFeatureLevel(2))
-	line("recoveries", codec.EncodeRecoveries(300))
+	line("recoveries", codec.Recoveries{Count: 300, Unverified: true, Incident: 7}.Encode())
 	line("cmd clear list", codec.EncodeClearList(l))
 	line("cmd guard", codec.Guard(1<<48|2, codec.EncodeCheckpoint(300)))
 	line("cmd checkpoint", codec.EncodeCheckpoint(300))

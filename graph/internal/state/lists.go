@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -26,13 +25,13 @@ type listSet struct {
 	pages kv.Reader // reads the pages that are not cached
 
 	totals codec.Totals
-	blind  blindWrites
 	filter *edgefilter.Set
 
 	opened  map[pagecache.Key]*openList // lists that have been read for modification, by the key of their head page
 	touched []*openList                 // lists that were used since the last view was published
 	// headBytes is the sum of openList.headBytes.
-	headBytes int
+	headBytes   int
+	longestTail int // of the open lists that edges were added to
 	// unwritten holds the changes that readers can see but that are not in the store yet. These are
 	// the modified pages of the open lists, and the edges that were added without reading their
 	// list (blind adds). Once a list is opened or discarded, only older views use its blind adds.
@@ -46,6 +45,13 @@ type listSet struct {
 	// The page cache is updated with these pages after the batch has been committed.
 	writtenPages []writtenPage
 	stalePages   []pagecache.Key
+	grownHeads   []grownHead
+}
+
+// grownHead is a head page that has received blind adds.
+type grownHead struct {
+	key   pagecache.Key
+	edges int
 }
 
 type writtenPage struct {
@@ -57,7 +63,7 @@ type writtenPage struct {
 type openList struct {
 	key     graph.ListKey
 	w       *edgelist.Writer
-	wasTree bool   // the stored list is in tree form
+	drain   bool   // the write moves the tail into the trees
 	cleared bool   // the batch deletes all stored pages first
 	touched bool   // the list is in listSet.touched
 	deleted uint64 // part of w.DeletedBytes that has been reported
@@ -81,7 +87,7 @@ func (l *openList) wrap(err error) error {
 func newListSet(rows shardRows, cfg *Config, cache *pagecache.Cache, views *view.Publisher, pages kv.Reader) *listSet {
 	return &listSet{
 		rows: rows, cfg: cfg, cache: cache, views: views, pages: pages,
-		blind: newBlindWrites(rows), filter: edgefilter.New(&cfg.Memory.filters, rows.store, cache),
+		filter: edgefilter.New(&cfg.Memory.filters, rows.store, cache),
 		opened: map[pagecache.Key]*openList{}, unwritten: new(view.Unwritten), discarded: map[graph.ListKey]bool{},
 	}
 }
@@ -91,10 +97,8 @@ func (ls *listSet) load() error {
 	if err != nil {
 		return fmt.Errorf("read edge totals: %w", err)
 	}
-	if ls.totals, err = codec.DecodeTotals(row); err != nil {
-		return err
-	}
-	return ls.blind.load()
+	ls.totals, err = codec.DecodeTotals(row)
+	return err
 }
 
 // mayHave reports whether the shard may have edges of a type and direction. It does not read the store.
@@ -115,20 +119,15 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 	if err != nil {
 		return nil, l.wrap(err)
 	}
-	l.wasTree = w.IsTree()
+	l.w = w
 	adds, version := ls.blindAdds(&key)
 	for _, e := range adds {
-		inserted, err := w.Insert(e)
-		if err == nil && !inserted {
-			ls.reportMismatch(&codec.Record{Kind: codec.RecAdd, List: key, Neighbor: e.Neighbor, Position: version})
-			_, _, err = w.Update(e)
-		}
-		if err != nil {
+		if err := ls.insertNew(l, e, version); err != nil {
 			return nil, l.wrap(err)
 		}
 		w.SetVersion(uint64(version))
 	}
-	l.w, l.headBytes = w, w.HeadMemSize()
+	l.headBytes = w.HeadMemSize()
 	ls.headBytes += l.headBytes
 	ls.opened[headKey(&key)] = l
 	ls.touch(l)
@@ -140,17 +139,6 @@ func (ls *listSet) touch(l *openList) {
 		l.touched = true
 		ls.touched = append(ls.touched, l)
 	}
-}
-
-// blindAdds returns the edges that were added to a list without reading it and are not in the store
-// yet. It also returns the list's version. The list must not be open. The edges are valid until the
-// next call.
-func (ls *listSet) blindAdds(key *graph.ListKey) (edges []edgelist.Edge, version graph.Position) {
-	if ls.discarded[*key] {
-		return nil, 0
-	}
-	ls.edges, version = ls.unwritten.AppendAdds(ls.edges[:0], key, math.MaxUint64)
-	return ls.edges, version
 }
 
 // discard drops the unwritten changes of a list. The batch must be written before the next view is
@@ -181,9 +169,6 @@ func (ls *listSet) count(key graph.ListKey) (uint64, error) {
 // openEmpty replaces a list with an empty one. It does not read the stored pages, which may be corrupt.
 func (ls *listSet) openEmpty(key graph.ListKey) (l *openList, err error) {
 	l = &openList{key: key, cleared: true}
-	if l.wasTree, err = codec.HasTreeRow(ls.rows.store, ls.rows.shard, key); err != nil {
-		return nil, err
-	}
 	if l.w, err = ls.scratch.OpenWriter(noPages{}, &ls.cfg.Lists); err != nil {
 		return nil, err
 	}
@@ -198,42 +183,6 @@ func (ls *listSet) openEmpty(key graph.ListKey) (l *openList, err error) {
 type noPages struct{}
 
 func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
-
-// isPlainAdd reports whether rec adds an edge that has no properties. An edge with properties can be
-// large. Adding it without reading the list could grow the page far beyond its limit.
-func isPlainAdd(rec *codec.Record) bool { return rec.Kind == codec.RecAdd && len(rec.Props) == 0 }
-
-// mayNeedRead predicts whether applying rec requires its list's pages. It is safe for concurrent use.
-func (ls *listSet) mayNeedRead(rec *codec.Record) bool {
-	return !isPlainAdd(rec) || !ls.blind.mayAllow(&rec.List, rec.Neighbor) ||
-		rec.List.Dir == graph.Out && !ls.filter.Lacks(&rec.List, rec.Neighbor)
-}
-
-// canAddBlind reports whether a record can be applied to its list without reading the list.
-func (ls *listSet) canAddBlind(rec *codec.Record) bool {
-	if !isPlainAdd(rec) {
-		return false
-	}
-	key := headKey(&rec.List)
-	// A blind add evicts the list from the page cache, which is a loss only if readers use the list.
-	if ls.opened[key] != nil || ls.discarded[rec.List] || ls.cache.WasRead(key, ls.views.CacheVersion()) {
-		return false
-	}
-	if rec.List.Dir == graph.Out {
-		return ls.filter.AddIfAbsent(&rec.List, rec.Neighbor) && ls.blind.allow(&rec.List, rec.Neighbor)
-	}
-	// A shard that was recovered after losing quorum may send the same edge twice. One merge
-	// operand cannot hold duplicates, so the second add must read the list.
-	adds, _ := ls.blindAdds(&rec.List)
-	return !slices.ContainsFunc(adds, func(e edgelist.Edge) bool { return e.Neighbor == rec.Neighbor }) &&
-		ls.blind.allow(&rec.List, rec.Neighbor)
-}
-
-// addBlind adds rec's edge to its list without reading the list, and sets the list's version to
-// pos. Call it only if canAddBlind returned true.
-func (ls *listSet) addBlind(rec *codec.Record, pos graph.Position) {
-	ls.unwritten.Add(view.BlindAdd{List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time, Position: pos})
-}
 
 func (ls *listSet) reportMismatch(rec *codec.Record) {
 	ls.views.Mismatches.Add(1)
@@ -337,11 +286,10 @@ func (ls *listSet) write(b kv.Batch) (err error) {
 		for n < len(refs) && refs[n].high == refs[0].high && refs[n].low == refs[0].low {
 			n++
 		}
-		if refs[0].add < 0 {
-			err = ls.writeList(b, ls.opened[headKey(&key)])
-		} else {
-			ls.stalePages = append(ls.stalePages, headKey(&key))
+		if refs[0].add >= 0 {
 			err = ls.writeBlindAdds(b, refs[:n])
+		} else if l := ls.opened[headKey(&key)]; l != nil { // A failed drain discards the list of hidden edges too.
+			err = ls.writeList(b, l)
 		}
 		if err != nil {
 			return fmt.Errorf("list %v: %w", key, err)
@@ -351,35 +299,22 @@ func (ls *listSet) write(b kv.Batch) (err error) {
 	return b.Set(ls.rows.key(codec.LocalTotals), ls.totals.Encode())
 }
 
-// writeBlindAdds writes the blind adds of one list, given oldest first, as a merge operand.
-func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
-	var version uint64
-	ls.edges = ls.edges[:0]
-	for _, ref := range refs {
-		a := &ls.unwritten.Adds()[ref.add]
-		ls.edges, version = append(ls.edges, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}), uint64(a.Position)
-	}
-	if ls.buf, err = ls.scratch.AppendInsert(refs[0].appendKey(ls.buf[:0]), version, ls.edges); err != nil {
-		return err
-	}
-	return b.Merge(ls.buf[:codec.HeadSize], ls.buf[codec.HeadSize:])
-}
-
 func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 	if l.cleared {
 		if err := b.DeleteRange(codec.ListSpan(l.key)); err != nil {
 			return err
 		}
 	}
-	if err := l.w.Flush(&pageSink{batch: b, list: l.key, written: &ls.writtenPages}); err != nil {
-		return err
+	flush := l.w.Flush
+	if l.drain {
+		flush = l.w.Drain
+	}
+	if err := flush(&pageSink{batch: b, list: l.key, set: ls}); err != nil {
+		return ls.tolerate(l.key, err)
 	}
 	ls.reportActivity(l)
 	ls.filter.ListWritten(&l.key, &l.w.List)
-	if l.key.Dir != graph.In || l.w.IsTree() == l.wasTree {
-		return nil
-	}
-	return ls.blind.setTree(b, l.key, l.w.IsTree())
+	return nil
 }
 
 // updateCache applies a committed batch to the page cache. Call it before making the batch visible
@@ -392,11 +327,15 @@ func (ls *listSet) updateCache() {
 	for _, key := range ls.stalePages {
 		ls.cache.Drop(key)
 	}
+	for _, head := range ls.grownHeads {
+		ls.cache.AddEdges(head.key, uint64(head.edges), cacheVersion)
+	}
 	for v := range ls.unwritten.StringIDs() { // any order: the keys are distinct
 		ls.cache.SetCount(pagecache.StringIDKey(v), 1, cacheVersion)
 	}
 	reset(&ls.writtenPages)
 	reset(&ls.stalePages)
+	reset(&ls.grownHeads)
 }
 
 // finishBatch closes the batch's edge lists once their changes are visible to readers.
@@ -408,7 +347,7 @@ func (ls *listSet) finishBatch() {
 	}
 	clear(ls.opened)
 	clear(ls.discarded)
-	clear(ls.blind.changed)
+	ls.longestTail = 0
 	reset(&ls.touched)
 	ls.unwritten, ls.headBytes = ls.unwritten.Next(), 0
 	var edges uint64
@@ -420,15 +359,15 @@ func (ls *listSet) finishBatch() {
 
 // pageSink is an edgelist.Sink that writes the pages of one list to a batch.
 type pageSink struct {
-	batch   kv.Batch
-	list    graph.ListKey
-	written *[]writtenPage
-	buf     [codec.HeadSize + codec.PageSuffix]byte
+	batch kv.Batch
+	list  graph.ListKey
+	set   *listSet
+	buf   [codec.HeadSize + codec.PageSuffix]byte
 }
 
 // track queues a page to be added to the page cache after the commit, and returns the page's storage key.
 func (s *pageSink) track(id edgelist.PageID, p *edgelist.Page) []byte {
-	*s.written = append(*s.written, writtenPage{pagecache.MakeKey(&s.list, id), p})
+	s.set.writtenPages = append(s.set.writtenPages, writtenPage{pagecache.MakeKey(&s.list, id), p})
 	return codec.AppendPageKey(s.buf[:0], s.list, id)
 }
 
@@ -437,6 +376,10 @@ func (s *pageSink) Put(id edgelist.PageID, p *edgelist.Page, value []byte) error
 }
 
 func (s *pageSink) Merge(id edgelist.PageID, p *edgelist.Page, operand []byte) error {
+	if p == nil {
+		s.set.stalePages = append(s.set.stalePages, pagecache.MakeKey(&s.list, id))
+		return s.batch.Merge(codec.AppendPageKey(s.buf[:0], s.list, id), operand)
+	}
 	return s.batch.Merge(s.track(id, p), operand)
 }
 

@@ -21,6 +21,8 @@ type Config struct {
 	ID    uint32
 	Store kv.Store
 	Lists edgelist.Options
+	// Seed selects the adds that check the size of their list. It changes no result, and clients must not know it.
+	Seed uint64
 	// CounterRows limits the cache of decoded counter rows. Zero selects the default.
 	CounterRows int
 	// Memory, if non-nil, replaces the default memory limits.
@@ -308,11 +310,11 @@ func (m *Machine) AfterEntry() kv.Effects { return m.entry.effects }
 
 // WriteBatch implements kv.StateMachine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
-	m.views.BeginWrite()
+	m.prefetchDrains(m.lists.chooseDrains())
 	// Write the restore state first, so that its range deletions do not erase the other writes. Write
 	// the new shard of a split last, because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
-		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.ids.write, m.log.write, m.streams.write,
+		m.restore.write, m.writeLists, m.counters.write, m.marks.write, m.ids.write, m.log.write, m.streams.write,
 		m.derived.write, m.purge.write, m.bulk.write, m.meta.write, m.writeChild,
 	} {
 		if err := write(b); err != nil {
@@ -320,6 +322,15 @@ func (m *Machine) WriteBatch(b kv.Batch) error {
 		}
 	}
 	return nil
+}
+
+// writeLists writes the edge lists and then starts the batch's cache version. Drains use prefetched pages, which
+// are valid only until then.
+func (m *Machine) writeLists(b kv.Batch) error {
+	err := m.lists.write(b)
+	m.prefetcher.FinishEntry()
+	m.views.BeginWrite()
+	return err
 }
 
 // Commit writes all applied changes to the store, without syncing, and makes them visible to

@@ -108,8 +108,9 @@ func (r *reopenTest) replay(id uint32, e kv.LogEntry, want []any) {
 // replicatedState formats the fields that must survive a restart.
 func replicatedState(m *state.Machine) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %d\n",
-		m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor, m.Recoveries())
+	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %v\n",
+		m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor,
+		m.Applied().Recoveries)
 	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n",
 		m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
 	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n",
@@ -250,6 +251,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		if rng.Intn(4) == 0 {
 			return []byte{codec.CmdRecover}
 		}
+		return codec.EncodeVerified(view.Recoveries.Incident)
 	case 21:
 		if remote != m.Config().ID {
 			return codec.Skip{From: remote, Epoch: m.Epoch(), To: 1}.Encode()

@@ -46,9 +46,6 @@ func dumpState(t testing.TB, m *state.Machine) string {
 			b.WriteByte('\n')
 			continue
 		}
-		if k := it.Key(); k[0] == codec.LocalPrefix>>8 && k[6] == codec.LocalTree {
-			continue
-		}
 		value, err := it.Value()
 		graphtest.Must(t, err)
 		fmt.Fprintf(&b, "%x = %x\n", it.Key(), value)

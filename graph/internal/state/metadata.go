@@ -26,7 +26,7 @@ type metadata struct {
 
 	lineage    *codec.Lineage     // nil if the shard has never been part of a split
 	origin     *graph.SplitOrigin // nil if the shard was created at bootstrap
-	recoveries uint64             // number of recoveries from a lost quorum
+	recoveries codec.Recoveries
 
 	featureLevel uint32 // see feature_level.go
 
@@ -66,8 +66,8 @@ func (md *metadata) write(b kv.Batch) error {
 	if md.featureLevel > graph.FirstFeatureLevel {
 		rows = append(rows, md.rows.row(codec.LocalLevel, codec.EncodeFeatureLevel(md.featureLevel)))
 	}
-	if md.recoveries > 0 {
-		rows = append(rows, md.rows.row(codec.LocalRecoveries, codec.EncodeRecoveries(md.recoveries)))
+	if md.recoveries != (codec.Recoveries{}) {
+		rows = append(rows, md.rows.row(codec.LocalRecoveries, md.recoveries.Encode()))
 	}
 	if md.lineage != nil {
 		rows = append(rows, md.rows.row(codec.LocalLineage, md.lineage.Encode()))
@@ -98,7 +98,26 @@ func (md *metadata) setSchema(s *graph.Schema) { md.schema, md.dirty = s, true }
 
 func (md *metadata) setLineage(l *codec.Lineage) { md.lineage, md.dirty = l, true }
 
-func (md *metadata) countRecovery() { md.recoveries, md.dirty = md.recoveries+1, true }
+func (md *metadata) countRecovery(pos graph.Position) {
+	md.recoveries.Count++
+	md.markUnverified(pos)
+}
+
+// markUnverified records that inverse lists may have edges that their forward lists lack. pos is the shard's
+// position, which keeps the incident's number unique even if a recovery has lost earlier ones.
+func (md *metadata) markUnverified(pos graph.Position) {
+	md.recoveries.Unverified = true
+	md.recoveries.Incident = max(md.recoveries.Incident, uint64(pos)) + 1
+	md.dirty = true
+}
+
+// applyVerified applies CmdVerified. It ignores the result of a check that began before the last incident.
+func (md *metadata) applyVerified(incident uint64) {
+	if incident == md.recoveries.Incident {
+		md.recoveries.Unverified = false
+		md.dirty = true
+	}
+}
 
 func (md *metadata) setOwners(o graph.Owners) {
 	md.owners, md.own = o, o.OfShard(md.rows.shard)

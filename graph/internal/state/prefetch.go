@@ -40,6 +40,24 @@ func (m *Machine) prefetchDue(due []codec.EdgeExpiry) {
 	}
 }
 
+// prefetchDrains reads in parallel what is needed to drain the tails of the given lists.
+func (m *Machine) prefetchDrains(lists []*openList) {
+	keys := make([][]byte, len(lists))
+	for i, l := range lists {
+		keys[i] = codec.AppendHeadKey(nil, l.key)
+	}
+	wait := m.prefetcher.Start(keys, func(job *prefetch.Job, key []byte) {
+		l, _, _ := codec.ParseListKey(key)
+		w := m.lists.opened[headKey(&l)].w
+		if job.Wants(prefetch.Pages) {
+			job.Add(func() { w.LoadDrainPages(job.View.BackgroundPages(job.Reader(prefetch.Pages), l)) })
+		}
+	})
+	if wait != nil {
+		wait()
+	}
+}
+
 // planner predicts the reads of commands. It runs concurrently with Apply, so it uses only the job's
 // view and listSet.mayNeedRead. A wrong prediction only costs time. Apply reports malformed commands.
 type planner struct {
@@ -136,12 +154,16 @@ func (p planner) inverse(rec *codec.Record) {
 		p.counter(graph.CounterRef{Vertex: v, Metric: rec.Metric})
 		return
 	}
-	if p.lists.mayNeedRead(rec) {
+	if isNewInverse(rec, p.View.Recoveries) && len(rec.Props) <= edgelist.MaxTailProps {
+		if p.lists.mayNeedRead(rec) {
+			p.head(rec.List)
+		}
+	} else if p.View.Recoveries.Unverified || p.lists.mayNeedRead(rec) {
 		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
 	for _, d := range p.View.Schema.DerivedByOver(rec.List.Type) {
 		if p.View.Totals.Has(d.Sum, graph.In) {
-			p.edge(inList(v, d.Sum), 0, math.MaxInt64, nil)
+			p.head(inList(v, d.Sum))
 			p.counter(derivedCounter(d, rec.Neighbor))
 		}
 	}
@@ -177,6 +199,12 @@ func (p planner) edge(l graph.ListKey, neighbor uint64, time int64, props []byte
 	if p.wants(prefetch.Pages, graph.SlotOf(l.Vertex)) && !p.View.Load.Hides(l.Type) {
 		e := edgelist.Edge{Neighbor: neighbor, Time: time, Props: props}
 		p.Add(func() { p.View.PrefetchList(p.Reader(prefetch.Pages), l).LoadPaths(e) })
+	}
+}
+
+func (p planner) head(l graph.ListKey) {
+	if p.wants(prefetch.Pages, graph.SlotOf(l.Vertex)) && !p.View.Load.Hides(l.Type) {
+		p.Add(func() { p.View.PrefetchList(p.Reader(prefetch.Pages), l) })
 	}
 }
 

@@ -50,12 +50,13 @@ func (m *Machine) mustWrite() bool {
 		m.meta.clock.Now-m.batch.startTime >= maxUnwrittenTime.Microseconds()
 }
 
-// bufferFull reports whether the unwritten changes have used up the machine's share of memory.
+// bufferFull reports whether the unwritten changes have used up the machine's share of memory, or have
+// made a tail too long for readers.
 func (m *Machine) bufferFull() bool {
 	const counterRowBytes = 128
 	// The change log counts twice, because outbox rows repeat its records.
 	bytes := m.lists.unwrittenBytes() + 2*m.log.unwrittenBytes + m.counters.pendingRows()*counterRowBytes
-	return bytes >= m.cfg.Memory.maxUnwrittenBytes()
+	return bytes >= m.cfg.Memory.maxUnwrittenBytes() || m.lists.longestTail >= maxUnwrittenTail
 }
 
 // PublishUnwritten implements kv.DeferredWriter.
@@ -138,7 +139,10 @@ func (m *Machine) newView() *view.View {
 		MarkCount: m.marks.countInactive(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
 		DerivedWork: view.DerivedWork{Backfills: m.derived.backfills, FanOuts: m.derived.fanOuts.share()},
 		EdgeTime:    m.log.clock.last,
-		NextExpiry:  counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
+		Recoveries:  m.meta.recoveries,
+		Expiries: view.Expiries{
+			NextExpiry: counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
+		},
 	}
 	if counters := m.counters.state; counters != nil {
 		v.NextEdgeExpiry, v.NextRequestIDExpiry = m.counters.edgeQueues.next(), m.counters.requests.NextExpiry()

@@ -153,14 +153,5 @@ func (p *purger) deleteList(b kv.Batch, l graph.ListKey) error {
 	if isTree := it.First() && it.Next(); !isTree {
 		return cmp.Or(it.Error(), b.Delete(span.Lower))
 	}
-	return p.lists.deleteTree(b, l)
-}
-
-// deleteTree deletes a stored list that has several pages.
-func (ls *listSet) deleteTree(b kv.Batch, l graph.ListKey) error {
-	marked, err := codec.HasTreeRow(ls.rows.store, ls.rows.shard, l)
-	if marked {
-		err = ls.blind.setTree(b, l, false)
-	}
-	return cmp.Or(err, b.DeleteRange(codec.ListSpan(l)))
+	return b.DeleteRange(span)
 }

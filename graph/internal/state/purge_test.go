@@ -31,7 +31,7 @@ func keysAfterPurge(t *testing.T, store kv.Store) (keys []string) {
 	graphtest.Must(t, err)
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
-		if k := it.Key(); k[0] != 0xff || k[6] == codec.LocalTree || k[6] == codec.LocalPurge {
+		if k := it.Key(); k[0] != 0xff || k[6] == codec.LocalPurge {
 			keys = append(keys, fmt.Sprintf("%x", k))
 		}
 	}

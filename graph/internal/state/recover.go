@@ -16,13 +16,16 @@ import (
 //   - Senders may have trimmed records that the replica has lost. It would reject all later
 //     deliveries, so senders may move its cursor forward with a skip command.
 //
-// The lost changes stay missing at one end of their edges until a check repairs them.
+// The lost changes stay missing at one end of their edges until a check repairs them. Until then, an
+// inverse list may already have an edge that a record adds, and a blind add would count it twice. The shard
+// is therefore marked as unverified, which makes it look up each inverse edge before adding it. All other shards
+// do the same once they see the skipped positions; see noticeRecovery. A clean check removes the marks.
 func (m *Machine) applyRecover(body []byte) {
-	m.meta.countRecovery()
 	m.entry.recovered = true
 	// Watchers and caches may have seen changes that the recovery lost. Restart the change log to
 	// force them to resynchronize.
 	m.log.restartAt(m.log.pos+codec.RecoveryGap, m.meta.clock.Now)
+	m.meta.countRecovery(m.log.pos)
 	for s := range graph.Slot(graph.NumSlots) {
 		if m.meta.serves(s) {
 			m.log.touch(s)
@@ -31,6 +34,14 @@ func (m *Machine) applyRecover(body []byte) {
 	m.extendAllStreams()
 	if len(body) == 0 || body[0] != codec.RecoverLogIntact {
 		m.bulk.abortIfPartsMayBeLost()
+	}
+}
+
+// noticeRecovery marks the shard as unverified if a stream's next position shows that the sender was recovered.
+// The first delivery after a split or a restore can make an old recovery look new, which only costs time.
+func (m *Machine) noticeRecovery(cursor, next graph.Position) {
+	if next/codec.RecoveryGap > cursor/codec.RecoveryGap {
+		m.meta.markUnverified(m.log.pos)
 	}
 }
 
@@ -51,7 +62,9 @@ func (m *Machine) extendAllStreams() {
 // command is ignored if there has been no such recovery or if the command is outdated.
 func (m *Machine) applySkip(skip codec.Skip) codec.DeliverResult {
 	s := m.streams.get(skip.From)
-	if m.meta.recoveries > 0 && m.restore.epoch() == skip.Epoch && s.Cursor == skip.Cursor && skip.To > skip.Cursor {
+	current := m.restore.epoch() == skip.Epoch && s.Cursor == skip.Cursor
+	if m.meta.recoveries.Count > 0 && current && skip.To > skip.Cursor {
+		m.meta.markUnverified(m.log.pos)
 		m.streams.setCursor(s, skip.To)
 	}
 	return codec.DeliverResult{Cursor: s.Cursor}

@@ -54,7 +54,7 @@ func (m restorer) stage(content []byte) (rejected string, _ error) {
 		if _, ok := codec.ParseMarkKey(key); ok {
 			_, err = codec.DecodeMark(value)
 		} else if _, page, ok := codec.ParseListKey(key); ok && len(page) == 0 {
-			_, err = codec.OpenHead(value)
+			_, err = edgelist.DecodeCount(value)
 		}
 		rows = append(rows, kv.Row{Key: slices.Concat(prefix, key), Value: bytes.Clone(value)})
 		return err
@@ -107,7 +107,7 @@ func (m restorer) commitStep() error {
 func (m *Machine) deleteOldData() {
 	r := m.restore
 	r.deletes = append(r.deletes, codec.DataSpan(m.meta.own))
-	r.deleteFamilies(codec.LocalTree, codec.LocalChange, codec.LocalOutbox, codec.LocalStreams)
+	r.deleteFamilies(codec.LocalChange, codec.LocalOutbox, codec.LocalStreams)
 	m.streams.discard()
 	m.lists.totals = nil
 	m.derived.setBackfills(nil)
@@ -124,10 +124,9 @@ func (m *Machine) deleteOldData() {
 	}
 }
 
-// adoptRow prepares one restored row. It also updates the shard's edge counts and its index of
-// lists that have been split into B+ tree pages.
+// adoptRow prepares one restored row. It also updates the shard's edge counts.
 func (m *Machine) adoptRow(row *kv.Row) error {
-	r, key, value := m.restore, row.Key, row.Value
+	key, value := row.Key, row.Value
 	if _, isMark := codec.ParseMarkKey(key); isMark {
 		mark, err := codec.DecodeMark(value)
 		if err != nil {
@@ -138,14 +137,11 @@ func (m *Machine) adoptRow(row *kv.Row) error {
 			row.Value = mark.Encode()
 		}
 	} else if l, page, isList := codec.ParseListKey(key); isList && len(page) == 0 {
-		list, err := codec.OpenHead(value)
+		count, err := edgelist.DecodeCount(value)
 		if err != nil {
 			return err
 		}
-		m.lists.totals.Of(l.Type).Edges[l.Dir] += list.Count()
-		if list.IsTree() && l.Dir == graph.In {
-			r.unwritten = append(r.unwritten, kv.Row{Key: treeKey(r.rows, l)})
-		}
+		m.lists.totals.Of(l.Type).Edges[l.Dir] += count
 	}
 	return nil
 }
@@ -157,7 +153,10 @@ func (m *Machine) startNewTimeline() error {
 	}
 	m.meta.setSchema(backupSchema)
 	m.derived.startBackfills(backupSchema)
-	m.purge.start(0) // The backup may contain rows of any dropped type.
+	m.purge.start(0)                                     // The backup may contain rows of any dropped type.
+	if m.restore.Restore.Position >= codec.RecoveryGap { // The backup may precede the repair after a recovery.
+		m.meta.markUnverified(m.log.pos)
+	}
 	m.restore.finishSwitch()
 	m.log.timeline = consistency.NextTimeline(m.log.timeline)
 	m.log.restartAt(m.log.pos, m.meta.clock.Now)

@@ -19,7 +19,6 @@ import (
 // childShard is the initial state of the new shard created by a split in the current batch.
 type childShard struct {
 	rows       shardRows
-	firstSlot  graph.Slot
 	components []interface{ write(kv.Batch) error }
 }
 
@@ -61,7 +60,7 @@ func (m *Machine) split(s codec.Split) {
 	// Computing each shard's exact edge counts would require reading every list. Instead, both shards
 	// keep the counts from before the split as upper bounds.
 	totals := slices.Clone(m.lists.totals)
-	child := &childShard{rows: rows, firstSlot: s.At}
+	child := &childShard{rows: rows}
 	child.components = append(child.components,
 		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{
 			rows: rows, totals: totals, unwritten: new(view.Unwritten),
@@ -81,10 +80,7 @@ func (m *Machine) writeChild(b kv.Batch) error {
 			return err
 		}
 	}
-	if err := m.counters.requests.CopyWriters(b, child.rows.key(codec.LocalWriters)); err != nil {
-		return err
-	}
-	return m.lists.blind.moveTrees(b, child.rows, child.firstSlot)
+	return m.counters.requests.CopyWriters(b, child.rows.key(codec.LocalWriters))
 }
 
 // finishSplit drops the in-memory state of the slots that the shard no longer owns. It runs after

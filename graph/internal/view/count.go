@@ -53,7 +53,7 @@ func (v *View) fillCount(key pagecache.Key, x graph.Vertex, n uint64, count rowC
 
 // readCount reads the length of a list from its head page.
 func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
-	if page, known := v.publisher.cache.Get(head, v.cacheVersion); known {
+	if page, known := v.publisher.cache.GetForWrite(head, v.cacheVersion); known {
 		if n, ok := edgelist.CountFromHead(page); ok {
 			if invariants.Slow {
 				v.assertCount(l, n)

@@ -3,6 +3,7 @@ package view
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -49,6 +50,7 @@ type BlindAdd struct {
 	Neighbor uint64
 	Time     int64
 	Position graph.Position // position of the change
+	count    int32          // number of the list's adds up to and including this one
 	prev     int32          // 1 + the index of the previous BlindAdd in the same bucket, or 0
 }
 
@@ -127,6 +129,7 @@ func (u *Unwritten) Add(a BlindAdd) {
 		panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page",
 			a.Position, a.List))
 	}
+	a.count = u.countAdds(&a.List, a.Position) + 1
 	u.bytes += entryBytes
 	u.markChanged(&a.List)
 	u.mu.Lock()
@@ -149,20 +152,49 @@ func (u *Unwritten) bucket(l *graph.ListKey) *int32 {
 // Adds returns all edges that were passed to Add, oldest first. The caller must not modify them.
 func (u *Unwritten) Adds() []BlindAdd { return u.adds }
 
-// AppendAdds appends to dst the edges that were added to l with positions up to pos. It also
-// returns the highest of those numbers.
+// AppendAdds appends to dst the edges that were added to l with positions up to pos, oldest first.
+// It also returns the highest of those numbers.
 func (u *Unwritten) AppendAdds(
 	dst []edgelist.Edge, l *graph.ListKey, pos graph.Position,
 ) (_ []edgelist.Edge, last graph.Position) {
 	if len(u.adds) == 0 {
 		return dst, 0
 	}
+	start := len(dst)
 	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
 		if a := &u.adds[i-1]; a.List == *l && a.Position <= pos {
 			dst, last = append(dst, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}), max(last, a.Position)
 		}
 	}
+	slices.Reverse(dst[start:])
 	return dst, last
+}
+
+// countAdds returns the number of edges that AppendAdds would append.
+func (u *Unwritten) countAdds(l *graph.ListKey, pos graph.Position) int32 {
+	if len(u.adds) == 0 {
+		return 0
+	}
+	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
+		if a := &u.adds[i-1]; a.List == *l && a.Position <= pos {
+			return a.count
+		}
+	}
+	return 0
+}
+
+// count returns the length that l has in view v if u has its head page. Otherwise, complete is false, and n must
+// be added to the stored length. u may be nil.
+func (u *Unwritten) count(v *View, l *graph.ListKey) (n uint64, complete bool) {
+	if !u.mayHave(l) {
+		return 0, false
+	}
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	if head, found := u.visiblePage(v, l, edgelist.PageID{}); found {
+		return edgelist.CountFromHead(head)
+	}
+	return uint64(u.countAdds(l, v.Position)), false
 }
 
 // find returns the version of a page that view v sees. If u has no such version, find returns the
@@ -173,18 +205,24 @@ func (u *Unwritten) find(
 ) (page *edgelist.Page, found bool, adds []edgelist.Edge, last graph.Position) {
 	u.mu.RLock()
 	defer u.mu.RUnlock()
+	page, found = u.visiblePage(v, l, id)
+	if !found && id == (edgelist.PageID{}) {
+		adds, last = u.AppendAdds(buf, l, v.Position)
+	}
+	return page, found, adds, last
+}
+
+// visiblePage returns the version of a page that view v sees, if u has one. u.mu must be held.
+func (u *Unwritten) visiblePage(v *View, l *graph.ListKey, id edgelist.PageID) (page *edgelist.Page, found bool) {
 	for p := u.pages[pagecache.MakeKey(l, id)]; p != nil; p = p.prev {
 		if p.version <= v.OverlayVersion {
 			if invariants.Enabled && p.bytes == 0 {
 				panic(fmt.Sprintf("bug: overlay %d needs a freed version of a page of list %v", v.OverlayVersion, *l))
 			}
-			return p.page, true, nil, 0
+			return p.page, true
 		}
 	}
-	if id == (edgelist.PageID{}) {
-		adds, last = u.AppendAdds(buf, l, v.Position)
-	}
-	return nil, false, adds, last
+	return nil, false
 }
 
 // SetStringID records the string ID of a vertex. All views see it at once, which is harmless because

@@ -35,9 +35,7 @@ type View struct {
 	Now         int64 // timestamp of the last log entry, in Unix microseconds
 	EdgeTime    int64 // latest time that was assigned to a write without one
 	Elapsed     int64 // clock for request ID expiry, in microseconds
-	// NextExpiry is the earliest value of Now at which a counter or an edge can expire. NextEdgeExpiry
-	// covers only edges. NextRequestIDExpiry is the earliest value of Elapsed at which a request ID can expire.
-	NextExpiry, NextEdgeExpiry, NextRequestIDExpiry int64
+	Expiries
 
 	Owners     graph.Owners
 	Descriptor *graph.ShardDescriptor // the shard's own slots, or nil
@@ -49,6 +47,7 @@ type View struct {
 	RestoreIdleAt int64
 	Lineage       *codec.Lineage
 	Origin        *graph.SplitOrigin
+	Recoveries    codec.Recoveries
 	DerivedWork
 	Purge *codec.Purge // non-nil while the shard may have rows of dropped types
 	// MarkCount is the number of vertices that are hidden or are being deleted, hidden or unhidden.
@@ -64,6 +63,13 @@ type View struct {
 	Schema   *graph.Schema
 	Timeline graph.Timeline
 	refs     atomic.Int64 // includes the publisher's reference
+}
+
+// Expiries holds the times at which a shard next has data to expire.
+type Expiries struct {
+	// NextExpiry is the earliest value of View.Now at which a counter or an edge can expire. NextEdgeExpiry
+	// covers only edges. NextRequestIDExpiry is the earliest value of View.Elapsed at which a request ID can expire.
+	NextExpiry, NextEdgeExpiry, NextRequestIDExpiry int64
 }
 
 // DerivedWork is what a shard has yet to add to derived counters.
@@ -129,10 +135,7 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 // PrefetchList opens a list whose pages are cached on behalf of the state machine. r must read from
 // v.Snapshot. The list is empty if it cannot be read.
 func (v *View) PrefetchList(r kv.Reader, l graph.ListKey) *edgelist.List {
-	p := v.publisher
-	list, err := edgelist.Open(&pageSource{
-		view: v, key: l, cache: p.cache, read: r, cacheVersion: v.cacheVersion, latest: &p.cacheVersion, forWrite: true,
-	})
+	list, err := edgelist.Open(v.BackgroundPages(r, l))
 	if err != nil {
 		return edgelist.Empty()
 	}
@@ -140,11 +143,11 @@ func (v *View) PrefetchList(r kv.Reader, l graph.ListKey) *edgelist.List {
 }
 
 // BackgroundPages returns the pages of a list for background work. They are cached but do not count as
-// read, so adds to the list still need not read it.
-func (v *View) BackgroundPages(l graph.ListKey) edgelist.Source {
+// read, so adds to the list still need not read it. r must read from v.Snapshot.
+func (v *View) BackgroundPages(r kv.Reader, l graph.ListKey) edgelist.Source {
 	p := v.publisher
 	return &pageSource{
-		view: v, key: l, cache: p.cache, read: v.Snapshot, cacheVersion: v.cacheVersion, latest: &p.cacheVersion,
+		view: v, key: l, cache: p.cache, read: r, cacheVersion: v.cacheVersion, latest: &p.cacheVersion,
 		forWrite: true,
 	}
 }
@@ -152,7 +155,7 @@ func (v *View) BackgroundPages(l graph.ListKey) edgelist.Source {
 // CacheVersion returns the number of the last batch that v.Snapshot contains.
 func (v *View) CacheVersion() pagecache.Version { return v.cacheVersion }
 
-// Count returns the length of a list. Unlike List, it rarely loads the list into the page cache.
+// Count returns the length of a list. Unlike List, it never loads the list into the page cache.
 func (v *View) Count(l graph.ListKey) (uint64, error) {
 	if v.Schema.EdgeTypeDropped(l.Type) {
 		return 0, errTypeDropped()
@@ -160,24 +163,13 @@ func (v *View) Count(l graph.ListKey) (uint64, error) {
 	if v.Load.Hides(l.Type) {
 		return 0, nil
 	}
-	if v.Unwritten.mayHave(&l) {
-		head, found, adds, _ := v.Unwritten.find(v, &l, edgelist.PageID{}, make([]edgelist.Edge, 0, 4))
-		if n, ok := edgelist.CountFromHead(head); found && ok {
-			return n, nil
-		}
-		// Load the list instead of adding len(adds) to the stored count. After a recovery from
-		// quorum loss, an added edge may duplicate a stored one.
-		if found || len(adds) > 0 {
-			list, err := v.List(l)
-			if err != nil {
-				return 0, err
-			}
-			return list.Count(), nil
-		}
+	n, complete := v.Unwritten.count(v, &l)
+	if complete {
+		return n, nil
 	}
-	n, err := v.storedCount(l)
-	v.publisher.activity.longest.observe(l, n)
-	return n, err
+	stored, err := v.storedCount(l)
+	v.publisher.activity.longest.observe(l, stored+n)
+	return stored + n, err
 }
 
 func errTypeDropped() error {

@@ -711,8 +711,10 @@ type ObserveEdgesResponse struct {
 	// In the order of the request.
 	Entries []*EntryState `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Stream positions, keyed by the other shard's ID.
-	Sent          map[uint32]uint64 `protobuf:"bytes,2,rep,name=sent,proto3" json:"sent,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Received      map[uint32]uint64 `protobuf:"bytes,3,rep,name=received,proto3" json:"received,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Sent     map[uint32]uint64 `protobuf:"bytes,2,rep,name=sent,proto3" json:"sent,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Received map[uint32]uint64 `protobuf:"bytes,3,rep,name=received,proto3" json:"received,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Nonzero if a recovery may have lost changes since the last clean check.
+	Incident      uint64 `protobuf:"varint,4,opt,name=incident,proto3" json:"incident,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -766,6 +768,13 @@ func (x *ObserveEdgesResponse) GetReceived() map[uint32]uint64 {
 		return x.Received
 	}
 	return nil
+}
+
+func (x *ObserveEdgesResponse) GetIncident() uint64 {
+	if x != nil {
+		return x.Incident
+	}
+	return 0
 }
 
 type EntryState struct {
@@ -1217,11 +1226,12 @@ const file_peer_v1_check_proto_rawDesc = "" +
 	"\x13ObserveEdgesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\x06R\x04seed\x12,\n" +
-	"\aentries\x18\x03 \x03(\v2\x12.peer.v1.EdgeEntryR\aentries\"\xc1\x02\n" +
+	"\aentries\x18\x03 \x03(\v2\x12.peer.v1.EdgeEntryR\aentries\"\xdd\x02\n" +
 	"\x14ObserveEdgesResponse\x12-\n" +
 	"\aentries\x18\x01 \x03(\v2\x13.peer.v1.EntryStateR\aentries\x12;\n" +
 	"\x04sent\x18\x02 \x03(\v2'.peer.v1.ObserveEdgesResponse.SentEntryR\x04sent\x12G\n" +
-	"\breceived\x18\x03 \x03(\v2+.peer.v1.ObserveEdgesResponse.ReceivedEntryR\breceived\x1a7\n" +
+	"\breceived\x18\x03 \x03(\v2+.peer.v1.ObserveEdgesResponse.ReceivedEntryR\breceived\x12\x1a\n" +
+	"\bincident\x18\x04 \x01(\x04R\bincident\x1a7\n" +
 	"\tSentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +

@@ -62,6 +62,7 @@ type Shards interface {
 	Schema() *graph.Schema
 	Checkpoint(ctx context.Context, id uint32, name uint64) error
 	Repair(ctx context.Context, r *check.Report) (int, error)
+	MarkVerified(ctx context.Context, id uint32, incident uint64) error
 }
 
 // Checker checks and repairs a cluster. It is safe for concurrent use.
@@ -139,6 +140,7 @@ type pass struct {
 	seed           uint64
 	nodes          map[uint32][]string // nodes with a replica, by shard
 	leaders        map[uint32]string
+	incidents      map[uint32]uint64 // of the shards that were unverified when the pass began
 	crossNodeEdges uint64
 	node           func(node string) (peer.Checker, error)
 
@@ -159,7 +161,11 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 		}
 	}
 	for _, step := range []func(context.Context) error{
-		func(ctx context.Context) error { return c.checkNodes(ctx, progress) }, c.checkReplicas, c.checkAcrossNodes,
+		c.findIncidents,
+		func(ctx context.Context) error { return c.checkNodes(ctx, progress) },
+		c.checkReplicas,
+		c.checkAcrossNodes,
+		c.markVerified,
 	} {
 		if err := step(ctx); err != nil {
 			return err

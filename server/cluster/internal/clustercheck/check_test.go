@@ -149,3 +149,63 @@ func TestCheckRestartsWhenAReplicaMoves(t *testing.T) {
 		})
 	}
 }
+
+// recoveredCluster has one node with one shard, which has had an incident. Each check adds another one.
+type recoveredCluster struct {
+	Shards
+	report   check.Report
+	incident uint64
+	verified uint64
+}
+
+type recoveredNode struct {
+	peer.Checker
+	cluster *recoveredCluster
+}
+
+func (c *recoveredCluster) Topology(context.Context) Topology {
+	return Topology{Map: &catalog.Map{Nodes: []catalog.Node{{ID: "a"}}}, Members: map[uint32][]string{0: {"a"}}}
+}
+
+func (c *recoveredCluster) Checker(string) (peer.Checker, error) {
+	return recoveredNode{cluster: c}, nil
+}
+
+func (c *recoveredCluster) MarkVerified(_ context.Context, _ uint32, incident uint64) error {
+	c.verified = incident
+	return nil
+}
+
+func (n recoveredNode) Check(context.Context, func(check.Progress)) (check.Report, error) {
+	n.cluster.incident++
+	return n.cluster.report, nil
+}
+
+func (n recoveredNode) ObserveEdges(context.Context, uint32, uint64, []check.Entry) (*check.Observation, error) {
+	return &check.Observation{Incident: n.cluster.incident}, nil
+}
+
+func TestOnlyACompleteCleanCheckVerifiesEarlierIncidents(t *testing.T) {
+	for _, c := range []struct {
+		report check.Report
+		want   uint64
+	}{{check.Report{}, 7}, {check.Report{Faults: 1}, 0}, {check.Report{Skipped: 1}, 0}} {
+		cluster := &recoveredCluster{report: c.report, incident: 7}
+		_, err := New(cluster, cluster).Check(t.Context(), false, nil)
+		if err != nil || cluster.verified != c.want {
+			t.Errorf("%+v: verified incident %d with error %v, want %d", c.report, cluster.verified, err, c.want)
+		}
+	}
+}
+
+func TestListIsClearedOnlyWithoutAHealthyCopy(t *testing.T) {
+	everywhere, onTwo := graph.ListKey{Type: 1}, graph.ListKey{Type: 2}
+	c := &pass{
+		mp:    &catalog.Map{Shards: []catalog.Shard{{Last: graph.NumSlots - 1}}},
+		nodes: map[uint32][]string{0: {"a", "b", "c"}},
+	}
+	c.report.Repairs.Lists = []graph.ListKey{everywhere, onTwo, everywhere, onTwo, everywhere}
+	if got := c.listsToClear(); len(got) != 1 || got[0] != everywhere {
+		t.Errorf("listsToClear() = %v, want only %v", got, everywhere)
+	}
+}

@@ -37,11 +37,7 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	if c.topology(ctx).OutboxStuck {
 		return false, nil // Repairs are sent through shard outboxes, and one of them is stuck.
 	}
-	// An unreadable edge list is cleared and rebuilt in place only if its shard has a single
-	// replica. Otherwise the whole corrupt replica is replaced with a healthy copy.
-	c.report.Repairs.Lists = slices.DeleteFunc(c.report.Repairs.Lists, func(l graph.ListKey) bool {
-		return len(c.nodes[c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID]) != 1
-	})
+	c.report.Repairs.Lists = c.listsToClear()
 	done, err := c.shards.Repair(ctx, &c.report)
 	if err != nil || done == 0 && c.report.Skipped == 0 {
 		return false, err
@@ -49,6 +45,52 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
 	return true, check.WaitForDeliveries(ctx, c.source(), c.shardIDs())
+}
+
+// listsToClear returns the inverse lists that every replica has reported as corrupt. They are rebuilt in place,
+// because there is no healthy copy.
+func (c *pass) listsToClear() (lists []graph.ListKey) {
+	reports := map[graph.ListKey]int{}
+	for _, l := range c.report.Repairs.Lists {
+		reports[l]++
+		shard := c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID
+		if reports[l] == len(c.nodes[shard]) {
+			lists = append(lists, l)
+		}
+	}
+	return lists
+}
+
+// findIncidents finds the shards that wait for a clean check after a recovery. A shard that does not answer keeps
+// waiting, and the later steps report why.
+func (c *pass) findIncidents(ctx context.Context) error {
+	c.incidents = map[uint32]uint64{}
+	for _, id := range c.shardIDs() {
+		obs, err := c.source().ObserveEdges(ctx, id, c.seed, nil)
+		if err == nil && obs.Incident != 0 {
+			c.incidents[id] = obs.Incident
+		}
+	}
+	return ctx.Err()
+}
+
+// markVerified tells those shards if the pass has verified every edge.
+func (c *pass) markVerified(ctx context.Context) error {
+	if len(c.incidents) == 0 || c.report.Faults > 0 || c.report.Skipped > 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
+	defer cancel()
+	// An edge that was added again can match its old inverse while the new one is still on its way.
+	if err := check.WaitForDeliveries(ctx, c.source(), c.shardIDs()); err != nil {
+		return fmt.Errorf("waiting for the deliveries after a recovery: %w", err)
+	}
+	for id, incident := range c.incidents { // any order: the shards are independent
+		if err := c.shards.MarkVerified(ctx, id, incident); err != nil {
+			return fmt.Errorf("shard %d: %w", id, err)
+		}
+	}
+	return nil
 }
 
 // replicasToRebuild returns the corrupt replicas to rebuild in this pass. It selects replicas from
