@@ -1,6 +1,7 @@
 package pebblekv
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"runtime"
@@ -41,6 +42,8 @@ type Options struct {
 	// MemTableBytes is the size of a memtable; up to maxMemTables of them exist
 	// before writes wait for a flush. Default 32 MiB.
 	MemTableBytes uint64
+	// MaxOpenFiles limits the tables that are kept open. Default 2,048.
+	MaxOpenFiles int
 	// ReadOnly opens an existing store without modifying it.
 	ReadOnly bool
 	// Logger, if non-nil, receives Pebble's events. Routine events use the debug level; write
@@ -122,7 +125,7 @@ func (o Options) pebble() *pebble.Options {
 		ReadOnly:                    o.ReadOnly,
 		ErrorIfNotExists:            o.ReadOnly,
 		L0StopWritesThreshold:       24,
-		MaxOpenFiles:                2048,
+		MaxOpenFiles:                cmp.Or(o.MaxOpenFiles, 2048),
 	}
 	// Pebble runs concurrent compactions only to clear a backlog. They may use half of the cores.
 	p.CompactionConcurrencyRange = func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) }

@@ -33,6 +33,7 @@ var (
 // Node is a running node. Its methods are safe for concurrent use.
 type Node struct {
 	memory memory.Budget
+	files  fileBudget
 	cfg    Config
 	log    *slog.Logger
 
@@ -79,9 +80,10 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: cfg, memory: cfg.MemoryBudget(), log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler))}
-	if err := fitConnectionLimits(&n.cfg.Config, n.log); err != nil {
+	if n.files, err = readFileBudget(); err != nil {
 		return nil, err
 	}
+	n.files.fitConnectionLimits(&n.cfg.Config, n.log)
 	if n.server, err = server.Listen(cfg.Host.listen, n.cfg.Config, n.log); err != nil {
 		return nil, err
 	}

@@ -146,7 +146,7 @@ func (n *Node) openStores() (err error) {
 		return err
 	}
 	n.stores, err = storage.Open(n.dir, storage.Options{
-		Memory: n.memory, FS: host.FS, Logger: n.log, OnFatal: host.OnFatal,
+		Memory: n.memory, MaxOpenTables: n.files.tables, FS: host.FS, Logger: n.log, OnFatal: host.OnFatal,
 	})
 	if err != nil {
 		return err

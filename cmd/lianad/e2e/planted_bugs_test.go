@@ -48,6 +48,8 @@ func plantedBugs() []plantedBug {
 		bug("split forgets writers", "kv/dedupe/writers.go",
 			"CopyWriters(b kv.Batch, prefix []byte) error {", "$OLD if $BUG { return nil }"),
 		bug("retry of an expired writer is applied", "kv/dedupe/dedupe.go", "if id.Late", "$OLD && !$BUG"),
+		bug("window count ignores the tail", "edgelist/list.go",
+			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),
 	}
 }
 

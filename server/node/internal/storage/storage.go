@@ -20,6 +20,8 @@ type Options struct {
 	Memory memory.Budget
 	FS     pebblekv.FS
 	Logger *slog.Logger
+	// MaxOpenTables limits the files that the state store keeps open. Zero selects the default.
+	MaxOpenTables int
 	// OnFatal, if non-nil, is called when a storage engine cannot continue. The engine's locks are
 	// held during the call.
 	OnFatal func(error)
@@ -44,7 +46,7 @@ func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 		statePath, logPath, opts.FS = "state", "log", pebblekv.MemFS()
 	}
 	s.State, err = pebblekv.Open(statePath, pebblekv.Options{
-		Profile: pebblekv.State, Merger: graph.Merger(),
+		Profile: pebblekv.State, Merger: graph.Merger(), MaxOpenFiles: opts.MaxOpenTables,
 		CacheBytes: opts.Memory.State.BlockCache, MemTableBytes: uint64(opts.Memory.State.Memtable),
 		FS: opts.FS, Logger: opts.Logger.With("store", "state"), OnFault: s.faultHandler("state", opts),
 		OnFlush: func() {
