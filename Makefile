@@ -196,7 +196,7 @@ test-simulation: ## Check the whole-system model through many faults on a fake c
 	LIANA_FAULTS=$(FAULTS) $(SIMULATION_TEST) -run '^TestSimulation$$' $(TEST_FLAGS) $(E2E_PKG)
 
 .PHONY: test-planted-bugs
-test-planted-bugs: ## Check that the simulation catches each of ten planted bugs
+test-planted-bugs: ## Check that the simulation catches each planted bug
 	LIANA_PLANT_BUGS=1 $(SIMULATION_TEST) -run '^TestPlantedBugsAreCaught$$' $(TEST_FLAGS) $(E2E_PKG)
 
 .PHONY: test-long

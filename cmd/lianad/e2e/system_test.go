@@ -147,7 +147,7 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 		s.schema.onlyRanking = drawFrom(s.rng, s.schema.rankings()...).name
 	}
 	t.Setenv(powerCutsEnv, "1")
-	// Small pages turn short lists into trees. A small log makes replicas recover from snapshots.
+	// Small pages turn short lists into trees with short tails. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
 	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
 	args := []string{
