@@ -20,7 +20,7 @@
 // # Counts
 //
 // The lengths of lists are cached separately, at about 11 bytes each. They may use up to two thirds
-// of the memory, and pages use the remainder.
+// of the memory, but at most four fifths of what is not lent. Pages use the remainder.
 //
 // Reading a row during a scan is much cheaper than a point lookup. Each miss therefore also scans
 // the next few rows of its slot, until all counts of that slot, edge type and direction are cached.
@@ -131,13 +131,18 @@ func (c *Cache) lockPartition(k Key) (p *partition, hash uint32) {
 }
 
 func (c *Cache) partitionLimit() int {
-	limit := c.limit - int(c.lent.Load())
-	return max(limit-int(c.countBytes.Load()), limit/3) / numPartitions
+	lent := int(c.lent.Load())
+	counts := min(int(c.countBytes.Load()), c.countLimit(lent))
+	return (c.limit - lent - counts) / numPartitions
 }
+
+// countLimit returns the bytes that all counts may use. Lent memory comes from the pages first, because
+// a count saves a lookup with a small fraction of a page's memory.
+func (c *Cache) countLimit(lent int) int { return min(c.limit/3*2, (c.limit-lent)/5*4) }
 
 // slotLimit returns the bytes that the counts of one slot may use.
 func (c *Cache) slotLimit() int {
-	return max((c.limit-int(c.lent.Load()))/3*2/graph.NumSlots, minSlotBytes)
+	return max(c.countLimit(int(c.lent.Load()))/graph.NumSlots, minSlotBytes)
 }
 
 // Lendable returns the most memory that the cache lends, in bytes.
