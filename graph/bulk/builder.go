@@ -131,7 +131,7 @@ func listOf(k extsort.Key) graph.ListKey {
 // Build passes the parts of all shards to emit, in order, and returns the number of adds whose
 // outcome is graph.Changed (see Merge). For a plain edge type, that is the number of distinct edges.
 // emit may retain the part. Its argument done is the fraction of the work that is complete. shards
-// must be sorted by slot and cover all slots.
+// must be sorted by slot and cover all slots. Build consumes the edges, so call it only once.
 //
 // Edges that were added without a time get times one microsecond apart, the last of which is now.
 func (b *Builder) Build(
@@ -151,7 +151,7 @@ func (b *Builder) Build(
 	defer w.byTime.Reset()
 	defer w.byLabel.Reset()
 	defer w.expiries.Reset()
-	err := b.sorter.Each(func(r *extsort.Record) error {
+	err := b.sorter.Drain(func(r *extsort.Record) error {
 		read++
 		return w.add(r)
 	})
@@ -231,6 +231,9 @@ func (w *listWriter) merge(r *extsort.Record) error {
 
 func (w *listWriter) writeEdge() error {
 	w.written++
+	if len(w.edge.Props) == 0 { // The edge has no expiry and no labels.
+		return w.addByID(w.pages, w.edge)
+	}
 	// The sort is stable, and entries with the same type and time arrive in key order.
 	if x, ok := codec.ExpiryOf(w.def, w.parts.list, w.edge); ok {
 		r := extsort.Record{Key: extsort.Key{uint64(x.List.Type), uint64(x.Time)}, Data: x.Key()}

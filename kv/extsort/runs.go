@@ -20,6 +20,7 @@ const (
 
 	maxRecordBytes = 1 + 4*8 + 2 + MaxData
 	maxIOBytes     = 128 << 10
+	holeBytes      = 512 << 10 // least amount of disk space that Drain frees at once
 )
 
 var errCorrupt = errors.New("the temporary sort file is corrupt")
@@ -92,11 +93,12 @@ func appendRecord(b []byte, r *Record, previous *Key) []byte {
 type runReader struct {
 	record Record
 	done   bool
-	index  int // breaks ties between runs
 
 	f        *os.File
 	run      run
 	offset   int64
+	drain    bool
+	freed    int64 // offset up to which the disk space has been freed
 	checksum uint32
 	buf      []byte
 	pos, end int
@@ -110,6 +112,11 @@ func (r *runReader) fill() error {
 		return fmt.Errorf("reading a temporary sort file: %w", err)
 	}
 	r.offset += int64(n)
+	if r.drain && r.offset-r.freed >= holeBytes {
+		end := r.offset &^ (4096 - 1) // Only whole blocks can be freed.
+		punchHole(r.f, r.freed, end-r.freed)
+		r.freed = end
+	}
 	r.checksum = crc32.Update(r.checksum, crc32.IEEETable, r.buf[kept:r.end])
 	if r.offset == r.run.end && r.checksum != r.run.checksum {
 		return errCorrupt
@@ -147,49 +154,30 @@ func (r *runReader) next() error {
 	return nil
 }
 
-func (r *runReader) before(other *runReader) bool {
-	switch {
-	case r.done || other.done:
-		return other.done
-	case r.index < other.index:
-		return !other.record.Key.less(&r.record.Key)
-	}
-	return r.record.Key.less(&other.record.Key)
-}
-
 // merge calls fn with the records of all runs in order. The runs share bufferBytes for reading.
-func (rf *runFile) merge(bufferBytes int, fn func(*Record) error) error {
-	// Merge with a tournament tree. The runs are its leaves. Node i refers to whichever of the
-	// nodes 2i and 2i+1 has the smaller next record.
+func (rf *runFile) merge(bufferBytes int, drain bool, fn func(*Record) error) error {
 	n := len(rf.runs)
-	tree := make([]*runReader, 2*n)
+	readers, tree := make([]runReader, n), newLoserTree(n)
 	size := min(max(bufferBytes/n, 3*maxRecordBytes), maxIOBytes)
 	var offset int64
 	for i, run := range rf.runs {
-		tree[n+i] = &runReader{index: i, f: rf.f, run: run, offset: offset, buf: make([]byte, size)}
-		if err := tree[n+i].next(); err != nil {
+		r := &readers[i]
+		*r = runReader{f: rf.f, run: run, offset: offset, drain: drain, freed: offset, buf: make([]byte, size)}
+		if err := r.next(); err != nil {
 			return err
 		}
+		tree.set(i, r)
 		offset = run.end
 	}
-	play := func(i int) {
-		if tree[i] = tree[2*i]; tree[2*i+1].before(tree[i]) {
-			tree[i] = tree[2*i+1]
-		}
-	}
-	for i := n - 1; i > 0; i-- {
-		play(i)
-	}
-	for r := tree[1]; !r.done; r = tree[1] {
+	for i := tree.build(1); !readers[i].done; i = tree.replay(i) {
+		r := &readers[i]
 		if err := fn(&r.record); err != nil {
 			return err
 		}
 		if err := r.next(); err != nil {
 			return err
 		}
-		for i := (n + r.index) / 2; i > 0; i /= 2 {
-			play(i)
-		}
+		tree.set(i, r)
 	}
 	return nil
 }

@@ -131,7 +131,16 @@ func (s *Sorter) sort(b *buffer) {
 
 // Each calls fn with all records in key order. Records with equal keys keep the order in which they
 // were added. fn must not modify or retain the record. Each may be called more than once.
-func (s *Sorter) Each(fn func(*Record) error) error {
+func (s *Sorter) Each(fn func(*Record) error) error { return s.each(fn, false) }
+
+// Drain is like Each followed by Reset. On Linux, it frees the disk space of the records as it reads
+// them, so that what fn writes can take their place.
+func (s *Sorter) Drain(fn func(*Record) error) error {
+	defer s.Reset()
+	return s.each(fn, true)
+}
+
+func (s *Sorter) each(fn func(*Record) error, drain bool) error {
 	if s.spilled == nil && len(s.file.runs) == 0 {
 		s.sort(&s.filling)
 		return s.filling.each(fn)
@@ -140,7 +149,7 @@ func (s *Sorter) Each(fn func(*Record) error) error {
 		return err
 	}
 	s.filling, s.spilling, s.scratch = buffer{}, buffer{}, nil
-	return s.file.merge(s.runBytes, fn)
+	return s.file.merge(s.runBytes, drain, fn)
 }
 
 // Reset discards all records and frees their disk space. It must be called when the Sorter is no

@@ -65,3 +65,20 @@ func TestSorterReportsFileErrors(t *testing.T) {
 		t.Errorf("corrupt file: got %v", err)
 	}
 }
+
+// BenchmarkMerge merges as many runs as a bulk load of a billion edges has.
+func BenchmarkMerge(b *testing.B) {
+	const runs, perRun = 2400, 1000
+	s := New(b.TempDir(), perRun*entryBytes)
+	defer s.Reset()
+	for range runs * perRun {
+		if err := s.Add(Record{Key: Key{rand.Uint64N(1000), 1, rand.Uint64()}, Value: 1}); err != nil {
+			b.Fatal(err)
+		}
+	}
+	for b.Loop() {
+		if err := s.Each(func(*Record) error { return nil }); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
