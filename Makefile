@@ -215,28 +215,36 @@ tour: build ## Run the commands in the README and the guides
 ##@ Speed
 
 BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
-BENCH_RUNS = replicated six-nodes app write batch large variants cache cache-cold
+BENCH_RUNS = replicated six-nodes app write batch large variants sql cache cache-cold
 BENCH_ROWS ?= $(BENCH_RUNS) trickle clients
 
 .PHONY: bench bench-trickle bench-baseline bench-app-baseline $(BENCH_RUNS:%=bench-%)
-bench: ## Run all bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
+bench: ## Run most bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
 	for row in $(BENCH_ROWS); do $(MAKE) bench-$$row || exit; done
 
 bench-replicated: ARGS = --mix write --callers 64 --targets liana-replicated,liana-12-shards,postgres-replicated
 bench-six-nodes: ARGS = --mix write --callers 256 --targets liana-six-nodes,liana-replicated
-bench-app: ARGS = --mix app --callers 32 --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
+bench-app: ARGS = --mix app --callers 32 --cache-fill 5m --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
 bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
 bench-batch: ARGS = --mix write --callers 16 --batch 1000 --count 2000 --duration 10m --warmup 0s --targets liana,postgres
 bench-large: ARGS = --mix write --likes 120000000 --age 5000000 --targets liana,liana+cold,liana+empty
 bench-variants: ARGS = --mix write,likers --likes 10000000 --notes 100000 --age 500000 --memory-mib 256 --duration 5s --targets liana-uuid,liana-labels,liana-authors,liana
+bench-sql: ARGS = --mix app,write --likes 50000000 --memory-mib 256 --cache-fill 5m --cache-fill-calls 50000 --targets liana+cold,postgres+cold,mysql+cold
 bench-baseline: ARGS = --mix churn,batch --likes 120000000 --age 5000000 --baseline=$(BASELINE) --targets liana,liana+baseline
-bench-app-baseline: ARGS = --mix app --baseline=$(BASELINE) --targets liana,liana+baseline
+bench-app-baseline: ARGS = --mix app --cache-fill 5m --baseline=$(BASELINE) --targets liana,liana+baseline
 bench-cache: ARGS = --mix app --callers 32 --cache-fill 3m --targets liana-cached,liana-gateway
 bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --cache-fill 15m --targets liana-cached+cold,liana-gateway+cold
 
 $(BENCH_RUNS:%=bench-%) bench-baseline bench-app-baseline: build
 	@.ci/deps
 	bin/lianabench run $(ARGS) --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
+
+.PHONY: bench-list bench-billion
+bench-list: build
+	bin/lianabench list --baseline=$(BASELINE) --targets liana,liana+baseline --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
+
+bench-billion: build
+	bin/lianabench capacity --likes 10000000,120000000,1000000000 $(BENCH_FLAGS)
 
 bench-trickle: build
 	bin/lianabench trickle --store-dir $(BENCH_STORES)

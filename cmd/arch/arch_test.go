@@ -279,7 +279,8 @@ var owners = []owner{
 		[]string{"cmd/liana/..."},
 	},
 	{
-		"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable", "server/testenv/debeziumtest"},
+		"github.com/go-sql-driver/mysql",
+		[]string{"cmd/lianabench/...", "cmd/liana/internal/sqltable", "server/testenv/debeziumtest"},
 		[]string{"cmd/liana/..."},
 	},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},

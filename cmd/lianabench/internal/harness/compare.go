@@ -126,9 +126,13 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 
 // warmUp fills the caches of a system that has initial data. It then gives the system the pool size
 // with the highest throughput in a short trial, unless the configuration sets one.
-func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) error {
+func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err error) {
 	if err := e.System.prepare(ctx); err != nil || e.Mix == nil {
 		return err
+	}
+	if e.Cold { // A system that waits for the disk needs more connections.
+		stop := keepCold(e.System.Dir)
+		defer func() { err = errors.Join(err, stop()) }()
 	}
 	trial := min(c.Load.Duration/10, time.Second)
 	if e.Mix.Graph != nil && !c.Timeline {

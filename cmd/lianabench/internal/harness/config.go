@@ -52,10 +52,10 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 		"measure the running server at this gRPC address instead of starting one")
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default)")
 	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", defaultMemoryMiB,
-		"memory limit of each Liana node, and size of PostgreSQL's shared_buffers, in MiB")
+		"memory limit of each Liana node, and size of the buffer pools of PostgreSQL and MySQL, in MiB")
 	f.StringVar(&c.ProfileDir, "profile-dir", "",
 		"directory for a CPU profile of each Liana system in the last round of each comparison")
-	f.IntVar(&c.PoolSize, "pool", 0, "connections to PostgreSQL and Redis (0: the fastest number in a short trial)")
+	f.IntVar(&c.PoolSize, "pool", 0, "connections to the other databases (0: the fastest number in a short trial)")
 }
 
 // defaultLianad returns the lianad binary next to this executable. If there is none, as under "go

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -31,7 +32,7 @@ type Dataset struct {
 	Mix *workload.Mix
 }
 
-// StartLoaded starts the named system with the given data. A system with one Liana storage node gets
+// StartLoaded starts the named system with the given data. A system that has a target.StoreKind gets
 // a clone of a prepared data directory. If share is true, the clone shares the immutable files, and
 // therefore their pages in the file cache, with other such clones.
 func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share bool) (*System, error) {
@@ -59,7 +60,7 @@ func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share
 	}
 	s, err := h.startIn(ctx, name, dir)
 	if err != nil {
-		return nil, fmt.Errorf("%w; if another version of lianad wrote %s, delete it", err, store)
+		return nil, fmt.Errorf("%w; if another version of the server wrote %s, delete it", err, store)
 	}
 	measure.WaitIdle(s.PIDs(), loadIdleTimeout)
 	return s, nil
@@ -75,8 +76,13 @@ func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration
 	defer h.Progress.Track("loading "+s.Name(), &sent, int64(d.Size))()
 	likes, start := d.Likes, time.Now()
 	d.Likes = func(emit func(workload.Edge) error) error {
+		var n int64
+		defer func() { sent.Store(n) }()
 		return likes(func(e workload.Edge) error {
-			sent.Add(1)
+			n++
+			if n%1024 == 0 {
+				sent.Store(n)
+			}
 			return emit(e)
 		})
 	}
@@ -156,15 +162,24 @@ func (h *Harness) age(ctx context.Context, s *System, d Dataset) error {
 
 // AwaitFilters waits until the Liana nodes of s have built their edge filters. A node builds some of
 // them in the background each time that it stores new likes. AwaitFilters therefore writes bursts of
-// likes until two in a row leave almost no background work.
-func (h *Harness) AwaitFilters(ctx context.Context, s *System, m *workload.Mix) error {
+// likes until two in a row leave almost no background work. It omits the likes for which the optional
+// function skip returns true.
+func (h *Harness) AwaitFilters(ctx context.Context, s *System, m *workload.Mix, skip func(workload.Edge) bool) error {
 	const maxBursts = 16
 	if len(target.StorageNodes(s.Server)) == 0 {
 		return nil
 	}
 	likes, quiet := min(50_000, m.Users), 0
 	for burst := range uint64(maxBursts) {
-		if _, _, err := h.Fill(ctx, s, likes, m.Writes(likes, filterSalt+burst)); err != nil {
+		_, _, err := h.Fill(ctx, s, likes, func(emit func(workload.Edge) error) error {
+			return m.Writes(likes, filterSalt+burst)(func(e workload.Edge) error {
+				if skip != nil && skip(e) {
+					return nil
+				}
+				return emit(e)
+			})
+		})
+		if err != nil {
 			return err
 		}
 		start := time.Now()
@@ -192,7 +207,7 @@ func clone(from, to string, link bool) error {
 		case err != nil:
 			return err
 		case entry.IsDir():
-			return os.Mkdir(dst, 0o700)
+			return errors.Join(os.Mkdir(dst, 0o700), copyOwner(entry, dst))
 		case link && filepath.Ext(path) == ".sst":
 			return os.Link(path, dst)
 		}
@@ -203,10 +218,20 @@ func clone(from, to string, link bool) error {
 		out, err := os.Create(dst)
 		if err == nil {
 			_, err = io.Copy(out, in)
-			err = errors.Join(err, out.Sync(), out.Close())
+			err = errors.Join(err, out.Sync(), out.Close(), copyOwner(entry, dst))
 		}
 		return errors.Join(err, in.Close())
 	})
+}
+
+// copyOwner gives a copy the owner of its original, because root runs PostgreSQL under another account.
+func copyOwner(original fs.DirEntry, path string) error {
+	info, err := original.Info()
+	if err != nil || os.Geteuid() != 0 {
+		return err
+	}
+	stat := info.Sys().(*syscall.Stat_t)
+	return os.Chown(path, int(stat.Uid), int(stat.Gid))
 }
 
 // keepCold drops the files under dir from the file cache now, and once per second until stop is

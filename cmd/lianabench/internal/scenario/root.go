@@ -19,9 +19,9 @@ import (
 func NewRootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lianabench",
-		Short: "Compare the performance of Liana, Redis and PostgreSQL",
-		Long: `Run the same seeded operations against Liana, Redis and PostgreSQL on this
-machine, in alternating rounds.
+		Short: "Compare the performance of Liana, Redis, PostgreSQL and MySQL",
+		Long: `Run the same seeded operations against Liana, Redis, PostgreSQL and MySQL on
+this machine, in alternating rounds.
 
 The benchmark starts its own servers on free ports of 127.0.0.1. It stops them
 and removes their data on exit, including after an error or Ctrl-C.`,
@@ -32,6 +32,8 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench trickle
   lianabench import
   lianabench scale
+  lianabench capacity
+  lianabench list
   lianabench cluster
   lianabench overload
   lianabench cache
@@ -43,7 +45,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 	}
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
-		newClientsCommand())
+		newClientsCommand(), newListCommand(), newCapacityCommand())
 	return root
 }
 

@@ -26,6 +26,7 @@ type runConfig struct {
 	age        int
 	likes      int
 	cacheFill  time.Duration
+	fillCalls  uint
 	users      int
 	notes      int
 	callers    int
@@ -72,6 +73,8 @@ Targets:
   liana-authors        one node on which each note has an author (requires --likes)
   postgres             PostgreSQL with synchronous commits
   postgres-replicated  the same with two standbys, one of which must confirm each commit
+  mysql                MySQL with InnoDB and synchronous commits
+  mysql-direct         the same with O_DIRECT, which bypasses the file cache
   redis-fsync          Redis with appendfsync always
   redis                Redis without persistence
   redis-bitmap         the same with one bitmap per note (requires --ids dense)
@@ -110,6 +113,8 @@ func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
 	f.DurationVar(&c.cacheFill, "cache-fill", time.Minute,
 		"with --mix app, the time limit for reading all notes and users into each cache")
+	f.UintVar(&c.fillCalls, "cache-fill-calls", 0,
+		"with --mix app, the limit on the calls that fill each cache; a call reads one user (0: unlimited)")
 	f.IntVar(&c.users, "users", 0,
 		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
@@ -248,7 +253,7 @@ func (c *runConfig) runMix(
 		if mix.Name == "app" {
 			err = c.fillCaches(ctx, h, e)
 		} else if firstToWrite && c.isLoaded(name) {
-			err = h.AwaitFilters(ctx, e.System, mix)
+			err = h.AwaitFilters(ctx, e.System, mix, nil)
 		}
 		if err != nil {
 			return err
@@ -314,18 +319,17 @@ func (c *runConfig) start(
 	return s, s.CacheFiles()
 }
 
-const storeDirUsage = "directory in which to keep bulk loaded Liana stores for later runs, on the file system of " +
+const storeDirUsage = "directory in which to keep bulk loaded stores for later runs, on the file system of " +
 	"--work-dir"
 
 // datasetOf returns the initial data of a mix, with workload.LikesPerUser likes per user. If the mix
 // does not need its graph, the graph is generated only when the likes are loaded.
 func datasetOf(m *workload.Mix) harness.Dataset {
 	likes := func(emit func(workload.Edge) error) error {
-		g := m.Graph
-		if g == nil {
-			g = workload.NewUniformGraph(m.Seed, m.Users, m.Notes, workload.LikesPerUser)
+		if m.Graph == nil {
+			return m.StreamLikes(make([]uint32, m.Notes))(emit)
 		}
-		return g.Load(m.IDs, emit)
+		return m.Graph.Load(m.IDs, emit)
 	}
 	name := "likes"
 	if m.Name == "app" {
@@ -346,6 +350,9 @@ func (c *runConfig) fillCaches(ctx context.Context, h *harness.Harness, e *harne
 		servers = target.StorageNodes(cluster)
 	}
 	sweep, calls := e.Mix.Sweep()
+	if c.fillCalls > 0 {
+		calls = min(calls, int(c.fillCalls))
+	}
 	var live atomic.Int64
 	defer h.Progress.Track("filling the caches of "+e.Label, &live, int64(calls*len(servers)))()
 	load := measure.Load{Duration: c.cacheFill, Count: int64(calls), Progress: &live}
@@ -357,6 +364,9 @@ func (c *runConfig) fillCaches(ctx context.Context, h *harness.Harness, e *harne
 		r, err := measure.Run(ctx, load, pool.Workers)
 		if err := errors.Join(err, pool.Close()); err != nil {
 			return err
+		}
+		if r.Calls < int64(calls) {
+			h.Notef("%s got only %d of the %d calls that fill its cache; raise --cache-fill.", s.Name(), r.Calls, calls)
 		}
 		h.Record(s.Name()+": users read to fill the cache", "%", min(100, 100*float64(r.Calls)/float64(e.Mix.Users)))
 	}

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -81,5 +82,32 @@ func TestSampleDetectsWrongData(t *testing.T) {
 				t.Errorf("verify returned %v", err)
 			}
 		})
+	}
+}
+
+// These runs check their own results.
+func TestLargeDataScenarios(t *testing.T) {
+	lianad := lianadBinary(t)
+	run := func(args ...string) *report.Report {
+		r := runCommand(t, append(args, "--lianad", lianad, "--rounds", "1")...)
+		for _, load := range r.Loads {
+			if c := load.Cells[0]; c.Errors > 0 {
+				t.Errorf("%s: %s", load.Name, c.FirstError)
+			}
+		}
+		return r
+	}
+	r := run("capacity", "--likes", "2400", "--duration", "100ms", "--keep-free-gb", "0")
+	if len(r.Loads) != 2 || metric(t, r, "verified") < 100 {
+		t.Errorf("incomplete capacity report: %+v", r)
+	}
+	run("list", "--edges", "5000", "--adds", "30", "--duration", "50ms",
+		"--targets", "liana+baseline", "--baseline", filepath.Dir(lianad))
+	r = run("run", "--mix", "churn,likers", "--targets", "liana-authors", "--likes", "2400", "--notes", "500",
+		"--age", "500", "--callers", "2", "--count", "60", "--warmup", "0s", "--duration", "1m")
+	for _, load := range r.Loads {
+		if c := load.Cells[0]; len(c.Kinds) != 2 {
+			t.Errorf("%s made these calls: %+v, want two kinds", load.Name, c.Kinds)
+		}
 	}
 }

@@ -111,7 +111,9 @@ func TestBatchesAndOpenLoop(t *testing.T) {
 
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{
-		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "mysql"},
+		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "unknown"},
+		{"run", "--targets", "liana+baseline"}, {"run", "--age", "5"}, {"run", "--mix", "write,app", "--likes", "5000"},
+		{"list", "--adds", "-1"}, {"capacity", "--likes", "5"}, {"capacity", "--keep-free-gb", "1000000"},
 		{"run", "--pool", "-1"}, {"run", "--likes", "5"}, {"run", "--mix", "has", "--likes", "5000"},
 		{"run", "--mix", "app", "--targets", "liana+empty"}, {"run", "--targets", "liana+hot"},
 		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"},

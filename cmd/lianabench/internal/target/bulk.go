@@ -1,7 +1,6 @@
 package target
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -26,10 +25,9 @@ type BulkLoader interface {
 
 // Data is the initial data of a workload.
 type Data struct {
-	Likes    workload.Source // distinct likes
-	Totals   []workload.NoteTotals
-	Authors  workload.Source // loaded only by "liana-authors"
-	EdgeType string          // the type under which Liana stores Likes, if it is not "like"
+	Likes   workload.Source // distinct likes
+	Totals  []workload.NoteTotals
+	Authors workload.Source // loaded only by "liana-authors"
 }
 
 // Loader is implemented by all servers that the benchmark starts.
@@ -49,7 +47,7 @@ func pipe(ctx context.Context, write func(io.Writer) error, load func(context.Co
 
 // Load bulk loads the edges, and sets the views with batches of increments.
 func (s *lianaServer) Load(ctx context.Context, d Data) error {
-	err := s.loadEdges(ctx, cmp.Or(d.EdgeType, likeType), d.Likes)
+	err := s.loadEdges(ctx, likeType, d.Likes)
 	if err == nil && s.opts.Authors {
 		err = s.loadEdges(ctx, publishedType, d.Authors)
 	}
@@ -82,8 +80,13 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 	if labeled {
 		columns += ",label"
 	}
+	var src uint64
+	srcText := ids.append(nil, src)
 	format := func(line []byte, e workload.Edge) []byte {
-		line = append(ids.append(line, e.Src), ',')
+		if e.Src != src {
+			src, srcText = e.Src, ids.append(srcText[:0], e.Src)
+		}
+		line = append(append(line, srcText...), ',')
 		line = append(ids.append(line, e.Dst), ',')
 		line = strconv.AppendInt(line, e.Time, 10)
 		if labeled {

@@ -50,6 +50,21 @@ func TestPostgresConforms(t *testing.T) {
 	testCrashRecovery(t, s)
 }
 
+func TestMySQLConforms(t *testing.T) {
+	testenv.Program(t, "oracle-mysqld")
+	s := startServer(t, "mysql", Options{Liana: LianaOptions{MemoryMiB: 16}})
+	likes := workload.Repeat(3, func(i int) workload.Edge {
+		return workload.Edge{Src: uint64(803 - i), Dst: 80, Time: 1}
+	})
+	if err := s.(Loader).Load(t.Context(), Data{Likes: likes}); err != nil {
+		t.Fatal(err)
+	}
+	checkCounts(t, openSession(t, s), true, []uint64{80}, []uint64{3})
+	testConformance(t, s, capabilities{lists: true, out: true})
+	testAppCalls(t, s)
+	testCrashRecovery(t, s)
+}
+
 func TestLianaSessionConforms(t *testing.T) {
 	s := startServer(t, "liana", Options{Liana: LianaOptions{Addr: serveFake(t)}})
 	testConformance(t, s, capabilities{lists: true, out: true})
@@ -71,7 +86,7 @@ func TestLianadConforms(t *testing.T) {
 }
 
 func TestStartErrors(t *testing.T) {
-	if _, err := Start(t.Context(), "mysql", t.TempDir(), Options{}); err == nil {
+	if _, err := Start(t.Context(), "unknown", t.TempDir(), Options{}); err == nil {
 		t.Error("Start accepted an unknown system")
 	}
 	_, err := Start(t.Context(), "liana", t.TempDir(), Options{Liana: LianaOptions{Binary: "/nonexistent/lianad"}})

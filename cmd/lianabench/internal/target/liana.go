@@ -33,8 +33,6 @@ type LianaOptions struct {
 	Labels bool
 	// Authors makes Load give each note an author, so that each like also changes the author's total.
 	Authors bool
-	// EdgeTypes names further edge types from users to notes.
-	EdgeTypes []string
 	// DisableRetries turns off client retries, so that the benchmark sees every rejection by the server.
 	DisableRetries bool
 	// Args holds extra arguments for "lianad start".

@@ -26,7 +26,7 @@ edges:
 
 // schema returns the schema that the options need, or "" for the default schema.
 func (o *LianaOptions) schema() string {
-	if !o.UUIDs && !o.Labels && len(o.EdgeTypes) == 0 {
+	if !o.UUIDs && !o.Labels {
 		return ""
 	}
 	schema := uuidSchema
@@ -35,9 +35,6 @@ func (o *LianaOptions) schema() string {
 	}
 	if o.Labels {
 		schema = strings.Replace(schema, "inverse: liked_by", "inverse: liked_by, labels: one", 1)
-	}
-	for _, name := range o.EdgeTypes {
-		schema += fmt.Sprintf("  - {name: %s, from: user, to: note}\n", name)
 	}
 	return schema
 }

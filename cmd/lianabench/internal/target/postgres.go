@@ -25,6 +25,7 @@ type postgresServer struct {
 	name       string
 	dir        string // parent of the PostgreSQL data directories
 	replicated bool
+	loadOnly   bool // the server is stopped after the load, and is never measured
 	cacheMiB   int
 	bin        string // directory of the PostgreSQL binaries
 	version    string
@@ -75,14 +76,18 @@ func startPostgres(ctx context.Context, p *postgresServer) (Server, error) {
 		return nil, err
 	}
 	p.bin, p.account, p.version = bin, account, strings.TrimSpace(string(version))
-	err = p.initDataDir(ctx, p.dataDir(), "initdb", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync")
-	if err != nil {
-		return nil, err
+	setup := "SELECT 1"
+	if _, err := os.Stat(p.dataDir()); errors.Is(err, os.ErrNotExist) {
+		setup = postgresTables + postgresLists
+		err = p.initDataDir(ctx, p.dataDir(), "initdb", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync")
+		if err != nil {
+			return nil, err
+		}
 	}
 	if err := p.Restart(ctx); err != nil {
 		return nil, err
 	}
-	if err := p.createTables(ctx); err != nil {
+	if err := p.execWhenReady(ctx, setup); err != nil {
 		_ = p.Stop()
 		return nil, err
 	}
@@ -149,6 +154,9 @@ func (p *postgresServer) start(dir string, port int) (*process, error) {
 	args := []string{"-D", dir, "-p", strconv.Itoa(port)}
 	for _, s := range p.parameters() {
 		args = append(args, "-c", s)
+	}
+	if p.loadOnly { // The load then bypasses the WAL.
+		args = append(args, "-c", "wal_level=minimal", "-c", "max_wal_senders=0")
 	}
 	return startProcess(filepath.Join(p.bin, "postgres"), args, p.account, nil)
 }
@@ -218,7 +226,7 @@ func (p *postgresServer) url() string {
 	return fmt.Sprintf("postgres://bench@127.0.0.1:%d/postgres?sslmode=disable", p.port)
 }
 
-func (p *postgresServer) createTables(ctx context.Context) error {
+func (p *postgresServer) execWhenReady(ctx context.Context, statements string) error {
 	return Poll(ctx, 20*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
 		if p.proc.hasExited() {
 			return backoff.Permanent(fmt.Errorf("postgres exited: %s", p.proc.out))
@@ -228,7 +236,7 @@ func (p *postgresServer) createTables(ctx context.Context) error {
 			return err
 		}
 		defer func() { _ = conn.Close(ctx) }()
-		_, err = conn.Exec(ctx, postgresTables+postgresLists)
+		_, err = conn.Exec(ctx, statements)
 		return backoff.Permanent(err)
 	})
 }

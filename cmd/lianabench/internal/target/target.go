@@ -1,5 +1,5 @@
-// Package target starts Liana, Redis and PostgreSQL and gives them a common client interface. Each
-// server listens on 127.0.0.1 and has its own data directory. The package can also use a Liana
+// Package target starts Liana, Redis, PostgreSQL and MySQL and gives them a common client interface.
+// Each server listens on 127.0.0.1 and has its own data directory. The package can also use a Liana
 // server that is already running, which it never starts or stops.
 //
 // Every system can look up a like, list likes in time order in both directions, and read a note's
@@ -113,7 +113,7 @@ func Names() []string {
 	return []string{
 		"liana", "liana-replicated", "liana-12-shards", "liana-six-nodes", "liana-gateway", "liana-cached",
 		"liana-unary", "liana-uuid", "liana-labels", "liana-authors",
-		"postgres", "postgres-replicated", "redis-fsync", "redis", "redis-bitmap",
+		"postgres", "postgres-replicated", "mysql", "mysql-direct", "redis-fsync", "redis", "redis-bitmap",
 	}
 }
 
@@ -129,7 +129,9 @@ func StoreKind(name string) string {
 	switch kind {
 	case "liana-unary", "liana-gateway", "liana-cached":
 		kind = "liana"
-	case "liana", "liana-uuid", "liana-labels", "liana-authors":
+	case "mysql-direct":
+		kind = "mysql"
+	case "liana", "liana-uuid", "liana-labels", "liana-authors", "postgres", "mysql":
 	default:
 		return ""
 	}
@@ -140,7 +142,7 @@ func StoreKind(name string) string {
 }
 
 // Start starts the named system with its data in dir, which must exist. It ignores all options in
-// the name except "+baseline".
+// the name except "+baseline", and "+prepared" for a system that only prepares a store.
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs, o.Liana.Unary = kind == "liana-uuid", kind == "liana-unary"
@@ -167,6 +169,11 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 	case "postgres", "postgres-replicated":
 		s, err = startPostgres(ctx, &postgresServer{
 			name: name, dir: dir, replicated: kind != "postgres", cacheMiB: cmp.Or(o.Liana.MemoryMiB, 512),
+			loadOnly: HasOption(name, "prepared"),
+		})
+	case "mysql", "mysql-direct":
+		s, err = startMySQL(ctx, &mysqlServer{
+			name: name, dir: dir, direct: kind != "mysql", cacheMiB: cmp.Or(o.Liana.MemoryMiB, 512),
 		})
 	default:
 		return nil, fmt.Errorf("unknown system %q (allowed: %v)", name, Names())

@@ -88,3 +88,10 @@ func (m *Mix) Sweep() (sweep *Mix, calls int) {
 	}
 	return sweep, max(m.Users, (m.Notes+PageSize-1)/PageSize)
 }
+
+// FeedPages returns a workload with only the feed pages of "app", on the users and notes of m.
+func (m *Mix) FeedPages() *Mix {
+	pages := new(*m)
+	pages.Name, pages.shares, pages.next = "feed pages", []share{{Feed, 100}}, (*Stream).nextApp
+	return pages
+}

@@ -38,6 +38,7 @@ type graphBuilder struct {
 	rng           *rand.Rand
 	popular       *Zipf
 	lastLiker     []uint32 // for each note, the last user who liked it, counted from 1
+	users         uint32   // number of users so far
 	skipFirstNote bool     // generate no likes of the most popular note
 }
 
@@ -51,7 +52,8 @@ func newGraphBuilder(seed uint64, notes int) *graphBuilder {
 // addUser adds a user who likes the given number of distinct notes.
 func (b *graphBuilder) addUser(likes int) {
 	g := b.graph
-	user := uint32(g.Users() + 1)
+	b.users++
+	user := b.users
 	// Limit a user's likes to a quarter of all notes. Otherwise, in a small graph, picking distinct
 	// notes at random would take many retries.
 	for end := len(g.likes) + min(likes, max(g.notes/4, 1)); len(g.likes) < end; {
@@ -88,4 +90,25 @@ func (g *Graph) Load(ids IDs, add func(Edge) error) error {
 		}
 	}
 	return nil
+}
+
+// StreamLikes generates the initial graph of the "app" workload on the users and notes of m, and keeps
+// only one user in memory. It adds each note's likes to counts, which is indexed by rank.
+func (m *Mix) StreamLikes(counts []uint32) Source {
+	return func(emit func(Edge) error) error {
+		b, clock := newGraphBuilder(m.Seed, m.Notes), NewClock(m.Users*LikesPerUser)
+		g := b.graph
+		for user := range m.Users {
+			g.likes, g.offsets = g.likes[:0], g.offsets[:1]
+			b.addUser(LikesPerUser)
+			src := m.userIDs.ID(user)
+			for _, note := range g.likes {
+				counts[note]++
+				if err := emit(Edge{Src: src, Dst: m.noteIDs.ID(int(note)), Time: clock.Next()}); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	}
 }

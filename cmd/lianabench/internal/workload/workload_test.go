@@ -3,6 +3,7 @@ package workload
 import (
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 )
 
@@ -337,5 +338,24 @@ func TestSweepReadsAllUsersAndNotes(t *testing.T) {
 		if len(users) != m.Users || len(notes) > 0 {
 			t.Errorf("%v: read %d users and missed %d notes", size, len(users), len(notes))
 		}
+	}
+}
+
+func TestStreamLikesEqualsTheGraph(t *testing.T) {
+	m, err := NewMix("app", 1, 50, 200, IDs{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got, want []Edge
+	collect := func(edges *[]Edge) func(Edge) error {
+		return func(e Edge) error {
+			*edges = append(*edges, e)
+			return nil
+		}
+	}
+	_ = m.Graph.Load(m.IDs, collect(&want))
+	_ = m.StreamLikes(make([]uint32, m.Notes))(collect(&got))
+	if !slices.Equal(got, want) {
+		t.Errorf("the %d streamed likes differ from the %d of the graph", len(got), len(want))
 	}
 }

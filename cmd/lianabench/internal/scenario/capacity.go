@@ -1,0 +1,216 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
+)
+
+// capacityConfig holds the flags of the capacity command.
+type capacityConfig struct {
+	harness.Config
+	likes      []int
+	keepFreeGB uint32
+	rounds     int
+	duration   time.Duration
+}
+
+const (
+	capacityNotes = 1_000_000
+	// peakBytesPerLike estimates the disk space of a run. The sort file shrinks while the store grows.
+	peakBytesPerLike = 45
+)
+
+func newCapacityCommand() *cobra.Command {
+	var c capacityConfig
+	cmd := &cobra.Command{
+		Use:   "capacity",
+		Short: "Load a billion likes into one node, use it, crash it and verify it",
+		Long: `Bulk load the data of "run --likes" into one node, and measure new likes and feed
+pages. Then kill the node with SIGKILL and restart it. Compare a sample of counts
+with the generated data and the acknowledged writes.
+
+The run needs about 45 bytes of disk space per like, which is checked first. It
+stops if less than --keep-free-gb remains. All data is removed at the end.`,
+		Example: "  lianabench capacity --likes 10000000,120000000,1000000000",
+	}
+	bind(cmd, &c.Config, nil, c.check, c.run)
+	f := cmd.Flags()
+	f.IntSliceVar(&c.likes, "likes", []int{1_000_000_000}, "sizes of the data sets to measure, in likes")
+	f.Uint32Var(&c.keepFreeGB, "keep-free-gb", 10, "disk space that must remain free, in GB")
+	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each workload")
+	f.DurationVar(&c.duration, "duration", 5*time.Second, "measured duration of each round")
+	return cmd
+}
+
+func (c *capacityConfig) check() error {
+	if len(c.likes) == 0 || slices.Min(c.likes) < 1000 || slices.Max(c.likes) > 10_000_000_000 {
+		return errors.New("--likes: each size must be between 1000 and 10000000000")
+	}
+	if c.duration <= 0 || c.rounds < 1 {
+		return errors.New("--duration and --rounds must be positive")
+	}
+	spare, err := c.spareDisk()
+	if err != nil {
+		return err
+	}
+	if most := spare / peakBytesPerLike; slices.Max(c.likes) > most {
+		return fmt.Errorf("--likes: %s has room for %d likes if %d GB remain free; lower --likes or free disk space",
+			c.WorkDir, most, c.keepFreeGB)
+	}
+	return nil
+}
+
+// spareDisk returns the number of bytes that the run may still use.
+func (c *capacityConfig) spareDisk() (int, error) {
+	free, err := measure.FreeDisk(c.WorkDir)
+	spare := int(free) - int(c.keepFreeGB)*1e9
+	if err == nil && spare < 0 {
+		err = fmt.Errorf("--keep-free-gb: %s has less than %d GB free; free disk space", c.WorkDir, c.keepFreeGB)
+	}
+	return spare, err
+}
+
+func (c *capacityConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+	// The daily consistency check first runs after ten minutes, so it would disturb only the large sizes.
+	config := filepath.Join(h.Dir, "liana.yaml")
+	if err := os.WriteFile(config, []byte("cluster: {scrub_interval: 0s}\n"), 0o644); err != nil {
+		return err
+	}
+	c.Liana.Args = []string{"--config", config}
+	var steps []harness.Step
+	for _, n := range c.likes {
+		r := &scaleRun{h: h, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}
+		steps = append(steps, harness.Step{Name: r.name, Run: func(ctx context.Context) error {
+			return c.runWatchingDisk(ctx, r)
+		}})
+	}
+	return h.RunSteps(ctx, steps)
+}
+
+func (c *capacityConfig) runWatchingDisk(ctx context.Context, r *scaleRun) error {
+	ctx, cancel := context.WithCancel(ctx)
+	initial, diskErr := c.spareDisk()
+	least := initial
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer cancel()
+		for diskErr == nil && wait.Sleep(ctx, time.Second) == nil {
+			var spare int
+			spare, diskErr = c.spareDisk()
+			least = min(least, spare)
+		}
+	})
+	err := c.measure(ctx, r)
+	cancel()
+	wg.Wait()
+	r.h.Record(r.name+": largest drop in free disk space", "bytes per like", float64(initial-least)/float64(r.likes))
+	return errors.Join(diskErr, err)
+}
+
+func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
+	users := (r.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
+	mix, err := workload.NewMix("write", c.Seed, users, min(r.likes, capacityNotes), r.ids)
+	if err != nil {
+		return err
+	}
+	counts := make([]uint32, mix.Notes)
+	s, err := r.load(ctx, "liana", mix.StreamLikes(counts))
+	if err != nil {
+		return err
+	}
+	r.record(s, "peak memory during the load", "MiB", float64(s.PeakMemory()>>20))
+	loaded := sampleCounts(mix, counts)
+	written := &sample{lists: map[target.List]map[uint64]expectedEdge{}}
+	for list := range loaded {
+		written.lists[list] = map[uint64]expectedEdge{}
+	}
+	// A batch does not say which of its likes are new. The likes that make the node build its filters
+	// therefore avoid the sample.
+	err = r.h.AwaitFilters(ctx, s, mix, func(e workload.Edge) bool {
+		return written.lists[target.List{Vertex: e.Src}] != nil ||
+			written.lists[target.List{Vertex: e.Dst, In: true}] != nil
+	})
+	if err != nil {
+		return err
+	}
+	sweep := runConfig{cacheFill: 5 * time.Minute, fillCalls: uint(mix.Notes / workload.PageSize)}
+	if err := sweep.fillCaches(ctx, r.h, &harness.Entry{Label: r.name, System: s, Mix: mix, Callers: 32}); err != nil {
+		return err
+	}
+	// Writes come last, so that the restart has to recover them.
+	for _, e := range []*harness.Entry{{Mix: mix.FeedPages(), Callers: 32}, {Mix: mix, Callers: 64}} {
+		e.Label, e.System = s.Name(), s
+		if e.Pool, err = harness.NewPool(ctx, recordingServer{s, written}, e.Mix, e.Callers, 0, 0); err != nil {
+			return err
+		}
+		err = r.h.Compare(ctx, &harness.Comparison{
+			Name: e.Mix.Name + " on " + r.name, Description: fmt.Sprintf("%d callers, closed loop", e.Callers),
+			Unit: "operations", Rounds: c.rounds, Entries: []*harness.Entry{e},
+			Load: measure.Load{Warmup: c.duration / 10, Duration: c.duration},
+		})
+		if err != nil {
+			return err
+		}
+	}
+	r.record(s, "peak memory", "MiB", float64(s.PeakMemory()>>20))
+	if err := r.measureRestart(ctx, s, written, mix); err != nil {
+		return err
+	}
+	if err := verifyCounts(ctx, s, loaded, written); err != nil {
+		return err
+	}
+	r.record(s, "verified", "counts", float64(len(loaded)))
+	return nil
+}
+
+// sampleCounts returns the loaded likes of some users and notes. The notes are spread over a
+// logarithmic scale of popularity. counts holds the likes of each note by rank.
+func sampleCounts(mix *workload.Mix, counts []uint32) map[target.List]int {
+	const draws = 2000
+	users, notes := mix.IDs.Space(mix.Users), mix.IDs.Space(mix.Notes)
+	loaded := map[target.List]int{}
+	for i := range draws {
+		note := int(math.Pow(float64(mix.Notes), float64(i)/draws)) - 1
+		loaded[target.List{Vertex: notes.ID(note), In: true}] = int(counts[note])
+		loaded[target.List{Vertex: users.ID(i * mix.Users / draws)}] = workload.LikesPerUser
+	}
+	return loaded
+}
+
+// verifyCounts checks that each list has its loaded likes and those that were written later.
+func verifyCounts(ctx context.Context, s target.Server, loaded map[target.List]int, written *sample) error {
+	session, err := s.Session(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = session.Close() }()
+	for list, want := range loaded {
+		for _, e := range written.lists[list] {
+			want += e.balance
+		}
+		var got [1]uint64
+		if err := session.CountEdges(ctx, list.In, []uint64{list.Vertex}, got[:]); err != nil {
+			return err
+		}
+		if err := checkCount(got[0], want); err != nil {
+			return fmt.Errorf("list %+v: %w", list, err)
+		}
+	}
+	return nil
+}
