@@ -42,7 +42,9 @@ type mysqlServer struct {
 // parameters returns server settings that size the cache and sync every commit. The change buffer
 // lets an insert skip reading the leaves of the time-ordered indexes. Dedicated log writer threads
 // pay off only with many cores. Small pages make a cache miss cheaper. They also need no doublewrite
-// buffer on a disk that writes 4 KiB atomically, which is assumed in MySQL's favor.
+// buffer on a disk that writes 4 KiB atomically, which is assumed in MySQL's favor. The fill factor
+// is that of PostgreSQL. With full index pages, nearly every insert after a load would split two.
+// Little background flushing and no spinning leave the cores to the calls.
 func (m *mysqlServer) parameters() []string {
 	flush := "fsync"
 	if m.direct {
@@ -54,6 +56,8 @@ func (m *mysqlServer) parameters() []string {
 		fmt.Sprintf("--innodb-redo-log-capacity=%dM", min(4*m.cacheMiB, 1024)),
 		"--innodb-change-buffering=all", "--innodb-adaptive-hash-index=on", "--innodb-log-writer-threads=off",
 		"--innodb-page-size=4k", "--innodb-doublewrite=off", "--innodb-lru-scan-depth=256",
+		"--innodb-fill-factor=90", "--innodb-spin-wait-delay=0", "--innodb-io-capacity=200",
+		"--innodb-io-capacity-max=20000",
 		"--transaction-isolation=READ-COMMITTED", "--skip-log-bin", "--performance-schema=off",
 	}
 }
