@@ -150,7 +150,8 @@ func (o Options) stateProfile(p *pebble.Options) {
 	p.TargetFileSizes[0] = 4 << 20
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = stateBlockSize
-		p.Levels[i].IndexBlockSize = 64 << 10
+		// The indexes of a large store do not fit in the cache. With small blocks, a Get loads only the part it needs.
+		p.Levels[i].IndexBlockSize = stateBlockSize
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // 1% false positives
 		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.FastestCompression }
 	}
