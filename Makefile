@@ -133,19 +133,9 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 
 ##@ Tests
 
-SHORT_TEST = $(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS)
-
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(SHORT_TEST) ./...
-
-# .ci/run uses these two targets instead of test. They leave out the black-box tests that test-system runs
-# with the same build flags.
-.PHONY: test-packages test-short-simulation
-test-packages:
-	$(SHORT_TEST) $$(go list ./... | grep -vxF "$$(go list $(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS))")
-test-short-simulation:
-	$(SHORT_TEST) -run '^TestSimulation$$' $(E2E_PKG)
+	$(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./...
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
@@ -160,7 +150,8 @@ test-race:
 # The black-box tests mostly wait for elections and timers. They are divided into jobs that make can run
 # at the same time. Each job is a process, because some tests set environment variables. Some measure
 # the memory of the liana command, so they need the default settings of the garbage collector.
-SYSTEM_TEST = GOGC= GOMEMLIMIT= $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
+SYSTEM_GOTEST ?= $(GOTEST)
+SYSTEM_TEST = GOGC= GOMEMLIMIT= $(PLAIN) $(SYSTEM_GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
 
 .PHONY: test-system test-whole-system test-e2e-1 test-e2e-2 test-cli test-lianabench
 test-system: test-cli test-e2e-1 test-e2e-2 test-whole-system test-lianabench ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
