@@ -42,14 +42,17 @@ type Pool struct {
 	worked   time.Duration // duration of the scans since the last pause
 }
 
-// throttle runs one scan at a time. It pauses for as long as the scans took, so that they use at
-// most half a core.
-func (p *Pool) throttle(scan func()) {
+// throttle runs one scan at a time. Unless they are urgent, it pauses for as long as the scans took,
+// so that they use at most half a core.
+func (p *Pool) throttle(urgent bool, scan func()) {
 	const timeSlice = 5 * time.Millisecond
 	p.scanning.Lock()
 	defer p.scanning.Unlock()
 	start := time.Now()
 	scan()
+	if urgent {
+		return
+	}
 	if p.worked += time.Since(start); p.worked >= timeSlice {
 		time.Sleep(min(p.worked, time.Second))
 		p.worked = 0
@@ -89,9 +92,18 @@ type slot struct {
 const (
 	// A slot is scanned once adds have read scanAfterReads of its lists. A failed scan is repeated only
 	// after retryAfterReads more.
-	scanAfterReads  = 4
-	retryAfterReads = 1024
+	scanAfterReads   = 4
+	retryAfterReads  = 1024
+	urgentAfterReads = 16
 )
+
+// isUrgent reports whether adds keep reading the slot's lists while it waits for its filter. Those reads soon cost
+// more than the scan, so a pause would not save CPU.
+func (s *slot) isUrgent() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.reads >= urgentAfterReads
+}
 
 // New returns a Set without slots.
 func New(pool *Pool, store kv.Reader, cache *pagecache.Cache) *Set {
@@ -252,7 +264,7 @@ func (fs *Set) scanAll() {
 	for ; len(fs.scans) > 0; fs.scans = fs.scans[1:] {
 		s, maxWords := fs.scans[0], fs.maxWords
 		fs.mu.Unlock()
-		fs.pool.throttle(func() { fs.complete(s, maxWords) })
+		fs.pool.throttle(s.isUrgent(), func() { fs.complete(s, maxWords) })
 		fs.mu.Lock()
 		fs.scanWords -= s.words
 	}
