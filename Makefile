@@ -221,7 +221,7 @@ bench-batch: ARGS = --mix write --callers 16 --batch 1000 --count 2000 --duratio
 bench-large: ARGS = --mix write --likes 120000000 --age 5000000 --targets liana,liana+cold,liana+empty
 bench-variants: ARGS = --mix write,likers --likes 10000000 --notes 100000 --age 500000 --memory-mib 256 --duration 5s --targets liana-uuid,liana-labels,liana-authors,liana
 bench-sql: ARGS = --mix app,write --likes 50000000 --memory-mib 256 --cache-fill 5m --cache-fill-calls 50000 --targets liana+cold,postgres+cold,mysql+cold
-bench-baseline: ARGS = --mix churn,batch --likes 120000000 --age 5000000 --baseline=$(BASELINE) --targets liana,liana+baseline
+bench-baseline: ARGS = --mix churn,batch --likes 120000000 --age 5000000 --cache-fill 5m --cache-fill-calls 50000 --baseline=$(BASELINE) --targets liana,liana+baseline
 bench-app-baseline: ARGS = --mix app --cache-fill 5m --baseline=$(BASELINE) --targets liana,liana+baseline
 bench-cache: ARGS = --mix app --callers 32 --cache-fill 3m --targets liana-cached,liana-gateway
 bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --cache-fill 15m --targets liana-cached+cold,liana-gateway+cold

@@ -112,9 +112,9 @@ func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f.IntVar(&c.age, "age", 0, "number of likes to add with ordinary writes after the bulk load")
 	f.StringVar(&c.StoreDir, "store-dir", "", storeDirUsage)
 	f.DurationVar(&c.cacheFill, "cache-fill", time.Minute,
-		"with --mix app, the time limit for reading all notes and users into each cache")
+		"time limit for reading all notes and users into each cache before app and churn")
 	f.UintVar(&c.fillCalls, "cache-fill-calls", 0,
-		"with --mix app, the limit on the calls that fill each cache; a call reads one user (0: unlimited)")
+		"limit on the calls that fill each cache; a call reads one user (0: unlimited)")
 	f.IntVar(&c.users, "users", 0,
 		"number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes, the posts that users like (default 1,000,000)")
@@ -250,10 +250,12 @@ func (c *runConfig) runMix(
 		if c.Liana.Addr != "" {
 			e.Salt += uint64(i) // The targets can share a server, so each needs different operations.
 		}
-		if mix.Name == "app" {
-			err = c.fillCaches(ctx, h, e)
-		} else if firstToWrite && c.isLoaded(name) {
+		if firstToWrite && c.isLoaded(name) {
 			err = h.AwaitFilters(ctx, e.System, mix, nil)
+		}
+		readsCounts := mix.Name == "app" || mix.Name == "churn"
+		if err == nil && readsCounts && c.isLoaded(name) {
+			err = c.fillCaches(ctx, h, e)
 		}
 		if err != nil {
 			return err
