@@ -87,6 +87,7 @@ func (p *Page) get(at location) (row, bool) {
 
 // put inserts or replaces r at a location returned by find. The page retains r.props.
 func (p *Page) put(at location, r row) {
+	p.forgetSortedTail()
 	if old, ok := p.get(at); ok {
 		p.propBytes -= len(old.props)
 	} else {
@@ -108,6 +109,7 @@ func (p *Page) drop(at location, k Key) {
 	if !ok {
 		return
 	}
+	p.forgetSortedTail()
 	p.live--
 	p.propBytes -= len(old.props)
 	if at.inDelta && !p.deltas[at.deltaIdx].has(flagInBase|flagStored) {

@@ -66,7 +66,8 @@ func exercisePage(t *testing.T, p *Page) {
 		p.childAtRank(total / 2)
 	} else if p.kind.isHead() {
 		p.countWindow(-5, 5)
-		p.selectKeys(&Query{Order: ByTime, Descending: true, Until: 1 << 40})
+		p.timeOrder(gap{key: minKey()}, gap{key: Key{Time: 1 << 40}}, true)
+		p.tailKeys(ByTime)
 	}
 }
 

@@ -59,9 +59,6 @@ func (q *Query) bounds() (lo, hi gap) {
 
 // Iterator iterates over the edges of a list, loading pages on demand. An iterator created from a
 // Writer is valid until the writer's next modification.
-//
-// It merges two sorted inputs. One is the leaves of a tree, or a packed head in ByID order. The other is a heap
-// that holds the tail, or a packed head in ByTime order.
 type Iterator struct {
 	list   *List
 	q      Query
@@ -71,9 +68,11 @@ type Iterator struct {
 	leaf    cursor
 	peeked  bool // next and hasNext are valid
 	hasNext bool
-	next    row // the next edge of the leaves
+	next    row       // the next edge of the leaves
+	tail    tailRange // merged with the leaves
 
-	heap keyHeap
+	packed bool
+	heap   timeHeap // used instead of the leaves to read a single-page list ByTime
 
 	started bool
 	done    bool
@@ -85,6 +84,7 @@ type Iterator struct {
 func (l *List) Iter(q Query) *Iterator {
 	it := &Iterator{list: l, q: q}
 	it.lo, it.hi = q.bounds()
+	it.packed = q.Order == ByTime && l.head.tree == nil
 	return it
 }
 
@@ -121,9 +121,8 @@ func (it *Iterator) start() error {
 		return nil
 	}
 	head := it.list.head
-	onlyHeap := head.tree == nil && it.q.Order == ByTime
-	if onlyHeap || it.list.TailLen() > 0 {
-		it.heap = head.selectKeys(&it.q)
+	if it.list.TailLen() > 0 {
+		it.tail = head.selectTail(&it.q)
 	}
 	from := it.lo
 	if it.q.Descending {
@@ -134,8 +133,8 @@ func (it *Iterator) start() error {
 	skip := it.q.Skip
 	var err error
 	switch {
-	case onlyHeap:
-		it.peeked = true
+	case it.packed:
+		it.heap = head.timeOrder(it.lo, it.hi, it.q.Descending)
 	case skip == 0 || filtered:
 		err = it.seek(from)
 	default:
@@ -159,9 +158,9 @@ func (it *Iterator) skipByRank(from gap) (remaining uint64, err error) {
 		return 0, err
 	}
 	// Only the tail's edges before this point can be among the skipped ones.
-	inTail := uint64(len(it.heap.keys))
+	inTail := uint64(len(it.tail.keys))
 	if it.hasNext {
-		inTail = uint64(it.heap.countBefore(it.next.key(ByTime)))
+		inTail = uint64(it.tail.countBefore(it.next.key(ByTime)))
 	}
 	switch {
 	case inTail == 0:
@@ -178,7 +177,9 @@ func (it *Iterator) skipByRank(from gap) (remaining uint64, err error) {
 		return 0, nil
 	}
 	it.peeked = false
-	return inTail - uint64(it.heap.removeBefore(it.next.key(ByTime))), nil
+	passed := it.tail.countBefore(it.next.key(ByTime))
+	it.tail.skip(passed)
+	return inTail - uint64(passed), nil
 }
 
 // seekOffset moves offset edges of the leaves beyond the given rank, in the direction of the query, and peeks.
@@ -260,13 +261,19 @@ func (it *Iterator) root() (*Page, uint8, error) {
 
 // step moves to the next edge of the query. The edge lacks its properties unless the order is ByID.
 func (it *Iterator) step() (bool, error) {
+	if it.packed {
+		k, ok := it.heap.pop()
+		it.edge = Edge{Neighbor: k.ID, Time: k.Time}
+		return ok, nil
+	}
 	if !it.peeked {
 		if err := it.peek(); err != nil {
 			return false, err
 		}
 	}
-	if it.heapIsNext() {
-		k := it.heap.pop()
+	if it.tailIsNext() {
+		k := it.tail.first()
+		it.tail.skip(1)
 		it.edge = Edge{Neighbor: k.ID, Time: k.Time}
 		if head := it.list.head; it.q.Order == ByID && head.propBytes > 0 {
 			r, _ := head.get(head.find(k))
@@ -281,11 +288,11 @@ func (it *Iterator) step() (bool, error) {
 	return it.hasNext, nil
 }
 
-func (it *Iterator) heapIsNext() bool {
-	if len(it.heap.keys) == 0 {
+func (it *Iterator) tailIsNext() bool {
+	if len(it.tail.keys) == 0 {
 		return false
 	}
-	return !it.hasNext || it.heap.precedes(it.heap.keys[0], it.next.key(ByTime))
+	return !it.hasNext || it.tail.startsBefore(it.next.key(ByTime))
 }
 
 // peek reads the query's next edge in the leaves.

@@ -26,80 +26,59 @@ func (p *Page) countWindow(since, until int64) uint64 {
 	return n
 }
 
-// keyHeap yields the times and neighbors of a head page's edges in the order of a query. Most queries read only
-// a few edges, so a heap is cheaper than a full sort.
-type keyHeap struct {
-	keys  []Key
-	order Order
-	desc  bool
+// timeHeap yields the keys of a single-page list in time order. Most queries read only a few edges,
+// so a heap is cheaper than a full sort.
+type timeHeap struct {
+	keys []Key
+	desc bool
 }
 
-// selectKeys returns a heap of the edges of p that q selects, ignoring q.Skip.
-func (p *Page) selectKeys(q *Query) keyHeap {
-	h := keyHeap{keys: make([]Key, 0, p.live), order: q.Order, desc: q.Descending}
-	// Keys can be added in any order, because the heap is built afterward.
+// timeOrder returns a heap of the keys of p that are between lo and hi in time order.
+func (p *Page) timeOrder(lo, hi gap, desc bool) timeHeap {
+	keys := slices.DeleteFunc(p.timeKeys(), func(k Key) bool {
+		low := timeLess(k, lo.key) || lo.after && k == lo.key
+		high := timeLess(hi.key, k) || !hi.after && k == hi.key
+		return low || high
+	})
+	h := timeHeap{keys: keys, desc: desc}
+	for i := len(h.keys)/2 - 1; i >= 0; i-- {
+		h.down(i)
+	}
+	return h
+}
+
+// timeKeys returns the time and neighbor of each edge of a head page, in no particular order.
+func (p *Page) timeKeys() []Key {
+	keys := make([]Key, 0, p.live)
 	i := 0
 	for j := range p.deltas {
 		d := &p.deltas[j]
 		if !d.has(flagDrop) {
-			h.keys = append(h.keys, Key{Time: d.time, ID: d.id})
+			keys = append(keys, Key{Time: d.time, ID: d.id})
 		}
 		if d.has(flagInBase) {
 			for ; i < d.baseIdx(); i++ {
-				h.keys = append(h.keys, p.keyAt(ByTime, i))
+				keys = append(keys, p.keyAt(ByTime, i))
 			}
 			i++
 		}
 	}
 	for ; i < p.n; i++ {
-		h.keys = append(h.keys, p.keyAt(ByTime, i))
+		keys = append(keys, p.keyAt(ByTime, i))
 	}
-	if q.From != nil || q.windowed() {
-		lo, hi := q.bounds()
-		h.keys = slices.DeleteFunc(h.keys, func(k Key) bool {
-			at := gap{key: k}
-			return at.compare(q.Order, lo) < 0 || at.compare(q.Order, hi) >= 0 || !q.contains(k.Time)
-		})
-	}
-	h.init()
-	return h
+	return keys
 }
 
-func (h *keyHeap) init() {
-	for i := len(h.keys)/2 - 1; i >= 0; i-- {
-		h.down(i)
+func (h *timeHeap) less(i, j int) bool {
+	if h.desc {
+		i, j = j, i
 	}
+	return timeLess(h.keys[i], h.keys[j])
 }
 
-// precedes reports whether the query returns a before b. The keys must differ.
-func (h *keyHeap) precedes(a, b Key) bool {
-	if h.order == ByTime && a.Time != b.Time {
-		return a.Time < b.Time != h.desc
-	}
-	return a.ID < b.ID != h.desc
-}
+func timeLess(a, b Key) bool { return a.Time < b.Time || a.Time == b.Time && a.ID < b.ID }
 
-func (h *keyHeap) less(i, j int) bool { return h.precedes(h.keys[i], h.keys[j]) }
-
-// countBefore returns the number of keys that precede limit.
-func (h *keyHeap) countBefore(limit Key) (n int) {
-	for _, k := range h.keys {
-		if h.precedes(k, limit) {
-			n++
-		}
-	}
-	return n
-}
-
-// removeBefore removes the keys that precede limit, and returns their number.
-func (h *keyHeap) removeBefore(limit Key) int {
-	n := len(h.keys)
-	h.keys = slices.DeleteFunc(h.keys, func(k Key) bool { return h.precedes(k, limit) })
-	h.init()
-	return n - len(h.keys)
-}
-
-func (h *keyHeap) down(i int) {
+func (h *timeHeap) down(i int) {
 	for {
 		child := 2*i + 1
 		if child >= len(h.keys) {
@@ -116,12 +95,15 @@ func (h *keyHeap) down(i int) {
 	}
 }
 
-// pop removes and returns the next key. The heap must not be empty.
-func (h *keyHeap) pop() Key {
+// pop removes and returns the next key.
+func (h *timeHeap) pop() (Key, bool) {
+	if len(h.keys) == 0 {
+		return Key{}, false
+	}
 	k := h.keys[0]
 	last := len(h.keys) - 1
 	h.keys[0] = h.keys[last]
 	h.keys = h.keys[:last]
 	h.down(0)
-	return k
+	return k, true
 }

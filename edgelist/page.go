@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+	"sync/atomic"
 	"unsafe"
 )
 
@@ -20,6 +21,8 @@ type Page struct {
 	weight    int       // number of changes since the page was last rewritten
 	version   uint64    // the list's version; set only in a head
 	tree      *treeHead // set only if kind is kindTree; the page's own entries are then the tail
+	// sorted, if non-nil, caches the last result of tailKeys. It is the only field that readers modify.
+	sorted *atomic.Pointer[sortedTail]
 }
 
 // treeHead holds the totals and tree roots of a list that is too large for a single page. The totals
@@ -100,6 +103,7 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	p.live, p.propBytes = p.block.n, p.block.propsLen()
 	if p.kind == kindTree {
 		p.tree = new(treeHead)
+		p.sorted = new(atomic.Pointer[sortedTail])
 		return p.tree.decode(r)
 	}
 	return nil
@@ -211,6 +215,7 @@ func (p *Page) MemSize() int {
 	n += cap(p.props) * int(unsafe.Sizeof([]byte(nil)))
 	if p.tree != nil {
 		n += int(unsafe.Sizeof(*p.tree))
+		n += p.live * int(unsafe.Sizeof(Key{})) // The size must not change when a reader sorts the tail.
 	}
 	return n
 }
@@ -239,6 +244,7 @@ func (p *Page) clone() *Page {
 	if p.tree != nil {
 		t := *p.tree
 		c.tree = &t
+		c.sorted = new(atomic.Pointer[sortedTail])
 	}
 	return &c
 }
