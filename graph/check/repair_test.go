@@ -113,6 +113,29 @@ func TestRepairDuringWrites(t *testing.T) {
 	}
 }
 
+// The totals of split shards are exact only in their sum, and a repair after a recovery leaves that sum wrong.
+func TestTotalsOfSplitShardsAreRepaired(t *testing.T) {
+	f := newFaultFixture(t)
+	f.node.Open()
+	s := f.node.Store
+	g, err := s.Replicas.Group(0)
+	graphtest.Must(t, err)
+	_, err = g.Propose(t.Context(), []byte{codec.CmdRecover})
+	graphtest.Must(t, err)
+	own := s.Meta().Owners().OfShard(0)
+	graphtest.Must(t, s.Replicas.Split(t.Context(), 0, 4, (own.First+own.Last)/2))
+	wrong := codec.Adjustment{ID: "fault", Type: f.like.ID, TotalDeltas: [4]int64{-3, 5}}
+	_, err = g.Propose(t.Context(), wrong.Encode())
+	graphtest.Must(t, err)
+	f.node.Reopen()
+	waitForDeliveries(t, f.node.Store)
+	r, err := f.node.Store.Checker.Check(t.Context(), nil)
+	if err != nil || r.Faults != 1 || r.StaleTotals != 1 {
+		t.Fatalf("Check = %+v, %v; want one stale total", r, err)
+	}
+	repairAll(t, f.node.Store)
+}
+
 // Hiding or deleting a vertex with an unreadable list is rejected until the list is repaired. The
 // shard's only replica keeps serving.
 func TestVertexJobRequiresRepairOfCorruptList(t *testing.T) {

@@ -32,6 +32,9 @@ type Report struct {
 	// LostStringIDs counts the faults in which a vertex's string ID is missing from the dictionary.
 	// Only a check of a single node sets it.
 	LostStringIDs uint64
+	// StaleTotals counts the faults in the combined edge totals of split shards that a recovery has affected.
+	// A running cluster finds them only if one node has all those shards. Only a check of a single node sets it.
+	StaleTotals uint64
 
 	// RepairedFaults counts the faults that were repaired, and Repaired describes them. They are not
 	// included in Faults.

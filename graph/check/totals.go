@@ -19,9 +19,11 @@ type totalsCheck struct {
 // A splitFamily is the set of shards that were split from one ancestor. A split does not recount
 // edges, so the stored edge totals are exact only when summed over all of these shards.
 type splitFamily struct {
-	lineage *codec.Lineage
-	slots   int // number of slots that the members seen so far own
-	deltas  totalDeltas
+	lineage   *codec.Lineage
+	slots     int // number of slots that the members seen so far own
+	deltas    totalDeltas
+	members   map[uint32]totalDeltas // by shard; they include the edges that went to other members
+	recovered bool                   // a member has been affected by a recovery
 }
 
 // totalDeltas holds counted edges minus stored totals, by edge type and direction.
@@ -40,17 +42,20 @@ func (d totalDeltas) add(totals codec.Totals, sign int64) {
 }
 
 func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
+	deltas := totalDeltas{}
+	deltas.add(counted, 1)
+	deltas.add(v.Totals, -1)
 	if v.Lineage != nil {
 		f := c.family(v.Lineage)
 		f.slots += int(v.Descriptor.Last-v.Descriptor.First) + 1
 		f.deltas.add(counted, 1)
 		f.deltas.add(v.Totals, -1)
 		f.deltas.add(v.Lineage.Base, 1)
+		f.members[v.Shard] = deltas
+		f.recovered = f.recovered || v.Recoveries.Incident != 0
 		return
 	}
-	deltas, repairs := totalDeltas{}, &c.report.Repairs
-	deltas.add(counted, 1)
-	deltas.add(v.Totals, -1)
+	repairs := &c.report.Repairs
 	for _, t := range slices.Sorted(maps.Keys(deltas)) {
 		c.report.Faultf("shard %d: %s", v.Shard, describeTotals(c.schema, t, deltas[t]))
 		// Do not repair the totals of a shard with a corrupt list, because some edges were not counted.
@@ -69,7 +74,7 @@ func (c *totalsCheck) family(l *codec.Lineage) *splitFamily {
 			return f
 		}
 	}
-	f := &splitFamily{lineage: l, deltas: totalDeltas{}}
+	f := &splitFamily{lineage: l, deltas: totalDeltas{}, members: map[uint32]totalDeltas{}}
 	c.families = append(c.families, f)
 	return f
 }
@@ -86,6 +91,38 @@ func (c *totalsCheck) finish() {
 			}
 			c.report.Faultf("shard %d and the shards split from it: %s",
 				f.lineage.Root, describeTotals(c.schema, t, f.deltas[t]))
+			if f.recovered {
+				c.report.StaleTotals++
+			}
+			repairs := &c.report.Repairs
+			if !slices.ContainsFunc(repairs.CorruptShards, func(id uint32) bool { return f.members[id] != nil }) {
+				repairs.Totals = append(repairs.Totals, f.corrections(t)...)
+			}
 		}
 	}
+}
+
+// corrections divides the error in the family's totals of one type among the members. A shard skips the lists of a
+// type whose total is zero, so each member must be left with a total of at least its own edges. Writes do not change
+// the differences that decide this, so all nodes compute the same corrections.
+func (f *splitFamily) corrections(t graph.EdgeType) (faults []TotalsFault) {
+	rest := f.deltas[t]
+	for _, deltas := range f.members { // any order: computes a sum
+		for dir, missing := range deltas[t] {
+			rest[dir] -= max(missing, 0)
+		}
+	}
+	for _, shard := range slices.Sorted(maps.Keys(f.members)) {
+		fault := TotalsFault{Shard: shard, Type: t}
+		for dir, missing := range f.members[shard][t] {
+			surplus := max(-missing, 0)
+			share := max(rest[dir], -surplus)
+			rest[dir] -= share
+			fault.Deltas[dir] = max(missing, 0) + share
+		}
+		if fault.Deltas != [4]int64{} {
+			faults = append(faults, fault)
+		}
+	}
+	return faults
 }

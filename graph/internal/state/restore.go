@@ -154,7 +154,7 @@ func (m *Machine) startNewTimeline() error {
 	m.meta.setSchema(backupSchema)
 	m.derived.startBackfills(backupSchema)
 	m.purge.start(0)                                     // The backup may contain rows of any dropped type.
-	if m.restore.Restore.Position >= codec.RecoveryGap { // The backup may precede the repair after a recovery.
+	if m.restore.Restore.Position >= codec.RecoveryGap { // Only the client has checked the backup.
 		m.meta.markUnverified(m.log.pos)
 	}
 	m.restore.finishSwitch()

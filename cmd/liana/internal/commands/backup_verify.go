@@ -273,8 +273,9 @@ func unpackBackup(
 		return a, err
 	}
 	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make
-	// every later backup of the cluster unusable.
-	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > a.report.LostStringIDs {
+	// every later backup of the cluster unusable. The same can hold for stale totals, which a restore recounts.
+	a.report, err = a.Check(ctx, nil)
+	if err == nil && a.report.Faults > a.report.LostStringIDs+a.report.StaleTotals {
 		err = fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
 	} else if err == nil && a.report.Skipped > 0 {
 		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data",
