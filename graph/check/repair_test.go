@@ -117,17 +117,16 @@ func TestRepairDuringWrites(t *testing.T) {
 func TestTotalsOfSplitShardsAreRepaired(t *testing.T) {
 	f := newFaultFixture(t)
 	f.node.Open()
-	s := f.node.Store
-	g, err := s.Replicas.Group(0)
+	const child = 4
+	f.node.SplitRandomShard(rand.New(rand.NewSource(1)), child)
+	f.node.WaitReady()
+	g, err := f.node.Store.Replicas.Group(child)
 	graphtest.Must(t, err)
 	_, err = g.Propose(t.Context(), []byte{codec.CmdRecover})
 	graphtest.Must(t, err)
-	own := s.Meta().Owners().OfShard(0)
-	graphtest.Must(t, s.Replicas.Split(t.Context(), 0, 4, (own.First+own.Last)/2))
 	wrong := codec.Adjustment{ID: "fault", Type: f.like.ID, TotalDeltas: [4]int64{-3, 5}}
 	_, err = g.Propose(t.Context(), wrong.Encode())
 	graphtest.Must(t, err)
-	f.node.Reopen()
 	waitForDeliveries(t, f.node.Store)
 	r, err := f.node.Store.Checker.Check(t.Context(), nil)
 	if err != nil || r.Faults != 1 || r.StaleTotals != 1 {
