@@ -167,11 +167,17 @@ func (c *Cache) replaceCount(head Key, page *edgelist.Page, version Version) {
 // SetCount records a count that the state machine wrote at the given version. It skips a key that
 // is neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
 func (c *Cache) SetCount(head Key, n uint64, version Version) {
+	c.updateCount(head, version, func(t *countTable) (uint64, bool) { return n, t.covers(head) })
+}
+
+// updateCount stores the result of count if it is ok. It discards a table of another version range instead.
+func (c *Cache) updateCount(head Key, version Version, count func(*countTable) (n uint64, ok bool)) {
 	c.change(head, func(t *countTable) *countTable {
 		if t == nil || !SameRange(Version(t.version.Load()), version) {
 			return nil
 		}
-		if !t.covers(head) {
+		n, ok := count(t)
+		if !ok {
 			return t
 		}
 		t.advance(version)

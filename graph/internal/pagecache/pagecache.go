@@ -234,16 +234,9 @@ func (c *Cache) Drop(k Key) {
 // list's count current. Only the shard's state machine calls it.
 func (c *Cache) AddEdges(head Key, n uint64, version Version) {
 	c.evict(head)
-	c.change(head, func(t *countTable) *countTable {
-		if t == nil || !SameRange(Version(t.version.Load()), version) {
-			return nil
-		}
+	c.updateCount(head, version, func(t *countTable) (uint64, bool) {
 		old := t.get(head.vertex())
-		if old == UnknownCount {
-			return t
-		}
-		t.advance(version)
-		return t.set(head.vertex(), old+n)
+		return old + n, old != UnknownCount
 	})
 }
 

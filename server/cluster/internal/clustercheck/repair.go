@@ -74,7 +74,8 @@ func (c *pass) findIncidents(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// markVerified tells those shards if the pass has verified every edge.
+// markVerified lets the shards in c.incidents add inverse edges without reading again. It does nothing unless the
+// pass has checked every edge and found no fault.
 func (c *pass) markVerified(ctx context.Context) error {
 	if len(c.incidents) == 0 || c.report.Faults > 0 || c.report.Skipped > 0 {
 		return nil
