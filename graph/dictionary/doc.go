@@ -23,5 +23,6 @@
 // write is rejected if a restore follows the resolution of its IDs (see [graph.WithSchemaRevision]).
 //
 // Recovery from a lost quorum can lose rows without changing the timeline. Writes that add data
-// therefore bypass the cache. They add a lost row again, which reconnects the string to its data.
+// therefore bypass this package's cache and ask a replica, which has its own. They add a lost row
+// again, which reconnects the string to its data.
 package dictionary

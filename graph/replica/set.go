@@ -53,7 +53,7 @@ type Set struct {
 	cfg         Config
 	cache       *pagecache.Cache
 	memory      *state.Memory
-	counters    *rowcache.Cache
+	rows        *rowcache.Cache
 	activity    view.Activity
 	sender      *outbox.Sender // nil before Load
 	counterRows int
@@ -70,9 +70,9 @@ type Set struct {
 
 // NewSet returns an empty set.
 func NewSet(cfg Config) *Set {
-	counterBytes := cfg.CacheBytes / 8
+	rowBytes := cfg.CacheBytes / 8
 	s := &Set{
-		cfg: cfg, cache: pagecache.New(cfg.CacheBytes - counterBytes), counters: rowcache.New(counterBytes),
+		cfg: cfg, cache: pagecache.New(cfg.CacheBytes - rowBytes), rows: rowcache.New(rowBytes),
 		memory: state.NewMemory(cfg.WriteBufferBytes), children: childQueue{added: make(chan struct{}, 1)},
 	}
 	s.all.Store(new([]*Replica))
@@ -144,7 +144,7 @@ func (s *Set) put(id uint32, r *Replica) {
 func (s *Set) openMachine(id uint32, join bool) (err error) {
 	r := &Replica{ID: id, joined: join}
 	r.Machine, err = state.Open(state.Config{
-		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, CounterCache: s.counters,
+		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, RowCache: s.rows,
 		Memory: s.memory, Activity: &s.activity, Seed: rand.Uint64(),
 		OnOwnersChanged: s.cfg.Meta.ObserveOwners,
 		OnTimeline:      s.cfg.Meta.ObserveTimeline,

@@ -1,4 +1,4 @@
-// Package rowcache caches stored counter rows for the readers of all shards on a node.
+// Package rowcache caches the stored rows of counters and string IDs for the readers of all shards on a node.
 //
 // Rows are versioned like the pages of package pagecache. Each shard numbers the batches that it
 // writes to the store, and such a number is called a cache version. A cached row records its

@@ -27,8 +27,8 @@ type Config struct {
 	CounterRows int
 	// Memory, if non-nil, replaces the default memory limits.
 	Memory *Memory
-	// CounterCache, if non-nil, caches stored counter rows for readers. All replicas on a node share it.
-	CounterCache *rowcache.Cache
+	// RowCache, if non-nil, caches stored counters and string IDs for readers. All replicas on a node share it.
+	RowCache *rowcache.Cache
 	// Activity, if non-nil, collects read and write statistics. All replicas on a node share it.
 	Activity *view.Activity
 	// Replay prepares the Machine for Machine.Replay. It must not be set for a replica.
@@ -110,8 +110,8 @@ type batchState struct {
 // Open loads a shard's state and makes it visible to readers. A shard with no stored state stays
 // uninitialized until it applies CmdInit.
 func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
-	if cfg.CounterCache == nil {
-		cfg.CounterCache = rowcache.New(0)
+	if cfg.RowCache == nil {
+		cfg.RowCache = rowcache.New(0)
 	}
 	if cfg.Activity == nil {
 		cfg.Activity = new(view.Activity)
@@ -123,7 +123,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 		cfg.MaxFeatureLevel = graph.CurrentFeatureLevel
 	}
 	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}, work: workBudget{limit: entryWork, owners: stepOwners}}
-	m.views = view.NewPublisher(cfg.ID, cache, cfg.CounterCache, cfg.Activity, cfg.OnCorrupt)
+	m.views = view.NewPublisher(cfg.ID, cache, cfg.RowCache, cfg.Activity, cfg.OnCorrupt)
 	m.prefetcher = prefetch.New(m.views)
 	if err := m.load(dedupe.Clock{}); err != nil {
 		m.lists.filter.Close()

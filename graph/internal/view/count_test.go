@@ -279,3 +279,29 @@ func TestMetricsNeedFewLookups(t *testing.T) {
 		t.Errorf("reading a metric of %d vertices took %d lookups", len(f.lists)/3, gets)
 	}
 }
+
+func TestStringIDIsReadOnceUntilTheStateIsReplaced(t *testing.T) {
+	f := newCountFixture(t, 1<<30)
+	views := NewPublisher(0, f.cache, rowcache.New(1<<20), new(Activity), nil)
+	defer views.Close()
+	x := f.lists[0].Vertex
+	for _, want := range []string{"alice", "bob"} {
+		b := f.store.NewBatch()
+		f.must(b.Set(codec.StringIDKey(x), []byte(want)))
+		f.must(b.Commit(kv.NoSync))
+		b.Close()
+		snap, err := f.store.NewSnapshot()
+		f.must(err)
+		gets := 0
+		views.Invalidate()
+		views.Publish(&View{Schema: graph.DefaultSchema()}, countingSnapshot{snap, &gets}, 0)
+		for range 3 {
+			if got, err := views.Peek().StringID(x); got != want || err != nil {
+				t.Fatalf("StringID() = %q, %v; want %q", got, err, want)
+			}
+		}
+		if gets != 1 && !invariants.Slow {
+			t.Errorf("three reads took %d lookups, want 1", gets)
+		}
+	}
+}

@@ -82,9 +82,9 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 		return parseRow(b)
 	}
 	p := v.publisher
-	if b, known := p.counters.Get(buf, key, v.cacheVersion); known {
+	if b, known := p.rows.Get(buf, key, v.cacheVersion); known {
 		if invariants.Slow {
-			v.assertCounterRow(key, b)
+			v.assertRow(key, b)
 		}
 		return parseRow(b)
 	}
@@ -99,14 +99,14 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 			return counter.Row{}, p.counterError(err, c)
 		}
 	}
-	p.counters.Fill(key, stored, v.cacheVersion, &p.cacheVersion)
+	p.rows.Fill(key, stored, v.cacheVersion, &p.cacheVersion)
 	return row, nil
 }
 
 // CounterRowWritten updates the caches of counters. The state machine calls it for each row of a
 // batch, between BeginWrite and Publish. A deleted row is empty.
 func (p *Publisher) CounterRowWritten(key, row []byte) {
-	p.counters.Replace(key, row, p.CacheVersion())
+	p.rows.Replace(key, row, p.CacheVersion())
 	if x, ok := codec.ParseMetricsKey(key); ok {
 		p.cache.SetMetrics(x, p.CacheVersion(), func(m graph.Metric) uint64 {
 			return encodedMetricCount(row, uint16(m)-1)

@@ -101,10 +101,10 @@ func (v *View) assertNoStringID(x graph.Vertex) {
 	}
 }
 
-// assertCounterRow asserts that a cached counter row equals the stored one.
-func (v *View) assertCounterRow(key, cached []byte) {
+// assertRow asserts that a cached row equals the stored one.
+func (v *View) assertRow(key, cached []byte) {
 	if stored, ok := v.storedRow(key); ok && !bytes.Equal(cached, stored) {
-		v.failf("cached counter row %x is %x, but the snapshot has %x", bytes.Clone(key), bytes.Clone(cached), stored)
+		v.failf("cached row %x is %x, but the snapshot has %x", bytes.Clone(key), bytes.Clone(cached), stored)
 	}
 }
 

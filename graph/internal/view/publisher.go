@@ -29,7 +29,7 @@ type Publisher struct {
 
 	shard     uint32
 	cache     *pagecache.Cache
-	counters  *rowcache.Cache
+	rows      *rowcache.Cache
 	activity  *Activity
 	onCorrupt func(error) (stopped bool)
 
@@ -61,9 +61,9 @@ type paddedCounter struct {
 // NewPublisher returns a Publisher that has not published a View yet. onCorrupt, if non-nil, is called with
 // the first error passed to Fail, and returns true if it stopped the replica. onCorrupt must not block.
 func NewPublisher(
-	shard uint32, cache *pagecache.Cache, counters *rowcache.Cache, activity *Activity, onCorrupt func(error) bool,
+	shard uint32, cache *pagecache.Cache, rows *rowcache.Cache, activity *Activity, onCorrupt func(error) bool,
 ) *Publisher {
-	p := &Publisher{shard: shard, cache: cache, counters: counters, activity: activity, onCorrupt: onCorrupt}
+	p := &Publisher{shard: shard, cache: cache, rows: rows, activity: activity, onCorrupt: onCorrupt}
 	p.blockedFrom.Store(NoSlot)
 	p.Invalidate()
 	return p

@@ -202,9 +202,28 @@ func (v *View) StringID(x graph.Vertex) (string, error) {
 		}
 		return "", nil
 	}
-	text, err := codec.ReadStringID(v.Snapshot, x)
+	text, err := v.storedStringID(x)
 	if err == nil && text == "" && !known {
 		v.fillCount(key, x, 0, func(it kv.Iterator) (uint64, bool) { return 1, codec.IsStringIDKey(it.Key()) })
+	}
+	return text, err
+}
+
+// storedStringID reads a string ID through the row cache. Adds rely on that cache, because they bypass the one
+// in package dictionary. It holds only rows that exist, which never change, so no write has to update it.
+func (v *View) storedStringID(x graph.Vertex) (string, error) {
+	p := v.publisher
+	key := codec.StringIDKey(x)
+	var buf [64]byte
+	if row, known := p.rows.Get(buf[:0], key, v.cacheVersion); known && !v.Schema.VertexTypeDropped(x.Type) {
+		if invariants.Slow {
+			v.assertRow(key, row)
+		}
+		return string(row), nil
+	}
+	text, err := codec.ReadStringID(v.Snapshot, x)
+	if err == nil && text != "" {
+		p.rows.Fill(key, []byte(text), v.cacheVersion, &p.cacheVersion)
 	}
 	return text, err
 }
