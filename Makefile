@@ -235,7 +235,7 @@ bench-list: build
 	bin/lianabench list --baseline=$(BASELINE) --targets liana,liana+baseline --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
 
 bench-billion: build
-	bin/lianabench capacity --likes 10000000,120000000,1000000000 $(BENCH_FLAGS)
+	bin/lianabench capacity --likes 10000000,120000000,1000000000 --memory-mib 12288 $(BENCH_FLAGS)
 
 bench-trickle: build
 	bin/lianabench trickle --store-dir $(BENCH_STORES)

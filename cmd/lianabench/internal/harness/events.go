@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -29,6 +30,35 @@ func (s *System) events(ctx context.Context) (report.Events, error) {
 		total.Compacted += state["compacted_bytes_total"]
 	}
 	return total, nil
+}
+
+// withEventLog returns a source of the same likes that periodically logs what they have cost s. The log shows
+// whether compactions level off as a store ages.
+func (h *Harness) withEventLog(ctx context.Context, s *System, likes workload.Source) workload.Source {
+	const period = 5_000_000
+	return func(emit func(workload.Edge) error) error {
+		previous, err := s.events(ctx)
+		if err != nil {
+			return err
+		}
+		n := 0
+		return likes(func(e workload.Edge) error {
+			n++
+			if n%period != 0 {
+				return emit(e)
+			}
+			current, err := s.events(ctx)
+			if err != nil {
+				return err
+			}
+			h.Progress.Logf("%s · likes %s to %s: %.0f bytes flushed, %.0f compacted and %.2f blocks used per like",
+				s.Name(), report.Number(float64(n-period)), report.Number(float64(n)),
+				(current.Flushed-previous.Flushed)/period, (current.Compacted-previous.Compacted)/period,
+				(current.Blocks-previous.Blocks)/period)
+			previous = current
+			return emit(e)
+		})
+	}
 }
 
 // startProfile profiles the first storage node of e during the last round, if the configuration asks

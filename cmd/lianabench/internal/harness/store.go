@@ -151,7 +151,7 @@ func (h *Harness) age(ctx context.Context, s *System, d Dataset) error {
 	if d.Age == 0 {
 		return nil
 	}
-	_, elapsed, err := h.Fill(ctx, s, d.Age, d.Mix.Writes(d.Age, ageSalt))
+	_, elapsed, err := h.Fill(ctx, s, d.Age, h.withEventLog(ctx, s, d.Mix.Writes(d.Age, ageSalt)))
 	if err != nil {
 		return err
 	}

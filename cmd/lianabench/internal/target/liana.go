@@ -55,7 +55,7 @@ type lianaServer struct {
 }
 
 // startTimeout limits the startup of a server, including recovery.
-const startTimeout = 60 * time.Second
+const startTimeout = 3 * time.Minute
 
 // startLiana starts s and waits until it serves reads, or connects to the external server.
 func startLiana(ctx context.Context, s *lianaServer) (Server, error) {
