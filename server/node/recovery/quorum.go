@@ -47,8 +47,12 @@ func (d *Dir) RecoverQuorum(ctx context.Context, reportPaths []string, apply boo
 		return err
 	}
 	d.printPlan(plan)
-	if err := d.checkUnreachable(ctx, plan.LostNodes); err != nil || !apply {
+	if err := d.checkUnreachable(ctx, plan.LostNodes); err != nil {
 		return err
+	}
+	if !apply {
+		fmt.Fprintln(d.out, "Nothing was changed. To apply this plan, run the command with --yes on each survivor.")
+		return nil
 	}
 	return d.applyPlan(plan)
 }

@@ -40,6 +40,7 @@ func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 		Short: "Check the integrity of a node, a cluster or a data directory",
 		Long: `Check that every edge list is well formed, and that forward edges, inverse edges, counts and
 derived counters are consistent. By default, only the replicas on the node at --addr are checked.
+The report counts each edge twice, once in each direction.
 
 --cluster checks all nodes. It also compares the replicas of each shard, and edges whose
 vertices are on different nodes.
