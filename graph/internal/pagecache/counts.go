@@ -31,6 +31,10 @@ const (
 	// maxRowsPerCell limits the rows that are scanned for each count that a slot has room for.
 	// Without it, scans would read a whole large slot to find a few lists of a rare kind.
 	maxRowsPerCell = 8
+	// scanBytesPerMiss limits the stored bytes that scans read, on average, for each count that was not cached.
+	// A scan of short lists costs about as much as a lookup, but one of long lists reads a block for each row.
+	// Without the limit, a feed page would read thousands of blocks after a restart of a large store.
+	scanBytesPerMiss = 8 << 10
 )
 
 // findKind returns the tables of a kind, or nil if no such count was ever cached.
@@ -118,6 +122,7 @@ func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Ui
 	for first := c.kinds.Load(); c.findKind(head.kind) == nil; first = c.kinds.Load() {
 		c.kinds.CompareAndSwap(first, &countKind{head.kind, first, new([graph.NumSlots]atomic.Pointer[countTable])})
 	}
+	affordable := c.scanDebt.Load() <= 0 || c.scanDebt.Add(-scanBytesPerMiss) <= 0
 	c.change(head, func(t *countTable) *countTable {
 		if Version(latest.Load()) != version {
 			return t
@@ -127,7 +132,8 @@ func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Ui
 		}
 		t.advance(version)
 		t = t.set(head.vertex(), n)
-		if from = t.scanned.Load(); head.id >= from && t.scansLeft > 0 {
+		from = t.scanned.Load()
+		if affordable && head.id >= from && t.scansLeft > 0 {
 			t.scansLeft--
 			scan = true
 		}
@@ -135,6 +141,9 @@ func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Ui
 	})
 	return from, scan
 }
+
+// ChargeScan records the stored bytes that a scan has read. A costly scan delays the next one.
+func (c *Cache) ChargeScan(bytes int) { c.scanDebt.Add(int64(bytes)) }
 
 // VertexCount is the length of the list of the vertex with the given ID.
 type VertexCount struct{ ID, Count uint64 }

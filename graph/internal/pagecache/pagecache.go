@@ -50,6 +50,7 @@ type Cache struct {
 	ranges     atomic.Uint64
 	countBytes atomic.Int64
 	lent       atomic.Int64 // bytes
+	scanDebt   atomic.Int64 // bytes that scans have read and misses have not paid for yet
 	parts      *[numPartitions]partition
 	slots      *[graph.NumSlots]slotCounts
 	kinds      atomic.Pointer[countKind]

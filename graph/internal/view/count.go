@@ -45,7 +45,7 @@ func (v *View) fillCount(key pagecache.Key, x graph.Vertex, n uint64, count rowC
 	if from, scan := p.cache.FillCount(key, n, v.cacheVersion, &p.cacheVersion); scan {
 		// The scan is only a prefetch, so its error is ignored. A read of the corrupt row itself
 		// reports the error.
-		if counts, to, err := scanCounts(v.Snapshot, x, from, count); err == nil {
+		if counts, to, err := v.scanCounts(x, from, count); err == nil {
 			p.cache.FillScan(key, from, to, counts, v.cacheVersion, &p.cacheVersion)
 		}
 	}
@@ -74,20 +74,22 @@ func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
 // scanCounts returns the counts of the vertices that have an ID in [from, to) and the same slot and
 // type as like. The scan stops after about pagecache.ScanRows rows and returns the vertex ID at
 // which it stopped.
-func scanCounts(
-	r kv.Reader, like graph.Vertex, from uint64, count rowCounter,
+func (v *View) scanCounts(
+	like graph.Vertex, from uint64, count rowCounter,
 ) (counts []pagecache.VertexCount, to uint64, err error) {
 	prefix := codec.AppendVertexKey(nil, like)
 	prefix = prefix[:len(prefix)-8] // Remove the vertex ID.
 	span := kv.PrefixSpan(prefix)
 	span.Lower = binary.BigEndian.AppendUint64(prefix, from)
-	it, err := r.NewIter(span)
+	it, err := v.Snapshot.NewIter(span)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer it.Close()
 	counts = make([]pagecache.VertexCount, 0, pagecache.ScanRows)
 	previous := from
+	bytes := 0
+	defer func() { v.publisher.cache.ChargeScan(bytes) }()
 	for ok, rows := it.First(), 0; ok; rows++ {
 		x, isVertex := codec.VertexOfKey(it.Key())
 		if isVertex && x.ID != previous {
@@ -95,6 +97,8 @@ func scanCounts(
 				return counts, x.ID, nil
 			}
 		}
+		value, _ := it.Value() // If the row matters, count gets the same error.
+		bytes += len(value)
 		if _, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
 			ok = it.SeekGE(append(it.Key()[:codec.HeadSize:codec.HeadSize], 0xff)) // Skip the list's B-tree pages.
 			continue

@@ -305,3 +305,39 @@ func TestStringIDIsReadOnceUntilTheStateIsReplaced(t *testing.T) {
 		}
 	}
 }
+
+// scanCounter counts iterators.
+type scanCounter struct {
+	kv.Snapshot
+	scans int
+}
+
+func (s *scanCounter) NewIter(span kv.Span) (kv.Iterator, error) {
+	s.scans++
+	return s.Snapshot.NewIter(span)
+}
+
+func TestMissesPayForScansOfLargeRows(t *testing.T) {
+	f := newCountFixture(t, 1<<30)
+	b := f.store.NewBatch()
+	defer b.Close()
+	for _, l := range f.lists {
+		f.must(b.Set(codec.StringIDKey(l.Vertex), make([]byte, 4<<10)))
+	}
+	f.must(b.Commit(kv.NoSync))
+	snap, err := f.store.NewSnapshot()
+	f.must(err)
+	counted := &scanCounter{Snapshot: snap}
+	f.views.Publish(&View{Schema: new(graph.Schema)}, counted, 0)
+	// Scans begin at the lowest ID, so the last lists are misses.
+	for i := range f.lists {
+		l := f.lists[len(f.lists)-1-i]
+		f.checkCount(f.views.Peek(), l, f.model[l])
+		if i == 9 && counted.scans != 1 {
+			t.Errorf("the first 10 misses made %d scans, want 1", counted.scans)
+		}
+	}
+	if counted.scans < 5 {
+		t.Errorf("all reads made only %d scans, want them to continue", counted.scans)
+	}
+}
