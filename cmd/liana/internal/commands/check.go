@@ -29,16 +29,7 @@ type offlineChecker func(
 	ctx context.Context, dir string, progress func(*lianav1.CheckResponse),
 ) (*lianav1.CheckResponse, error)
 
-func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
-	if checkOffline == nil {
-		checkOffline = checkDirectoryOffline
-	}
-	var dir string
-	var cluster, repair bool
-	cmd := &cobra.Command{
-		Use:   "check",
-		Short: "Check the integrity of a node, a cluster or a data directory",
-		Long: `Check that every edge list is well formed, and that forward edges, inverse edges, counts and
+const checkHelp = `Check that every edge list is well formed, and that forward edges, inverse edges, counts and
 derived counters are consistent. By default, only the replicas on the node at --addr are checked.
 The report counts each edge twice, once in each direction.
 
@@ -59,7 +50,18 @@ Each shard queues updates for other shards, such as inverse edges, in an outbox.
 has pending updates but delivers none for 10 seconds is a fault. A check is also incomplete if some
 items could not be verified, or if it covers only a node that has no replicas.
 
-Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`,
+Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`
+
+func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
+	if checkOffline == nil {
+		checkOffline = checkDirectoryOffline
+	}
+	var dir string
+	var cluster, repair bool
+	cmd := &cobra.Command{
+		Use:   "check",
+		Short: "Check the integrity of a node, a cluster or a data directory",
+		Long:  checkHelp,
 		Example: `  liana check
   liana check --repair
   liana check --addr 127.0.0.1:7400 -o json
