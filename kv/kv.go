@@ -239,6 +239,7 @@ type Stats struct {
 	WriteStalls        int64
 	WALBytesWritten    uint64
 	BytesIn            uint64 // logical bytes written by batches
+	Syncs              uint64 // batches committed with Sync
 	BytesCompacted     uint64
 	BytesFlushed       uint64
 	OpenSnapshots      int

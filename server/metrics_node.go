@@ -66,6 +66,8 @@ func (e emitter) shard(st replica.Status) {
 		float64(st.Raft.Commands), "shard", id)
 	e.counter("liana_shard_commands_rejected_total", "Write commands rejected because the proposal queue was full.",
 		float64(st.Raft.Rejected), "shard", id)
+	e.counter("liana_shard_appends_received_total", "Raft messages with entries or a commit index from the leader.",
+		float64(st.Raft.AppendsReceived), "shard", id)
 	e.commitLatency(id, st.Raft.Latency)
 	e.gauge("liana_change_log_entries", "Changes retained in the shard's change log.", float64(st.Log.Entries),
 		"shard", id)
@@ -92,8 +94,12 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), cumulative, shardID)
 }
 
-// scrub emits the metrics of background consistency checks. It emits nothing until this node has
-// completed a check.
+func (e emitter) peerCalls(byKind map[string]uint64) {
+	for kind, n := range byKind { // any order: the registry sorts metrics
+		e.counter("liana_peer_calls_total", "Requests received from other nodes.", float64(n), "kind", kind)
+	}
+}
+
 func (e emitter) autoSplits(s backend.AutoSplitStats) {
 	for trigger, n := range s.Started { // any order: the registry sorts metrics
 		e.counter("liana_auto_splits_total", "Automatic splits that this node started.", float64(n), "trigger", trigger)
@@ -101,6 +107,8 @@ func (e emitter) autoSplits(s backend.AutoSplitStats) {
 	e.gauge("liana_auto_splits_waiting", "Automatic splits that are needed but have to wait.", float64(s.Waiting))
 }
 
+// scrub emits the metrics of background consistency checks. It emits nothing until this node has
+// completed a check.
 func (e emitter) scrub(s backend.ScrubStats) {
 	if s.EndTime.IsZero() {
 		return
@@ -138,6 +146,7 @@ func (e emitter) store(name string, s kv.Stats) {
 	gauge("l0_files", "SSTables in level 0.", float64(s.L0Files))
 	gauge("read_amplification", "LSM levels that a read may have to search.", float64(s.ReadAmplification))
 	counter("write_stalls_total", "Write stalls caused by pending flushes or compactions.", float64(s.WriteStalls))
+	counter("syncs_total", "Commits that waited for the disk.", float64(s.Syncs))
 	counter("wal_written_bytes_total", "Bytes written to the write-ahead log.", float64(s.WALBytesWritten))
 	counter("written_bytes_total", "Logical bytes written.", float64(s.BytesIn))
 	counter("compacted_bytes_total", "Bytes written by compactions.", float64(s.BytesCompacted))

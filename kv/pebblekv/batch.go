@@ -106,6 +106,9 @@ func (b *batch) Commit(sync kv.Durability) error {
 	if sync == kv.Sync && hasWAL {
 		opts = pebble.Sync
 	}
+	if sync == kv.Sync {
+		b.s.syncs.Add(1)
+	}
 	b.s.bytesIn.Add(uint64(b.b.Len()))
 	if err := b.b.Commit(opts); err != nil {
 		return fmt.Errorf("pebblekv: commit to %s: %w", b.s.dir, markCorruption(err))

@@ -27,6 +27,7 @@ func (s *Store) Stats() kv.Stats {
 		ReadAmplification: m.ReadAmp(),
 		WriteStalls:       s.events.stalls.Load(),
 		BytesIn:           s.bytesIn.Load(),
+		Syncs:             s.syncs.Load(),
 		BytesCompacted:    total.TableBytesCompacted,
 		BytesFlushed:      m.Levels[0].TableBytesFlushed, // Pebble's total also counts WAL writes.
 		TombstoneCount:    m.Keys.TombstoneCount,

@@ -38,6 +38,7 @@ type Store struct {
 	events    *events
 	deletions deletions
 	bytesIn   atomic.Uint64 // total size of the committed batches
+	syncs     atomic.Uint64 // batches committed with kv.Sync
 	iters     atomic.Int64
 	closeWait time.Duration
 	closeMu   sync.Mutex // serializes Close

@@ -34,6 +34,7 @@ type Status struct {
 	Entries            uint64           // entries proposed by this replica
 	Commands           uint64           // commands proposed by this replica
 	Latency            LatencyHistogram // time from proposing an entry to its result
+	AppendsReceived    uint64           // AppendEntries requests since startup or the last installed snapshot
 	EntriesApplied     uint64           // entries applied since startup
 	ApplyTime          time.Duration    // time spent applying entries since startup, including waits for the disk
 	ReadIndexRounds    uint64           // leadership checks run for ReadIndex
@@ -81,6 +82,7 @@ func (s *Shard) Status() Status {
 		Entries:            s.proposer.entriesProposed.Load(),
 		Commands:           s.proposer.commandsProposed.Load(),
 		Latency:            s.proposer.latency.histogram(),
+		AppendsReceived:    s.raft().AppendsReceived(),
 		EntriesApplied:     s.fsm.entries.Load(),
 		ApplyTime:          s.fsm.applyTime.elapsed(),
 		ReadIndexRounds:    s.readIndex.rounds.Load(),

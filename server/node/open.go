@@ -269,6 +269,9 @@ func (n *Node) attachment() server.Attachment {
 			a.Backend = nodeBackend{n.cache.reader, n.localBackend()}
 		}
 	}
+	if n.peerPort != nil {
+		a.PeerCalls = n.peerPort.Calls
+	}
 	if n.sink != nil {
 		a.Metrics = append(a.Metrics, n.sink)
 		a.Sink = n.sink

@@ -24,6 +24,21 @@ type Local interface {
 
 var errUnsupportedRequest = errors.New("this node's Liana version does not support the request type")
 
+type callCounts struct{ reads, writes, deliveries, controls atomic.Uint64 }
+
+func (c *callCounts) add(req *peerv1.Request) {
+	switch {
+	case req.GetClass() == peerv1.Request_READ:
+		c.reads.Add(1)
+	case req.GetDeliver() != nil:
+		c.deliveries.Add(1)
+	case req.GetClass() == peerv1.Request_WRITE:
+		c.writes.Add(1)
+	default:
+		c.controls.Add(1)
+	}
+}
+
 // callsServer implements the Calls service.
 type callsServer struct {
 	peerv1.UnimplementedCallsServer
@@ -32,6 +47,7 @@ type callsServer struct {
 	tracer   calltrace.Tracer // may be nil
 	log      *slog.Logger
 	stopping <-chan struct{}
+	counts   *callCounts
 
 	// maxReads limits concurrent reads, to protect the node when many gateways lose their caches at
 	// once. Writes have no such limit, because it could cause a deadlock: client writes could use up
@@ -43,6 +59,7 @@ type callsServer struct {
 // Call serves one request.
 func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv1.Response, err error) {
 	defer recoverPanic(s.log, req.GetClass() != peerv1.Request_READ, &err)
+	s.counts.add(req)
 	select {
 	case <-s.stopping:
 		return nil, fmt.Errorf("%w: the node is shutting down", graph.ErrUnreachable)

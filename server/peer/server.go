@@ -57,6 +57,7 @@ type Server struct {
 	accepting sync.Once
 	grpc      *grpc.Server
 	grpcConns chan net.Conn
+	calls     callCounts
 
 	stopTimeout time.Duration
 	running     context.Context // canceled by Stop
@@ -108,6 +109,16 @@ func Listen(
 // Addr returns the address on which the server listens for other nodes.
 func (p *Server) Addr() string { return p.listener.Addr().String() }
 
+// Calls returns the number of requests for the local replicas that the server has received, by kind.
+func (p *Server) Calls() map[string]uint64 {
+	return map[string]uint64{
+		"read":     p.calls.reads.Load(),
+		"write":    p.calls.writes.Load(),
+		"delivery": p.calls.deliveries.Load(),
+		"control":  p.calls.controls.Load(),
+	}
+}
+
 // Serve starts serving in the background until Stop is called.
 func (p *Server) Serve(s Services) {
 	p.services.Store(&s)
@@ -124,7 +135,7 @@ func (p *Server) Serve(s Services) {
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
 	calls := &callsServer{
 		local: s.Local, meta: s.Meta, tracer: s.Tracer, log: p.log, stopping: p.running.Done(),
-		maxReads: int64(s.MaxReads),
+		maxReads: int64(s.MaxReads), counts: &p.calls,
 	}
 	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.running.Done()})
 	peerv1.RegisterCallsServer(p.grpc, calls)

@@ -14,6 +14,7 @@ import (
 func (t *raftTransport) deliver(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
+		t.appendsReceived.Add(1)
 		capCommitIndex(req)
 		t.skipCompacted(req)
 	case *raft.RequestVoteRequest:

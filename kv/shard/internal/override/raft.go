@@ -135,6 +135,9 @@ func Start(cfg Config) (_ *Raft, err error) {
 	return &Raft{Raft: lib, cfg: &cfg, guard: g, transport: t, prober: transport.NewProber(t.conns)}, nil
 }
 
+// AppendsReceived returns the number of AppendEntries requests that the instance has received, except heartbeats.
+func (r *Raft) AppendsReceived() uint64 { return r.transport.appendsReceived.Load() }
+
 // Close shuts the instance down and waits for its goroutines.
 func (r *Raft) Close() {
 	r.guard.release()

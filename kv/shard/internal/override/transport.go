@@ -28,6 +28,7 @@ type raftTransport struct {
 	raft              atomic.Pointer[raft.Raft] // set before any message can arrive
 	heartbeatHandler  func(raft.RPC)            // Raft's heartbeat fast path, which bypasses its main goroutine
 	failedTimeoutNows atomic.Uint64
+	appendsReceived   atomic.Uint64
 
 	mu        sync.Mutex // guards the followers map; blocks spawn during Close
 	followers map[raft.ServerAddress]*follower
