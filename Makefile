@@ -206,15 +206,14 @@ tour: build ## Run the commands in the README and the guides
 ##@ Speed
 
 BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
-BENCH_RUNS = replicated six-nodes app write batch large variants sql cache cache-cold
-BENCH_ROWS ?= $(BENCH_RUNS) trickle clients
+BENCH_RUNS = replicated app write batch large variants sql cache cache-cold
+BENCH_ROWS ?= $(BENCH_RUNS) scale-out trickle clients
 
 .PHONY: bench bench-trickle bench-baseline bench-app-baseline $(BENCH_RUNS:%=bench-%)
 bench: ## Run most bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
 	for row in $(BENCH_ROWS); do $(MAKE) bench-$$row || exit; done
 
 bench-replicated: ARGS = --mix write --callers 64 --targets liana-replicated,liana-12-shards,postgres-replicated
-bench-six-nodes: ARGS = --mix write --callers 256 --targets liana-six-nodes,liana-replicated
 bench-app: ARGS = --mix app --callers 32 --cache-fill 5m --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
 bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
 bench-batch: ARGS = --mix write --callers 16 --batch 1000 --count 2000 --duration 10m --warmup 0s --targets liana,postgres
@@ -230,7 +229,10 @@ $(BENCH_RUNS:%=bench-%) bench-baseline bench-app-baseline: build
 	@.ci/deps
 	bin/lianabench run $(ARGS) --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
 
-.PHONY: bench-list bench-billion
+.PHONY: bench-scale-out bench-list bench-billion
+bench-scale-out: build
+	bin/lianabench scale-out --memory-mib 256 $(BENCH_FLAGS)
+
 bench-list: build
 	bin/lianabench list --baseline=$(BASELINE) --targets liana,liana+baseline --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
 

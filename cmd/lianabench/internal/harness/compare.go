@@ -116,7 +116,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	h.recordTiers(c)
 	for _, e := range c.Entries {
 		if e.Mix != nil && e.Mix.Name == "app" {
-			if err := e.verify(ctx); err != nil {
+			if err := e.Verify(ctx); err != nil {
 				return err
 			}
 		}

@@ -111,14 +111,14 @@ func TestVerifyDetectsUnknownWrites(t *testing.T) {
 		if _, err := measure.Run(ctx, measure.Load{Duration: time.Minute, Count: 1000}, e.Pool.Workers); err != nil {
 			return err
 		}
-		if err := e.verify(ctx); err != nil {
+		if err := e.Verify(ctx); err != nil {
 			return err
 		}
 		unknown := workload.Edge{Src: 999, Dst: mix.Totals()[0].ID}
 		if _, err := e.Pool.callers[0].session.AddEdge(ctx, unknown); err != nil {
 			return err
 		}
-		if err := e.verify(ctx); err == nil || !strings.Contains(err.Error(), "wrong data") {
+		if err := e.Verify(ctx); err == nil || !strings.Contains(err.Error(), "wrong data") {
 			t.Errorf("got %v, want an error about wrong data", err)
 		}
 		return nil

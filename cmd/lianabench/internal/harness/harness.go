@@ -111,6 +111,13 @@ func (h *Harness) StartCluster(ctx context.Context, shards int) (*target.Cluster
 	return s.Server.(*target.Cluster), nil
 }
 
+// ConfigureLiana gives a configuration file with the given contents to the Liana nodes that start later.
+func (h *Harness) ConfigureLiana(yaml string) error {
+	path := filepath.Join(h.Dir, "liana.yaml")
+	h.Config.Liana.Args = []string{"--config", path}
+	return os.WriteFile(path, []byte(yaml), 0o644)
+}
+
 // NewDir creates a data directory for a system.
 func (h *Harness) NewDir(name string) (string, error) {
 	h.dirCount++

@@ -22,10 +22,10 @@ type change struct {
 // verifiedPages is the number of users who wrote, and also of random users, whose pages are checked.
 const verifiedPages = 200
 
-// verify compares a sample of feed pages and list pages with the initial data and the acknowledged
+// Verify compares a sample of feed pages and list pages with the initial data and the acknowledged
 // writes of the "app" workload. It retries briefly, because concurrent calls of one user can lose a
 // session token.
-func (e *Entry) verify(ctx context.Context) error {
+func (e *Entry) Verify(ctx context.Context) error {
 	notes, deltas := e.Mix.InitialNotes(), map[workload.Edge]int{}
 	var ops []workload.Op
 	for _, c := range e.Pool.callers {

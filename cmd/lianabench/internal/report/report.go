@@ -21,6 +21,7 @@ type Report struct {
 	Loads    []Comparison    `json:"loads,omitempty"`
 	Lists    []ListCosts     `json:"lists,omitempty"`
 	Overload []OverloadPhase `json:"overload,omitempty"`
+	ScaleOut []ScaleOutRow   `json:"scale_out,omitempty"`
 	Systems  []System        `json:"systems,omitempty"`
 	Notes    []string        `json:"notes,omitempty"`
 }

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -88,11 +86,9 @@ func (c *capacityConfig) spareDisk() (int, error) {
 
 func (c *capacityConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	// The daily consistency check first runs after ten minutes, so it would disturb only the large sizes.
-	config := filepath.Join(h.Dir, "liana.yaml")
-	if err := os.WriteFile(config, []byte("cluster: {scrub_interval: 0s}\n"), 0o644); err != nil {
+	if err := h.ConfigureLiana("cluster: {scrub_interval: 0s}"); err != nil {
 		return err
 	}
-	c.Liana.Args = []string{"--config", config}
 	var steps []harness.Step
 	for _, n := range c.likes {
 		r := &scaleRun{h: h, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}

@@ -33,6 +33,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench import
   lianabench scale
   lianabench capacity
+  lianabench scale-out
   lianabench list
   lianabench cluster
   lianabench overload
@@ -45,7 +46,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 	}
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
-		newClientsCommand(), newListCommand(), newCapacityCommand())
+		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand())
 	return root
 }
 

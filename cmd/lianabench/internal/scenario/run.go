@@ -64,7 +64,6 @@ Targets:
   liana                one node, through the Go client
   liana-replicated     three nodes with three replicas
   liana-12-shards      the same with 12 shards
-  liana-six-nodes      six nodes with three replicas
   liana-gateway        one storage node behind a gateway
   liana-cached         the same with a Redis cache
   liana-unary          one node through plain unary gRPC
@@ -358,6 +357,7 @@ func (c *runConfig) fillCaches(ctx context.Context, h *harness.Harness, e *harne
 	var live atomic.Int64
 	defer h.Progress.Track("filling the caches of "+e.Label, &live, int64(calls*len(servers)))()
 	load := measure.Load{Duration: c.cacheFill, Count: int64(calls), Progress: &live}
+	var shares []float64
 	for _, s := range servers {
 		pool, err := harness.NewPool(ctx, s, sweep, e.Callers, 0, 0)
 		if err != nil {
@@ -370,8 +370,9 @@ func (c *runConfig) fillCaches(ctx context.Context, h *harness.Harness, e *harne
 		if r.Calls < int64(calls) {
 			h.Notef("%s got only %d of the %d calls that fill its cache; raise --cache-fill.", s.Name(), r.Calls, calls)
 		}
-		h.Record(s.Name()+": users read to fill the cache", "%", min(100, 100*float64(r.Calls)/float64(e.Mix.Users)))
+		shares = append(shares, min(100, 100*float64(r.Calls)/float64(e.Mix.Users)))
 	}
+	h.Record(e.System.Name()+": users read to fill the cache", "%", shares...)
 	return nil
 }
 

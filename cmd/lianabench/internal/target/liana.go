@@ -127,11 +127,15 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 func (s *lianaServer) dataDir() string { return filepath.Join(s.dir, "data") }
 
 func (s *lianaServer) connect() error {
-	s.disconnect()
-	clients := 1
 	if s.opts.Unary {
-		clients = 4 // Without multiplexing, one connection limits the throughput.
+		return s.SetClients(4) // Without multiplexing, one connection limits the throughput.
 	}
+	return s.SetClients(1)
+}
+
+// SetClients replaces the clients among which new sessions are divided. Existing sessions become unusable.
+func (s *lianaServer) SetClients(clients int) error {
+	s.disconnect()
 	for range clients {
 		conn, err := client.New(client.Config{
 			Addrs: strings.Split(s.addr, ","), FailFast: true, DisableRetries: s.opts.DisableRetries,

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -29,6 +31,32 @@ func StorageNodes(s Server) (nodes []Server) {
 // CPUProfile profiles a Liana node for the duration d, in whole seconds and at least one.
 func CPUProfile(ctx context.Context, node Server, d time.Duration) ([]byte, error) {
 	return node.(*lianaServer).get(ctx, fmt.Sprintf("/debug/pprof/profile?seconds=%d", max(d/time.Second, 1)))
+}
+
+// SumMetrics returns, for each prefix, the sum of a Liana node's series that start with it. A prefix that
+// matches no series is an error, so a renamed metric cannot be reported as 0.
+func SumMetrics(ctx context.Context, node Server, prefixes []string) ([]float64, error) {
+	text, err := node.(*lianaServer).metrics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sums := make([]float64, len(prefixes))
+	for i, prefix := range prefixes {
+		if !strings.Contains(text, "\n"+prefix) {
+			return nil, fmt.Errorf("%s does not report the metric %s", node.Name(), prefix)
+		}
+		for line := range strings.SplitSeq(text, "\n") {
+			if !strings.HasPrefix(line, prefix) {
+				continue
+			}
+			value, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)
+			if err != nil {
+				return nil, fmt.Errorf("metric %s of %s: %w", prefix, node.Name(), err)
+			}
+			sums[i] += value
+		}
+	}
+	return sums, nil
 }
 
 func (s *lianaServer) metrics(ctx context.Context) (string, error) {

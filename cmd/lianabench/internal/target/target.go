@@ -111,7 +111,7 @@ type Options struct {
 // Names returns the system names that Start accepts.
 func Names() []string {
 	return []string{
-		"liana", "liana-replicated", "liana-12-shards", "liana-six-nodes", "liana-gateway", "liana-cached",
+		"liana", "liana-replicated", "liana-12-shards", "liana-gateway", "liana-cached",
 		"liana-unary", "liana-uuid", "liana-labels", "liana-authors",
 		"postgres", "postgres-replicated", "mysql", "mysql-direct", "redis-fsync", "redis", "redis-bitmap",
 	}
@@ -158,8 +158,6 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 		fallthrough
 	case "liana-replicated":
 		s, err = StartCluster(ctx, name, dir, 3, o.Liana)
-	case "liana-six-nodes":
-		s, err = StartCluster(ctx, name, dir, 6, o.Liana)
 	case "liana-gateway", "liana-cached":
 		s, err = startTiers(ctx, name, dir, kind == "liana-cached", o.Liana)
 	case "redis-fsync", "redis", "redis-bitmap":

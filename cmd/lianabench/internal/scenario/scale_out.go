@@ -1,0 +1,185 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+)
+
+// scaleOutConfig holds the flags of the scale-out command.
+type scaleOutConfig struct {
+	harness.Config
+	nodes    []int
+	mixes    []string
+	loads    []string
+	likes    int
+	rounds   int
+	duration time.Duration
+}
+
+// controlNodes is the size of each cluster of the control.
+const controlNodes = 3
+
+// scaleOutLoads returns, by name, the numbers of callers and clients for a cluster of the given size.
+func scaleOutLoads(nodes int) map[string]concurrency {
+	return map[string]concurrency{
+		"normal":  {callers: 32 * nodes, clients: nodes / controlNodes},
+		"heavy":   {callers: 128 * nodes, clients: nodes / controlNodes},
+		"clients": {callers: 32 * nodes, clients: 2 * nodes},
+		"lone":    {callers: 1, clients: 1},
+	}
+}
+
+type concurrency struct{ callers, clients int }
+
+func newScaleOutCommand() *cobra.Command {
+	var c scaleOutConfig
+	cmd := &cobra.Command{
+		Use:   "scale-out",
+		Short: "Estimate how much capacity more machines would add",
+		Long: `Run clusters of several sizes on this machine. Their nodes share its cores, so
+their throughput says nothing about more machines. Capacity is instead the inverse
+of the busiest node's CPU time per call.
+
+A cluster of N nodes alternates with a control: N/3 separate clusters of three
+nodes, which divide the data and the callers. Efficiency is the cluster's capacity
+divided by the control's, so 1 means linear growth. --shards does not apply to
+the control.
+
+Loads:
+  normal   32 callers per node, and one client per three nodes
+  heavy    128 callers per node
+  clients  32 callers and two clients per node
+  lone     one caller, for its latency; it has no control`,
+		Example: `  lianabench scale-out --memory-mib 256
+  lianabench scale-out --nodes 12 --shards 4 --mix app --loads normal`,
+	}
+	bind(cmd, &c.Config, nil, c.check, c.run)
+	f := cmd.Flags()
+	f.IntSliceVar(&c.nodes, "nodes", []int{3, 6, 12}, "cluster sizes, which must be multiples of 3")
+	f.StringSliceVar(&c.mixes, "mix", []string{"app", "write"}, "workload mixes: app, write or app,write")
+	f.StringSliceVar(&c.loads, "loads", []string{"normal", "heavy", "clients", "lone"}, "loads to apply")
+	f.IntVar(&c.likes, "likes", 240_000, "number of likes to bulk load first, 24 per user")
+	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each load")
+	f.DurationVar(&c.duration, "duration", 3*time.Second, "duration of each round")
+	return cmd
+}
+
+func (c *scaleOutConfig) check() error {
+	for _, n := range c.nodes {
+		if n < controlNodes || n > 48 || n%controlNodes != 0 {
+			return fmt.Errorf("--nodes: %d is not allowed (allowed: multiples of 3 up to 48)", n)
+		}
+	}
+	known := slices.Sorted(maps.Keys(scaleOutLoads(controlNodes)))
+	for _, name := range c.loads {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("--loads: unknown load %q (allowed: %v)", name, known)
+		}
+	}
+	for _, mix := range c.mixes {
+		if mix != "app" && mix != "write" {
+			return fmt.Errorf("--mix: unknown mix %q (allowed: app, write)", mix)
+		}
+	}
+	switch {
+	case len(c.nodes) == 0 || len(c.mixes) == 0 || len(c.loads) == 0:
+		return errors.New("--nodes, --mix and --loads must not be empty")
+	case slices.Contains(c.mixes[1:], "app"):
+		return errors.New("--mix: app checks the initial data, so put it first")
+	case c.likes < 4000 || c.likes > 100_000_000:
+		return fmt.Errorf("--likes: %d is out of range (allowed: 4000 to 100000000)", c.likes)
+	case c.duration <= 0 || c.rounds < 1:
+		return errors.New("--duration and --rounds must be positive")
+	}
+	return nil
+}
+
+func (c *scaleOutConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
+	// These settings shorten the start, and keep the daily consistency check out of the rounds.
+	if err := h.ConfigureLiana("cluster: {max_concurrent_moves: 16, scrub_interval: 0s}"); err != nil {
+		return err
+	}
+	var steps []harness.Step
+	for _, n := range c.nodes {
+		steps = append(steps, harness.Step{Name: fmt.Sprintf("%d nodes", n), Run: func(ctx context.Context) error {
+			return c.measureSize(ctx, h, ids, n)
+		}})
+	}
+	return h.RunSteps(ctx, steps)
+}
+
+// measureSize measures all mixes and loads on a cluster of the given size and on its control.
+func (c *scaleOutConfig) measureSize(ctx context.Context, h *harness.Harness, ids workload.IDs, nodes int) error {
+	groups := []*clusterGroup{{clusters: 1, nodes: nodes, shards: c.Liana.Shards}}
+	if nodes > controlNodes {
+		groups = append(groups, &clusterGroup{clusters: nodes / controlNodes, nodes: controlNodes})
+	}
+	for i, name := range c.mixes {
+		for _, g := range groups {
+			likes := c.likes / g.clusters
+			var err error
+			g.mix, err = workload.NewMix(name, c.Seed, likes/workload.LikesPerUser, likes/2, ids)
+			if err == nil && i == 0 {
+				err = g.start(ctx, h)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		for _, load := range c.loads {
+			if err := c.measureLoad(ctx, h, groups, load); err != nil {
+				return fmt.Errorf("%s with the %s load: %w", name, load, err)
+			}
+		}
+	}
+	return nil
+}
+
+// measureLoad alternates between the groups, of which the second is the optional control. It reports a row for each.
+func (c *scaleOutConfig) measureLoad(
+	ctx context.Context, h *harness.Harness, groups []*clusterGroup, load string,
+) error {
+	if load == "lone" {
+		groups = groups[:1]
+	}
+	var runs []*groupRun
+	for _, g := range groups {
+		r := &groupRun{group: g, events: map[string]float64{}}
+		defer r.close()
+		if err := r.prepare(ctx, scaleOutLoads(g.nodes)[load], c.duration); err != nil {
+			return err
+		}
+		runs = append(runs, r)
+	}
+	for round := range c.rounds {
+		for _, r := range runs {
+			if err := r.runRound(ctx, c.duration); err != nil {
+				return err
+			}
+			h.Progress.Logf("%s · %s · %v · round %d/%d: %s µs per call on the busiest node",
+				r.group.mix.Name, load, r.group, round+1, c.rounds, report.Number(r.busiestCPU[round]))
+		}
+	}
+	for i, r := range runs {
+		if err := r.verify(ctx); err != nil {
+			return err
+		}
+		row := r.row(load)
+		if i == 0 && len(runs) > 1 {
+			row.Efficiency = new(measure.RatioOf(runs[1].busiestCPU, r.busiestCPU))
+		}
+		h.Report.ScaleOut = append(h.Report.ScaleOut, row)
+	}
+	return nil
+}

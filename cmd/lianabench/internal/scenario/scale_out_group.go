@@ -1,0 +1,253 @@
+package scenario
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/kv/wait"
+)
+
+// A clusterGroup is a set of equal, independent clusters that receive their load at the same time.
+type clusterGroup struct {
+	clusters int
+	nodes    int // per cluster
+	shards   int // 0 selects the lianad default
+	mix      *workload.Mix
+	systems  []*harness.System
+	loads    uint64 // number of loads that have started
+}
+
+func (g *clusterGroup) String() string { return fmt.Sprintf("%dx%d-nodes", g.clusters, g.nodes) }
+
+// start starts the clusters with the initial data of g.mix.
+func (g *clusterGroup) start(ctx context.Context, h *harness.Harness) error {
+	options := h.Config.Liana
+	options.Shards = g.shards
+	for i := range g.clusters {
+		name := fmt.Sprintf("%v-%c", g, 'a'+i)
+		dir, err := h.NewDir(name)
+		if err != nil {
+			return err
+		}
+		h.Progress.Logf("starting %s", name)
+		cluster, err := target.StartCluster(ctx, name, dir, g.nodes, options)
+		if err != nil {
+			return err
+		}
+		s := h.Register(cluster, dir)
+		g.systems = append(g.systems, s)
+		if _, err := h.Load(ctx, s, datasetOf(g.mix)); err != nil {
+			return err
+		}
+		if g.mix.Name != "app" {
+			continue
+		}
+		sweep := runConfig{cacheFill: 5 * time.Minute}
+		e := &harness.Entry{Label: name, System: s, Mix: g.mix, Callers: 64}
+		if err := sweep.fillCaches(ctx, h, e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *clusterGroup) pids() (pids []int) {
+	for _, s := range g.systems {
+		pids = append(pids, s.PIDs()...)
+	}
+	return pids
+}
+
+// cpuDuring returns the CPU seconds that each node has used while f ran, and the seconds that have passed.
+func (g *clusterGroup) cpuDuring(f func() error) (used []float64, seconds float64, err error) {
+	start := time.Now()
+	pids := g.pids()
+	used = make([]float64, len(pids))
+	for i, pid := range pids {
+		used[i] = -measure.UsageOf(pid).CPU.Seconds()
+	}
+	err = f()
+	seconds = time.Since(start).Seconds()
+	for i, pid := range pids {
+		used[i] += measure.UsageOf(pid).CPU.Seconds()
+	}
+	return used, seconds, err
+}
+
+// idleCores returns the cores that each node uses without load. It takes the median of three samples,
+// because one of them may include a garbage collection.
+func (g *clusterGroup) idleCores(ctx context.Context, d time.Duration) (cores []float64, _ error) {
+	const samples = 3
+	byNode := make([][]float64, g.clusters*g.nodes)
+	for range samples {
+		used, seconds, err := g.cpuDuring(func() error { return wait.Sleep(ctx, d/samples) })
+		if err != nil {
+			return nil, err
+		}
+		for i := range used {
+			byNode[i] = append(byNode[i], used[i]/seconds)
+		}
+	}
+	for _, values := range byNode {
+		cores = append(cores, measure.SpreadOf(values).Median)
+	}
+	return cores, nil
+}
+
+// addEvents adds the nodes' event counts, multiplied by sign, to totals.
+func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64, sign float64) error {
+	names := map[string]string{
+		"liana_shard_commit_seconds_count":        "entries",
+		"liana_shard_appends_received_total":      "appends",
+		"liana_store_syncs_total":                 "syncs",
+		`liana_peer_calls_total{kind="read"}`:     "peer reads",
+		`liana_peer_calls_total{kind="write"}`:    "peer writes",
+		`liana_peer_calls_total{kind="delivery"}`: "deliveries",
+	}
+	metrics := slices.Sorted(maps.Keys(names))
+	for _, s := range g.systems {
+		for _, node := range target.StorageNodes(s.Server) {
+			values, err := target.SumMetrics(ctx, node, metrics)
+			if err != nil {
+				return err
+			}
+			for i, metric := range metrics {
+				totals[names[metric]] += sign * values[i]
+			}
+		}
+	}
+	totals["write syscalls"] += sign * float64(measure.UsageOf(g.pids()...).WriteCalls)
+	return nil
+}
+
+// A groupRun holds the rounds of one load on a clusterGroup.
+type groupRun struct {
+	group   *clusterGroup
+	pools   []*harness.Pool // one for each cluster
+	workers []measure.Worker
+	idle    []float64 // cores of each node
+
+	total                measure.Result
+	totalCPU, busiestCPU []float64 // microseconds per call in each round
+	events               map[string]float64
+}
+
+// prepare connects the callers, measures the idle nodes and then warms up for the duration d.
+func (r *groupRun) prepare(ctx context.Context, c concurrency, d time.Duration) (err error) {
+	g := r.group
+	g.loads++
+	for _, s := range g.systems {
+		cluster := s.Server.(*target.Cluster)
+		if err := cluster.Prepare(ctx); err != nil {
+			return err
+		}
+		if err := cluster.SetClients(c.clients); err != nil {
+			return err
+		}
+		pool, err := harness.NewPool(ctx, s, g.mix, c.callers, 0, g.loads)
+		if err != nil {
+			return err
+		}
+		r.pools = append(r.pools, pool)
+		r.workers = append(r.workers, pool.Workers...)
+	}
+	r.idle, err = g.idleCores(ctx, d/2)
+	if err != nil {
+		return err
+	}
+	_, err = r.apply(ctx, d)
+	return err
+}
+
+func (r *groupRun) close() {
+	for _, p := range r.pools {
+		_ = p.Close() // An error here does not affect the results.
+	}
+}
+
+// apply runs the callers, and waits for the background work that they cause. Any failed call is an error.
+func (r *groupRun) apply(ctx context.Context, d time.Duration) (*measure.Result, error) {
+	result, err := measure.Run(ctx, measure.Load{Duration: d}, r.workers)
+	if err != nil {
+		return nil, err
+	}
+	if result.Errors > 0 {
+		return nil, fmt.Errorf("%d calls to %v failed; first error: %w", result.Errors, r.group, result.FirstError)
+	}
+	if !measure.WaitIdle(r.group.pids(), harness.IdleTimeout) {
+		return nil, fmt.Errorf("%v was still busy %v after its load", r.group, harness.IdleTimeout)
+	}
+	return result, nil
+}
+
+func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
+	g := r.group
+	if err := g.addEvents(ctx, r.events, -1); err != nil {
+		return err
+	}
+	var result *measure.Result
+	used, seconds, err := g.cpuDuring(func() (err error) {
+		result, err = r.apply(ctx, d)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for i := range used {
+		used[i] = (used[i] - r.idle[i]*seconds) * 1e6 / float64(max(result.Issued, 1))
+	}
+	total, busiest := sumAndBusiest(used, g.nodes)
+	r.totalCPU = append(r.totalCPU, total)
+	r.busiestCPU = append(r.busiestCPU, busiest)
+	r.total.Merge(result)
+	return g.addEvents(ctx, r.events, 1)
+}
+
+// sumAndBusiest returns the sum of the nodes' costs, and the mean of each cluster's highest one. The highest
+// cost overall would make a control look worse than it is, because its clusters get unequal shares of the calls.
+func sumAndBusiest(costs []float64, clusterNodes int) (sum, busiest float64) {
+	for _, cost := range costs {
+		sum += cost
+	}
+	for cluster := range slices.Chunk(costs, clusterNodes) {
+		busiest += slices.Max(cluster)
+	}
+	return sum, busiest / float64(len(costs)/clusterNodes)
+}
+
+// verify checks pages after the first load of app. The callers of later loads do not know all earlier writes.
+func (r *groupRun) verify(ctx context.Context) error {
+	g := r.group
+	if g.mix.Name != "app" || g.loads > 1 {
+		return nil
+	}
+	for i, pool := range r.pools {
+		e := harness.Entry{Label: g.systems[i].Name(), Mix: g.mix, Pool: pool}
+		if err := e.Verify(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *groupRun) row(load string) report.ScaleOutRow {
+	perCall := map[string]float64{}
+	for name, n := range r.events { // any order: the names are distinct
+		perCall[name] = n / float64(max(r.total.Issued, 1))
+	}
+	latency := r.total.All()
+	return report.ScaleOutRow{
+		Mix: r.group.mix.Name, Load: load, Clusters: r.group.clusters, Nodes: r.group.nodes,
+		TotalCPU: measure.SpreadOf(r.totalCPU), BusiestCPU: measure.SpreadOf(r.busiestCPU),
+		Rate: float64(r.total.Calls) / r.total.Elapsed.Seconds(),
+		P50:  measure.Micros(latency, 50), P99: measure.Micros(latency, 99), Events: perCall,
+	}
+}
