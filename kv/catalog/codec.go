@@ -107,7 +107,7 @@ func NodeFromProto(p *catalogv1.Node) Node {
 func (s Shard) proto() *catalogv1.Shard {
 	p := &catalogv1.Shard{
 		Id: s.ID, First: uint32(s.First), Last: uint32(s.Last), Replicas: convert(s.Replicas, Replica.proto),
-		Version: s.Version, Changed: s.Changed,
+		Version: s.Version, Changed: s.Changed, ReadReplicas: s.ReadReplicas,
 	}
 	if v := s.Moving; v != nil {
 		p.Moving = &catalogv1.Move{From: v.From, To: v.To, Id: v.ID, Next: v.Next}
@@ -122,6 +122,7 @@ func shardFromProto(p *catalogv1.Shard) Shard {
 	s := Shard{
 		ID: p.Id, First: slotFromProto(p.First), Last: slotFromProto(p.Last),
 		Replicas: convert(p.Replicas, replicaFromProto), Version: p.Version, Changed: p.Changed,
+		ReadReplicas: p.ReadReplicas,
 	}
 	if v := p.Moving; v != nil {
 		s.Moving = &Move{From: v.From, To: v.To, ID: v.Id, Next: v.Next}

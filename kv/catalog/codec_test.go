@@ -125,6 +125,7 @@ func goldenEdits() []Edit {
 		&catalogv1.SetKeys{Text: []byte("hashes")},
 		&catalogv1.RecordBackup{Time: 1_797_487_262},
 		&catalogv1.DeleteGateway{Id: "g"},
+		&catalogv1.SetReadReplicas{Shard: 1, Nodes: []string{"b", "d"}},
 	}
 }
 

@@ -190,6 +190,9 @@ func (w *state) editShard(edit shardEdit) (change, error) {
 		}
 		s.Replicas = convert(e.Replicas, replicaFromProto)
 		return w.shardChange(s)
+	case *catalogv1.SetReadReplicas:
+		s.ReadReplicas = e.Nodes
+		return w.shardChange(s)
 	case *catalogv1.SetReplicaID:
 		return w.setReplicaID(s, e)
 	case *catalogv1.StartMove:
@@ -207,8 +210,13 @@ func (w *state) editShard(edit shardEdit) (change, error) {
 	panic(fmt.Sprintf("bug: no evaluation for %T", edit))
 }
 
-// shardChange validates the modified shard s and returns a change that stores it.
+// shardChange validates the modified shard s and returns a change that stores it. A voter takes the
+// place of a read replica on the same node.
 func (w *state) shardChange(s Shard) (change, error) {
+	s.ReadReplicas = slices.DeleteFunc(slices.Clone(s.ReadReplicas), s.HasVoter)
+	if len(s.ReadReplicas) == 0 {
+		s.ReadReplicas = nil // A decoded shard has nil, and the comparison below must not depend on a restart.
+	}
 	if err := w.m.validatePlacement(&s); err != nil {
 		return nil, rejectf("%w", err)
 	}

@@ -127,10 +127,13 @@ func (m *Map) LowestLevel() uint32 {
 type Shard struct {
 	ID          uint32
 	First, Last uint16
-	// Replicas lists the shard's replicas. A replica move changes the list only when the move
+	// Replicas lists the shard's voters. A replica move changes the list only when the move
 	// finishes. The first replica is the default leader.
 	Replicas []Replica
-	Moving   *Move
+	// ReadReplicas lists the nodes that should have a non-voting replica, in ascending order. Such a
+	// replica may still be catching up. A node leaves the list when a voter starts to move to it.
+	ReadReplicas []string
+	Moving       *Move
 	// Splitting is the split in progress, if any. The shard keeps all its slots until the split finishes.
 	Splitting *Split
 	// Version counts the splits that produced this slot range. If two Shard values claim the same slot,
@@ -253,6 +256,15 @@ func (m *Map) ShardOf(slot uint16) *Shard {
 // ReplicaIndex returns the index of a node in s.Replicas, or -1.
 func (s *Shard) ReplicaIndex(node string) int {
 	return slices.IndexFunc(s.Replicas, func(r Replica) bool { return r.Node == node })
+}
+
+// HasVoter reports whether a node has a voter of the shard, or is the target of its move.
+func (s *Shard) HasVoter(node string) bool { return s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) }
+
+// HasReadReplica reports whether a node is in s.ReadReplicas.
+func (s *Shard) HasReadReplica(node string) bool {
+	_, found := slices.BinarySearch(s.ReadReplicas, node)
+	return found
 }
 
 // SlotRange returns the inclusive slot range of shard i in a new cluster of n shards.

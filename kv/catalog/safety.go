@@ -149,18 +149,23 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 	return checkCapacity(m, node, status, "removed")
 }
 
-// shardsOn returns the shards that have a replica on a node or are moving one there.
+// shardsOn returns the shards that have a replica of any kind on a node or are moving one there.
 func shardsOn(m *Map, node string) []*Shard {
 	var shards []*Shard
 	for i := range m.Shards {
-		if s := &m.Shards[i]; s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
+		if s := &m.Shards[i]; s.HasVoter(node) || s.HasReadReplica(node) {
 			shards = append(shards, s)
 		}
 	}
-	if s := &m.Catalog; s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
+	if s := &m.Catalog; s.HasVoter(node) {
 		shards = append(shards, s)
 	}
 	return shards
+}
+
+// votersOn is like shardsOn, but ignores read replicas, which need no replacement.
+func votersOn(m *Map, node string) []*Shard {
+	return slices.DeleteFunc(shardsOn(m, node), func(s *Shard) bool { return s.HasReadReplica(node) })
 }
 
 // checkCapacity returns an error if removing the given node would leave too few storage nodes.
@@ -175,7 +180,7 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 		}
 	}
 	replicas := 0
-	for _, s := range shardsOn(m, node) {
+	for _, s := range votersOn(m, node) {
 		replicas = max(replicas, min(len(s.Replicas), m.Replication))
 	}
 	if eligible >= replicas {
@@ -187,11 +192,11 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 		ErrRejected, node, action, replicas, eligible, restart, max(1, eligible-(eligible+1)%2))
 }
 
-// checkQuorums returns an error if any shard with a replica on the node lacks quorum. If removing
+// checkQuorums returns an error if any shard with a voter on the node lacks quorum. If removing
 // is true, that replica does not count toward the quorum.
 func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) error {
 	var lost []*Shard
-	for _, s := range shardsOn(m, node) {
+	for _, s := range votersOn(m, node) {
 		live := reachableReplicas(s, status)
 		if removing && s.ReplicaIndex(node) >= 0 && status.isReachable(node) {
 			live--

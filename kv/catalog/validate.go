@@ -140,6 +140,9 @@ func (m *Map) validatePlacement(s *Shard) error {
 	if err := m.validateReplicas(s.ID, s.Replicas); err != nil {
 		return err
 	}
+	if err := m.validateReadReplicas(s); err != nil {
+		return err
+	}
 	if s.Moving == nil {
 		return nil
 	}
@@ -158,6 +161,23 @@ func (m *Map) validateReplicas(shard uint32, replicas []Replica) error {
 			if other.Node == r.Node {
 				return fmt.Errorf("%s has two replicas on node %s", ShardName(shard), r.Node)
 			}
+		}
+	}
+	return nil
+}
+
+func (m *Map) validateReadReplicas(s *Shard) error {
+	for i, node := range s.ReadReplicas {
+		switch {
+		case s.ID == CatalogShard:
+			return errors.New("the catalog cannot have read replicas")
+		case i > 0 && s.ReadReplicas[i-1] >= node:
+			return fmt.Errorf("the read replicas of %s are not in ascending order", ShardName(s.ID))
+		case s.HasVoter(node):
+			return fmt.Errorf("%s has both a voter and a read replica on node %s", ShardName(s.ID), node)
+		}
+		if err := m.validateReplicaNode(s.ID, node, ""); err != nil {
+			return err
 		}
 	}
 	return nil

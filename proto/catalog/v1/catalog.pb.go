@@ -310,6 +310,7 @@ type Shard struct {
 	Splitting     *Split                 `protobuf:"bytes,6,opt,name=splitting,proto3" json:"splitting,omitempty"`
 	Version       uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	Changed       uint64                 `protobuf:"varint,8,opt,name=changed,proto3" json:"changed,omitempty"`
+	ReadReplicas  []string               `protobuf:"bytes,9,rep,name=read_replicas,json=readReplicas,proto3" json:"read_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -398,6 +399,13 @@ func (x *Shard) GetChanged() uint64 {
 		return x.Changed
 	}
 	return 0
+}
+
+func (x *Shard) GetReadReplicas() []string {
+	if x != nil {
+		return x.ReadReplicas
+	}
+	return nil
 }
 
 type Replica struct {
@@ -651,6 +659,7 @@ type Command struct {
 	//	*Command_SetReplicationFactor
 	//	*Command_RaiseFeatureLevel
 	//	*Command_RecordBackup
+	//	*Command_SetReadReplicas
 	Edit          isCommand_Edit `protobuf_oneof:"edit"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -853,6 +862,15 @@ func (x *Command) GetRecordBackup() *RecordBackup {
 	return nil
 }
 
+func (x *Command) GetSetReadReplicas() *SetReadReplicas {
+	if x != nil {
+		if x, ok := x.Edit.(*Command_SetReadReplicas); ok {
+			return x.SetReadReplicas
+		}
+	}
+	return nil
+}
+
 type isCommand_Edit interface {
 	isCommand_Edit()
 }
@@ -925,6 +943,10 @@ type Command_RecordBackup struct {
 	RecordBackup *RecordBackup `protobuf:"bytes,18,opt,name=record_backup,json=recordBackup,proto3,oneof"`
 }
 
+type Command_SetReadReplicas struct {
+	SetReadReplicas *SetReadReplicas `protobuf:"bytes,19,opt,name=set_read_replicas,json=setReadReplicas,proto3,oneof"`
+}
+
 func (*Command_InitializeCluster) isCommand_Edit() {}
 
 func (*Command_FastForwardMap) isCommand_Edit() {}
@@ -958,6 +980,8 @@ func (*Command_SetReplicationFactor) isCommand_Edit() {}
 func (*Command_RaiseFeatureLevel) isCommand_Edit() {}
 
 func (*Command_RecordBackup) isCommand_Edit() {}
+
+func (*Command_SetReadReplicas) isCommand_Edit() {}
 
 // Initialize installs the first map of a new cluster. Repeating it has no effect, and it is
 // rejected if the catalog already belongs to a different cluster.
@@ -1257,6 +1281,60 @@ func (x *SetReplicas) GetReplicas() []*Replica {
 	return nil
 }
 
+// SetReadReplicas overwrites the list of nodes that have a read replica of a data shard.
+type SetReadReplicas struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// The IDs of storage nodes, in ascending order. Nodes that have or are getting a voter are ignored.
+	Nodes         []string `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetReadReplicas) Reset() {
+	*x = SetReadReplicas{}
+	mi := &file_catalog_v1_catalog_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetReadReplicas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetReadReplicas) ProtoMessage() {}
+
+func (x *SetReadReplicas) ProtoReflect() protoreflect.Message {
+	mi := &file_catalog_v1_catalog_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetReadReplicas.ProtoReflect.Descriptor instead.
+func (*SetReadReplicas) Descriptor() ([]byte, []int) {
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SetReadReplicas) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *SetReadReplicas) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
 // SetReplicaID records the ID of a newly created replica.
 type SetReplicaID struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1269,7 +1347,7 @@ type SetReplicaID struct {
 
 func (x *SetReplicaID) Reset() {
 	*x = SetReplicaID{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[14]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1359,7 @@ func (x *SetReplicaID) String() string {
 func (*SetReplicaID) ProtoMessage() {}
 
 func (x *SetReplicaID) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[14]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1372,7 @@ func (x *SetReplicaID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaID.ProtoReflect.Descriptor instead.
 func (*SetReplicaID) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{14}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SetReplicaID) GetShard() uint32 {
@@ -1332,7 +1410,7 @@ type StartMove struct {
 
 func (x *StartMove) Reset() {
 	*x = StartMove{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[15]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1422,7 @@ func (x *StartMove) String() string {
 func (*StartMove) ProtoMessage() {}
 
 func (x *StartMove) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[15]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1435,7 @@ func (x *StartMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMove.ProtoReflect.Descriptor instead.
 func (*StartMove) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{15}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StartMove) GetShard() uint32 {
@@ -1398,7 +1476,7 @@ type FinishMove struct {
 
 func (x *FinishMove) Reset() {
 	*x = FinishMove{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[16]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1410,7 +1488,7 @@ func (x *FinishMove) String() string {
 func (*FinishMove) ProtoMessage() {}
 
 func (x *FinishMove) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[16]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1423,7 +1501,7 @@ func (x *FinishMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishMove.ProtoReflect.Descriptor instead.
 func (*FinishMove) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{16}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FinishMove) GetShard() uint32 {
@@ -1443,7 +1521,7 @@ type CancelMove struct {
 
 func (x *CancelMove) Reset() {
 	*x = CancelMove{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[17]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1455,7 +1533,7 @@ func (x *CancelMove) String() string {
 func (*CancelMove) ProtoMessage() {}
 
 func (x *CancelMove) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[17]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1468,7 +1546,7 @@ func (x *CancelMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMove.ProtoReflect.Descriptor instead.
 func (*CancelMove) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{17}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CancelMove) GetShard() uint32 {
@@ -1492,7 +1570,7 @@ type StartSplit struct {
 
 func (x *StartSplit) Reset() {
 	*x = StartSplit{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[18]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1582,7 @@ func (x *StartSplit) String() string {
 func (*StartSplit) ProtoMessage() {}
 
 func (x *StartSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[18]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1595,7 @@ func (x *StartSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartSplit.ProtoReflect.Descriptor instead.
 func (*StartSplit) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{18}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StartSplit) GetShard() uint32 {
@@ -1555,7 +1633,7 @@ type FinishSplit struct {
 
 func (x *FinishSplit) Reset() {
 	*x = FinishSplit{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[19]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1645,7 @@ func (x *FinishSplit) String() string {
 func (*FinishSplit) ProtoMessage() {}
 
 func (x *FinishSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[19]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1658,7 @@ func (x *FinishSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSplit.ProtoReflect.Descriptor instead.
 func (*FinishSplit) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{19}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FinishSplit) GetShard() uint32 {
@@ -1615,7 +1693,7 @@ type SetSchema struct {
 
 func (x *SetSchema) Reset() {
 	*x = SetSchema{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[20]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1705,7 @@ func (x *SetSchema) String() string {
 func (*SetSchema) ProtoMessage() {}
 
 func (x *SetSchema) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[20]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1718,7 @@ func (x *SetSchema) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSchema.ProtoReflect.Descriptor instead.
 func (*SetSchema) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{20}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetSchema) GetText() []byte {
@@ -1660,7 +1738,7 @@ type SetKeys struct {
 
 func (x *SetKeys) Reset() {
 	*x = SetKeys{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[21]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1672,7 +1750,7 @@ func (x *SetKeys) String() string {
 func (*SetKeys) ProtoMessage() {}
 
 func (x *SetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[21]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1685,7 +1763,7 @@ func (x *SetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetKeys.ProtoReflect.Descriptor instead.
 func (*SetKeys) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{21}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetKeys) GetText() []byte {
@@ -1706,7 +1784,7 @@ type SetReplication struct {
 
 func (x *SetReplication) Reset() {
 	*x = SetReplication{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[22]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1718,7 +1796,7 @@ func (x *SetReplication) String() string {
 func (*SetReplication) ProtoMessage() {}
 
 func (x *SetReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[22]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1731,7 +1809,7 @@ func (x *SetReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplication.ProtoReflect.Descriptor instead.
 func (*SetReplication) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{22}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetReplication) GetReplicas() int64 {
@@ -1752,7 +1830,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[23]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1764,7 +1842,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[23]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1777,7 +1855,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{23}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -1801,7 +1879,7 @@ type RecordBackup struct {
 
 func (x *RecordBackup) Reset() {
 	*x = RecordBackup{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1891,7 @@ func (x *RecordBackup) String() string {
 func (*RecordBackup) ProtoMessage() {}
 
 func (x *RecordBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1904,7 @@ func (x *RecordBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackup.ProtoReflect.Descriptor instead.
 func (*RecordBackup) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{24}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RecordBackup) GetTime() int64 {
@@ -1878,7 +1956,7 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x05state\x18\x06 \x01(\rR\x05state\x12\x12\n" +
 	"\x04zone\x18\a \x01(\tR\x04zone\x12\x14\n" +
 	"\x05level\x18\b \x01(\rR\x05level\x12\x18\n" +
-	"\achanged\x18\t \x01(\x04R\achanged\"\x81\x02\n" +
+	"\achanged\x18\t \x01(\x04R\achanged\"\xa6\x02\n" +
 	"\x05Shard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\rR\x05first\x12\x12\n" +
@@ -1887,7 +1965,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x06moving\x18\x05 \x01(\v2\x10.catalog.v1.MoveR\x06moving\x12/\n" +
 	"\tsplitting\x18\x06 \x01(\v2\x11.catalog.v1.SplitR\tsplitting\x12\x18\n" +
 	"\aversion\x18\a \x01(\rR\aversion\x12\x18\n" +
-	"\achanged\x18\b \x01(\x04R\achanged\"-\n" +
+	"\achanged\x18\b \x01(\x04R\achanged\x12#\n" +
+	"\rread_replicas\x18\t \x03(\tR\freadReplicas\"-\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"N\n" +
@@ -1901,7 +1980,7 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x03new\x18\x02 \x01(\rR\x03new\"@\n" +
 	"\x05Delta\x12\x12\n" +
 	"\x04base\x18\x01 \x01(\x04R\x04base\x12#\n" +
-	"\x04part\x18\x02 \x01(\v2\x0f.catalog.v1.MapR\x04part\"\x8e\t\n" +
+	"\x04part\x18\x02 \x01(\v2\x0f.catalog.v1.MapR\x04part\"\xd9\t\n" +
 	"\aCommand\x12)\n" +
 	"\x10expected_version\x18\x01 \x01(\x04R\x0fexpectedVersion\x12G\n" +
 	"\x12initialize_cluster\x18\x02 \x01(\v2\x16.catalog.v1.InitializeH\x00R\x11initializeCluster\x12C\n" +
@@ -1927,7 +2006,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"setApiKeys\x12R\n" +
 	"\x16set_replication_factor\x18\x10 \x01(\v2\x1a.catalog.v1.SetReplicationH\x00R\x14setReplicationFactor\x12H\n" +
 	"\x13raise_feature_level\x18\x11 \x01(\v2\x16.catalog.v1.RaiseLevelH\x00R\x11raiseFeatureLevel\x12?\n" +
-	"\rrecord_backup\x18\x12 \x01(\v2\x18.catalog.v1.RecordBackupH\x00R\frecordBackupB\x06\n" +
+	"\rrecord_backup\x18\x12 \x01(\v2\x18.catalog.v1.RecordBackupH\x00R\frecordBackup\x12I\n" +
+	"\x11set_read_replicas\x18\x13 \x01(\v2\x1b.catalog.v1.SetReadReplicasH\x00R\x0fsetReadReplicasB\x06\n" +
 	"\x04edit\"/\n" +
 	"\n" +
 	"Initialize\x12!\n" +
@@ -1943,7 +2023,10 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"T\n" +
 	"\vSetReplicas\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12/\n" +
-	"\breplicas\x18\x02 \x03(\v2\x13.catalog.v1.ReplicaR\breplicas\"H\n" +
+	"\breplicas\x18\x02 \x03(\v2\x13.catalog.v1.ReplicaR\breplicas\"=\n" +
+	"\x0fSetReadReplicas\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
+	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"H\n" +
 	"\fSetReplicaID\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x0e\n" +
@@ -1993,33 +2076,34 @@ func file_catalog_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_catalog_v1_catalog_proto_rawDescData
 }
 
-var file_catalog_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_catalog_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_catalog_v1_catalog_proto_goTypes = []any{
-	(*Map)(nil),            // 0: catalog.v1.Map
-	(*Node)(nil),           // 1: catalog.v1.Node
-	(*Shard)(nil),          // 2: catalog.v1.Shard
-	(*Replica)(nil),        // 3: catalog.v1.Replica
-	(*Move)(nil),           // 4: catalog.v1.Move
-	(*Split)(nil),          // 5: catalog.v1.Split
-	(*Delta)(nil),          // 6: catalog.v1.Delta
-	(*Command)(nil),        // 7: catalog.v1.Command
-	(*Initialize)(nil),     // 8: catalog.v1.Initialize
-	(*FastForward)(nil),    // 9: catalog.v1.FastForward
-	(*RegisterNode)(nil),   // 10: catalog.v1.RegisterNode
-	(*SetNodeState)(nil),   // 11: catalog.v1.SetNodeState
-	(*DeleteGateway)(nil),  // 12: catalog.v1.DeleteGateway
-	(*SetReplicas)(nil),    // 13: catalog.v1.SetReplicas
-	(*SetReplicaID)(nil),   // 14: catalog.v1.SetReplicaID
-	(*StartMove)(nil),      // 15: catalog.v1.StartMove
-	(*FinishMove)(nil),     // 16: catalog.v1.FinishMove
-	(*CancelMove)(nil),     // 17: catalog.v1.CancelMove
-	(*StartSplit)(nil),     // 18: catalog.v1.StartSplit
-	(*FinishSplit)(nil),    // 19: catalog.v1.FinishSplit
-	(*SetSchema)(nil),      // 20: catalog.v1.SetSchema
-	(*SetKeys)(nil),        // 21: catalog.v1.SetKeys
-	(*SetReplication)(nil), // 22: catalog.v1.SetReplication
-	(*RaiseLevel)(nil),     // 23: catalog.v1.RaiseLevel
-	(*RecordBackup)(nil),   // 24: catalog.v1.RecordBackup
+	(*Map)(nil),             // 0: catalog.v1.Map
+	(*Node)(nil),            // 1: catalog.v1.Node
+	(*Shard)(nil),           // 2: catalog.v1.Shard
+	(*Replica)(nil),         // 3: catalog.v1.Replica
+	(*Move)(nil),            // 4: catalog.v1.Move
+	(*Split)(nil),           // 5: catalog.v1.Split
+	(*Delta)(nil),           // 6: catalog.v1.Delta
+	(*Command)(nil),         // 7: catalog.v1.Command
+	(*Initialize)(nil),      // 8: catalog.v1.Initialize
+	(*FastForward)(nil),     // 9: catalog.v1.FastForward
+	(*RegisterNode)(nil),    // 10: catalog.v1.RegisterNode
+	(*SetNodeState)(nil),    // 11: catalog.v1.SetNodeState
+	(*DeleteGateway)(nil),   // 12: catalog.v1.DeleteGateway
+	(*SetReplicas)(nil),     // 13: catalog.v1.SetReplicas
+	(*SetReadReplicas)(nil), // 14: catalog.v1.SetReadReplicas
+	(*SetReplicaID)(nil),    // 15: catalog.v1.SetReplicaID
+	(*StartMove)(nil),       // 16: catalog.v1.StartMove
+	(*FinishMove)(nil),      // 17: catalog.v1.FinishMove
+	(*CancelMove)(nil),      // 18: catalog.v1.CancelMove
+	(*StartSplit)(nil),      // 19: catalog.v1.StartSplit
+	(*FinishSplit)(nil),     // 20: catalog.v1.FinishSplit
+	(*SetSchema)(nil),       // 21: catalog.v1.SetSchema
+	(*SetKeys)(nil),         // 22: catalog.v1.SetKeys
+	(*SetReplication)(nil),  // 23: catalog.v1.SetReplication
+	(*RaiseLevel)(nil),      // 24: catalog.v1.RaiseLevel
+	(*RecordBackup)(nil),    // 25: catalog.v1.RecordBackup
 }
 var file_catalog_v1_catalog_proto_depIdxs = []int32{
 	1,  // 0: catalog.v1.Map.nodes:type_name -> catalog.v1.Node
@@ -2034,26 +2118,27 @@ var file_catalog_v1_catalog_proto_depIdxs = []int32{
 	11, // 9: catalog.v1.Command.set_node_state:type_name -> catalog.v1.SetNodeState
 	12, // 10: catalog.v1.Command.delete_gateway:type_name -> catalog.v1.DeleteGateway
 	13, // 11: catalog.v1.Command.set_replicas:type_name -> catalog.v1.SetReplicas
-	14, // 12: catalog.v1.Command.record_replica_id:type_name -> catalog.v1.SetReplicaID
-	15, // 13: catalog.v1.Command.start_move:type_name -> catalog.v1.StartMove
-	16, // 14: catalog.v1.Command.finish_move:type_name -> catalog.v1.FinishMove
-	17, // 15: catalog.v1.Command.cancel_move:type_name -> catalog.v1.CancelMove
-	18, // 16: catalog.v1.Command.start_split:type_name -> catalog.v1.StartSplit
-	19, // 17: catalog.v1.Command.finish_split:type_name -> catalog.v1.FinishSplit
-	20, // 18: catalog.v1.Command.set_schema:type_name -> catalog.v1.SetSchema
-	21, // 19: catalog.v1.Command.set_api_keys:type_name -> catalog.v1.SetKeys
-	22, // 20: catalog.v1.Command.set_replication_factor:type_name -> catalog.v1.SetReplication
-	23, // 21: catalog.v1.Command.raise_feature_level:type_name -> catalog.v1.RaiseLevel
-	24, // 22: catalog.v1.Command.record_backup:type_name -> catalog.v1.RecordBackup
-	0,  // 23: catalog.v1.Initialize.map:type_name -> catalog.v1.Map
-	0,  // 24: catalog.v1.FastForward.map:type_name -> catalog.v1.Map
-	1,  // 25: catalog.v1.RegisterNode.node:type_name -> catalog.v1.Node
-	3,  // 26: catalog.v1.SetReplicas.replicas:type_name -> catalog.v1.Replica
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	15, // 12: catalog.v1.Command.record_replica_id:type_name -> catalog.v1.SetReplicaID
+	16, // 13: catalog.v1.Command.start_move:type_name -> catalog.v1.StartMove
+	17, // 14: catalog.v1.Command.finish_move:type_name -> catalog.v1.FinishMove
+	18, // 15: catalog.v1.Command.cancel_move:type_name -> catalog.v1.CancelMove
+	19, // 16: catalog.v1.Command.start_split:type_name -> catalog.v1.StartSplit
+	20, // 17: catalog.v1.Command.finish_split:type_name -> catalog.v1.FinishSplit
+	21, // 18: catalog.v1.Command.set_schema:type_name -> catalog.v1.SetSchema
+	22, // 19: catalog.v1.Command.set_api_keys:type_name -> catalog.v1.SetKeys
+	23, // 20: catalog.v1.Command.set_replication_factor:type_name -> catalog.v1.SetReplication
+	24, // 21: catalog.v1.Command.raise_feature_level:type_name -> catalog.v1.RaiseLevel
+	25, // 22: catalog.v1.Command.record_backup:type_name -> catalog.v1.RecordBackup
+	14, // 23: catalog.v1.Command.set_read_replicas:type_name -> catalog.v1.SetReadReplicas
+	0,  // 24: catalog.v1.Initialize.map:type_name -> catalog.v1.Map
+	0,  // 25: catalog.v1.FastForward.map:type_name -> catalog.v1.Map
+	1,  // 26: catalog.v1.RegisterNode.node:type_name -> catalog.v1.Node
+	3,  // 27: catalog.v1.SetReplicas.replicas:type_name -> catalog.v1.Replica
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_catalog_v1_catalog_proto_init() }
@@ -2079,6 +2164,7 @@ func file_catalog_v1_catalog_proto_init() {
 		(*Command_SetReplicationFactor)(nil),
 		(*Command_RaiseFeatureLevel)(nil),
 		(*Command_RecordBackup)(nil),
+		(*Command_SetReadReplicas)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2086,7 +2172,7 @@ func file_catalog_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_catalog_v1_catalog_proto_rawDesc), len(file_catalog_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -192,7 +192,7 @@ type ClusterNode struct {
 	State string `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
 	// True if the responding node could reach this node.
 	Reachable bool `protobuf:"varint,7,opt,name=reachable,proto3" json:"reachable,omitempty"`
-	// The number of data shard replicas on the node.
+	// The number of data shard replicas on the node, excluding read replicas.
 	Replicas uint32 `protobuf:"varint,8,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// The number of data shards that the node leads.
 	Leaders uint32 `protobuf:"varint,9,opt,name=leaders,proto3" json:"leaders,omitempty"`
@@ -202,6 +202,8 @@ type ClusterNode struct {
 	Health string `protobuf:"bytes,11,opt,name=health,proto3" json:"health,omitempty"`
 	// How far the node's wall clock is ahead of the cluster time, in milliseconds. Absent if unknown.
 	ClockOffsetMs *int64 `protobuf:"varint,12,opt,name=clock_offset_ms,json=clockOffsetMs,proto3,oneof" json:"clock_offset_ms,omitempty"`
+	// The number of read replicas on the node.
+	ReadReplicas  uint32 `protobuf:"varint,13,opt,name=read_replicas,json=readReplicas,proto3" json:"read_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -320,6 +322,13 @@ func (x *ClusterNode) GetClockOffsetMs() int64 {
 	return 0
 }
 
+func (x *ClusterNode) GetReadReplicas() uint32 {
+	if x != nil {
+		return x.ReadReplicas
+	}
+	return 0
+}
+
 type ClusterShard struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Id        uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -328,7 +337,8 @@ type ClusterShard struct {
 	// True for the Raft group that stores the cluster map.
 	Catalog bool `protobuf:"varint,4,opt,name=catalog,proto3" json:"catalog,omitempty"`
 	// The ID of the leader's node. Empty if no leader is known.
-	Leader   string            `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	Leader string `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	// The voters, and the replicas that are joining or leaving.
 	Replicas []*ClusterReplica `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// The source node of a replica move in progress. Empty if a replica is only being added.
 	MovingFrom string `protobuf:"bytes,7,opt,name=moving_from,json=movingFrom,proto3" json:"moving_from,omitempty"`
@@ -337,7 +347,9 @@ type ClusterShard struct {
 	// The ID of the new shard during a split, otherwise 0.
 	SplittingInto uint32 `protobuf:"varint,9,opt,name=splitting_into,json=splittingInto,proto3" json:"splitting_into,omitempty"`
 	// The first slot of the new shard during a split, otherwise 0.
-	SplittingAt   uint32 `protobuf:"varint,10,opt,name=splitting_at,json=splittingAt,proto3" json:"splitting_at,omitempty"`
+	SplittingAt uint32 `protobuf:"varint,10,opt,name=splitting_at,json=splittingAt,proto3" json:"splitting_at,omitempty"`
+	// The replicas that serve reads but do not vote.
+	ReadReplicas  []*ClusterReplica `protobuf:"bytes,11,rep,name=read_replicas,json=readReplicas,proto3" json:"read_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -442,16 +454,25 @@ func (x *ClusterShard) GetSplittingAt() uint32 {
 	return 0
 }
 
+func (x *ClusterShard) GetReadReplicas() []*ClusterReplica {
+	if x != nil {
+		return x.ReadReplicas
+	}
+	return nil
+}
+
 type ClusterReplica struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Node    string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Replica string                 `protobuf:"bytes,2,opt,name=replica,proto3" json:"replica,omitempty"`
-	// False while the replica is a learner that is catching up.
+	// False for a read replica, and for a learner that is catching up to become a voter.
 	Voter bool `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
 	// The number of Raft log entries by which the replica trails the leader.
 	Lag uint64 `protobuf:"varint,4,opt,name=lag,proto3" json:"lag,omitempty"`
 	// Empty if the replica has no known fault.
-	Fault         string `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"`
+	Fault string `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"`
+	// True if the replica does not vote, and is still being copied or is far behind the leader.
+	CatchingUp    bool `protobuf:"varint,6,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -519,6 +540,13 @@ func (x *ClusterReplica) GetFault() string {
 		return x.Fault
 	}
 	return ""
+}
+
+func (x *ClusterReplica) GetCatchingUp() bool {
+	if x != nil {
+		return x.CatchingUp
+	}
+	return false
 }
 
 type DrainNodeRequest struct {
@@ -1208,7 +1236,7 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x10last_backup_time\x18\t \x01(\x03R\x0elastBackupTime\x12\x1f\n" +
 	"\vauto_splits\x18\n" +
 	" \x03(\tR\n" +
-	"autoSplits\"\xda\x02\n" +
+	"autoSplits\"\xff\x02\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +
@@ -1222,8 +1250,9 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x05level\x18\n" +
 	" \x01(\rR\x05level\x12\x16\n" +
 	"\x06health\x18\v \x01(\tR\x06health\x12+\n" +
-	"\x0fclock_offset_ms\x18\f \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01B\x12\n" +
-	"\x10_clock_offset_ms\"\xca\x02\n" +
+	"\x0fclock_offset_ms\x18\f \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01\x12#\n" +
+	"\rread_replicas\x18\r \x01(\rR\freadReplicasB\x12\n" +
+	"\x10_clock_offset_ms\"\x89\x03\n" +
 	"\fClusterShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -1237,13 +1266,16 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\tmoving_to\x18\b \x01(\tR\bmovingTo\x12%\n" +
 	"\x0esplitting_into\x18\t \x01(\rR\rsplittingInto\x12!\n" +
 	"\fsplitting_at\x18\n" +
-	" \x01(\rR\vsplittingAt\"|\n" +
+	" \x01(\rR\vsplittingAt\x12=\n" +
+	"\rread_replicas\x18\v \x03(\v2\x18.liana.v1.ClusterReplicaR\freadReplicas\"\x9d\x01\n" +
 	"\x0eClusterReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x14\n" +
 	"\x05voter\x18\x03 \x01(\bR\x05voter\x12\x10\n" +
 	"\x03lag\x18\x04 \x01(\x04R\x03lag\x12\x14\n" +
-	"\x05fault\x18\x05 \x01(\tR\x05fault\"&\n" +
+	"\x05fault\x18\x05 \x01(\tR\x05fault\x12\x1f\n" +
+	"\vcatching_up\x18\x06 \x01(\bR\n" +
+	"catchingUp\"&\n" +
 	"\x10DrainNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"\x13\n" +
 	"\x11DrainNodeResponse\")\n" +
@@ -1336,27 +1368,28 @@ var file_liana_v1_cluster_proto_depIdxs = []int32{
 	3,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
 	19, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
 	4,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
-	0,  // 4: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
-	5,  // 5: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
-	7,  // 6: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
-	9,  // 7: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
-	11, // 8: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
-	13, // 9: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
-	15, // 10: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
-	17, // 11: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
-	1,  // 12: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
-	6,  // 13: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
-	8,  // 14: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
-	10, // 15: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
-	12, // 16: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
-	14, // 17: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
-	16, // 18: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
-	18, // 19: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
-	12, // [12:20] is the sub-list for method output_type
-	4,  // [4:12] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	4,  // 4: liana.v1.ClusterShard.read_replicas:type_name -> liana.v1.ClusterReplica
+	0,  // 5: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
+	5,  // 6: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
+	7,  // 7: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
+	9,  // 8: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
+	11, // 9: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
+	13, // 10: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
+	15, // 11: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
+	17, // 12: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
+	1,  // 13: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
+	6,  // 14: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
+	8,  // 15: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
+	10, // 16: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
+	12, // 17: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
+	14, // 18: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
+	16, // 19: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
+	18, // 20: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
+	13, // [13:21] is the sub-list for method output_type
+	5,  // [5:13] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_cluster_proto_init() }
