@@ -29,6 +29,7 @@ type env struct {
 	handle   func(ctx context.Context, text string) (string, error)
 	started  atomic.Int64 // calls of handle
 	streams  atomic.Int64 // open streams
+	opened   atomic.Int64 // all streams so far
 	stopping chan struct{}
 	grpc     *grpc.Server
 	client   *Client
@@ -59,6 +60,7 @@ func run(t *testing.T, test func(*testing.T, *env)) {
 				srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
 			) error {
 				e.streams.Add(1)
+				e.opened.Add(1)
 				defer e.streams.Add(-1)
 				return handle(srv, ss)
 			}))
@@ -86,9 +88,7 @@ func run(t *testing.T, test func(*testing.T, *env)) {
 }
 
 func (e *env) openStream() {
-	for range minCallsPerStream {
-		e.client.pick("")
-	}
+	e.client.currentStream()
 	synctest.Wait()
 }
 
@@ -184,15 +184,38 @@ func TestDeadlineAndCancellationReachTheHandler(t *testing.T) {
 	})
 }
 
-func TestStreamsAreRenewedAndClosedWhenIdle(t *testing.T) {
+func TestStreamStaysOpenUntilIdle(t *testing.T) {
 	run(t, func(t *testing.T, e *env) {
-		for range 200 {
-			want(t, "result", e.call(t.Context(), "7ms"), "7ms")
+		for range 30 {
+			want(t, "result", e.call(t.Context(), "1s"), "1s")
 			synctest.Wait()
-			want(t, "streams of a busy client", e.streams.Load(), 1)
+			want(t, "open streams", e.streams.Load(), 1)
 		}
-		time.Sleep(2 * streamLifetime)
+		want(t, "streams in 30 seconds", e.opened.Load(), 4)
+		time.Sleep(2 * maxStreamAge)
 		want(t, "streams of an idle client", e.streams.Load(), 0)
+	})
+}
+
+func TestDrainCompletesCallsInFlight(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		result := e.start(t.Context(), "1s")
+		e.client.Drain()
+		want(t, "call in flight", <-result, "1s")
+		want(t, "later call", e.call(t.Context(), ""), "declined")
+		synctest.Wait()
+		want(t, "open streams", e.streams.Load(), 0)
+	})
+}
+
+func TestAttemptsToOpenAreLimited(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		close(e.stopping)
+		for range 99 {
+			time.Sleep(10 * time.Millisecond)
+			want(t, "result", e.call(t.Context(), ""), "declined")
+		}
+		want(t, "streams in one second", e.opened.Load(), 4)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
@@ -60,7 +61,7 @@ func (r result) decode(reply proto.Message) (sent bool, err error) {
 // calls instead, because a caller's context could not interrupt a blocked Send.
 type clientStream struct {
 	rpc    pb.Multiplexer_MultiplexClient
-	server string // network address
+	opened time.Time
 
 	mu       sync.Mutex
 	sendable sync.Cond // wakes sendLoop
@@ -69,11 +70,11 @@ type clientStream struct {
 	inFlight map[uint32]*clientCall // calls that have been sent, by ID
 	canceled []uint32               // IDs whose cancellation is not sent yet
 	burst    bool                   // the last frame completed several calls
-	draining bool                   // new calls are declined
+	draining atomic.Bool            // new calls are declined; may be read without mu
 }
 
 func newClientStream(rpc pb.Multiplexer_MultiplexClient) *clientStream {
-	s := &clientStream{rpc: rpc, inFlight: map[uint32]*clientCall{}}
+	s := &clientStream{rpc: rpc, opened: time.Now(), inFlight: map[uint32]*clientCall{}}
 	s.sendable.L = &s.mu
 	return s
 }
@@ -82,13 +83,13 @@ func newClientStream(rpc pb.Multiplexer_MultiplexClient) *clientStream {
 func (s *clientStream) drain() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.draining = true
+	s.draining.Store(true)
 	s.sendable.Signal()
 }
 
 func (s *clientStream) roundTrip(ctx context.Context, call *clientCall) (r result) {
 	s.mu.Lock()
-	if s.draining || len(s.queue)+len(s.inFlight) >= maxStreamCalls {
+	if s.draining.Load() || len(s.queue)+len(s.inFlight) >= maxStreamCalls {
 		s.mu.Unlock()
 		return result{kind: kindDeclined}
 	}
@@ -137,7 +138,7 @@ func (s *clientStream) sendLoop() {
 func (s *clientStream) waitForRecords() bool {
 	s.mu.Lock()
 	for len(s.queue) == 0 && len(s.canceled) == 0 {
-		if s.draining && len(s.inFlight) == 0 {
+		if s.draining.Load() && len(s.inFlight) == 0 {
 			s.mu.Unlock()
 			return false
 		}
@@ -210,7 +211,9 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 			}
 			// Stop using the stream after a declined call. The server would probably decline the
 			// next call too, which wastes a round trip.
-			s.draining = s.draining || r.kind == kindDeclined
+			if r.kind == kindDeclined {
+				s.draining.Store(true)
+			}
 		case kindEnd:
 			s.endLocked(result{kind: kindDeclined})
 		default:
@@ -218,7 +221,7 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 		}
 	}
 	s.burst = before-len(s.inFlight) > 1
-	if s.draining {
+	if s.draining.Load() {
 		s.sendable.Signal()
 	}
 	return nil
@@ -232,6 +235,7 @@ func (s *clientStream) endLocked(r result) {
 	for _, call := range s.queue {
 		call.complete(result{kind: kindDeclined})
 	}
-	s.inFlight, s.queue, s.canceled, s.draining = nil, nil, nil, true
+	s.inFlight, s.queue, s.canceled = nil, nil, nil
+	s.draining.Store(true)
 	s.sendable.Signal()
 }

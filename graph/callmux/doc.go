@@ -8,9 +8,9 @@
 // plain unary call. Connection errors, authentication errors and back pressure therefore come from
 // gRPC, as they do without this package.
 //
-// A busy [Client] keeps one stream per server and replaces it four times per second. gRPC's load
-// balancer places each new stream, so calls follow changes in the servers' addresses and health. An
-// idle Client has no streams.
+// A [Client] talks to one server. Its first call opens a stream, which all later calls share. The server
+// ends a stream after 10 seconds, so that idle streams and old connections go away. A Client that is in
+// use opens the next stream shortly before that.
 //
 // # Protocol
 //

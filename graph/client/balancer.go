@@ -1,10 +1,13 @@
 package client
 
 import (
+	"sync/atomic"
+
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/balancer/roundrobin"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/resolver"
 )
 
 // gRPC's registry of balancers may be changed only during initialization.
@@ -14,19 +17,55 @@ func init() { balancer.Register(preferringBuilder{}) }
 type preferredNode struct{}
 
 // preferringBuilder builds a round-robin balancer that sends a call to its preferredNode if that is ready.
+// The balancer also reports the ready nodes to the nodeSet that it gets from a nodeSetResolver.
 type preferringBuilder struct{}
 
 func (preferringBuilder) Name() string { return "liana_round_robin" }
 
 func (preferringBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
-	return balancer.Get(roundrobin.Name).Build(preferringConn{cc}, opts)
+	conn := &preferringConn{ClientConn: cc}
+	return preferringBalancer{balancer.Get(roundrobin.Name).Build(conn, opts), conn}
 }
 
-type preferringConn struct{ balancer.ClientConn }
+type preferringBalancer struct {
+	balancer.Balancer
+	conn *preferringConn
+}
 
-func (c preferringConn) UpdateState(s balancer.State) {
+func (b preferringBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
+	if nodes, ok := s.ResolverState.Attributes.Value(nodeSetKey{}).(*nodeSet); ok {
+		b.conn.nodes.Store(nodes)
+	}
+	return b.Balancer.UpdateClientConnState(s)
+}
+
+func (b preferringBalancer) Close() {
+	b.Balancer.Close()
+	b.conn.report(nil)
+}
+
+type preferringConn struct {
+	balancer.ClientConn
+	nodes atomic.Pointer[nodeSet]
+}
+
+func (c *preferringConn) UpdateState(s balancer.State) {
+	var ready []string
+	for _, child := range endpointsharding.ChildStatesFromPicker(s.Picker) {
+		if child.State.ConnectivityState == connectivity.Ready {
+			ready = append(ready, child.Endpoint.Addresses[0].Addr)
+		}
+	}
+	// Install the picker first. The old one would send a new node's stream to another node.
 	s.Picker = preferringPicker{s.Picker}
 	c.ClientConn.UpdateState(s)
+	c.report(ready)
+}
+
+func (c *preferringConn) report(ready []string) {
+	if nodes := c.nodes.Load(); nodes != nil {
+		nodes.setReady(ready)
+	}
 }
 
 type preferringPicker struct{ roundRobin balancer.Picker }
@@ -39,4 +78,30 @@ func (p preferringPicker) Pick(info balancer.PickInfo) (balancer.PickResult, err
 		}
 	}
 	return p.roundRobin.Pick(info)
+}
+
+// nodeSetKey is the key of the resolver attribute that holds a *nodeSet.
+type nodeSetKey struct{}
+
+// nodeSetResolver adds a nodeSet to the results of a resolver. gRPC builds balancers from a global registry,
+// so a channel cannot pass the set to its balancer directly.
+type nodeSetResolver struct {
+	resolver.Builder
+	nodes *nodeSet
+}
+
+func (r nodeSetResolver) Build(
+	target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions,
+) (resolver.Resolver, error) {
+	return r.Builder.Build(target, nodeSetConn{cc, r.nodes}, opts)
+}
+
+type nodeSetConn struct {
+	resolver.ClientConn
+	nodes *nodeSet
+}
+
+func (c nodeSetConn) UpdateState(s resolver.State) error {
+	s.Attributes = s.Attributes.WithValue(nodeSetKey{}, c.nodes)
+	return c.ClientConn.UpdateState(s)
 }

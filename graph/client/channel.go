@@ -60,6 +60,7 @@ const (
 // together with the socket that replaced it.
 type channel struct {
 	*grpc.ClientConn
+	nodes        nodeSet // empty unless the channel uses readyNodes
 	loopbackOnly bool
 	connect      func(ctx context.Context, addr string) (net.Conn, error)
 	calls        atomic.Int64 // calls and streams in flight
@@ -72,6 +73,7 @@ type channel struct {
 
 func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 	ch := &channel{loopbackOnly: cfg.loopbackOnly(), connect: cfg.Dial, sockets: map[*socket]struct{}{}}
+	ch.nodes.conn = ch
 	if ch.connect == nil {
 		ch.connect = dialTCP
 	}
@@ -99,19 +101,20 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 	if cfg.APIKey != "" {
 		opts = append(opts, grpc.WithPerRPCCredentials(apiKey(cfg.APIKey)))
 	}
-	scheme := "dns"
+	builder := resolver.Get("dns")
 	if len(cfg.Addrs) > 1 {
 		var state resolver.State
 		for _, addr := range cfg.Addrs {
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: addr, ServerName: addr})
 		}
-		scheme = "liana"
-		static := manual.NewBuilderWithScheme(scheme)
+		static := manual.NewBuilderWithScheme("liana")
 		static.InitialState(state)
-		opts = append(opts, grpc.WithResolvers(static))
+		builder = static
 	}
+	opts = append(opts, cfg.DialOptions...)
+	opts = append(opts, grpc.WithResolvers(nodeSetResolver{builder, &ch.nodes}))
 	var err error
-	ch.ClientConn, err = grpc.NewClient(scheme+":///"+cfg.Addrs[0], append(opts, cfg.DialOptions...)...)
+	ch.ClientConn, err = grpc.NewClient(builder.Scheme()+":///"+cfg.Addrs[0], opts...)
 	if err != nil {
 		return nil, fmt.Errorf("liana: %w", err)
 	}
@@ -132,29 +135,7 @@ func (ch *channel) dial(ctx context.Context, addr string) (net.Conn, error) {
 		_ = conn.Close()
 		return nil, ErrInsecureAPIKey
 	}
-	return &socket{Conn: conn, channel: ch, dialed: addr, remote: conn.RemoteAddr().String()}, nil
-}
-
-// connectedNodes returns the number of nodes to which the channel has a socket.
-func (ch *channel) connectedNodes() int {
-	ch.mu.Lock()
-	defer ch.mu.Unlock()
-	return len(ch.sockets)
-}
-
-// prefer returns a context for calls that should go to the node with the given network address.
-func (ch *channel) prefer(ctx context.Context, remote string) context.Context {
-	if remote == "" {
-		return ctx
-	}
-	ch.mu.Lock()
-	defer ch.mu.Unlock()
-	for s := range ch.sockets { // any order: the sockets with one address lead to the same node
-		if s.remote == remote {
-			return context.WithValue(ctx, preferredNode{}, s.dialed)
-		}
-	}
-	return ctx
+	return &socket{Conn: conn, channel: ch, dialed: addr}, nil
 }
 
 func (ch *channel) beginCall() {
@@ -239,11 +220,11 @@ func (ch *channel) disconnect(s *socket) {
 // channel monitors it for inactivity.
 type socket struct {
 	net.Conn
-	channel        *channel
-	dialed, remote string // the address before and after name resolution
-	register       sync.Once
-	received       atomic.Bool // data arrived since the last tick
-	silentTicks    int         // used only by the monitor
+	channel     *channel
+	dialed      string // the address that gRPC asked for
+	register    sync.Once
+	received    atomic.Bool // data arrived since the last tick
+	silentTicks int         // used only by the monitor
 }
 
 func (s *socket) Read(b []byte) (int, error) {

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/lianadb/liana/graph/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -36,7 +35,7 @@ type Conn struct {
 	cfg               Config
 	methods           map[string]method
 	ready, all, first *channel
-	mux               *callmux.Client // opens its streams on the ready channel
+	hedges            hedgeBudget
 	routes            routeTable
 	writers           writerPool
 	reached           atomic.Bool // a call has reached a node
@@ -66,7 +65,6 @@ func Dial(cfg Config) (*Conn, error) {
 	if c.first, err = newChannel(&cfg, firstNode); err != nil {
 		return nil, errors.Join(err, c.ready.Close(), c.all.Close())
 	}
-	c.mux = callmux.NewClient(c.ready, callmux.ClientConfig{Servers: c.ready.connectedNodes})
 	ctx, stop := context.WithCancel(context.Background())
 	c.stop = stop
 	c.monitors.Go(func() { c.ready.monitor(ctx) })
@@ -78,7 +76,6 @@ func Dial(cfg Config) (*Conn, error) {
 func (c *Conn) Close() error {
 	c.stop()
 	c.monitors.Wait()
-	defer c.mux.Close()
 	return errors.Join(c.ready.Close(), c.all.Close(), c.first.Close())
 }
 
@@ -107,7 +104,7 @@ type call struct {
 	opts    []grpc.CallOption
 	start   time.Time
 	retries int
-	node    string // network address of the preferred node before an attempt, and of the actual one after it
+	node    *node // the node of the latest attempt, or nil if gRPC chose it
 }
 
 func (c *Conn) newCall(name string, opts []grpc.CallOption) call {
@@ -142,39 +139,74 @@ func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure 
 	if routed {
 		used = c.conn.routes.find(req)
 	}
-	c.node = used.node
-	sent, err := c.invokeMultiplexed(ctx, req, reply)
-	if !sent && err == nil {
-		sent, err = c.invokeUnary(ctx, req, reply)
-	}
+	sent, err := c.pickAndInvoke(ctx, used.node, req, reply)
 	if err != nil {
 		if failure = requestError(req, err); failure.temporary() || failure.ambiguous() {
 			c.conn.routes.update(req, used, "", nil) // Let the next attempt go to any node.
 		}
 		return sent, failure
 	}
-	if routed {
-		c.conn.routes.update(req, used, c.node, response.GetHint())
+	if routed && c.node != nil {
+		c.conn.routes.update(req, used, c.node.addr, response.GetHint())
 	}
 	return true, nil
 }
 
-// invokeMultiplexed sends a request on a shared stream, unless it needs a gRPC call of its own.
-func (c *call) invokeMultiplexed(ctx context.Context, req, reply any) (sent bool, err error) {
-	if !c.balanced || c.conn.cfg.DisableMultiplexing {
-		return false, nil
+// pickAndInvoke chooses c.node and sends the request. A retry avoids the node of the previous attempt.
+func (c *call) pickAndInvoke(ctx context.Context, leader string, req, reply any) (sent bool, err error) {
+	if !c.balanced {
+		return c.invokeUnary(ctx, req, reply)
 	}
-	for _, opt := range c.opts {
-		if _, ok := opt.(grpc.StaticMethodCallOption); !ok { // Generated stubs always add this option.
-			return false, nil
+	nodes, now := &c.conn.ready.nodes, time.Now()
+	if !c.readOnly {
+		c.node = nodes.pickWrite(leader, c.node, now)
+		return c.invoke(ctx, c.node, req, reply)
+	}
+	var alone bool
+	c.node, alone = nodes.pickRead(c.node, now)
+	if alone || !c.canHedge() {
+		return c.invoke(ctx, c.node, req, reply)
+	}
+	return c.invokeHedged(ctx, now, req, reply)
+}
+
+// invoke sends a request to n. If n is nil or no longer ready, gRPC chooses the node.
+func (c *call) invoke(ctx context.Context, n *node, req, reply any) (sent bool, err error) {
+	if n == nil {
+		return c.invokeUnary(ctx, req, reply)
+	}
+	if n.answered.Load() && c.canMultiplex(ctx) {
+		c.conn.ready.beginCall()
+		sent, err = n.mux.TryInvoke(ctx, c.name, req.(proto.Message), reply.(proto.Message))
+		c.conn.ready.endCall()
+		if sent || err != nil {
+			return sent, err
 		}
 	}
-	if _, ok := metadata.FromOutgoingContext(ctx); ok {
-		return false, nil
+	sent, err = c.invokeUnary(context.WithValue(ctx, preferredNode{}, n.addr), req, reply)
+	if err == nil {
+		n.answered.Store(true)
 	}
-	c.conn.ready.beginCall()
-	defer c.conn.ready.endCall()
-	return c.conn.mux.TryInvokeAt(ctx, &c.node, c.name, req.(proto.Message), reply.(proto.Message))
+	return sent, err
+}
+
+// canMultiplex reports whether the request can do without a gRPC call of its own.
+func (c *call) canMultiplex(ctx context.Context) bool {
+	if c.conn.cfg.DisableMultiplexing || c.hasOptions() {
+		return false
+	}
+	_, hasMetadata := metadata.FromOutgoingContext(ctx)
+	return !hasMetadata
+}
+
+// hasOptions reports whether the application has passed call options.
+func (c *call) hasOptions() bool {
+	for _, opt := range c.opts {
+		if _, ok := opt.(grpc.StaticMethodCallOption); !ok { // Generated stubs always add this option.
+			return true
+		}
+	}
+	return false
 }
 
 func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err error) {
@@ -182,10 +214,7 @@ func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err 
 		ch.beginCall()
 		defer ch.endCall()
 		var p peer.Peer // gRPC sets it only if the call was assigned to a socket.
-		err = ch.Invoke(ch.prefer(ctx, c.node), c.name, req, reply, append(c.opts, grpc.Peer(&p))...)
-		if p.Addr != nil && !c.readOnly {
-			c.node = p.Addr.String()
-		}
+		err = ch.Invoke(ctx, c.name, req, reply, append(c.opts, grpc.Peer(&p))...)
 		return err == nil || p.Addr != nil
 	})
 	return sent, err
@@ -197,6 +226,7 @@ type method struct {
 	readOnly    bool
 	idempotent  bool                         // the write may be repeated without an ID
 	writerField protoreflect.FieldDescriptor // nil if the request has no such field
+	latency     *latencyAverage              // nil if the method is not hedged
 }
 
 // loadMethods returns the routing and retry policy of every liana.v1 method. A write method is
@@ -219,12 +249,16 @@ func loadMethods() map[string]method {
 			for j := range service.Methods().Len() {
 				m := service.Methods().Get(j)
 				policy := proto.GetExtension(m.Options(), pb.E_Policy).(*pb.MethodPolicy)
-				methods["/"+string(service.FullName())+"/"+string(m.Name())] = method{
+				entry := method{
 					balanced:    slices.Contains(balanced, service.Name()),
 					readOnly:    policy.GetRole() == pb.MethodPolicy_READ || slices.Contains(adminReads, m.Name()),
 					idempotent:  slices.Contains(idempotent, m.Name()),
 					writerField: m.Input().Fields().ByName("writer"),
 				}
+				if entry.balanced && entry.readOnly {
+					entry.latency = newLatencyAverage()
+				}
+				methods["/"+string(service.FullName())+"/"+string(m.Name())] = entry
 			}
 		}
 		return true

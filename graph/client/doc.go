@@ -5,9 +5,19 @@
 //
 // # Multiplexing
 //
-// A busy client sends concurrent edge and counter calls together on one stream per node. This adds no
+// A client sends concurrent edge and counter calls together on one stream per node. This adds no
 // delay, and each call keeps its own deadline and error. Requests above 32 KiB and calls with gRPC
 // metadata or call options use plain unary gRPC. See Config.DisableMultiplexing.
+//
+// # Read routing
+//
+// Nodes take turns of up to 32 reads or 5 ms, so that concurrent reads share a message. A node that
+// takes this client's writes gets fewer turns.
+//
+// A read that takes three times as long as is usual for its method, and at least 20 ms, is also sent
+// to another node. If that node answers first, the slow one is avoided for half a second. Beyond a
+// burst of 64, at most 5% of the reads are hedged in this way. Streams and calls with gRPC call
+// options are not hedged.
 //
 // # Write routing
 //

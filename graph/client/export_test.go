@@ -5,6 +5,9 @@ import pb "github.com/lianadb/liana/proto/liana/v1"
 // UnresponsiveAfter is how long a socket may be silent.
 const UnresponsiveAfter = closeAfterTicks * monitorTick
 
+// TurnTime is how long consecutive reads may go to the same node.
+const TurnTime = turnTime
+
 var ItemError = itemError
 
 // Stub returns the generated stub on the client's connection.

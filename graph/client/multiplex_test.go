@@ -47,7 +47,7 @@ func TestMultiplexedCallsAreBalancedOverReadyNodes(t *testing.T) {
 	a, b := serveMultiplexed(t, "a"), serveMultiplexed(t, "b")
 	stub := newClient(t, client.Config{Addrs: []string{a.addr, b.addr}}).Stub()
 	waitFor := func(pattern string) {
-		for last := "...."; last != pattern; time.Sleep(time.Millisecond) {
+		for last := "...."; last != pattern; time.Sleep(client.TurnTime) {
 			last = last[1:] + must(stub.HasEdge(ctx, &pb.HasEdgeRequest{})).Token[:1]
 		}
 	}
