@@ -57,7 +57,7 @@ func testLostResponse(sc *scenario) {
 	sc.each(func(a actor) {
 		p := startProxy(a, sc.cluster.Addrs())
 		proxied := a.connectTo(p.addrs...)
-		// A client may multiplex its calls only while it is busy, so the second round has reads before each write.
+		// A client opens its streams during its first calls, so the second round has reads before each write.
 		for round, reads := range []int{1, 40} {
 			first := 10 * (round + 1)
 			for i, u := range a.unrepeatables(first) {

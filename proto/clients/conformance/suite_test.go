@@ -84,6 +84,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "Bench", testBench)
 		s.run(t, "LostResponse", testLostResponse)
 		s.run(t, "UnknownOutcome", testUnknownOutcome)
+		s.run(t, "SlowNode", testSlowNode)
 		s.run(t, "KilledNode", testKilledNode)
 		s.run(t, "PausedNode", testPausedNode)
 		s.run(t, "Restore", testRestore)

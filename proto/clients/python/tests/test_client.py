@@ -16,7 +16,7 @@ import pytest
 import liana
 from liana import pb, rpc
 from liana._mux import Multiplexer
-from liana._transport import AsyncTransport
+from liana._transport import AsyncTransport, Route
 from liana.testing import Server
 from liana.v1 import counters_pb2, graph_pb2
 
@@ -136,7 +136,7 @@ def test_write_to_unreachable_cluster_is_not_unknown() -> None:
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
         client = liana.Client(f"127.0.0.1:{reserved.getsockname()[1]}")
-        error = client._transport.send(rpc.IncrBy, b"", time.monotonic() + 30)
+        error = client._transport.send(rpc.IncrBy, b"", time.monotonic() + 30, Route())
         client.close()
     assert isinstance(error, liana.UnavailableError)
     assert not liana._errors.ambiguous(error)

@@ -9,7 +9,7 @@ import liana
 from liana import pb, rpc
 from liana._errors import Code, invalid, new_error, unavailable
 from liana._session import MAX_TOKEN_BYTES, Tracker
-from liana._transport import Transport
+from liana._transport import Route, Transport
 
 
 class Script(Transport):
@@ -22,7 +22,9 @@ class Script(Transport):
         self.results = list(results)
         self.requests: list[Any] = []
 
-    def send(self, method: rpc.Method[Any, Any], request: bytes, deadline: float, multiplex: bool = True) -> object:
+    def send(
+        self, method: rpc.Method[Any, Any], request: bytes, deadline: float, route: Route, multiplex: bool = True
+    ) -> object:
         self.requests.append(method.request.FromString(request))
         result = self.results.pop(0)
         return result.SerializeToString() if isinstance(result, Message) else result

@@ -45,6 +45,8 @@ export class Call {
   retries = 0;
   /** The node to which the latest attempt was sent, or undefined if it was not sent. */
   node: Node | undefined;
+  /** The latest node that the call has used, which a retry avoids. */
+  lastNode: Node | undefined;
   /** Fails the attempt or the delay that is in progress. */
   interrupt: ((error: LianaError) => void) | undefined;
   /** Why the call must not continue. */

@@ -11,6 +11,7 @@ import {
 } from "./errors";
 import type { WatchRequest, WatchResponse } from "./gen/liana/v1/changes";
 import type { Consistency, WriteHint, WriterCall } from "./gen/liana/v1/types";
+import { HedgePolicy } from "./hedge-policy";
 import { type Codec, encode, toMessage } from "./input";
 import type { Path } from "./multiplexer";
 import type { Node } from "./node";
@@ -47,10 +48,11 @@ interface WriteFields {
   writer?: WriterCall | undefined;
 }
 
-/** Adds retries, writer IDs and sessions to the calls on a pool of nodes. */
+/** Adds retries, hedges, writer IDs and sessions to the calls on a pool of nodes. */
 export class Connection extends Pool {
   /** The writers that have no call. It is a stack, so that few are in use and the servers can forget the others. */
   readonly #writers: WriterCall[] = [];
+  readonly #hedging = new HedgePolicy();
 
   /** Sends a read until it succeeds. If the response is a stream, `merge` combines its messages. */
   async read<Request extends object, Response extends object>(
@@ -72,7 +74,7 @@ export class Connection extends Pool {
         try {
           const response: Response & { token?: string } = merge
             ? merge(await this.#collect(call, method, encoded))
-            : decode(method, await this.#send(call, method.path, encoded));
+            : decode(method, await this.#sendRead(call, method.path, encoded));
           tracker?.update(version, response.token);
           return response;
         } catch (error) {
@@ -118,7 +120,7 @@ export class Connection extends Pool {
         try {
           const response: Response & { token?: string; hint?: WriteHint } = decode(
             method,
-            await this.#send(call, method.path, encoded, this.leader),
+            await send(this.pick(call, "write"), call, method.path, encoded),
           );
           const results = batch.results(response);
           if (results.length !== items.length) throw malformed();
@@ -165,7 +167,7 @@ export class Connection extends Pool {
         if (request.resumeToken) request.start = "WATCH_START_UNSPECIFIED";
         const encoded = encode(method.requestType, request);
         try {
-          for await (const message of this.pick(call).stream(call, method.path, encoded)) {
+          for await (const message of this.pick(call, "watch").stream(call, method.path, encoded)) {
             const { changes, resumeToken } = decode(method, message);
             call.removeDeadline();
             if (resumeToken && resumeToken !== request.resumeToken) call.retries = 0;
@@ -194,13 +196,57 @@ export class Connection extends Pool {
     if (call.ended) throw call.ended;
   }
 
-  #send(call: Call, path: Path, request: Uint8Array, preferred?: Node): Promise<Uint8Array> {
-    return new Promise((resolve, reject) => this.pick(call, preferred).send({ call, path, request, resolve, reject }));
+  /** Makes one attempt of a read. The first request decides the result, unless a hedge succeeds before it ends. */
+  async #sendRead(call: Call, path: Path, request: Uint8Array): Promise<Uint8Array> {
+    const node = this.pick(call, "read");
+    if (!this.hasSeveralNodes) return send(node, call, path, request);
+    const start = performance.now();
+    let timer: NodeJS.Timeout | undefined;
+    let hedge: Call | undefined;
+    try {
+      const response = await new Promise<Uint8Array>((resolve, reject) => {
+        node.send({ call, path, request, resolve, reject });
+        const overtake = (response: Uint8Array) => {
+          if (hedge?.ended) return;
+          resolve(response);
+          this.avoid(node);
+          call.interrupt?.(unavailable("another node has answered"));
+        };
+        timer = setTimeout(() => {
+          hedge = this.#sendHedge(node, call.remainingMs, path, request, overtake);
+        }, this.#hedging.delayMs(path.text));
+      });
+      this.#hedging.observe(path.text, performance.now() - start);
+      return response;
+    } finally {
+      clearTimeout(timer);
+      if (hedge) {
+        hedge.end(unavailable("the read has ended"));
+        this.finish(hedge);
+      }
+    }
+  }
+
+  /** Repeats a read on another node if the budget allows it. The result must be passed to `finish`. */
+  #sendHedge(
+    slow: Node,
+    timeoutMs: number,
+    path: Path,
+    request: Uint8Array,
+    resolve: (response: Uint8Array) => void,
+  ): Call | undefined {
+    if (timeoutMs <= 0 || !this.#hedging.spend()) return undefined;
+    const node = this.pickForHedge(slow);
+    if (!node) return undefined;
+    const call = this.begin({ timeoutMs });
+    call.node = node;
+    node.send({ call, path, request, resolve, reject: () => {} }); // The first request may still succeed.
+    return call;
   }
 
   async #collect<Response>(call: Call, method: Method<unknown, Response>, request: Uint8Array): Promise<Response[]> {
     const responses = [];
-    for await (const message of this.pick(call).stream(call, method.path, request)) {
+    for await (const message of this.pick(call, "read").stream(call, method.path, request)) {
       responses.push(decode(method, message));
     }
     return responses;
@@ -215,6 +261,10 @@ export class Connection extends Pool {
     writer.sequence++;
     return writer;
   }
+}
+
+function send(node: Node, call: Call, path: Path, request: Uint8Array): Promise<Uint8Array> {
+  return new Promise((resolve, reject) => node.send({ call, path, request, resolve, reject }));
 }
 
 function decode<Response>(method: Method<unknown, Response>, encoded: Uint8Array): Response {

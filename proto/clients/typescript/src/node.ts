@@ -1,5 +1,6 @@
 import { isIP } from "node:net";
 import { type ChannelCredentials, Client, connectivityState, Metadata, type ServiceError, status } from "@grpc/grpc-js";
+import type { Member } from "./balancer";
 import type { Call } from "./call";
 import { Fields, fromGrpc, type LianaError } from "./errors";
 import { type Attempt, MultiplexedStream, type Path } from "./multiplexer";
@@ -19,14 +20,16 @@ export const enum Health {
 }
 
 const probeTimeoutMs = 1250;
-/** With fewer calls per interval than this, a multiplexed stream would cost more than it saves. */
-const minCallsPerStream = 8;
+/** The interval between attempts to open a stream limits the cost of a server that rejects them. */
+const reopenMs = 250;
 
 const serialize = (bytes: Uint8Array) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 const deserialize = (bytes: Buffer): Uint8Array => bytes;
 
 /** The channel to one IP address and port. */
-export class Node {
+export class Node implements Member {
+  load = 0;
+  avoidUntil = 0;
   health = Health.Down;
   /** The number of monitor ticks for which the node has not responded, or has not been serving. */
   silentTicks = 0;
@@ -39,8 +42,9 @@ export class Node {
   readonly #options: NodeOptions;
   readonly #client: Client;
   #stream: MultiplexedStream | undefined;
-  #recentCalls = 0;
-  #recentlyOpened = false;
+  /** Whether the node has had a call since the client was idle. A stream for a single call would be wasted. */
+  #used = false;
+  #nextOpen = 0;
 
   /** `host` is the name that the user gave, against which TLS verifies the certificate. */
   constructor(
@@ -72,6 +76,11 @@ export class Node {
     return this.#client.getChannel().getConnectivityState(false) === connectivityState.READY;
   }
 
+  /** Reports whether the node has the given health and is connected. */
+  is(health: Health): boolean {
+    return this.health === health && this.connected;
+  }
+
   received(): void {
     this.responded = true;
   }
@@ -100,12 +109,18 @@ export class Node {
   }
 
   send(attempt: Attempt): void {
+    if (this.#stream?.send(attempt)) return;
     const hasStream = this.#stream?.draining === false;
-    if (++this.#recentCalls >= minCallsPerStream && !hasStream && !this.#recentlyOpened && this.#options.multiplexing) {
-      this.#recentlyOpened = true;
-      this.#stream = new MultiplexedStream(this, this.#client, this.#options.metadata);
-    }
-    if (!this.#stream?.send(attempt)) this.sendUnary(attempt);
+    if (!hasStream && this.#used && this.#options.multiplexing) this.#openStream();
+    this.#used = true;
+    this.sendUnary(attempt);
+  }
+
+  #openStream(): void {
+    const now = performance.now();
+    if (this.health !== Health.Serving || now < this.#nextOpen) return;
+    this.#nextOpen = now + reopenMs;
+    this.#stream = new MultiplexedStream(this, this.#client, this.#options.metadata);
   }
 
   sendUnary({ call, path, request, resolve, reject }: Attempt): void {
@@ -158,16 +173,10 @@ export class Node {
     return error;
   }
 
-  /** Starts a new interval. It ends a stream that was not used in the last one, so that the process can exit. */
-  startInterval(): void {
-    if (this.#recentCalls === 0) this.endStream();
-    this.#recentCalls = 0;
-    this.#recentlyOpened = false;
-  }
-
   endStream(): void {
     this.#stream?.drain();
     this.#stream = undefined;
+    this.#used = false;
   }
 
   close(): void {

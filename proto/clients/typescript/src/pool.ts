@@ -1,6 +1,7 @@
 import dns from "node:dns";
 import { isIP } from "node:net";
 import { credentials, Metadata, status } from "@grpc/grpc-js";
+import { Balancer } from "./balancer";
 import { Call, type CallOptions, checkTimeout } from "./call";
 import { AbortError, invalid, type LianaError, unavailable } from "./errors";
 import { Health, Node, type NodeOptions } from "./node";
@@ -17,7 +18,7 @@ export interface ClientOptions {
   readonly allowInsecureApiKey?: boolean | undefined;
   /** The default time limit of a call with its retries, up to 300,000. The default is 30,000. */
   readonly timeoutMs?: number | undefined;
-  /** Set it to false if a proxy must see each call. By default, a busy client sends calls on one stream per node. */
+  /** Set it to false if a proxy must see each call. By default, a client sends calls on one stream per node. */
   readonly multiplexing?: boolean | undefined;
 }
 
@@ -38,7 +39,8 @@ const probeAfterTicks = 3;
 const downAfterTicks = 10;
 /** The interval at which all nodes are probed, which finds those that respond but are not serving. */
 const healthTicks = 8;
-const streamIntervalTicks = 2;
+/** An idle client ends its streams, because they would keep the process from exiting. */
+const idleAfterTicks = 2;
 const resolveIntervalMs = 30_000;
 const resolveAfterFailureMs = 1000;
 
@@ -73,7 +75,7 @@ export class Pool {
   readonly #timeoutMs: number;
   readonly #calls = new Set<Call>();
   #nodes: Node[] = [];
-  #next = 0;
+  readonly #balancer = new Balancer<Node>();
   #monitor: NodeJS.Timeout | undefined;
   #ticks = 0;
   #idleTicks = 0;
@@ -131,16 +133,39 @@ export class Pool {
   }
 
   /** Selects the node for an attempt. It takes only a connected one, so a write that fails here has no effect. */
-  pick(call: Call, preferred?: Node): Node {
+  pick(call: Call, kind: "read" | "write" | "watch"): Node {
     call.node = undefined;
     if (call.ended) throw call.ended;
-    if (preferred?.health === Health.Serving && preferred.connected) return (call.node = preferred);
+    call.node = this.#choose(kind, call.lastNode);
+    call.lastNode = call.node;
+    return call.node;
+  }
+
+  get hasSeveralNodes(): boolean {
+    return this.#nodes.length > 1;
+  }
+
+  /** Selects another node for a slow read, if one is serving. */
+  pickForHedge(slow: Node): Node | undefined {
+    const usable = (node: Node) => node !== slow && node.is(Health.Serving);
+    return this.#balancer.pick(this.#nodes, true, usable, performance.now());
+  }
+
+  avoid(slow: Node): void {
+    this.#balancer.avoid(slow, performance.now());
+  }
+
+  #choose(kind: "read" | "write" | "watch", failed: Node | undefined): Node {
+    if (kind === "write" && this.leader?.is(Health.Serving)) {
+      this.#balancer.countWrite(this.leader);
+      return this.leader;
+    }
     const nodes = this.#nodes;
     for (let health = Health.Serving; health >= Health.Down; health--) {
-      for (let i = 0; i < nodes.length; i++) {
-        const node = nodes[(this.#next = (this.#next + 1) % nodes.length)]!;
-        if (node.health === health && node.connected) return (call.node = node);
-      }
+      const usable = (node: Node) => node !== failed && node.is(health);
+      const node = this.#balancer.pick(nodes, kind === "read", usable, performance.now());
+      if (node) return node;
+      if (failed?.is(health)) return failed;
     }
     // The server may have ended an old connection, so the retry should not have to wait for the monitor.
     for (const node of nodes) node.probe();
@@ -159,7 +184,7 @@ export class Pool {
 
   #tick(): void {
     const nodes = this.#nodes;
-    if (this.#calls.size === 0 && ++this.#idleTicks > streamIntervalTicks) {
+    if (this.#calls.size === 0 && ++this.#idleTicks > idleAfterTicks) {
       clearInterval(this.#monitor);
       this.#monitor = undefined;
       for (const node of nodes) node.endStream();
@@ -186,7 +211,7 @@ export class Pool {
         this.#evict(node, "is not serving");
       }
       probeAll ||= node.silentTicks >= probeAfterTicks && (node.health !== Health.Down || busy.has(node));
-      if (this.#ticks % streamIntervalTicks === 0) node.startInterval();
+      if (node.health !== Health.Serving) node.endStream();
     }
     for (const node of nodes) if (probeAll || node.health !== Health.Serving) node.probe();
     this.#resolve();

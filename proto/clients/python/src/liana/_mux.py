@@ -20,7 +20,7 @@ from liana.v1.multiplexer_pb2 import CallFrame
 MAX_REQUEST_BYTES = 32 << 10
 FULL_FRAME_BYTES = 24 << 10  # One more request keeps a frame below the server's limit of 60 KiB.
 MAX_CALLS = 512
-IDLE_SECONDS = 1
+IDLE_SECONDS = 5
 # A frame costs as much CPU as several calls. While most calls are in flight, a frame therefore waits this long
 # for their callers to return and join it.
 LINGER_SECONDS = 0.002
@@ -53,7 +53,7 @@ class Multiplexer:
     def __init__(self, node: Node, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.ready = False
-        self.unsent: list[bytes] = []  # the parts of the next frame
+        self._unsent: list[bytes] = []  # the parts of the next frame
         self._unsent_bytes = 0
         self._unsent_calls = 0
         self._linger: asyncio.TimerHandle | None = None
@@ -72,10 +72,10 @@ class Multiplexer:
         size = len(request)
         if not self.ready or size > MAX_REQUEST_BYTES or len(self._pending) >= MAX_CALLS or not 0 < micros < 1 << 32:
             return None
-        if not self.unsent:
+        if not self._unsent:
             self.loop.call_soon(self._flush_or_linger)
         self._last_id = call_id = self._last_id + 1  # The server ends a stream long before this overflows.
-        self.unsent += (_HEADER.pack(_CALL, call_id, micros, len(path), size), path, request)
+        self._unsent += (_HEADER.pack(_CALL, call_id, micros, len(path), size), path, request)
         self._unsent_bytes += _HEADER.size + len(path) + size
         self._unsent_calls += 1
         if self._unsent_bytes >= FULL_FRAME_BYTES:
@@ -90,16 +90,16 @@ class Multiplexer:
         in_flight = len(self._pending) - self._unsent_calls
         if in_flight <= max(self._unsent_calls, MAX_CALLS_WITHOUT_LINGER):
             self._flush()
-        elif self.unsent and not self._linger:
+        elif self._unsent and not self._linger:
             self._linger = self.loop.call_later(LINGER_SECONDS, self._flush)
 
     def _flush(self) -> None:
         if self._linger:
             self._linger.cancel()
             self._linger = None
-        if self.unsent:
-            self._frames.put(CallFrame(records=b"".join(self.unsent)).SerializeToString())
-            self.unsent, self._unsent_bytes, self._unsent_calls = [], 0, 0
+        if self._unsent:
+            self._frames.put(CallFrame(records=b"".join(self._unsent)).SerializeToString())
+            self._unsent, self._unsent_bytes, self._unsent_calls = [], 0, 0
 
     def _set_timer(self, deadline: float) -> None:
         if self._timer:

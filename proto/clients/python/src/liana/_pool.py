@@ -13,7 +13,6 @@ import atexit
 import ipaddress
 import itertools
 import os
-import random
 import re
 import socket
 import threading
@@ -26,6 +25,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import grpc
 
 from liana import pb
+from liana._balancer import Balancer, HedgePolicy, Member
 from liana._errors import ClosedError, Code, LianaError, from_call, invalid, unavailable
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ def _join(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-class Node:
+class Node(Member):
     """A gRPC channel to one IP address. Requests and responses are encoded messages."""
 
     def __init__(self, address: Address, tls: TLS | None, metadata: tuple[tuple[str, str], ...]) -> None:
@@ -111,13 +111,16 @@ class Node:
         self.metadata = metadata
         self.calls: set[object] = set()  # the calls and streams in flight
         self.multiplexer: Multiplexer | None = None
-        self.recent_calls = 0  # the asyncio calls since the last tick that found no multiplexer
-        self.up = False
+        self.next_open = float("-inf")  # the earliest time at which another multiplexer may start
         self.heard = False  # The node has responded since the last tick.
         self.suspect = False  # The node's health may have changed.
         self.silent_ticks = 0
         self._probing = False
         self._methods: dict[str, Any] = {}
+
+    def close(self) -> None:
+        self.channel.close()
+        self.up = False  # The balancer may still refer to this node.
 
     def unary(self, path: str) -> Any:
         """Returns the callable for a method. Using it raises ValueError if the channel is closed."""
@@ -212,7 +215,8 @@ class Pool:
         self._nodes = []
         self._lock = threading.RLock()
         self._writers: list[pb.WriterCall] = []
-        self._turn = itertools.count(random.randrange(1 << 16))
+        self.balancer: Balancer[Node] = Balancer()
+        self.hedging = HedgePolicy()
         self._active = self._monitoring = self._resolving = False
         self._resolved_at = float("-inf")
         self._pid = os.getpid()
@@ -223,8 +227,8 @@ class Pool:
             self._reset()
         return self._writers
 
-    def pick(self) -> Node | LianaError:
-        """Returns the next node that is up, or the next of all nodes if none is."""
+    def pick(self, write: bool = False, exclude: Node | None = None) -> Node | LianaError:
+        """Connects if necessary, and returns the result of Balancer.pick."""
         if self._pid != os.getpid():
             self._reset()
         self._active = True
@@ -242,8 +246,18 @@ class Pool:
                     self._monitoring = True
                 if not (nodes := self._nodes):
                     return unavailable(f"no node has an address: {self._resolve_error}", sent=False)
-        nodes = [node for node in nodes if node.up] or nodes
-        return nodes[next(self._turn) % len(nodes)]
+        return self.balancer.pick(nodes, write, exclude, time.monotonic())
+
+    def has_several_nodes(self) -> bool:
+        return len(self._nodes) > 1
+
+    def pick_for_hedge(self, slow: Node) -> Node | None:
+        """Returns another node for a slow read, or None if there is none or the budget is used up."""
+        if not self.hedging.allowed():
+            return None
+        self.hedging.spend()
+        other = self.pick(exclude=slow)
+        return other if isinstance(other, Node) and other is not slow else None
 
     def close(self) -> None:
         with self._lock:
@@ -253,7 +267,7 @@ class Pool:
     def _disconnect(self) -> None:
         nodes, self._nodes = self._nodes, []
         for node in nodes:
-            node.channel.close()
+            node.close()
         # Blocking calls leave gRPC shortly after their channel has closed. A stream stays listed until its
         # consumer reads again, but it no longer uses gRPC.
         deadline = time.monotonic() + DISCONNECT_SECONDS
@@ -268,7 +282,7 @@ class Pool:
         addresses = dict.fromkeys(itertools.chain(*self._resolved.values()))
         self._nodes = [old.pop(a) if a in old else Node(a, self._tls, self._metadata) for a in addresses]
         for node in old.values():
-            node.channel.close()
+            node.close()
         healthy = all(self._resolved.values()) and all(node.up for node in self._nodes)
         interval = RESOLVE_INTERVAL if healthy else RESOLVE_INTERVAL_AFTER_FAILURE
         due = not self._resolving and time.monotonic() - self._resolved_at > interval
@@ -310,7 +324,6 @@ class Pool:
     def _tick(self) -> None:
         responding = False
         for node in self._nodes:
-            node.recent_calls = 0
             if node.heard or len(self._nodes) == 1:
                 node.heard, node.silent_ticks, responding = False, 0, True
             elif not node.up and not node.calls:
@@ -318,7 +331,7 @@ class Pool:
         silent = [node for node in self._nodes if node.silent_ticks >= CLOSE_AFTER_TICKS]
         self._nodes = [node for node in self._nodes if node not in silent]
         for node in silent:
-            node.channel.close()
+            node.close()
         self._connect()
         probe_all = any(node.silent_ticks >= PROBE_AFTER_TICKS for node in self._nodes)
         for node in self._nodes:

@@ -13,13 +13,14 @@ from liana import pb, rpc
 from liana._errors import (
     BatchError, Code, LianaError, OutcomeUnknownError, ambiguous, item_error, temporary, unavailable,
 )
-from liana._transport import Steps, Transport
+from liana._transport import Route, Steps, Transport
 
 T = TypeVar("T")
 
 MIN_BACKOFF = 0.01
 MAX_BACKOFF_DOUBLINGS = 5  # The delay stays below 0.5 s, so a call completes soon after a leader election.
 MAX_RETRY_SECONDS = 300  # The server does not apply a writer's call after this time.
+LAST_SLOT = 4095
 MAX_TRAVERSAL_BYTES = 128 << 20  # This exceeds the size of 100,000 vertices with the longest IDs.
 
 # The server remembers these errors for the ID of a write, and returns them for every attempt.
@@ -54,12 +55,14 @@ def _decode(response_type: Any, result: bytes | LianaError) -> Any:
         return LianaError(f"cannot decode the response: {error}", code=Code.INTERNAL)
 
 
-def _attempt(transport: Transport, method: rpc.Method[Any, Any], request: bytes, deadline: float) -> Steps[Any]:
+def _attempt(
+    transport: Transport, method: rpc.Method[Any, Any], request: bytes, deadline: float, route: Route
+) -> Steps[Any]:
     """Sends a request once, and returns the response or an error."""
     if method is rpc.Traverse:
         result = yield from _read_all(transport, method.path, request, deadline)
-    elif (result := (yield transport.send(method, request, deadline))) is None:
-        result = yield transport.send(method, request, deadline, multiplex=False)
+    elif (result := (yield transport.send(method, request, deadline, route))) is None:
+        result = yield transport.send(method, request, deadline, route, multiplex=False)
     return _decode(method.response, result)
 
 
@@ -80,8 +83,8 @@ def _read_all(transport: Transport, path: str, request: bytes, deadline: float) 
 
 
 def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
-    encoded, retries = request.SerializeToString(), 0
-    while isinstance(result := (yield from _attempt(transport, method, encoded, deadline)), LianaError):
+    encoded, retries, route = request.SerializeToString(), 0, Route()
+    while isinstance(result := (yield from _attempt(transport, method, encoded, deadline, route)), LianaError):
         if not temporary(result) or (delay := backoff(result, retries, deadline)) is None:
             raise result
         yield transport.sleep(delay)
@@ -235,13 +238,28 @@ def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, dead
         idle.append(writer)
 
 
+def _follow_hint(transport: Transport, route: Route, result: Any) -> None:
+    """Follows only hints that cover all slots, such as those of a cluster with one shard."""
+    balancer = transport.pool.balancer
+    if isinstance(result, LianaError):
+        if temporary(result) or ambiguous(result):
+            balancer.leader = None
+    elif result.hint.first_slot == 0 and result.hint.last_slot == LAST_SLOT:
+        balancer.leader = route.node
+    elif balancer.leader is route.node:
+        balancer.leader = None
+
+
 def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
     start, retries, state = time.monotonic(), 0, _WriteState()
     writer = request.writer if method.has_writer and request.HasField("writer") else None
     initial_age = writer.age_millis if writer else 0
     batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.IncrByBatch else None
+    route = Route()
     while True:
-        result = yield from _attempt(transport, method, request.SerializeToString(), deadline)
+        result = yield from _attempt(transport, method, request.SerializeToString(), deadline, route)
+        if method.has_hint:
+            _follow_hint(transport, route, result)
         if batch:
             state.record(batch.record(result))
         else:

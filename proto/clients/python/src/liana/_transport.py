@@ -9,12 +9,12 @@ import asyncio
 import queue
 import threading
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import Any, TypeVar
 
 import grpc
 
-from liana._errors import LianaError, from_call, unavailable
+from liana._errors import Code, LianaError, from_call, unavailable
 from liana._mux import Multiplexer, Result, post, resolve
 from liana._pool import Node, Pool, Stream
 from liana.rpc import Method
@@ -22,12 +22,58 @@ from liana.rpc import Method
 T = TypeVar("T")
 Steps = Generator[Any, Any, T]
 
-# A stream opens once a node gets this many calls within a tick. With fewer, it costs more than it saves.
-MIN_CALLS_TO_MULTIPLEX = 4
+# The interval between attempts to open a stream limits the cost of a server that rejects them.
+REOPEN_SECONDS = 0.25
+
+
+class Route:
+    """Holds the node of a call's latest attempt, which a retry avoids."""
+
+    node: Node | None = None
 
 
 def _channel_closed() -> LianaError:
     return unavailable("the connection was closed", sent=False)
+
+
+def _call(node: Node, path: str, request: bytes, deadline: float) -> bytes | LianaError:
+    """Makes a unary call on this thread."""
+    key = object()
+    node.calls.add(key)
+    try:
+        response: bytes = node.unary(path)(request, timeout=deadline - time.monotonic(), metadata=node.metadata)
+    except grpc.RpcError as error:
+        return node.failed(from_call(error))
+    except ValueError:
+        return _channel_closed()
+    finally:
+        node.calls.discard(key)
+    node.heard = True
+    return response
+
+
+def _start_call(
+    node: Node, path: str, request: bytes, deadline: float, report: Callable[[Result], None]
+) -> Callable[[], object]:
+    """Starts a unary call, and returns a function that cancels it. Any thread may run `report`."""
+
+    def done(call: Any) -> None:
+        node.calls.discard(call)
+        if call.code() is Code.OK:
+            node.heard = True
+            report(call.result())
+        elif not call.cancelled():
+            report(node.failed(from_call(call)))
+
+    try:
+        call = node.unary(path).future(request, timeout=deadline - time.monotonic(), metadata=node.metadata)
+    except ValueError:
+        report(_channel_closed())
+        return lambda: None
+    node.calls.add(call)
+    call.add_done_callback(done)
+    cancel: Callable[[], object] = call.cancel
+    return cancel
 
 
 class Transport:
@@ -40,23 +86,59 @@ class Transport:
         time.sleep(seconds)
         return None
 
-    def send(self, method: Method[Any, Any], request: bytes, deadline: float, multiplex: bool = True) -> object:
+    def send(
+        self, method: Method[Any, Any], request: bytes, deadline: float, route: Route, multiplex: bool = True
+    ) -> object:
         """Produces a Result. It is None only if the call was multiplexed."""
-        node = self.pool.pick()
+        node = self.pool.pick(method.write, route.node)
         if isinstance(node, LianaError):
             return node
-        call = object()
-        node.calls.add(call)
+        retry = route.node is not None
+        route.node = node
+        if method.write or retry or not self.pool.has_several_nodes():
+            return _call(node, method.path, request, deadline)
+        start = time.monotonic()
+        result = self._read_hedged(node, method.path, request, deadline)
+        if isinstance(result, bytes):
+            self.pool.hedging.observe(method.path, time.monotonic() - start)
+        return result
+
+    def _read_hedged(self, node: Node, path: str, request: bytes, deadline: float) -> Result:
+        """Lets a slow read time out, and then sends it to both its node and another one.
+
+        Only a gRPC future could keep the first request running, and that would double the CPU time of every read.
+        """
+        hedging = self.pool.hedging
+        slow_at = time.monotonic() + hedging.delay(path)
+        if slow_at >= deadline or not hedging.allowed():
+            return _call(node, path, request, deadline)
+        result = _call(node, path, request, slow_at)
+        if isinstance(result, bytes):
+            return result
+        if result.code is not Code.DEADLINE_EXCEEDED and time.monotonic() < slow_at:
+            return result
+        other = self.pool.pick_for_hedge(node)
+        hedging.spend()  # The repeated request is extra load too.
+        if other is None:
+            return _call(node, path, request, deadline)
+        return self._race(node, other, path, request, deadline)
+
+    def _race(self, slow: Node, other: Node, path: str, request: bytes, deadline: float) -> Result:
+        """Returns the result of the slow node, unless the other one succeeds earlier."""
+        results: queue.SimpleQueue[tuple[Node, Result]] = queue.SimpleQueue()
+        cancel_first = _start_call(slow, path, request, deadline, lambda result: results.put((slow, result)))
+        cancel_hedge = _start_call(other, path, request, deadline, lambda result: results.put((other, result)))
         try:
-            response = node.unary(method.path)(request, timeout=deadline - time.monotonic(), metadata=node.metadata)
-        except grpc.RpcError as error:
-            return node.failed(from_call(error))
-        except ValueError:
-            return _channel_closed()
+            while True:
+                node, result = results.get()
+                if node is slow:
+                    return result
+                if isinstance(result, bytes):
+                    self.pool.balancer.avoid(slow, time.monotonic())
+                    return result
         finally:
-            node.calls.discard(call)
-        node.heard = True
-        return response
+            cancel_first()
+            cancel_hedge()
 
     def open(self, path: str, request: bytes, timeout: float | None) -> Stream | LianaError:
         """Starts a call with a stream of responses. It does not wait."""
@@ -97,54 +179,74 @@ class AsyncTransport(Transport):
     def __init__(self, pool: Pool, multiplex: bool) -> None:
         super().__init__(pool)
         self._multiplex = multiplex
-        self._latest: Multiplexer | None = None
 
     def sleep(self, seconds: float) -> object:
         return asyncio.sleep(seconds)
 
-    def send(self, method: Method[Any, Any], request: bytes, deadline: float, multiplex: bool = True) -> object:
+    def send(
+        self, method: Method[Any, Any], request: bytes, deadline: float, route: Route, multiplex: bool = True
+    ) -> object:
         loop = asyncio.get_running_loop()
-        # The calls of one loop iteration go to the same node, because the cost of a frame exceeds that of a call.
-        mux = self._latest
-        joinable = multiplex and mux and mux.unsent and mux.loop is loop
-        if joinable and mux and (future := mux.send(method.encoded_path, request, deadline)):
-            return future
-        node = self.pool.pick()
+        # A declined call has not failed, so it may use the same node again.
+        node = self.pool.pick(method.write, route.node if multiplex else None)
         if isinstance(node, LianaError):
-            future = loop.create_future()
-            future.set_result(node)
-            return future
+            failed = loop.create_future()
+            failed.set_result(node)
+            return failed
+        route.node = node
+        future = None
         if multiplex and self._multiplex:
-            mux = self._latest = node.multiplexer
-            if mux is None:
-                node.recent_calls += 1
-                if node.recent_calls == MIN_CALLS_TO_MULTIPLEX:
-                    Multiplexer(node, loop)
-            elif mux.loop is loop and (future := mux.send(method.encoded_path, request, deadline)):
-                return future
-        return self._send_unary(loop, node, method.path, request, deadline)
+            future = self._send_multiplexed(loop, node, method.encoded_path, request, deadline)
+        if future is None:
+            future = self._send_unary(loop, node, method.path, request, deadline)
+        if not method.write and self.pool.has_several_nodes():
+            self._hedge_if_slow(future, node, method.path, request, deadline)
+        return future
+
+    def _hedge_if_slow(
+        self, first: asyncio.Future[Result], node: Node, path: str, request: bytes, deadline: float
+    ) -> None:
+        """Sends a read to another node after a delay. If that succeeds earlier, it resolves `first`."""
+        loop, pool, start = first.get_loop(), self.pool, time.monotonic()
+
+        def overtake(result: Result) -> None:
+            if isinstance(result, bytes) and not first.done():
+                pool.balancer.avoid(node, time.monotonic())
+                first.set_result(result)
+
+        def send_hedge() -> None:
+            other = None if first.done() else pool.pick_for_hedge(node)
+            if other:
+                cancel = _start_call(other, path, request, deadline, lambda result: post(loop, overtake, result))
+                first.add_done_callback(lambda _: cancel())
+
+        def finish(_: object) -> None:
+            timer.cancel()
+            if not first.cancelled() and isinstance(first.result(), bytes):
+                pool.hedging.observe(path, time.monotonic() - start)
+
+        timer = loop.call_later(pool.hedging.delay(path), send_hedge)
+        first.add_done_callback(finish)
+
+    def _send_multiplexed(
+        self, loop: asyncio.AbstractEventLoop, node: Node, path: bytes, request: bytes, deadline: float
+    ) -> asyncio.Future[Result] | None:
+        """Queues a call on the node's stream. If there is no stream, it opens one for later calls."""
+        mux = node.multiplexer
+        if mux:
+            return mux.send(path, request, deadline) if mux.loop is loop else None
+        now = time.monotonic()
+        if node.up and now >= node.next_open:
+            node.next_open = now + REOPEN_SECONDS
+            Multiplexer(node, loop)
+        return None
 
     def _send_unary(
         self, loop: asyncio.AbstractEventLoop, node: Node, path: str, request: bytes, deadline: float
     ) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = loop.create_future()
-
-        def done(call: Any) -> None:
-            node.calls.discard(future)
-            if call.code() is grpc.StatusCode.OK:
-                node.heard = True
-                post(loop, resolve, future, call.result())
-            elif not future.cancelled():
-                post(loop, resolve, future, node.failed(from_call(call)))
-
-        try:
-            call = node.unary(path).future(request, timeout=deadline - time.monotonic(), metadata=node.metadata)
-        except ValueError:
-            future.set_result(_channel_closed())
-            return future
-        node.calls.add(future)
-        call.add_done_callback(done)
-        future.add_done_callback(lambda _: call.cancel())
+        cancel = _start_call(node, path, request, deadline, lambda result: post(loop, resolve, future, result))
+        future.add_done_callback(lambda _: cancel())
         return future
 
     def _new_stream(self, node: Node, path: str, request: bytes, timeout: float | None) -> Stream:

@@ -22,6 +22,7 @@ class Method(Generic[Request, Response]):
         fields = request.DESCRIPTOR.fields_by_name
         # The writes without a writer field start vertex jobs, which are idempotent.
         self.has_writer = "writer" in fields
+        self.has_hint = "hint" in response.DESCRIPTOR.fields_by_name
         self.has_token = ("token" if write else "consistency") in fields
 
 

@@ -29,9 +29,9 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     private final Batch batch;
 
     Message request;
-    /** Stops the attempt in flight without reporting its result. */
-    Runnable cancelAttempt;
-    private Node node; // It is the node of the attempt in flight, or null.
+    private Attempt current; // It is the attempt in flight, or null.
+    private Attempt hedge; // It repeats the current attempt on another node, or is null.
+    private Future<?> hedgeTimer;
     private Node failedNode;
     private Future<?> deadlineTimer;
     private Future<?> retryTimer;
@@ -109,7 +109,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             expire();
             return;
         }
-        node = cluster.pick(this, rpc.hint() != null, failedNode);
+        Node node = cluster.pick(this, !rpc.write(), rpc.hint() != null, failedNode);
         if (node == null) {
             return;
         }
@@ -118,30 +118,56 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             var aged = writer.toBuilder().setAgeMillis((int) Math.min(age, 0xffffffffL)).build();
             request = request.toBuilder().setField(rpc.writer(), aged).build();
         }
-        node.calls++;
+        current = new Attempt(this, node);
+        if (rpc.hedged() && cluster.hasSeveralNodes()) {
+            hedgeTimer = cluster.loop.schedule(this::sendHedge, cluster.hedging.delayNanos(rpc), NANOSECONDS);
+        }
+        send(current);
+    }
+
+    private void sendHedge() {
+        Node other = cluster.pickForHedge(current.node);
+        if (other != null) {
+            hedge = new Attempt(this, other);
+            send(hedge);
+        }
+    }
+
+    private void send(Attempt attempt) {
         try {
-            node.send(this);
+            attempt.node.send(attempt);
         } catch (RuntimeException e) {
             abort(LianaException.internal(e));
         }
     }
 
-    private Node endAttempt() {
-        Node used = node;
-        used.calls--;
-        node = null;
-        cancelAttempt = null;
-        return used;
+    /** Cancels whatever is left of the current attempt and its hedge. */
+    private void endAttempt() {
+        current.cancel();
+        current = null;
+        if (hedgeTimer != null) {
+            hedgeTimer.cancel(false);
+        }
+        if (hedge != null) {
+            hedge.cancel();
+            hedge = null;
+        }
     }
 
-    void onResponse(Message received) {
+    void onResponse(Attempt attempt, Message received) {
         if (batch != null && !batch.record(received)) {
-            onFailure(LianaException.of(Code.INTERNAL, "the response has the wrong number of results"));
+            onFailure(attempt, LianaException.of(Code.INTERNAL, "the response has the wrong number of results"));
             return;
         }
-        Node used = endAttempt();
+        if (attempt == hedge) {
+            cluster.avoid(current.node);
+        }
+        if (rpc.hedged()) {
+            cluster.hedging.observe(rpc, System.nanoTime() - current.start);
+        }
+        endAttempt();
         if (rpc.hint() != null) {
-            cluster.followHint(used, (WriteHint) received.getField(rpc.hint()));
+            cluster.followHint(attempt.node, (WriteHint) received.getField(rpc.hint()));
         }
         if (sentToken != null) {
             recordToken(received instanceof TraverseResponse r ? r.getEnd().getToken()
@@ -159,8 +185,12 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         retry(cause);
     }
 
-    void onFailure(LianaException e) {
-        failedNode = endAttempt();
+    void onFailure(Attempt attempt, LianaException e) {
+        if (attempt == hedge) {
+            return; // The first request may still succeed.
+        }
+        failedNode = attempt.node;
+        endAttempt();
         boolean retryable = record(e, true);
         if (retryable) {
             cluster.suspect(failedNode);
@@ -229,10 +259,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (finished) {
             return;
         }
-        boolean inFlight = node != null;
-        if (cancelAttempt != null) {
-            cancelAttempt.run();
-        }
+        boolean inFlight = current != null;
         if (inFlight) {
             endAttempt();
         }

@@ -62,6 +62,7 @@ final class Cluster {
             Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
 
     final EventLoop loop;
+    final HedgePolicy hedging = new HedgePolicy();
     final boolean multiplexing;
     final List<ClientInterceptor> interceptors;
     private final ChannelCredentials credentials;
@@ -72,6 +73,7 @@ final class Cluster {
     private final Executor callbacks;
 
     private final List<Node> nodes = new ArrayList<>();
+    private final Balancer<Node> balancer = new Balancer<>(nodes);
     private final List<ManagedChannel> channels = new ArrayList<>(); // those that may not have terminated yet
     private final Set<Task> tasks = new HashSet<>();
     private final Set<Task> waiting = new LinkedHashSet<>();
@@ -79,7 +81,6 @@ final class Cluster {
     private final ArrayDeque<WriterCall> idleWriters = new ArrayDeque<>();
     private final SecureRandom random = new SecureRandom();
     private Node leader; // It leads all shards, according to its last write hint.
-    private int nextNode = ThreadLocalRandom.current().nextInt(MAX_NODES);
     private long ticks;
     private long lastBusyTick = -IDLE_AFTER_TICKS;
     private boolean closed;
@@ -248,27 +249,38 @@ final class Cluster {
     }
 
     /** Returns the node for an attempt. If none is reachable, it returns null and retries the task when one is. */
-    Node pick(Task task, boolean preferLeader, Node failed) {
+    Node pick(Task task, boolean read, boolean preferLeader, Node failed) {
         if (preferLeader && leader != null && leader.is(State.SERVING)) {
+            balancer.countWrite(leader);
             return leader;
         }
-        Node node = next(State.SERVING, failed);
-        // A node that is not serving may still serve some shards, or can at least return a more specific error.
-        if (node == null && (node = next(State.NOT_SERVING, failed)) == null) {
+        long now = System.nanoTime();
+        Node node = balancer.pick(read, n -> n.is(State.SERVING), failed, now);
+        if (node == null) {
+            // A node that is not serving may still serve some shards, or can at least return a more specific error.
+            node = balancer.pick(read, n -> n.is(State.NOT_SERVING), failed, now);
+        }
+        if (node == null) {
             waiting.add(task);
         }
         return node;
     }
 
-    private Node next(State state, Node failed) {
-        for (int i = 0; i < nodes.size(); i++) {
-            nextNode = (nextNode + 1) % nodes.size();
-            Node node = nodes.get(nextNode);
-            if (node != failed && node.is(state)) {
-                return node;
-            }
+    boolean hasSeveralNodes() {
+        return nodes.size() > 1;
+    }
+
+    /** Returns another node for a slow read, or null if there is none or the budget is used up. */
+    Node pickForHedge(Node slow) {
+        if (!hedging.spend()) {
+            return null;
         }
-        return failed != null && failed.is(state) ? failed : null;
+        Node other = balancer.pick(true, n -> n.is(State.SERVING), slow, System.nanoTime());
+        return other == slow ? null : other;
+    }
+
+    void avoid(Node slow) {
+        balancer.avoid(slow, System.nanoTime());
     }
 
     void wakeWaiting() {
@@ -376,7 +388,8 @@ final class Cluster {
         for (InetAddress ip : added) {
             var node = new Node(this, new InetSocketAddress(ip, endpoint.port), endpoint.address);
             endpoint.nodes.add(node);
-            nodes.add(node);
+            // A random order keeps clients from visiting the nodes in step.
+            nodes.add(ThreadLocalRandom.current().nextInt(nodes.size() + 1), node);
         }
     }
 

@@ -35,7 +35,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     private final Node node;
     private final Executor loop;
     private final ClientCall<CallFrame, CallFrame> stream;
-    private final Map<Integer, Call<?, ?>> inFlight = new HashMap<>();
+    private final Map<Integer, Attempt> inFlight = new HashMap<>();
     private final ByteBuffer frame = ByteBuffer.allocate(60 << 10).order(ByteOrder.LITTLE_ENDIAN);
     private int lastId;
     private boolean ready;
@@ -53,7 +53,8 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     }
 
     /** Queues a call, or returns false if it needs a gRPC call of its own. */
-    boolean offer(Call<?, ?> call) {
+    boolean offer(Attempt attempt) {
+        Call<?, ?> call = attempt.call;
         int size = call.request.getSerializedSize();
         if (!ready || draining || size > MAX_REQUEST_BYTES || inFlight.size() >= MAX_CALLS || !stream.isReady()) {
             return false;
@@ -67,8 +68,8 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             throw new AssertionError("a message exceeded its serialized size", e);
         }
         frame.position(frame.position() + size);
-        inFlight.put(id, call);
-        call.cancelAttempt = () -> {
+        inFlight.put(id, attempt);
+        attempt.onCancel = () -> {
             inFlight.remove(id);
             header(CANCEL, id, 0, 0, 0);
         };
@@ -126,39 +127,39 @@ final class Mux extends ClientCall.Listener<CallFrame> {
 
     private void complete(byte kind, int id, byte[] records, int start, int size) {
         draining |= kind == DECLINED; // The server would probably decline the next call too.
-        Call<?, ?> call = inFlight.remove(id);
-        if (call == null) {
+        Attempt attempt = inFlight.remove(id);
+        if (attempt == null) {
             return;
         }
         try {
             if (kind == DECLINED) {
-                node.sendUnary(call);
+                node.sendUnary(attempt);
             } else if (kind == ERROR) {
-                call.onFailure(LianaException.of(com.google.rpc.Status.parser().parseFrom(records, start, size)));
+                attempt.onFailure(LianaException.of(com.google.rpc.Status.parser().parseFrom(records, start, size)));
             } else {
-                Message response = call.rpc.responseType().getParserForType().parseFrom(records, start, size);
-                call.onResponse(response);
+                Message response = attempt.call.rpc.responseType().getParserForType().parseFrom(records, start, size);
+                attempt.onResponse(response);
             }
         } catch (IOException e) {
-            call.onFailure(LianaException.of(Status.Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
+            attempt.onFailure(LianaException.of(Status.Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
         }
     }
 
-    private List<Call<?, ?>> takeAll() {
+    private List<Attempt> takeAll() {
         draining = true;
-        List<Call<?, ?>> calls = List.copyOf(inFlight.values());
+        List<Attempt> attempts = List.copyOf(inFlight.values());
         inFlight.clear();
         frame.clear(); // A call that is sent again in another way must not also be sent on this stream.
-        return calls;
+        return attempts;
     }
 
     @Override
     public void onClose(Status status, Metadata trailers) {
         closed = true;
         // The stream's own code could wrongly suggest that the calls were rejected and had no effect.
-        for (Call<?, ?> call : takeAll()) {
+        for (Attempt attempt : takeAll()) {
             String cause = LianaException.of(status, trailers).text();
-            call.onFailure(LianaException.of(Status.Code.UNAVAILABLE, "the call stream broke: " + cause));
+            attempt.onFailure(LianaException.of(Status.Code.UNAVAILABLE, "the call stream broke: " + cause));
         }
     }
 }

@@ -18,16 +18,15 @@ import java.net.InetSocketAddress;
 import java.util.concurrent.TimeUnit;
 
 /** The channel to one IP address, and what is known about its health. Its state belongs to the I/O thread. */
-final class Node {
+final class Node extends Balancer.Member {
     /** These types have the same encoding as those of grpc.health.v1, which saves applications a dependency. */
     private static final MethodDescriptor<Empty, Int32Value> CHECK = MethodDescriptor
             .newBuilder(ProtoUtils.marshaller(Empty.getDefaultInstance()),
                     ProtoUtils.marshaller(Int32Value.getDefaultInstance()))
             .setType(MethodDescriptor.MethodType.UNARY).setFullMethodName("grpc.health.v1.Health/Check").build();
     private static final int SERVING = 1;
-    /** With fewer calls per tick, a stream would cost more than it saves. */
-    private static final int CALLS_FOR_STREAM = 4;
-    private static final int STREAM_IDLE_TICKS = 4;
+    /** The interval between attempts to open a stream limits the cost of a server that rejects them. */
+    private static final long REOPEN_NANOS = 250_000_000;
     private static final int CONNECT_TICKS = 40;
 
     final InetSocketAddress address;
@@ -44,8 +43,7 @@ final class Node {
     private final String authority;
     private ManagedChannel channel;
     private Mux mux;
-    private int recentCalls;
-    private int idleTicks;
+    private long nextOpen = System.nanoTime();
     private Probe probe;
     private int probeTicks; // ticks since the last health check started
     private int failedProbes;
@@ -84,23 +82,29 @@ final class Node {
         return call;
     }
 
-    void send(Call<?, ?> call) {
-        if (cluster.multiplexing && call.rpc.method().getType() == MethodDescriptor.MethodType.UNARY) {
-            if (++recentCalls == CALLS_FOR_STREAM && (mux == null || mux.draining())) {
-                mux = new Mux(this, cluster.loop);
-            }
-            if (mux != null && mux.offer(call)) {
+    void send(Attempt attempt) {
+        if (cluster.multiplexing && attempt.call.rpc.method().getType() == MethodDescriptor.MethodType.UNARY) {
+            if (mux == null || mux.draining()) {
+                openStream(attempt.start);
+            } else if (mux.offer(attempt)) {
                 return;
             }
         }
-        sendUnary(call);
+        sendUnary(attempt);
     }
 
-    void sendUnary(Call<?, ?> call) {
+    private void openStream(long now) {
+        if (state == State.SERVING && now - nextOpen >= 0) {
+            nextOpen = now + REOPEN_NANOS;
+            mux = new Mux(this, cluster.loop);
+        }
+    }
+
+    void sendUnary(Attempt attempt) {
+        Call<?, ?> call = attempt.call;
         var listener = new ClientCall.Listener<Message>() {
             Message.Builder merged; // It collects the messages of Traverse.
             Message response;
-            boolean canceled;
 
             @Override
             public void onMessage(Message message) {
@@ -114,22 +118,17 @@ final class Node {
 
             @Override
             public void onClose(Status status, Metadata trailers) {
-                if (canceled) {
-                    return;
-                } else if (status.isOk() && response != null) {
-                    call.onResponse(merged == null ? response : merged.build());
+                if (status.isOk() && response != null) {
+                    attempt.onResponse(merged == null ? response : merged.build());
                 } else {
-                    call.onFailure(status.isOk() ? LianaException.of(Status.Code.INTERNAL, "the response is missing")
+                    attempt.onFailure(status.isOk() ? LianaException.of(Status.Code.INTERNAL, "the response is missing")
                             : LianaException.of(status, trailers));
                 }
             }
         };
         var options = CallOptions.DEFAULT.withDeadlineAfter(call.remainingNanos(), TimeUnit.NANOSECONDS);
-        var attempt = open(call.rpc.method(), options, listener, call.request, Integer.MAX_VALUE);
-        call.cancelAttempt = () -> {
-            listener.canceled = true;
-            attempt.cancel("the call has ended", null);
-        };
+        var unary = open(call.rpc.method(), options, listener, call.request, Integer.MAX_VALUE);
+        attempt.onCancel = () -> unary.cancel("the call has ended", null);
     }
 
     /** Starts a health check, unless one is in flight. */
@@ -141,11 +140,9 @@ final class Node {
         }
     }
 
-    /** Closes an idle stream, and checks a node that is not serving or whose check is due. */
+    /** Closes the stream of a node that is not serving, and checks such a node or one whose check is due. */
     void tick(boolean checkDue) {
-        idleTicks = recentCalls > 0 ? 0 : idleTicks + 1;
-        recentCalls = 0;
-        if (mux != null && idleTicks >= STREAM_IDLE_TICKS) {
+        if (mux != null && state != State.SERVING) {
             mux.drain();
             mux = null;
         }

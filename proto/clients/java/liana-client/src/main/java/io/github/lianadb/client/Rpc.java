@@ -25,6 +25,12 @@ record Rpc(MethodDescriptor<Message, Message> method, byte[] path, Message respo
         return rpc != null ? rpc : KNOWN.computeIfAbsent(method.getFullMethodName(), name -> describe(method));
     }
 
+    /** Reports whether the method is a read of the application API with a single response. */
+    boolean hedged() {
+        return !write && method.getType() == MethodDescriptor.MethodType.UNARY
+                && !AdminGrpc.SERVICE_NAME.equals(method.getServiceName());
+    }
+
     @SuppressWarnings("unchecked") // The signature of Liana.call ensures that a request has the method's type.
     private static Rpc describe(MethodDescriptor<? extends Message, ? extends Message> method) {
         // The retry rules rely on this check: every write of these services has a writer field or is idempotent.

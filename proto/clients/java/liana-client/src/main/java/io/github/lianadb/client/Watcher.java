@@ -93,7 +93,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
 
     @Override
     public void attempt() {
-        Node next = ended ? null : cluster.pick(this, false, node);
+        Node next = ended ? null : cluster.pick(this, false, false, node);
         if (next == null) {
             return;
         }

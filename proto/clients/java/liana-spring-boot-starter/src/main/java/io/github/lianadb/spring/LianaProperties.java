@@ -14,7 +14,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param timeout The time limit of a call, including its retries. Allow 5 seconds or more for a leader election.
  * @param apiKey The API key. It requires TLS or loopback addresses.
  * @param allowInsecureApiKey Whether the API key may be sent in clear text to any address.
- * @param multiplexing Whether a busy client sends calls together on one stream.
+ * @param multiplexing Whether the client sends calls together on one stream.
  * @param healthTimeout The time after which the health indicator gives up and reports DOWN.
  */
 @ConfigurationProperties(prefix = "liana", ignoreUnknownFields = false)

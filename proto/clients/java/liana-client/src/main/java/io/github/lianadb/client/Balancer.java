@@ -1,0 +1,97 @@
+package io.github.lianadb.client;
+
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.List;
+import java.util.function.Predicate;
+
+/**
+ * Chooses among the nodes. Its state belongs to the I/O thread, and times are values of {@link System#nanoTime}.
+ *
+ * <p>Nodes take turns at serving reads, so concurrent reads share a frame however many nodes there are. The next turn
+ * goes to the node that has been sent the least work. That includes writes, so a leader gets fewer reads.
+ */
+final class Balancer<N extends Balancer.Member> {
+    /** A turn ends after this many calls or after TURN_NANOS. No call waits for a turn to end. */
+    private static final int TURN_CALLS = 32;
+    private static final long TURN_NANOS = 5_000_000;
+    /** This is about how much more a write costs its leader than a follower, measured in reads. */
+    private static final int LEADER_WRITE_LOAD = 3;
+    /** This limits how long a node goes without reads after a burst of writes. */
+    private static final int MAX_LOAD = 4 * TURN_CALLS;
+    private static final long AVOID_NANOS = 500_000_000;
+
+    /** What the balancer knows about a node. */
+    static class Member {
+        int load; // the work sent to this node beyond that of the least loaded one, in reads
+        long avoidUntil = System.nanoTime();
+    }
+
+    private final List<N> nodes;
+    private N turn;
+    private int turnLeft;
+    private long turnEnd;
+    private int next;
+
+    /** The caller may change the list later. A node that it removes must no longer be usable. */
+    Balancer(List<N> nodes) {
+        this.nodes = nodes;
+    }
+
+    /** Returns a usable node, or null. It returns except only if no other node is usable. */
+    N pick(boolean read, Predicate<N> usable, N except, long now) {
+        boolean turnOpen = turn != null && turnLeft > 0 && now - turnEnd < 0;
+        if (!turnOpen || turn == except || !usable.test(turn)) {
+            List<N> candidates = candidates(usable, except, now);
+            if (candidates.isEmpty()) {
+                return except != null && usable.test(except) ? except : null;
+            }
+            if (!read) { // Writes rotate, so that one of them soon finds the leader.
+                next = (next + 1) % candidates.size();
+                return candidates.get(next);
+            }
+            startTurn(candidates, now);
+        }
+        turnLeft--;
+        turn.load++;
+        return turn;
+    }
+
+    void countWrite(N leader) {
+        leader.load = Math.min(leader.load + LEADER_WRITE_LOAD, MAX_LOAD);
+    }
+
+    /** Keeps calls away from a slow node for a while. */
+    void avoid(N node, long now) {
+        node.avoidUntil = now + AVOID_NANOS;
+        if (turn == node) {
+            turn = null;
+        }
+    }
+
+    private void startTurn(List<N> candidates, long now) {
+        turn = Collections.min(candidates, Comparator.comparingInt(node -> node.load));
+        turnLeft = TURN_CALLS;
+        turnEnd = now + TURN_NANOS;
+        int least = turn.load;
+        for (N node : nodes) {
+            node.load = Math.max(node.load - least, 0); // An avoided node does not have to catch up.
+        }
+    }
+
+    private List<N> candidates(Predicate<N> usable, N except, long now) {
+        var all = new ArrayList<N>();
+        var fast = new ArrayList<N>();
+        for (N node : nodes) {
+            if (node != except && usable.test(node)) {
+                all.add(node);
+                if (now - node.avoidUntil >= 0) {
+                    fast.add(node);
+                }
+            }
+        }
+        // If most nodes are slow, the others could not take their load.
+        return 2 * fast.size() < all.size() ? all : fast;
+    }
+}
