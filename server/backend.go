@@ -69,6 +69,8 @@ type Attachment struct {
 	Certificates func() []auth.Expiry
 	// AdmissionStats, if non-nil, returns the state of admission control for small writes and for batches.
 	AdmissionStats func() (small, batch admission.Stats)
+	// ReadStats, if non-nil, returns the counts of merged and hedged reads.
+	ReadStats func() graph.ReadStats
 	// PeerCalls, if non-nil, returns the number of requests from other nodes, by kind.
 	PeerCalls func() map[string]uint64
 	// Metrics are additional collectors for /metrics.

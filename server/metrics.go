@@ -169,6 +169,9 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		float64(a.Cluster.ArchiveTime()))
 	emit.scrub(a.Cluster.ScrubStats())
 	emit.autoSplits(a.Cluster.AutoSplitStats())
+	if a.ReadStats != nil {
+		emit.reads(a.ReadStats())
+	}
 	if a.PeerCalls != nil {
 		emit.peerCalls(a.PeerCalls())
 	}

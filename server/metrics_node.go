@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
@@ -92,6 +93,19 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 	desc := prometheus.NewDesc("liana_shard_commit_seconds",
 		"Latency of Raft log entries on the leader, from proposal to apply.", []string{"shard"}, nil)
 	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), cumulative, shardID)
+}
+
+func (e emitter) reads(s graph.ReadStats) {
+	e.counter("liana_reads_merged_total", "Remote reads that joined the request of another call.",
+		float64(s.Merged))
+	e.counter("liana_reads_hedged_total", "Slow remote reads that were also sent to another replica.",
+		float64(s.Hedged))
+	e.counter("liana_reads_hedges_won_total", "Hedged reads that the second replica answered first.",
+		float64(s.HedgesWon))
+	e.counter("liana_reads_hedges_denied_total", "Slow remote reads that exceeded the budget for hedges.",
+		float64(s.HedgesDenied))
+	e.counter("liana_reads_behind_token_total", "Reads that found a replica behind their token and were retried.",
+		float64(s.Behind))
 }
 
 func (e emitter) peerCalls(byKind map[string]uint64) {

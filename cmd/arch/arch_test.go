@@ -95,7 +95,7 @@ var layers = []layer{
 	}},
 	{"graph/router", []string{
 		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/query",
-		"graph/watch", "kv",
+		"graph/watch", "graph/consistency", "kv",
 	}},
 	{"graph/check", []string{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox",

@@ -138,6 +138,13 @@ func Inject(ctx context.Context) string {
 	return ""
 }
 
+// IsSampled reports whether ctx belongs to a distributed trace that is being recorded. W3C Trace Context
+// stores that flag in the lowest bit of the hexadecimal span context.
+func IsSampled(ctx context.Context) bool {
+	span := Inject(ctx)
+	return span != "" && strings.ContainsAny(span[len(span)-1:], "13579bdf")
+}
+
 // Resume continues a trace that another node started. span is the string that Inject returned on
 // that node. t may be nil.
 func Resume(ctx context.Context, t Tracer, span string) context.Context {

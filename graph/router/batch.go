@@ -87,57 +87,46 @@ func (r *Router) routeItems(
 		}
 		slices.Sort(remaining) // Mutations of one source must keep their order.
 	}
-	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens...)
-	if errors.Is(mergeErr, graph.ErrOldTimeline) {
-		// A backup was restored during the request. ErrOldTimeline would be misleading here, because
-		// the caller's token was valid and a write may have been partly applied.
-		mergeErr = graph.ErrNotFresh
-		if kind == kindWrite {
-			mergeErr = kv.ErrOutcomeUnknown
-		}
-		return nil, nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", mergeErr)
-	}
+	token, mergeErr := r.mergeTokens(kind, tokens)
 	if mergeErr != nil {
 		return nil, nil, mergeErr
 	}
 	return token, remaining, err
 }
 
-// routeReads is routeBatch for a read with one result per item. It stores the result of items[i] in results[i].
-func routeReads[I, R any](
-	ctx context.Context, r *Router, kind requestKind, items []I, results []R, slotOf func(*I) graph.Slot,
-	read func(context.Context, Service, []I, []R) (*graph.Token, error),
-) (*graph.Token, error) {
-	slotAt := func(i int) graph.Slot { return slotOf(&items[i]) }
-	token, _, err := r.routeBatch(ctx, len(items), kind, slotAt,
-		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
-			if len(indexes) == len(items) {
-				clear(results) // A failed attempt may have stored some.
-				token, err := read(ctx, s, items, results)
-				return token, nil, err
-			}
-			part := make([]R, len(indexes))
-			token, err := read(ctx, s, selectItems(items, indexes), part)
-			for j, i := range indexes {
-				results[i] = part[j]
-			}
-			return token, nil, err
-		})
-	return token, err
+// mergeTokens combines the consistency tokens of the parts of a request.
+func (r *Router) mergeTokens(kind requestKind, tokens []*graph.Token) (*graph.Token, error) {
+	token, err := graph.MergeTokens(r.meta.Timeline(), tokens...)
+	if !errors.Is(err, graph.ErrOldTimeline) {
+		return token, err
+	}
+	// A backup was restored during the request. ErrOldTimeline would be misleading here, because
+	// the caller's token was valid and a write may have been partly applied.
+	err = graph.ErrNotFresh
+	if kind == kindWrite {
+		err = kv.ErrOutcomeUnknown
+	}
+	return nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", err)
 }
 
 func (r *Router) groupByNode(items []int, attempt int, kind requestKind, slotAt func(i int) graph.Slot) []nodeBatch {
+	return r.groupBy(items, slotAt, func(shard uint32) string { return r.chooseNode(shard, attempt, kind) })
+}
+
+// groupBy divides items among nodes and keeps their order. It calls choose once for each shard.
+func (r *Router) groupBy(items []int, slotAt func(i int) graph.Slot, choose func(shard uint32) string) []nodeBatch {
 	owners := r.meta.Owners()
 	var batches []nodeBatch
 	batchOf := map[uint32]int{} // maps a shard ID to its index in batches plus one
+	expected := min(len(items), 1+2*len(items)/max(1, len(owners)))
 	for _, i := range items {
 		id := owners.OfSlot(slotAt(i)).Shard
 		if batchOf[id] == 0 {
-			node := r.chooseNode(id, attempt, kind)
+			node := choose(id)
 			at := slices.IndexFunc(batches, func(s nodeBatch) bool { return s.node == node })
 			if at < 0 {
 				at = len(batches)
-				batches = append(batches, nodeBatch{node: node})
+				batches = append(batches, nodeBatch{node: node, indexes: make([]int, 0, expected)})
 			}
 			batches[at].shards = append(batches[at].shards, id)
 			batchOf[id] = at + 1

@@ -20,53 +20,61 @@ func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
 }
 
 func (d dictionaryStore) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {
-	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), ids, graph.StringID.Slot,
-		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
-			return s.LookupIDs(ctx, level, ids, internal)
-		})
+	return readDictionary(ctx, d.router, level, ids, graph.StringID.Slot, Service.LookupIDs)
 }
 
 func (d dictionaryStore) LookupStrings(
 	ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex,
 ) ([]string, error) {
-	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), vertices, graph.SlotOf,
-		func(ctx context.Context, s Service, vertices []graph.Vertex, texts []string) (graph.Timeline, error) {
-			return s.LookupStrings(ctx, level, vertices, texts)
-		})
+	return readDictionary(ctx, d.router, level, vertices, graph.SlotOf, Service.LookupStrings)
 }
 
 func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([]uint64, error) {
-	return routeDictionary(ctx, d.router, kindWrite, ids, graph.StringID.Slot,
-		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {
-			timeline, err := s.InternIDs(ctx, ids, internal)
+	internal := make([]uint64, len(ids))
+	slotAt := func(i int) graph.Slot { return ids[i].Slot() }
+	_, _, err := d.router.routeBatch(ctx, len(ids), kindWrite, slotAt,
+		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
+			part := make([]uint64, len(indexes))
+			timeline, err := s.InternIDs(ctx, selectItems(ids, indexes), part)
 			if graph.IsOutcomeUnknown(err) {
 				// Report a retryable error. Adding IDs to the dictionary is idempotent, and the write that
 				// needs the IDs has not been sent yet.
 				err = fmt.Errorf("adding string IDs to the dictionary: %v: %w", err, graph.ErrUnreachable)
 			}
-			return timeline, err
-		})
-}
-
-// routeDictionary is like routeBatch, but for requests to the dictionary of string IDs. call must
-// return the timeline that it read from, which is an ID that changes when a backup is restored.
-func routeDictionary[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, slotOf func(I) graph.Slot,
-	call func(context.Context, Service, []I, []R) (graph.Timeline, error),
-) ([]R, error) {
-	results := make([]R, len(items))
-	slotAt := func(i int) graph.Slot { return slotOf(items[i]) }
-	_, _, err := r.routeBatch(ctx, len(items), kind, slotAt,
-		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
-			part := make([]R, len(indexes))
-			timeline, err := call(ctx, s, selectItems(items, indexes), part)
 			if err != nil {
 				return nil, nil, err
 			}
 			for j, i := range indexes {
-				results[i] = part[j]
+				internal[i] = part[j]
 			}
-			r.meta.ObserveTimeline(timeline)
-			return nil, nil, r.meta.RequireTimeline(timeline)
+			return nil, nil, d.router.adoptTimeline(timeline)
 		})
-	return results, err
+	return internal, err
+}
+
+// readDictionary routes a read of the dictionary of string IDs. read must return the timeline that it read
+// from, which is an ID that changes when a backup is restored.
+func readDictionary[I, R any](
+	ctx context.Context, r *Router, level graph.ReadLevel, items []I, slotOf func(I) graph.Slot,
+	read func(Service, context.Context, graph.ReadLevel, []I, []R) (graph.Timeline, error),
+) ([]R, error) {
+	call := readCall[I, R]{
+		router: r, opts: graph.ReadOptions{Level: level}, items: items, results: make([]R, len(items)),
+		slotOf: func(item *I) graph.Slot { return slotOf(*item) },
+		read: func(ctx context.Context, s Service, ro graph.ReadOptions, items []I, results []R) (*graph.Token, error) {
+			timeline, err := read(s, ctx, ro.Level, items, results)
+			if err != nil {
+				return nil, err
+			}
+			return nil, r.adoptTimeline(timeline)
+		},
+	}
+	_, err := call.run(ctx)
+	return call.results, err
+}
+
+// adoptTimeline records the timeline of a response. It returns a retryable error if that is outdated.
+func (r *Router) adoptTimeline(timeline graph.Timeline) error {
+	r.meta.ObserveTimeline(timeline)
+	return r.meta.RequireTimeline(timeline)
 }

@@ -1,8 +1,17 @@
 // Package router sends requests to the nodes that can serve them.
 //
-// Writes and linearizable reads go to the shard's leader. Other reads first try a fresh local
-// replica. A batch is split by node, sent concurrently and reassembled in request order. The router
-// learns leaders and slot owners from [graph.MovedError] responses.
+// Writes and linearizable reads go to the shard's leader. Other reads first try a fresh local replica,
+// or else a follower or read replica on another node, preferably in the same zone. A batch is split by
+// node, sent concurrently and reassembled in request order. The router learns leaders and slot owners
+// from [graph.MovedError] responses.
+//
+// The lookups and cache fills that concurrent calls send to one node are merged. A merged request has no
+// consistency token and no caller's deadline. Each call checks the versions of its own results, and asks
+// the leader only for those that are too old. If a merged request fails for good, each call repeats its
+// part alone, so an invalid call cannot fail another.
+//
+// A slow remote read is hedged: it is also sent to a second replica, and the first usable response wins
+// (Dean and Barroso, "The Tail at Scale", 2013). Reads then avoid the slow node for a few seconds.
 //
 // Failed attempts are retried with backoff for up to [Config.Timeout]. A write is retried only if
 // it certainly had no effect, or if a request ID or writer ID deduplicates it.

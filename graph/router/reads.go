@@ -2,6 +2,8 @@ package router
 
 import (
 	"context"
+	"math"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -13,6 +15,11 @@ type Service interface {
 	Lookup(
 		ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 	) (*graph.Token, error)
+	// LookupVersioned is Lookup at level MinimizeLatency for the merged lookups of several callers. It
+	// returns the version of each result, with which each caller checks and extends its own token.
+	LookupVersioned(
+		ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+	) error
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 	// ReadLists and FindNeighbors read many lists per request, for traversals and set queries.
 	ReadLists(
@@ -47,11 +54,12 @@ type Service interface {
 }
 
 // Lookup stores the result of qs[i] in results[i]. The time window w applies only to lookups that
-// count edges. Unless it has to retry, Lookup sends at most one request to each node.
+// count edges. Unless it has to retry or hedge, Lookup sends at most one request to each node.
 func (r *Router) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
 	kind := readKind(ro)
+	var localErr error
 	if leads := r.leadsAllShards(); leads || kind == kindLocalRead && r.servesAllShards() {
 		var token *graph.Token
 		var err error
@@ -68,15 +76,36 @@ func (r *Router) Lookup(
 			r.refreshTimeline(ctx, err)
 			return token, err
 		}
-		for _, c := range r.meta.Owners() {
-			r.observeResponse(c.Shard, r.cfg.Self, err)
-		}
-		kind = kindLeaderRead // The local followers have had their attempt.
+		localErr = err
 	}
-	return routeReads(ctx, r, kind, qs, results, (*graph.Lookup).Slot,
-		func(ctx context.Context, s Service, qs []graph.Lookup, results []graph.LookupResult) (*graph.Token, error) {
+	call := readCall[graph.Lookup, graph.LookupResult]{
+		router: r, opts: ro, items: qs, results: results, slotOf: (*graph.Lookup).Slot, localErr: localErr,
+		read: func(
+			ctx context.Context, s Service, ro graph.ReadOptions, qs []graph.Lookup, results []graph.LookupResult,
+		) (*graph.Token, error) {
 			return s.Lookup(ctx, ro, qs, w, results)
-		})
+		},
+	}
+	if w.IsAll() && !call.needsLeader() {
+		call.merge = &mergeRules[graph.Lookup, graph.LookupResult]{
+			merger: func(n *remoteNode) *merger[graph.Lookup, graph.LookupResult] { return &n.lookups },
+			send:   sendLookups, bytes: lookupBytes,
+		}
+	}
+	return call.run(ctx)
+}
+
+func sendLookups(
+	ctx context.Context, s Service, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+) error {
+	return s.LookupVersioned(ctx, qs, results, versions)
+}
+
+func lookupBytes(q *graph.Lookup) int {
+	if q.Kind == graph.LookupTopLabels {
+		return maxPartBytes + 1 // It is never merged, because it may take long and has a work limit per request.
+	}
+	return 36 + len(q.Key)
 }
 
 // ListEdges returns one page of a list.
@@ -90,11 +119,18 @@ func (r *Router) ListEdges(
 	if err := graph.NormalizeListQuery(&q); err != nil {
 		return page, err
 	}
-	err = r.routeOne(ctx, graph.SlotOf(l.Vertex), readKind(ro), func(ctx context.Context, s Service) error {
-		page, err = s.ListEdges(ctx, ro, q)
-		return err
-	})
-	return page, err
+	call := readCall[graph.ListQuery, graph.ListPage]{
+		router: r, opts: ro, items: []graph.ListQuery{q}, results: make([]graph.ListPage, 1),
+		slotOf: func(*graph.ListQuery) graph.Slot { return graph.SlotOf(l.Vertex) },
+		read: func(
+			ctx context.Context, s Service, ro graph.ReadOptions, qs []graph.ListQuery, pages []graph.ListPage,
+		) (_ *graph.Token, err error) {
+			pages[0], err = s.ListEdges(ctx, ro, qs[0])
+			return nil, err
+		},
+	}
+	_, err = call.run(ctx)
+	return call.results[0], err
 }
 
 // ReadLists stores the result of reads[i] in runs[i] and returns a consistency token.
@@ -104,11 +140,16 @@ func (r *Router) ReadLists(
 	if err := graph.ValidateListReads(reads); err != nil {
 		return nil, err
 	}
-	return routeReads(ctx, r, readKind(ro), reads, runs,
-		func(q *graph.ListRead) graph.Slot { return graph.SlotOf(q.List.Vertex) },
-		func(ctx context.Context, s Service, reads []graph.ListRead, runs []graph.ListRun) (*graph.Token, error) {
+	call := readCall[graph.ListRead, graph.ListRun]{
+		router: r, opts: ro, items: reads, results: runs,
+		slotOf: func(q *graph.ListRead) graph.Slot { return graph.SlotOf(q.List.Vertex) },
+		read: func(
+			ctx context.Context, s Service, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+		) (*graph.Token, error) {
 			return s.ReadLists(ctx, ro, reads, runs)
-		})
+		},
+	}
+	return call.run(ctx)
 }
 
 // FindNeighbors searches each list for edges to the vertex IDs in neighbors, which must be in ascending
@@ -119,25 +160,60 @@ func (r *Router) FindNeighbors(
 	if err := graph.ValidateSearch(lists, neighbors); err != nil {
 		return nil, err
 	}
-	return routeReads(ctx, r, readKind(ro), lists, found,
-		func(l *graph.ListKey) graph.Slot { return graph.SlotOf(l.Vertex) },
-		func(
-			ctx context.Context, s Service, lists []graph.ListKey, found []graph.FoundNeighbors,
+	call := readCall[graph.ListKey, graph.FoundNeighbors]{
+		router: r, opts: ro, items: lists, results: found,
+		slotOf: func(l *graph.ListKey) graph.Slot { return graph.SlotOf(l.Vertex) },
+		read: func(
+			ctx context.Context, s Service, ro graph.ReadOptions, lists []graph.ListKey, found []graph.FoundNeighbors,
 		) (*graph.Token, error) {
 			return s.FindNeighbors(ctx, ro, lists, neighbors, found)
-		})
+		},
+	}
+	return call.run(ctx)
 }
 
-// ReadFills reads the data for cache entries from the shard leaders. It stores the result of
-// reqs[i] in fills[i].
+// ReadFills reads the data for cache entries from any replica that has reached the MinPosition of the
+// request. It stores the result of reqs[i] in fills[i].
 func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
 	if err := graph.ValidateFills(reqs); err != nil {
 		return err
 	}
-	_, err := routeReads(ctx, r, kindLeaderRead, reqs, fills,
-		func(q *graph.FillRequest) graph.Slot { return graph.SlotOf(q.List.Vertex) },
-		func(ctx context.Context, s Service, reqs []graph.FillRequest, fills []graph.Fill) (*graph.Token, error) {
+	call := readCall[graph.FillRequest, graph.Fill]{
+		router: r, items: reqs, results: fills,
+		slotOf: func(q *graph.FillRequest) graph.Slot { return graph.SlotOf(q.List.Vertex) },
+		read: func(
+			ctx context.Context, s Service, _ graph.ReadOptions, reqs []graph.FillRequest, fills []graph.Fill,
+		) (*graph.Token, error) {
 			return nil, s.ReadFills(ctx, reqs, fills)
-		})
+		},
+		merge: &mergeRules[graph.FillRequest, graph.Fill]{
+			merger: func(n *remoteNode) *merger[graph.FillRequest, graph.Fill] { return &n.fills },
+			send:   sendFills, bytes: fillBytes,
+			required: func(q *graph.FillRequest) graph.Position { return q.MinPosition },
+		},
+	}
+	_, err := call.run(ctx)
 	return err
 }
+
+// sendFills reads merged fills. It removes their minimum positions, so that no fill makes the others wait.
+// The versions have no timeline, because fills produce no consistency token.
+func sendFills(
+	ctx context.Context, s Service, reqs []graph.FillRequest, fills []graph.Fill, versions []graph.ReadVersion,
+) error {
+	reqs = slices.Clone(reqs)
+	for i := range reqs {
+		reqs[i].MinPosition = 0
+	}
+	err := s.ReadFills(ctx, reqs, fills)
+	for i := range fills {
+		versions[i].Applied = fills[i].Position
+		if fills[i].Timeline == 0 { // An omitted fill has no data that could be stale.
+			versions[i].Applied = math.MaxUint64
+		}
+	}
+	return err
+}
+
+// fillBytes also charges for the requested edges, so that the response is small enough to be multiplexed.
+func fillBytes(q *graph.FillRequest) int { return 64 + 2*q.Edges + int(q.Span/64) }

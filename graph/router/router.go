@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,8 +39,12 @@ type Local interface {
 type Config struct {
 	Local Local
 	Self  string // ID of this node
-	// Replicas returns the nodes that should have a replica of a shard.
+	// Replicas returns the nodes that should have a voting replica of a shard.
 	Replicas func(shard uint32) []string
+	// ReadReplicas, if non-nil, returns the nodes that should have a non-voting replica of a shard.
+	ReadReplicas func(shard uint32) []string
+	// Zone, if non-nil, returns the zone of a node.
+	Zone func(node string) string
 	// Service returns a client for another node.
 	Service func(node string) (Service, error)
 	// Writable, if non-nil, is called before a write is routed. Its error rejects the write.
@@ -62,7 +67,12 @@ type Router struct {
 	dictionary *dictionary.Dictionary
 	noMarks    [graph.MaxShards]noMarksLease
 	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
-	started    time.Time // base of the monotonic times in noMarks
+	started    time.Time // base of the monotonic times in noMarks, turns and remotes
+
+	turns        [graph.MaxShards]atomic.Pointer[readTurn]
+	remotes      sync.Map // maps a node ID to its *remoteNode
+	hedges       hedgeBudget
+	readCounters readCounters
 
 	admission routerAdmission
 }
@@ -123,17 +133,25 @@ func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
 	if r.cfg.Local.IsLeader(id) || attempt == 0 && kind == kindLocalRead && r.cfg.Local.CanServeStale(id) {
 		return r.cfg.Self
 	}
-	if l := r.leaders[id].Load(); l != nil {
-		return *l
-	}
-	if l := r.cfg.Local.LeaderOf(id); l != "" && l != r.cfg.Self {
-		return l
+	if leader := r.knownLeader(id); leader != "" {
+		return leader
 	}
 	nodes := r.cfg.Replicas(id)
 	if len(nodes) == 0 {
 		return r.cfg.Self
 	}
 	return nodes[rand.IntN(len(nodes))] // A fixed choice could always hit a stalled node.
+}
+
+// knownLeader returns the node that probably leads a shard that this node does not lead, or "".
+func (r *Router) knownLeader(id uint32) string {
+	if l := r.leaders[id].Load(); l != nil {
+		return *l
+	}
+	if l := r.cfg.Local.LeaderOf(id); l != r.cfg.Self {
+		return l
+	}
+	return ""
 }
 
 func (r *Router) service(node string) (Service, error) {
@@ -169,7 +187,7 @@ func (r *Router) startSpan(ctx context.Context, node string) (context.Context, c
 	return calltrace.Start(ctx, node)
 }
 
-// routeOne sends a request to the shard that owns slot and retries it as needed.
+// routeOne sends a request to the leader of the shard that owns slot and retries it as needed.
 func (r *Router) routeOne(
 	ctx context.Context, slot graph.Slot, kind requestKind, call func(context.Context, Service) error,
 ) error {
@@ -190,9 +208,7 @@ func (r *Router) routeOne(
 		}
 		permit.Release() // Do not hold an admission permit while retries wait for a leader.
 		if !canRetry(err, kind) {
-			if kind != kindLocalRead {
-				r.observeResponse(id, node, err)
-			}
+			r.observeResponse(id, node, err)
 			r.refreshTimeline(ctx, err)
 			return err
 		}

@@ -43,6 +43,15 @@ func (r *Reader) errNotServed(v *view.View, slot graph.Slot) error {
 		fmt.Errorf("shard %d does not currently serve slot %d: %w", v.Shard, slot, kv.ErrNotLeader)))
 }
 
+// referToLeader marks kv.ErrNotLeader as the refusal of a follower that is too old for only this read, so
+// that the router keeps sending it other reads. It returns other errors unchanged.
+func (r *Reader) referToLeader(id uint32, err error) error {
+	if !errors.Is(err, kv.ErrNotLeader) {
+		return err
+	}
+	return r.replicas.WithLeaderHint(id, fmt.Errorf("%w: %w", graph.ErrNotFresh, err))
+}
+
 // checkLevel returns an error if the replica cannot currently serve a read at the given consistency level.
 // Every read needs this check first, because the router may fall back to an arbitrary replica.
 func (r *Reader) checkLevel(ctx context.Context, rep *replica.Replica, level graph.ReadLevel) error {
@@ -281,7 +290,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	}
 	floor, err := tx.reachFloor(ctx, rep, slot)
 	if err != nil {
-		return nil, r.replicas.WithLeaderHint(id, err)
+		return nil, r.referToLeader(id, err)
 	}
 	v, required := tx.heldView(id), tx.requiredFreshness(id, slot)
 	required.Position = max(required.Position, floor)

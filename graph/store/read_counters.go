@@ -25,7 +25,7 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 			return counter.Counter{}, err
 		}
 		if err := group.Tick(ctx); err != nil {
-			return counter.Counter{}, err
+			return counter.Counter{}, tx.reader.referToLeader(v.Shard, err)
 		}
 		tx.releaseView(v.Shard)
 	}

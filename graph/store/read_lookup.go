@@ -41,6 +41,44 @@ func (r *Reader) Lookup(
 	return tx.lookup(ctx, qs, window, results)
 }
 
+// LookupVersioned is like Lookup at level MinimizeLatency, without a token or a time window. It stores the
+// version of results[i] in versions[i], so that several callers with different tokens can share the read.
+func (r *Reader) LookupVersioned(
+	ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+) error {
+	if err := graph.ValidateBatchSize("lookups", len(qs)); err != nil {
+		return err
+	}
+	tx, err := r.newReadTxn(graph.ReadOptions{}, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.close()
+	tx.observed.Overflow = true // The versions replace the token.
+	// A lookup may replace a view with a newer one. The lower bounds are therefore taken before the
+	// lookups, and the upper bounds after them.
+	for i := range qs {
+		at, err := tx.admit(ctx, qs[i].Slot())
+		if err != nil {
+			return err
+		}
+		versions[i] = graph.ReadVersion{Timeline: tx.observed.Timeline, Applied: tx.views[at].Position}
+	}
+	if _, err := tx.lookup(ctx, qs, graph.AllTime(), results); err != nil {
+		return err
+	}
+	for i := range qs {
+		slot := qs[i].Slot()
+		at, err := tx.admit(ctx, slot)
+		if err != nil {
+			return err
+		}
+		versions[i].Changed = tx.views[at].Publisher().LastChange(slot)
+	}
+	_, err = tx.finish()
+	return err
+}
+
 // lookup sets the fields of each result in place, because copying whole results slows down
 // large batches of existence checks.
 func (tx *readTxn) lookup(

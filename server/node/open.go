@@ -181,11 +181,26 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	}
 	n.router = router.New(router.Config{
 		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
+		ReadReplicas: n.readReplicasOf, Zone: n.zoneOf,
 		Writable:   n.member.Bootstrapped,
 		Dictionary: dictionary.Config{CacheBytes: n.memory.Dictionary, Hash: n.cfg.Host.StringIDHash},
 	})
 	n.discovery.pool.SetMetadata(n.graph.Meta())
 	return nil
+}
+
+func (n *Node) readReplicasOf(id uint32) []string {
+	if s := n.discovery.maps.Map().Shard(id); s != nil {
+		return s.ReadReplicas
+	}
+	return nil
+}
+
+func (n *Node) zoneOf(id string) string {
+	if node := n.discovery.maps.Map().Node(id); node != nil {
+		return node.Zone
+	}
+	return ""
 }
 
 // leaderTransferGrace is how long a node keeps accepting writes after its free disk space falls below the
@@ -259,9 +274,9 @@ func (n *Node) attachment() server.Attachment {
 		Backup:         n.member.Backup(),
 		Uploader:       n.graph.Uploader,
 		Dictionary:     n.router.Dictionary(),
-		AdmissionStats: n.router.AdmissionStats,
-		BrokenLinks:    n.discovery.brokenLinks,
-		Certificates:   n.certificateExpiries(),
+		AdmissionStats: n.router.AdmissionStats, ReadStats: n.router.ReadStats,
+		BrokenLinks:  n.discovery.brokenLinks,
+		Certificates: n.certificateExpiries(),
 	}
 	if n.cache != nil {
 		a.Cache = &n.cache.admin

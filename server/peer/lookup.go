@@ -15,10 +15,42 @@ const allVariantsBit = 1 << 7
 func (c *Client) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
+	req := lookupsToProto(qs)
+	req.Window = windowToProto(w)
+	res, err := c.lookup(ctx, ro, req, results)
+	if err != nil {
+		return nil, err
+	}
+	return c.token(res.GetToken())
+}
+
+// LookupVersioned implements router.Service.
+func (c *Client) LookupVersioned(
+	ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+) error {
+	req := lookupsToProto(qs)
+	req.Versioned = true
+	res, err := c.lookup(ctx, graph.ReadOptions{}, req, results)
+	if err != nil {
+		return err
+	}
+	r := res.GetLookup()
+	if err := cmp.Or(c.checkLen(len(r.GetApplied()), len(qs)), c.checkLen(len(r.GetChanged()), len(qs))); err != nil {
+		return err
+	}
+	for i := range qs {
+		versions[i] = graph.ReadVersion{
+			Timeline: graph.Timeline(r.Timeline),
+			Applied:  graph.Position(r.Applied[i]), Changed: graph.Position(r.Changed[i]),
+		}
+	}
+	return nil
+}
+
+func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
 	n := len(qs)
 	req := &peerv1.LookupRequest{
 		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Neighbors: make([]uint64, n),
-		Window: windowToProto(w),
 	}
 	for i := range qs {
 		q := &qs[i]
@@ -35,6 +67,13 @@ func (c *Client) Lookup(
 			req.Keys[uint32(i)] = []byte(q.Key)
 		}
 	}
+	return req
+}
+
+func (c *Client) lookup(
+	ctx context.Context, ro graph.ReadOptions, req *peerv1.LookupRequest, results []graph.LookupResult,
+) (*peerv1.Response, error) {
+	n := len(req.Selectors)
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_Lookup{Lookup: req}})
 	if err != nil {
 		return nil, err
@@ -44,12 +83,12 @@ func (c *Client) Lookup(
 	if err != nil {
 		return nil, err
 	}
-	for i := range qs {
+	for i := range n {
 		results[i] = graph.LookupResult{
 			Found: r.Found[i], Value: r.Values[i], Time: r.Times[i], Props: r.Properties[uint32(i)],
 		}
 	}
-	return c.token(res.GetToken())
+	return res, nil
 }
 
 func serveLookup(
@@ -68,10 +107,34 @@ func serveLookup(
 			List: graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8 & 1)},
 		}
 	}
+	if req.GetVersioned() {
+		return serveVersionedLookup(ctx, local, qs, results)
+	}
 	token, err := local.Lookup(ctx, ro, qs, windowFromProto(req.GetWindow()), results)
 	if err != nil {
 		return nil, err
 	}
+	return &peerv1.Response{Token: token.Encode(), Lookup: lookupResultsToProto(results)}, nil
+}
+
+func serveVersionedLookup(
+	ctx context.Context, local Local, qs []graph.Lookup, results []graph.LookupResult,
+) (*peerv1.Response, error) {
+	versions := make([]graph.ReadVersion, len(qs))
+	if err := local.LookupVersioned(ctx, qs, results, versions); err != nil {
+		return nil, err
+	}
+	res := lookupResultsToProto(results)
+	res.Applied, res.Changed = make([]uint64, len(qs)), make([]uint64, len(qs))
+	for i, v := range versions {
+		res.Timeline = uint64(v.Timeline) // One read has only one timeline.
+		res.Applied[i], res.Changed[i] = uint64(v.Applied), uint64(v.Changed)
+	}
+	return &peerv1.Response{Lookup: res}, nil
+}
+
+func lookupResultsToProto(results []graph.LookupResult) *peerv1.LookupResponse {
+	n := len(results)
 	res := &peerv1.LookupResponse{
 		Found: make([]bool, n), Values: make([]int64, n), Times: make([]int64, n), Properties: map[uint32][]byte{},
 	}
@@ -81,5 +144,5 @@ func serveLookup(
 			res.Properties[uint32(i)] = r.Props
 		}
 	}
-	return &peerv1.Response{Token: token.Encode(), Lookup: res}, nil
+	return res
 }

@@ -72,6 +72,14 @@ func (e *fakeNode) Lookup(
 	return testToken(1), e.record(ctx, []any{ro, qs, w})
 }
 
+func (e *fakeNode) LookupVersioned(
+	ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
+) error {
+	results[0].Value = 4
+	versions[0] = graph.ReadVersion{Timeline: 1, Applied: 3, Changed: 2}
+	return e.record(ctx, []any{qs})
+}
+
 func testToken(timeline graph.Timeline) *graph.Token { return &graph.Token{Timeline: timeline} }
 
 // lookupOne sends a small read.
@@ -778,5 +786,15 @@ func TestLimitErrorsKeepTheirDetails(t *testing.T) {
 		if got := decodeError("b", encodeError(want)); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
+	}
+}
+
+func TestLookupReturnsVersions(t *testing.T) {
+	_, c := serve(t, &fakeNode{}, nil)
+	results, versions := make([]graph.LookupResult, 1), make([]graph.ReadVersion, 1)
+	err := c.LookupVersioned(testCtx(t), make([]graph.Lookup, 1), results, versions)
+	want := graph.ReadVersion{Timeline: 1, Applied: 3, Changed: 2}
+	if err != nil || results[0].Value != 4 || versions[0] != want {
+		t.Errorf("got %+v, %+v, %v; want the value 4 and %+v", results, versions, err, want)
 	}
 }

@@ -50,7 +50,13 @@ func simulateSeed(t *testing.T, seed int64) (faults int) {
 					t.Error(violationPrefix, err)
 				}
 			}()
+			if config.cluster && seed%2 == 0 { // All reads of a gateway are remote.
+				s.ensureGateway()
+			}
 			if err := s.run(); err != nil {
+				t.Fatal(violationPrefix, s.abortOn(err))
+			}
+			if err := s.checkRemoteReads(); err != nil {
 				t.Fatal(violationPrefix, s.abortOn(err))
 			}
 			if err := s.checkHealth(s.rng); err != nil {

@@ -1933,7 +1933,9 @@ type LookupRequest struct {
 	Neighbors []uint64 `protobuf:"varint,3,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
 	Window    *Window  `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	// The counter keys and labels that are not empty. The key of the map is the index of the lookup.
-	Keys          map[uint32][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Keys map[uint32][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Requests the version of each result instead of a token. The options and the window are ignored.
+	Versioned     bool `protobuf:"varint,6,opt,name=versioned,proto3" json:"versioned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2003,13 +2005,24 @@ func (x *LookupRequest) GetKeys() map[uint32][]byte {
 	return nil
 }
 
+func (x *LookupRequest) GetVersioned() bool {
+	if x != nil {
+		return x.Versioned
+	}
+	return false
+}
+
 type LookupResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Found  []bool                 `protobuf:"varint,1,rep,packed,name=found,proto3" json:"found,omitempty"`
 	Values []int64                `protobuf:"zigzag64,2,rep,packed,name=values,proto3" json:"values,omitempty"`
 	Times  []int64                `protobuf:"varint,3,rep,packed,name=times,proto3" json:"times,omitempty"`
 	// The key is the index of the lookup.
-	Properties    map[uint32][]byte `protobuf:"bytes,4,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Properties map[uint32][]byte `protobuf:"bytes,4,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// These fields hold the graph.ReadVersion of each result if the request is versioned.
+	Timeline      uint64   `protobuf:"fixed64,5,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Applied       []uint64 `protobuf:"varint,6,rep,packed,name=applied,proto3" json:"applied,omitempty"`
+	Changed       []uint64 `protobuf:"varint,7,rep,packed,name=changed,proto3" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2068,6 +2081,27 @@ func (x *LookupResponse) GetTimes() []int64 {
 func (x *LookupResponse) GetProperties() map[uint32][]byte {
 	if x != nil {
 		return x.Properties
+	}
+	return nil
+}
+
+func (x *LookupResponse) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
+func (x *LookupResponse) GetApplied() []uint64 {
+	if x != nil {
+		return x.Applied
+	}
+	return nil
+}
+
+func (x *LookupResponse) GetChanged() []uint64 {
+	if x != nil {
+		return x.Changed
 	}
 	return nil
 }
@@ -4663,24 +4697,28 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tdirection\x18\x04 \x01(\rR\tdirection\"4\n" +
 	"\x06Window\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\x82\x02\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\xa0\x02\n" +
 	"\rLookupRequest\x12\x1c\n" +
 	"\tselectors\x18\x01 \x03(\x06R\tselectors\x12\x1d\n" +
 	"\n" +
 	"vertex_ids\x18\x02 \x03(\x06R\tvertexIds\x12\x1c\n" +
 	"\tneighbors\x18\x03 \x03(\x04R\tneighbors\x12'\n" +
 	"\x06window\x18\x04 \x01(\v2\x0f.peer.v1.WindowR\x06window\x124\n" +
-	"\x04keys\x18\x05 \x03(\v2 .peer.v1.LookupRequest.KeysEntryR\x04keys\x1a7\n" +
+	"\x04keys\x18\x05 \x03(\v2 .peer.v1.LookupRequest.KeysEntryR\x04keys\x12\x1c\n" +
+	"\tversioned\x18\x06 \x01(\bR\tversioned\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xdc\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xac\x02\n" +
 	"\x0eLookupResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x03(\bR\x05found\x12\x16\n" +
 	"\x06values\x18\x02 \x03(\x12R\x06values\x12\x14\n" +
 	"\x05times\x18\x03 \x03(\x03R\x05times\x12G\n" +
 	"\n" +
 	"properties\x18\x04 \x03(\v2'.peer.v1.LookupResponse.PropertiesEntryR\n" +
-	"properties\x1a=\n" +
+	"properties\x12\x1a\n" +
+	"\btimeline\x18\x05 \x01(\x06R\btimeline\x12\x18\n" +
+	"\aapplied\x18\x06 \x03(\x04R\aapplied\x12\x18\n" +
+	"\achanged\x18\a \x03(\x04R\achanged\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x81\x02\n" +

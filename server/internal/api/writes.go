@@ -244,7 +244,8 @@ func (s *graphService) countAfterWrite(
 	b := s.lookups.newBatch()
 	defer b.release()
 	b.addList(listLookup{kind: graph.LookupCount, dir: graph.In}, []*graph.EdgeTypeDef{def}, dst)
-	if _, err := b.run(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}); err != nil {
+	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token, PreferLeader: true}
+	if _, err := b.run(ctx, opts); err != nil {
 		rpcerr.Report(ctx, s.log, err) // This logs bugs and corruption.
 		return nil
 	}

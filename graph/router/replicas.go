@@ -1,0 +1,134 @@
+package router
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+)
+
+const (
+	// turnDuration is how long a router sends a shard's reads to one replica before it moves on to the
+	// next equally good one. Reads merge only if they go to the same node.
+	turnDuration = 200 * time.Millisecond
+	// avoidDuration is how long a node is the last choice for reads after it was slow or has failed.
+	avoidDuration = 3 * time.Second
+)
+
+// remoteNode holds the state of the reads that go to one other node.
+type remoteNode struct {
+	id      string
+	lookups merger[graph.Lookup, graph.LookupResult]
+	fills   merger[graph.FillRequest, graph.Fill]
+	// The reads that cannot be merged have their own average, because they can be much larger.
+	mergedLatency, singleLatency meanLatency
+	avoidUntil                   atomic.Int64 // time since Router.started
+}
+
+func (r *Router) remoteNode(id string) *remoteNode {
+	n, ok := r.remotes.Load(id)
+	if !ok {
+		created := &remoteNode{id: id}
+		created.lookups.init(r, id, sendLookups)
+		created.fills.init(r, id, sendFills)
+		n, _ = r.remotes.LoadOrStore(id, created)
+	}
+	return n.(*remoteNode)
+}
+
+func (r *Router) avoid(n *remoteNode) {
+	n.avoidUntil.Store(int64(time.Since(r.started) + avoidDuration))
+}
+
+func (n *remoteNode) avoided(now time.Duration) bool { return int64(now) < n.avoidUntil.Load() }
+
+// readTurn names the replica that currently gets a shard's remote reads.
+type readTurn struct {
+	node   *remoteNode
+	number int
+	end    time.Duration // time since Router.started
+}
+
+// chooseReplica returns the node for the first attempt of a read that any fresh replica can serve.
+func (r *Router) chooseReplica(shard uint32) string {
+	if r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard) {
+		return r.cfg.Self
+	}
+	now := time.Since(r.started)
+	turn := r.turns[shard].Load()
+	if turn != nil && now < turn.end && !turn.node.avoided(now) {
+		return turn.node.id
+	}
+	number := rand.IntN(1 << 16) // Routers must not all start with the same replica.
+	if turn != nil {
+		number = turn.number + 1
+	}
+	best := r.bestReplicas(shard, r.allReplicas(shard), "")
+	if len(best) == 0 {
+		return r.chooseNode(shard, 0, kindLocalRead)
+	}
+	node := best[number%len(best)]
+	r.turns[shard].Store(&readTurn{node: node, number: number, end: now + turnDuration})
+	return node.id
+}
+
+// chooseHedge returns another node for a read that slow has not answered, or "" if there is none. A read
+// that needs a recent write goes to a voter, because read replicas get writes later.
+func (r *Router) chooseHedge(shard uint32, slow string, recent bool) string {
+	candidates := r.cfg.Replicas(shard)
+	if !recent {
+		candidates = r.allReplicas(shard)
+	}
+	best := r.bestReplicas(shard, candidates, slow)
+	if len(best) == 0 {
+		return ""
+	}
+	return best[rand.IntN(len(best))].id
+}
+
+func (r *Router) allReplicas(shard uint32) []string {
+	if r.cfg.ReadReplicas == nil {
+		return r.cfg.Replicas(shard)
+	}
+	return slices.Concat(r.cfg.Replicas(shard), r.cfg.ReadReplicas(shard))
+}
+
+// These penalties rank the replicas of a shard. Each outweighs all smaller ones together.
+const (
+	penaltyLeader = 1 << iota
+	penaltyOtherZone
+	penaltyAvoided
+)
+
+// bestReplicas returns the candidates with the lowest penalty, other than this node and except.
+func (r *Router) bestReplicas(shard uint32, candidates []string, except string) (best []*remoteNode) {
+	now := time.Since(r.started)
+	leader := r.knownLeader(shard)
+	lowest := math.MaxInt
+	for _, id := range candidates {
+		if id == r.cfg.Self || id == except {
+			continue
+		}
+		node := r.remoteNode(id)
+		penalty := 0
+		if id == leader {
+			penalty += penaltyLeader
+		}
+		if r.cfg.Zone != nil && r.cfg.Zone(id) != r.cfg.Zone(r.cfg.Self) {
+			penalty += penaltyOtherZone
+		}
+		if node.avoided(now) {
+			penalty += penaltyAvoided
+		}
+		if penalty < lowest {
+			lowest, best = penalty, best[:0]
+		}
+		if penalty == lowest {
+			best = append(best, node)
+		}
+	}
+	return best
+}
