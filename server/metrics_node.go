@@ -60,6 +60,9 @@ func (e emitter) shard(st replica.Status) {
 	e.counter("liana_shard_inverse_mismatches_total",
 		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.",
 		float64(st.InverseMismatches), "shard", id)
+	e.counter("liana_shard_early_deliveries_total",
+		"Deliveries from other shards that arrived out of order and waited for an earlier one.",
+		float64(st.EarlyDeliveries), "shard", id)
 	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.",
 		st.Raft.Age.Seconds(), "shard", id)
 	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)

@@ -34,6 +34,7 @@ var layers = []layer{
 	{"kv/invariants", nil},
 	{"kv/wait", nil},
 	{"kv/clock", nil},
+	{"kv/pace", nil},
 	{"kv/extsort", nil},
 	{"kv/goldentest", nil},
 	{"kv/expiry", []string{"kv"}},
@@ -49,14 +50,14 @@ var layers = []layer{
 	{"kv/shard/internal/diskmon", []string{"kv"}},
 	{"kv/shard/internal/raftlog", []string{"kv", "kv/wire"}},
 	{"kv/shard/internal/stablestore", []string{"kv", "kv/wire"}},
-	{"kv/shard/internal/transport", []string{"kv", "kv/wire"}},
+	{"kv/shard/internal/transport", []string{"kv", "kv/pace", "kv/wire"}},
 	{"kv/shard/internal/snapshot", []string{"kv", "kv/shard/internal/raftlog", "kv/wire"}},
 	{"kv/shard/internal/override", []string{
 		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/raftlog",
 		"kv/shard/internal/snapshot", "kv/shard/internal/stablestore", "kv/shard/internal/transport", "kv/wire",
 	}},
 	{"kv/shard", []string{
-		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/override",
+		"kv", "kv/pace", "kv/shard/internal/diskmon", "kv/shard/internal/override",
 		"kv/shard/internal/raftlog", "kv/shard/internal/snapshot", "kv/shard/internal/stablestore",
 		"kv/shard/internal/transport", "kv/wire",
 	}},
@@ -81,7 +82,7 @@ var layers = []layer{
 	}},
 	{"graph/changelog", []string{"graph", "graph/internal/codec"}},
 	{"graph/watch", []string{"graph", "graph/changelog", "graph/consistency", "kv", "kv/wire"}},
-	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
+	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv", "kv/pace"}},
 	{"graph/internal/edgefilter", []string{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/pagecache", "kv",
 	}},

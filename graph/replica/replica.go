@@ -35,6 +35,8 @@ type Replica struct {
 	// lastServing is when a health check last found the replica serving, or nil if none has.
 	lastServing atomic.Pointer[time.Time]
 	expiryLag   atomic.Int64 // a time.Duration
+
+	arrivals arrivals
 }
 
 // Group returns the Raft group, or nil if it has not started yet.

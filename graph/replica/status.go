@@ -32,6 +32,7 @@ type Status struct {
 	OutboxPending     uint64 // unacknowledged outbox rows
 	ApplyReads        uint64 // rows that the state machine read from the store itself
 	InverseMismatches uint64 // delivered records that did not match their inverse list
+	EarlyDeliveries   uint64 // deliveries from other nodes that arrived before an earlier one
 	Fault             string // empty unless the replica has failed
 	ExpiryLag         time.Duration
 	Backfills         []graph.Backfill
@@ -84,6 +85,7 @@ func (r *Replica) status() Status {
 	}
 	st.ApplyReads = r.Views.ApplyReads.Load()
 	st.OutboxPending, st.InverseMismatches = r.Outbox.Pending(), r.Views.Mismatches.Load()
+	st.EarlyDeliveries = r.arrivals.early.Load()
 	return st
 }
 

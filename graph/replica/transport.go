@@ -153,12 +153,13 @@ func (t *Transport) Execute(ctx context.Context, to uint32, cmd []byte) (codec.D
 
 // Deliver applies a command from another node to a shard that this node leads, and returns the
 // encoded result. It rejects malformed commands before they enter the log.
-func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
-	if err := errors.Join(validateID(to), state.CheckRemoteCommand(cmd)); err != nil {
+func (t *Transport) Deliver(ctx context.Context, to uint32, message []byte) ([]byte, error) {
+	cmd, counts, err := codec.SplitCountRequests(message)
+	if err := errors.Join(err, validateID(to), state.CheckRemoteCommand(cmd)); err != nil {
 		// Use %v instead of %w, so that a malformed command is not mistaken for corruption of this node's data.
 		return nil, fmt.Errorf("rejected an invalid delivery to shard %d: %v", to, err)
 	}
-	p, err := t.propose(to, cmd)
+	p, err := t.proposeInOrder(ctx, to, cmd)
 	if err != nil {
 		return nil, t.replicas.WithLeaderHint(to, err)
 	}
@@ -168,6 +169,7 @@ func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte,
 	}
 	results := codec.DeliverResults(res)
 	if r := t.replicas.Get(to); r != nil && cmd[0] == codec.CmdDeliver {
+		addCounts(r.Views, cmd, counts, results)
 		addChanges(r.Views, cmd, results)
 	}
 	return codec.EncodeDeliverResults(results...), nil
@@ -194,6 +196,48 @@ func addChanges(views *view.Publisher, cmd []byte, results []codec.DeliverResult
 		}
 		return nil
 	})
+}
+
+// addCounts answers the count requests for cmd, an applied CmdDeliver. It omits a list that it cannot count,
+// for example because a split has moved it. The writer then reads the count, and gets the error if it persists.
+func addCounts(views *view.Publisher, cmd []byte, requests []codec.StreamPosition, results []codec.DeliverResult) {
+	if len(requests) == 0 {
+		return
+	}
+	v, err := views.Acquire()
+	if err != nil {
+		return
+	}
+	defer v.Release()
+	_ = codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error { // The command has been validated.
+		res := &results[0]
+		results = results[1:]
+		for _, row := range d.Rows {
+			for r := codec.ReadRow(row); res.Rejected == "" && r.Next(); {
+				requested := slices.Contains(requests, codec.StreamPosition{Shard: d.From, Position: r.Rec.Position})
+				if !requested || !v.Serves(graph.SlotOf(r.Rec.List.Vertex)) {
+					continue
+				}
+				length, err := v.Count(r.Rec.List)
+				if err == nil && v.Validate() == nil {
+					res.AddCount(r.Rec.Position, length)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// proposeInOrder is like propose, but first lets the deliveries arrive that cmd has overtaken.
+func (t *Transport) proposeInOrder(ctx context.Context, to uint32, cmd []byte) (*shard.Proposal, error) {
+	r := t.replicas.Get(to)
+	if r == nil || cmd[0] != codec.CmdDeliver || !r.Views.IsLeader() {
+		return t.propose(to, cmd)
+	}
+	ranges := deliveryRanges(cmd)
+	r.arrivals.awaitTurn(ctx, r.Views, ranges)
+	defer r.arrivals.advance(ranges)
+	return t.propose(to, cmd)
 }
 
 // propose submits a command to the local replica, unless the replica cannot accept it yet.

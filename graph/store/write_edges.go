@@ -54,6 +54,8 @@ func (w *Writer) Mutate(
 	for i := range p.mutations {
 		p.mutations[i].ID.CheckAge(now)
 	}
+	p.requestCounts()
+	defer p.closeCountRequests()
 	p.propose(ctx)
 	spanCtx, span := calltrace.Start(ctx, "log")
 	p.collectResults(spanCtx)
@@ -316,11 +318,20 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 	return &t
 }
 
-// count returns the count that mutation i asks for, or nil if another node leads the destination's shard or the
-// inverse edge is pending. The caller of Mutate must then read the count itself.
+// count returns the count that mutation i asks for. It returns nil if the inverse edge is pending, or if
+// another node leads the destination's shard and no delivery has
+// returned the count. The caller of Mutate must then read the count itself.
 func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
-	m, r := &p.mutations[i], &p.results[i]
-	if !m.ReturnCount || r.Err != nil || len(r.Token.Pending) > 0 || !p.writer.replicas.IsLeader(p.inverses[i].to) {
+	m, r, e := &p.mutations[i], &p.results[i], &p.inverses[i]
+	if !m.ReturnCount || r.Err != nil || len(r.Token.Pending) > 0 {
+		return nil
+	}
+	if e.count != nil && e.appliedAt > 0 {
+		if length, ok := e.count.Count(e.pos); ok {
+			return new(length)
+		}
+	}
+	if !p.writer.replicas.IsLeader(e.to) {
 		return nil
 	}
 	def, _ := p.schema.EdgeTypeByID(m.Type)

@@ -18,6 +18,33 @@ type inverseEdge struct {
 	pos      graph.Position // position that the stream must reach, or 0 if there is nothing to wait for
 	// If the receiver has reported it, appliedAt is the position of the destination's slot with the record.
 	appliedAt graph.Position
+	count     *outbox.CountRequest // set if the delivery should return the length of the destination's list
+}
+
+// requestCounts makes the deliveries to other nodes return the counts that the mutations ask for.
+func (p *pendingWrite) requestCounts() {
+	for i := range p.mutations {
+		m, e := &p.mutations[i], &p.inverses[i]
+		if !m.ReturnCount || p.writer.replicas.IsLeader(e.to) {
+			continue
+		}
+		r := p.writer.replicas.Get(e.from)
+		if r == nil {
+			continue
+		}
+		if stream := r.Outbox.Stream(e.to); stream != nil {
+			def, _ := p.schema.EdgeTypeByID(m.Type)
+			e.count = stream.RequestCount(def.InverseList(m.Dst))
+		}
+	}
+}
+
+func (p *pendingWrite) closeCountRequests() {
+	for _, e := range p.inverses {
+		if e.count != nil {
+			e.count.Close()
+		}
+	}
 }
 
 // checkBacklogs returns graph.ErrBacklogged if any of the edges' outbox streams exceeds

@@ -14,6 +14,7 @@ func TestWriteLearnsThePositionOfItsInverseEdge(t *testing.T) {
 	pair := storetest.NewPair(t)
 	meta := pair.Nodes[0].Store.Meta()
 	def, _ := meta.Schema().EdgeTypeByID(1)
+	hasStream := map[uint32]bool{}
 	for dst := uint64(1); dst <= 40; dst++ {
 		pair.Fail.Store(new(func() error { pair.Fail.Store(nil); return graph.ErrUnreachable }))
 		m := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: pair.UserOn(0), Dst: dst, Single: true, ReturnCount: true}
@@ -26,8 +27,13 @@ func TestWriteLearnsThePositionOfItsInverseEdge(t *testing.T) {
 		if got := r.Token.Position(slot); got != want || want == 0 || len(r.Token.Pending) > 0 {
 			t.Errorf("note %d: position %d and pending %v, want position %d", dst, got, r.Token.Pending, want)
 		}
-		if local := shard%2 == 0; local != (r.Count != nil) || local && *r.Count != 1 {
+		// The first write to a shard on another node has no stream yet on which to request the count.
+		wantCount := shard%2 == 0 || hasStream[shard]
+		hasStream[shard] = true
+		if wantCount != (r.Count != nil) {
 			t.Errorf("note %d on shard %d: unexpected count %v", dst, shard, r.Count)
+		} else if wantCount && *r.Count != 1 {
+			t.Errorf("note %d on shard %d: got the count %d, want 1", dst, shard, *r.Count)
 		}
 	}
 }

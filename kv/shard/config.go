@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/clock"
+	"github.com/lianadb/liana/kv/pace"
 )
 
 // NodeConfig holds the resources and settings that the shards of a node share.
@@ -61,8 +62,8 @@ type Limits struct {
 	// EntryCommands limits the commands in one Raft log entry; its default and maximum is 4,096. EntryBytes
 	// (default 1 MiB) limits the entry's size. A command larger than EntryBytes gets an entry of its own.
 	EntryCommands, EntryBytes int
-	// MaxInflight (default 2) limits the proposed but unapplied entries of a shard. A limit of 2
-	// lets one entry be synced while the previous one is applied.
+	// MaxInflight (default 9) limits the proposed but unapplied entries of a shard. A shard uses more
+	// than two only if its network or disk is slow.
 	MaxInflight int
 	// QueueCommands (default 32,768) and QueueBytes (default 64 MiB) limit the pending proposals of a shard.
 	QueueCommands, QueueBytes int
@@ -106,7 +107,7 @@ func (c *NodeConfig) setDefaults() {
 	l := &c.Limits
 	setDefault(&l.EntryCommands, MaxEntryCommands)
 	setDefault(&l.EntryBytes, 1<<20)
-	setDefault(&l.MaxInflight, 2)
+	setDefault(&l.MaxInflight, pace.MaxWindow+1)
 	setDefault(&l.QueueCommands, 32<<10)
 	setDefault(&l.QueueBytes, 64<<20)
 	setDefault(&l.LogBytes, 256<<20)

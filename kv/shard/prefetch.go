@@ -6,11 +6,13 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/pace"
 )
 
 // prefetchWindow is how many entries beyond the applied one may be prefetched. It bounds the
-// concurrent reads, and keeps a replica that is far behind from evicting data before it is used.
-const prefetchWindow = 8
+// concurrent reads, and keeps a replica that is far behind from evicting data before it is used. A follower
+// learns of a commit one round trip after the append, so the window must exceed the entries in flight.
+const prefetchWindow = 2 * pace.MaxWindow
 
 // prefetches holds the prefetches that were started, by log index modulo prefetchWindow.
 type prefetches struct {

@@ -19,7 +19,7 @@ import (
 const openTermRetryDelay = 20 * time.Millisecond
 
 // proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership. It
-// also has Limits.MaxInflight worker goroutines. Each worker builds one log entry from the queued
+// also has up to Limits.MaxInflight workers. Each worker builds one log entry from the queued
 // commands, waits until the entry is applied, and returns the results to the callers.
 type proposer struct {
 	shard  uint32
@@ -51,6 +51,7 @@ type proposer struct {
 	openTerm    atomic.Uint64 // term in which the replica reports itself as the leader
 
 	inflight []atomic.Pointer[inflightEntry] // the current entry of each worker
+	workers  atomic.Int64                    // number of workers that have been started
 	awaiting sync.WaitGroup
 	futures  atomic.Int64 // number of Raft futures being awaited
 	closing  atomic.Bool  // the replica is stopping, so it must not start a term
@@ -78,9 +79,7 @@ func (p *proposer) run() {
 	p.retry = time.NewTimer(time.Hour)
 	p.retry.Stop()
 	defer p.retry.Stop()
-	for i := range p.inflight {
-		p.awaiting.Go(func() { p.work(&p.inflight[i]) })
-	}
+	p.ensureSpareWorker(0)
 	for {
 		select {
 		case leading := <-p.notify:
@@ -175,10 +174,18 @@ func (p *proposer) stepDown() {
 	p.fsm.setLeader(false)
 }
 
+// ensureSpareWorker starts another worker if all are busy. Most shards never need more than a few.
+func (p *proposer) ensureSpareWorker(busy int) {
+	if busy < len(p.inflight) && p.workers.CompareAndSwap(int64(busy), int64(busy)+1) {
+		p.awaiting.Go(func() { p.work(&p.inflight[busy]) })
+	}
+}
+
 // work proposes log entries until the queue is closed permanently. It leaves commands queued while
 // the node's log store is syncing, so that all commands that arrive during a sync share one entry.
 func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
-	for turn := p.queue.nextTurn(0); turn != 0; turn = p.queue.nextTurn(turn) {
+	for turn, busy := p.queue.nextTurn(0); turn != 0; turn, busy = p.queue.nextTurn(turn) {
+		p.ensureSpareWorker(busy)
 		if synced := p.log.Reserve(); synced != nil {
 			select {
 			case <-synced:
@@ -199,6 +206,8 @@ func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
 		}
 		if future == nil || err != nil {
 			p.log.CancelReservation()
+		} else {
+			p.queue.onApplied(start)
 		}
 		if f := current.Swap(nil); f != nil {
 			p.complete(f, result.results, proposalError(err))

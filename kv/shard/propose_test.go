@@ -57,7 +57,7 @@ func TestCancelWithdrawsQueuedCommand(t *testing.T) {
 // forceEntry queues enough commands to start a log entry even while another is in flight.
 func forceEntry(t *testing.T, s *Shard) {
 	t.Helper()
-	for range minPipelinedCommands {
+	for range fullCommands {
 		if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
 			t.Fatal(err)
 		}

@@ -3,7 +3,6 @@ package shard
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -17,14 +16,6 @@ import (
 const (
 	congestedBytes = 512 << 10
 	congestedDelay = time.Second
-)
-
-// While a log entry is in flight, the leader starts another only if minPipelinedCommands commands or
-// minPipelinedBytes bytes are queued. Smaller entries are wasteful, because the fixed cost of an entry
-// equals the cost of dozens of commands.
-const (
-	minPipelinedCommands = 64
-	minPipelinedBytes    = 8 << 10
 )
 
 // Deferred is a command that is encoded only when its log entry is built, so that it can include
@@ -126,18 +117,12 @@ type queue struct {
 	queuedBytes           int
 	rejected              uint64
 
-	// The proposer's workers take turns building log entries. A worker's turn lasts until its entry
-	// is in the local log.
-	turnReady sync.Cond
-	lastTurn  uint64
-	inTurn    bool
-	signaled  bool // whether a worker has been woken and has not run yet
-	inflight  int  // entries that were started and have no result yet
+	turns turns
 }
 
 func newQueue(shard uint32, commands, bytes int) *queue {
 	q := &queue{shard: shard, maxCommands: commands, maxBytes: bytes, closed: kv.ErrNotLeader}
-	q.turnReady.L = &q.mu
+	q.turns.ready.L = &q.mu
 	return q
 }
 
@@ -169,56 +154,6 @@ func (q *queue) add(p *Proposal) (*Proposal, error) {
 // congested reports whether the queue exceeds both congestedBytes and congestedDelay. q.mu must be held.
 func (q *queue) congested(now time.Time) bool {
 	return q.queuedBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
-}
-
-// needsEntry reports whether a worker should start a log entry. q.mu must be held.
-func (q *queue) needsEntry() bool {
-	return !q.inTurn && q.queued > 0 && (q.inflight == 0 || q.queued >= minPipelinedCommands ||
-		q.queuedBytes >= minPipelinedBytes)
-}
-
-// unlockAndSignal unlocks q.mu and wakes a worker if one is needed.
-func (q *queue) unlockAndSignal() {
-	signal := !q.signaled && q.needsEntry()
-	q.signaled = q.signaled || signal
-	q.mu.Unlock()
-	if signal {
-		q.turnReady.Signal()
-	}
-}
-
-// nextTurn waits until the calling worker should build a log entry, and returns a number that
-// identifies this turn. It returns 0 if the queue is closed permanently. finished is the result of
-// the worker's previous call, or 0 for its first call.
-func (q *queue) nextTurn(finished uint64) uint64 {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if finished != 0 {
-		q.inflight--
-		// End the worker's previous turn if onStored has not, because its entry never reached the
-		// log.
-		q.inTurn = q.inTurn && finished != q.lastTurn
-	}
-	for q.signaled = false; !q.needsEntry(); q.signaled = false {
-		if q.closed != nil && q.closed != kv.ErrNotLeader {
-			return 0
-		}
-		q.turnReady.Wait()
-	}
-	q.inTurn = true
-	q.inflight++
-	q.lastTurn++
-	return q.lastTurn
-}
-
-// onStored is called after Raft has written n command entries to the local log. It ends the current
-// turn, so that another worker can build an entry. The stored entries may be from another term
-// instead of the current turn. That is harmless, because the next entry then only starts a little
-// early.
-func (q *queue) onStored(n int) {
-	q.mu.Lock()
-	q.inTurn = q.inTurn && n == 0
-	q.unlockAndSignal()
 }
 
 // take moves proposals from the queue to dst, up to the count and byte limits. It takes the first
@@ -274,13 +209,14 @@ func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 	return true
 }
 
-// release frees the queue capacity used by completed proposals.
+// release frees the queue capacity used by the proposals of a completed entry.
 func (q *queue) release(ps []*Proposal) {
 	size := 0
 	for _, p := range ps {
 		size += len(p.cmd)
 	}
 	q.mu.Lock()
+	q.turns.observeDemand(q.pending, q.pendingBytes)
 	q.pending -= len(ps)
 	q.pendingBytes -= size
 	q.mu.Unlock()
@@ -319,7 +255,7 @@ func (q *queue) close(reason error) {
 	}
 	q.items, q.queued, q.queuedBytes = nil, 0, 0
 	q.mu.Unlock()
-	q.turnReady.Broadcast()
+	q.turns.ready.Broadcast()
 	for _, p := range deferred { // Deferred.Done may use the queue, so it must run without q.mu.
 		p.complete(nil, err)
 	}
@@ -337,18 +273,4 @@ func (q *queue) length() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.queued
-}
-
-// gather yields the CPU until the queue stops growing or its length reaches count. This lets
-// clients whose previous command just completed add their next command to the upcoming log entry.
-// gather never sleeps, so a lone client is delayed by only one yield.
-func (q *queue) gather(count int) {
-	for last := 0; ; {
-		n := q.length()
-		if n == last || n >= count {
-			return
-		}
-		last = n
-		runtime.Gosched()
-	}
 }

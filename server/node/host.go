@@ -7,6 +7,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/server"
@@ -36,6 +37,16 @@ type Host struct {
 	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions
 	// OperationCost is added to the load of a shard for each write, which takes no time on a fake clock.
 	OperationCost time.Duration
+	// WrapRemote intercepts deliveries to other nodes. A network fault rarely reorders them, because they
+	// share a connection.
+	WrapRemote func(replica.Remote) replica.Remote
+}
+
+func (h Host) remote(r replica.Remote) replica.Remote {
+	if h.WrapRemote == nil {
+		return r
+	}
+	return h.WrapRemote(r)
 }
 
 // clock returns the wall clock and the monotonic clock of the machine.

@@ -169,7 +169,8 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	n.graph, err = store.Open(store.Config{
 		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Schema: initialSchema,
 		Timeline: graph.Timeline(id.Timeline), PageKey: id.TokenKey,
-		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member.NewDeliverer(),
+		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas,
+		Remote:     n.cfg.Host.remote(n.member.NewDeliverer()),
 		CacheBytes: int(n.memory.PageCache), WriteBufferBytes: int(n.memory.WriteBuffer),
 		Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
 		Retention: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},

@@ -80,6 +80,7 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 	if getenv(costlyWritesEnv) != "" {
 		cfg.Host.OperationCost = 10 * time.Millisecond
 	}
+	cfg.Host.WrapRemote = newUnreliableRemote
 	p := newProcess(t)
 	m := simulation.Machine(cmp.Or(getenv(proxyNameEnv), cfg.DataDir))
 	m.Config, m.Log = cfg, p.stderr

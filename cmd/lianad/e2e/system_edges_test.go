@@ -189,7 +189,7 @@ func (c *systemClient) writeEdges(w edgeWrite, send edgeSender) error {
 	if m := w.mutations[0]; resp.count != nil {
 		c.s.count("return_count")
 		l, v := modelList{kind: m.edge.kind, id: vertexOf(m.dst).id, in: true}, c.view(pb.ReadLevel_MINIMIZE_LATENCY)
-		v.covered, v.cutoff = map[any]bool{m.edge: true}, c.tokenReadCutoff()
+		v.covered, v.cutoff = c.covered, c.tokenReadCutoff()
 		err = errors.Join(err, v.peers(l, nil).checkCount(l, *resp.count))
 	}
 	if w.requestID != "" {

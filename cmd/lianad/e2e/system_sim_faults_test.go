@@ -24,6 +24,9 @@ func simulatedSystemFaults() []systemFault {
 		systemFault{name: wrongClockName, inject: (*systemRun).runWithWrongClock},
 		systemFault{name: "lost responses", inject: (*systemRun).loseResponses},
 		systemFault{name: "lossy links", needs: systemConfig{cluster: true}, inject: (*systemRun).loseMessages},
+		systemFault{
+			name: "unreliable deliveries", needs: systemConfig{cluster: true}, inject: (*systemRun).mixUpDeliveries,
+		},
 		systemFault{name: "crash in a write", inject: func(s *systemRun, rng *rand.Rand) {
 			s.crashInWrite(rng, drawFrom(rng, s.storageNodes()...))
 		}},
@@ -78,8 +81,10 @@ func (s *systemRun) injectWithOthers(f systemFault, rng *rand.Rand) {
 
 // isTimedLinkFault reports whether f affects only the network, and ends even if nodes are down.
 func (f systemFault) isTimedLinkFault() bool {
-	return slices.Contains(
-		[]string{"isolate", "one-way", "bridge", "slow links", "resets", "lossy links", "lost responses"}, f.name)
+	return slices.Contains([]string{
+		"isolate", "one-way", "bridge", "slow links", "resets", "lossy links", "lost responses",
+		"unreliable deliveries",
+	}, f.name)
 }
 
 // changesLinks reports whether f heals the network when it ends, which would also end another network fault.
@@ -145,6 +150,15 @@ func (s *systemRun) loseMessages(rng *rand.Rand) {
 	}
 	sleepBetween(rng, 500, 2000)
 	s.cluster.proxy.heal()
+}
+
+// mixUpDeliveries reorders, repeats and loses deliveries and their results.
+func (s *systemRun) mixUpDeliveries(rng *rand.Rand) {
+	defer disturbDeliveries()()
+	for range 4 {
+		s.hurryClients(25 * time.Millisecond)
+		sleepBetween(rng, 100, 400)
+	}
 }
 
 // crashInWrite cuts the power of nodes just before one of their next disk operations, and restarts them. Sometimes

@@ -107,7 +107,25 @@ func simulationPlan(seed int64) (systemConfig, []systemRound) {
 		}
 		rounds = append(rounds, systemRound{admin: op, fault: faultSequence(faults)})
 	}
+	if config.cluster && seed%2 == 0 { // These seeds spread the leaders, so deliveries cross the network.
+		rounds = slices.Insert(rounds, 0, reorderingRound())
+	}
 	return config, rounds
+}
+
+// reorderingRound disturbs deliveries until a node reports that one has arrived out of order.
+func reorderingRound() systemRound {
+	inject := func(s *systemRun, rng *rand.Rand) {
+		defer s.recordFault("unreliable deliveries")()
+		for range 100 {
+			s.mixUpDeliveries(rng)
+			if s.ctx.Err() != nil || s.cluster.sumSamples("liana_shard_early_deliveries_total") > 0 {
+				return
+			}
+		}
+		s.t.Error("no delivery arrived out of order")
+	}
+	return systemRound{admin: adminOp{name: "none"}, fault: systemFault{name: "reordered deliveries", inject: inject}}
 }
 
 // checkHealth requires that the cluster reports no problem, and that all replicas are equal and consistent.

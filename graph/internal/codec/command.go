@@ -45,6 +45,9 @@ const (
 	CmdVerified      byte = 0x44 // Recoveries.Incident
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 	CmdGuard         byte = 0x51 // schema revision | another command
+
+	// countRequestsPrefix never starts a command in the log; see PrependCountRequests.
+	countRequestsPrefix byte = 0xfe
 )
 
 // RecoverLogIntact is a CmdRecover body that means that the shard's Raft log is complete.

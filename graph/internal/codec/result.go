@@ -35,7 +35,7 @@ type DeliverResult struct {
 	Cursor   graph.Position
 	Rejected string
 	Owners   graph.Owners // set if the sender's slot owners may be out of date
-	Detail   []byte       // for CmdUpload, see EncodeUploadStatus
+	Detail   []byte       // for CmdUpload, see EncodeUploadStatus; for CmdDeliver, see AddCount
 	// Changes holds the position of the last change to slots that the delivery has records for. Each position
 	// covers the slot's records up to Cursor. Only results for other nodes have them, and any slot may be missing.
 	Changes []graph.SlotPosition

@@ -19,7 +19,14 @@
 //
 // A receiver on another node also returns the position of each slot that it was sent records for. A write
 // puts that position into its consistency token, and so need not ask the receiver for it. See
-// [Stream.AppliedAt].
+// [Stream.AppliedAt]. It returns the length of a list in the same way if there is a [CountRequest].
+//
+// # Pipelining
+//
+// A stream may have several deliveries in flight, and the network may reorder, repeat or lose them and
+// their results. The cursor alone keeps that correct. The receiving node briefly holds back a delivery
+// that has overtaken another, but only to avoid its rejection. After a failure or a rejection, the stream
+// ignores the results that are outstanding, and sends one delivery at a time until one is accepted.
 //
 // # Sending
 //

@@ -27,6 +27,7 @@ type Transport interface {
 type Command interface {
 	// Build returns the encoded command, or nil if there is nothing to send. The caller sets
 	// ordered if it guarantees that this command is applied before any that is built later.
+	// Otherwise the command may have a prefix; see codec.SplitCountRequests.
 	Build(ordered bool) []byte
 	// Done receives the outcome. Both arguments are nil if nothing was sent and nothing failed.
 	Done(results []codec.DeliverResult, err error)
@@ -34,13 +35,14 @@ type Command interface {
 
 // These constants limit the memory and the commands that deliveries use.
 const (
-	MaxQueueBytes    = 1 << 20   // size of the rows that one stream buffers in memory
-	MaxDeliveryBytes = 256 << 10 // size at which no more rows are added to a command
-	maxDeliveries    = 256       // streams in one command
-	maxInflight      = 4         // unfinished commands for one destination shard
-	trimInterval     = time.Second
-	minBackoff       = 5 * time.Millisecond // first delay after a failed delivery
-	maxBackoff       = 64 * minBackoff
+	MaxQueueBytes     = 1 << 20   // size of the rows that one stream buffers in memory
+	MaxDeliveryBytes  = 256 << 10 // size at which no more rows are added to a command
+	maxDeliveries     = 256       // streams in one command
+	maxPipelinedBytes = 32 << 10  // unacknowledged size at which a stream to another node waits for a result
+	minWindow         = 4         // unfinished commands that a destination shard may have on a fast network
+	trimInterval      = time.Second
+	minBackoff        = 5 * time.Millisecond // first delay after a failed delivery
+	maxBackoff        = 64 * minBackoff
 )
 
 // A Sender delivers the records of all outboxes on a node. It is safe for concurrent use.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -33,9 +34,13 @@ type Stream struct {
 	receipts []receipt // the latest results from another node, oldest first
 	changed  signal    // wakes the writers that wait for a row that is not in queue
 
+	deliveries uint64                       // number of deliveries that have been built
+	inflight   []*sentDelivery              // deliveries of the current attempt, oldest first
+	counts     map[graph.ListKey]*listCount // the lists that have a CountRequest
+
 	ready        bool // the stream is in dest.ready
 	paused       bool // the stream waits for the Sender's goroutine to call resume
-	awaitsResult bool // a delivery is in flight, and the next must wait so that it cannot arrive first
+	awaitsResult bool // the next delivery must wait for a result; see canPipeline
 	probe        bool // send a delivery even if it is empty, to get the receiver's cursor
 	stopped      bool
 	unavailable  bool // the receiver has failed or has no leader, so writes do not wait for it
@@ -87,6 +92,7 @@ func (s *Stream) reload(st *codec.Stream) {
 // rewind forgets the queued rows and the deliveries in flight, and wakes all waiting writers.
 func (s *Stream) rewind() {
 	s.attempt++
+	s.inflight = nil
 	s.sent, s.loaded, s.awaitsResult = s.acked, s.acked, false
 	s.queue.removeUpTo(math.MaxUint64)
 	s.changed.notify()
@@ -100,6 +106,13 @@ func (s *Stream) pauseUntil(t time.Time) {
 func (s *Stream) canSend() bool {
 	return !s.stopped && !s.paused && !s.awaitsResult && (s.queue.hasUnsent() || s.probe ||
 		s.sent < min(s.reach, s.loaded))
+}
+
+// canPipeline reports whether another delivery may follow those that are on their way to another node. A
+// rejection wastes all later deliveries. It is likely after a failure, and if the deliveries are large enough
+// to exceed the receiver's work budget.
+func (s *Stream) canPipeline() bool {
+	return s.backoff == 0 && s.queue.bytes-s.queue.unsentBytes < maxPipelinedBytes
 }
 
 // advance schedules the stream's next step, which is either a delivery or a read from the store.
@@ -138,8 +151,27 @@ func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel u
 	return cmd
 }
 
-func (s *Stream) handleResult(r *codec.DeliverResult, now time.Time) {
-	if r.Rejected != "" && r.Cursor < s.acked {
+// handleAccepted handles results in the order of their deliveries. A later cursor also covers the earlier
+// deliveries, but it would wake their writers before their positions and counts have arrived.
+func (s *Stream) handleAccepted(sent *sentDelivery, result *codec.DeliverResult, now time.Time) {
+	sent.accepted = result
+	for len(s.inflight) > 0 && s.inflight[0].accepted != nil {
+		oldest := s.inflight[0]
+		s.inflight = slices.Delete(s.inflight, 0, 1)
+		s.addReceipt(oldest.accepted)
+		oldest.recordCounts()
+		s.ack(oldest.accepted.Cursor, now)
+		s.backoff = 0
+		s.awaitsResult = s.awaitsResult && len(s.inflight) > 0 && !s.canPipeline()
+	}
+	s.advance()
+}
+
+// handleRejected restarts the stream at the receiver's cursor.
+func (s *Stream) handleRejected(sent *sentDelivery, r *codec.DeliverResult, now time.Time) {
+	// A cursor below s.acked proves nothing, because the receiver may have rejected this delivery before it
+	// accepted the one that raised s.acked.
+	if r.Cursor < sent.acked {
 		s.handleLostRecords(r.Cursor)
 		return
 	}
@@ -147,14 +179,6 @@ func (s *Stream) handleResult(r *codec.DeliverResult, now time.Time) {
 		s.backoff = 0 // A receiver that runs out of its work budget rejects only the rest of a delivery.
 	}
 	s.ack(r.Cursor, now)
-	if r.Rejected == "" {
-		if len(r.Changes) > 0 {
-			s.receipts = append(s.receipts[max(0, len(s.receipts)+1-maxReceipts):], receipt{r.Cursor, r.Changes})
-		}
-		s.backoff, s.awaitsResult = 0, false
-		s.advance()
-		return
-	}
 	if owners := r.Owners; owners != nil {
 		s.remedy = func() { s.adoptOwners(owners) }
 	}

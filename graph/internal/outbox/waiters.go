@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 )
 
 // ErrRerouted means that a shard split may have redirected the records that WaitAcked was waiting
@@ -56,8 +58,15 @@ type receipt struct {
 	changes []graph.SlotPosition
 }
 
-// maxReceipts is how many receipts a stream keeps for writers that have been woken but have not run yet.
-const maxReceipts = 4
+// addReceipt keeps a result for the writers that are woken but have not run yet. A whole window of results
+// can arrive before they do.
+func (s *Stream) addReceipt(r *codec.DeliverResult) {
+	if len(r.Changes) == 0 {
+		return
+	}
+	surplus := max(0, len(s.receipts)+1-s.dest.window())
+	s.receipts = append(slices.Delete(s.receipts, 0, surplus), receipt{r.Cursor, r.Changes})
+}
 
 // AppliedAt returns a position of the receiver at which slot has all records up to position pos of the stream.
 // It returns 0 if no recent result from another node has reported one.

@@ -491,6 +491,7 @@ func FuzzDecoders(f *testing.F) {
 		_ = codec.DecodeStreams(map[uint32]*codec.Stream{}, b)
 		_ = codec.ForEachOutboxRow(b, func(codec.OutboxRow) {})
 		_, _ = codec.DecodeDeliverResults(b)
+		_, _, _ = codec.SplitCountRequests(b)
 		_, _ = codec.DecodeMeta(b)
 		if m, err := graph.DecodeProps(b); err == nil && len(b) <= graph.MaxProps {
 			if decoded, err := graph.EncodeProps(m); err == nil && len(decoded) > len(b) {

@@ -187,8 +187,8 @@ func (s *graphService) writeEdge(
 	if r.MutationResult, err = s.mutateOne(ctx, &session, def, m, wait); err != nil {
 		return r, fields.rename(err)
 	}
-	if opts.GetReturnCount() && r.Count == nil {
-		r.Count = s.countAfterWrite(ctx, def, m.Dst, r.Token)
+	if opts.GetReturnCount() {
+		r.Count = s.countAfterWrite(ctx, def, m.Dst, session.Token, &r.MutationResult)
 	}
 	r.token, r.hint = session.extend(ctx, r.Token), s.hints.forEdge(def, m.Src)
 	return r, nil
@@ -228,13 +228,31 @@ func (s *graphService) mutateOne(
 	return r, r.Err
 }
 
-// countAfterWrite returns the number of edges to dst after a write. token is the write's consistency
-// token, which ensures that the count reflects the write. If counting fails, countAfterWrite returns nil
-// instead of an error, so that the successful write is not reported as failed. Counting may use only half
-// of the time until ctx's deadline, so that the write's response is still sent in time.
+// requiresMore reports whether a read of slot that satisfies the token of a write may still be too old for the
+// session. A session from another timeline requires nothing, because the write's token replaces it.
+func requiresMore(session, write *graph.Token, slot graph.Slot) bool {
+	if session == nil || write == nil || session.Timeline != write.Timeline {
+		return false
+	}
+	pending := slices.ContainsFunc(session.Pending, func(p graph.PendingInverse) bool { return p.Dst == slot })
+	return pending || session.Overflow || max(session.Position(slot), session.Floor(slot)) > write.Position(slot)
+}
+
+// countAfterWrite returns the number of edges to dst after a write. The count reflects the write and everything
+// in the session's token, which may be nil. If counting fails, countAfterWrite returns nil instead of an error,
+// so that the successful write is not reported as failed. Counting may use only half of the time until ctx's
+// deadline, so that the write's response is still sent in time.
 func (s *graphService) countAfterWrite(
-	ctx context.Context, def *graph.EdgeTypeDef, dst uint64, token *graph.Token,
+	ctx context.Context, def *graph.EdgeTypeDef, dst uint64, session *graph.Token, write *graph.MutationResult,
 ) *uint64 {
+	token := write.Token
+	if requiresMore(session, token, graph.SlotOf(def.InverseList(dst).Vertex)) {
+		token = &graph.Token{Timeline: session.Timeline}
+		token.Merge(session)
+		token.Merge(write.Token)
+	} else if write.Count != nil {
+		return write.Count
+	}
 	timeout := graph.LeaderTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/2)

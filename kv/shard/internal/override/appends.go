@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -13,7 +14,9 @@ import (
 )
 
 const (
-	maxInflightAppends = 2
+	// appendsPerEntry is the number of appends that may be in flight for each entry of Config.Window. The
+	// second carries a commit index or a full entry. More would keep a slow follower from getting batches.
+	appendsPerEntry = 2
 	// maxUnreadResponses is the number of responses at which a pipeline fails.
 	//
 	// Liveness: after a follower rejects an append, hashicorp/raft stops reading responses but may
@@ -27,18 +30,20 @@ const (
 // system calls, and the appends of different groups reach a follower too far apart to share a disk sync.
 type sharedPipeline struct {
 	*transport.Pipe
-	inflight  chan struct{} // a semaphore
+	window    func() int
+	inflight  atomic.Int64
+	answered  chan struct{} // signals that inflight has decreased
 	responses chan raft.AppendFuture
 	timer     *time.Timer
 }
 
-func openPipeline(conns *transport.Conns, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func openPipeline(conns *transport.Conns, target raft.ServerAddress, window func() int) (raft.AppendPipeline, error) {
 	ctx, cancel := context.WithTimeout(conns.Context(), transport.Timeout)
 	defer cancel()
 	pipe, err := conns.OpenPipe(ctx, string(target))
 	return &sharedPipeline{
-		pipe, make(chan struct{}, maxInflightAppends), make(chan raft.AppendFuture, maxUnreadResponses),
-		time.NewTimer(transport.Timeout),
+		Pipe: pipe, window: window, answered: make(chan struct{}, 1),
+		responses: make(chan raft.AppendFuture, maxUnreadResponses), timer: time.NewTimer(transport.Timeout),
 	}, err
 }
 
@@ -50,14 +55,17 @@ func (p *sharedPipeline) AppendEntries(
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
 	p.timer.Reset(transport.Timeout)
-	select {
-	case p.inflight <- struct{}{}:
-	case <-p.Closed():
-		return nil, raft.ErrPipelineShutdown
-	case <-p.timer.C: // The follower is blocked, but other groups keep the connection alive.
-		return nil, raft.ErrPipelineShutdown
+	for int(p.inflight.Load()) >= appendsPerEntry*p.window() {
+		select {
+		case <-p.answered:
+		case <-p.Closed():
+			return nil, raft.ErrPipelineShutdown
+		case <-p.timer.C: // The follower is blocked, but other groups keep the connection alive.
+			return nil, raft.ErrPipelineShutdown
+		}
 	}
-	if len(p.responses)+maxInflightAppends > maxUnreadResponses { // The callback below must never block.
+	inflight := int(p.inflight.Add(1))
+	if len(p.responses)+inflight > maxUnreadResponses { // The callback below must never block.
 		return nil, raft.ErrPipelineShutdown
 	}
 	f := &appendFuture{start: time.Now(), req: req, resp: resp}
@@ -68,7 +76,11 @@ func (p *sharedPipeline) AppendEntries(
 			resp.Term, resp.Success = term, success
 		}
 		p.responses <- f
-		<-p.inflight
+		p.inflight.Add(-1)
+		select {
+		case p.answered <- struct{}{}:
+		default:
+		}
 	})
 }
 

@@ -137,7 +137,7 @@ func (f *fixture) start() {
 	f.r, err = Start(Config{
 		Shard: 1, Replica: idA, Timeout: testTimeout, Logger: slog.New(slog.DiscardHandler),
 		State: f.a.state, Log: f.log, Stable: f.stable, Timers: diskmon.New(time.Hour).NewTimers(1), Host: f.a.host,
-		OpenTerm: func() uint64 { return 0 }, OnStored: func(int) {},
+		OpenTerm: func() uint64 { return 0 }, OnStored: func(int) {}, Window: func() int { return 1 },
 	})
 	f.must(err)
 	f.t.Cleanup(f.r.Close)

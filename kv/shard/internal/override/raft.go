@@ -61,6 +61,8 @@ type Config struct {
 	// OnStored is called after each append to the Raft log, with the number of command entries that
 	// were appended.
 	OnStored func(commands int)
+	// Window returns how many entries the leader wants in flight, from 1 to pace.MaxWindow.
+	Window func() int
 	// If OnBootstrap is non-nil, Start creates a new Raft group with this replica as its only voter.
 	// OnBootstrap is called after the group's configuration is stored and before Raft starts.
 	OnBootstrap func() error

@@ -89,7 +89,7 @@ func limitAppendSize(req *raft.AppendEntriesRequest) {
 func (t *raftTransport) AppendEntriesPipeline(
 	_ raft.ServerID, target raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
-	inner, err := openPipeline(t.conns, target)
+	inner, err := openPipeline(t.conns, target, t.cfg.Window)
 	if err != nil {
 		return nil, err
 	}

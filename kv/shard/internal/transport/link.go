@@ -14,14 +14,15 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/pace"
 	"github.com/lianadb/liana/kv/wire"
 )
 
 const (
 	// maxAppendBytes exceeds the size of any message on a link.
 	maxAppendBytes = 128 << 20
-	// maxQueuedAppends limits the appends that wait for one replica. A leader has two in flight.
-	maxQueuedAppends = 8
+	// maxQueuedAppends limits the appends that wait for one replica. A leader has at most half as many in flight.
+	maxQueuedAppends = 4 * pace.MaxWindow
 	linkBufferBytes  = 64 << 10
 )
 

@@ -1,0 +1,42 @@
+package pace
+
+import (
+	"testing"
+	"time"
+)
+
+const ms = time.Millisecond
+
+func TestGauge(t *testing.T) {
+	// A phase repeats its latencies for five seconds.
+	type phase []time.Duration
+	for _, test := range []struct {
+		name                     string
+		phases                   []phase
+		window                   int
+		minInterval, maxInterval time.Duration
+	}{
+		{"no batches", nil, 1, 0, 0},
+		{"fast network", []phase{{ms}}, 1, 0, ms / 2},
+		{"slow network", []phase{{100 * ms, 101 * ms}}, MaxWindow, 12 * ms, 13 * ms},
+		{"busy CPU", []phase{{ms, 8 * ms, 9 * ms}}, 1, 10 * ms, maxBackoff},
+		{"both", []phase{{100 * ms, 150 * ms, 180 * ms}}, 2, maxBackoff, maxBackoff},
+		{"one stall", []phase{{ms}, {time.Minute}}, 1, 0, ms},
+		{"network slows down", []phase{{ms}, {100 * ms}}, MaxWindow, 12 * ms, 13 * ms},
+		{"network recovers", []phase{{100 * ms}, {ms}}, 1, 0, ms / 2},
+	} {
+		var g Gauge
+		now := time.Unix(0, 0)
+		for _, latencies := range test.phases {
+			for i, end := 0, now.Add(5*time.Second); now.Before(end); i++ {
+				start := now
+				now = now.Add(latencies[i%len(latencies)])
+				g.Observe(start, now)
+			}
+		}
+		if g.Window() != test.window || g.Interval() < test.minInterval || g.Interval() > test.maxInterval {
+			t.Errorf("%s: got window %d and interval %v, want %d and %v to %v",
+				test.name, g.Window(), g.Interval(), test.window, test.minInterval, test.maxInterval)
+		}
+	}
+}
