@@ -324,15 +324,27 @@ func (tx *readTxn) satisfiedBy(v *view.View) bool {
 	})
 }
 
-// acquireView returns a view of the replica that has the required changes. Only the leader waits for
-// them. A follower refers the read to the leader instead, because the followers of an idle shard learn
-// of a commit tens of milliseconds late, which is much longer than a round trip.
+// readReplicaWait is how long a read replica waits for the changes that a token requires. It covers
+// several of the batches in which the leader sends them.
+const readReplicaWait = 30 * time.Millisecond
+
+// acquireView returns a view of the replica that has the required changes. The leader waits for them. So
+// does a read replica, briefly, because committed changes are already on their way to it. A follower refers
+// the read to the leader instead, because the followers of an idle shard learn of a commit tens of
+// milliseconds late, which is much longer than a round trip.
 func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required view.Freshness) (*view.View, error) {
 	if required.Position == 0 && len(required.Incoming) == 0 || rep.Views.IsLeader() {
 		return rep.Views.AcquireAt(ctx, r.tokenWaitTimeout, required)
 	}
 	v, err := rep.Views.AcquireAt(ctx, 0, required)
-	if group := rep.Group(); errors.Is(err, graph.ErrNotFresh) && group != nil && group.HasLeader() {
+	group := rep.Group()
+	if !errors.Is(err, graph.ErrNotFresh) || group == nil || !group.HasLeader() {
+		return v, err
+	}
+	if group.IsLearner() && r.replicas.CanServeStale(rep.ID) {
+		v, err = rep.Views.AcquireAt(ctx, readReplicaWait, required)
+	}
+	if errors.Is(err, graph.ErrNotFresh) {
 		err = r.replicas.WithLeaderHint(rep.ID, fmt.Errorf("%w: %w", err, kv.ErrNotLeader))
 	}
 	return v, err

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"slices"
 )
 
@@ -26,6 +27,9 @@ type ClusterStatus struct {
 	Leaders map[uint32]string
 	// ShareLeader holds the shards that should have the same leader if they have the same replicas.
 	ShareLeader map[uint32]bool
+	// Promotable lists for each shard the nodes with a read replica that has caught up. They are the
+	// first choice for a new voter, because they need no copy of the data.
+	Promotable map[uint32][]string
 	// Blocked maps each shard that currently cannot add a replica to the reason. The planner skips
 	// these shards and cancels their unfinished replica additions, so that other shards can move.
 	Blocked map[uint32]string
@@ -308,7 +312,7 @@ func band(total, n int) (lo, hi int) {
 // zone that already has maxPerZone replicas of the shard.
 func (l *layout) pickTarget(k, skip int, strict bool) int {
 	p := &l.shards[k]
-	best, bestLegal, bestLoad, bestMix := -1, false, 0, uint64(0)
+	best, bestRank, bestMix := -1, [3]int{}, uint64(0)
 	for i := range l.nodes {
 		c := &l.nodes[i]
 		if !c.available || slices.Contains(p.nodes, i) {
@@ -318,11 +322,16 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 		if strict && !legal {
 			continue
 		}
-		load, mixed := len(c.shards)-c.lo, mix(uint64(p.shard.ID)<<32|uint64(i))
-		switch {
-		case best < 0, legal && !bestLegal,
-			legal == bestLegal && (load < bestLoad || load == bestLoad && mixed < bestMix):
-			best, bestLegal, bestLoad, bestMix = i, legal, load, mixed
+		rank := [3]int{0, 0, len(c.shards) - c.lo} // Lower is better.
+		if !legal {
+			rank[0] = 1
+		}
+		if !slices.Contains(l.status.Promotable[p.shard.ID], c.node.ID) {
+			rank[1] = 1
+		}
+		mixed := mix(uint64(p.shard.ID)<<32 | uint64(i))
+		if best < 0 || cmp.Or(slices.Compare(rank[:], bestRank[:]), cmp.Compare(mixed, bestMix)) < 0 {
+			best, bestRank, bestMix = i, rank, mixed
 		}
 	}
 	return best

@@ -38,9 +38,19 @@ func (s *Shard) Members() []Member {
 	return membersOf(f.Configuration())
 }
 
+// IsLearner reports whether this replica is a member of its group that does not vote.
+func (s *Shard) IsLearner() bool { return s.raft().IsLearner() }
+
 // Progress is like Members, but also sets LastIndex for the replicas that respond before ctx ends.
 func (s *Shard) Progress(ctx context.Context) []Member {
-	members := s.Members()
+	return s.progressOf(ctx, func(Member) bool { return true })
+}
+
+func isVoter(m Member) bool { return m.Voter }
+
+// progressOf is like Progress, but returns only the matching members, and does not wait for any other.
+func (s *Shard) progressOf(ctx context.Context, match func(Member) bool) []Member {
+	members := slices.DeleteFunc(s.Members(), func(m Member) bool { return !match(m) })
 	var others []string
 	byID := map[string]*Member{}
 	for i := range members {
@@ -84,11 +94,8 @@ func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 // 1,024 entries behind, because such a voter could cost the group its quorum.
 func (s *Shard) Promote(ctx context.Context, replica string) error {
 	var m *Member
-	members := s.Progress(ctx)
-	for i := range members {
-		if members[i].Replica == replica {
-			m = &members[i]
-		}
+	if members := s.progressOf(ctx, func(m Member) bool { return m.Replica == replica }); len(members) > 0 {
+		m = &members[0]
 	}
 	_, last := s.log.Bounds()
 	switch {
@@ -111,8 +118,8 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 // majority of the remaining voters is reachable.
 func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 	voters, reachable := 0, 0
-	for _, m := range s.Progress(ctx) {
-		if !m.Voter || m.Replica == replica {
+	for _, m := range s.progressOf(ctx, isVoter) {
+		if m.Replica == replica {
 			continue
 		}
 		voters++
@@ -217,8 +224,8 @@ func (s *Shard) pickSuccessor(ctx context.Context) (replica string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.node.cfg.raftTimeout())
 	defer cancel()
 	last := uint64(0)
-	for _, m := range s.Progress(ctx) {
-		if m.Voter && m.Replica != s.replica && m.LastIndex > last {
+	for _, m := range s.progressOf(ctx, isVoter) {
+		if m.Replica != s.replica && m.LastIndex > last {
 			replica, last = m.Replica, m.LastIndex
 		}
 	}

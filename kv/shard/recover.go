@@ -3,6 +3,7 @@ package shard
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -203,7 +204,8 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 
 // RecoverLog repairs a stopped replica that has lost its stored term or the end of its log. It
 // appends the given commands to the log, so that they are applied before any new proposal. It fails
-// if the shard has other voters.
+// if the replica is one of several voters. It removes the learners of a sole voter, because they may have
+// the lost entries. It appends nothing to the log of a learner, which gets them again from its leader.
 func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 	r, err := n.openOffline(id)
 	if errors.Is(err, ErrLogLost) {
@@ -214,11 +216,18 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 	if err != nil {
 		return err
 	}
+	if !slices.ContainsFunc(r.Members, func(m Member) bool { return m.Voter && m.Replica == r.Replica }) {
+		return nil
+	}
 	if !HasQuorum(r.Members, []string{n.ID()}) {
 		return fmt.Errorf("shard %v has other voters: rebuild this replica from them instead of recovering it locally",
 			kv.ShardName(id))
 	}
 	if err := override.RaiseTerm(n.stable, r.Replica, r.Term); err != nil {
+		return err
+	}
+	if len(r.Members) > 1 {
+		_, err := n.Recover(id, commands)
 		return err
 	}
 	e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}

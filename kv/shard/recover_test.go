@@ -184,3 +184,27 @@ func TestTruncateAppliedForcesSnapshot(t *testing.T) {
 	tc.add("a")
 	tc.waitForConvergence()
 }
+
+// A learner may have entries that its sole voter has lost, so it must not stay in the group. Its own log
+// must get no entry that the leader did not write.
+func TestRecoverLogWithLearner(t *testing.T) {
+	tc := newCluster(t, 2, nil)
+	tc.bootstrapWithLearner()
+	for _, r := range tc.nodes {
+		tc.close(r)
+	}
+	for i, r := range tc.nodes {
+		tc.open(r)
+		before, err := r.node.openOffline(1)
+		tc.must(err)
+		tc.must(r.node.RecoverLog(1, nil))
+		after, err := r.node.openOffline(1)
+		tc.must(err)
+		if i == 0 && len(after.Members) != 1 {
+			t.Errorf("the voter has the members %v, want only itself", after.Members)
+		}
+		if i == 1 && after.LastIndex != before.LastIndex {
+			t.Errorf("the learner's log grew from %d to %d", before.LastIndex, after.LastIndex)
+		}
+	}
+}

@@ -56,7 +56,7 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	slices.Sort(out.AutoSplits)
 	slices.Sort(out.Warnings)
 	for _, n := range mp.Nodes {
-		out.Nodes = append(out.Nodes, describeNode(n, reports[n.ID]))
+		out.Nodes = append(out.Nodes, describeNode(mp, n, reports[n.ID]))
 	}
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		out.Shards = append(out.Shards, describeShard(s, groups[s.ID], reports))
@@ -64,7 +64,7 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	return out, clusterHealth(a.nodes.self, mp, reports)
 }
 
-func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNode {
+func describeNode(mp *catalog.Map, n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNode {
 	out := &pb.ClusterNode{
 		Id: n.ID, PeerAddr: n.PeerAddr, GrpcAddr: n.GRPCAddr, Zone: n.Zone, State: n.State.String(),
 		Reachable: rep != nil,
@@ -81,6 +81,10 @@ func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNo
 	}
 	for _, r := range rep.GetReplicas() {
 		if r.GetShard() == catalogShard {
+			continue
+		}
+		if s := mp.Shard(r.GetShard()); s != nil && s.HasReadReplica(n.ID) {
+			out.ReadReplicas++
 			continue
 		}
 		out.Replicas++
@@ -105,10 +109,23 @@ func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.Cl
 	if s.Splitting != nil {
 		out.SplittingInto, out.SplittingAt = s.Splitting.New, uint32(s.Splitting.At)
 	}
-	for _, m := range group.members {
-		out.Replicas = append(out.Replicas, &pb.ClusterReplica{
+	describe := func(m raftMember) *pb.ClusterReplica {
+		return &pb.ClusterReplica{
 			Node: m.node, Replica: m.replica, Voter: m.voter, Lag: m.lag, Fault: faultOf(reports[m.node], s.ID),
-		})
+			CatchingUp: !m.voter && !m.caughtUp(),
+		}
+	}
+	for _, m := range group.withoutReadReplicas(&s).members {
+		out.Replicas = append(out.Replicas, describe(m))
+	}
+	for _, node := range s.ReadReplicas {
+		m, isMember := group.memberOn(node)
+		if !isMember {
+			m = raftMember{node: node, empty: true, lag: group.applied}
+		}
+		if !m.voter {
+			out.ReadReplicas = append(out.ReadReplicas, describe(m))
+		}
 	}
 	if group.leader == "" {
 		for _, node := range desiredNodes(&s) {
@@ -140,14 +157,16 @@ func (a *admin) Drain(ctx context.Context, node string) error {
 func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
+	groups := raftGroups(reports)
 	status := catalog.ClusterStatus{
-		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(raftGroups(reports)),
+		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(groups),
+		Promotable: promotableReplicas(groups),
 	}
 	for _, n := range mp.Nodes {
 		status.Unreachable[n.ID] = reports[n.ID] == nil
-		// Treat an unreachable node without replicas as dead, so that it does not count as spare
+		// Treat an unreachable node without voters as dead, so that it does not count as spare
 		// capacity.
-		status.Dead[n.ID] = reports[n.ID] == nil && !hasReplicas(mp, n.ID)
+		status.Dead[n.ID] = reports[n.ID] == nil && !hasVoters(mp, n.ID)
 	}
 	return mp, status
 }

@@ -21,6 +21,12 @@
 // A failed replica is removed from its group before it is destroyed. Its replacement has a new ID, so
 // it cannot vote under an old configuration with an empty log.
 //
+// # Read replicas
+//
+// A read replica is a learner that is not meant to be promoted. readReplicaPolicy records in the map which
+// nodes should have them, and the reconciler adds them while the shard's voters need no change. Moving a
+// voter to such a node only promotes the learner. A split copies the read replicas along with the voters.
+//
 // # Automatic splits
 //
 // Every node measures its replicas (loadMeter) and includes the result in its status report. On the

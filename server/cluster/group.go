@@ -27,6 +27,7 @@ type raftGroup struct {
 	id      uint32
 	leader  string // node ID, or empty if unknown
 	term    uint64
+	applied uint64 // the leader's applied index
 	members []raftMember
 }
 
@@ -46,6 +47,7 @@ const (
 	changeNone           changeKind = iota
 	changeWait                      // wait for a replica to catch up
 	changeAddLearner                // create a replica on node and add it as a learner
+	changeAddReadReplica            // the same, for a learner that is not meant to be promoted
 	changePromote                   // make the learner a voter
 	changeTransferLeader            // make replica the leader
 	changeRemove                    // remove the replica from the group
@@ -60,15 +62,20 @@ const maxPromotionLag = 1000
 const maxTransferLag = 100
 
 // nextChange returns the next step toward having voters on exactly the nodes listed in want. It adds
-// members before it removes any, and never returns a step that would cost the group its quorum.
+// voters before it removes any, and never returns a step that would cost the group its quorum.
 func nextChange(s raftGroup, want []string, alive func(node string) bool) change {
 	if s.leader == "" {
 		return change{kind: changeNone, shard: s.id}
 	}
-	if c, ok := s.addMissing(want, alive); ok {
-		return c
+	c, isMissing := s.addMissing(want, alive)
+	if !isMissing {
+		return s.removeSurplus(want, alive)
 	}
-	return s.removeSurplus(want, alive)
+	isUnwantedLearner := func(m raftMember) bool { return !m.voter && !slices.Contains(want, m.node) }
+	if c.kind == changeWait && slices.ContainsFunc(s.members, isUnwantedLearner) {
+		return s.removeSurplus(want, alive) // A dropped read replica must free its disk even during a long move.
+	}
+	return c
 }
 
 // addMissing returns the next step toward adding a voter on a desired node that lacks one. It
@@ -193,7 +200,7 @@ func (s raftGroup) hasQuorumWithout(replica string, alive func(string) bool) boo
 	return voters > 0 && available > voters/2
 }
 
-// desiredNodes returns the nodes that will have a replica once the shard's current move finishes.
+// desiredNodes returns the nodes that will have a voter once the shard's current move finishes.
 func desiredNodes(s *catalog.Shard) []string {
 	var out []string
 	for _, r := range s.Replicas {
@@ -217,6 +224,8 @@ func (c change) String() string {
 		return catalog.EditName(c.edit)
 	case changeAddLearner:
 		return "add a learner on " + c.node
+	case changeAddReadReplica:
+		return "add a read replica on " + c.node
 	case changePromote:
 		if c.second != "" {
 			return "promote " + c.replica + " and " + c.second

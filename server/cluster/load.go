@@ -37,7 +37,8 @@ func (m *loadMeter) load() nodeLoad {
 
 func (m *loadMeter) run(ctx context.Context, shards Shards, period, operationCost time.Duration) {
 	before := readUsage(shards, operationCost)
-	for wait.Sleep(ctx, period) == nil {
+	// The first periods are short, because read replicas are not placed until the shards are measured.
+	for d := min(time.Second, period); wait.Sleep(ctx, d) == nil; d = min(2*d, period) {
 		after := readUsage(shards, operationCost)
 		m.latest.Store(new(loadBetween(before, after, runtime.GOMAXPROCS(0))))
 		before = after

@@ -52,6 +52,7 @@ type Config struct {
 	// MaxConcurrentMoves limits how many shards change their membership at the same time.
 	MaxConcurrentMoves int
 	AutoSplit          AutoSplitConfig
+	ReadReplicas       ReadReplicas
 	// OperationCost is added to the measured apply time for each write operation. Only simulations set it.
 	OperationCost time.Duration
 	// SpreadLeaders evens out the leaders per node, even if one node could lead all shards of its replica set.
@@ -145,6 +146,7 @@ func (m *Member) Attach(shards Shards) {
 		deadAfter: cfg.DeadAfter, gatewayTimeout: cfg.GatewayTimeout, maxDead: cfg.MaxDead, initialMap: m.initialMap,
 		tasks: newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log), splitter: m.api.autoSplitter,
 		spreadLeaders: cfg.SpreadLeaders, levelDelay: cfg.FeatureLevelDelay,
+		readReplicas: readReplicaPolicy{limit: cfg.ReadReplicas, spareCores: cfg.AutoSplit.SpareCores},
 	}
 }
 

@@ -140,10 +140,14 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 	t := clustercheck.Topology{
 		Map: mp, Unreachable: unreachableNodes(mp, reports), Leaders: leadersOf(groups), Members: map[uint32][]string{},
 		OutboxStuck: outboxStuck(reports), Healthy: len(failed) == 0 && fullyReplicated(mp, groups),
+		Learners: map[uint32][]string{},
 	}
 	for _, s := range mp.Shards {
 		for _, m := range groups[s.ID].members {
 			t.Members[s.ID] = append(t.Members[s.ID], m.node)
+			if !m.voter {
+				t.Learners[s.ID] = append(t.Learners[s.ID], m.node)
+			}
 		}
 	}
 	return t

@@ -18,7 +18,7 @@ func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} 
 func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
 	status := catalog.ClusterStatus{
 		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(groups),
-		Blocked: l.tasks.blockedShards(now),
+		Blocked: l.tasks.blockedShards(now), Promotable: promotableReplicas(groups),
 	}
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
@@ -66,12 +66,12 @@ func (l *reconciler) gatewayEdits(mp *catalog.Map, now time.Time) (edits []catal
 	return edits
 }
 
-// nodesToReplace returns the dead nodes that the cluster map still lists as active members with replicas.
+// nodesToReplace returns the dead nodes that the cluster map still lists as active members with voters.
 func nodesToReplace(mp *catalog.Map, status catalog.ClusterStatus) []string {
 	var out []string
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
-		if status.Dead[n.ID] && n.State == catalog.Active && hasReplicas(mp, n.ID) {
+		if status.Dead[n.ID] && n.State == catalog.Active && hasVoters(mp, n.ID) {
 			out = append(out, n.ID)
 		}
 	}
@@ -93,15 +93,16 @@ func maxDead(mp *catalog.Map, configured int) int {
 	return max(1, storage/4)
 }
 
-// hasReplicas reports whether a node holds any replica or has one being moved to it.
+// hasVoters reports whether a node holds any voter or has one being moved to it.
+func hasVoters(mp *catalog.Map, node string) bool {
+	return mp.Catalog.HasVoter(node) ||
+		slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool { return s.HasVoter(node) })
+}
+
+// hasReplicas is like hasVoters, but also counts read replicas.
 func hasReplicas(mp *catalog.Map, node string) bool {
-	on := func(s *catalog.Shard) bool { return s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) }
-	for i := range mp.Shards {
-		if on(&mp.Shards[i]) {
-			return true
-		}
-	}
-	return on(&mp.Catalog)
+	return hasVoters(mp, node) ||
+		slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool { return s.HasReadReplica(node) })
 }
 
 // levelEdits returns the edit that raises the cluster's feature level, once all nodes have supported a higher

@@ -49,6 +49,7 @@ type reconciler struct {
 	missingSince  map[string]time.Time // when each replica was first absent from its node's report
 	failures      failureTracker
 	leaderPolicy  catalog.LeaderPolicy
+	readReplicas  readReplicaPolicy
 }
 
 func (l *reconciler) run(ctx context.Context) {
@@ -90,6 +91,7 @@ func (l *reconciler) checkLeadership() bool {
 		l.lastSeen, l.missingSince = map[string]time.Time{}, map[string]time.Time{}
 		l.listedSince, l.failures = map[string]time.Time{}, failureTracker{}
 		l.leaderPolicy = catalog.LeaderPolicy{}
+		l.readReplicas.reset()
 		l.tasks.resetFailures()
 	}
 	l.wasLeader = leading
@@ -117,14 +119,15 @@ func (l *reconciler) runRound(ctx context.Context) {
 	}
 	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.maxDead),
 		l.deadAfter, now)
-	warnings := append(l.clusterWarnings(mp, status, now), failed...)
+	copyEdits, notCopied := l.readReplicas.decide(mp, reports, groups, status, now)
+	warnings := slices.Concat(l.clusterWarnings(mp, status, now), failed, notCopied)
 	if r := l.scrubWarning(); r != "" {
 		warnings = append(warnings, r)
 	}
 	l.warnings.set(warnings)
 	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
 		l.proposeEdits(ctx, mp, slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status),
-			l.gatewayEdits(mp, now), l.levelEdits(mp, now)))
+			copyEdits, l.gatewayEdits(mp, now), l.levelEdits(mp, now)))
 		l.balanceLeaders(ctx, mp, reports, groups, status)
 		l.resignIfClockIsWrong(ctx, mp, groups[catalogShard], status)
 	}
@@ -136,13 +139,18 @@ func (l *reconciler) runRound(ctx context.Context) {
 		if s.Splitting != nil {
 			l.advanceSplit(ctx, &s, groups)
 		}
-		c := nextChange(group, desiredNodes(&s), alive)
+		c := nextChange(group.withoutReadReplicas(&s), desiredNodes(&s), alive)
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
 			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
 		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
 			c.kind = changeWait // The failed replica must be destroyed first.
 		}
 		l.schedule(ctx, mp, &s, group, c)
+		if c.kind == changeNone {
+			for _, addition := range readReplicaAdditions(&s, group, reports) {
+				l.schedule(ctx, mp, &s, group, addition) // Only the first that is not backing off starts.
+			}
+		}
 	}
 	l.destroyStaleReplicas(ctx, mp, reports, groups)
 	l.splitter.runRound(ctx, mp, reports, status, now)
@@ -241,7 +249,7 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 	switch c.kind {
 	case changeNone:
 		return l.catalog.edit(ctx, version, c.edit)
-	case changeAddLearner:
+	case changeAddLearner, changeAddReadReplica:
 		replica, err := l.nodes.prepare(ctx, c.node, c.shard)
 		if err != nil {
 			return err
@@ -261,16 +269,15 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 	return fmt.Errorf("unexpected change kind %d", c.kind)
 }
 
-// destroyStaleReplicas deletes leftover replicas that are not members of their Raft group. It deletes one
-// only if the replica has failed or the cluster map does not assign the shard to the replica's node.
+// destroyStaleReplicas deletes leftover replicas that are not members of their Raft group.
+// It spares those that may still join it.
 func (l *reconciler) destroyStaleReplicas(
 	ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup,
 ) {
 	for node, rep := range reports {
 		for _, r := range rep.GetReplicas() {
 			s, group := mp.Shard(r.GetShard()), groups[r.GetShard()]
-			if s == nil || group.leader == "" || r.GetReplica() == "" ||
-				slices.Contains(desiredNodes(s), node) && !r.GetFailed() ||
+			if s == nil || group.leader == "" || r.GetReplica() == "" || mayJoin(s, node, r) ||
 				slices.ContainsFunc(group.members, func(m raftMember) bool { return m.replica == r.GetReplica() }) {
 				continue
 			}
@@ -281,6 +288,19 @@ func (l *reconciler) destroyStaleReplicas(
 				})
 		}
 	}
+}
+
+// mayJoin reports whether r, a replica on node that is not a member of its Raft group, is about to be added.
+// A read replica must start empty. A former member may have missed a split, or may have entries that the
+// shard lost in a recovery.
+func mayJoin(s *catalog.Shard, node string, r *peerv1.Replica) bool {
+	if r.GetFailed() {
+		return false
+	}
+	if s.HasReadReplica(node) {
+		return r.GetApplied() == 0
+	}
+	return slices.Contains(desiredNodes(s), node)
 }
 
 // proposeEdits proposes edits that were planned from mp. The next round repeats any that fail.

@@ -62,7 +62,7 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 			if old := out[r.GetShard()]; !r.GetLeader() || r.GetTerm() < old.term {
 				continue
 			}
-			s := raftGroup{id: r.GetShard(), leader: node, term: r.GetTerm()}
+			s := raftGroup{id: r.GetShard(), leader: node, term: r.GetTerm(), applied: r.GetApplied()}
 			for _, m := range r.GetMembers() {
 				lag := lagOf(reports, r, m.GetReplica())
 				s.members = append(s.members, raftMember{
@@ -120,19 +120,19 @@ func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
 	if rep == nil {
 		return "node is unreachable"
 	}
-	for _, r := range rep.GetReplicas() {
-		if r.GetShard() == id {
-			return r.GetFault()
-		}
-	}
-	return ""
+	return replicaOf(rep, id).GetFault()
 }
 
 // loadOf returns the load of a node's replica of a shard, or nil if it is unknown.
 func loadOf(rep *peerv1.GetReplicasResponse, id uint32) *peerv1.ShardLoad {
+	return replicaOf(rep, id).GetLoad()
+}
+
+// replicaOf returns the status of a node's replica of a shard, or nil if it reported none.
+func replicaOf(rep *peerv1.GetReplicasResponse, id uint32) *peerv1.Replica {
 	for _, r := range rep.GetReplicas() {
 		if r.GetShard() == id {
-			return r.GetLoad()
+			return r
 		}
 	}
 	return nil

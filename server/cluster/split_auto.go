@@ -33,7 +33,7 @@ type autoSplitter struct {
 func newAutoSplitter(cfg AutoSplitConfig, admin *admin, log *slog.Logger) *autoSplitter {
 	return &autoSplitter{
 		admin: admin, log: log, policy: splitPolicy{cfg: cfg},
-		started: map[string]uint64{triggerSize: 0, triggerLoad: 0, triggerIdleNodes: 0},
+		started: map[string]uint64{triggerSize: 0, triggerLoad: 0},
 	}
 }
 

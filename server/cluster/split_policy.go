@@ -22,18 +22,16 @@ type AutoSplitConfig struct {
 
 // These are the triggers of automatic splits. They appear in logs and metrics.
 const (
-	triggerSize      = "size"
-	triggerLoad      = "load"
-	triggerIdleNodes = "idle_nodes"
+	triggerSize = "size"
+	triggerLoad = "load"
 )
 
 // splitCondition identifies a condition that must last for AutoSplitConfig.Delay.
 type splitCondition struct {
 	trigger string
-	shard   uint32 // 0 for triggerIdleNodes, which concerns the whole cluster
-	// version is the shard's descriptor version, or for triggerIdleNodes the map version at which a
-	// storage node last changed. A split or a change of the nodes therefore restarts the delay.
-	version uint64
+	shard   uint32
+	// version is the shard's descriptor version, so a split restarts the delay.
+	version uint32
 }
 
 // wantedSplit is a split that the cluster needs.
@@ -68,11 +66,10 @@ func (p *splitPolicy) decide(
 	if len(mp.Shards) != p.shards || slices.ContainsFunc(mp.Shards, isSplitting) {
 		p.shards, p.lastSplit = len(mp.Shards), now
 	}
-	plan := catalog.MakePlan(mp, status)
-	wanted := append(p.shardSplits(mp, reports, status), idleNodeSplits(mp, plan, status)...)
+	wanted := p.shardSplits(mp, reports, status)
 	blocker := ""
 	if len(wanted) > 0 {
-		blocker = splitBlocker(mp, reports, plan)
+		blocker = splitBlocker(mp, reports, catalog.MakePlan(mp, status))
 	}
 	since := map[splitCondition]time.Time{}
 	for i := range wanted {
@@ -119,7 +116,7 @@ func (p *splitPolicy) shardSplits(
 		}
 		if load.GetBusy() >= limit {
 			w := wantedSplit{
-				condition: splitCondition{triggerLoad, s.ID, uint64(s.Version)}, shard: s.ID,
+				condition: splitCondition{triggerLoad, s.ID, s.Version}, shard: s.ID,
 				at:     uint16(load.GetMedianSlot()),
 				reason: fmt.Sprintf("its apply thread is busy %.0f%% of the time", 100*load.GetBusy()),
 			}
@@ -134,14 +131,15 @@ func (p *splitPolicy) shardSplits(
 				// A split would spread those lists, but every like would still pass through the note's
 				// shard, and many would then need a second commit. So the other writes must exceed the limit.
 				w.obstacle = "load that does not depend on one hot vertex or counter"
-			case slices.ContainsFunc(s.Replicas, lacksCores):
-				w.obstacle = fmt.Sprintf("%d spare cores on each of its nodes", p.cfg.SpareCores)
+			case slices.ContainsFunc(s.Replicas, lacksCores) && !hasRoomForShard(mp, reports):
+				w.obstacle = fmt.Sprintf("%d spare cores on each of its nodes, or %d storage nodes without voters",
+					p.cfg.SpareCores, mp.Replication)
 			}
 			wanted = append(wanted, w)
 		}
 		if size := load.GetDiskBytes(); size > p.cfg.ShardBytes {
 			wanted = append(wanted, wantedSplit{
-				condition: splitCondition{triggerSize, s.ID, uint64(s.Version)}, shard: s.ID,
+				condition: splitCondition{triggerSize, s.ID, s.Version}, shard: s.ID,
 				reason: fmt.Sprintf("its %d bytes exceed the limit of %d", size, p.cfg.ShardBytes),
 			})
 		}
@@ -149,41 +147,17 @@ func (p *splitPolicy) shardSplits(
 	return wanted
 }
 
-// idleNodeSplits returns a split of the widest shard if a storage node will have no data even after all
-// planned moves. The planner then moves replicas to that node, because it evens out their numbers.
-func idleNodeSplits(mp *catalog.Map, plan catalog.Plan, status catalog.ClusterStatus) []wantedSplit {
-	used := map[string]bool{}
-	for _, s := range mp.Shards {
-		for _, node := range desiredNodes(&s) {
-			used[node] = true
-		}
-	}
-	for _, step := range plan.Steps {
-		used[step.To] = used[step.To] || step.Shard != catalogShard
-	}
-	widest := slices.MaxFunc(mp.Shards, func(a, b catalog.Shard) int {
-		return int(a.Last-a.First) - int(b.Last-b.First)
-	})
-	w := wantedSplit{condition: splitCondition{trigger: triggerIdleNodes}, shard: widest.ID}
-	var idle []string
+// hasRoomForShard reports whether enough storage nodes have no voter of a data shard to take all voters of
+// a new one. The planner then moves them there, because it evens out their numbers.
+func hasRoomForShard(mp *catalog.Map, reports nodeReports) bool {
+	free := 0
 	for _, n := range mp.Nodes {
-		if !n.Storage {
-			continue
-		}
-		w.condition.version = max(w.condition.version, n.Changed)
-		switch {
-		case n.State == catalog.Removed:
-		case n.IsDraining() || status.Unreachable[n.ID]: // The idle node may be meant to replace this one.
-			w.obstacle = fmt.Sprintf("node %.8s to be active and reachable, or removed", n.ID)
-		case !used[n.ID]:
-			idle = append(idle, fmt.Sprintf("%.8s", n.ID))
+		used := slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool { return s.HasVoter(n.ID) })
+		if n.Storage && n.State == catalog.Active && reports[n.ID] != nil && !used {
+			free++
 		}
 	}
-	if len(idle) == 0 || mp.Bootstrapping {
-		return nil
-	}
-	w.reason = "there are too few shards to give data to node " + abbreviate(idle)
-	return []wantedSplit{w}
+	return free >= mp.Replication
 }
 
 // splitBlocker returns what all automatic splits wait for, or "" if there is nothing.
@@ -198,9 +172,11 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 		if p.Condition == health.ClockOffset {
 			continue // No shard depends on the wall clock of one node.
 		}
-		// A split can relieve a full disk or a lag, and gateways take no part in it.
-		n, lag := mp.Node(p.Node), p.Condition == health.SinkLagging || p.Condition == health.ExpiryLagging
-		if p.Condition != health.DiskLow && !lag && (n == nil || n.Storage) {
+		if mp.Node(p.Node) != nil && !hasVoters(mp, p.Node) {
+			continue // A split waits for neither gateways nor read replicas.
+		}
+		lag := p.Condition == health.SinkLagging || p.Condition == health.ExpiryLagging
+		if p.Condition != health.DiskLow && !lag { // A split can relieve a full disk or a lag.
 			return fmt.Sprintf("a healthy cluster (%s)", p.Condition)
 		}
 	}

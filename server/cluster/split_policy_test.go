@@ -149,18 +149,18 @@ func TestSplitPolicyTriggersAndBlockers(t *testing.T) {
 			c.setLoad(0, 1, 0.001)
 			c.edit = func(r nodeReports) { r["n02"].SpareCores = 1.9 }
 		}, "", "spare cores"},
-		{"idle node", func(c sim) { c.join() }, triggerIdleNodes, ""},
-		{"gateway", func(c sim) { c.join().Storage = false }, "", ""},
-		{"replacement", func(c sim) { c.join(); c.mp.Nodes[1].State = catalog.Draining }, "", ""},
-		{"two nodes join during a drain", func(c sim) {
-			c.join()
-			c.join()
-			c.mp.Nodes[1].State = catalog.Draining
-		}, "", "n01 to be active"},
-		{"spare for an unreachable node", func(c sim) {
-			c.join()
-			c.edit = func(r nodeReports) { delete(r, "n01") }
-		}, "", "n01 to be active"},
+		{"other nodes have the cores", func(c sim) {
+			c.setLoad(0, 1, 0.001)
+			c.edit = func(r nodeReports) { r["n02"].SpareCores = 0 }
+			for range 3 {
+				c.join()
+			}
+		}, triggerLoad, ""},
+		{"idle node", func(c sim) { c.join() }, "", ""},
+		{"unreachable read replica", func(c sim) {
+			large(func(r nodeReports) { delete(r, "n03") })(c)
+			c.mp.Shards[0].ReadReplicas = []string{c.join().ID}
+		}, triggerSize, ""},
 		{"switched off", func(c sim) { healthy(c); c.join(); c.policy.cfg.Enabled = false }, "", ""},
 		{"shard limit", func(c sim) { healthy(c); c.policy.cfg.MaxShards = 1 }, "", "max_shards"},
 		{"one slot", func(c sim) { c.setLoad(1e18, 0, 1); c.mp.Shards[0].Last = 0 }, "", ""},
@@ -233,32 +233,13 @@ func TestSplitDelayRestarts(t *testing.T) {
 	}
 }
 
-// An operator adds three nodes and then retires the old ones, with pauses shorter than the delay.
-func TestRollingReplacementCausesNoSplit(t *testing.T) {
-	c := newSplitSim(t, 3)
-	for range 3 {
-		c.join()
-		c.run(simDelay - simInterval)
-	}
-	for i := range 3 {
-		for _, state := range []catalog.NodeState{catalog.Draining, catalog.Removed} {
-			c.mp.Version++
-			c.mp.Nodes[i].State, c.mp.Nodes[i].Changed = state, c.mp.Version
-			if c.run(simDelay / 2); state == catalog.Draining {
-				c.run(2 * simDelay) // A drain may take longer than the delay.
-			}
-		}
-	}
-	if waiting := c.run(2 * simDelay); len(c.splits) > 0 || waiting != "" {
-		t.Errorf("got splits %+v, waiting for %q", c.splits, waiting)
-	}
-}
-
-// A shard that cannot add a replica leaves a node idle. More shards would have the same problem.
+// If a shard cannot add a replica, more shards would have the same problem.
 func TestFailingMovesCauseNoSplit(t *testing.T) {
 	c := newSplitSim(t, 3)
-	c.join()
-	status := catalog.ClusterStatus{Blocked: map[uint32]string{0: "the disk is broken"}}
+	c.setLoad(61e9, 0, 1)
+	status := catalog.ClusterStatus{
+		Leaders: map[uint32]string{0: "n00"}, Blocked: map[uint32]string{0: "the disk is broken"},
+	}
 	for range 3 {
 		c.now = c.now.Add(simDelay)
 		if got := c.policy.decide(c.mp, c.reports(), status, c.now); len(got) != 1 || got[0].waitingFor == "" {
@@ -267,7 +248,7 @@ func TestFailingMovesCauseNoSplit(t *testing.T) {
 	}
 }
 
-// Random clusters must reach the fewest shards that meet the size limit and give every node data. Splits
+// Random clusters must reach the fewest shards that meet the size limit, whatever their nodes. Splits
 // must keep their distance although the catalog leader changes.
 func TestSplitsConvergeAndAreRateLimited(t *testing.T) {
 	for seed := range uint64(30) {
@@ -294,14 +275,8 @@ func TestSplitsConvergeAndAreRateLimited(t *testing.T) {
 				t.Errorf("seed %d: %v between two splits", seed, gap)
 			}
 		}
-		for _, n := range c.mp.Nodes {
-			if !slices.ContainsFunc(c.mp.Shards, func(s catalog.Shard) bool { return s.ReplicaIndex(n.ID) >= 0 }) {
-				t.Errorf("seed %d: node %s has no data", seed, n.ID)
-			}
-		}
-		want, got := max(bySize, (len(c.mp.Nodes)+replication-1)/replication), len(c.mp.Shards)
-		if got < want || got > want && zones == 1 || got > max(bySize, len(c.mp.Nodes)) {
-			t.Errorf("seed %d: %d shards on %d nodes in %d zones, want %d", seed, got, len(c.mp.Nodes), zones, want)
+		if got := len(c.mp.Shards); got != bySize {
+			t.Errorf("seed %d: %d shards on %d nodes in %d zones, want %d", seed, got, len(c.mp.Nodes), zones, bySize)
 		}
 	}
 }

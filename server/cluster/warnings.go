@@ -25,7 +25,7 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now).Round(time.Second)
 		switch {
-		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !hasReplicas(mp, n.ID):
+		case n.State == catalog.Removed || !status.Unreachable[n.ID] || !hasVoters(mp, n.ID):
 		case n.IsDraining():
 			out = append(out, fmt.Sprintf("node %s is unreachable and %s: %s",
 				n.ID, n.State, rebuildOutlook(mp, status, n.ID, inProgress)))

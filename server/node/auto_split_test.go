@@ -3,7 +3,6 @@ package node_test
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -145,28 +144,4 @@ func TestManualSplitReportsBulkLoad(t *testing.T) {
 	checked(uploads.AbortUpload(ctx, &pb.AbortUploadRequest{Upload: load.GetUpload()}))(t)
 	for !checked(stream.Recv())(t).GetDone() {
 	}
-}
-
-func TestIdleNodesGetData(t *testing.T) {
-	cfg := splitConfig(t)
-	cfg.Cluster.Replication = 3
-	n := startSplitNode(t, cfg)
-	join := func() {
-		other := testConfig(t)
-		other.Cluster.Join, other.Cluster.AutoSplit = n.Info().PeerAddr, cfg.Cluster.AutoSplit
-		startSplitNode(t, other)
-	}
-	join()
-	join()
-	n.like(100, func() uint64 { return 7 })
-	join()
-	untilSuccess(t, func() error {
-		status := n.await(2, "too few shards")
-		isMoving := func(s *pb.ClusterShard) bool { return s.MovingTo != "" }
-		isIdle := func(n *pb.ClusterNode) bool { return n.Replicas == 0 }
-		if slices.ContainsFunc(status.Nodes, isIdle) || slices.ContainsFunc(status.Shards, isMoving) {
-			return fmt.Errorf("not all nodes have data: %v", status)
-		}
-		return nil
-	})
 }

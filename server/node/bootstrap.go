@@ -20,7 +20,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		Maps: d.maps, File: d.mapFile, Pool: d.pool,
 		DeadAfter: cfg.DeadAfter, GatewayTimeout: cfg.GatewayTimeout, MaxDead: cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval, AutoSplit: cfg.AutoSplit,
-		SpreadLeaders: cfg.SpreadLeaders, FeatureLevelDelay: cfg.FeatureLevelDelay,
+		SpreadLeaders: cfg.SpreadLeaders, FeatureLevelDelay: cfg.FeatureLevelDelay, ReadReplicas: cfg.ReadReplicas,
 		OperationCost: n.cfg.Host.OperationCost,
 		Guard:         n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
 	})

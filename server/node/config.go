@@ -72,6 +72,8 @@ type ClusterConfig struct {
 	Join string `yaml:"join"`
 	// Replication is the number of replicas per shard in a new cluster; 0 means 1.
 	Replication int `yaml:"replication"`
+	// ReadReplicas limits the nodes that get non-voting replicas. The catalog leader's value applies.
+	ReadReplicas cluster.ReadReplicas `yaml:"read_replicas"`
 	// Roles is a comma-separated list of RoleGateway and RoleStorage.
 	Roles string `yaml:"roles"`
 	// Zone is the node's failure domain, such as a rack.
@@ -166,6 +168,7 @@ func DefaultConfig() Config {
 		Config:    server.Defaults(),
 		Cluster: ClusterConfig{
 			Roles:              RoleGateway + "," + RoleStorage,
+			ReadReplicas:       cluster.AutoReadReplicas,
 			DeadAfter:          5 * time.Minute,
 			GatewayTimeout:     30 * time.Second,
 			FeatureLevelDelay:  24 * time.Hour,
@@ -188,12 +191,6 @@ func DefaultConfig() Config {
 		},
 		Sink: SinkConfig{Start: "snapshot", Kafka: KafkaConfig{Topic: defaultKafkaTopic}, Stream: "liana:changes"},
 	}
-}
-
-// defaultShards returns the initial shard count of a new cluster. It is one for each set of replicas that
-// the nodes in the join list can hold. More shards would only divide the writes among more Raft entries.
-func (c Config) defaultShards() int {
-	return max(1, len(splitAddrs(c.Cluster.Join))/max(1, c.Cluster.Replication))
 }
 
 // MemoryBudget divides c.Memory among the parts of the node.

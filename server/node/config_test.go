@@ -128,15 +128,19 @@ func TestAddressListsMayContainSpaces(t *testing.T) {
 	}
 }
 
-func TestDefaultShardCount(t *testing.T) {
-	for _, c := range []struct{ listed, replication, want int }{
-		{0, 0, 1}, {0, 3, 1}, {2, 3, 1}, {3, 3, 1}, {5, 3, 1}, {6, 3, 2}, {4, 1, 4}, {10, 5, 2},
-	} {
+func TestReadReplicasSetting(t *testing.T) {
+	for text, want := range map[string]int{"auto": -1, "0": 0, "7": 7} {
 		cfg := DefaultConfig()
-		cfg.Cluster.Replication = c.replication
-		cfg.Cluster.Join = strings.TrimSuffix(strings.Repeat("db:7403,", c.listed), ",")
-		if got := cfg.defaultShards(); got != c.want {
-			t.Errorf("%d nodes, %d replicas: got %d shards, want %d", c.listed, c.replication, got, c.want)
+		err := cfg.DecodeYAML([]byte("cluster: {read_replicas: " + text + "}"))
+		if err != nil || int(cfg.Cluster.ReadReplicas) != want {
+			t.Errorf("%s: got %d, %v; want %d", text, cfg.Cluster.ReadReplicas, err, want)
+		}
+	}
+	for _, text := range []string{"-1", "all", "1.5", "4097"} {
+		cfg := DefaultConfig()
+		err := cfg.DecodeYAML([]byte("cluster: {read_replicas: " + text + "}"))
+		if err == nil || !strings.Contains(err.Error(), "read_replicas") {
+			t.Errorf("%s: got error %v, want one that names the setting", text, err)
 		}
 	}
 }

@@ -108,7 +108,7 @@ func advertisedAddr(configured, bound string) string {
 
 func (n *Node) openDataDir(ctx context.Context) (err error) {
 	var joinErr error // kept unwrapped; datadir would report it as a directory error
-	opts := datadir.Options{Shards: n.cfg.Shards, DefaultShards: n.cfg.defaultShards()}
+	opts := datadir.Options{Shards: n.cfg.Shards}
 	if n.cfg.Cluster.Join != "" {
 		opts.Join = func(nodeID string) (datadir.Identity, error) {
 			id, err := n.join(ctx, nodeID)
@@ -119,7 +119,7 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 		}
 		if n.cfg.Cluster.mayBootstrap() {
 			// All nodes have the same settings, so the shard count applies only if this one bootstraps.
-			opts.Shards, opts.DefaultShards = 0, cmp.Or(opts.Shards, opts.DefaultShards)
+			opts.Shards, opts.DefaultShards = 0, opts.Shards
 		}
 	}
 	if n.cfg.DataDir == "" {

@@ -66,10 +66,12 @@ func startClusterWithReplication(t *testing.T, nodes, replication int, args ...s
 }
 
 // newEmptyCluster returns a cluster without nodes. args apply to every node that is added. Unless they
-// say otherwise, leaders are spread, so that forwards and deliveries cross the network.
+// say otherwise, leaders are spread and there are no read replicas, so that forwards, deliveries and
+// reads cross the network.
 func newEmptyCluster(t *testing.T, args ...string) *testCluster {
 	t.Helper()
-	return &testCluster{t: t, proxy: newFaultController(t), commonArgs: append([]string{"--spread-leaders"}, args...)}
+	args = append([]string{"--spread-leaders", "--read-replicas=0"}, args...)
+	return &testCluster{t: t, proxy: newFaultController(t), commonArgs: args}
 }
 
 // faultController injects faults into the links and hosts of named nodes. See faultProxy for the methods.
@@ -378,7 +380,7 @@ func nodeAt(a *pb.GetClusterResponse, peer string) *pb.ClusterNode {
 
 func hasNoReplicas(a *pb.GetClusterResponse, node string) bool {
 	for _, s := range a.GetShards() {
-		for _, r := range s.GetReplicas() {
+		for _, r := range slices.Concat(s.GetReplicas(), s.GetReadReplicas()) {
 			if r.GetNode() == node {
 				return false
 			}

@@ -374,7 +374,7 @@ func (s *systemRun) drain(rng *rand.Rand) error {
 func (s *systemRun) endDrain(rng *rand.Rand) error {
 	p, remove := s.draining, rng.Intn(3) > 0
 	err := s.awaitCluster(rng, "drained", func(cluster *pb.GetClusterResponse) bool {
-		return isStable(cluster) && p.member(cluster).GetReplicas() == 0
+		return isStable(cluster) && p.member(cluster).GetReplicas()+p.member(cluster).GetReadReplicas() == 0
 	})
 	if err != nil {
 		return err

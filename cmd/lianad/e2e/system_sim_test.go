@@ -131,7 +131,7 @@ func reorderingRound() systemRound {
 // checkHealth requires that the cluster reports no problem, and that all replicas are equal and consistent.
 func (s *systemRun) checkHealth(rng *rand.Rand) error {
 	err := s.awaitCluster(rng, "free of problems", func(cluster *pb.GetClusterResponse) bool {
-		return cluster.GetHealth().GetState() == "healthy"
+		return cluster.GetHealth().GetState() == "healthy" && readReplicasCaughtUp(cluster)
 	})
 	if err != nil {
 		return err

@@ -150,11 +150,13 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	// Small pages turn short lists into trees with short tails. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
 	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
+	readReplicas := [...]string{"4", "auto", "0", "0", "auto"}[uint64(seed)%5]
 	args := []string{
 		"--config",
 		testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+s.startSink(seed)),
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
 		fmt.Sprint("--spread-leaders=", seed%2 == 0),
+		"--read-replicas", readReplicas,
 	}
 	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
 	s.cache = &redisFaultEnv{}
@@ -167,6 +169,10 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 		nodes = 3
 	}
 	s.cluster = startClusterWithReplication(t, nodes, nodes, args...)
+	if config.cluster && readReplicas != "0" { // Each node then has three voters and one read replica.
+		s.cluster.join()
+		s.cluster.waitForReadReplicas(1)
+	}
 	s.cache.nodes = s.cluster
 	s.publishNodes()
 	s.requireKeys()

@@ -12,7 +12,7 @@ image:
 # These two settings apply only when the cluster is created. Later, use `liana cluster replication`
 # and `liana cluster split`. The cluster also splits shards automatically.
 replication: 3
-shards: 0 # 0 means the number of storage pods divided by replication, and at least 1
+shards: 0 # 0 means 1; further storage pods get read replicas (see config.cluster.read_replicas)
 
 # The three Secrets below are required unless insecure is true. Without them, traffic is not
 # encrypted, and every client has full access until an API key is created.

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -89,7 +90,7 @@ func addHealth(overview *pb.GetClusterResponse, report health.Report) {
 	overview.Health = report.Proto()
 	shards := map[string]map[uint32]bool{} // node ID to the shards that it hosts
 	for _, s := range overview.GetShards() {
-		for _, r := range s.GetReplicas() {
+		for _, r := range slices.Concat(s.GetReplicas(), s.GetReadReplicas()) {
 			if shards[r.GetNode()] == nil {
 				shards[r.GetNode()] = map[uint32]bool{}
 			}

@@ -166,7 +166,7 @@ func (p *clusterPage) addShard(s *pb.ClusterShard, state string) {
 		if n.GetId() == s.GetLeader() {
 			row.Color = n.Color
 		}
-		for _, r := range s.GetReplicas() {
+		for _, r := range slices.Concat(s.GetReplicas(), s.GetReadReplicas()) {
 			if r.GetNode() == n.GetId() {
 				row.Cells[i] = describeReplica(s, r, n.GetReachable())
 			}
@@ -187,7 +187,9 @@ func describeReplica(s *pb.ClusterShard, r *pb.ClusterReplica, reachable bool) r
 		return replicaCell{Role: "leader", Tone: "lead"}
 	}
 	cell := replicaCell{Role: "follower"}
-	if !r.GetVoter() {
+	if slices.Contains(s.GetReadReplicas(), r) {
+		cell.Role = "read replica"
+	} else if !r.GetVoter() {
 		cell.Role = "learner"
 	}
 	if r.GetLag() > 0 {

@@ -61,8 +61,8 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 		if !n.GetReachable() && state != "removed" {
 			state += ", UNREACHABLE"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\n", n.GetId(), n.GetPeerAddr(), n.GetGrpcAddr(),
-			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, n.GetReplicas(), n.GetLeaders(),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", n.GetId(), n.GetPeerAddr(), n.GetGrpcAddr(),
+			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, formatReplicaCount(n), n.GetLeaders(),
 			formatClockOffset(n))
 	}
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
@@ -74,6 +74,7 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n",
 			name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
 	}
+	printReadReplicas(w, resp)
 	if splits := resp.GetAutoSplits(); len(splits) > 0 {
 		fmt.Fprintf(w, "\nAUTOMATIC SPLITS\n%s\n", strings.Join(splits, "\n"))
 	}
@@ -86,17 +87,43 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	}
 }
 
+func formatReplicaCount(n *lianav1.ClusterNode) string {
+	if n.GetReadReplicas() == 0 {
+		return fmt.Sprint(n.GetReplicas())
+	}
+	return fmt.Sprintf("%d + %d read", n.GetReplicas(), n.GetReadReplicas())
+}
+
+// printReadReplicas prints nothing if the cluster has no read replicas.
+func printReadReplicas(w io.Writer, resp *lianav1.GetClusterResponse) {
+	header := "\nSHARD\tREAD REPLICAS\n"
+	for _, s := range resp.GetShards() {
+		var replicas []string
+		for _, r := range s.GetReadReplicas() {
+			replicas = append(replicas, describeReplica(r, r.GetCatchingUp() && s.GetLeader() != ""))
+		}
+		if len(replicas) > 0 {
+			fmt.Fprintf(w, "%s%d\t%s\n", header, s.GetId(), strings.Join(replicas, ", "))
+			header = ""
+		}
+	}
+}
+
+func describeReplica(r *lianav1.ClusterReplica, catchingUp bool) string {
+	text := shortNodeID(r.GetNode(), "?")
+	switch {
+	case r.GetFault() != "":
+		text += " (" + r.GetFault() + ")"
+	case catchingUp:
+		text += fmt.Sprintf(" (catching up, %d entries behind)", r.GetLag())
+	}
+	return text
+}
+
 func describeReplicas(s *lianav1.ClusterShard) []string {
 	var out []string
 	for _, r := range s.GetReplicas() {
-		text := shortNodeID(r.GetNode(), "?")
-		switch {
-		case r.GetFault() != "":
-			text += " (" + r.GetFault() + ")"
-		case !r.GetVoter() && s.GetLeader() != "":
-			text += fmt.Sprintf(" (catching up, %d entries behind)", r.GetLag())
-		}
-		out = append(out, text)
+		out = append(out, describeReplica(r, !r.GetVoter() && s.GetLeader() != ""))
 	}
 	switch from, to := s.GetMovingFrom(), s.GetMovingTo(); {
 	case to != "" && from != "":
@@ -280,7 +307,7 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 	n := 0
 	for _, s := range resp.GetShards() {
-		if s.GetMovingFrom() == node || slices.ContainsFunc(s.GetReplicas(),
+		if s.GetMovingFrom() == node || slices.ContainsFunc(slices.Concat(s.GetReplicas(), s.GetReadReplicas()),
 			func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }) {
 			n++
 		}

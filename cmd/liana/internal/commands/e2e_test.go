@@ -40,7 +40,8 @@ func startLianad(t testing.TB, flags ...string) *lianadProcess {
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}
-	s := &lianadProcess{t: t, binary: binary, dir: t.TempDir(), flags: append(flags, "--spread-leaders")}
+	flags = append(flags, "--spread-leaders", "--read-replicas=0")
+	s := &lianadProcess{t: t, binary: binary, dir: t.TempDir(), flags: flags}
 	for try := 1; ; try++ {
 		// Fixed ports let the server restart at the same addresses. Another process may take them
 		// before the server listens, so retry.

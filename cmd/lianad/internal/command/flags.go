@@ -65,10 +65,11 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	set.TextVar(&c.Memory, "memory", c.Memory,
 		"total memory `size` of the process, such as 8GiB (at least 256MiB); "+
 			"auto is half of the machine's or container's memory")
-	set.IntVar(&c.Shards, "shards", c.Shards,
-		"initial shard count of a new cluster (default: the nodes in --join divided by --replication, or 1)")
+	set.IntVar(&c.Shards, "shards", c.Shards, "initial shard count of a new cluster (default 1)")
 	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
 		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")
+	set.TextVar(&c.Cluster.ReadReplicas, "read-replicas", c.Cluster.ReadReplicas,
+		"`number` of storage nodes that get non-voting copies of all shards; auto uses every node that has room")
 	set.BoolVar(&c.Cluster.SpreadLeaders, "spread-leaders", c.Cluster.SpreadLeaders,
 		"always spread shard leaders over the nodes, instead of keeping them together while CPU allows")
 	set.BoolVar(&c.Insecure, "insecure", c.Insecure,

@@ -42,4 +42,5 @@
 //	Uses one connection for each pipeline       sharedPipeline         TestSharedPipeline
 //	Sends heartbeats separately for each group  sendHeartbeat          TestIdleHeartbeats
 //	Resends an unchanged commit index           pipeline               TestIdleAppends
+//	Sends each entry to each learner at once    learnerBatcher         TestLearnerBatches
 package override

@@ -407,3 +407,43 @@ func TestTransferBusyWait(t *testing.T) {
 		}
 	})
 }
+
+func TestLearnerBatches(t *testing.T) {
+	const writes = 200
+	compare(t, "a learner gets few appends", false, true, func(f *fixture) bool {
+		f.startAsLeader()
+		var appends, last atomic.Uint64
+		last.Store(f.lib.LastIndex())
+		f.d.onAppend(func(req *raft.AppendEntriesRequest) {
+			appends.Add(1)
+			for _, e := range req.Entries {
+				if want := last.Add(1); e.Index != want {
+					f.t.Errorf("got entry %d, want %d", e.Index, want)
+				}
+			}
+		})
+		for range writes {
+			f.must(f.write())
+			time.Sleep(pausePerLearner / 10)
+		}
+		time.Sleep(pausePerLearner)
+		if last.Load() != f.lib.LastIndex() {
+			f.t.Errorf("the learner's log ends at %d, want %d", last.Load(), f.lib.LastIndex())
+		}
+		return appends.Load() < writes/5
+	})
+}
+
+func TestLearnerHearsOfLoneCommit(t *testing.T) {
+	compare(t, "a learner can apply the entry at once", false, true, func(f *fixture) bool {
+		f.startAsLeader()
+		for _, voter := range []*peer{f.b, f.c} {
+			voter.onAppend(func(*raft.AppendEntriesRequest) { time.Sleep(time.Millisecond) })
+		}
+		var commit atomic.Uint64
+		f.d.onAppend(func(req *raft.AppendEntriesRequest) { commit.Store(req.LeaderCommitIndex) })
+		f.must(f.write())
+		time.Sleep(time.Microsecond)
+		return commit.Load() == f.lib.LastIndex()
+	})
+}

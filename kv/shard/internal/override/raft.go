@@ -105,6 +105,7 @@ func Start(cfg Config) (_ *Raft, err error) {
 		cfg.OnStored(commands)
 		t.quiescer.wake()
 	}}
+	t.log = log
 	stable := guardedStable{store: cfg.Stable, replica: cfg.Replica, guard: g, timer: &cfg.Timers.Stable}
 	snapshots := &snapshotStore{state: cfg.State, canSend: func() bool { return t.fence.allowsSnapshot(t.raft.Load()) }}
 
@@ -128,7 +129,7 @@ func Start(cfg Config) (_ *Raft, err error) {
 	if err := RaiseTerm(cfg.Stable, cfg.Replica, cfg.State.Written().Term); err != nil {
 		return nil, fmt.Errorf("store the term: %w", err)
 	}
-	lib, err := raft.NewRaft(conf, cfg.State, log, stable, snapshots, t)
+	lib, err := raft.NewRaft(conf, commitNotifier{cfg.State, &t.commits}, log, stable, snapshots, t)
 	if err != nil {
 		return nil, err
 	}

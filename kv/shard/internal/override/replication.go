@@ -87,13 +87,16 @@ func limitAppendSize(req *raft.AppendEntriesRequest) {
 
 // AppendEntriesPipeline implements raft.Transport.
 func (t *raftTransport) AppendEntriesPipeline(
-	_ raft.ServerID, target raft.ServerAddress,
+	id raft.ServerID, target raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
 	inner, err := openPipeline(t.conns, target, t.cfg.Window)
 	if err != nil {
 		return nil, err
 	}
-	return &pipeline{AppendPipeline: inner, follower: t.follower(target), quiescer: &t.quiescer}, nil
+	return &pipeline{
+		AppendPipeline: inner, follower: t.follower(target), quiescer: &t.quiescer,
+		batcher: learnerBatcher{transport: t, target: id},
+	}, nil
 }
 
 // pipeline suppresses the replication traffic of an idle Raft group. If an append has no entries
@@ -105,6 +108,7 @@ type pipeline struct {
 	raft.AppendPipeline
 	follower   *follower
 	quiescer   *quiescer
+	batcher    learnerBatcher
 	sentCommit uint64 // commit index that the follower has been sent
 
 	lastSkip   time.Time
@@ -129,6 +133,16 @@ func (p *pipeline) AppendEntries(
 		}
 	}
 	p.rapidSkips = 0
+	if len(req.Entries) == 0 || p.batcher.pause() == 0 {
+		return p.send(req, resp)
+	}
+	return nil, p.batcher.sendBatches(req, func(batch *raft.AppendEntriesRequest) error {
+		_, err := p.send(batch, new(raft.AppendEntriesResponse))
+		return err
+	})
+}
+
+func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	p.follower.needsAppend.Store(false)
 	p.sentCommit = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
 	return p.AppendPipeline.AppendEntries(req, resp)

@@ -22,7 +22,8 @@ func (c *countingPipeline) AppendEntries(
 // newTestPipeline returns a pipeline that has sent commit index 9.
 func newTestPipeline(lastIndex uint64) (*pipeline, *countingPipeline) {
 	inner, q := &countingPipeline{}, &quiescer{logBounds: func() (_, _ uint64) { return 1, lastIndex }}
-	return &pipeline{AppendPipeline: inner, follower: &follower{}, quiescer: q, sentCommit: 9}, inner
+	batcher := learnerBatcher{transport: new(raftTransport)}
+	return &pipeline{AppendPipeline: inner, follower: &follower{}, quiescer: q, batcher: batcher, sentCommit: 9}, inner
 }
 
 // blocks starts call and reports whether it blocks. It must run in a synctest bubble.

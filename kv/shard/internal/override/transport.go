@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // raftTransport wraps hashicorp/raft's network transport to intercept messages in both directions.
@@ -22,6 +23,8 @@ type raftTransport struct {
 	ctx      context.Context // canceled when conns is closed
 	fence    splitFence
 	quiescer quiescer
+	commits  wait.Notifier // see commitNotifier
+	log      raft.LogStore // the log as the library sees it
 	rpcs     chan raft.RPC // consumed by the library's main goroutine
 	tasks    sync.WaitGroup
 

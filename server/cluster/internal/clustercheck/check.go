@@ -53,6 +53,7 @@ type Topology struct {
 	Unreachable []string
 	Leaders     map[uint32]string   // by shard ID
 	Members     map[uint32][]string // nodes in the Raft group of each data shard
+	Learners    map[uint32][]string // the members that do not vote
 	OutboxStuck bool
 	Healthy     bool // every shard has all its voters, and no replica has failed
 }
@@ -139,6 +140,7 @@ type pass struct {
 	mp             *catalog.Map
 	seed           uint64
 	nodes          map[uint32][]string // nodes with a replica, by shard
+	learners       map[uint32][]string // those of the nodes whose replica does not vote
 	leaders        map[uint32]string
 	incidents      map[uint32]uint64 // of the shards that were unverified when the pass began
 	crossNodeEdges uint64
@@ -154,7 +156,7 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	if len(t.Unreachable) > 0 {
 		return fmt.Errorf("node %s: %w", t.Unreachable[0], graph.ErrUnreachable)
 	}
-	c.mp, c.nodes, c.leaders = t.Map, t.Members, t.Leaders
+	c.mp, c.nodes, c.learners, c.leaders = t.Map, t.Members, t.Learners, t.Leaders
 	for _, s := range c.mp.Shards {
 		if c.leaders[s.ID] == "" {
 			return fmt.Errorf("shard %d has no leader: %w", s.ID, kv.ErrNotLeader)
@@ -219,6 +221,12 @@ func (c *pass) mergeReport(node string, r check.Report) {
 
 func (c *pass) shardIDs() []uint32 { return slices.Sorted(maps.Keys(c.nodes)) }
 
+// voters returns the nodes that have a voter of a shard.
+func (c *pass) voters(id uint32) []string {
+	isLearner := func(node string) bool { return slices.Contains(c.learners[id], node) }
+	return slices.DeleteFunc(slices.Clone(c.nodes[id]), isLearner)
+}
+
 func (c *pass) checkReplicas(ctx context.Context) error {
 	for _, id := range c.shardIDs() {
 		if err := c.compareReplicas(ctx, id); err != nil {
@@ -229,7 +237,8 @@ func (c *pass) checkReplicas(ctx context.Context) error {
 }
 
 // compareReplicas compares the checksums of a shard's replicas at the same log index. A replica
-// that differs from the majority is corrupt.
+// that differs from the majority of the voters is corrupt. Read replicas have no say, because all of them
+// may have been copied from one corrupt leader.
 func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	nodes := c.nodes[id]
 	if len(nodes) < 2 {
@@ -245,28 +254,36 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 		wg.Go(func() { checksums[i], errs[i] = c.checksum(ctx, node, id) })
 	}
 	wg.Wait()
+	voters := c.voters(id)
 	votes := map[uint64]int{}
+	hashes := map[uint64]bool{}
+	hasMajority := false
 	for i, node := range nodes {
 		switch {
 		case errs[i] == nil:
-			votes[checksums[i].Hash]++
+			hash := checksums[i].Hash
+			hashes[hash] = true
+			if slices.Contains(voters, node) {
+				votes[hash]++
+			}
+			hasMajority = hasMajority || 2*votes[hash] > len(voters)
 		case ctx.Err() != nil:
 			return fmt.Errorf("node %s: %w", node, errs[i])
 		default: // The replica is receiving a snapshot, or it has failed and its node reports that.
 			c.report.Skipped++
 		}
 	}
-	if len(votes) < 2 {
+	if len(hashes) < 2 {
 		return nil
 	}
 	for i, node := range nodes {
-		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(nodes) {
+		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(voters) {
 			continue
 		}
 		c.report.Faultf(
 			"shard %d: checksum mismatch at log index %d: the replica on node %s differs from other replicas",
 			id, checksums[i].Applied, node)
-		if 2*slices.Max(slices.Collect(maps.Values(votes))) > len(nodes) {
+		if hasMajority {
 			c.corrupt = append(c.corrupt, replicaLocation{id, node})
 		}
 	}

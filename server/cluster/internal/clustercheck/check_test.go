@@ -88,6 +88,25 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 	}
 }
 
+// Copies of a corrupt leader must not outvote the healthy voters, and are rebuilt after that leader.
+func TestReadReplicasDoNotOutvoteVoters(t *testing.T) {
+	names := []string{"x", "y", "a", "b", "c"}
+	for want, hashes := range map[string][]uint64{"[{3 a}]": {2, 2, 2, 1, 1}, "[{3 x}]": {2, 2, 1, 1, 1}} {
+		nodes := map[string]*scriptedNode{}
+		for i, hash := range hashes {
+			nodes[names[i]] = &scriptedNode{checksums: []check.Checksum{{Applied: 5, Hash: hash}}}
+		}
+		k := newScriptedPass(nodes, map[uint32][]string{3: names})
+		k.shards, k.learners = &checkpointRecorder{}, map[uint32][]string{3: names[:2]}
+		if err := k.checkReplicas(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprint(k.replicasToRebuild()); got != want {
+			t.Errorf("checksums %v: rebuilding %s, want %s", hashes, got, want)
+		}
+	}
+}
+
 // Corrupt replicas are rebuilt one node at a time, and only if their shard has a healthy majority.
 func TestRepairsLeaveAMajority(t *testing.T) {
 	three := map[uint32][]string{1: {"a", "b", "c"}, 2: {"a", "b", "c"}, 3: {"a"}}

@@ -95,20 +95,24 @@ func (c *pass) markVerified(ctx context.Context) error {
 }
 
 // replicasToRebuild returns the corrupt replicas to rebuild in this pass. It selects replicas from
-// only one node, and skips shards that lack a healthy majority.
+// only one node, and skips shards that lack a healthy majority of voters. A learner waits for the voters,
+// because it would otherwise copy a corrupt leader again.
 func (c *pass) replicasToRebuild() (out []replicaLocation) {
 	corrupt := map[replicaLocation]bool{}
 	for _, p := range c.corrupt {
 		corrupt[p] = true
 	}
 	for _, p := range c.corrupt {
-		bad := 0
-		for _, node := range c.nodes[p.shard] {
+		bad, voters := 0, c.voters(p.shard)
+		for _, node := range voters {
 			if corrupt[replicaLocation{p.shard, node}] {
 				bad++
 			}
 		}
-		if 2*bad < len(c.nodes[p.shard]) && (len(out) == 0 || out[0].node == p.node) && !slices.Contains(out, p) {
+		if bad > 0 && !slices.Contains(voters, p.node) {
+			continue
+		}
+		if 2*bad < len(voters) && (len(out) == 0 || out[0].node == p.node) && !slices.Contains(out, p) {
 			out = append(out, p)
 		}
 	}
