@@ -12,10 +12,11 @@ import "time"
 const (
 	// MaxWindow is the largest result of Gauge.Window.
 	MaxWindow = 8
-	// excessFactor is the ratio of the interval to the excess latency.
+	// excessFactor is the ratio of the interval to the excess latency. A larger one leaves the CPU idle
+	// while all callers wait.
 	excessFactor = 3
 	// maxBackoff limits the interval that excess latency can cause.
-	maxBackoff = 40 * time.Millisecond
+	maxBackoff = 100 * time.Millisecond
 	// minOverlap is the base latency that justifies each batch in flight. Below it, another batch would
 	// cost about as much CPU time as it saves in waiting.
 	minOverlap = 2 * time.Millisecond
@@ -57,6 +58,9 @@ func (g *Gauge) Interval() time.Duration {
 	backoff := min(excessFactor*g.excess, maxBackoff)
 	return max(backoff, g.base/MaxWindow)
 }
+
+// Saturated reports whether the excess is so high that batches should not overlap at all.
+func (g *Gauge) Saturated() bool { return g.Interval() > g.base }
 
 // Window returns how many batches should be in flight at most. It is at least 1.
 func (g *Gauge) Window() int {

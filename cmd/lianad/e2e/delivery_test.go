@@ -36,6 +36,7 @@ func (r unreliableRemote) Deliver(ctx context.Context, to uint32, cmd []byte) (r
 	if deliveryFaults.Load() == 0 {
 		return r.Remote.Deliver(ctx, to, cmd)
 	}
+	_ = wait.Sleep(ctx, 100*time.Millisecond) // A sender pipelines deliveries if the network is steadily slow.
 	maybeDelay := func() {
 		if rand.N(3) == 0 {
 			_ = wait.Sleep(ctx, rand.N(200*time.Millisecond)) // Half of these exceed the receiver's patience.
@@ -167,7 +168,7 @@ func TestCountedLikeAcrossShardsTakesThreeRoundTrips(t *testing.T) {
 
 func TestCountsAreCorrectDespiteUnreliableDeliveries(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		const likes = 200
+		const likes = 400
 		n := startCrossShardNote(t)
 		defer disturbDeliveries()()
 		n.addCountedLikes(likes)

@@ -155,9 +155,9 @@ func (s *systemRun) loseMessages(rng *rand.Rand) {
 // mixUpDeliveries reorders, repeats and loses deliveries and their results.
 func (s *systemRun) mixUpDeliveries(rng *rand.Rand) {
 	defer disturbDeliveries()()
-	for range 4 {
+	for range 8 {
 		s.hurryClients(25 * time.Millisecond)
-		sleepBetween(rng, 100, 400)
+		sleepBetween(rng, 200, 600)
 	}
 }
 

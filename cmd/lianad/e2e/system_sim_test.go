@@ -117,7 +117,7 @@ func simulationPlan(seed int64) (systemConfig, []systemRound) {
 func reorderingRound() systemRound {
 	inject := func(s *systemRun, rng *rand.Rand) {
 		defer s.recordFault("unreliable deliveries")()
-		for range 100 {
+		for range 50 {
 			s.mixUpDeliveries(rng)
 			if s.ctx.Err() != nil || s.cluster.sumSamples("liana_shard_early_deliveries_total") > 0 {
 				return

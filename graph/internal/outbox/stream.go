@@ -110,9 +110,9 @@ func (s *Stream) canSend() bool {
 
 // canPipeline reports whether another delivery may follow those that are on their way to another node. A
 // rejection wastes all later deliveries. It is likely after a failure, and if the deliveries are large enough
-// to exceed the receiver's work budget.
+// to exceed the receiver's work budget. If CPU is short, fewer and larger deliveries are faster.
 func (s *Stream) canPipeline() bool {
-	return s.backoff == 0 && s.queue.bytes-s.queue.unsentBytes < maxPipelinedBytes
+	return s.backoff == 0 && s.queue.bytes-s.queue.unsentBytes < maxPipelinedBytes && !s.dest.gauge.Saturated()
 }
 
 // advance schedules the stream's next step, which is either a delivery or a read from the store.
