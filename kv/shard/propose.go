@@ -207,12 +207,22 @@ func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
 		if future == nil || err != nil {
 			p.log.CancelReservation()
 		} else {
-			p.queue.onApplied(start)
+			p.queue.onApplied(start, p.entryCost())
 		}
 		if f := current.Swap(nil); f != nil {
 			p.complete(f, result.results, proposalError(err))
 		}
 	}
+}
+
+func (p *proposer) entryCost() entryCost {
+	switch {
+	case len(p.raft().GetConfiguration().Configuration().Servers) == 1:
+		return localCost
+	case p.log.SharesSyncs():
+		return sharedCost
+	}
+	return fullCost
 }
 
 // send moves proposals from the queue to current and passes their commands to Raft. It returns nil

@@ -18,6 +18,22 @@ const (
 	minEntryDelay = time.Millisecond
 	// demandWeight is the weight of the latest entry in the average demand.
 	demandWeight = 0.25
+	// demandShare is the part of the demand in bytes that an entry waits for. The sizes of commands vary, so
+	// all callers together often submit less than their average.
+	demandShare = 0.8
+)
+
+// entryCost classifies the fixed cost of a shard's entries.
+type entryCost uint8
+
+const (
+	// localCost is that of a shard without followers. It is too low to wait for, and has no network delay.
+	localCost entryCost = iota
+	// sharedCost is that of a shard on a node with other busy shards. Their entries share syncs and packets,
+	// and separate waits would break up those batches.
+	sharedCost
+	// fullCost is that of a shard whose entries each take their own syncs and packets.
+	fullCost
 )
 
 // turns is the part of a queue that decides when to start a log entry. The proposer's workers take turns
@@ -31,6 +47,7 @@ type turns struct {
 	inflight  int  // entries that were started and have no result yet
 
 	gauge pace.Gauge
+	cost  entryCost // of the latest entry
 	// The demand is the average of what was queued or in flight when recent entries completed. It estimates
 	// what the current callers can submit before they all wait for a result.
 	demandCommands, demandBytes float64
@@ -49,8 +66,8 @@ func (t *turns) observeDemand(commands, bytes int) {
 //
 // Entries start one pace.Gauge.Interval apart. The interval is longer than a commit if CPU is short, which
 // makes entries fuller. It is a fraction of a commit if the network is slow, which puts several in flight.
-// An entry starts sooner only if waiting cannot improve it: it is full, or it holds the whole demand. The
-// latter is the case for a lone caller.
+// An entry starts sooner only if waiting would save little: it is full, it is cheap, or it holds the demand.
+// The entry of a lone caller always holds the demand.
 func (t *turns) nextStart(commands, bytes int) (at time.Time, ok bool) {
 	if t.active || commands == 0 {
 		return time.Time{}, false
@@ -60,8 +77,9 @@ func (t *turns) nextStart(commands, bytes int) (at time.Time, ok bool) {
 		// One entry beyond the window can be synced while the oldest one is applied.
 		return time.Time{}, t.inflight <= window
 	}
-	holdsDemand := commands >= int(t.demandCommands) || bytes >= int(t.demandBytes)
-	if holdsDemand && t.inflight == 0 {
+	holdsDemand := commands >= int(t.demandCommands) || bytes >= int(demandShare*t.demandBytes)
+	waitingPays := t.cost == fullCost && !holdsDemand
+	if !waitingPays && t.inflight == 0 {
 		return time.Time{}, true
 	}
 	return t.lastStart.Add(t.gauge.Interval()), t.inflight < window
@@ -144,9 +162,14 @@ func (q *queue) onStored(n int) {
 }
 
 // onApplied is called when an entry that was proposed at start has been applied.
-func (q *queue) onApplied(start time.Time) {
+func (q *queue) onApplied(start time.Time, cost entryCost) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.turns.cost = cost
+	if cost == localCost {
+		q.turns.gauge = pace.Gauge{}
+		return
+	}
 	q.turns.gauge.Observe(start, time.Now())
 }
 
