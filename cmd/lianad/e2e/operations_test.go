@@ -351,13 +351,15 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 }
 
 // Losing two of five nodes costs some shards their majority, but not the catalog. After offline
-// recovery, the catalog must adopt the result and restore full replication.
+// recovery, the catalog must adopt the result and restore full replication. The newest survivor of
+// a shard may be a read replica.
 func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
-	tc := startCluster(t, 5)
+	tc := startCluster(t, 5, "--read-replicas=5")
 	for i := range uint64(50) {
 		tc.node(0).addLike(i+1, i%5+1)
 	}
 	tc.waitForBalance()
+	tc.waitForReadReplicas(2)
 	tc.waitForCatchUp()
 	lost := tc.findShardOnlyMajority()
 	var left []*clusterNode
