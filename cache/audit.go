@@ -25,6 +25,8 @@ type Auditor struct {
 	sampleNext atomic.Bool // whether the next Load should take a sample
 	samples    chan sample
 	stats      AuditStats
+
+	matchesInARow int // used only by Run
 }
 
 // AuditSource is the subset of Storage that an Auditor needs.
@@ -49,8 +51,13 @@ type sample struct {
 	staleness time.Duration
 }
 
-// auditInterval is the minimum time between samples.
-const auditInterval = 50 * time.Millisecond
+// An audit takes three requests to a shard leader, and every gateway runs its own. The minimum time between
+// samples therefore rises once trustedMatches samples in a row have matched.
+const (
+	auditInterval        = 50 * time.Millisecond
+	trustedAuditInterval = time.Second
+	trustedMatches       = 100
+)
 
 // NewAuditor returns an Auditor that wraps next. It uses poller to measure staleness.
 func NewAuditor(next Source, storage AuditSource, poller *Poller) *Auditor {
@@ -79,8 +86,6 @@ func (a *Auditor) Load(ctx context.Context, reqs []Request, got []Entry) error {
 // Run audits samples until ctx is done. It calls onMismatch for each entry that differs from
 // storage.
 func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
-	ticker := time.NewTicker(auditInterval)
-	defer ticker.Stop()
 	for {
 		a.sampleNext.Store(true)
 		select {
@@ -92,10 +97,14 @@ func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
 			a.stats.StalenessSum.Add(uint64(s.staleness))
 			a.audit(ctx, &s, onMismatch)
 		}
+		interval := auditInterval
+		if a.matchesInARow >= trustedMatches {
+			interval = trustedAuditInterval
+		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-time.After(interval):
 		}
 	}
 }
@@ -107,10 +116,12 @@ func (a *Auditor) audit(ctx context.Context, s *sample, onMismatch func(Key, err
 		return
 	}
 	if err := s.entry.Verify(&stored); err != nil {
+		a.matchesInARow = 0
 		a.stats.Mismatches.Add(1)
 		onMismatch(s.key, err)
 		return
 	}
+	a.matchesInARow++
 	a.stats.Matches.Add(1)
 }
 

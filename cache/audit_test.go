@@ -146,3 +146,33 @@ func runAudit(
 	})
 	return equal, wrong, skipped
 }
+
+func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		right := Entry{At: Version{1, 5}, Row: NewRow(1)}
+		storage := &auditStorage{entry: right}
+		storage.last.Store(5)
+		cached := &fixedSource{right}
+		a := NewAuditor(cached, storage, NewPoller(time.Second))
+		go a.Run(t.Context(), func(Key, error) {})
+		samplesIn10s := func() uint64 {
+			before := a.Stats().Samples.Load()
+			reqs := []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: right.At}}
+			for range 1000 {
+				if err := a.Load(t.Context(), reqs, make([]Entry, 1)); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(10 * time.Millisecond)
+			}
+			return a.Stats().Samples.Load() - before
+		}
+		samplesIn10s()
+		if n := samplesIn10s(); n < 9 || n > 11 {
+			t.Errorf("got %d samples of matching entries, want about 10", n)
+		}
+		*cached = fixedSource{Entry{At: right.At, Row: NewRow(2)}}
+		if n := samplesIn10s(); n < 140 {
+			t.Errorf("got %d samples of wrong entries, want at least 140", n)
+		}
+	})
+}

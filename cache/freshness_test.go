@@ -295,6 +295,24 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 	})
 }
 
+func TestReadsOfNewSlotsNeedNoExtraPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, l := NewPoller(time.Second), &countingLeaders{}
+		go p.Run(t.Context(), l, func(err error) { t.Error(err) })
+		synctest.Wait()
+		misses := 0
+		for slot := range graph.Slot(1100) {
+			if _, ok := requiredPosition(p, slot); !ok {
+				misses++
+			}
+			time.Sleep(time.Millisecond)
+		}
+		if polls := l.poller.Load(); polls != 5 || misses != 1 {
+			t.Errorf("got %d polls and %d misses in 1.1s, want 5 and 1", polls, misses)
+		}
+	})
+}
+
 func (t *TopK) touchKey(k Key)   { t.touch([]Request{{Key: k}}) }
 func (t *TopK) isHot(k Key) bool { return t.areHot([]Request{{Key: k}}, []int{0})[0] }
 

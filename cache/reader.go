@@ -143,8 +143,9 @@ type queryState struct {
 	hash       uint64 // hash of the chunk key, for LookupExists
 	request    int    // index into reqs, or -1
 	slot       *slotState
-	chunkFirst bool // look up the list's Chunk before its Window
-	tryOther   bool // the query may be served by the other kind of entry (Window or Chunk)
+	sameRow    *queryState // an earlier query that reads the same Row, or nil
+	chunkFirst bool        // look up the list's Chunk before its Window
+	tryOther   bool        // the query may be served by the other kind of entry (Window or Chunk)
 	done       bool
 }
 
@@ -181,6 +182,7 @@ func (b *batch) read(ctx context.Context, required *graph.Token) (misses int) {
 	if required == nil {
 		required = &graph.Token{}
 	}
+	b.linkColumns()
 	b.setMinPositions(required)
 	for _, first := range [...]bool{true, false} {
 		if err := b.readFromCache(ctx, first); err != nil {
@@ -206,6 +208,10 @@ func (b *batch) read(ctx context.Context, required *graph.Token) (misses int) {
 func (b *batch) setMinPositions(t *graph.Token) {
 	b.slots = slices.Grow(b.slots[:0], len(b.qs)) // The queries point into it, so it must not move.
 	for i := range b.states {
+		if same := b.states[i].sameRow; same != nil {
+			b.states[i].slot = same.slot
+			continue
+		}
 		slot := b.r.storage.SlotOf(b.qs[i].List.Vertex)
 		if at := int(b.slotAt[slot]); at >= len(b.slots) || b.slots[at].slot != slot {
 			b.slotAt[slot] = uint16(len(b.slots))
@@ -262,7 +268,7 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 			return chunk, true
 		}
 		return WindowKey(state.slot.slot, q.List), true
-	case q.Kind == graph.LookupCounter, q.Kind == graph.LookupCount && b.window.IsAll():
+	case b.readsRow(q):
 		return RowKey(state.slot.slot, q.List.Vertex), first
 	}
 	return WindowKey(state.slot.slot, q.List), first && (q.Kind != graph.LookupEdge || q.List.Dir != graph.In)
@@ -276,6 +282,10 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 		state := &b.states[i]
 		state.request = -1
 		if state.done || state.slot.bypass {
+			continue
+		}
+		if state.sameRow != nil {
+			state.request = state.sameRow.request
 			continue
 		}
 		key, ok := b.key(i, first)
