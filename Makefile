@@ -207,7 +207,7 @@ tour: build ## Run the commands in the README and the guides
 
 BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
 BENCH_RUNS = replicated app write batch large variants sql cache cache-cold
-BENCH_ROWS ?= $(BENCH_RUNS) scale-out trickle clients
+BENCH_ROWS ?= $(BENCH_RUNS) scale-out gateways latency trickle clients
 
 .PHONY: bench bench-trickle bench-baseline bench-app-baseline $(BENCH_RUNS:%=bench-%)
 bench: ## Run most bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
@@ -229,9 +229,9 @@ $(BENCH_RUNS:%=bench-%) bench-baseline bench-app-baseline: build
 	@.ci/deps
 	bin/lianabench run $(ARGS) --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
 
-.PHONY: bench-scale-out bench-list bench-billion
-bench-scale-out: build
-	bin/lianabench scale-out --memory-mib 256 $(BENCH_FLAGS)
+.PHONY: bench-scale-out bench-gateways bench-latency bench-list bench-billion
+bench-scale-out bench-gateways bench-latency: build
+	bin/lianabench $(@:bench-%=%) --memory-mib 256 $(BENCH_FLAGS)
 
 bench-list: build
 	bin/lianabench list --baseline=$(BASELINE) --targets liana,liana+baseline --store-dir $(BENCH_STORES) $(BENCH_FLAGS)

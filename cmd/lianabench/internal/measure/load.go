@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +40,8 @@ type Load struct {
 	Count    int64
 	// Rate is the number of operations per second in an open loop. Zero selects a closed loop.
 	Rate float64
+	// Poisson makes the operations of an open loop arrive at random times instead of at equal intervals.
+	Poisson bool
 	// Progress, if non-nil, is increased by the Outcome.Units of each measured operation.
 	Progress *atomic.Int64
 }
@@ -61,6 +64,7 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 	r.end = r.start.Add(l.Duration)
 	if l.Rate > 0 {
 		r.schedule = &schedule{next: r.start.Add(-l.Warmup), gap: time.Duration(float64(time.Second) / l.Rate)}
+		r.schedule.poisson = l.Poisson
 	}
 	parts := make([]*Result, len(workers))
 	var wg sync.WaitGroup
@@ -175,9 +179,10 @@ func (r *run) next(ctx context.Context) (time.Time, bool) {
 // schedule generates the start times of the operations in an open-loop load. Each time goes to
 // whichever worker is free.
 type schedule struct {
-	mu   sync.Mutex
-	next time.Time
-	gap  time.Duration // interval between operations
+	mu      sync.Mutex
+	next    time.Time
+	gap     time.Duration // mean interval between operations
+	poisson bool
 }
 
 // take waits until the next operation is due and returns its scheduled time. It returns false if no
@@ -192,7 +197,11 @@ func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration)
 		s.mu.Unlock()
 		return due, false
 	}
-	s.next = due.Add(s.gap)
+	gap := s.gap
+	if s.poisson {
+		gap = time.Duration(rand.ExpFloat64() * float64(gap))
+	}
+	s.next = due.Add(gap)
 	s.mu.Unlock()
 	wait := time.Until(due)
 	if wait <= 0 {

@@ -20,6 +20,8 @@ type ScaleOutRow struct {
 	// idle use. Both are divided by the calls of all clusters.
 	TotalCPU   measure.Spread `json:"total_cpu_us"`
 	BusiestCPU measure.Spread `json:"busiest_cpu_us"`
+	// NodeCPU is the mean of the same for each storage node, and then for each gateway.
+	NodeCPU []float64 `json:"node_cpu_us"`
 	// Efficiency is the control's BusiestCPU divided by this one. It is nil for a row without a control.
 	Efficiency *measure.Spread    `json:"efficiency,omitempty"`
 	Rate       float64            `json:"calls_per_second"`
@@ -34,7 +36,7 @@ func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
 	}
 	const keys = "mix\tload\tnodes\t"
 	names := slices.Sorted(maps.Keys(rows[0].Events))
-	var costs, events []string
+	var costs, events, byNode []string
 	for _, r := range rows {
 		nodes := strconv.Itoa(r.Nodes)
 		if r.Clusters > 1 {
@@ -53,7 +55,9 @@ func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
 			cells = append(cells, fmt.Sprintf("%.3f", r.Events[name]))
 		}
 		events = append(events, strings.Join(cells, "\t"))
+		byNode = append(byNode, fmt.Sprintf("%s\t%s\t%s\t%.1f", r.Mix, r.Load, nodes, r.NodeCPU))
 	}
 	t.writeTable("Capacity", keys+"efficiency\tbusiest µs/call\ttotal µs/call\tcalls/s\tp50\tp99", costs)
+	t.writeTable("CPU by node", keys+"µs/call", byNode)
 	t.writeTable("Events per call", keys+strings.Join(names, "\t"), events)
 }

@@ -34,6 +34,8 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench scale
   lianabench capacity
   lianabench scale-out
+  lianabench gateways
+  lianabench latency
   lianabench list
   lianabench cluster
   lianabench overload
@@ -46,7 +48,8 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 	}
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
-		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand())
+		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand(), newGatewaysCommand(),
+		newLatencyCommand())
 	return root
 }
 

@@ -6,26 +6,27 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
-	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // scaleOutConfig holds the flags of the scale-out command.
 type scaleOutConfig struct {
-	harness.Config
-	nodes    []int
-	mixes    []string
-	loads    []string
-	likes    int
-	rounds   int
-	duration time.Duration
+	roundsConfig
+	nodes []int
+	mixes []string
+	loads []string
 }
+
+// scaleOutSettings shorten the start of a cluster, and keep the daily consistency check out of the rounds.
+// On shared cores, a process often waits for the CPU longer than the default timeout of Redis calls.
+const scaleOutSettings = `
+cluster: {max_concurrent_moves: 16, scrub_interval: 0s}
+cache: {redis_timeout: 250ms}`
 
 // controlNodes is the size of each cluster of the control.
 const controlNodes = 3
@@ -62,16 +63,15 @@ Loads:
   clients  32 callers and two clients per node
   lone     one caller, for its latency; it has no control`,
 		Example: `  lianabench scale-out --memory-mib 256
-  lianabench scale-out --nodes 12 --shards 4 --mix app --loads normal`,
+  lianabench scale-out --nodes 12 --shards 4 --read-replicas 0 --mix app --loads normal`,
 	}
 	bind(cmd, &c.Config, nil, c.check, c.run)
 	f := cmd.Flags()
 	f.IntSliceVar(&c.nodes, "nodes", []int{3, 6, 12}, "cluster sizes, which must be multiples of 3")
 	f.StringSliceVar(&c.mixes, "mix", []string{"app", "write"}, "workload mixes: app, write or app,write")
 	f.StringSliceVar(&c.loads, "loads", []string{"normal", "heavy", "clients", "lone"}, "loads to apply")
-	f.IntVar(&c.likes, "likes", 240_000, "number of likes to bulk load first, 24 per user")
-	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each load")
-	f.DurationVar(&c.duration, "duration", 3*time.Second, "duration of each round")
+	f.BoolVar(&c.Liana.Cached, "redis", false, "give each cluster a Redis cache")
+	c.addRoundFlags(cmd)
 	return cmd
 }
 
@@ -97,17 +97,12 @@ func (c *scaleOutConfig) check() error {
 		return errors.New("--nodes, --mix and --loads must not be empty")
 	case slices.Contains(c.mixes[1:], "app"):
 		return errors.New("--mix: app checks the initial data, so put it first")
-	case c.likes < 4000 || c.likes > 100_000_000:
-		return fmt.Errorf("--likes: %d is out of range (allowed: 4000 to 100000000)", c.likes)
-	case c.duration <= 0 || c.rounds < 1:
-		return errors.New("--duration and --rounds must be positive")
 	}
-	return nil
+	return c.checkRounds()
 }
 
 func (c *scaleOutConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
-	// These settings shorten the start, and keep the daily consistency check out of the rounds.
-	if err := h.ConfigureLiana("cluster: {max_concurrent_moves: 16, scrub_interval: 0s}"); err != nil {
+	if err := h.ConfigureLiana(scaleOutSettings); err != nil {
 		return err
 	}
 	var steps []harness.Step
@@ -121,15 +116,16 @@ func (c *scaleOutConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 
 // measureSize measures all mixes and loads on a cluster of the given size and on its control.
 func (c *scaleOutConfig) measureSize(ctx context.Context, h *harness.Harness, ids workload.IDs, nodes int) error {
-	groups := []*clusterGroup{{clusters: 1, nodes: nodes, shards: c.Liana.Shards}}
+	groups := []*clusterGroup{{clusters: 1, nodes: nodes, options: c.Liana}}
 	if nodes > controlNodes {
-		groups = append(groups, &clusterGroup{clusters: nodes / controlNodes, nodes: controlNodes})
+		control := &clusterGroup{clusters: nodes / controlNodes, nodes: controlNodes, options: c.Liana}
+		control.options.Shards = 0
+		groups = append(groups, control)
 	}
 	for i, name := range c.mixes {
 		for _, g := range groups {
-			likes := c.likes / g.clusters
 			var err error
-			g.mix, err = workload.NewMix(name, c.Seed, likes/workload.LikesPerUser, likes/2, ids)
+			g.mix, err = c.newMix(name, g.clusters, ids)
 			if err == nil && i == 0 {
 				err = g.start(ctx, h)
 			}
@@ -155,21 +151,12 @@ func (c *scaleOutConfig) measureLoad(
 	}
 	var runs []*groupRun
 	for _, g := range groups {
-		r := &groupRun{group: g, events: map[string]float64{}}
+		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[load]}
 		defer r.close()
-		if err := r.prepare(ctx, scaleOutLoads(g.nodes)[load], c.duration); err != nil {
-			return err
-		}
 		runs = append(runs, r)
 	}
-	for round := range c.rounds {
-		for _, r := range runs {
-			if err := r.runRound(ctx, c.duration); err != nil {
-				return err
-			}
-			h.Progress.Logf("%s · %s · %v · round %d/%d: %s µs per call on the busiest node",
-				r.group.mix.Name, load, r.group, round+1, c.rounds, report.Number(r.busiestCPU[round]))
-		}
+	if err := c.alternate(ctx, h, runs); err != nil {
+		return err
 	}
 	for i, r := range runs {
 		if err := r.verify(ctx); err != nil {

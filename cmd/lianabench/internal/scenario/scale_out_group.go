@@ -2,10 +2,13 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
@@ -15,11 +18,75 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
+// roundsConfig holds the flags that the scale-out and gateways commands share.
+type roundsConfig struct {
+	harness.Config
+	likes    int
+	rounds   int
+	duration time.Duration
+}
+
+func (c *roundsConfig) addRoundFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.IntVar(&c.likes, "likes", 240_000, "number of likes to bulk load first, 24 per user")
+	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each load")
+	f.DurationVar(&c.duration, "duration", 3*time.Second, "duration of each round")
+}
+
+func (c *roundsConfig) checkRounds() error {
+	if c.likes < 4000 || c.likes > 100_000_000 {
+		return fmt.Errorf("--likes: %d is out of range (allowed: 4000 to 100000000)", c.likes)
+	}
+	if c.duration <= 0 || c.rounds < 1 {
+		return errors.New("--duration and --rounds must be positive")
+	}
+	return nil
+}
+
+// newMix returns the workload for each of several clusters that divide the data.
+func (c *roundsConfig) newMix(name string, clusters int, ids workload.IDs) (*workload.Mix, error) {
+	likes := c.likes / clusters
+	return workload.NewMix(name, c.Seed, likes/workload.LikesPerUser, likes/2, ids)
+}
+
+// cachePollTime is how long a cache keeps polling the shards after its last read.
+const cachePollTime = 21 * time.Second
+
+// alternate measures the idle nodes of all runs and warms them up. The runs then take turns in each round.
+func (c *roundsConfig) alternate(ctx context.Context, h *harness.Harness, runs []*groupRun) error {
+	if runs[0].group.options.Cached { // Polls are a cost of the reads, so they must not count as idle use.
+		if err := wait.Sleep(ctx, cachePollTime); err != nil {
+			return err
+		}
+	}
+	for _, r := range runs {
+		if err := r.prepare(ctx, c.duration/2); err != nil {
+			return err
+		}
+	}
+	for _, r := range runs {
+		if _, err := r.apply(ctx, c.duration); err != nil {
+			return err
+		}
+	}
+	for round := range c.rounds {
+		for _, r := range runs {
+			if err := r.runRound(ctx, c.duration); err != nil {
+				return err
+			}
+			h.Progress.Logf("%s · %v · %d callers · round %d/%d: %s µs per call on the busiest node",
+				r.group.mix.Name, r.group, len(r.workers), round+1, c.rounds, report.Number(r.busiestCPU[round]))
+		}
+	}
+	return nil
+}
+
 // A clusterGroup is a set of equal, independent clusters that receive their load at the same time.
 type clusterGroup struct {
 	clusters int
 	nodes    int // per cluster
-	shards   int // 0 selects the lianad default
+	gateways int // per cluster, in addition to the nodes
+	options  target.LianaOptions
 	mix      *workload.Mix
 	systems  []*harness.System
 	loads    uint64 // number of loads that have started
@@ -27,10 +94,10 @@ type clusterGroup struct {
 
 func (g *clusterGroup) String() string { return fmt.Sprintf("%dx%d-nodes", g.clusters, g.nodes) }
 
+func (g *clusterGroup) cluster(i int) *target.Cluster { return g.systems[i].Server.(*target.Cluster) }
+
 // start starts the clusters with the initial data of g.mix.
 func (g *clusterGroup) start(ctx context.Context, h *harness.Harness) error {
-	options := h.Config.Liana
-	options.Shards = g.shards
 	for i := range g.clusters {
 		name := fmt.Sprintf("%v-%c", g, 'a'+i)
 		dir, err := h.NewDir(name)
@@ -38,7 +105,7 @@ func (g *clusterGroup) start(ctx context.Context, h *harness.Harness) error {
 			return err
 		}
 		h.Progress.Logf("starting %s", name)
-		cluster, err := target.StartCluster(ctx, name, dir, g.nodes, options)
+		cluster, err := target.StartCluster(ctx, name, dir, g.nodes, g.options)
 		if err != nil {
 			return err
 		}
@@ -52,6 +119,14 @@ func (g *clusterGroup) start(ctx context.Context, h *harness.Harness) error {
 		}
 		sweep := runConfig{cacheFill: 5 * time.Minute}
 		e := &harness.Entry{Label: name, System: s, Mix: g.mix, Callers: 64}
+		if g.options.Cached {
+			// The nodes share the cache, so the reads of one fill it. Its first reads bypass the cache, because
+			// they precede its first poll. It therefore reads everything twice.
+			e.System = &harness.System{Server: target.StorageNodes(cluster)[0]}
+			if err := sweep.fillCaches(ctx, h, e); err != nil {
+				return err
+			}
+		}
 		if err := sweep.fillCaches(ctx, h, e); err != nil {
 			return err
 		}
@@ -86,7 +161,7 @@ func (g *clusterGroup) cpuDuring(f func() error) (used []float64, seconds float6
 // because one of them may include a garbage collection.
 func (g *clusterGroup) idleCores(ctx context.Context, d time.Duration) (cores []float64, _ error) {
 	const samples = 3
-	byNode := make([][]float64, g.clusters*g.nodes)
+	byNode := make([][]float64, len(g.pids()))
 	for range samples {
 		used, seconds, err := g.cpuDuring(func() error { return wait.Sleep(ctx, d/samples) })
 		if err != nil {
@@ -111,6 +186,7 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 		`liana_peer_calls_total{kind="read"}`:     "peer reads",
 		`liana_peer_calls_total{kind="write"}`:    "peer writes",
 		`liana_peer_calls_total{kind="delivery"}`: "deliveries",
+		`liana_peer_calls_total{kind="control"}`:  "other calls",
 	}
 	metrics := slices.Sorted(maps.Keys(names))
 	for _, s := range g.systems {
@@ -124,6 +200,19 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 			}
 		}
 	}
+	for i := range g.systems {
+		if !g.options.Cached {
+			break
+		}
+		stats, err := g.cluster(i).CacheStats(ctx)
+		if err != nil {
+			return err
+		}
+		totals["memory hits"] += sign * stats["memory hits_total"]
+		totals["Redis hits"] += sign * stats["redis hits_total"]
+		totals["Redis misses"] += sign * stats["redis misses_total"]
+		totals["uncached lookups"] += sign * stats["reader storage_reads_total"]
+	}
 	totals["write syscalls"] += sign * float64(measure.UsageOf(g.pids()...).WriteCalls)
 	return nil
 }
@@ -131,17 +220,23 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 // A groupRun holds the rounds of one load on a clusterGroup.
 type groupRun struct {
 	group   *clusterGroup
+	load    concurrency
+	onStart func()          // if non-nil, it is called just before the callers start
 	pools   []*harness.Pool // one for each cluster
 	workers []measure.Worker
 	idle    []float64 // cores of each node
+	roundResults
+}
 
+type roundResults struct {
 	total                measure.Result
-	totalCPU, busiestCPU []float64 // microseconds per call in each round
+	totalCPU, busiestCPU []float64   // microseconds per call in each round
+	nodeCPU              [][]float64 // the same for each node
 	events               map[string]float64
 }
 
-// prepare connects the callers, measures the idle nodes and then warms up for the duration d.
-func (r *groupRun) prepare(ctx context.Context, c concurrency, d time.Duration) (err error) {
+// prepare connects the callers, and measures the idle nodes for the duration d.
+func (r *groupRun) prepare(ctx context.Context, d time.Duration) (err error) {
 	g := r.group
 	g.loads++
 	for _, s := range g.systems {
@@ -149,21 +244,17 @@ func (r *groupRun) prepare(ctx context.Context, c concurrency, d time.Duration) 
 		if err := cluster.Prepare(ctx); err != nil {
 			return err
 		}
-		if err := cluster.SetClients(c.clients); err != nil {
+		if err := cluster.SetClients(r.load.clients); err != nil {
 			return err
 		}
-		pool, err := harness.NewPool(ctx, s, g.mix, c.callers, 0, g.loads)
+		pool, err := harness.NewPool(ctx, s, g.mix, r.load.callers, 0, g.loads)
 		if err != nil {
 			return err
 		}
 		r.pools = append(r.pools, pool)
 		r.workers = append(r.workers, pool.Workers...)
 	}
-	r.idle, err = g.idleCores(ctx, d/2)
-	if err != nil {
-		return err
-	}
-	_, err = r.apply(ctx, d)
+	r.idle, err = g.idleCores(ctx, d)
 	return err
 }
 
@@ -175,6 +266,9 @@ func (r *groupRun) close() {
 
 // apply runs the callers, and waits for the background work that they cause. Any failed call is an error.
 func (r *groupRun) apply(ctx context.Context, d time.Duration) (*measure.Result, error) {
+	if r.onStart != nil {
+		r.onStart()
+	}
 	result, err := measure.Run(ctx, measure.Load{Duration: d}, r.workers)
 	if err != nil {
 		return nil, err
@@ -190,6 +284,9 @@ func (r *groupRun) apply(ctx context.Context, d time.Duration) (*measure.Result,
 
 func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
 	g := r.group
+	if r.events == nil {
+		r.events = map[string]float64{}
+	}
 	if err := g.addEvents(ctx, r.events, -1); err != nil {
 		return err
 	}
@@ -204,9 +301,10 @@ func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
 	for i := range used {
 		used[i] = (used[i] - r.idle[i]*seconds) * 1e6 / float64(max(result.Issued, 1))
 	}
-	total, busiest := sumAndBusiest(used, g.nodes)
+	total, busiest := sumAndBusiest(used, g.nodes+g.gateways)
 	r.totalCPU = append(r.totalCPU, total)
 	r.busiestCPU = append(r.busiestCPU, busiest)
+	r.nodeCPU = append(r.nodeCPU, used)
 	r.total.Merge(result)
 	return g.addEvents(ctx, r.events, 1)
 }
@@ -243,11 +341,17 @@ func (r *groupRun) row(load string) report.ScaleOutRow {
 	for name, n := range r.events { // any order: the names are distinct
 		perCall[name] = n / float64(max(r.total.Issued, 1))
 	}
+	byNode := make([]float64, len(r.idle))
+	for _, round := range r.nodeCPU {
+		for i, used := range round {
+			byNode[i] += used / float64(len(r.nodeCPU))
+		}
+	}
 	latency := r.total.All()
 	return report.ScaleOutRow{
 		Mix: r.group.mix.Name, Load: load, Clusters: r.group.clusters, Nodes: r.group.nodes,
 		TotalCPU: measure.SpreadOf(r.totalCPU), BusiestCPU: measure.SpreadOf(r.busiestCPU),
 		Rate: float64(r.total.Calls) / r.total.Elapsed.Seconds(),
-		P50:  measure.Micros(latency, 50), P99: measure.Micros(latency, 99), Events: perCall,
+		P50:  measure.Micros(latency, 50), P99: measure.Micros(latency, 99), Events: perCall, NodeCPU: byNode,
 	}
 }

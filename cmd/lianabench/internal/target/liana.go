@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,6 +24,12 @@ type LianaOptions struct {
 	Binary string // path of lianad
 	Addr   string // gRPC address of an external server to use instead of starting one
 	Shards int    // 0 selects the lianad default
+	// ReadReplicas is the value of lianad's --read-replicas, or empty for its default.
+	ReadReplicas string
+	// Cached makes StartCluster start a Redis server as the cluster's cache.
+	Cached bool
+	// Network, if non-nil, makes StartCluster connect the nodes through it.
+	Network *SlowNetwork
 	// MemoryMiB is the memory limit of a node. Zero selects the lianad default.
 	MemoryMiB int
 	// Unary sends each call as a separate gRPC request instead of multiplexing calls on a stream.
@@ -48,6 +55,7 @@ type lianaServer struct {
 	http       string   // address of the HTTP port
 	resp       string   // address of the Redis-protocol port
 	peer       string   // address for the other nodes
+	launcher   []string // command that runs lianad, or nil to run it directly
 	shards     string   // shard count from the startup message
 	conns      []*client.Client
 	cookies    cookieJar
@@ -86,6 +94,9 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.opts.Shards != 0 {
 		args = append(args, "--shards", strconv.Itoa(s.opts.Shards))
 	}
+	if s.opts.ReadReplicas != "" {
+		args = append(args, "--read-replicas", s.opts.ReadReplicas)
+	}
 	if schema := s.opts.schema(); schema != "" {
 		path := filepath.Join(s.dir, "schema.yaml")
 		if err := os.WriteFile(path, []byte(schema), 0o644); err != nil {
@@ -100,8 +111,9 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	line := newLineMatcher(
 		regexp.MustCompile(
 			`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+)` +
-				`.*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
-	proc, err := startProcess(s.opts.Binary, args, nil, line)
+				`.*\bpeer=(\S+).*\bshards=(\d+)`))
+	command := slices.Concat(s.launcher, []string{s.opts.Binary}, args)
+	proc, err := startProcess(command[0], command[1:], nil, line)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("lianad not found (run make build, or set --lianad): %w", err)
 	}

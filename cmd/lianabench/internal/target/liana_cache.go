@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -23,6 +24,32 @@ func StartGateway(ctx context.Context, name, dir string, storage Server, o Liana
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	return s, nil
+}
+
+// WithGateways returns a view of c whose sessions use only the first n gateways. It starts those that do not
+// exist yet. The view has no clients until SetClients is called. Do not stop it: c owns the processes.
+func (c *Cluster) WithGateways(ctx context.Context, n int) (*Cluster, error) {
+	for len(c.gateways) < n {
+		name := fmt.Sprintf("gateway-%d", len(c.gateways)+1)
+		gateway, err := StartGateway(ctx, name, filepath.Join(c.dir, name), c.nodes[0], c.opts)
+		if err != nil {
+			return nil, err
+		}
+		c.gateways = append(c.gateways, gateway.(*lianaServer))
+	}
+	view := *c
+	view.gateways = c.gateways[:n]
+	var addrs []string
+	for _, gateway := range view.gateways {
+		addrs = append(addrs, gateway.addr)
+	}
+	view.lianaServer = &lianaServer{name: c.name, opts: c.opts, addr: strings.Join(addrs, ",")}
+	return &view, nil
+}
+
+// FlushCache deletes everything in the Redis server of a cluster that has one.
+func (c *Cluster) FlushCache(ctx context.Context) error {
+	return c.redis.client.Do(ctx, c.redis.client.B().Flushall().Async().Build()).Error()
 }
 
 // RedisAddr returns the address at which s serves the Redis protocol.

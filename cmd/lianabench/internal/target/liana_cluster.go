@@ -5,24 +5,30 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 )
 
-// Cluster is a Server made of several local lianad processes. Each shard has three replicas.
+// Cluster is a Server made of several local lianad processes. Each shard has three voters.
 // Nodes are numbered from 0.
 type Cluster struct {
 	*lianaServer        // has no process, and holds the clients that know all nodes
 	layout       string // the placement of replicas and leaders that Prepare saw last
 	nodes        []*lianaServer
+	gateways     []*lianaServer
+	redis        *redisServer // nil without a cache
 }
 
 // bootstrapTimeout limits the wait for a new cluster to place its replicas and leaders.
@@ -36,14 +42,35 @@ const replicas = 3
 func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptions) (*Cluster, error) {
 	c := &Cluster{lianaServer: &lianaServer{name: name, dir: dir, opts: o}}
 	var peers []string
-	for range nodes {
-		peers = append(peers, fmt.Sprintf("127.0.0.1:%d", freeport.Port()))
+	launchers := make([][]string, nodes)
+	for i := range nodes {
+		port := freeport.Port()
+		peer := fmt.Sprintf("127.0.0.1:%d", port)
+		if o.Network != nil {
+			var err error
+			peer, launchers[i], err = o.Network.addNode(dir, i, nodes, port)
+			if err != nil {
+				return nil, err
+			}
+		}
+		peers = append(peers, peer)
+	}
+	if o.Cached {
+		redis, err := startRedis(ctx, "Redis", dir, redisMode{})
+		if err != nil {
+			return nil, err
+		}
+		c.redis = redis
+		o.Args = append([]string{"--redis", redis.addr}, o.Args...)
+		c.opts = o
 	}
 	o.Addr = ""
 	o.Args = append([]string{"--replication", strconv.Itoa(replicas), "--join", strings.Join(peers, ",")}, o.Args...)
 	for i, peer := range peers {
 		n := strconv.Itoa(i + 1)
-		c.nodes = append(c.nodes, &lianaServer{name: name + "-" + n, dir: filepath.Join(dir, n), opts: o, peer: peer})
+		c.nodes = append(c.nodes, &lianaServer{
+			name: name + "-" + n, dir: filepath.Join(dir, n), opts: o, peer: peer, launcher: launchers[i],
+		})
 	}
 	err := c.Restart(ctx)
 	if err == nil {
@@ -80,7 +107,9 @@ func (c *Cluster) Prepare(ctx context.Context) error {
 		}
 		layout := "replicas (leaders) per node:"
 		for _, n := range o.GetNodes() {
-			layout += fmt.Sprintf(" %d (%d)", held[n.GetId()], led[n.GetId()])
+			if slices.Contains(n.GetRoles(), "storage") {
+				layout += fmt.Sprintf(" %d (%d)", held[n.GetId()], led[n.GetId()])
+			}
 		}
 		if layout != c.layout || !c.isStable(o) || len(held) < len(c.nodes) {
 			c.layout, changed = layout, time.Now()
@@ -181,8 +210,64 @@ func (c *Cluster) NodeWithMostLeaders(ctx context.Context) (int, error) {
 	return best, nil
 }
 
+// Voter returns the index of a node that has the leader, or else a voting follower, of a data shard.
+func (c *Cluster) Voter(ctx context.Context, leader bool) (int, error) {
+	o, err := c.overview(ctx)
+	if err != nil {
+		return 0, err
+	}
+	indexes := map[string]int{}
+	for _, n := range o.GetNodes() {
+		indexes[n.GetId()] = slices.IndexFunc(c.nodes, func(s *lianaServer) bool { return s.peer == n.GetPeerAddr() })
+	}
+	for _, s := range o.GetShards() {
+		for _, r := range s.GetReplicas() {
+			leads := r.GetNode() == s.GetLeader()
+			if !s.GetCatalog() && r.GetVoter() && leads == leader {
+				return indexes[r.GetNode()], nil
+			}
+		}
+	}
+	return 0, errors.New("no shard has a leader")
+}
+
 // CrashNode kills a node with SIGKILL.
 func (c *Cluster) CrashNode(node int) error { return c.nodes[node].Crash() }
+
+// PauseNode stops a node's process for the duration d.
+func (c *Cluster) PauseNode(node int, d time.Duration) error {
+	process := c.nodes[node].proc.cmd.Process
+	if err := process.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	time.Sleep(d)
+	return process.Signal(syscall.SIGCONT)
+}
+
+// CrossesShards returns a function that reports whether the user and the note of a like are on different
+// shards. It requires the default schema.
+func (c *Cluster) CrossesShards(ctx context.Context) (func(workload.Edge) bool, error) {
+	o, err := c.overview(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var shardOf [graph.NumSlots]uint32
+	for _, s := range o.GetShards() {
+		if s.GetCatalog() {
+			continue
+		}
+		for slot := s.GetFirstSlot(); slot <= s.GetLastSlot(); slot++ {
+			shardOf[slot] = s.GetId()
+		}
+	}
+	user, _ := graph.DefaultSchema().VertexType(userType)
+	note, _ := graph.DefaultSchema().VertexType(noteType)
+	return func(e workload.Edge) bool {
+		src := graph.SlotOf(graph.Vertex{Type: user, ID: e.Src})
+		dst := graph.SlotOf(graph.Vertex{Type: note, ID: e.Dst})
+		return shardOf[src] != shardOf[dst]
+	}, nil
+}
 
 // RestartNode restarts a node with its existing data and peer address.
 func (c *Cluster) RestartNode(ctx context.Context, node int) error { return c.nodes[node].Restart(ctx) }
@@ -201,9 +286,10 @@ func (c *Cluster) NodeSession(ctx context.Context) (Session, error) {
 	return c.SessionAt(ctx, int(c.roundRobin.Add(1)%uint64(len(c.nodes))))
 }
 
+// PIDs returns the processes of the storage nodes and then those of the gateways, but not that of Redis.
 func (c *Cluster) PIDs() []int {
 	var all []int
-	for _, n := range c.nodes {
+	for _, n := range slices.Concat(c.nodes, c.gateways) {
 		all = append(all, n.PIDs()...)
 	}
 	return all
@@ -228,12 +314,16 @@ func (c *Cluster) Restart(ctx context.Context) error {
 // Stop kills the nodes. In a graceful shutdown, they would try to hand their shards to each other.
 func (c *Cluster) Stop() error {
 	c.disconnect()
-	return c.forEachNode(func(n *lianaServer) error {
+	for _, n := range slices.Concat(c.gateways, c.nodes) {
+		n.disconnect()
 		if n.proc != nil {
 			n.proc.kill()
 		}
-		return n.Stop()
-	})
+	}
+	if c.redis != nil {
+		return c.redis.Stop()
+	}
+	return nil
 }
 
 // forEachNode calls do for all nodes concurrently, because starting nodes wait for each other.
