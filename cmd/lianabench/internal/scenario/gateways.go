@@ -66,6 +66,7 @@ func (c *gatewaysConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 	options := c.Liana
 	options.Cached = true
 	options.Shards = cmp.Or(options.Shards, 4)
+	options.ReadReplicas = cmp.Or(options.ReadReplicas, "0")
 	storage := clusterGroup{clusters: 1, nodes: controlNodes * options.Shards, options: options, mix: mix}
 	if err := storage.start(ctx, h); err != nil {
 		return err

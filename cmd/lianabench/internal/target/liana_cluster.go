@@ -100,7 +100,7 @@ func (c *Cluster) Prepare(ctx context.Context) error {
 		for _, s := range o.GetShards() {
 			if !s.GetCatalog() {
 				led[s.GetLeader()]++
-				for _, r := range s.GetReplicas() {
+				for _, r := range slices.Concat(s.GetReplicas(), s.GetReadReplicas()) {
 					held[r.GetNode()]++
 				}
 			}
@@ -182,6 +182,9 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 			if !r.GetVoter() || r.GetFault() != "" {
 				return false
 			}
+		}
+		if slices.ContainsFunc(s.GetReadReplicas(), (*lianav1.ClusterReplica).GetCatchingUp) {
+			return false
 		}
 		if !s.GetCatalog() {
 			shards++
