@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // maxPollHistory is the number of poll results kept per slot. It exceeds the number of polls per staleness
@@ -28,19 +29,16 @@ func (p *Poller) toMono(t time.Time) monoTime { return monoTime(t.Sub(p.start)) 
 func (p *Poller) now() monoTime { return p.toMono(time.Now()) }
 
 // Poller enforces the staleness bound by polling shard leaders for the change log positions of
-// all slots. If a poll sent at time t returns position p, every entry at or after p
+// recently read slots. If a poll sent at time t returns position p, every entry at or after p
 // includes all writes acknowledged before t. Only the local monotonic clock is used.
-//
-// It polls at a fixed rate for as long as there are reads. Polling only the slots that were read would
-// take more messages, because the first read of each slot would miss and need a poll of its own.
 type Poller struct {
 	bound time.Duration
 	start time.Time
 
-	mu       sync.Mutex
-	slots    [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
-	lastRead monoTime
-	wake     chan struct{} // triggers a poll when a read ends an idle period
+	mu    sync.Mutex
+	slots [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
+	// Triggers a poll when a read needs a slot that is not being polled.
+	wake chan struct{}
 }
 
 const slotsPerBlock = 64
@@ -48,8 +46,9 @@ const slotsPerBlock = 64
 // slotPolls holds the recent poll results for a slot. The fields used on the read path come first
 // so that they share a CPU cache line.
 type slotPolls struct {
-	n       int
-	history [maxPollHistory]poll // the first n are valid, ordered by send time
+	lastRead monoTime // approximate time of the slot's last read, or 0 if never read
+	n        int
+	history  [maxPollHistory]poll // the first n are valid, ordered by send time
 }
 
 // NewPoller returns a Poller with the given staleness bound.
@@ -95,21 +94,15 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 
 // setMinPositions sets, for each slot, the oldest change log position at which a cache entry is
 // still fresh enough. A slot bypasses the cache if it was not polled within the staleness
-// bound. setMinPositions also starts the polls or keeps them going.
+// bound. setMinPositions also marks the slots as recently read, so that they are polled.
 func (p *Poller) setMinPositions(states []slotState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := p.now()
-	if p.isIdle(now) {
-		select {
-		case p.wake <- struct{}{}:
-		default:
-		}
-	}
-	p.lastRead = now
+	now, allPolled := p.now(), true
 	for i := range states {
 		state := &states[i]
 		s := p.slot(state.slot)
+		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
 		at, ok := s.minPosition(now, monoTime(p.bound))
 		if ok && state.floor > 0 {
 			at, ok = s.positionAtFloor(state.floor)
@@ -123,6 +116,13 @@ func (p *Poller) setMinPositions(states []slotState) {
 			at.Position = max(at.Position, seen)
 		}
 		state.min, state.bypass = at, !ok
+		allPolled = allPolled && (ok || polled)
+	}
+	if !allPolled {
+		select {
+		case p.wake <- struct{}{}:
+		default:
+		}
 	}
 }
 
@@ -130,6 +130,9 @@ func (p *Poller) setMinPositions(states []slotState) {
 // enough. That is the position reported by the oldest poll whose age is within bound. It returns
 // false if there is no such poll.
 func (s *slotPolls) minPosition(now, bound monoTime) (Version, bool) {
+	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // Write rarely to avoid cache line contention.
+		s.lastRead = now
+	}
 	expired := 0
 	for expired < s.n && now-s.history[expired].sent > bound {
 		expired++
@@ -173,38 +176,42 @@ func (p *Poller) maxStaleness(slot graph.Slot, at Version) time.Duration {
 // which a cached read may lag.
 const (
 	pollsPerBound = 4
-	// idleBounds is how long the polls continue after the last read, in multiples of the staleness bound.
+	// idleBounds is how long a slot is polled after its last read, in multiples of the staleness bound.
 	idleBounds = 20
+	// maxPollsPerBound caps the polling rate when reads of previously idle slots trigger extra polls.
+	maxPollsPerBound = 100
 )
 
-// isIdle reports whether there have been no recent reads. The caller must hold p.mu.
-func (p *Poller) isIdle(now monoTime) bool {
-	return p.lastRead == 0 || now-p.lastRead > idleBounds*monoTime(p.bound)
+// isActive reports whether the slot was read recently enough to be polled.
+func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
+	return s.lastRead != 0 && now-s.lastRead <= idleBounds*monoTime(p.bound)
 }
 
-// allSlots returns the slots in order. The result must not be modified.
-var allSlots = sync.OnceValue(func() []graph.Slot {
-	slots := make([]graph.Slot, graph.NumSlots)
-	for i := range slots {
-		slots[i] = graph.Slot(i)
+func (p *Poller) activeSlots() []graph.Slot {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var slots []graph.Slot
+	now := p.now()
+	for i, block := range p.slots {
+		for j := 0; block != nil && j < slotsPerBlock; j++ {
+			if p.isActive(&block[j], now) {
+				slots = append(slots, graph.Slot(i*slotsPerBlock+j))
+			}
+		}
 	}
 	return slots
-})
+}
 
-// PollOnce polls all slots, unless there have been no recent reads.
+// PollOnce polls all recently read slots.
 func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
-	p.mu.Lock()
-	idle := p.isIdle(p.now())
-	p.mu.Unlock()
-	if idle {
+	slots := p.activeSlots()
+	if len(slots) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, allSlots(), func(s graph.Slot, at Version, head graph.Position) {
-		p.record(s, sent, at, head)
-	})
+	return leaders.Poll(ctx, slots, func(s graph.Slot, at Version, head graph.Position) { p.record(s, sent, at, head) })
 }
 
 // Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next
@@ -220,6 +227,7 @@ func (p *Poller) Run(ctx context.Context, leaders Leaders, onError func(error)) 
 				onError(err)
 			}
 		})
+		_ = wait.Sleep(ctx, p.bound/maxPollsPerBound)
 		select {
 		case <-ctx.Done():
 			return

@@ -221,9 +221,6 @@ func (m *Model) Calls() (loads, reads int) {
 // Poll implements cache.Leaders.
 func (m *Model) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	for _, s := range slots {
-		if int(s) >= m.Slots {
-			continue
-		}
 		m.mu.Lock()
 		head := m.owner(s).counter
 		m.mu.Unlock()

@@ -307,7 +307,6 @@ func (st *simStorage) Read(
 }
 
 func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
-	slots = slots[:st.s.m.Slots] // The poller asks for all slots in order, but the model has only a few.
 	at, heads := make([]cache.Version, len(slots)), make([]graph.Position, len(slots))
 	err := st.s.call(ctx, st.name+" poll", func() {
 		m := st.s.m

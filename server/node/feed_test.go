@@ -283,13 +283,17 @@ func TestGetVerticesOnOneNode(t *testing.T) {
 
 // tripCounter counts a node's round trips by address. On a Redis connection, each write that follows
 // a read is one. Peer connections also carry background traffic, so a request is recognized by its
-// consistency token.
+// consistency token or by mergedLookupPrefix.
 type tripCounter struct {
 	redis string
 	mu    sync.Mutex
 	token []byte
 	trips map[string]int
 }
+
+// mergedLookupPrefix starts the encoded peer request of a merged lookup, which carries no token. It consists of
+// the class READ, empty read options and the tag of the schema revision.
+var mergedLookupPrefix = []byte{0x10, 0x01, 0x2a, 0x00, 0xe0, 0x03}
 
 func (c *tripCounter) dial(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -327,8 +331,8 @@ func (c *countedConn) Write(b []byte) (int, error) {
 	case len(token) == 0:
 	case c.addr == c.counter.redis && !c.writing:
 		c.counter.trips[c.addr]++
-	case bytes.Contains(b, token):
-		c.counter.trips[c.addr] += bytes.Count(b, token)
+	case bytes.Contains(b, token) || bytes.Contains(b, mergedLookupPrefix):
+		c.counter.trips[c.addr] += bytes.Count(b, token) + bytes.Count(b, mergedLookupPrefix)
 	}
 	c.writing = true
 	c.counter.mu.Unlock()
