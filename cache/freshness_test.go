@@ -295,20 +295,25 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 	})
 }
 
-func TestReadsOfNewSlotsNeedNoExtraPolls(t *testing.T) {
+func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, l := NewPoller(time.Second), &countingLeaders{}
 		go p.Run(t.Context(), l, func(err error) { t.Error(err) })
-		synctest.Wait()
+		const recent = 3000
+		for slot := range graph.Slot(recent) {
+			requiredPosition(p, slot)
+		}
+		time.Sleep(100 * time.Millisecond)
+		l.poller.Store(0)
 		misses := 0
-		for slot := range graph.Slot(1100) {
-			if _, ok := requiredPosition(p, slot); !ok {
+		for i := range graph.Slot(1000) {
+			if _, ok := requiredPosition(p, recent+i); !ok {
 				misses++
 			}
 			time.Sleep(time.Millisecond)
 		}
-		if polls := l.poller.Load(); polls != 5 || misses != 1 {
-			t.Errorf("got %d polls and %d misses in 1.1s, want 5 and 1", polls, misses)
+		if polls := l.poller.Load(); polls != 4 || misses != 0 {
+			t.Errorf("got %d polls and %d misses in 1s, want 4 and 0", polls, misses)
 		}
 	})
 }

@@ -35,8 +35,9 @@ type Poller struct {
 	bound time.Duration
 	start time.Time
 
-	mu    sync.Mutex
-	slots [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
+	mu       sync.Mutex
+	slots    [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
+	pollsAll bool                                                      // the latest poll covered all slots
 	// Triggers a poll when a read needs a slot that is not being polled.
 	wake chan struct{}
 }
@@ -102,7 +103,7 @@ func (p *Poller) setMinPositions(states []slotState) {
 	for i := range states {
 		state := &states[i]
 		s := p.slot(state.slot)
-		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
+		polled := p.pollsAll || p.isActive(s, now) // Check first: minPosition marks the slot as active.
 		at, ok := s.minPosition(now, monoTime(p.bound))
 		if ok && state.floor > 0 {
 			at, ok = s.positionAtFloor(state.floor)
@@ -187,7 +188,9 @@ func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
 	return s.lastRead != 0 && now-s.lastRead <= idleBounds*monoTime(p.bound)
 }
 
-func (p *Poller) activeSlots() []graph.Slot {
+// slotsToPoll returns the slots that were read recently, or all slots if those are the majority. A busy gateway
+// would otherwise keep reading slots that have just become idle, and each would trigger a poll of every shard.
+func (p *Poller) slotsToPoll() []graph.Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var slots []graph.Slot
@@ -199,12 +202,19 @@ func (p *Poller) activeSlots() []graph.Slot {
 			}
 		}
 	}
+	p.pollsAll = len(slots) > graph.NumSlots/2
+	if p.pollsAll {
+		slots = slots[:0]
+		for slot := range graph.Slot(graph.NumSlots) {
+			slots = append(slots, slot)
+		}
+	}
 	return slots
 }
 
 // PollOnce polls all recently read slots.
 func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
-	slots := p.activeSlots()
+	slots := p.slotsToPoll()
 	if len(slots) == 0 {
 		return nil
 	}
