@@ -52,3 +52,22 @@ func TestLaggingReplicaReportsStaleness(t *testing.T) {
 		}
 	})
 }
+
+// An idle follower must leave half of the staleness limit, so that it can serve reads while its leader pauses.
+func TestIdleFollowerIsAtMostOneHeartbeatStale(t *testing.T) {
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, withLongTimeouts).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		timeout := tc.leader().node.cfg.PeerHeartbeat
+		time.Sleep(2 * timeout)
+		for range 500 {
+			time.Sleep(timeout / 100)
+			for _, n := range tc.nodes {
+				if _, age := n.shards[1].Leader(); age > timeout/2 {
+					t.Fatalf("age = %v, want at most %v", age, timeout/2)
+				}
+			}
+		}
+	})
+}

@@ -74,14 +74,15 @@ type heartbeatSender struct {
 	queue *mailbox[pendingHeartbeat]
 
 	// These fields are owned by the run goroutine.
-	conn        net.Conn
-	timestamp   uint64 // the peer's timestamp in its last response on conn, or 0
-	unreachable bool
+	conn          net.Conn
+	timestamp     uint64 // the peer's timestamp in its last response on conn, or 0
+	lastRoundTrip time.Duration
+	unreachable   bool
 }
 
 func (s *heartbeatSender) run(ctx context.Context) {
 	for s.queue.wait(ctx) {
-		if wait.Sleep(ctx, s.cfg.coalesceDelay()) == nil {
+		if s.collect(ctx) == nil {
 			s.send(ctx, s.queue.take(maxHeartbeats))
 		}
 	}
@@ -91,8 +92,26 @@ func (s *heartbeatSender) run(ctx context.Context) {
 	}
 }
 
+// collect waits for more heartbeats. It uses the end of that wait to fetch a new timestamp with an empty batch.
+//
+// A follower knows only that it was current at the timestamp that a batch carries. With the timestamp of the
+// previous batch, it would seem up to two intervals stale, and would refuse reads after a brief pause of its leader.
+func (s *heartbeatSender) collect(ctx context.Context) error {
+	delay := s.cfg.coalesceDelay()
+	if s.conn == nil || s.lastRoundTrip > delay/2 { // Another round trip could delay the heartbeats.
+		return wait.Sleep(ctx, delay)
+	}
+	if err := wait.Sleep(ctx, delay-s.lastRoundTrip); err != nil {
+		return err
+	}
+	s.send(ctx, nil)
+	return nil
+}
+
 func (s *heartbeatSender) send(ctx context.Context, batch []pendingHeartbeat) {
+	start := time.Now()
 	results, err := s.roundTrip(ctx, batch)
+	s.lastRoundTrip = time.Since(start)
 	if err != nil {
 		s.closeConn()
 		results = slices.Repeat([]HeartbeatResult{
