@@ -19,6 +19,7 @@ type callMetrics struct {
 	seconds  *prometheus.HistogramVec
 	outcomes [outcomeCount]prometheus.Counter
 	panics   prometheus.Counter
+	frames   prometheus.Counter
 	// respSeconds measures command batches on the Redis-protocol port.
 	respSeconds prometheus.Histogram
 	// batchSeconds measures the batches of StreamMutations.
@@ -50,6 +51,9 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "liana_grpc_panics_total", Help: "Calls whose handler panicked.",
 		}),
+		frames: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "liana_grpc_frames_total", Help: "Messages of multiplexed calls received from clients.",
+		}),
 		respSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "liana_resp_batch_seconds", Help: "Latency of Redis command batches.",
 			Buckets: activity.LatencyBounds(),
@@ -68,7 +72,7 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 			m.outcomes[n] = outcomes.WithLabelValues(strings.ToLower(name))
 		}
 	}
-	reg.MustRegister(m.total, m.seconds, m.panics, m.respSeconds, m.batchSeconds, outcomes)
+	reg.MustRegister(m.total, m.seconds, m.panics, m.frames, m.respSeconds, m.batchSeconds, outcomes)
 	m.addMethod(otherMethods)
 	return m
 }

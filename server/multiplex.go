@@ -17,6 +17,7 @@ func (s *Server) newMultiplexer() *callmux.Server {
 	c := s.interceptor
 	cfg := callmux.ServerConfig{
 		Accept: c.acceptMultiplexed, Interceptor: c.serveCall, Timeout: c.handlerTimeout, Stopping: c.stopping.Done(),
+		OnFrame: c.metrics.frames.Inc,
 	}
 	if s.tracer != nil {
 		cfg.Interceptor = s.tracer.WithSpans(cfg.Interceptor)

@@ -31,6 +31,8 @@ type ServerConfig struct {
 	// Closing Stopping makes the server decline new calls. Each stream then ends after its last
 	// response.
 	Stopping <-chan struct{}
+	// OnFrame is called for each frame that a client sends.
+	OnFrame func()
 }
 
 // Server implements the Multiplexer service. A handler's context has the values of the stream's context.

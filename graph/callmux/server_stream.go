@@ -134,6 +134,9 @@ func (s *serverStream) receiveLoop() {
 }
 
 func (s *serverStream) dispatch(records []byte) (err error) {
+	if onFrame := s.server.cfg.OnFrame; onFrame != nil {
+		onFrame()
+	}
 	if len(records) > maxCallFrameBytes {
 		return status.Errorf(codes.InvalidArgument, "records: got %d bytes (allowed: %d)",
 			len(records), maxCallFrameBytes)

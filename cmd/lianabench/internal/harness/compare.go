@@ -264,7 +264,7 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 		stopEvicting = keepCold(e.System.Dir)
 	}
 	stop := h.Progress.Track(label, &live, 0)
-	finishProfile := h.startProfile(ctx, c, e, round)
+	finishProfile := h.profileRound(ctx, c, e, round)
 	before := e.System.cpuTimes()
 	r, client, err := e.run(ctx, load)
 	stop()

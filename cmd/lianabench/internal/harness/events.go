@@ -61,26 +61,34 @@ func (h *Harness) withEventLog(ctx context.Context, s *System, likes workload.So
 	}
 }
 
-// startProfile profiles the first storage node of e during the last round, if the configuration asks
+// profileRound profiles the first storage node of e during the last round, if the configuration asks
 // for that. finish waits until the profile is written.
-func (h *Harness) startProfile(ctx context.Context, c *Comparison, e *Entry, round int) (finish func() error) {
+func (h *Harness) profileRound(ctx context.Context, c *Comparison, e *Entry, round int) (finish func() error) {
 	nodes := target.StorageNodes(e.System.Server)
 	if h.Config.ProfileDir == "" || len(nodes) == 0 || round < c.Rounds-1 {
 		return func() error { return nil }
 	}
-	name := strings.NewReplacer(" ", "-", "/", "-", ",", "").Replace(c.Name + "-" + e.Label + ".prof")
+	return h.StartProfile(ctx, c.Name+"-"+e.Label, nodes[0], c.Load)
+}
+
+// StartProfile profiles a Liana node during a load that is about to start, and saves the profile in
+// Config.ProfileDir. finish waits until the profile is written.
+func (h *Harness) StartProfile(
+	ctx context.Context, name string, node target.Server, load measure.Load,
+) (finish func() error) {
+	file := strings.NewReplacer(" ", "-", "/", "-", ",", "").Replace(name + ".prof")
 	save := func() error {
-		if err := wait.Sleep(ctx, c.Load.Warmup); err != nil {
+		if err := wait.Sleep(ctx, load.Warmup); err != nil {
 			return err
 		}
-		profile, err := target.CPUProfile(ctx, nodes[0], min(c.Load.Duration, maxProfileTime))
+		profile, err := target.CPUProfile(ctx, node, min(load.Duration, maxProfileTime))
 		if err != nil {
 			return err
 		}
 		if err := os.MkdirAll(h.Config.ProfileDir, 0o755); err != nil {
 			return err
 		}
-		return os.WriteFile(filepath.Join(h.Config.ProfileDir, name), profile, 0o644)
+		return os.WriteFile(filepath.Join(h.Config.ProfileDir, file), profile, 0o644)
 	}
 	done := make(chan error)
 	go func() { done <- save() }()

@@ -78,7 +78,32 @@ func (c *roundsConfig) alternate(ctx context.Context, h *harness.Harness, runs [
 				r.group.mix.Name, r.group, len(r.workers), round+1, c.rounds, report.Number(r.busiestCPU[round]))
 		}
 	}
+	for _, r := range runs {
+		if err := c.profile(ctx, h, r); err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+// profile profiles every storage node if the flags ask for that. It uses an extra round, because the
+// profiler's own CPU time would distort the results.
+func (c *roundsConfig) profile(ctx context.Context, h *harness.Harness, r *groupRun) error {
+	if c.ProfileDir == "" {
+		return nil
+	}
+	var pending []func() error
+	for _, s := range r.group.systems {
+		for i, node := range target.StorageNodes(s.Server) {
+			name := fmt.Sprintf("%s-load%d-%s-%d", r.group.mix.Name, r.group.loads, s.Name(), i+1)
+			pending = append(pending, h.StartProfile(ctx, name, node, measure.Load{Duration: c.duration}))
+		}
+	}
+	_, err := r.apply(ctx, c.duration)
+	for _, finish := range pending {
+		err = errors.Join(err, finish())
+	}
+	return err
 }
 
 // A clusterGroup is a set of equal, independent clusters that receive their load at the same time.
@@ -180,6 +205,7 @@ func (g *clusterGroup) idleCores(ctx context.Context, d time.Duration) (cores []
 // addEvents adds the nodes' event counts, multiplied by sign, to totals.
 func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64, sign float64) error {
 	names := map[string]string{
+		"liana_grpc_frames_total":                 "client frames",
 		"liana_shard_commit_seconds_count":        "entries",
 		"liana_shard_appends_received_total":      "appends",
 		"liana_store_syncs_total":                 "syncs",
@@ -213,9 +239,11 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 		totals["Redis misses"] += sign * stats["redis misses_total"]
 		totals["uncached lookups"] += sign * stats["reader storage_reads_total"]
 	}
-	totals["write syscalls"] += sign * float64(measure.UsageOf(g.pids()...).WriteCalls)
 	return nil
 }
+
+// writeCalls returns the number of write system calls that the nodes have made.
+func (g *clusterGroup) writeCalls() float64 { return float64(measure.UsageOf(g.pids()...).WriteCalls) }
 
 // A groupRun holds the rounds of one load on a clusterGroup.
 type groupRun struct {
@@ -225,6 +253,8 @@ type groupRun struct {
 	pools   []*harness.Pool // one for each cluster
 	workers []measure.Worker
 	idle    []float64 // cores of each node
+	// idleWriteRate is the number of write system calls per second of all nodes without load.
+	idleWriteRate float64
 	roundResults
 }
 
@@ -254,7 +284,9 @@ func (r *groupRun) prepare(ctx context.Context, d time.Duration) (err error) {
 		r.pools = append(r.pools, pool)
 		r.workers = append(r.workers, pool.Workers...)
 	}
+	start, writes := time.Now(), g.writeCalls()
 	r.idle, err = g.idleCores(ctx, d)
+	r.idleWriteRate = (g.writeCalls() - writes) / time.Since(start).Seconds()
 	return err
 }
 
@@ -291,6 +323,7 @@ func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
 		return err
 	}
 	var result *measure.Result
+	writes := g.writeCalls()
 	used, seconds, err := g.cpuDuring(func() (err error) {
 		result, err = r.apply(ctx, d)
 		return err
@@ -298,6 +331,7 @@ func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
 	if err != nil {
 		return err
 	}
+	r.events["write syscalls"] += g.writeCalls() - writes - r.idleWriteRate*seconds
 	for i := range used {
 		used[i] = (used[i] - r.idle[i]*seconds) * 1e6 / float64(max(result.Issued, 1))
 	}

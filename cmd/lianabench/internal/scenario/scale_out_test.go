@@ -18,7 +18,7 @@ func TestScaleOutCountsEvents(t *testing.T) {
 		t.Fatalf("got rows %+v, want one for app and one for write", r.ScaleOut)
 	}
 	write := r.ScaleOut[1]
-	for _, name := range []string{"entries", "appends", "syncs", "write syscalls"} {
+	for _, name := range []string{"client frames", "entries", "appends", "syncs", "write syscalls"} {
 		if write.Events[name] <= 0 {
 			t.Errorf("write counted no %s: %v", name, write.Events)
 		}
