@@ -19,12 +19,26 @@ func (s *Server) newMultiplexer() *callmux.Server {
 		Accept: c.acceptMultiplexed, Interceptor: c.serveCall, Timeout: c.handlerTimeout, Stopping: c.stopping.Done(),
 		OnFrame: c.metrics.frames.Inc,
 	}
+	if limit := s.cfg.Limits.MaxConnectionAge; limit > 0 {
+		cfg.MaxAge = func(ctx context.Context) time.Duration {
+			return maxStreamAge(time.Since(connFromContext(ctx).opened), limit)
+		}
+	}
 	if s.tracer != nil {
 		cfg.Interceptor = s.tracer.WithSpans(cfg.Interceptor)
 	}
 	mux := callmux.NewServer(cfg)
 	s.services.Register(mux)
 	return mux
+}
+
+// streamGrace is how long a multiplexed stream may accept calls after its client was asked to reconnect.
+const streamGrace = 10 * time.Second
+
+// maxStreamAge returns how long a new multiplexed stream may last on a connection of the given age. gRPC does
+// not tell a stream when it asks the client to reconnect, which it does up to 10% before the limit.
+func maxStreamAge(connectionAge, limit time.Duration) time.Duration {
+	return max(limit-limit/10-connectionAge, 0) + streamGrace
 }
 
 // acceptMultiplexed reports whether the caller that opened a stream may still call method. If not,

@@ -58,3 +58,11 @@ func TestMultiplexedCallsAreAuthorizedAndMeasured(t *testing.T) {
 		t.Errorf("stream without a key: got %v, want Unauthenticated", err)
 	}
 }
+
+func TestMultiplexedStreamEndsWithItsConnection(t *testing.T) {
+	for age, want := range map[time.Duration]time.Duration{0: 118, 100: 18, 108: 10, 130: 10} {
+		if got := maxStreamAge(age*time.Second, 2*time.Minute); got != want*time.Second {
+			t.Errorf("connection age of %d s: got %v, want %d s", age, got, want)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
@@ -36,6 +37,7 @@ const (
 type preAuthConn struct {
 	net.Conn
 	limited *connlimit.Conn
+	opened  time.Time
 	in, out frameScanner // in is used only by Read, and out only by Write
 
 	mu           sync.Mutex
@@ -156,7 +158,7 @@ func (r preAuthCredentials) ServerHandshake(conn net.Conn) (net.Conn, credential
 	}
 	c := &preAuthConn{
 		Conn: secured, limited: connlimit.From(conn), in: frameScanner{skip: clientPrefaceLen},
-		open: map[uint32]preAuthCall{},
+		open: map[uint32]preAuthCall{}, opened: time.Now(),
 	}
 	return c, connInfo{info, c}, nil
 }

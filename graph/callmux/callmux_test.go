@@ -174,7 +174,7 @@ func TestDeadlineAndCancellationReachTheHandler(t *testing.T) {
 		result, remote := e.start(ctx, "1h"), <-contexts
 		deadline, _ := remote.Deadline()
 		want(t, "handler's timeout", time.Until(deadline), time.Minute)
-		time.Sleep(2 * maxStreamAge) // A draining stream must still carry cancellations.
+		time.Sleep(maxIdleTime + 2*sweepInterval) // A draining stream must still carry cancellations.
 		cancel()
 		synctest.Wait()
 		want(t, "result", <-result, "Canceled")
@@ -188,12 +188,45 @@ func TestStreamStaysOpenUntilIdle(t *testing.T) {
 	run(t, func(t *testing.T, e *env) {
 		for range 30 {
 			want(t, "result", e.call(t.Context(), "1s"), "1s")
-			synctest.Wait()
+			time.Sleep(15 * time.Second)
 			want(t, "open streams", e.streams.Load(), 1)
 		}
-		want(t, "streams in 30 seconds", e.opened.Load(), 4)
-		time.Sleep(2 * maxStreamAge)
+		want(t, "streams in 8 minutes", e.opened.Load(), 1)
+		time.Sleep(maxIdleTime)
 		want(t, "streams of an idle client", e.streams.Load(), 0)
+	})
+}
+
+func TestBusyStreamEndsAtItsMaximumAge(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		start := time.Now()
+		for e.call(t.Context(), "7s") == "7s" && time.Since(start) < time.Hour {
+			synctest.Wait()
+		}
+		want(t, "age", time.Since(start).Truncate(time.Minute), maxStreamAge)
+	})
+}
+
+func TestStreamKeepsOnlyTheWorkersThatItNeeds(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		var stream atomic.Pointer[serverStream]
+		e.handle = func(ctx context.Context, text string) (string, error) {
+			stream.Store(ctx.Value(callKey{}).(*serverCall).frame.stream)
+			return echo(ctx, text)
+		}
+		for _, calls := range []int{50, 3, 20, 1} {
+			for range 4 {
+				for range calls {
+					e.start(t.Context(), "1s")
+				}
+				time.Sleep(7 * time.Second)
+			}
+			s := stream.Load()
+			s.mu.Lock()
+			want(t, "idle workers", s.idle, calls)
+			want(t, "workers that have yet to exit", s.stopping, 0)
+			s.mu.Unlock()
+		}
 	})
 }
 

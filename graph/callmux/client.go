@@ -22,9 +22,6 @@ const (
 	reopenInterval = 250 * time.Millisecond
 	// openTimeout is how long a client waits for the server to accept a stream.
 	openTimeout = 2 * time.Second
-	// renewAge is the age at which a stream that is in use gets a successor. If the client waited for the
-	// server to end the stream, the calls on their way would be declined and lose a round trip.
-	renewAge = maxStreamAge - openTimeout
 	// maxFrameBytes limits a received frame. It exceeds the size of any response.
 	maxFrameBytes = 64 << 20
 )
@@ -113,9 +110,6 @@ func (c *Client) currentStream() *clientStream {
 		c.open(s)
 		return nil
 	}
-	if time.Since(s.opened) >= renewAge {
-		c.open(s)
-	}
 	return s
 }
 
@@ -172,7 +166,5 @@ func (c *Client) finishOpen(s *clientStream) {
 		s.drain()
 		return
 	}
-	if old := c.stream.Swap(s); old != nil {
-		old.drain()
-	}
+	c.stream.Store(s)
 }

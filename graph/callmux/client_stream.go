@@ -60,8 +60,7 @@ func (r result) decode(reply proto.Message) (sent bool, err error) {
 // clientStream is the client's side of a stream. Only sendLoop calls Send. Callers queue their
 // calls instead, because a caller's context could not interrupt a blocked Send.
 type clientStream struct {
-	rpc    pb.Multiplexer_MultiplexClient
-	opened time.Time
+	rpc pb.Multiplexer_MultiplexClient
 
 	mu       sync.Mutex
 	sendable sync.Cond // wakes sendLoop
@@ -74,7 +73,7 @@ type clientStream struct {
 }
 
 func newClientStream(rpc pb.Multiplexer_MultiplexClient) *clientStream {
-	s := &clientStream{rpc: rpc, opened: time.Now(), inFlight: map[uint32]*clientCall{}}
+	s := &clientStream{rpc: rpc, inFlight: map[uint32]*clientCall{}}
 	s.sendable.L = &s.mu
 	return s
 }

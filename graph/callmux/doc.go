@@ -9,8 +9,8 @@
 // gRPC, as they do without this package.
 //
 // A [Client] talks to one server. Its first call opens a stream, which all later calls share. The server
-// ends a stream after 10 seconds, so that idle streams and old connections go away. A Client that is in
-// use opens the next stream shortly before that.
+// ends a stream after 30 to 40 seconds without a new call, and at the age of [ServerConfig.MaxAge]. The
+// next call then opens another one.
 //
 // # Protocol
 //

@@ -1,6 +1,7 @@
 package callmux
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -14,20 +15,26 @@ const (
 	// maxServerCalls limits the calls in flight on all streams, including those that wait for a client
 	// to read earlier responses.
 	maxServerCalls = 4096
-	// maxStreamAge is the age at which the server stops accepting calls on a stream and ends it.
-	// This prevents a client from keeping the stream's idle worker goroutines alive.
-	maxStreamAge = 10 * time.Second
+	// maxStreamAge is the age at which the server ends even a busy stream, long before its call IDs run out.
+	maxStreamAge = 10 * time.Minute
+	// maxIdleTime is how long a stream stays open without calls. Many proxies break it after a minute.
+	maxIdleTime = 30 * time.Second
+	// sweepInterval is how often a stream stops the workers that it did not need, and checks whether it is idle.
+	sweepInterval = 10 * time.Second
 )
 
 // ServerConfig holds the optional settings of a Server.
 type ServerConfig struct {
-	// Accept runs before a request is decoded. If it returns false, the call is declined.
+	// Accept runs before a request is decoded. If it returns false, the call is declined and its stream ends.
 	Accept func(ctx context.Context, method string) bool
 	// Interceptor wraps each call. The unary interceptors of the gRPC server do not see these calls.
 	Interceptor grpc.UnaryServerInterceptor
 	// Timeout returns the timeout of a handler, given the timeout that the client requested. For
 	// both, 0 means no timeout.
 	Timeout func(requested time.Duration) time.Duration
+	// MaxAge returns how long a new stream may accept calls, given its context. 0 means the default of
+	// 10 minutes, which is also the limit.
+	MaxAge func(ctx context.Context) time.Duration
 	// Closing Stopping makes the server decline new calls. Each stream then ends after its last
 	// response.
 	Stopping <-chan struct{}
@@ -70,17 +77,34 @@ func (s *Server) Multiplex(rpc pb.Multiplexer_MultiplexServer) error {
 	go stream.sendLoop()
 	go stream.receiveLoop()
 	defer context.AfterFunc(rpc.Context(), func() { stream.drain(rpc.Context().Err()) })()
-	select {
-	case <-stream.ended:
-	case <-s.cfg.Stopping:
-	case <-time.After(maxStreamAge):
-	}
+	s.supervise(stream)
 	stream.drain(nil)
 	<-stream.ended
 	stream.workers.Wait()
 	stream.mu.Lock()
 	defer stream.mu.Unlock()
 	return stream.err
+}
+
+// supervise returns when the stream has ended or should end.
+func (s *Server) supervise(stream *serverStream) {
+	age := maxStreamAge
+	if s.cfg.MaxAge != nil {
+		age = min(cmp.Or(s.cfg.MaxAge(stream.values), age), age)
+	}
+	expired := time.After(age)
+	for stream.idleTime() < maxIdleTime {
+		select {
+		case <-stream.ended:
+			return
+		case <-s.cfg.Stopping:
+			return
+		case <-expired:
+			return
+		case <-time.After(sweepInterval):
+			stream.stopUnusedWorkers()
+		}
+	}
 }
 
 // reserve counts a new call, unless the server is at its limit.

@@ -83,6 +83,9 @@ type serverStream struct {
 	head, tail *serverCall            // the queue
 	runnable   sync.Cond              // wakes idle workers
 	idle       int                    // workers that wait for runnable
+	unused     int                    // the minimum of idle since the last sweep
+	stopping   int                    // workers that were woken in order to exit
+	received   time.Time              // when the last call arrived
 	spare      bool                   // a worker was woken and has not checked the queue yet
 	unsent     []byte                 // encoded records
 	sendable   sync.Cond              // wakes sendLoop
@@ -97,7 +100,7 @@ func newServerStream(server *Server, rpc pb.Multiplexer_MultiplexServer) *server
 	type unused struct{}
 	s := &serverStream{
 		server: server, rpc: rpc, values: context.WithValue(context.WithoutCancel(rpc.Context()), unused{}, nil),
-		ended: make(chan struct{}), calls: map[uint32]*serverCall{},
+		ended: make(chan struct{}), calls: map[uint32]*serverCall{}, received: time.Now(),
 	}
 	s.runnable.L, s.sendable.L, s.writable.L = &s.mu, &s.mu, &s.mu
 	return s
@@ -114,9 +117,29 @@ func (s *serverStream) drain(err error) {
 			call.cancelLocked()
 		}
 	}
-	s.draining, s.idle = true, 0
+	s.draining, s.idle, s.unused = true, 0, 0
 	s.runnable.Broadcast()
 	s.sendable.Signal()
+}
+
+// idleTime returns the time since the last call arrived.
+func (s *serverStream) idleTime() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.received)
+}
+
+// stopUnusedWorkers stops as many workers as have been idle at all times since its last call. Otherwise a
+// client that makes few calls would keep all the workers of its largest burst.
+func (s *serverStream) stopUnusedWorkers() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for range s.unused {
+		s.idle--
+		s.stopping++
+		s.runnable.Signal()
+	}
+	s.unused = s.idle
 }
 
 func (s *serverStream) receiveLoop() {
@@ -175,6 +198,7 @@ func (s *serverStream) enqueueLocked(r record, f *frame) {
 	}
 	call := &serverCall{id: r.id, method: m, request: r.payload, frame: f}
 	call.Parent = s.values
+	s.received = f.received
 	f.calls++
 	f.queued++
 	if convert := s.server.cfg.Timeout; convert != nil {
@@ -202,6 +226,7 @@ func (s *serverStream) wakeSpareLocked() {
 		return
 	}
 	s.idle--
+	s.unused = min(s.unused, s.idle)
 	s.runnable.Signal()
 }
 
@@ -229,6 +254,10 @@ func (s *serverStream) work() {
 		}
 		s.idle++
 		s.runnable.Wait()
+		if s.stopping > 0 {
+			s.stopping--
+			break
+		}
 	}
 	s.mu.Unlock()
 }
@@ -322,6 +351,7 @@ func newWorker(cfg *ServerConfig) *worker {
 func (w *worker) run(call *serverCall) record {
 	defer call.Cancel()
 	if w.cfg.Accept != nil && !w.cfg.Accept(call, call.method.name) {
+		call.frame.stream.drain(nil) // A client that has lost its access must not keep the stream.
 		return record{kind: kindDeclined, id: call.id}
 	}
 	w.request, call.request = call.request, nil
