@@ -11,7 +11,7 @@
 //
 // # Read routing
 //
-// Nodes take turns of up to 32 reads or 5 ms, so that concurrent reads share a message. A node that
+// Nodes take turns of up to 32 reads or 100 ms, so that concurrent reads share a message. A node that
 // takes this client's writes gets fewer turns.
 //
 // A read that takes three times as long as is usual for its method, and at least 20 ms, is also sent

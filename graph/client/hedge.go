@@ -112,11 +112,8 @@ func (c *call) invokeHedged(ctx context.Context, start time.Time, req, reply any
 
 // hedge sends a read to a node other than c.node if the budget allows it, and reports whether it succeeded.
 func (c *call) hedge(ctx context.Context, req, reply any) bool {
-	if !c.conn.hedges.spend() {
-		return false
-	}
-	other, _ := c.conn.ready.nodes.pickRead(c.node, time.Now())
-	if other == nil || other == c.node {
+	other := c.conn.ready.nodes.pickHedge(c.node, &c.conn.hedges, time.Now())
+	if other == nil {
 		return false
 	}
 	_, err := c.invoke(ctx, other, req, reply)

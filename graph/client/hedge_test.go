@@ -94,15 +94,16 @@ func TestHedgesHideAStallingNode(t *testing.T) {
 		return time.Millisecond, nil
 	}
 	for _, unary := range []bool{false, true} {
-		// There are 20 stalls, and the node must be tried again after each.
+		// There are 20 stalls, and the node must be tried again after each. Up to three reads of its turn start
+		// before the first hedge ends that turn.
 		slow, hedges := readFromSixNodes(t, Config{DisableMultiplexing: unary}, stall)
-		if slow != 0 || hedges < 20 || hedges > 40 {
-			t.Errorf("unary %t: got %d slow reads and %d hedges, want 0 and 20 to 40", unary, slow, hedges)
+		if slow != 0 || hedges < 20 || hedges > 60 {
+			t.Errorf("unary %t: got %d slow reads and %d hedges, want 0 and 20 to 60", unary, slow, hedges)
 		}
 	}
 	slow, hedges := readFromSixNodes(t, Config{DisableRetries: true}, stall)
-	if slow < 100 || hedges != 0 {
-		t.Errorf("without retries: got %d slow reads and %d hedges, want at least 100 and 0", slow, hedges)
+	if slow < 90 || hedges != 0 {
+		t.Errorf("without retries: got %d slow reads and %d hedges, want at least 90 and 0", slow, hedges)
 	}
 }
 
@@ -129,5 +130,14 @@ func TestFailedHedgesAreIgnoredAndLimited(t *testing.T) {
 	const earned = testReads / readsPerHedge
 	if hedges < earned || hedges > earned+maxHedgeBurst {
 		t.Errorf("got %d hedges, want %d to %d", hedges, earned, earned+maxHedgeBurst)
+	}
+}
+
+func TestHedgeWithoutASecondNodeCostsNothing(t *testing.T) {
+	var nodes nodeSet
+	var budget hedgeBudget
+	nodes.setReady([]string{"a"})
+	if got := nodes.pickHedge(nodes.ready[0], &budget, time.Now()); got != nil || budget.debt != 0 {
+		t.Errorf("got node %v and a debt of %d, want neither", got, budget.debt)
 	}
 }

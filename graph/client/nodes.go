@@ -16,7 +16,7 @@ import (
 const (
 	// A node's turn ends after turnCalls calls or after turnTime. No call waits for a turn to end.
 	turnCalls = 32
-	turnTime  = 5 * time.Millisecond
+	turnTime  = 100 * time.Millisecond
 	// leaderWriteLoad is about how much more a write costs its leader than a follower, measured in reads.
 	leaderWriteLoad = 3
 	// maxLoad limits how long a node goes without reads after a burst of writes.
@@ -91,6 +91,21 @@ func (s *nodeSet) pickRead(except *node, now time.Time) (n *node, alone bool) {
 		s.startTurn(except, now)
 	}
 	return s.joinTurn(), len(s.ready) == 1
+}
+
+// pickHedge is like pickRead, but returns nil unless a node other than slow is ready and the budget allows
+// a hedge. Only then does it spend from the budget.
+func (s *nodeSet) pickHedge(slow *node, budget *hedgeBudget, now time.Time) *node {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	hasOther := slices.ContainsFunc(s.ready, func(n *node) bool { return n != slow })
+	if !hasOther || !budget.spend() {
+		return nil
+	}
+	if !s.canJoinTurn(slow, now) {
+		s.startTurn(slow, now)
+	}
+	return s.joinTurn()
 }
 
 // pickWrite is like pickRead, but prefers the node whose address is leader.
