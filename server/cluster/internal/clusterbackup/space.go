@@ -89,13 +89,13 @@ func restoreSpaceProblems(
 }
 
 // restoredBytes returns the size of the restored data that a node will store. affected is true if
-// the node has a replica or may soon get one.
+// the node has a voter or a read replica, or may soon get a voter.
 func restoredBytes(mp *catalog.Map, node *catalog.Node, slotBytes []uint64) (bytes uint64, affected bool) {
 	for i := range mp.Shards {
 		s := &mp.Shards[i]
 		// An under-replicated shard may get a new replica on any active storage node.
 		candidate := len(s.Replicas) < int(mp.Replication) && node.Storage && node.State == catalog.Active
-		if candidate || s.ReplicaIndex(node.ID) >= 0 || s.Moving.Adds(node.ID) {
+		if candidate || s.ReplicaIndex(node.ID) >= 0 || s.HasReadReplica(node.ID) || s.Moving.Adds(node.ID) {
 			affected = true
 			for _, n := range slotBytes[s.First : s.Last+1] {
 				bytes += n

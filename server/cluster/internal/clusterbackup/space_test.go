@@ -45,3 +45,21 @@ func TestRestoreSpaceIsCheckedOnEveryAffectedNode(t *testing.T) {
 		}
 	}
 }
+
+// A read replica applies the restore like a voter, and can fill a disk that it shares with voters.
+func TestRestoreSpaceIncludesReadReplicas(t *testing.T) {
+	mp := &catalog.Map{
+		Replication: 1,
+		Nodes:       []catalog.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}},
+		Shards: []catalog.Shard{
+			{ID: 0, First: 0, Last: 2047, Replicas: []catalog.Replica{{Node: "a"}}, ReadReplicas: []string{"b", "c"}},
+			{ID: 1, First: 2048, Last: 4095, Replicas: []catalog.Replica{{Node: "b"}}},
+		},
+	}
+	sizes := slices.Repeat([]uint64{1}, graph.NumSlots)
+	for i, want := range []uint64{2048, 4096, 2048} {
+		if got, affected := restoredBytes(mp, &mp.Nodes[i], sizes); got != want || !affected {
+			t.Errorf("node %s: got %d bytes and affected %t, want %d and true", mp.Nodes[i].ID, got, affected, want)
+		}
+	}
+}
