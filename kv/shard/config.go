@@ -76,7 +76,7 @@ type Limits struct {
 	KeepBytes   int64
 	// PinBytes (default 4 GiB) limits how large a Raft log may grow while it keeps entries for a
 	// follower that is catching up from a snapshot. At this size, the log is truncated anyway, and
-	// the follower needs another snapshot.
+	// the follower that is furthest behind needs another snapshot.
 	PinBytes int64
 	// TransferBytes limits the combined rate of outgoing snapshots, in bytes per second. By
 	// default, the rate is unlimited.

@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 )
 
@@ -127,17 +128,29 @@ func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
 		return err
 	}
 	to := max(p.Index, 1) - 1 // Keep the last applied entry. Raft needs its term to send the next one.
-	if s.log.Size() > s.node.cfg.Limits.PinBytes {
-		s.fsm.pins.Clear()
-	} else {
-		s.advancePins(keepEntries)
-		to = s.fsm.pins.Limit(to, time.Now())
+	s.advancePins(keepEntries)
+	for {
+		pinned := s.fsm.pins.Limit(to, time.Now())
+		deleted, err := s.log.Truncate(pinned, keepEntries, keepBytes)
+		if deleted > 0 {
+			s.logger.Debug("log truncated", "durable", p.Index, "pinned", pinned, "entries", deleted)
+		}
+		if err != nil || pinned == to || s.log.Size() <= s.node.cfg.Limits.PinBytes {
+			return err
+		}
+		// Give up one pin at a time, so that a slow recipient does not cost the others their snapshots.
+		if !s.fsm.pins.ExpireOldest() {
+			return nil
+		}
 	}
-	deleted, err := s.log.Truncate(to, keepEntries, keepBytes)
-	if deleted > 0 {
-		s.logger.Debug("log truncated", "durable", p.Index, "pinned", to, "entries", deleted)
-	}
-	return err
+}
+
+// CatchUpStatus describes a member to which this replica has sent a snapshot. pinsLog reports whether log
+// entries are retained for it. failed reports whether it has outgrown Limits.PinBytes or keeps needing
+// snapshots. Raft sends them regardless, so the caller should remove a member that it can do without.
+// Both results become false at the first truncation after the member has caught up.
+func (s *Shard) CatchUpStatus(replica string) (pinsLog, failed bool) {
+	return s.fsm.pins.Status(replica)
 }
 
 // These constants control how the Raft log is truncated before a new replica joins, so that the
@@ -177,8 +190,14 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 
 // advancePins lets the Raft log be truncated further as snapshot recipients catch up. Each
 // recipient has a pin, which is the log index from which entries are retained for it. advancePins
-// queries each recipient's last log index and moves the pin forward to that index.
+// queries each recipient's last log index and moves the pin forward to that index. A recipient that has
+// left the group loses its pin.
 func (s *Shard) advancePins(kept uint64) {
+	for _, replica := range s.fsm.pins.Recipients() {
+		if !slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Replica == replica }) {
+			s.fsm.pins.Remove(replica)
+		}
+	}
 	replicas := s.fsm.pins.Recipients()
 	responses := s.raft().Probe(replicas...)
 	for range replicas {

@@ -14,6 +14,8 @@ type raftMember struct {
 	lag           uint64 // applied entries behind the leader
 	failed        bool
 	empty         bool // has applied nothing yet, so it may need a large snapshot even if lag is small
+
+	pinsLog, catchUpFailed bool // see shard.Shard.CatchUpStatus
 }
 
 // caughtUp reports whether m, a learner, can be promoted.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -19,6 +20,7 @@ type copySim struct {
 	status   catalog.ClusterStatus
 	diskGB   map[string]uint64 // the space for read replicas, if it is limited
 	progress func(round uint64) (leader, n03 uint64)
+	report   func(leader *peerv1.GetReplicasResponse) // edits the report of n00
 	rounds   uint64
 	edits    int
 	warnings []string
@@ -53,6 +55,9 @@ func (c *copySim) run(d time.Duration) (layout string) {
 			} else if limited {
 				r.DiskFreeBytes = gb * 1e9
 			}
+		}
+		if c.report != nil {
+			c.report(reports["n00"])
 		}
 		groups := raftGroups(reports)
 		c.rounds++
@@ -134,6 +139,34 @@ func TestSlowReadReplicaIsDropped(t *testing.T) {
 		c.progress = nil
 		if got := c.run(recopyDelay); got != "[3 4 5]" {
 			t.Errorf("%d entries per round: got %s after the next attempt", rate, got)
+		}
+	}
+}
+
+func TestFailedCopyIsDroppedAndRetriedLater(t *testing.T) {
+	const all, others = "[3 4 5]", "[4 5]"
+	for name, test := range map[string]struct {
+		member  *peerv1.Member
+		reserve uint64
+		want    string
+	}{
+		"long copy":            {&peerv1.Member{PinsLog: true}, 1e9, all},
+		"failed copy":          {&peerv1.Member{CatchUpFailed: true}, 1e9, others},
+		"full leader":          {&peerv1.Member{PinsLog: true}, 6e11, others},
+		"full leader, no copy": {&peerv1.Member{}, 6e11, all},
+	} {
+		c := newCopySim(t)
+		test.member.Replica = kv.ReplicaID("n03", 1)
+		c.report = func(leader *peerv1.GetReplicasResponse) {
+			leader.DiskReserveBytes = test.reserve
+			replicaOf(leader, 0).Members = []*peerv1.Member{test.member}
+		}
+		if got := c.run(recopyDelay); got != test.want || c.edits > 2 {
+			t.Errorf("%s: got %s after %d edits, want %s after at most 2", name, got, c.edits, test.want)
+		}
+		c.report = nil
+		if got := c.run(overloadDelay); got != all {
+			t.Errorf("%s: got %s after the next attempt", name, got)
 		}
 	}
 }

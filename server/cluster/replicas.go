@@ -173,7 +173,9 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 		return
 	}
 	for _, m := range g.Members() {
-		rep.Members = append(rep.Members, &peerv1.Member{Replica: m.Replica, Voter: m.Voter})
+		member := &peerv1.Member{Replica: m.Replica, Voter: m.Voter}
+		member.PinsLog, member.CatchUpFailed = g.CatchUpStatus(m.Replica)
+		rep.Members = append(rep.Members, member)
 	}
 }
 

@@ -8,6 +8,10 @@ import (
 // pinTimeout is how long log entries are retained for a snapshot recipient that makes no progress.
 const pinTimeout = 60 * time.Second
 
+// maxTransfers is how many snapshots a recipient may need without catching up before it counts as failed.
+// It allows for a restart and a broken connection.
+const maxTransfers = 3
+
 // Pins protects the log entries that follow a snapshot from truncation until the snapshot's
 // recipient has caught up. If those entries were truncated during a slow transfer, the recipient
 // would need another snapshot. The zero value is ready to use.
@@ -26,6 +30,9 @@ type Pin struct {
 	replica      string // the recipient, or "" if it is not known yet
 	sending      bool   // whether the transfer is in progress
 	lastProgress time.Time
+	expired      bool // the pin retains nothing, and remains only for the next two fields
+	transfers    int  // snapshots that the recipient has started to receive since it last caught up
+	overflowed   bool // in that time, the recipient has needed more entries than the log may retain
 }
 
 // Add returns a new Pin, which protects the log entries from index onward from truncation.
@@ -40,17 +47,26 @@ func (p *Pins) Add(index uint64) *Pin {
 	return pin
 }
 
-// SetRecipient records which replica needs the log entries that pin retains. It removes any earlier
+// SetRecipient records which replica needs the log entries that pin retains. It replaces any earlier
 // pin for that replica.
 func (pin *Pin) SetRecipient(replica string) {
 	pin.pins.mu.Lock()
 	defer pin.pins.mu.Unlock()
 	for other := range pin.pins.set {
 		if other.replica == replica {
+			pin.transfers = other.transfers
+			pin.overflowed = other.overflowed
 			delete(pin.pins.set, other)
 		}
 	}
 	pin.replica = replica
+}
+
+// countTransfer records that the recipient has asked for the rows of the snapshot.
+func (pin *Pin) countTransfer() {
+	pin.pins.mu.Lock()
+	defer pin.pins.mu.Unlock()
+	pin.transfers++
 }
 
 // release records that the snapshot transfer has ended, successfully or not.
@@ -63,14 +79,52 @@ func (pin *Pin) release() {
 	}
 }
 
-// Clear removes all pins, so that no log entries are retained for snapshot recipients.
-func (p *Pins) Clear() {
+// ExpireOldest gives up the pin that retains the most entries. It returns false if no pin retains any.
+func (p *Pins) ExpireOldest() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	clear(p.set)
+	var oldest *Pin
+	for pin := range p.set {
+		if pin.expired {
+			continue
+		}
+		if oldest == nil || pin.index < oldest.index {
+			oldest = pin
+		}
+	}
+	if oldest == nil {
+		return false
+	}
+	oldest.expired = true
+	oldest.overflowed = true
+	return true
 }
 
-// Recipients returns the snapshot recipients for which log entries are being retained.
+// Remove forgets a recipient, even if its transfer is still in progress.
+func (p *Pins) Remove(replica string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for pin := range p.set {
+		if pin.replica == replica {
+			delete(p.set, pin)
+		}
+	}
+}
+
+// Status reports whether log entries are retained for replica, and whether snapshots have failed to
+// let it catch up.
+func (p *Pins) Status(replica string) (pinned, failed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for pin := range p.set {
+		if pin.replica == replica {
+			return !pin.expired, pin.overflowed || pin.transfers > maxTransfers
+		}
+	}
+	return false, false
+}
+
+// Recipients returns the snapshot recipients that have not caught up yet.
 func (p *Pins) Recipients() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -90,7 +144,10 @@ func (p *Pins) Advance(replica string, last, end, kept uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for pin := range p.set {
-		if pin.replica != replica || pin.sending || last <= pin.index {
+		if pin.replica != replica || pin.sending {
+			continue
+		}
+		if last <= pin.index && last < end {
 			continue
 		}
 		pin.index, pin.lastProgress = last, time.Now()
@@ -107,7 +164,9 @@ func (p *Pins) Limit(durable uint64, now time.Time) uint64 {
 	defer p.mu.Unlock()
 	for pin := range p.set {
 		if !pin.sending && now.Sub(pin.lastProgress) > pinTimeout {
-			delete(p.set, pin)
+			pin.expired = true
+		}
+		if pin.expired {
 			continue
 		}
 		// Keep the entry at pin.index too. Raft needs that entry's term to send the following entry,

@@ -48,6 +48,7 @@ func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, 
 	if code, err := awaitResponse(conn, codeSendRows, codeUpToDate); err != nil || code == codeUpToDate {
 		return h.Handle, err
 	}
+	o.Pin.countTransfer()
 	for _, span := range o.Parts.Spans() {
 		if err := kv.ForEach(o.View, span, w.writeRow); err != nil {
 			return Handle{}, err
