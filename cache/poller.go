@@ -38,8 +38,9 @@ type Poller struct {
 	mu       sync.Mutex
 	slots    [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
 	pollsAll bool                                                      // the latest poll covered all slots
-	// Triggers a poll when a read needs a slot that is not being polled.
-	wake chan struct{}
+	// newSlots holds the slots that were idle when they were read, until they are polled. wake triggers that poll.
+	newSlots []graph.Slot
+	wake     chan struct{}
 }
 
 const slotsPerBlock = 64
@@ -99,7 +100,7 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 func (p *Poller) setMinPositions(states []slotState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now, allPolled := p.now(), true
+	now := p.now()
 	for i := range states {
 		state := &states[i]
 		s := p.slot(state.slot)
@@ -117,9 +118,11 @@ func (p *Poller) setMinPositions(states []slotState) {
 			at.Position = max(at.Position, seen)
 		}
 		state.min, state.bypass = at, !ok
-		allPolled = allPolled && (ok || polled)
+		if !ok && !polled {
+			p.newSlots = append(p.newSlots, state.slot)
+		}
 	}
-	if !allPolled {
+	if len(p.newSlots) > 0 {
 		select {
 		case p.wake <- struct{}{}:
 		default:
@@ -189,10 +192,11 @@ func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
 }
 
 // slotsToPoll returns the slots that were read recently, or all slots if those are the majority. A busy gateway
-// would otherwise keep reading slots that have just become idle, and each would trigger a poll of every shard.
+// would otherwise keep reading slots that have just become idle, and each would miss and trigger a poll.
 func (p *Poller) slotsToPoll() []graph.Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.newSlots = nil
 	var slots []graph.Slot
 	now := p.now()
 	for i, block := range p.slots {
@@ -212,9 +216,22 @@ func (p *Poller) slotsToPoll() []graph.Slot {
 	return slots
 }
 
+// takeNewSlots returns the slots for an extra poll. If that poll covered the other slots too, one miss would
+// cost a request to every shard, and would push results that are still usable out of their histories.
+func (p *Poller) takeNewSlots() []graph.Slot {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	slots := p.newSlots
+	p.newSlots = nil
+	return slots
+}
+
 // PollOnce polls all recently read slots.
 func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
-	slots := p.slotsToPoll()
+	return p.pollSlots(ctx, leaders, p.slotsToPoll())
+}
+
+func (p *Poller) pollSlots(ctx context.Context, leaders Leaders, slots []graph.Slot) error {
 	if len(slots) == 0 {
 		return nil
 	}
@@ -231,18 +248,23 @@ func (p *Poller) Run(ctx context.Context, leaders Leaders, onError func(error)) 
 	defer rounds.Wait()
 	tick := time.NewTicker(p.bound / pollsPerBound)
 	defer tick.Stop()
-	for {
+	startPoll := func(slots []graph.Slot) {
 		rounds.Go(func() {
-			if err := p.PollOnce(ctx, leaders); err != nil && ctx.Err() == nil {
+			if err := p.pollSlots(ctx, leaders, slots); err != nil && ctx.Err() == nil {
 				onError(err)
 			}
 		})
+	}
+	startPoll(p.slotsToPoll())
+	for {
 		_ = wait.Sleep(ctx, p.bound/maxPollsPerBound)
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+			startPoll(p.slotsToPoll())
 		case <-p.wake:
+			startPoll(p.takeNewSlots())
 		}
 	}
 }

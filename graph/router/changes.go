@@ -60,9 +60,14 @@ type PositionFunc func(s graph.Slot, head graph.ShardHead, pos graph.Position)
 
 func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []graph.Slot, emit PositionFunc) error {
 	byShard := map[uint32][]graph.Slot{}
-	for _, s := range slots {
-		id := r.meta.ShardOf(s)
-		byShard[id] = append(byShard[id], s)
+	for len(slots) > 0 { // A poll has long runs of slots of one shard, and each run needs only one map access.
+		id := r.meta.ShardOf(slots[0])
+		n := 1
+		for n < len(slots) && r.meta.ShardOf(slots[n]) == id {
+			n++
+		}
+		byShard[id] = append(byShard[id], slots[:n]...)
+		slots = slots[n:]
 	}
 	var mu sync.Mutex
 	var errs []error

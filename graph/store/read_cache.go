@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/view"
 )
 
 // ReadFills reads the data that a cache needs to populate its entries. It stores the result of
@@ -48,14 +49,17 @@ func (r *Reader) LastChanges(
 		return head, err
 	}
 	defer tx.close()
+	var v *view.View
 	for i, slot := range slots {
 		if slot >= graph.NumSlots {
 			return head, graph.Invalidf("slots", fmt.Sprintf("0 to %d", graph.NumSlots-1),
 				"slot %d is out of range", slot)
 		}
-		v, err := tx.shardView(ctx, id, slot)
-		if err != nil {
-			return head, err
+		// A poll has thousands of slots. Without a token, one view is recent enough for all of them.
+		if v == nil || opts.Token != nil || !v.Publisher().Readable(slot) {
+			if v, err = tx.shardView(ctx, id, slot); err != nil {
+				return head, err
+			}
 		}
 		if !v.Serves(slot) {
 			return head, r.errNotServed(v, slot)
