@@ -28,6 +28,9 @@ type ScaleOutRow struct {
 	P50        float64            `json:"p50_us"`
 	P99        float64            `json:"p99_us"`
 	Events     map[string]float64 `json:"events_per_call"`
+	// HitPercent is the share of the lookups that needed no query to storage. It includes those for which the
+	// cache loaded an entry, which Events counts as Redis misses. It is nil if no lookup used a cache.
+	HitPercent *float64 `json:"hit_percent,omitempty"`
 }
 
 func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
@@ -36,7 +39,7 @@ func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
 	}
 	const keys = "mix\tload\tnodes\t"
 	names := slices.Sorted(maps.Keys(rows[0].Events))
-	var costs, events, byNode []string
+	var costs, events, byNode, hits []string
 	for _, r := range rows {
 		nodes := strconv.Itoa(r.Nodes)
 		if r.Clusters > 1 {
@@ -56,8 +59,14 @@ func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
 		}
 		events = append(events, strings.Join(cells, "\t"))
 		byNode = append(byNode, fmt.Sprintf("%s\t%s\t%s\t%.1f", r.Mix, r.Load, nodes, r.NodeCPU))
+		if r.HitPercent != nil {
+			hits = append(hits, fmt.Sprintf("%s\t%s\t%s\t%.1f%%", r.Mix, r.Load, nodes, *r.HitPercent))
+		}
 	}
 	t.writeTable("Capacity", keys+"efficiency\tbusiest µs/call\ttotal µs/call\tcalls/s\tp50\tp99", costs)
 	t.writeTable("CPU by node", keys+"µs/call", byNode)
 	t.writeTable("Events per call", keys+strings.Join(names, "\t"), events)
+	if len(hits) > 0 {
+		t.writeTable("Cache", keys+"hit rate", hits)
+	}
 }

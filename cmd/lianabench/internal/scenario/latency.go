@@ -30,6 +30,9 @@ const (
 	latencyCallers = 200
 	stallTime      = 500 * time.Millisecond
 	slowPage       = 150 * time.Millisecond
+	likeRate       = 50 // per second
+	// warmUpRoundTrips gives the nodes time to open their streams and to adapt their pipelines to the delay.
+	warmUpRoundTrips = 50
 )
 
 func newLatencyCommand() *cobra.Command {
@@ -179,7 +182,15 @@ func (c *latencyConfig) measureRoundTrips(ctx context.Context, h *harness.Harnes
 	}
 	network.SetRoundTrip(c.roundTrip)
 	h.Progress.Logf("adding likes with a round-trip time of %v", c.roundTrip)
-	result, err := c.apply(ctx, 50, workers)
+	warmUp := measure.Load{Duration: warmUpRoundTrips * c.roundTrip, Rate: likeRate, Poisson: true}
+	warm, err := measure.Run(ctx, warmUp, workers)
+	if err != nil {
+		return err
+	}
+	if warm.Errors > 0 {
+		return fmt.Errorf("%d calls failed during the warm-up; first error: %w", warm.Errors, warm.FirstError)
+	}
+	result, err := c.apply(ctx, likeRate, workers)
 	if err != nil {
 		return err
 	}

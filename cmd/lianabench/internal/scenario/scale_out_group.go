@@ -234,6 +234,12 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 		if err != nil {
 			return err
 		}
+		trips, err := g.cluster(i).RedisRoundTrips(ctx)
+		if err != nil {
+			return err
+		}
+		totals["Redis round trips"] += sign * trips
+		totals["cached lookups"] += sign * stats["reader hits_total"]
 		totals["memory hits"] += sign * stats["memory hits_total"]
 		totals["Redis hits"] += sign * stats["redis hits_total"]
 		totals["Redis misses"] += sign * stats["redis misses_total"]
@@ -382,10 +388,16 @@ func (r *groupRun) row(load string) report.ScaleOutRow {
 		}
 	}
 	latency := r.total.All()
-	return report.ScaleOutRow{
+	row := report.ScaleOutRow{
 		Mix: r.group.mix.Name, Load: load, Clusters: r.group.clusters, Nodes: r.group.nodes,
 		TotalCPU: measure.SpreadOf(r.totalCPU), BusiestCPU: measure.SpreadOf(r.busiestCPU),
 		Rate: float64(r.total.Calls) / r.total.Elapsed.Seconds(),
 		P50:  measure.Micros(latency, 50), P99: measure.Micros(latency, 99), Events: perCall, NodeCPU: byNode,
 	}
+	hits := r.events["cached lookups"]
+	if lookups := hits + r.events["uncached lookups"]; lookups > 0 {
+		percent := 100 * hits / lookups
+		row.HitPercent = &percent
+	}
+	return row
 }

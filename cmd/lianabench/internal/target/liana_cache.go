@@ -52,6 +52,21 @@ func (c *Cluster) FlushCache(ctx context.Context) error {
 	return c.redis.client.Do(ctx, c.redis.client.B().Flushall().Async().Build()).Error()
 }
 
+// RedisRoundTrips returns how often the Redis server of a cluster has written replies. It writes those of
+// a pipeline together, unless the pipeline is large.
+func (c *Cluster) RedisRoundTrips(ctx context.Context) (float64, error) {
+	info, err := c.redis.client.Do(ctx, c.redis.client.B().Info().Section("stats").Build()).ToString()
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(info, "total_writes_processed:")
+	var writes float64
+	if _, err := fmt.Sscan(rest, &writes); err != nil {
+		return 0, fmt.Errorf("read total_writes_processed from Redis: %w", err)
+	}
+	return writes, nil
+}
+
 // RedisAddr returns the address at which s serves the Redis protocol.
 func RedisAddr(s Server) (string, error) {
 	r, ok := s.(respServer)
