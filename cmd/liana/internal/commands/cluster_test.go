@@ -205,3 +205,33 @@ func TestSchemaPut(t *testing.T) {
 	liana("schema", "put", file+".none", "--addr", addr).expect(t, 1, "no such file")
 	liana("schema", "put", "--addr", addr).expect(t, exitUsage)
 }
+
+func TestClusterStatusListsReadReplicas(t *testing.T) {
+	resp := &lianav1.GetClusterResponse{
+		Nodes:  []*lianav1.ClusterNode{{Id: "bbbb-2", Replicas: 1}},
+		Shards: []*lianav1.ClusterShard{{Id: 0, Leader: "aaaa-1"}, {Id: 1, Leader: "aaaa-1"}, {Id: 2}},
+	}
+	var without, with strings.Builder
+	printCluster(&without, resp)
+	if strings.Contains(strings.ToLower(without.String()), "read") {
+		t.Errorf("a cluster without read replicas mentions them:\n%s", &without)
+	}
+	resp.Nodes[0].ReadReplicas = 2
+	resp.Shards[0].ReadReplicas = []*lianav1.ClusterReplica{
+		{Node: "bbbb-2"}, {Node: "cccc-3", CatchingUp: true, Lag: 5000}, {Node: "dddd-4", Fault: "disk error"},
+	}
+	// The lag is unknown while a shard has no leader.
+	resp.Shards[2].ReadReplicas = []*lianav1.ClusterReplica{{Node: "bbbb-2", CatchingUp: true}}
+	printCluster(&with, resp)
+	for _, want := range []string{
+		"\t1 + 2 read\t",
+		"\nSHARD\tREAD REPLICAS\n0\tbbbb, cccc (catching up, 5000 entries behind), dddd (disk error)\n2\tbbbb\n",
+	} {
+		if !strings.Contains(with.String(), want) {
+			t.Errorf("the output lacks %q:\n%s", want, &with)
+		}
+	}
+	if got := replicasOn(resp, "bbbb-2"); got != 2 {
+		t.Errorf("a drain would wait for %d replicas, want 2", got)
+	}
+}
