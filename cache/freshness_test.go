@@ -299,7 +299,7 @@ func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, l := NewPoller(time.Second), &countingLeaders{}
 		go p.Run(t.Context(), l, func(err error) { t.Error(err) })
-		const recent = 3000
+		const recent = 600
 		for slot := range graph.Slot(recent) {
 			requiredPosition(p, slot)
 		}

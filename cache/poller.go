@@ -184,6 +184,9 @@ const (
 	idleBounds = 20
 	// maxPollsPerBound caps the polling rate when reads of previously idle slots trigger extra polls.
 	maxPollsPerBound = 100
+	// busySlots is the number of recently read slots above which all slots are polled. It is low, because a
+	// slot adds about 0.1 µs to a poll, whereas the read of an idle slot takes two requests to storage.
+	busySlots = graph.NumSlots / 8
 )
 
 // isActive reports whether the slot was read recently enough to be polled.
@@ -191,7 +194,7 @@ func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
 	return s.lastRead != 0 && now-s.lastRead <= idleBounds*monoTime(p.bound)
 }
 
-// slotsToPoll returns the slots that were read recently, or all slots if those are the majority. A busy gateway
+// slotsToPoll returns the slots that were read recently, or all slots if there are many. A busy gateway
 // would otherwise keep reading slots that have just become idle, and each would miss and trigger a poll.
 func (p *Poller) slotsToPoll() []graph.Slot {
 	p.mu.Lock()
@@ -206,7 +209,7 @@ func (p *Poller) slotsToPoll() []graph.Slot {
 			}
 		}
 	}
-	p.pollsAll = len(slots) > graph.NumSlots/2
+	p.pollsAll = len(slots) > busySlots
 	if p.pollsAll {
 		slots = slots[:0]
 		for slot := range graph.Slot(graph.NumSlots) {
