@@ -33,9 +33,15 @@ func (n *stallingNode) HasEdge(ctx context.Context, _ *pb.HasEdgeRequest) (*pb.H
 }
 
 func startStallingNode(a actor) *stallingNode {
+	n := &stallingNode{}
+	n.addr = serveFakeNode(a, n)
+	return n
+}
+
+// serveFakeNode serves unary and multiplexed calls until the test ends.
+func serveFakeNode(a actor, n pb.GraphServer) (addr string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	a.check(err)
-	n := &stallingNode{addr: listener.Addr().String()}
 	server, mux := grpc.NewServer(), callmux.NewServer(callmux.ServerConfig{})
 	pb.RegisterGraphServer(server, n)
 	pb.RegisterGraphServer(mux, n)
@@ -43,7 +49,7 @@ func startStallingNode(a actor) *stallingNode {
 	healthpb.RegisterHealthServer(server, health.NewServer())
 	go func() { _ = server.Serve(listener) }()
 	a.t.Cleanup(server.Stop)
-	return n
+	return listener.Addr().String()
 }
 
 // Another node answers the reads that a slow node holds, and the slow node is used again when it recovers.

@@ -85,6 +85,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "LostResponse", testLostResponse)
 		s.run(t, "UnknownOutcome", testUnknownOutcome)
 		s.run(t, "SlowNode", testSlowNode)
+		s.run(t, "WriteHints", testWriteHints)
 		s.run(t, "KilledNode", testKilledNode)
 		s.run(t, "PausedNode", testPausedNode)
 		s.run(t, "Restore", testRestore)

@@ -3,6 +3,7 @@ import itertools
 import pytest
 
 import liana
+from liana import pb
 from liana._balancer import Balancer, HedgePolicy, Member
 from liana.testing import Server
 
@@ -17,10 +18,9 @@ def nodes() -> list[Member]:
 
 def test_reads_share_turns_and_even_out_the_load_of_writes(nodes: list[Member]) -> None:
     balancer, reads = Balancer[Member](), []
-    balancer.leader = nodes[0]
     for i in range(32_000):
         if i % 20 == 0:
-            assert balancer.pick(nodes, True, None, 0) is nodes[0]
+            assert balancer.pick(nodes, True, None, 0, nodes[0]) is nodes[0]
         reads.append(balancer.pick(nodes, False, None, 0))
     assert reads.count(nodes[0]) / len(reads) == pytest.approx(0.233, abs=0.005)
     assert len(list(itertools.groupby(reads))) <= 1000
@@ -54,8 +54,10 @@ def test_the_hedge_delay_follows_the_latency_and_reads_earn_hedges() -> None:
 
 def test_a_write_finds_the_leader(liana_server: Server) -> None:
     with liana.Client(liana_server.addr) as client:
-        client.incr(key="k")
         pool = client._transport.pool
-        assert pool.balancer.leader is pool._nodes[0]
+        unlike = pb.DeleteEdgeRequest(src=pb.Vertex(id="1"), type="like")
         client.add_edge("user:1", "like", "note:1")  # Its hint covers only one of the two shards.
-        assert pool.balancer.leader is None
+        assert pool.routes.leader(unlike) is pool._nodes[0]
+        assert pool.routes.leader(pb.IncrByRequest()) is None
+        client.incr(key="k")
+        assert pool.routes.leader(pb.IncrByRequest()) is pool._nodes[0]

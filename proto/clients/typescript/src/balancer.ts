@@ -1,6 +1,6 @@
 /** A turn ends after this many calls or after `turnMs`. No call waits for a turn to end. */
 const turnCalls = 32;
-const turnMs = 5;
+const turnMs = 100;
 /** About how much more a write costs its leader than a follower, measured in reads. */
 const leaderWriteLoad = 3;
 /** Limits how long a node goes without reads after a burst of writes. */

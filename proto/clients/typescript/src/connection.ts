@@ -16,6 +16,7 @@ import { type Codec, encode, toMessage } from "./input";
 import type { Path } from "./multiplexer";
 import type { Node } from "./node";
 import { Pool } from "./pool";
+import { type RoutedFields, RouteTable } from "./route-table";
 import type { Tracker } from "./tracker";
 import { canRetry, findRetry, WriteState } from "./write-state";
 
@@ -42,7 +43,7 @@ interface ReadFields {
   consistency?: Consistency | undefined;
 }
 
-interface WriteFields {
+interface WriteFields extends RoutedFields {
   token?: string;
   requestId?: string;
   writer?: WriterCall | undefined;
@@ -53,6 +54,7 @@ export class Connection extends Pool {
   /** The writers that have no call. It is a stack, so that few are in use and the servers can forget the others. */
   readonly #writers: WriterCall[] = [];
   readonly #hedging = new HedgePolicy();
+  readonly #routes = new RouteTable<Node>();
 
   /** Sends a read until it succeeds. If the response is a stream, `merge` combines its messages. */
   async read<Request extends object, Response extends object>(
@@ -118,17 +120,18 @@ export class Connection extends Pool {
         const encoded = encode(method.requestType, request);
         let token: string | undefined;
         try {
+          const node = this.pick(call, "write", this.#routes.leader(request));
           const response: Response & { token?: string; hint?: WriteHint } = decode(
             method,
-            await send(this.pick(call, "write"), call, method.path, encoded),
+            await send(node, call, method.path, encoded),
           );
           const results = batch.results(response);
           if (results.length !== items.length) throw malformed();
           whole.record(response, true);
           results.forEach((result, i) => items[i]!.record(result, true));
           token = response.token;
-          const { hint } = response;
-          if ("hint" in response) this.leader = hint?.firstSlot === 0 && hint.lastSlot === 4095 ? call.node : undefined;
+          if (response.hint) this.#routes.learn(request, node, response.hint);
+          else if ("hint" in response) this.#routes.forget(request, node);
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
           if (tracker && !discarded && isBadToken(error)) {
@@ -140,7 +143,7 @@ export class Connection extends Pool {
           }
           for (const state of [whole, ...items]) state.record(error, call.node !== undefined);
           if (error instanceof InversePendingError) token = error.metadata.token;
-          if (canRetry(error)) this.leader = undefined;
+          if (call.node && canRetry(error)) this.#routes.forget(request, call.node);
         }
         if (tracker && token) {
           tracker.update(version, token);
@@ -235,8 +238,8 @@ export class Connection extends Pool {
     request: Uint8Array,
     resolve: (response: Uint8Array) => void,
   ): Call | undefined {
-    if (timeoutMs <= 0 || !this.#hedging.spend()) return undefined;
-    const node = this.pickForHedge(slow);
+    if (timeoutMs <= 0) return undefined;
+    const node = this.pickForHedge(slow, this.#hedging);
     if (!node) return undefined;
     const call = this.begin({ timeoutMs });
     call.node = node;

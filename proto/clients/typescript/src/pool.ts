@@ -4,6 +4,7 @@ import { credentials, Metadata, status } from "@grpc/grpc-js";
 import { Balancer } from "./balancer";
 import { Call, type CallOptions, checkTimeout } from "./call";
 import { AbortError, invalid, type LianaError, unavailable } from "./errors";
+import type { HedgePolicy } from "./hedge-policy";
 import { Health, Node, type NodeOptions } from "./node";
 
 /** Configures a client. Only `addresses` is required. */
@@ -67,8 +68,6 @@ const insecureKey = "without TLS, the API key is sent only to loopback addresses
  * are interrupted, and it gets no new ones until it responds. The monitor runs only while there are calls.
  */
 export class Pool {
-  /** The node that leads all shards according to the latest write hint. */
-  leader: Node | undefined;
   readonly #targets: Target[];
   readonly #nodeOptions: NodeOptions;
   readonly #loopbackOnly: boolean;
@@ -133,10 +132,10 @@ export class Pool {
   }
 
   /** Selects the node for an attempt. It takes only a connected one, so a write that fails here has no effect. */
-  pick(call: Call, kind: "read" | "write" | "watch"): Node {
+  pick(call: Call, kind: "read" | "write" | "watch", leader?: Node): Node {
     call.node = undefined;
     if (call.ended) throw call.ended;
-    call.node = this.#choose(kind, call.lastNode);
+    call.node = this.#choose(kind, leader, call.lastNode);
     call.lastNode = call.node;
     return call.node;
   }
@@ -145,9 +144,10 @@ export class Pool {
     return this.#nodes.length > 1;
   }
 
-  /** Selects another node for a slow read, if one is serving. */
-  pickForHedge(slow: Node): Node | undefined {
+  /** Selects another node for a slow read, if one is serving and the budget allows it. */
+  pickForHedge(slow: Node, policy: HedgePolicy): Node | undefined {
     const usable = (node: Node) => node !== slow && node.is(Health.Serving);
+    if (!this.#nodes.some(usable) || !policy.spend()) return undefined;
     return this.#balancer.pick(this.#nodes, true, usable, performance.now());
   }
 
@@ -155,10 +155,10 @@ export class Pool {
     this.#balancer.avoid(slow, performance.now());
   }
 
-  #choose(kind: "read" | "write" | "watch", failed: Node | undefined): Node {
-    if (kind === "write" && this.leader?.is(Health.Serving)) {
-      this.#balancer.countWrite(this.leader);
-      return this.leader;
+  #choose(kind: "read" | "write" | "watch", leader: Node | undefined, failed: Node | undefined): Node {
+    if (leader?.is(Health.Serving)) {
+      this.#balancer.countWrite(leader);
+      return leader;
     }
     const nodes = this.#nodes;
     for (let health = Health.Serving; health >= Health.Down; health--) {

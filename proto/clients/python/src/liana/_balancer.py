@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 
 # A turn ends after this many calls or seconds. No call waits for a turn to end.
 TURN_CALLS = 32
-TURN_SECONDS = 0.005
+TURN_SECONDS = 0.1
 LEADER_WRITE_LOAD = 3  # This is about how much more a write costs its leader than a follower, measured in reads.
 MAX_LOAD = 4 * TURN_CALLS  # This limits how long a node goes without reads after a burst of writes.
 AVOID_SECONDS = 0.5
@@ -44,16 +44,14 @@ class Balancer(Generic[M]):
     """
 
     def __init__(self) -> None:
-        self.leader: M | None = None  # It leads all shards, according to its last write hint.
         self._turn: M | None = None
         self._turn_left = 0
         self._turn_end = 0.0
         self._rotation = itertools.count(random.randrange(1 << 16))
 
-    def pick(self, nodes: Sequence[M], write: bool, exclude: M | None, now: float) -> M:
+    def pick(self, nodes: Sequence[M], write: bool, exclude: M | None, now: float, leader: M | None = None) -> M:
         """Returns a node that is up, or any node if none is. It returns `exclude` only as the last of those."""
-        leader = self.leader
-        if write and leader and leader.up and leader is not exclude:
+        if leader and leader.up and leader is not exclude:
             leader.load = min(leader.load + LEADER_WRITE_LOAD, MAX_LOAD)
             return leader
         turn = self._turn

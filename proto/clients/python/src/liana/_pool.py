@@ -27,6 +27,7 @@ import grpc
 from liana import pb
 from liana._balancer import Balancer, HedgePolicy, Member
 from liana._errors import ClosedError, Code, LianaError, from_call, invalid, unavailable
+from liana._routes import RouteTable
 
 if TYPE_CHECKING:
     from liana._mux import Multiplexer
@@ -216,6 +217,7 @@ class Pool:
         self._lock = threading.RLock()
         self._writers: list[pb.WriterCall] = []
         self.balancer: Balancer[Node] = Balancer()
+        self.routes: RouteTable[Node] = RouteTable()
         self.hedging = HedgePolicy()
         self._active = self._monitoring = self._resolving = False
         self._resolved_at = float("-inf")
@@ -227,8 +229,8 @@ class Pool:
             self._reset()
         return self._writers
 
-    def pick(self, write: bool = False, exclude: Node | None = None) -> Node | LianaError:
-        """Connects if necessary, and returns the result of Balancer.pick."""
+    def pick(self, write: bool = False, exclude: Node | None = None, request: object = None) -> Node | LianaError:
+        """Connects if necessary, and returns the result of Balancer.pick. A write needs its request."""
         if self._pid != os.getpid():
             self._reset()
         self._active = True
@@ -246,7 +248,8 @@ class Pool:
                     self._monitoring = True
                 if not (nodes := self._nodes):
                     return unavailable(f"no node has an address: {self._resolve_error}", sent=False)
-        return self.balancer.pick(nodes, write, exclude, time.monotonic())
+        leader = self.routes.leader(request) if write else None
+        return self.balancer.pick(nodes, write, exclude, time.monotonic(), leader)
 
     def has_several_nodes(self) -> bool:
         return len(self._nodes) > 1
@@ -255,9 +258,11 @@ class Pool:
         """Returns another node for a slow read, or None if there is none or the budget is used up."""
         if not self.hedging.allowed():
             return None
-        self.hedging.spend()
         other = self.pick(exclude=slow)
-        return other if isinstance(other, Node) and other is not slow else None
+        if not isinstance(other, Node) or other is slow:
+            return None
+        self.hedging.spend()
+        return other
 
     def close(self) -> None:
         with self._lock:

@@ -20,7 +20,6 @@ T = TypeVar("T")
 MIN_BACKOFF = 0.01
 MAX_BACKOFF_DOUBLINGS = 5  # The delay stays below 0.5 s, so a call completes soon after a leader election.
 MAX_RETRY_SECONDS = 300  # The server does not apply a writer's call after this time.
-LAST_SLOT = 4095
 MAX_TRAVERSAL_BYTES = 128 << 20  # This exceeds the size of 100,000 vertices with the longest IDs.
 
 # The server remembers these errors for the ID of a write, and returns them for every attempt.
@@ -239,15 +238,17 @@ def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, dead
 
 
 def _follow_hint(transport: Transport, route: Route, result: Any) -> None:
-    """Follows only hints that cover all slots, such as those of a cluster with one shard."""
-    balancer = transport.pool.balancer
+    """Updates the route of a write after an attempt."""
+    if route.node is None:
+        return
+    routes = transport.pool.routes
     if isinstance(result, LianaError):
         if temporary(result) or ambiguous(result):
-            balancer.leader = None
-    elif result.hint.first_slot == 0 and result.hint.last_slot == LAST_SLOT:
-        balancer.leader = route.node
-    elif balancer.leader is route.node:
-        balancer.leader = None
+            routes.forget(route.request, route.node)
+    elif result.HasField("hint"):
+        routes.learn(route.request, route.node, result.hint)
+    else:
+        routes.forget(route.request, route.node)
 
 
 def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
@@ -256,6 +257,7 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, dea
     initial_age = writer.age_millis if writer else 0
     batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.IncrByBatch else None
     route = Route()
+    route.request = request
     while True:
         result = yield from _attempt(transport, method, request.SerializeToString(), deadline, route)
         if method.has_hint:

@@ -27,9 +27,10 @@ REOPEN_SECONDS = 0.25
 
 
 class Route:
-    """Holds the node of a call's latest attempt, which a retry avoids."""
+    """Holds what determines the node of a call's next attempt."""
 
-    node: Node | None = None
+    node: Node | None = None  # the node of the latest attempt, which a retry avoids
+    request: object = None  # the message of a write
 
 
 def _channel_closed() -> LianaError:
@@ -90,7 +91,7 @@ class Transport:
         self, method: Method[Any, Any], request: bytes, deadline: float, route: Route, multiplex: bool = True
     ) -> object:
         """Produces a Result. It is None only if the call was multiplexed."""
-        node = self.pool.pick(method.write, route.node)
+        node = self.pool.pick(method.write, route.node, route.request)
         if isinstance(node, LianaError):
             return node
         retry = route.node is not None
@@ -188,7 +189,7 @@ class AsyncTransport(Transport):
     ) -> object:
         loop = asyncio.get_running_loop()
         # A declined call has not failed, so it may use the same node again.
-        node = self.pool.pick(method.write, route.node if multiplex else None)
+        node = self.pool.pick(method.write, route.node if multiplex else None, route.request)
         if isinstance(node, LianaError):
             failed = loop.create_future()
             failed.set_result(node)

@@ -15,7 +15,7 @@ import java.util.function.Predicate;
 final class Balancer<N extends Balancer.Member> {
     /** A turn ends after this many calls or after TURN_NANOS. No call waits for a turn to end. */
     private static final int TURN_CALLS = 32;
-    private static final long TURN_NANOS = 5_000_000;
+    private static final long TURN_NANOS = 100_000_000;
     /** This is about how much more a write costs its leader than a follower, measured in reads. */
     private static final int LEADER_WRITE_LOAD = 3;
     /** This limits how long a node goes without reads after a burst of writes. */

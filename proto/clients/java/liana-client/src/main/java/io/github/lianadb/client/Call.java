@@ -100,6 +100,9 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private void expire() {
+        if (current != null) {
+            forgetRoute(current.node);
+        }
         abort(cluster.timeoutError(this, scope.timeoutNanos(), error));
     }
 
@@ -109,7 +112,8 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             expire();
             return;
         }
-        Node node = cluster.pick(this, !rpc.write(), rpc.hint() != null, failedNode);
+        Node leader = rpc.hint() == null ? null : cluster.routes.leader(original);
+        Node node = cluster.pick(this, !rpc.write(), leader, failedNode);
         if (node == null) {
             return;
         }
@@ -166,8 +170,10 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             cluster.hedging.observe(rpc, System.nanoTime() - current.start);
         }
         endAttempt();
-        if (rpc.hint() != null) {
-            cluster.followHint(attempt.node, (WriteHint) received.getField(rpc.hint()));
+        if (rpc.hint() != null && received.hasField(rpc.hint())) {
+            cluster.routes.learn(original, attempt.node, (WriteHint) received.getField(rpc.hint()));
+        } else {
+            forgetRoute(attempt.node);
         }
         if (sentToken != null) {
             recordToken(received instanceof TraverseResponse r ? r.getEnd().getToken()
@@ -193,7 +199,8 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         endAttempt();
         boolean retryable = record(e, true);
         if (retryable) {
-            cluster.suspect(failedNode);
+            forgetRoute(failedNode);
+            failedNode.probe();
         }
         if (sentToken != null && e instanceof LianaException.InversePending) {
             recordToken(e.metadata().getOrDefault("token", ""));
@@ -211,6 +218,13 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             retry(e);
         } else {
             finish();
+        }
+    }
+
+    /** Lets the next write to this shard go to any node. */
+    private void forgetRoute(Node node) {
+        if (rpc.hint() != null) {
+            cluster.routes.forget(original, node);
         }
     }
 

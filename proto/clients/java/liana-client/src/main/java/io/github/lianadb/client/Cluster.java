@@ -4,7 +4,6 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import io.github.lianadb.client.NodeHealth.State;
-import io.github.lianadb.liana.v1.WriteHint;
 import io.github.lianadb.liana.v1.WriterCall;
 import io.grpc.ChannelCredentials;
 import io.grpc.ClientInterceptor;
@@ -63,6 +62,7 @@ final class Cluster {
 
     final EventLoop loop;
     final HedgePolicy hedging = new HedgePolicy();
+    final RouteTable routes = new RouteTable();
     final boolean multiplexing;
     final List<ClientInterceptor> interceptors;
     private final ChannelCredentials credentials;
@@ -80,7 +80,6 @@ final class Cluster {
     /** It is a stack, so that as few writers as possible are in use and the servers can forget the others. */
     private final ArrayDeque<WriterCall> idleWriters = new ArrayDeque<>();
     private final SecureRandom random = new SecureRandom();
-    private Node leader; // It leads all shards, according to its last write hint.
     private long ticks;
     private long lastBusyTick = -IDLE_AFTER_TICKS;
     private boolean closed;
@@ -249,8 +248,8 @@ final class Cluster {
     }
 
     /** Returns the node for an attempt. If none is reachable, it returns null and retries the task when one is. */
-    Node pick(Task task, boolean read, boolean preferLeader, Node failed) {
-        if (preferLeader && leader != null && leader.is(State.SERVING)) {
+    Node pick(Task task, boolean read, Node leader, Node failed) {
+        if (leader != null && leader.is(State.SERVING)) {
             balancer.countWrite(leader);
             return leader;
         }
@@ -272,11 +271,11 @@ final class Cluster {
 
     /** Returns another node for a slow read, or null if there is none or the budget is used up. */
     Node pickForHedge(Node slow) {
-        if (!hedging.spend()) {
+        Predicate<Node> usable = n -> n != slow && n.is(State.SERVING);
+        if (nodes.stream().noneMatch(usable) || !hedging.spend()) {
             return null;
         }
-        Node other = balancer.pick(true, n -> n.is(State.SERVING), slow, System.nanoTime());
-        return other == slow ? null : other;
+        return balancer.pick(true, usable, null, System.nanoTime());
     }
 
     void avoid(Node slow) {
@@ -289,21 +288,6 @@ final class Cluster {
             waiting.clear();
             woken.forEach(Task::attempt);
         }
-    }
-
-    /** Follows only hints that cover all slots, which a cluster sends while it keeps its leaders together. */
-    void followHint(Node node, WriteHint hint) {
-        if (hint.getFirstSlot() == 0 && hint.getLastSlot() == 4095) {
-            leader = node;
-        } else if (leader == node) {
-            leader = null;
-        }
-    }
-
-    /** Checks a node on which a call has failed, and lets the next write go to any node. */
-    void suspect(Node node) {
-        leader = leader == node ? null : leader;
-        node.probe();
     }
 
     LianaException timeoutError(Task task, long timeoutNanos, LianaException last) {

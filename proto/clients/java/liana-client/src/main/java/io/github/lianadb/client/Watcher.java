@@ -93,7 +93,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
 
     @Override
     public void attempt() {
-        Node next = ended ? null : cluster.pick(this, false, false, node);
+        Node next = ended ? null : cluster.pick(this, false, null, node);
         if (next == null) {
             return;
         }
@@ -138,7 +138,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
             return;
         }
         lastError = e;
-        cluster.suspect(node);
+        node.probe();
         if (waiter != null) {
             cluster.loop.schedule(this::attempt, Task.backoffNanos(retries++, e), NANOSECONDS);
         }
