@@ -48,6 +48,7 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	groups := raftGroups(reports)
 	out := &pb.GetClusterResponse{
 		ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level,
+		Warnings: settingWarnings(mp, reports),
 	}
 	for _, rep := range reports { // any order: sorted below
 		out.Warnings = append(out.Warnings, rep.GetWarnings()...)

@@ -65,3 +65,24 @@ func TestCheckCaughtUp(t *testing.T) {
 		}
 	}
 }
+
+func TestWarningsForSettingsThatDiffer(t *testing.T) {
+	mp := &catalog.Map{Version: 1, Nodes: []catalog.Node{
+		{ID: "a", Storage: true}, {ID: "b", Storage: true}, {ID: "gateway", Gateway: true},
+	}}
+	for name, test := range map[string]struct {
+		reports nodeReports
+		want    string
+	}{
+		"equal":                 {nodeReports{"a": {}, "b": {}, "gateway": {ReadReplicaLimit: 3}}, ""},
+		"unreachable":           {nodeReports{"a": {HasCache: true, ReadReplicaLimit: -1}}, ""},
+		"gateway without cache": {nodeReports{"a": {HasCache: true}, "b": {HasCache: true}, "gateway": {}}, ""},
+		"storage without cache": {nodeReports{"a": {}, "b": {}, "gateway": {HasCache: true}}, "--redis: a, b"},
+		"read replicas":         {nodeReports{"a": {}, "b": {ReadReplicaLimit: -1}}, "it is auto on b; 0 on a"},
+	} {
+		got := strings.Join(settingWarnings(mp, test.reports), "\n")
+		if (got == "") != (test.want == "") || !strings.HasSuffix(got, test.want) {
+			t.Errorf("%s: got %q, want the suffix %q", name, got, test.want)
+		}
+	}
+}

@@ -125,6 +125,7 @@ func (m *Member) Attach(shards Shards) {
 	m.shards = shards
 	m.reporter = &reporter{
 		self: cfg.Self.ID, maps: cfg.Maps, replicas: replicas, disk: cfg.Disk, warnings: warnings, clock: cfg.Clock,
+		readReplicaLimit: cfg.ReadReplicas,
 	}
 	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter}
 	nodes := &nodeClients{self: cfg.Self.ID, maps: cfg.Maps, pool: cfg.Pool, replicas: replicas, reporter: m.reporter}
@@ -185,8 +186,9 @@ func (m *Member) ReportCorruption(span kv.Span, err error) {
 	m.catalog.replica.reportCorruption(span, err)
 }
 
-// Local holds the callbacks that supply the status that this node reports to other nodes.
+// Local supplies the status that this node reports to other nodes.
 type Local struct {
+	HasCache bool
 	Warnings func() []string
 	Health   func() health.Node
 	// OnJobFinished is called after this node has completed a replica move or a split. It must not block.

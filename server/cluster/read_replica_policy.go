@@ -19,13 +19,16 @@ type ReadReplicas int
 // AutoReadReplicas gives read replicas to every storage node that has the disk space and the CPU for them.
 const AutoReadReplicas ReadReplicas = -1
 
-// MarshalText implements encoding.TextMarshaler.
-func (n ReadReplicas) MarshalText() ([]byte, error) {
+// String returns "auto" or the number.
+func (n ReadReplicas) String() string {
 	if n == AutoReadReplicas {
-		return []byte("auto"), nil
+		return "auto"
 	}
-	return []byte(strconv.Itoa(int(n))), nil
+	return strconv.Itoa(int(n))
 }
+
+// MarshalText implements encoding.TextMarshaler.
+func (n ReadReplicas) MarshalText() ([]byte, error) { return []byte(n.String()), nil }
 
 // UnmarshalText accepts "auto" or a number of nodes.
 func (n *ReadReplicas) UnmarshalText(text []byte) error {

@@ -25,6 +25,8 @@ type reporter struct {
 	local    Local
 	meter    loadMeter
 	splitter *autoSplitter
+
+	readReplicaLimit ReadReplicas
 }
 
 func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
@@ -45,6 +47,7 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 		Upload: shards.UploadInProgress(), HasPinnedSnapshots: shards.HasPinnedSnapshots(),
 		UsedCores: load.cpu.Used, IdleCores: load.cpu.Idle,
 		SpareCores: load.spareCores, AutoSplits: r.splitter.describe(), Clock: encodeReading(reading),
+		HasCache: r.local.HasCache, ReadReplicaLimit: int32(r.readReplicaLimit),
 	}
 	if disk := r.disk; disk != nil {
 		free, level := disk.State()

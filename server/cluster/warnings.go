@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -121,4 +122,37 @@ func (w *warningList) get() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.list
+}
+
+// settingWarnings describes the settings that have no effect, or an unexpected one, because they differ
+// between the reachable nodes.
+func settingWarnings(mp *catalog.Map, reports nodeReports) (warnings []string) {
+	var withoutCache []string
+	hasCache := false
+	byLimit := map[ReadReplicas][]string{}
+	for _, n := range mp.Nodes {
+		report := reports[n.ID]
+		hasCache = hasCache || report.GetHasCache()
+		if report == nil || !n.Storage {
+			continue
+		}
+		if !report.GetHasCache() {
+			withoutCache = append(withoutCache, n.ID)
+		}
+		limit := ReadReplicas(report.GetReadReplicaLimit())
+		byLimit[limit] = append(byLimit[limit], n.ID)
+	}
+	if hasCache && len(withoutCache) > 0 {
+		warnings = append(warnings, "Redis cannot cache the shards that these storage nodes lead; "+
+			"restart them with --redis: "+abbreviate(withoutCache))
+	}
+	if len(byLimit) > 1 {
+		var values []string
+		for _, limit := range slices.Sorted(maps.Keys(byLimit)) {
+			values = append(values, fmt.Sprintf("%v on %s", limit, abbreviate(byLimit[limit])))
+		}
+		warnings = append(warnings, "only the catalog leader's --read-replicas applies, so give all storage nodes "+
+			"the same value: it is "+strings.Join(values, "; "))
+	}
+	return warnings
 }

@@ -312,6 +312,7 @@ func (n *Node) certificateExpiries() func() []auth.Expiry {
 // servePeers starts the background work of the cluster member and accepts requests from other nodes.
 func (n *Node) servePeers(a server.Attachment) {
 	n.member.Start(cluster.Local{
+		HasCache: n.cache != nil,
 		Warnings: n.cache.warnings, Health: a.NodeHealth, OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob,
 	})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {

@@ -908,11 +908,15 @@ type GetReplicasResponse struct {
 	AutoSplits []string `protobuf:"bytes,22,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
 	// The cores that the process used recently, and the further cores that it could have used. Both are 0 if
 	// they are unknown.
-	UsedCores     float64       `protobuf:"fixed64,10,opt,name=used_cores,json=usedCores,proto3" json:"used_cores,omitempty"`
-	IdleCores     float64       `protobuf:"fixed64,11,opt,name=idle_cores,json=idleCores,proto3" json:"idle_cores,omitempty"`
-	Clock         *ClockReading `protobuf:"bytes,23,opt,name=clock,proto3" json:"clock,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UsedCores float64       `protobuf:"fixed64,10,opt,name=used_cores,json=usedCores,proto3" json:"used_cores,omitempty"`
+	IdleCores float64       `protobuf:"fixed64,11,opt,name=idle_cores,json=idleCores,proto3" json:"idle_cores,omitempty"`
+	Clock     *ClockReading `protobuf:"bytes,23,opt,name=clock,proto3" json:"clock,omitempty"`
+	// The node is configured to use Redis as a cache.
+	HasCache bool `protobuf:"varint,24,opt,name=has_cache,json=hasCache,proto3" json:"has_cache,omitempty"`
+	// The node's value of cluster.read_replicas, or -1 for auto.
+	ReadReplicaLimit int32 `protobuf:"zigzag32,25,opt,name=read_replica_limit,json=readReplicaLimit,proto3" json:"read_replica_limit,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetReplicasResponse) Reset() {
@@ -1055,6 +1059,20 @@ func (x *GetReplicasResponse) GetClock() *ClockReading {
 		return x.Clock
 	}
 	return nil
+}
+
+func (x *GetReplicasResponse) GetHasCache() bool {
+	if x != nil {
+		return x.HasCache
+	}
+	return false
+}
+
+func (x *GetReplicasResponse) GetReadReplicaLimit() int32 {
+	if x != nil {
+		return x.ReadReplicaLimit
+	}
+	return 0
 }
 
 // See clock.Reading. Times are in microseconds since the Unix epoch.
@@ -1563,7 +1581,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xd1\x04\n" +
+	"\x12GetReplicasRequest\"\x9c\x05\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1586,7 +1604,9 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	" \x01(\x01R\tusedCores\x12\x1d\n" +
 	"\n" +
 	"idle_cores\x18\v \x01(\x01R\tidleCores\x12+\n" +
-	"\x05clock\x18\x17 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\"h\n" +
+	"\x05clock\x18\x17 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\x12\x1b\n" +
+	"\thas_cache\x18\x18 \x01(\bR\bhasCache\x12,\n" +
+	"\x12read_replica_limit\x18\x19 \x01(\x11R\x10readReplicaLimit\"h\n" +
 	"\fClockReading\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +

@@ -91,7 +91,8 @@ Gateways remember these entries across idle periods and their own restarts.`,
 			}
 			if resp.GetHot() > 0 && resp.GetWarm() == 0 {
 				return fmt.Errorf("none of the %d hottest entries could be stored; "+
-					"check that Redis is reachable and has free memory", resp.GetHot())
+					"check that Redis is reachable and has free memory, and that all storage nodes have --redis",
+					resp.GetHot())
 			}
 			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintf(w, "%d of the %d hottest entries are in Redis\n", resp.GetWarm(), resp.GetHot())

@@ -62,8 +62,8 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 			state += ", UNREACHABLE"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", n.GetId(), n.GetPeerAddr(), n.GetGrpcAddr(),
-			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, formatReplicaCount(n), n.GetLeaders(),
-			formatClockOffset(n))
+			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, formatReplicaCount(resp, n),
+			n.GetLeaders(), formatClockOffset(n))
 	}
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
 	for _, s := range resp.GetShards() {
@@ -87,11 +87,27 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	}
 }
 
-func formatReplicaCount(n *lianav1.ClusterNode) string {
-	if n.GetReadReplicas() == 0 {
-		return fmt.Sprint(n.GetReplicas())
+// formatReplicaCount describes what a node holds. It names the catalog only if the node has no other voter,
+// because such a node would otherwise seem safe to stop.
+func formatReplicaCount(resp *lianav1.GetClusterResponse, n *lianav1.ClusterNode) string {
+	if !n.GetReachable() && n.GetState() != "removed" {
+		return "unknown"
 	}
-	return fmt.Sprintf("%d + %d read", n.GetReplicas(), n.GetReadReplicas())
+	text := fmt.Sprint(n.GetReplicas())
+	if n.GetReplicas() == 0 && hasCatalogReplica(resp, n.GetId()) {
+		text = "catalog"
+	}
+	if n.GetReadReplicas() > 0 {
+		text += fmt.Sprintf(" + %d read", n.GetReadReplicas())
+	}
+	return text
+}
+
+func hasCatalogReplica(resp *lianav1.GetClusterResponse, node string) bool {
+	isOnNode := func(r *lianav1.ClusterReplica) bool { return r.GetNode() == node }
+	return slices.ContainsFunc(resp.GetShards(), func(s *lianav1.ClusterShard) bool {
+		return s.GetCatalog() && slices.ContainsFunc(s.GetReplicas(), isOnNode)
+	})
 }
 
 // printReadReplicas prints nothing if the cluster has no read replicas.
@@ -162,16 +178,18 @@ and the cluster then moves replicas to it.`,
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) {
-				for _, n := range resp.GetNodes() {
-					if n.GetReachable() && n.GetPeerAddr() != "" {
-						fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS "+
-							"--http-addr ADDRESS --peer-addr ADDRESS\n",
-							n.GetPeerAddr())
-						return
-					}
+			var peers []string
+			for _, n := range resp.GetNodes() {
+				if n.GetPeerAddr() != "" && n.GetState() == "active" && slices.Contains(n.GetRoles(), "storage") {
+					peers = append(peers, n.GetPeerAddr())
 				}
-				fmt.Fprintln(w, "no reachable node has a peer address; restart the nodes with --peer-addr")
+			}
+			if len(peers) == 0 {
+				return errors.New("no active storage node has a peer address; restart the nodes with --peer-addr")
+			}
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS "+
+					"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","))
 			})
 		},
 	}
@@ -373,14 +391,27 @@ rebalances automatically, so interrupting this command does not stop it.`,
 			if err != nil {
 				return err
 			}
-			return awaitDone(env, stream, "moves completed", func(resp *lianav1.RebalanceResponse) (uint64, float64) {
+			err = awaitDone(env, stream, "moves completed", func(resp *lianav1.RebalanceResponse) (uint64, float64) {
 				done := uint64(resp.GetMovesDone())
 				return done, cli.Fraction(done, done+uint64(resp.GetMovesLeft()))
 			}, printRebalance)
+			if err == nil {
+				warnIfNotHealthy(cmd.Context(), env)
+			}
+			return err
 		},
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the planned moves without waiting")
 	return cmd
+}
+
+// warnIfNotHealthy keeps a finished rebalance from implying that all replicas work. The replicas of a node
+// that has just failed are not yet due to move.
+func warnIfNotHealthy(ctx context.Context, env *cli.Env) {
+	resp, _ := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest)) // An error leaves the state unknown.
+	if state := cmp.Or(resp.GetHealth().GetState(), "unknown"); state != "healthy" {
+		env.Logf("warning: the health of the cluster is %s; see `liana cluster status`", state)
+	}
 }
 
 func newClusterSplitCommand(env *cli.Env) *cobra.Command {

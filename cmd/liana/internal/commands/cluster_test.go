@@ -208,7 +208,7 @@ func TestSchemaPut(t *testing.T) {
 
 func TestClusterStatusListsReadReplicas(t *testing.T) {
 	resp := &lianav1.GetClusterResponse{
-		Nodes:  []*lianav1.ClusterNode{{Id: "bbbb-2", Replicas: 1}},
+		Nodes:  []*lianav1.ClusterNode{{Id: "bbbb-2", Reachable: true, Replicas: 1}},
 		Shards: []*lianav1.ClusterShard{{Id: 0, Leader: "aaaa-1"}, {Id: 1, Leader: "aaaa-1"}, {Id: 2}},
 	}
 	var without, with strings.Builder
@@ -233,5 +233,28 @@ func TestClusterStatusListsReadReplicas(t *testing.T) {
 	}
 	if got := replicasOn(resp, "bbbb-2"); got != 2 {
 		t.Errorf("a drain would wait for %d replicas, want 2", got)
+	}
+}
+
+func TestNodesWithVotersDoNotLookEmpty(t *testing.T) {
+	resp := &lianav1.GetClusterResponse{Shards: []*lianav1.ClusterShard{
+		{Catalog: true, Replicas: []*lianav1.ClusterReplica{{Node: "voter"}}},
+	}}
+	for want, node := range map[string]*lianav1.ClusterNode{
+		"catalog + 1 read": {Id: "voter", Reachable: true, ReadReplicas: 1},
+		"0 + 1 read":       {Id: "other", Reachable: true, ReadReplicas: 1},
+		"2":                {Id: "voter", Reachable: true, Replicas: 2},
+		"unknown":          {Id: "voter", State: "active"},
+	} {
+		if got := formatReplicaCount(resp, node); got != want {
+			t.Errorf("%v: got %q, want %q", node, got, want)
+		}
+	}
+}
+
+func TestAddNodeJoinsActiveStorageNodes(t *testing.T) {
+	_, addr := startFake(t)
+	if out := mustRun(t, "cluster", "add-node", "--addr", addr); !strings.Contains(out, "--join h:1 ") {
+		t.Errorf("got %q, want only the active node after --join", out)
 	}
 }
