@@ -46,6 +46,9 @@ func (r *Replica) state() (string, error) {
 		return stateFailed, err
 	}
 	group := r.Group()
+	if group == nil && r.joined {
+		return stateJoining, nil
+	}
 	if group == nil {
 		return stateStarting, errors.New(stateStarting)
 	}

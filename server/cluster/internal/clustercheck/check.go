@@ -58,6 +58,15 @@ type Topology struct {
 	Healthy     bool // every shard has all its voters, and no replica has failed
 }
 
+func (t Topology) hasReplicaOn(node string) bool {
+	for _, members := range t.Members { // any order: one match is enough
+		if slices.Contains(members, node) {
+			return true
+		}
+	}
+	return false
+}
+
 // Shards proposes checksum and repair commands to the shard leaders.
 type Shards interface {
 	Schema() *graph.Schema
@@ -76,7 +85,7 @@ type Checker struct {
 // New returns a Checker.
 func New(cluster Cluster, shards Shards) *Checker { return &Checker{cluster: cluster, shards: shards} }
 
-// Check verifies the whole cluster. All nodes must be reachable. If repair is true, it repairs the
+// Check verifies the whole cluster. All nodes with data must be reachable. If repair is true, it repairs the
 // faults that it finds and checks again. The progress callback, if non-nil, receives the progress
 // of the local node only.
 func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
@@ -153,8 +162,10 @@ type pass struct {
 
 func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	t := c.topology(ctx)
-	if len(t.Unreachable) > 0 {
-		return fmt.Errorf("node %s: %w", t.Unreachable[0], graph.ErrUnreachable)
+	for _, node := range t.Unreachable {
+		if t.hasReplicaOn(node) {
+			return fmt.Errorf("node %s: %w", node, graph.ErrUnreachable)
+		}
 	}
 	c.mp, c.nodes, c.learners, c.leaders = t.Map, t.Members, t.Learners, t.Leaders
 	for _, s := range c.mp.Shards {
@@ -164,7 +175,7 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	}
 	for _, step := range []func(context.Context) error{
 		c.findIncidents,
-		func(ctx context.Context) error { return c.checkNodes(ctx, progress) },
+		func(ctx context.Context) error { return c.checkNodes(ctx, t.Unreachable, progress) },
 		c.checkReplicas,
 		c.checkAcrossNodes,
 		c.markVerified,
@@ -176,12 +187,12 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	return nil
 }
 
-// checkNodes runs the local check on all nodes concurrently.
-func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) error {
+// checkNodes runs the local check concurrently on all nodes but those to skip.
+func (c *pass) checkNodes(ctx context.Context, skip []string, progress func(check.Progress)) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.mp.Nodes))
 	for i, n := range c.mp.Nodes {
-		if n.State == catalog.Removed {
+		if n.State == catalog.Removed || slices.Contains(skip, n.ID) {
 			continue
 		}
 		wg.Go(func() {

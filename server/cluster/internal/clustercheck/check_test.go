@@ -228,3 +228,30 @@ func TestListIsClearedOnlyWithoutAHealthyCopy(t *testing.T) {
 		t.Errorf("listsToClear() = %v, want only %v", got, everywhere)
 	}
 }
+
+// clusterWithDownNode adds the unreachable node "down" to a flakyCluster.
+type clusterWithDownNode struct {
+	flakyCluster
+	members []string
+}
+
+func (c *clusterWithDownNode) Topology(context.Context) Topology {
+	return Topology{
+		Map:     &catalog.Map{Nodes: []catalog.Node{{ID: "a"}, {ID: "down"}}},
+		Members: map[uint32][]string{0: c.members}, Unreachable: []string{"down"},
+	}
+}
+
+func TestCheckNeedsOnlyTheNodesWithData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := &clusterWithDownNode{}
+		report, err := New(cluster, cluster).Check(t.Context(), false, nil)
+		if err != nil || report.Lists != 7 {
+			t.Errorf("got %d lists and error %v, want the 7 lists of the reachable node", report.Lists, err)
+		}
+		cluster.members = []string{"a", "down"}
+		if _, err := New(cluster, cluster).Check(t.Context(), false, nil); !errors.Is(err, graph.ErrUnreachable) {
+			t.Errorf("got %v with a replica on the unreachable node, want %v", err, graph.ErrUnreachable)
+		}
+	})
+}
