@@ -52,6 +52,9 @@ func (c *roundsConfig) newMix(name string, clusters int, ids workload.IDs) (*wor
 // cachePollTime is how long a cache keeps polling the shards after its last read.
 const cachePollTime = 21 * time.Second
 
+// cacheFeedTime covers the delivery of the last writes to other shards, and then to Redis.
+const cacheFeedTime = 200 * time.Millisecond
+
 // alternate measures the idle nodes of all runs and warms them up. The runs then take turns in each round.
 func (c *roundsConfig) alternate(ctx context.Context, h *harness.Harness, runs []*groupRun) error {
 	if runs[0].group.options.Cached { // Polls are a cost of the reads, so they must not count as idle use.
@@ -313,6 +316,11 @@ func (r *groupRun) apply(ctx context.Context, d time.Duration) (*measure.Result,
 	}
 	if result.Errors > 0 {
 		return nil, fmt.Errorf("%d calls to %v failed; first error: %w", result.Errors, r.group, result.FirstError)
+	}
+	if r.group.options.Cached {
+		// The nodes may not be idle until their polls stop. Waiting for that would charge a short round with
+		// cachePollTime of polls, and the next round would start with a cold cache.
+		return result, wait.Sleep(ctx, cacheFeedTime)
 	}
 	if !measure.WaitIdle(r.group.pids(), harness.IdleTimeout) {
 		return nil, fmt.Errorf("%v was still busy %v after its load", r.group, harness.IdleTimeout)
