@@ -28,8 +28,8 @@ type ScaleOutRow struct {
 	P50        float64            `json:"p50_us"`
 	P99        float64            `json:"p99_us"`
 	Events     map[string]float64 `json:"events_per_call"`
-	// HitPercent is the share of the lookups that needed no query to storage. It includes those for which the
-	// cache loaded an entry, which Events counts as Redis misses. It is nil if no lookup used a cache.
+	// HitPercent is the share of the lookups that used the cache, multiplied by the share of their entries that
+	// it had. It is nil if no lookup used a cache.
 	HitPercent *float64 `json:"hit_percent,omitempty"`
 }
 

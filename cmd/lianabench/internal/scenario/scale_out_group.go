@@ -208,7 +208,6 @@ func (g *clusterGroup) idleCores(ctx context.Context, d time.Duration) (cores []
 // addEvents adds the nodes' event counts, multiplied by sign, to totals.
 func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64, sign float64) error {
 	names := map[string]string{
-		"liana_grpc_frames_total":                 "client frames",
 		"liana_shard_commit_seconds_count":        "entries",
 		"liana_shard_appends_received_total":      "appends",
 		"liana_store_syncs_total":                 "syncs",
@@ -216,6 +215,9 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 		`liana_peer_calls_total{kind="write"}`:    "peer writes",
 		`liana_peer_calls_total{kind="delivery"}`: "deliveries",
 		`liana_peer_calls_total{kind="control"}`:  "other calls",
+	}
+	if g.gateways == 0 { // Otherwise the storage nodes have no clients.
+		names["liana_grpc_frames_total"] = "client frames"
 	}
 	metrics := slices.Sorted(maps.Keys(names))
 	for _, s := range g.systems {
@@ -396,16 +398,23 @@ func (r *groupRun) row(load string) report.ScaleOutRow {
 		}
 	}
 	latency := r.total.All()
-	row := report.ScaleOutRow{
+	return report.ScaleOutRow{
 		Mix: r.group.mix.Name, Load: load, Clusters: r.group.clusters, Nodes: r.group.nodes,
 		TotalCPU: measure.SpreadOf(r.totalCPU), BusiestCPU: measure.SpreadOf(r.busiestCPU),
 		Rate: float64(r.total.Calls) / r.total.Elapsed.Seconds(),
 		P50:  measure.Micros(latency, 50), P99: measure.Micros(latency, 99), Events: perCall, NodeCPU: byNode,
+		HitPercent: hitPercent(r.events),
 	}
-	hits := r.events["cached lookups"]
-	if lookups := hits + r.events["uncached lookups"]; lookups > 0 {
-		percent := 100 * hits / lookups
-		row.HitPercent = &percent
+}
+
+// hitPercent returns report.ScaleOutRow.HitPercent. A lookup counts as cached even if its entry had to be
+// loaded first, so the share of such lookups alone would be high right after a flush.
+func hitPercent(events map[string]float64) *float64 {
+	found := events["memory hits"] + events["Redis hits"]
+	entries := found + events["Redis misses"]
+	lookups := events["cached lookups"] + events["uncached lookups"]
+	if entries == 0 || lookups == 0 {
+		return nil
 	}
-	return row
+	return new(100 * found / entries * events["cached lookups"] / lookups)
 }
