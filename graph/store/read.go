@@ -325,8 +325,8 @@ func (tx *readTxn) satisfiedBy(v *view.View) bool {
 }
 
 // readReplicaWait is how long a read replica waits for the changes that a token requires. It covers
-// several of the batches in which the leader sends them.
-const readReplicaWait = 30 * time.Millisecond
+// the longest pause between the batches in which the leader sends them.
+const readReplicaWait = 60 * time.Millisecond
 
 // acquireView returns a view of the replica that has the required changes. The leader waits for them. So
 // does a read replica, briefly, because committed changes are already on their way to it. A follower refers

@@ -34,7 +34,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		Shard: s.id, Replica: s.replica, Timeout: n.cfg.raftTimeout(), Logger: s.logger,
 		State: s.fsm, Log: s.log, Stable: n.stable, Timers: s.fsm.timers, Host: n.host, Throttle: n.throttle,
 		Notify: s.proposer.notify, OpenTerm: s.proposer.openTerm.Load, OnStored: s.queue.onStored,
-		Window: s.queue.window,
+		Window: s.queue.window, Interval: s.queue.interval,
 	}
 	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodeApplied has validated it.
 	soleMember := len(members.Servers) == 1 && string(members.Servers[0].ID) == s.replica

@@ -180,6 +180,13 @@ func (q *queue) window() int {
 	return q.turns.gauge.Window()
 }
 
+// interval returns the time between the starts of two entries that wait for more commands.
+func (q *queue) interval() time.Duration {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.turns.gauge.Interval()
+}
+
 // gather yields the CPU until the queue stops growing or its length reaches count. This lets callers that
 // are already runnable add their commands to an entry that is starting. gather never sleeps, so a lone
 // caller is delayed by only one yield.

@@ -49,6 +49,8 @@ func run(t *testing.T, test func(*fixture)) {
 }
 
 type fixture struct {
+	interval time.Duration // see Config.Interval
+
 	t          *testing.T
 	unmodified bool
 	a, b, c, d *peer
@@ -138,6 +140,7 @@ func (f *fixture) start() {
 		Shard: 1, Replica: idA, Timeout: testTimeout, Logger: slog.New(slog.DiscardHandler),
 		State: f.a.state, Log: f.log, Stable: f.stable, Timers: diskmon.New(time.Hour).NewTimers(1), Host: f.a.host,
 		OpenTerm: func() uint64 { return 0 }, OnStored: func(int) {}, Window: func() int { return 1 },
+		Interval: func() time.Duration { return f.interval },
 	})
 	f.must(err)
 	f.t.Cleanup(f.r.Close)

@@ -13,6 +13,10 @@ const (
 	// maxLearnerPause. A leader with few learners can afford to keep them more current.
 	pausePerLearner = 2 * time.Millisecond
 	maxLearnerPause = 10 * time.Millisecond
+	// While CPU is short, the pause grows until all learners together get busyAppends for each entry,
+	// but not beyond maxBusyPause.
+	busyAppends  = 3
+	maxBusyPause = 40 * time.Millisecond
 )
 
 // learnerBatcher sends entries to a learner only after they have committed, and leaves a pause between two
@@ -37,7 +41,9 @@ func (b *learnerBatcher) pause() time.Duration {
 	if !isLearner {
 		return 0
 	}
-	return min(time.Duration(count)*pausePerLearner, maxLearnerPause)
+	normal := min(time.Duration(count)*pausePerLearner, maxLearnerPause)
+	busy := min(time.Duration(count)*b.transport.cfg.Interval()/busyAppends, maxBusyPause)
+	return max(normal, busy)
 }
 
 // countLearners returns the number of learners in the latest configuration, and whether id is one of them.
@@ -81,6 +87,9 @@ func (b *learnerBatcher) sendBatches(
 		}
 		req.Entries = batch.Entries
 		previous = batch.Entries[len(batch.Entries)-1]
+		if previous.Index < batch.LeaderCommitIndex { // The batch was full, so a pause would limit the throughput.
+			b.lastSend = time.Time{}
+		}
 	}
 	return nil
 }

@@ -434,6 +434,21 @@ func TestLearnerBatches(t *testing.T) {
 	})
 }
 
+func TestBusyLeaderSendsLargerBatches(t *testing.T) {
+	const writes = 100
+	compare(t, "a learner gets few appends", false, true, func(f *fixture) bool {
+		f.interval = busyAppends * maxBusyPause
+		f.startAsLeader()
+		var appends atomic.Uint64
+		f.d.onAppend(func(*raft.AppendEntriesRequest) { appends.Add(1) })
+		for range writes {
+			f.must(f.write())
+			time.Sleep(maxBusyPause / 10)
+		}
+		return appends.Load() < writes/5
+	})
+}
+
 func TestLearnerHearsOfLoneCommit(t *testing.T) {
 	compare(t, "a learner can apply the entry at once", false, true, func(f *fixture) bool {
 		f.startAsLeader()

@@ -63,6 +63,8 @@ type Config struct {
 	OnStored func(commands int)
 	// Window returns how many entries the leader wants in flight, from 1 to pace.MaxWindow.
 	Window func() int
+	// Interval returns the time that the leader leaves between entries. It grows while CPU is short.
+	Interval func() time.Duration
 	// If OnBootstrap is non-nil, Start creates a new Raft group with this replica as its only voter.
 	// OnBootstrap is called after the group's configuration is stored and before Raft starts.
 	OnBootstrap func() error
