@@ -73,6 +73,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} deletes expired edges more than a minute late, so reads still return them.'
           description: 'See liana_shard_expiry_lag_seconds. Look for a burst of expiries or an unavailable shard.'
+      - alert: LianaChangeLogFilling
+        expr: 'liana_health_problems{condition="change_log_filling"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A shard on {{ $labels.instance }} will soon delete changes that the archive or the sink lacks.'
+          description: 'Repair the backup service or the destination of the sink. See liana_change_log_unread_ratio.'
       - alert: LianaClockOffset
         expr: 'liana_health_problems{condition="clock_offset"} > 0'
         for: 5m

@@ -106,6 +106,9 @@ type ChangeLogSize struct {
 	Entries, Bytes uint64
 	// Since is a lower bound on the time of the oldest change. It is zero if the log is empty.
 	Since time.Time
+	// HoldUsage is how close the log is to trimming changes that the archiver or the sink has not read. It is
+	// 0 if they have read nearly all, and about 1 when the trimming starts.
+	HoldUsage float64
 }
 
 // ChangesRequest selects a part of a shard's change log.

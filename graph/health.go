@@ -30,6 +30,8 @@ type ReplicaHealth struct {
 	ExpiryLag time.Duration
 	// LogAhead is how far the log time is ahead of the cluster time. It is 0 on a follower, and for a small lead.
 	LogAhead time.Duration
+	// HoldUsage is ChangeLogSize.HoldUsage. It is 0 on a follower.
+	HoldUsage float64
 }
 
 // StuckOutbox describes a queue of updates that are not reaching their destination shard. That

@@ -77,6 +77,8 @@ func (e emitter) shard(st replica.Status) {
 		"shard", id)
 	e.gauge("liana_change_log_bytes", "Uncompressed size of the shard's change log.", float64(st.Log.Bytes),
 		"shard", id)
+	e.gauge("liana_change_log_unread_ratio", "How close changes that the archive or the sink lacks are to deletion.",
+		st.Log.HoldUsage, "shard", id)
 	if !st.Log.Since.IsZero() {
 		e.gauge("liana_change_log_oldest_timestamp_seconds",
 			"Lower bound on the Unix time of the oldest retained change.",

@@ -114,13 +114,20 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 			out = append(out, graph.ReplicaHealth{
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
 				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
-				SlowApply: r.applyProblem(), LogAhead: r.LogAhead(),
+				SlowApply: r.applyProblem(), LogAhead: r.LogAhead(), HoldUsage: r.holdUsage(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
 		}
 	}
 	return out
+}
+
+func (r *Replica) holdUsage() float64 {
+	if v := r.Views.Peek(); v != nil && r.Views.IsLeader() {
+		return v.ChangeLogSize().HoldUsage
+	}
+	return 0
 }
 
 func (r *Replica) applyProblem() string {

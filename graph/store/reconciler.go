@@ -36,6 +36,7 @@ type reconciler struct {
 	initialTimeline graph.Timeline
 	initialShards   int
 	retention       graph.Retention
+	logReaders      func(shard uint32) (LogReaders, bool) // may be nil
 
 	initialized atomic.Bool // set once all replicas have the schema and a leader
 }
@@ -100,18 +101,6 @@ func (c *reconciler) syncFeatureLevel(r *replica.Replica) {
 func (c *reconciler) syncOwners(r *replica.Replica) {
 	if routes, owners := r.Views.Routes(), c.meta.Owners(); routes != nil && routes.OlderThan(owners) {
 		_, _ = r.Propose(codec.EncodeSetOwners(owners))
-	}
-}
-
-// syncRetention proposes this node's retention limits, so that all replicas trim the change log identically.
-func (c *reconciler) syncRetention(r *replica.Replica) {
-	v, err := r.Views.Acquire()
-	if err != nil {
-		return
-	}
-	defer v.Release()
-	if v.Schema != nil && (v.Retention.Marks == nil || v.Retention.Bounds != c.retention) {
-		_, _ = r.Propose(codec.EncodeSetRetention(c.retention))
 	}
 }
 

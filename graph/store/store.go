@@ -51,6 +51,9 @@ type Config struct {
 	// Retention limits the change log of each shard that this node leads. The default is 1,048,576
 	// changes and 256 MiB.
 	Retention graph.Retention
+	// LogReaders describes the readers for which a shard keeps changes beyond Retention. It returns false
+	// while that is unknown. By default, there are none.
+	LogReaders func(shard uint32) (LogReaders, bool)
 	// MaxBacklogBytes and MaxBacklogAge limit the updates that one shard has queued for another. A
 	// write that would add to a queue over its limit fails with graph.ErrBacklogged. The size limit
 	// defaults to 64 MiB. The age limit applies only to writes that wait for the other shard to store
@@ -170,6 +173,7 @@ func assemble(cfg *Config) *Store {
 	s.reconciler = &reconciler{
 		meta: meta, replicas: replicas, nodeID: cfg.Node.ID(), log: cfg.Logger,
 		initialTimeline: cfg.Timeline, initialShards: cfg.Shards, retention: cfg.Retention,
+		logReaders: cfg.LogReaders,
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s

@@ -29,8 +29,9 @@ const (
 
 // pollResult is the result of a background poll of all nodes.
 type pollResult struct {
-	cluster *health.Cluster
-	expires time.Time
+	cluster    *health.Cluster
+	expires    time.Time
+	spareBytes map[uint32]uint64 // by shard
 }
 
 // healthPoller polls all nodes in the background to collect the input for health checks and for the
@@ -62,7 +63,7 @@ func (h *healthPoller) run(ctx context.Context) {
 			limit /= unconfirmedSpeedup
 		}
 		interval = min(interval, limit)
-		h.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace)})
+		h.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace), spareBytes(reports)})
 		_ = wait.Sleep(ctx, interval)
 	}
 }
@@ -96,6 +97,38 @@ func (h *healthPoller) LastPoll() *health.Cluster {
 		return p.cluster
 	}
 	return nil
+}
+
+// SpareBytes returns the disk space that each reachable replica of a shard could still use without endangering
+// writes. ok is false if no replica responded to the last poll.
+func (m *Member) SpareBytes(shard uint32) (bytes uint64, ok bool) {
+	if p := m.api.lastPoll.Load(); p != nil {
+		bytes, ok = p.spareBytes[shard]
+	}
+	return bytes, ok
+}
+
+// spareBytes divides the free space of each node beyond twice its reserve among its data replicas. It returns
+// the smallest share of each shard.
+func spareBytes(reports nodeReports) map[uint32]uint64 {
+	spare := map[uint32]uint64{}
+	for _, report := range reports { // any order: computes minimums
+		var shards []uint32
+		for _, r := range report.GetReplicas() {
+			if r.GetShard() != catalogShard {
+				shards = append(shards, r.GetShard())
+			}
+		}
+		free := report.GetDiskFreeBytes()
+		free -= min(free, 2*report.GetDiskReserveBytes())
+		for _, id := range shards {
+			share := free / uint64(len(shards))
+			if other, ok := spare[id]; !ok || share < other {
+				spare[id] = share
+			}
+		}
+	}
+	return spare
 }
 
 // clusterHealth summarizes the nodes' reports for package health. It returns nil if the cluster has

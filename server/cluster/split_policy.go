@@ -175,7 +175,8 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 		if mp.Node(p.Node) != nil && !hasVoters(mp, p.Node) {
 			continue // A split waits for neither gateways nor read replicas.
 		}
-		lag := p.Condition == health.SinkLagging || p.Condition == health.ExpiryLagging
+		lag := p.Condition == health.SinkLagging || p.Condition == health.ExpiryLagging ||
+			p.Condition == health.ChangeLogFilling
 		if p.Condition != health.DiskLow && !lag { // A split can relieve a full disk or a lag.
 			return fmt.Sprintf("a healthy cluster (%s)", p.Condition)
 		}

@@ -58,6 +58,7 @@ const (
 	ClockOffset        Condition = "clock_offset"
 	SinkLagging        Condition = "sink_lagging"
 	ExpiryLagging      Condition = "expiry_lagging"
+	ChangeLogFilling   Condition = "change_log_filling"
 	NotServing         Condition = "not_serving"
 	BulkLoad           Condition = "bulk_load"
 )
@@ -67,7 +68,7 @@ func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
-		SinkLagging, ExpiryLagging, NotServing, BulkLoad,
+		SinkLagging, ExpiryLagging, ChangeLogFilling, NotServing, BulkLoad,
 	}
 }
 
@@ -78,7 +79,7 @@ func (c Condition) State() State {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
-		SinkLagging, ExpiryLagging, NotServing, BulkLoad:
+		SinkLagging, ExpiryLagging, ChangeLogFilling, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown

@@ -52,6 +52,9 @@ const maxMessageBytes = 400
 // maxExpiryLag is long enough that a burst of expiries is not a problem.
 const maxExpiryLag = time.Minute
 
+// maxHoldUsage leaves the operator as much time to act as the outage of a reader has already lasted.
+const maxHoldUsage = 0.5
+
 // Problems returns the problems of the node.
 func (n Node) Problems() []Problem {
 	var out []Problem
@@ -80,6 +83,10 @@ func (n Node) Problems() []Problem {
 		if r.ExpiryLag > maxExpiryLag {
 			add(ExpiryLagging, &r.Shard, false,
 				fmt.Sprintf("expired edges are deleted %v late", r.ExpiryLag.Round(time.Second)))
+		}
+		if r.HoldUsage >= maxHoldUsage {
+			add(ChangeLogFilling, &r.Shard, false, fmt.Sprintf("changes that the archive or the sink lacks have used "+
+				"%.0f%% of their space or time in the change log", 100*min(r.HoldUsage, 1)))
 		}
 		if r.SlowApply != "" {
 			add(ApplySlow, &r.Shard, false, r.SlowApply)

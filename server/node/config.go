@@ -141,11 +141,12 @@ func (c PeerTLSConfig) Load(log *slog.Logger) (*auth.Certificates, error) {
 
 // StorageConfig sets the limits of logs and background jobs.
 type StorageConfig struct {
-	RaftLogBytes      int64         `yaml:"raft_log_bytes"`
-	ChangeLogEntries  uint64        `yaml:"change_log_entries"`
-	ChangeLogBytes    uint64        `yaml:"change_log_bytes"`
-	ChangeLogAge      time.Duration `yaml:"change_log_age"`
-	JobEdgesPerSecond int           `yaml:"job_edges_per_second"`
+	RaftLogBytes         int64         `yaml:"raft_log_bytes"`
+	ChangeLogEntries     uint64        `yaml:"change_log_entries"`
+	ChangeLogBytes       uint64        `yaml:"change_log_bytes"`
+	ChangeLogUnreadBytes uint64        `yaml:"change_log_unread_bytes"`
+	ChangeLogAge         time.Duration `yaml:"change_log_age"`
+	JobEdgesPerSecond    int           `yaml:"job_edges_per_second"`
 }
 
 // CacheConfig configures the read cache, which is enabled by Config.Redis.
@@ -180,11 +181,12 @@ func DefaultConfig() Config {
 			},
 		},
 		Storage: StorageConfig{
-			RaftLogBytes:      256 << 20,
-			ChangeLogEntries:  1 << 20,
-			ChangeLogBytes:    256 << 20,
-			ChangeLogAge:      7 * 24 * time.Hour,
-			JobEdgesPerSecond: 5_000,
+			RaftLogBytes:         256 << 20,
+			ChangeLogEntries:     1 << 20,
+			ChangeLogBytes:       256 << 20,
+			ChangeLogUnreadBytes: 16 << 30,
+			ChangeLogAge:         7 * 24 * time.Hour,
+			JobEdgesPerSecond:    5_000,
 		},
 		Cache: CacheConfig{
 			Staleness: time.Second, MemoryPercent: 6, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph/router"
@@ -42,6 +43,7 @@ type Node struct {
 	cancel     context.CancelCauseFunc
 	background sync.WaitGroup // goroutines that exit when the lifetime context is canceled
 	closeOnce  func() error
+	attached   atomic.Bool // set once the sink and the cluster member may be used
 
 	// Components, in the order in which they are opened.
 	server    *server.Server

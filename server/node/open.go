@@ -54,6 +54,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 		return err
 	}
 	n.member.Attach(n.clusterShards())
+	n.attached.Store(true)
 	attachment := n.attachment()
 	n.servePeers(attachment)
 	if n.disk != nil {
@@ -173,8 +174,9 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Remote:     n.cfg.Host.remote(n.member.NewDeliverer()),
 		CacheBytes: int(n.memory.PageCache), WriteBufferBytes: int(n.memory.WriteBuffer),
 		Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
-		Retention: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
-		Admit:     n.admitWrite, Logger: n.log, Now: n.clock.Now, CheckClock: n.clock.Check,
+		Retention:  graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
+		LogReaders: n.logReaders,
+		Admit:      n.admitWrite, Logger: n.log, Now: n.clock.Now, CheckClock: n.clock.Check,
 		HasPeers: func() bool { return len(n.discovery.maps.Map().Nodes) != 1 },
 	})
 	if err != nil {
@@ -188,6 +190,20 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	})
 	n.discovery.pool.SetMetadata(n.graph.Meta())
 	return nil
+}
+
+// logReaders implements store.Config.LogReaders.
+func (n *Node) logReaders(shard uint32) (readers store.LogReaders, known bool) {
+	if !n.attached.Load() {
+		return readers, false
+	}
+	readers.MaxBytes = n.cfg.Storage.ChangeLogUnreadBytes
+	readers.SpareBytes, known = n.member.SpareBytes(shard)
+	readers.ArchiveTime = time.Unix(n.discovery.maps.Map().ArchiveTime, 0).UnixMicro()
+	if n.sink != nil {
+		readers.SinkPosition, readers.HasSink = n.sink.Published(shard)
+	}
+	return readers, known
 }
 
 func (n *Node) readReplicasOf(id uint32) []string {

@@ -112,6 +112,19 @@ func (s *Sink) Health() (out []health.Sink) {
 	return out
 }
 
+// Published returns the position up to which a shard has been published, or 0 if that is unknown. needed is
+// false if the shard has stopped, because it will not continue at that position.
+func (s *Sink) Published(shard uint32) (position graph.Position, needed bool) {
+	s.mu.Lock()
+	w := s.workers[shard]
+	s.mu.Unlock()
+	if w == nil {
+		return 0, true
+	}
+	report := w.progress.report(shard)
+	return graph.Position(report.Position), !report.State.NeedsResume()
+}
+
 // ResumeResult is the outcome of Resume for one shard.
 type ResumeResult struct {
 	Shard   uint32

@@ -60,7 +60,7 @@ func TestDecodeRejectsInvalidValues(t *testing.T) {
 		"forward list":       decodeError[ClearList](ClearList{graph.ListKey{Dir: graph.Out}}),
 		"free-form counter":  decodeError[Adjustment](Adjustment{Counter: graph.CounterRef{Key: "k"}}),
 		"checkpoint":         decodeError[Checkpoint](Checkpoint(0)),
-		"negative age":       decodeError[SetRetention](SetRetention{graph.Retention{Age: -1}}),
+		"negative age":       decodeError[SetRetention](SetRetention{Bounds: graph.Retention{Age: -1}}),
 		"upload kind":        decodeError[UploadCommand](UploadCommand{}),
 		"upload phase":       decodeError[UploadState](UploadState{Upload: graph.Upload{Phase: 99}}),
 		"totals of a parent": decodeError[*Lineage](Lineage{Base: Totals{{Type: 2}, {Type: 1}}}),

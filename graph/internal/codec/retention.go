@@ -25,6 +25,15 @@ type LogRetention struct {
 	Bounds  graph.Retention
 	Written uint64 // total bytes ever added to the log; stored in Meta
 	Marks   []LogMark
+	Hold    LogHold
+}
+
+// A LogHold exempts the changes after a position from the size limits of the log, because the archiver or
+// the sink has not read them. The age limit still applies, because it bounds how long deleted data remains.
+// The zero value holds nothing.
+type LogHold struct {
+	After graph.Position
+	Bytes uint64 // the size of the log at which held changes are trimmed too
 }
 
 // These constants space out the points at which the change log can be trimmed (LogMarks). Wide
@@ -53,19 +62,73 @@ func markInterval(b *graph.Retention) int64 {
 
 // exceedsBounds reports whether the changes up to m fall outside the retention limits and must be deleted.
 func (r *LogRetention) exceedsBounds(m LogMark, pos graph.Position, now int64) bool {
-	b := &r.Bounds
-	return b.Entries > 0 && pos-m.Position >= graph.Position(b.Entries) ||
-		b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
-		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
+	b, size := &r.Bounds, r.Written-m.Written
+	switch {
+	case b.Age > 0 && now-m.Time >= b.Age.Microseconds():
+		return true
+	case m.Position > r.Hold.After && size < r.Hold.Bytes:
+		return false
+	case b.Entries > 0 && pos-m.Position >= graph.Position(b.Entries):
+		return true
+	}
+	return b.Bytes > 0 && size >= b.Bytes
+}
+
+// isMarkDue reports whether the log needs a new LogMark at its end.
+func (r *LogRetention) isMarkDue(pos graph.Position, now int64) bool {
+	first, last := r.Marks[0], r.Marks[len(r.Marks)-1]
+	if pos <= last.Position {
+		return false
+	}
+	entries := markSpacing(r.Bounds.Entries, MinMarkEntries)
+	bytes := markSpacing(r.Bounds.Bytes, MinMarkBytes)
+	if r.Hold.Bytes > 0 { // A held log can be thousands of times larger than its bounds.
+		entries = max(entries, uint64(pos-first.Position)/marksPerBound)
+		bytes = max(bytes, (r.Written-first.Written)/marksPerBound)
+	}
+	return uint64(pos-last.Position) >= entries || r.Written-last.Written >= bytes ||
+		now-last.Time >= markInterval(&r.Bounds)
+}
+
+// LastMarkBefore returns the position of the last mark that is after neither pos nor the time t. If there is
+// none, it returns that of the first mark. r.Marks must not be empty.
+func (r *LogRetention) LastMarkBefore(pos graph.Position, t int64) graph.Position {
+	return r.Marks[r.lastIndexBefore(pos, t)].Position
+}
+
+func (r *LogRetention) lastIndexBefore(pos graph.Position, t int64) int {
+	i := 0
+	for i+1 < len(r.Marks) && r.Marks[i+1].Position <= pos && r.Marks[i+1].Time <= t {
+		i++
+	}
+	return i
+}
+
+// HoldUsage returns how close the oldest held changes are to being trimmed, from 0 to about 1.
+func (r *LogRetention) HoldUsage(pos graph.Position, now int64) float64 {
+	i := r.lastIndexBefore(r.Hold.After, math.MaxInt64) + 1
+	if r.Hold.Bytes == 0 || i >= len(r.Marks) {
+		return 0
+	}
+	m := r.Marks[i]
+	size := r.Written - m.Written
+	ofBounds := max(share(uint64(pos-m.Position), r.Bounds.Entries), share(size, r.Bounds.Bytes))
+	ofAge := share(uint64(max(now-m.Time, 0)), uint64(r.Bounds.Age.Microseconds()))
+	return max(min(ofBounds, share(size, r.Hold.Bytes)), ofAge)
+}
+
+// share returns the used fraction of a limit, where 0 means no limit.
+func share(used, limit uint64) float64 {
+	if limit == 0 {
+		return 0
+	}
+	return float64(used) / float64(limit)
 }
 
 // Advance updates r.Marks, the points at which the change log can be trimmed. It adds a point if
 // one is due and drops those outside the retention limits. It reports whether r.Marks changed.
 func (r *LogRetention) Advance(pos graph.Position, now int64) (changed bool) {
-	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
-	if pos > last.Position && (pos-last.Position >= graph.Position(markSpacing(b.Entries, MinMarkEntries)) ||
-		r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
-		now-last.Time >= markInterval(b)) {
+	if r.isMarkDue(pos, now) {
 		r.Marks, changed = append(r.Marks, LogMark{pos, now, r.Written}), true
 	}
 	for len(r.Marks) > 1 && r.exceedsBounds(r.Marks[1], pos, now) {
@@ -117,14 +180,20 @@ func DecodeLogRetention(row []byte) (LogRetention, error) {
 	if err == nil && len(r.Marks) == 0 {
 		err = kv.Corruptionf("stored change log retention state has no positions at which to trim the log")
 	}
-	return r, cmp.Or(err, SetRetention{r.Bounds}.validate())
+	return r, cmp.Or(err, SetRetention{Bounds: r.Bounds}.validate())
 }
 
 // SetRetention is the command that sets the bounds of the change log.
-type SetRetention struct{ Bounds graph.Retention }
+type SetRetention struct {
+	Bounds graph.Retention
+	Hold   LogHold
+}
 
-// EncodeSetRetention returns a SetRetention encoded for the Raft log.
-func EncodeSetRetention(r graph.Retention) []byte { return encode(CmdSetRetention, SetRetention{r}) }
+// Encode returns c encoded for the Raft log.
+func (c SetRetention) Encode() []byte { return encode(CmdSetRetention, c) }
+
+// EncodeSetRetention returns a SetRetention without a hold, encoded for the Raft log.
+func EncodeSetRetention(r graph.Retention) []byte { return SetRetention{Bounds: r}.Encode() }
 
 func (c SetRetention) validate() error {
 	if c.Bounds.Age < 0 {

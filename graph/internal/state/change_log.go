@@ -163,11 +163,13 @@ func (l *changeLog) finishRow() {
 
 // setRetention sets the retention limits. Changes that were logged before any limits were set
 // are treated as if they were written now and had size zero.
-func (l *changeLog) setRetention(limits graph.Retention, now int64) {
+func (l *changeLog) setRetention(c codec.SetRetention, now int64) {
 	if l.retention.Marks == nil {
 		l.retention.Marks = []codec.LogMark{{Position: l.floor, Time: now}}
 	}
-	l.retention.Bounds, l.retentionDirty = limits, true
+	l.retention.Bounds = c.Bounds
+	l.retention.Hold = c.Hold
+	l.retentionDirty = true
 }
 
 // restartAt discards all logged changes and continues numbering changes after pos.

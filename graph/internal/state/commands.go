@@ -50,7 +50,7 @@ var commands = [256]command{
 		flags: droppedBeforeInit | droppedInRestore,
 	},
 	codec.CmdSetRetention: decoded(0, func(m *Machine, c codec.SetRetention) (any, error) {
-		m.log.setRetention(c.Bounds, m.meta.clock.Now)
+		m.log.setRetention(c, m.meta.clock.Now)
 		return nil, nil
 	}),
 	codec.CmdRaiseLevel: decoded(0, func(m *Machine, level uint32) (any, error) {

@@ -85,5 +85,6 @@ func (v *View) ChangeLogSize() graph.ChangeLogSize {
 	}
 	first := v.Retention.Marks[0]
 	out.Bytes, out.Since = v.Retention.Written-first.Written, time.UnixMicro(first.Time)
+	out.HoldUsage = v.Retention.HoldUsage(v.Position, v.Now)
 	return out
 }

@@ -331,7 +331,8 @@ func awaitArchive(t *testing.T, location string, at time.Time) {
 func TestRecoveryNeedsCompleteHistory(t *testing.T) {
 	t.Parallel()
 	config := filepath.Join(t.TempDir(), "liana.yaml")
-	if err := os.WriteFile(config, []byte("storage: {change_log_entries: 4000}"), 0o600); err != nil {
+	const shortLog = "storage: {change_log_entries: 4000, change_log_unread_bytes: 0}"
+	if err := os.WriteFile(config, []byte(shortLog), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema), "--config", config, "--shards", "2")
