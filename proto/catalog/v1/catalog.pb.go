@@ -45,6 +45,8 @@ type Map struct {
 	// The catalog's own group comes first, if it is included.
 	Shards        []*Shard `protobuf:"bytes,15,rep,name=shards,proto3" json:"shards,omitempty"`
 	ArchiveTime   int64    `protobuf:"varint,16,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
+	ArchiveStart  int64    `protobuf:"varint,17,opt,name=archive_start,json=archiveStart,proto3" json:"archive_start,omitempty"`
+	BackupProblem string   `protobuf:"bytes,18,opt,name=backup_problem,json=backupProblem,proto3" json:"backup_problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -189,6 +191,20 @@ func (x *Map) GetArchiveTime() int64 {
 		return x.ArchiveTime
 	}
 	return 0
+}
+
+func (x *Map) GetArchiveStart() int64 {
+	if x != nil {
+		return x.ArchiveStart
+	}
+	return 0
+}
+
+func (x *Map) GetBackupProblem() string {
+	if x != nil {
+		return x.BackupProblem
+	}
+	return ""
 }
 
 type Node struct {
@@ -1869,10 +1885,12 @@ func (x *RaiseLevel) GetLevel() uint32 {
 // cannot hide missing backups permanently.
 type RecordBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unix time in seconds. It must be positive.
+	// Unix time in seconds. It must be positive, unless archive is set.
 	Time int64 `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
-	// Sets Map.archive_time instead.
-	Archive       bool `protobuf:"varint,2,opt,name=archive,proto3" json:"archive,omitempty"`
+	// Sets Map.archive_time, Map.archive_start and Map.backup_problem instead.
+	Archive       bool   `protobuf:"varint,2,opt,name=archive,proto3" json:"archive,omitempty"`
+	ArchiveStart  int64  `protobuf:"varint,3,opt,name=archive_start,json=archiveStart,proto3" json:"archive_start,omitempty"`
+	Problem       string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1921,12 +1939,26 @@ func (x *RecordBackup) GetArchive() bool {
 	return false
 }
 
+func (x *RecordBackup) GetArchiveStart() int64 {
+	if x != nil {
+		return x.ArchiveStart
+	}
+	return 0
+}
+
+func (x *RecordBackup) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 var File_catalog_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\n" +
 	"\x18catalog/v1/catalog.proto\x12\n" +
-	"catalog.v1\"\x8f\x04\n" +
+	"catalog.v1\"\xdb\x04\n" +
 	"\x03Map\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
@@ -1946,7 +1978,9 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x05level\x18\r \x01(\rR\x05level\x12&\n" +
 	"\x05nodes\x18\x0e \x03(\v2\x10.catalog.v1.NodeR\x05nodes\x12)\n" +
 	"\x06shards\x18\x0f \x03(\v2\x11.catalog.v1.ShardR\x06shards\x12!\n" +
-	"\farchive_time\x18\x10 \x01(\x03R\varchiveTime\"\xde\x01\n" +
+	"\farchive_time\x18\x10 \x01(\x03R\varchiveTime\x12#\n" +
+	"\rarchive_start\x18\x11 \x01(\x03R\farchiveStart\x12%\n" +
+	"\x0ebackup_problem\x18\x12 \x01(\tR\rbackupProblem\"\xde\x01\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +
@@ -2059,10 +2093,12 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\breplicas\x18\x01 \x01(\x03R\breplicas\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"<\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"{\n" +
 	"\fRecordBackup\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x18\n" +
-	"\aarchive\x18\x02 \x01(\bR\aarchiveB5Z3github.com/lianadb/liana/proto/catalog/v1;catalogv1b\x06proto3"
+	"\aarchive\x18\x02 \x01(\bR\aarchive\x12#\n" +
+	"\rarchive_start\x18\x03 \x01(\x03R\farchiveStart\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblemB5Z3github.com/lianadb/liana/proto/catalog/v1;catalogv1b\x06proto3"
 
 var (
 	file_catalog_v1_catalog_proto_rawDescOnce sync.Once

@@ -462,11 +462,18 @@ func (*KeepBackupResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_backup_proto_rawDescGZIP(), []int{6}
 }
 
+// An empty request reports a completed backup. Any other request replaces the last report of the
+// backup service.
 type RecordBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// If set, the call reports no backup, but that the change archive is complete up to this time, in
-	// seconds since the Unix epoch. The cluster exports it as liana_backup_archive_timestamp_seconds.
-	ArchiveTime   int64 `protobuf:"varint,1,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
+	// The latest commit time that can be restored, in seconds since the Unix epoch, or 0 if there is none.
+	ArchiveTime int64 `protobuf:"varint,1,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
+	// The start of the uninterrupted recoverable range that ends at archive_time.
+	ArchiveStart int64 `protobuf:"varint,2,opt,name=archive_start,json=archiveStart,proto3" json:"archive_start,omitempty"`
+	// What the service has failed to do, in at most 400 bytes. Empty if nothing has failed.
+	Problem string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	// The cluster no longer expects a backup service. The other fields must be empty.
+	Retire        bool `protobuf:"varint,4,opt,name=retire,proto3" json:"retire,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -506,6 +513,27 @@ func (x *RecordBackupRequest) GetArchiveTime() int64 {
 		return x.ArchiveTime
 	}
 	return 0
+}
+
+func (x *RecordBackupRequest) GetArchiveStart() int64 {
+	if x != nil {
+		return x.ArchiveStart
+	}
+	return 0
+}
+
+func (x *RecordBackupRequest) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *RecordBackupRequest) GetRetire() bool {
+	if x != nil {
+		return x.Retire
+	}
+	return false
 }
 
 type RecordBackupResponse struct {
@@ -794,9 +822,12 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x11KeepBackupRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"\x14\n" +
-	"\x12KeepBackupResponse\"8\n" +
+	"\x12KeepBackupResponse\"\x8f\x01\n" +
 	"\x13RecordBackupRequest\x12!\n" +
-	"\farchive_time\x18\x01 \x01(\x03R\varchiveTime\"\x16\n" +
+	"\farchive_time\x18\x01 \x01(\x03R\varchiveTime\x12#\n" +
+	"\rarchive_start\x18\x02 \x01(\x03R\farchiveStart\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x16\n" +
+	"\x06retire\x18\x04 \x01(\bR\x06retire\"\x16\n" +
 	"\x14RecordBackupResponse\"\x87\x01\n" +
 	"\x11ChangeLogPosition\x12\x1d\n" +
 	"\n" +

@@ -41,7 +41,7 @@ type BackupClient interface {
 	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(ctx context.Context, in *KeepBackupRequest, opts ...grpc.CallOption) (*KeepBackupResponse, error)
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
-	// it as the metric liana_backup_last_success_timestamp_seconds. The change archiver also reports
+	// it as the metric liana_backup_last_success_timestamp_seconds. The backup service also reports
 	// its progress with this call.
 	RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error)
 	// Reads the change logs of all shards for the change archive. If the stream ends without an
@@ -132,7 +132,7 @@ type BackupServer interface {
 	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(context.Context, *KeepBackupRequest) (*KeepBackupResponse, error)
 	// Reports that a backup is now stored completely. The cluster saves the current time and exports
-	// it as the metric liana_backup_last_success_timestamp_seconds. The change archiver also reports
+	// it as the metric liana_backup_last_success_timestamp_seconds. The backup service also reports
 	// its progress with this call.
 	RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error)
 	// Reads the change logs of all shards for the change archive. If the stream ends without an

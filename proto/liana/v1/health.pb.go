@@ -27,7 +27,9 @@ type Health struct {
 	// healthy, degraded, unhealthy or unknown.
 	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	// The most severe problems come first. At most 1,000 are returned.
-	Problems      []*HealthProblem `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`
+	Problems []*HealthProblem `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`
+	// Absent if the cluster has no backup service.
+	Recoverable   *RecoverableRange `protobuf:"bytes,3,opt,name=recoverable,proto3" json:"recoverable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -76,6 +78,67 @@ func (x *Health) GetProblems() []*HealthProblem {
 	return nil
 }
 
+func (x *Health) GetRecoverable() *RecoverableRange {
+	if x != nil {
+		return x.Recoverable
+	}
+	return nil
+}
+
+// The latest uninterrupted range of commit times that can be restored, as last reported by the
+// backup service. The times are in seconds since the Unix epoch, or 0 if nothing can be restored.
+type RecoverableRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	StartTime     int64                  `protobuf:"varint,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	EndTime       int64                  `protobuf:"varint,2,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverableRange) Reset() {
+	*x = RecoverableRange{}
+	mi := &file_liana_v1_health_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverableRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverableRange) ProtoMessage() {}
+
+func (x *RecoverableRange) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_health_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverableRange.ProtoReflect.Descriptor instead.
+func (*RecoverableRange) Descriptor() ([]byte, []int) {
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RecoverableRange) GetStartTime() int64 {
+	if x != nil {
+		return x.StartTime
+	}
+	return 0
+}
+
+func (x *RecoverableRange) GetEndTime() int64 {
+	if x != nil {
+		return x.EndTime
+	}
+	return 0
+}
+
 // One reason why the cluster is not healthy.
 type HealthProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -93,7 +156,7 @@ type HealthProblem struct {
 
 func (x *HealthProblem) Reset() {
 	*x = HealthProblem{}
-	mi := &file_liana_v1_health_proto_msgTypes[1]
+	mi := &file_liana_v1_health_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -105,7 +168,7 @@ func (x *HealthProblem) String() string {
 func (*HealthProblem) ProtoMessage() {}
 
 func (x *HealthProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_health_proto_msgTypes[1]
+	mi := &file_liana_v1_health_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -118,7 +181,7 @@ func (x *HealthProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthProblem.ProtoReflect.Descriptor instead.
 func (*HealthProblem) Descriptor() ([]byte, []int) {
-	return file_liana_v1_health_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *HealthProblem) GetCondition() string {
@@ -153,10 +216,15 @@ var File_liana_v1_health_proto protoreflect.FileDescriptor
 
 const file_liana_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/health.proto\x12\bliana.v1\"S\n" +
+	"\x15liana/v1/health.proto\x12\bliana.v1\"\x91\x01\n" +
 	"\x06Health\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x123\n" +
-	"\bproblems\x18\x02 \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\"\x80\x01\n" +
+	"\bproblems\x18\x02 \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\x12<\n" +
+	"\vrecoverable\x18\x03 \x01(\v2\x1a.liana.v1.RecoverableRangeR\vrecoverable\"L\n" +
+	"\x10RecoverableRange\x12\x1d\n" +
+	"\n" +
+	"start_time\x18\x01 \x01(\x03R\tstartTime\x12\x19\n" +
+	"\bend_time\x18\x02 \x01(\x03R\aendTime\"\x80\x01\n" +
 	"\rHealthProblem\x12\x1c\n" +
 	"\tcondition\x18\x01 \x01(\tR\tcondition\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -177,18 +245,20 @@ func file_liana_v1_health_proto_rawDescGZIP() []byte {
 	return file_liana_v1_health_proto_rawDescData
 }
 
-var file_liana_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_liana_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_liana_v1_health_proto_goTypes = []any{
-	(*Health)(nil),        // 0: liana.v1.Health
-	(*HealthProblem)(nil), // 1: liana.v1.HealthProblem
+	(*Health)(nil),           // 0: liana.v1.Health
+	(*RecoverableRange)(nil), // 1: liana.v1.RecoverableRange
+	(*HealthProblem)(nil),    // 2: liana.v1.HealthProblem
 }
 var file_liana_v1_health_proto_depIdxs = []int32{
-	1, // 0: liana.v1.Health.problems:type_name -> liana.v1.HealthProblem
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2, // 0: liana.v1.Health.problems:type_name -> liana.v1.HealthProblem
+	1, // 1: liana.v1.Health.recoverable:type_name -> liana.v1.RecoverableRange
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_health_proto_init() }
@@ -196,14 +266,14 @@ func file_liana_v1_health_proto_init() {
 	if File_liana_v1_health_proto != nil {
 		return
 	}
-	file_liana_v1_health_proto_msgTypes[1].OneofWrappers = []any{}
+	file_liana_v1_health_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_health_proto_rawDesc), len(file_liana_v1_health_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
